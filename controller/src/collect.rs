@@ -9,7 +9,7 @@ use hearth_node::clock::SharedClock;
 use hearth_node::random::SharedRandom;
 use tokio_util::sync::CancellationToken;
 
-use crate::api::backup::Running;
+use crate::api::backup::RunningBackup;
 use crate::blobs::{BlobError, BlobStore, Digest, OWNER, ObjectBlobs, gc};
 use crate::machine::ReplicatedState;
 use crate::metrics::ControllerMetrics;
@@ -18,7 +18,7 @@ use crate::state::command::Command;
 
 /// The garbage collector for one store.
 #[derive(Debug)]
-pub(crate) struct Collector {
+pub(crate) struct BlobCollector {
     pub(crate) consensus: Consensus<ReplicatedState>,
     pub(crate) clock: SharedClock,
     pub(crate) random: SharedRandom,
@@ -29,12 +29,12 @@ pub(crate) struct Collector {
     /// cluster owns it.
     pub(crate) shared: Option<ObjectBlobs>,
     /// The running backup. It needs the blobs that were referenced when it started.
-    pub(crate) backups: Running,
+    pub(crate) backups: RunningBackup,
     pub(crate) grace: Duration,
     pub(crate) every: Duration,
 }
 
-impl Collector {
+impl BlobCollector {
     pub(crate) async fn run(self, stop: CancellationToken) {
         let mut is_logged = false;
         loop {
@@ -71,7 +71,10 @@ impl Collector {
     async fn owns(&self, shared: &ObjectBlobs) -> Result<bool, BlobError> {
         if self.consensus.read(|m| m.state().blob_owner.is_empty()) {
             let id = self.random.uuid();
-            let named = self.consensus.commit_again(&Command::OwnBlobs { id }).await;
+            let named = self
+                .consensus
+                .commit_idempotent(&Command::OwnBlobs { id })
+                .await;
             named.map_err(|error| failed(error.into()))?;
         }
         let read = self.consensus.read_index().await;

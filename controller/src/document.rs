@@ -9,7 +9,7 @@ use hearth_core::function::Function;
 use hearth_proto::convert::encode_function;
 use sha2::{Digest as _, Sha256};
 
-use crate::api::environments::Environments;
+use crate::api::environments::SecretCipher;
 
 /// Maximum cached documents. They are the newest ones, as readers that are not behind read a change
 /// within milliseconds.
@@ -20,14 +20,14 @@ const KEPT_BYTES: usize = 16 * 1024 * 1024;
 
 /// A function after a change.
 #[derive(Debug)]
-pub(crate) struct Document {
+pub(crate) struct FunctionDocument {
     function: Function,
     whole: OnceLock<Bytes>,
     whole_digest: OnceLock<[u8; 32]>,
     bare: OnceLock<Bytes>,
 }
 
-impl Document {
+impl FunctionDocument {
     pub(crate) fn new(function: Function) -> Self {
         Self {
             function,
@@ -39,23 +39,23 @@ impl Document {
 
     /// Returns the document with environments, for readers that run the function. The same keys
     /// decrypt it for all readers.
-    pub(crate) fn whole(&self, environments: &Environments) -> Bytes {
+    pub(crate) fn with_environments(&self, environments: &SecretCipher) -> Bytes {
         let encode = || {
             let mut function = self.function.clone();
-            environments.open(&mut function);
+            environments.decrypt_function(&mut function);
             encode_function(&function)
         };
         self.whole.get_or_init(encode).clone()
     }
 
-    /// Returns the SHA-256 of the document that [`Self::whole`] returns.
-    pub(crate) fn whole_digest(&self, environments: &Environments) -> [u8; 32] {
-        let digest = || Sha256::digest(self.whole(environments)).into();
+    /// Returns the SHA-256 of the document that [`Self::with_environments`] returns.
+    pub(crate) fn whole_digest(&self, environments: &SecretCipher) -> [u8; 32] {
+        let digest = || Sha256::digest(self.with_environments(environments)).into();
         *self.whole_digest.get_or_init(digest)
     }
 
     /// Returns the document without environments, for readers that do not run the function.
-    pub(crate) fn bare(&self) -> Bytes {
+    pub(crate) fn without_environments(&self) -> Bytes {
         let encode = || encode_function(&without_environments(self.function.clone()));
         self.bare.get_or_init(encode).clone()
     }
@@ -63,18 +63,18 @@ impl Document {
 
 /// A cache of the most recently read documents.
 #[derive(Debug, Default)]
-pub(crate) struct Documents(Mutex<VecDeque<(usize, Arc<Document>)>>);
+pub(crate) struct DocumentCache(Mutex<VecDeque<(usize, Arc<FunctionDocument>)>>);
 
-impl Documents {
+impl DocumentCache {
     /// Returns the document of a function in its current state. A cached document of the same state
     /// is reused.
-    pub(crate) fn of(&self, function: &Function) -> Arc<Document> {
+    pub(crate) fn get_or_build(&self, function: &Function) -> Arc<FunctionDocument> {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = kept.iter().rev().find(|(_, d)| d.function == *function);
         if let Some((_, document)) = known {
             return Arc::clone(document);
         }
-        let document = Arc::new(Document::new(function.clone()));
+        let document = Arc::new(FunctionDocument::new(function.clone()));
         let bytes =
             function.published_bytes() + function.latest.metadata_bytes() + function.copied_bytes();
         kept.push_back((bytes, Arc::clone(&document)));
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn few_documents_are_kept() {
-        let documents = Documents::default();
+        let documents = DocumentCache::default();
         let mut machine = ReplicatedState::default();
         for (index, command) in (1..3).zip(history()) {
             machine.apply(index, &encode(&command));
@@ -128,12 +128,12 @@ mod tests {
         for changed in 0..100 {
             let mut function = function.clone();
             function.changed = changed;
-            documents.of(&function);
+            documents.get_or_build(&function);
         }
         assert_eq!(documents.0.lock().unwrap().len(), KEPT_MAX);
         let mut large = function.clone();
         large.latest.config.description = "x".repeat(KEPT_BYTES);
-        documents.of(&large);
+        documents.get_or_build(&large);
         assert!(documents.0.lock().unwrap().is_empty());
     }
 }

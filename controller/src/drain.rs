@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::machine::ReplicatedState;
 use crate::raft::Consensus;
-use crate::state::command::Role;
+use crate::state::command::ClusterRole;
 
 /// Interval between checks for leadership to transfer. It is also the pause after a failed
 /// transfer.
@@ -26,11 +26,16 @@ pub(crate) async fn run(consensus: Consensus<ReplicatedState>, stop: Cancellatio
             let voters = consensus.members().voters;
             consensus.read(|m| {
                 let nodes = &m.state().nodes;
-                let is_free = |id: &u64| !nodes.is_drain_wanted(Role::Controller, NodeId(*id));
+                let is_free =
+                    |id: &u64| !nodes.is_drain_wanted(ClusterRole::Controller, NodeId(*id));
                 voters.keys().any(is_free)
             })
         };
-        let is_wanted = consensus.read(|m| m.state().nodes.is_drain_wanted(Role::Controller, own));
+        let is_wanted = consensus.read(|m| {
+            m.state()
+                .nodes
+                .is_drain_wanted(ClusterRole::Controller, own)
+        });
         // If all controllers are draining, one must lead anyway.
         if is_wanted && consensus.leadership().is_leader && nodes_are_left() {
             tracing::info!("the leadership is handed over: the operator drains this controller");

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::blobs::Digest;
 use crate::machine::ReplicatedState;
-use crate::mirror::Copies;
+use crate::mirror::ReplicaChecker;
 use crate::raft::{Consensus, Progress};
 
 /// Maximum number of voters. More voters make every commit slower and bring no more safety than
@@ -23,7 +23,7 @@ const EVERY_MAX: Duration = Duration::from_secs(5);
 
 /// The reason why a learner does not vote yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Obstacle {
+pub(crate) enum PromotionBlocker {
     /// There are [`VOTERS_MAX`] voters.
     Full,
     /// The learner does not respond to the leader.
@@ -34,7 +34,7 @@ pub(crate) enum Obstacle {
     Code(usize),
 }
 
-impl fmt::Display for Obstacle {
+impl fmt::Display for PromotionBlocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Full => write!(f, "there are {VOTERS_MAX} voters already; remove one"),
@@ -47,13 +47,13 @@ impl fmt::Display for Obstacle {
 
 /// Returns the blocker that is known before the learner is queried for code. The learner finds out
 /// from the log which code exists.
-fn before_code(voters: usize, log: Progress) -> Option<Obstacle> {
+fn before_code(voters: usize, log: Progress) -> Option<PromotionBlocker> {
     if voters >= VOTERS_MAX {
-        return Some(Obstacle::Full);
+        return Some(PromotionBlocker::Full);
     }
     match log {
-        Progress::Silent => Some(Obstacle::Silent),
-        Progress::Behind(entries) => Some(Obstacle::Log(entries)),
+        Progress::Silent => Some(PromotionBlocker::Silent),
+        Progress::Behind(entries) => Some(PromotionBlocker::Log(entries)),
         Progress::CaughtUp => None,
     }
 }
@@ -69,17 +69,17 @@ fn next_pause(pause: Duration, in_vain: bool) -> Duration {
 }
 
 /// Blobs that a learner was seen to have.
-type Seen = BTreeSet<Digest>;
+type ConfirmedBlobs = BTreeSet<Digest>;
 
 /// The task that promotes learners. Clones are equivalent.
 #[derive(Clone, Debug)]
-pub(crate) struct Joining {
+pub(crate) struct LearnerPromoter {
     pub(crate) consensus: Consensus<ReplicatedState>,
     /// The controllers' copies of the code. `None`: the code is in another store.
-    pub(crate) copies: Option<Copies>,
+    pub(crate) copies: Option<ReplicaChecker>,
 }
 
-impl Joining {
+impl LearnerPromoter {
     /// Runs on every controller until `stop`, and acts only on the leader.
     pub(crate) async fn run(self, stop: CancellationToken) {
         let mut seen = BTreeMap::new();
@@ -98,7 +98,7 @@ impl Joining {
 
     /// Promotes learners to voters. Returns whether the check was unsuccessful, as [`next_pause`]
     /// defines it.
-    async fn promote_learners(&self, seen: &mut BTreeMap<u64, Seen>) -> bool {
+    async fn promote_learners(&self, seen: &mut BTreeMap<u64, ConfirmedBlobs>) -> bool {
         let members = self.consensus.members();
         seen.retain(|id, _| members.learners.contains_key(id));
         if members.changing || !self.consensus.leadership().is_leader {
@@ -107,8 +107,8 @@ impl Joining {
         let mut in_vain = false;
         for (id, addr) in members.learners {
             let seen = seen.entry(id).or_default();
-            if let Some(obstacle) = self.obstacle(id, &addr, seen).await {
-                in_vain |= matches!(obstacle, Obstacle::Code(_));
+            if let Some(obstacle) = self.promotion_blocker(id, &addr, seen).await {
+                in_vain |= matches!(obstacle, PromotionBlocker::Code(_));
                 continue;
             }
             match self.consensus.promote(id).await {
@@ -123,14 +123,19 @@ impl Joining {
     }
 
     /// Returns the blocker that keeps a learner from voting, as the leader knows it.
-    pub(crate) async fn obstacle(&self, id: u64, addr: &str, seen: &mut Seen) -> Option<Obstacle> {
+    pub(crate) async fn promotion_blocker(
+        &self,
+        id: u64,
+        addr: &str,
+        seen: &mut ConfirmedBlobs,
+    ) -> Option<PromotionBlocker> {
         let voters = self.consensus.members().voters.len();
         let early = before_code(voters, self.consensus.progress(id));
         let (None, Some(copies)) = (early, &self.copies) else {
             return early;
         };
         let missing = copies.missing_at(&[addr.to_owned()], seen).await;
-        (missing > 0).then_some(Obstacle::Code(missing))
+        (missing > 0).then_some(PromotionBlocker::Code(missing))
     }
 }
 
@@ -151,9 +156,9 @@ mod tests {
         for (voters, log, expected) in [
             (2, Progress::CaughtUp, None),
             (VOTERS_MAX - 1, Progress::CaughtUp, None),
-            (VOTERS_MAX, Progress::CaughtUp, Some(Obstacle::Full)),
-            (2, Progress::Silent, Some(Obstacle::Silent)),
-            (2, Progress::Behind(7), Some(Obstacle::Log(7))),
+            (VOTERS_MAX, Progress::CaughtUp, Some(PromotionBlocker::Full)),
+            (2, Progress::Silent, Some(PromotionBlocker::Silent)),
+            (2, Progress::Behind(7), Some(PromotionBlocker::Log(7))),
         ] {
             assert_eq!(before_code(voters, log), expected, "{voters} {log:?}");
         }

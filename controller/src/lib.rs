@@ -45,7 +45,7 @@ pub mod state;
 mod watch;
 
 pub use encryption::KeyError;
-pub use hearth_node::Seams;
+pub use hearth_node::NodeEnv;
 pub use options::{
     AccountOptions, BlobOptions, BlobStoreKind, EnvironmentOptions, IamOptions, KmsOptions,
     MessageOptions, Options, OptionsError, RaftOptions, S3, WorkerOptions,

@@ -9,16 +9,16 @@ use bytes::Bytes;
 use hearth_core::iam::IamEntity;
 use hearth_core::ids::{AccountId, NodeId};
 use hearth_core::name::FunctionName;
+use hearth_core::store::DocumentType as _;
 use hearth_core::store::Key;
-use hearth_core::store::Stored as _;
 use tokio::sync::{broadcast, watch};
 
-use crate::document::{Document, Documents};
+use crate::document::{DocumentCache, FunctionDocument};
 use crate::raft::{Machine, RestoreError, SwapState, WriteSnapshot, check_level};
 use crate::shares::{FunctionSizes, Usage};
 use crate::state::State;
-use crate::state::command::{self, Command, Role};
-use crate::state::nodes::Worker;
+use crate::state::command::{self, ClusterRole, Command};
+use crate::state::nodes::RegisteredWorker;
 use crate::state::reply::{Effect, Reply};
 use crate::state::snapshot::Snapshot;
 
@@ -29,7 +29,7 @@ const CHANGES_KEPT: usize = 4_096;
 
 /// A change of the catalog, in log order.
 #[derive(Clone, Debug)]
-pub(crate) enum Change {
+pub(crate) enum CatalogChange {
     /// A function was created, changed or deleted. Its state is read when the change is sent:
     /// [`ReplicatedState::document`].
     Function {
@@ -49,7 +49,7 @@ pub(crate) enum Change {
     Worker {
         index: u64,
         id: NodeId,
-        worker: Option<Arc<Worker>>,
+        worker: Option<Arc<RegisteredWorker>>,
         /// Whether the operator wants the worker to drain.
         drain: bool,
     },
@@ -65,16 +65,16 @@ pub(crate) struct ReplicatedState {
     state: State,
     /// Index of the last command applied. A full snapshot has this index.
     applied: u64,
-    changes: broadcast::Sender<Change>,
+    changes: broadcast::Sender<CatalogChange>,
     /// Kinds of documents that a reader has asked for since this controller started. Changes of
     /// other kinds are not published.
     watched: Mutex<BTreeSet<String>>,
     /// Changes of the current batch. `after_apply` publishes them, when readers may see them in the
     /// state too.
-    pending: Mutex<Vec<Change>>,
+    pending: Mutex<Vec<CatalogChange>>,
     /// The reason why the state is no longer valid.
     broken: watch::Sender<Option<String>>,
-    documents: Documents,
+    documents: DocumentCache,
     function_sizes: FunctionSizes,
 }
 
@@ -87,7 +87,7 @@ impl Default for ReplicatedState {
             watched: Mutex::default(),
             pending: Mutex::default(),
             broken: watch::Sender::default(),
-            documents: Documents::default(),
+            documents: DocumentCache::default(),
             function_sizes: FunctionSizes::default(),
         }
     }
@@ -116,9 +116,9 @@ impl ReplicatedState {
         &self,
         account: &AccountId,
         name: &FunctionName,
-    ) -> Option<Arc<Document>> {
+    ) -> Option<Arc<FunctionDocument>> {
         let function = self.state.functions.function(account, name)?;
-        Some(self.documents.of(function))
+        Some(self.documents.get_or_build(function))
     }
 
     /// Publishes changes of documents of these kinds from now on. The caller is the read that
@@ -130,7 +130,7 @@ impl ReplicatedState {
 
     /// Returns the feed from now on. If it is obtained in one read with a full snapshot, no change
     /// is lost between the two. No change older than the snapshot follows it.
-    pub(crate) fn subscribe(&self) -> (u64, broadcast::Receiver<Change>) {
+    pub(crate) fn subscribe(&self) -> (u64, broadcast::Receiver<CatalogChange>) {
         // The snapshot has the changes that are applied and not yet published.
         self.after_apply();
         (self.applied, self.changes.subscribe())
@@ -163,30 +163,30 @@ impl ReplicatedState {
         key.kind == IamEntity::KIND || watched.contains(&key.kind)
     }
 
-    fn change(&self, index: u64, effect: Effect) -> Change {
+    fn change(&self, index: u64, effect: Effect) -> CatalogChange {
         match effect {
-            Effect::Function(account, name) => Change::Function {
+            Effect::Function(account, name) => CatalogChange::Function {
                 index,
                 is_deleted: self.state.functions.function(&account, &name).is_none(),
                 account,
                 name,
             },
-            Effect::Document(account, key) => Change::Document {
+            Effect::Document(account, key) => CatalogChange::Document {
                 index,
                 account,
                 key,
             },
-            Effect::Worker(id) => Change::Worker {
+            Effect::Worker(id) => CatalogChange::Worker {
                 index,
                 id,
                 worker: self.state.nodes.worker(id).cloned().map(Arc::new),
-                drain: self.state.nodes.is_drain_wanted(Role::Worker, id),
+                drain: self.state.nodes.is_drain_wanted(ClusterRole::Worker, id),
             },
-            Effect::Drain => Change::Drain { index },
+            Effect::Drain => CatalogChange::Drain { index },
         }
     }
 
-    fn keep(&self, changes: impl IntoIterator<Item = Change>) {
+    fn keep(&self, changes: impl IntoIterator<Item = CatalogChange>) {
         let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
         pending.extend(changes);
     }
@@ -210,7 +210,7 @@ impl Machine for ReplicatedState {
                         self.function_sizes.update(account, name, function);
                     }
                 }
-                let changes: Vec<Change> = effects
+                let changes: Vec<CatalogChange> = effects
                     .into_iter()
                     .filter(|effect| self.is_published(effect))
                     .map(|effect| self.change(index, effect))
@@ -239,7 +239,7 @@ impl Machine for ReplicatedState {
     fn freeze(&self) -> WriteSnapshot {
         let stored = StoredMachine {
             applied: self.applied,
-            snapshot: Snapshot::of(&self.state),
+            snapshot: Snapshot::from_state(&self.state),
         };
         Box::new(move || {
             serde_json::to_vec(&stored)
@@ -258,7 +258,7 @@ impl Machine for ReplicatedState {
             std::mem::swap(&mut machine.state, &mut state);
             std::mem::swap(&mut machine.function_sizes, &mut sizes);
             machine.applied = applied;
-            machine.keep([Change::Restored]);
+            machine.keep([CatalogChange::Restored]);
         }))
     }
 
@@ -297,7 +297,7 @@ mod tests {
     /// Returns the state that every command of level 1 leads to.
     fn machine() -> ReplicatedState {
         let mut machine = ReplicatedState::default();
-        for (index, command) in (1..).zip(golden_log::everything()) {
+        for (index, command) in (1..).zip(golden_log::all_commands()) {
             let reply = decode(&machine.apply(index, &encode(&command))).unwrap();
             let is_refused = matches!(reply, Reply::Refused(_));
             let is_meant = matches!(&command, Command::Once { token, .. } if token == "t-refused");
@@ -327,7 +327,7 @@ mod tests {
     /// A release that writes something else has to write files of its own.
     #[test]
     fn logs_and_snapshots_are_written_as_the_golden_files_are() {
-        let commands = golden_log::everything();
+        let commands = golden_log::all_commands();
         let log: Vec<String> = commands
             .iter()
             .map(|command| serde_json::to_string(command).unwrap())
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_format_is_refused_and_the_state_kept() {
+    fn a_later_format_is_rejected_and_the_state_kept() {
         let mut machine = machine();
         let mut stored: serde_json::Value = serde_json::from_slice(&machine.snapshot()).unwrap();
         stored["snapshot"]["format_version"] = 2.into();
@@ -362,7 +362,7 @@ mod tests {
     /// The node would drop the parts that it does not know, and respond differently from the others
     /// from then on.
     #[test]
-    fn a_state_of_a_later_level_is_refused_and_the_state_kept() {
+    fn a_state_of_a_later_level_is_rejected_and_the_state_kept() {
         let mut later = machine();
         for (level, is_read) in [(command::LEVEL, true), (command::LEVEL + 1, false)] {
             later.apply(100, &encode(&Command::RaiseLevel { level }));
@@ -410,7 +410,7 @@ mod tests {
         machine.after_apply();
         assert!(matches!(
             changes.try_recv(),
-            Ok(Change::Function {
+            Ok(CatalogChange::Function {
                 index: 2,
                 is_deleted: false,
                 ..

@@ -12,7 +12,7 @@ use hearth_proto::internal::v1 as pb;
 use pb::blob_peer_client::BlobPeerClient;
 use tokio_util::sync::CancellationToken;
 
-use crate::api::forward::Controllers;
+use crate::api::forward::ControllerChannels;
 use crate::blobs::{BlobStore, Digest, LocalBlobs};
 use crate::machine::ReplicatedState;
 use crate::raft::Consensus;
@@ -38,23 +38,23 @@ pub(crate) async fn run(
     store: std::sync::Arc<dyn BlobStore>,
     stop: CancellationToken,
 ) {
-    let mut known = Known::default();
+    let mut known = MirrorState::default();
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(EVERY) => {}
         }
-        let named = named(&consensus);
+        let named = referenced_blobs(&consensus);
         tokio::select! {
             () = stop.cancelled() => return,
-            () = known.complete(&named, &local, &*store) => {}
+            () = known.fetch_missing(&named, &local, &*store) => {}
         }
     }
 }
 
 /// The known state of the blobs that functions reference.
 #[derive(Debug, Default)]
-struct Known {
+struct MirrorState {
     /// Blobs with a local copy at the last check.
     here: BTreeSet<Digest>,
     /// Rounds since the last check of all copies.
@@ -63,9 +63,9 @@ struct Known {
     full: BTreeMap<Digest, u32>,
 }
 
-impl Known {
+impl MirrorState {
     /// Runs one round: fetches the missing blobs of `named`.
-    async fn complete(
+    async fn fetch_missing(
         &mut self,
         named: &BTreeSet<Digest>,
         local: &LocalBlobs,
@@ -86,11 +86,11 @@ impl Known {
                 continue;
             }
             match fetch(local, store, digest).await {
-                Fetched::Here => {
+                FetchOutcome::Here => {
                     self.here.insert(digest);
                 }
-                Fetched::Nowhere => {}
-                Fetched::NoRoom => {
+                FetchOutcome::Nowhere => {}
+                FetchOutcome::NoRoom => {
                     tracing::warn!(%digest, "a blob cannot be copied: the disk is full");
                     self.full.insert(digest, FULL_ROUNDS);
                 }
@@ -100,7 +100,7 @@ impl Known {
 }
 
 /// Returns the digests of the blobs that functions reference, as far as this node knows.
-pub(crate) fn named(consensus: &Consensus<ReplicatedState>) -> BTreeSet<Digest> {
+pub(crate) fn referenced_blobs(consensus: &Consensus<ReplicatedState>) -> BTreeSet<Digest> {
     let digests = consensus.read(|m| m.state().digests());
     let digests = digests.into_iter();
     digests.map(|d| Digest::from_bytes(d.0)).collect()
@@ -108,13 +108,13 @@ pub(crate) fn named(consensus: &Consensus<ReplicatedState>) -> BTreeSet<Digest> 
 
 /// Queries controllers for their blob copies before a membership change.
 #[derive(Clone, Debug)]
-pub(crate) struct Copies {
+pub(crate) struct ReplicaChecker {
     pub(crate) cluster_id: String,
     pub(crate) consensus: Consensus<ReplicatedState>,
-    pub(crate) controllers: Controllers,
+    pub(crate) controllers: ControllerChannels,
 }
 
-impl Copies {
+impl ReplicaChecker {
     /// Whether, within [`COPIES_TIMEOUT`], a majority of the controllers at these addresses has
     /// every blob that functions reference.
     pub(crate) async fn are_at_majority_of(&self, addrs: &[String]) -> bool {
@@ -130,7 +130,7 @@ impl Copies {
     /// Counts the blobs that functions reference and that no majority of the controllers at these
     /// addresses has. Blobs in `safe` are not queried. Blobs that are found are added to it.
     pub(crate) async fn missing_at(&self, addrs: &[String], safe: &mut BTreeSet<Digest>) -> usize {
-        let mut open = named(&self.consensus);
+        let mut open = referenced_blobs(&self.consensus);
         open.retain(|digest| !safe.contains(digest));
         let ask = |addr: &str, digest: Digest| self.ask(addr, digest);
         let found = at_majority(&open, addrs, &ask).await;
@@ -139,7 +139,7 @@ impl Copies {
         missing
     }
 
-    fn ask(&self, addr: &str, digest: Digest) -> Asked {
+    fn ask(&self, addr: &str, digest: Digest) -> BlobQuery {
         let channel = self.controllers.channel(addr);
         let request = pb::HasBlobRequest {
             cluster_id: self.cluster_id.clone(),
@@ -158,7 +158,7 @@ impl Copies {
 
 /// A query to a controller. It yields the blob and whether it is there. `None`: the controller did
 /// not respond.
-type Asked = BoxFuture<'static, (Digest, Option<bool>)>;
+type BlobQuery = BoxFuture<'static, (Digest, Option<bool>)>;
 
 /// Returns the blobs of `digests` that a majority of the controllers at `addrs` has. A controller
 /// that fails to respond once is not queried again. A dead machine drops packets, and each query to
@@ -166,7 +166,7 @@ type Asked = BoxFuture<'static, (Digest, Option<bool>)>;
 async fn at_majority(
     digests: &BTreeSet<Digest>,
     addrs: &[String],
-    ask: &(dyn Fn(&str, Digest) -> Asked + Sync),
+    ask: &(dyn Fn(&str, Digest) -> BlobQuery + Sync),
 ) -> BTreeSet<Digest> {
     let majority = addrs.len() / 2 + 1;
     let mut copies: BTreeMap<Digest, usize> = digests.iter().map(|&digest| (digest, 0)).collect();
@@ -174,8 +174,8 @@ async fn at_majority(
         let open = copies.iter().filter(|(_, count)| **count < majority);
         let open: Vec<Digest> = open.map(|(digest, _)| *digest).collect();
         let questions = open.into_iter().map(|digest| ask(addr, digest));
-        let mut answers = stream::iter(questions).buffer_unordered(ASKED_AT_ONCE);
-        while let Some((digest, Some(is_there))) = answers.next().await {
+        let mut responses = stream::iter(questions).buffer_unordered(ASKED_AT_ONCE);
+        while let Some((digest, Some(is_there))) = responses.next().await {
             *copies.entry(digest).or_default() += usize::from(is_there);
         }
     }
@@ -185,7 +185,7 @@ async fn at_majority(
 
 /// The outcome of the fetch of a missing blob.
 #[derive(Debug, PartialEq, Eq)]
-enum Fetched {
+enum FetchOutcome {
     /// There is a local copy.
     Here,
     /// No controller has the blob yet.
@@ -194,19 +194,19 @@ enum Fetched {
     NoRoom,
 }
 
-async fn fetch(local: &LocalBlobs, store: &dyn BlobStore, digest: Digest) -> Fetched {
+async fn fetch(local: &LocalBlobs, store: &dyn BlobStore, digest: Digest) -> FetchOutcome {
     if matches!(local.exists(digest).await, Ok(true)) {
-        return Fetched::Here;
+        return FetchOutcome::Here;
     }
     if let Err(error) = store.get_stream(digest).await {
         tracing::debug!(%digest, %error, "a blob is not copied yet");
-        return Fetched::Nowhere;
+        return FetchOutcome::Nowhere;
     }
     if matches!(local.exists(digest).await, Ok(true)) {
         tracing::info!(%digest, "a blob was copied from another controller");
-        return Fetched::Here;
+        return FetchOutcome::Here;
     }
-    Fetched::NoRoom
+    FetchOutcome::NoRoom
 }
 
 #[cfg(test)]
@@ -221,38 +221,38 @@ mod tests {
 
     /// Two of five controllers are lost, and one of them is to be removed.
     #[tokio::test]
-    async fn a_controller_that_does_not_answer_is_not_asked_for_each_blob() {
+    async fn a_controller_that_does_not_respond_is_not_asked_for_each_blob() {
         let digests: BTreeSet<Digest> = (0..1_000_u32)
             .map(|n| Digest::of(&n.to_le_bytes()))
             .collect();
-        let asked = Mutex::new(BTreeMap::<String, usize>::new());
-        let ask = |addr: &str, digest: Digest| -> Asked {
-            *asked.lock().unwrap().entry(addr.to_owned()).or_default() += 1;
-            let answer = (addr != "lost").then_some(true);
-            Box::pin(std::future::ready((digest, answer)))
+        let request = Mutex::new(BTreeMap::<String, usize>::new());
+        let ask = |addr: &str, digest: Digest| -> BlobQuery {
+            *request.lock().unwrap().entry(addr.to_owned()).or_default() += 1;
+            let response = (addr != "lost").then_some(true);
+            Box::pin(std::future::ready((digest, response)))
         };
         let found = at_majority(&digests, &addrs(&["lost", "a", "b", "c"]), &ask).await;
         assert_eq!(found, digests);
-        let asked = asked.lock().unwrap();
-        assert!(asked["lost"] <= ASKED_AT_ONCE, "{asked:?}");
-        assert_eq!(asked["c"], digests.len(), "three of four are a majority");
+        let request = request.lock().unwrap();
+        assert!(request["lost"] <= ASKED_AT_ONCE, "{request:?}");
+        assert_eq!(request["c"], digests.len(), "three of four are a majority");
     }
 
     #[tokio::test]
     async fn copies_count_until_they_are_a_majority_and_half_is_none() {
         let (safe, half) = (Digest::of(b"safe"), Digest::of(b"half"));
-        let asked = Mutex::new(Vec::new());
-        let ask = |addr: &str, digest: Digest| -> Asked {
-            asked.lock().unwrap().push((addr.to_owned(), digest));
+        let request = Mutex::new(Vec::new());
+        let ask = |addr: &str, digest: Digest| -> BlobQuery {
+            request.lock().unwrap().push((addr.to_owned(), digest));
             let is_there = digest == safe || ["a", "b"].contains(&addr);
             Box::pin(std::future::ready((digest, Some(is_there))))
         };
         let digests = BTreeSet::from([safe, half]);
         let found = at_majority(&digests, &addrs(&["a", "b", "c", "d"]), &ask).await;
         assert_eq!(found, BTreeSet::from([safe]));
-        let asked = asked.lock().unwrap();
-        assert!(asked.contains(&("d".to_owned(), half)));
-        assert!(!asked.contains(&("d".to_owned(), safe)), "three have it");
+        let request = request.lock().unwrap();
+        assert!(request.contains(&("d".to_owned(), half)));
+        assert!(!request.contains(&("d".to_owned(), safe)), "three have it");
     }
 
     #[tokio::test]
@@ -261,10 +261,10 @@ mod tests {
         let open = |name: &str| LocalBlobs::open(dir.path().join(name)).unwrap();
         let (local, other) = (open("local"), open("other"));
         let digest = Digest::of(b"code");
-        assert_eq!(fetch(&local, &other, digest).await, Fetched::Nowhere);
+        assert_eq!(fetch(&local, &other, digest).await, FetchOutcome::Nowhere);
         other.put(digest, b"code".as_slice().into()).await.unwrap();
-        assert_eq!(fetch(&local, &other, digest).await, Fetched::NoRoom);
-        assert_eq!(fetch(&other, &local, digest).await, Fetched::Here);
+        assert_eq!(fetch(&local, &other, digest).await, FetchOutcome::NoRoom);
+        assert_eq!(fetch(&other, &local, digest).await, FetchOutcome::Here);
     }
 
     /// The copy is lost in the same way as one that was quarantined.
@@ -275,12 +275,12 @@ mod tests {
         let digest = Digest::of(b"code");
         let named = BTreeSet::from([digest]);
         local.put(digest, b"code".as_slice().into()).await.unwrap();
-        let mut known = Known::default();
-        known.complete(&named, &local, &local).await;
+        let mut known = MirrorState::default();
+        known.fetch_missing(&named, &local, &local).await;
         local.delete(digest).await.unwrap();
         assert_eq!(known.here, named);
         for _ in 1..HERE_ROUNDS {
-            known.complete(&named, &local, &local).await;
+            known.fetch_missing(&named, &local, &local).await;
         }
         assert!(known.here.is_empty());
     }
@@ -298,8 +298,8 @@ mod tests {
                 .await
                 .unwrap();
         }
-        let mut known = Known::default();
-        known.complete(&named, &local, &other).await;
+        let mut known = MirrorState::default();
+        known.fetch_missing(&named, &local, &other).await;
         assert!(known.full.keys().eq(&named), "both were tried");
         for content in contents {
             local
@@ -308,10 +308,10 @@ mod tests {
                 .unwrap();
         }
         for _ in 1..FULL_ROUNDS {
-            known.complete(&named, &local, &other).await;
+            known.fetch_missing(&named, &local, &other).await;
             assert!(known.here.is_empty());
         }
-        known.complete(&named, &local, &other).await;
+        known.fetch_missing(&named, &local, &other).await;
         assert_eq!(known.here, named);
     }
 }

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use hearth_core::iam::{DEFAULT_AUDIENCE, issuer_mistake};
+use hearth_core::iam::{DEFAULT_AUDIENCE, issuer_error};
 use hearth_core::limits;
-use hearth_core::messages::{Keep, Limits};
+use hearth_core::messages::{Limits, SettledRetention};
 use hearth_node::config::{DocumentedOptions, HumanDuration, HumanSize, Secret};
 use hearth_node::grpc::{ChannelOptions, ServerOptions};
 use hearth_node::listen;
@@ -163,7 +163,7 @@ impl Default for IamOptions {
 
 impl IamOptions {
     fn validate(&self) -> Result<(), OptionsError> {
-        if let Some(mistake) = issuer_mistake(&self.issuer).filter(|_| !self.issuer.is_empty()) {
+        if let Some(mistake) = issuer_error(&self.issuer).filter(|_| !self.issuer.is_empty()) {
             return wrong("iam.issuer", mistake);
         }
         if self.audiences.is_empty() || self.audiences.iter().any(String::is_empty) {
@@ -254,8 +254,8 @@ impl MessageOptions {
     }
 
     /// The retention times of settled messages.
-    pub(crate) fn keep(&self) -> Keep {
-        Keep {
+    pub(crate) fn retention(&self) -> SettledRetention {
+        SettledRetention {
             done_ms: self.keep_done.as_millis(),
             failed_ms: self.keep_failed.as_millis(),
         }
@@ -326,7 +326,7 @@ impl Default for WorkerOptions {
 pub struct OptionsError {
     /// Name of the setting.
     pub key: &'static str,
-    /// What is wrong with the setting, and a valid value.
+    /// The problem with the setting, and a valid value.
     pub problem: String,
 }
 
@@ -464,13 +464,13 @@ mod tests {
                 keep_applied,
                 ..RaftOptions::default()
             };
-            assert_eq!(options.kept(), kept);
+            assert_eq!(options.retained_commands(), kept);
         }
         assert_eq!(RaftOptions::default().keep_applied, 6_000);
     }
 
     #[test]
-    fn invalid_options_are_refused_by_name() {
+    fn invalid_options_are_rejected_by_name() {
         type Edit = fn(&mut Options);
         let table: [(&str, Edit); 11] = [
             ("node_id", |o| o.node_id = 0),

@@ -21,19 +21,19 @@ impl Consensus<ReplicatedState> {
     /// Commits a command and returns its reply.
     pub(crate) async fn commit(&self, command: &Command) -> Result<Reply, ProposeError> {
         let bytes = self.admit(command)?;
-        answer(&self.propose(bytes).await?.reply)
+        decode_reply(&self.propose(bytes).await?.reply)
     }
 
     /// Does the same as [`Consensus::commit`], for a command that may be proposed again when its
     /// outcome is unknown.
-    pub(crate) async fn commit_again(&self, command: &Command) -> Result<Reply, ProposeError> {
+    pub(crate) async fn commit_idempotent(&self, command: &Command) -> Result<Reply, ProposeError> {
         let bytes = self.admit(command)?;
-        answer(&self.propose_again(bytes).await?.reply)
+        decode_reply(&self.propose_idempotent(bytes).await?.reply)
     }
 }
 
 /// Decodes the state machine's reply.
-pub(crate) fn answer(reply: &[u8]) -> Result<Reply, ProposeError> {
+pub(crate) fn decode_reply(reply: &[u8]) -> Result<Reply, ProposeError> {
     machine::decode(reply).map_err(|error| {
         ProposeError::OutcomeUnknown(format!("the leader's answer cannot be read: {error}"))
     })

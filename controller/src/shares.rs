@@ -11,7 +11,7 @@ use std::io;
 use hearth_core::function::Function;
 use hearth_core::ids::AccountId;
 use hearth_core::name::FunctionName;
-use hearth_core::store::Sizes;
+use hearth_core::store::DocumentSizes;
 use serde::Serialize;
 
 /// Each service of each account is guaranteed the pool's size divided by this number, unless the
@@ -22,13 +22,13 @@ const OVERDRAFT_DIVISOR: u64 = 16;
 
 /// The service that a document counts for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Service<'a>(&'a str);
+pub(crate) struct QuotaService<'a>(&'a str);
 
-impl<'a> Service<'a> {
-    pub(crate) const LAMBDA: Service<'static> = Service("lambda");
+impl<'a> QuotaService<'a> {
+    pub(crate) const LAMBDA: QuotaService<'static> = QuotaService("lambda");
 
     /// Returns the service of a kind such as `ssm/parameter`.
-    pub(crate) fn of(kind: &'a str) -> Self {
+    pub(crate) fn from_kind(kind: &'a str) -> Self {
         // Invocations create durable executions, so they must not use the reserve for deployments.
         if kind.starts_with("lambda/durable") {
             return Self("lambda/durable");
@@ -45,7 +45,7 @@ impl<'a> Service<'a> {
 #[derive(Debug)]
 pub(crate) struct Growth<'a> {
     pub(crate) account: &'a AccountId,
-    pub(crate) service: Service<'a>,
+    pub(crate) service: QuotaService<'a>,
     pub(crate) bytes: u64,
     /// Whether the command may exceed the share by the overdraft, because deletions depend on it.
     pub(crate) may_overdraw: bool,
@@ -64,14 +64,14 @@ pub(crate) struct ShareExceeded {
 /// The bytes that accounts and services occupy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Usage<'a> {
-    pub(crate) documents: &'a Sizes,
+    pub(crate) documents: &'a DocumentSizes,
     pub(crate) functions: &'a FunctionSizes,
 }
 
 impl Usage<'_> {
     /// Checks that a state of at most `capacity` bytes has room for the growth.
     pub(crate) fn check(self, growth: &Growth<'_>, capacity: u64) -> Result<(), ShareExceeded> {
-        let (Growth { account, .. }, Service(service)) = (growth, growth.service);
+        let (Growth { account, .. }, QuotaService(service)) = (growth, growth.service);
         let pool = capacity / 2;
         let (in_pool, in_service) = self.sums(None, growth.service);
         let (in_account, own) = self.sums(Some(account), growth.service);
@@ -85,9 +85,12 @@ impl Usage<'_> {
             return Ok(());
         }
         // An overdraft starts at the largest share, since others may have shrunk the current one.
-        let exceeds = |used: u64, factor: u64| match growth.may_overdraw {
-            true => used + growth.bytes > pool * factor / (factor + 1) + overdraft,
-            false => used + growth.bytes > pool.saturating_sub(in_pool) * factor,
+        let exceeds = |used: u64, factor: u64| {
+            if growth.may_overdraw {
+                used + growth.bytes > pool * factor / (factor + 1) + overdraft
+            } else {
+                used + growth.bytes > pool.saturating_sub(in_pool) * factor
+            }
         };
         if exceeds(own, 1) {
             exceeded(format!("the service {service} in account {account}"))
@@ -102,21 +105,22 @@ impl Usage<'_> {
 
     /// Returns the usage of the fuller pool, percent.
     pub(crate) fn percent(self, capacity: u64) -> u64 {
-        let [reserved, general] = [Service::LAMBDA, Service("")].map(|one| self.sums(None, one).0);
+        let [reserved, general] =
+            [QuotaService::LAMBDA, QuotaService("")].map(|one| self.sums(None, one).0);
         reserved.max(general) * 100 / (capacity / 2).max(1)
     }
 
     /// Returns the bytes of a service's pool and of the service itself, in one account or in all.
-    fn sums(self, account: Option<&AccountId>, service: Service<'_>) -> (u64, u64) {
+    fn sums(self, account: Option<&AccountId>, service: QuotaService<'_>) -> (u64, u64) {
         let (mut in_pool, mut in_service) = (0, 0);
         let mut add = |(kind, bytes): (&str, u64)| {
-            let other = Service::of(kind);
+            let other = QuotaService::from_kind(kind);
             in_pool += u64::from(other.is_reserved() == service.is_reserved()) * bytes;
             in_service += u64::from(other.0 == service.0) * bytes;
         };
-        add((Service::LAMBDA.0, self.functions.bytes(account)));
+        add((QuotaService::LAMBDA.0, self.functions.bytes(account)));
         match account {
-            Some(account) => self.documents.of_account(account).for_each(add),
+            Some(account) => self.documents.by_kind_in_account(account).for_each(add),
             None => self.documents.by_kind().for_each(add),
         }
         (in_pool, in_service)
@@ -171,8 +175,8 @@ impl FunctionSizes {
 
 /// Returns the length of a value's JSON without keeping the text.
 pub(crate) fn json_bytes(value: &impl Serialize) -> u64 {
-    struct Counter(u64);
-    impl io::Write for Counter {
+    struct ByteCounter(u64);
+    impl io::Write for ByteCounter {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.0 += bytes.len() as u64;
             Ok(bytes.len())
@@ -181,7 +185,7 @@ pub(crate) fn json_bytes(value: &impl Serialize) -> u64 {
             Ok(())
         }
     }
-    let mut counter = Counter(0);
+    let mut counter = ByteCounter(0);
     serde_json::to_writer(&mut counter, value).expect("the state has no failing serializers");
     counter.0
 }

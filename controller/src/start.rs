@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use hearth_core::permits::PermitTiming;
-use hearth_node::Seams;
-use hearth_node::admin::Admin;
-use hearth_node::data_dir::{DataDir, DataDirError, Identity};
+use hearth_node::NodeEnv;
+use hearth_node::admin::AdminServer;
+use hearth_node::data_dir::{DataDir, DataDirError, DataDirOwner};
 use hearth_node::grpc::{self, ClusterIdError, ClusterIdentity};
 use hearth_node::health::Health;
 use hearth_node::listen::ListenError;
@@ -24,9 +24,9 @@ use hearth_node::shutdown::{Shutdown, ShutdownTimeout};
 use hearth_node::tls::{NodeRole, Tls, TlsError};
 use tokio::sync::watch;
 
-use crate::api::backup::Running;
+use crate::api::backup::RunningBackup;
 use crate::blobs::{BlobError, BlobPeers, BlobStore, LocalBlobs, ObjectBlobs, ReplicatedBlobs};
-use crate::collect::Collector;
+use crate::collect::BlobCollector;
 use crate::encryption::KeyError;
 use crate::leader::{self, Deps, LeaderOptions};
 use crate::machine::ReplicatedState;
@@ -202,24 +202,24 @@ impl BlobPeers for Membership {
 }
 
 /// The blob store, and the part of it that this controller collects.
-struct Stores {
+struct BlobStores {
     store: Arc<dyn BlobStore>,
     local: LocalBlobs,
     /// The store, if all controllers share it.
     shared: Option<ObjectBlobs>,
     collected: Arc<dyn BlobStore>,
-    backups: Running,
+    backups: RunningBackup,
 }
 
 /// Starts a controller. Returns once it listens; the cluster is formed in the background.
-pub async fn start(options: Options, seams: Seams) -> Result<Controller, StartError> {
+pub async fn start(options: Options, seams: NodeEnv) -> Result<Controller, StartError> {
     start_on(options, seams, Arc::new(MachineStorage)).await
 }
 
 /// Does the same as [`start`], with the log and the snapshots on another disk.
 pub async fn start_on(
     mut options: Options,
-    mut seams: Seams,
+    mut seams: NodeEnv,
     storage: Arc<dyn Storage>,
 ) -> Result<Controller, StartError> {
     options.validate().map_err(StartError::Options)?;
@@ -242,7 +242,7 @@ pub async fn start_on(
     let admin_listener = plain.listen(admin).await;
     let admin_listener = admin_listener.map_err(StartError::Listen)?;
     let (addr, admin_addr) = (listener.local_addr(), admin_listener.local_addr());
-    name_itself(&mut options, addr);
+    set_advertised_addr(&mut options, addr);
 
     let dialer = NetDialer {
         net: seams.net.clone(),
@@ -265,13 +265,13 @@ pub async fn start_on(
     let metrics = Arc::new(ControllerMetrics::new(&registry));
     tls.register(&registry);
     shutdown.spawn("tls", tls.clone().watch(shutdown.token()));
-    Admin {
+    AdminServer {
         health: health.clone(),
         metrics: registry,
     }
     .spawn(admin_listener, &shutdown);
 
-    let parts = Parts {
+    let parts = ControllerComponents {
         freshness: Freshness::new(&seams.clock),
         options,
         seams,
@@ -297,7 +297,7 @@ pub async fn start_on(
 /// Opens the data directory and claims it for this node.
 fn claim(options: &Options) -> Result<DataDir, DataDirError> {
     let data_dir = DataDir::open(&options.data_dir)?;
-    data_dir.claim(&Identity {
+    data_dir.claim(&DataDirOwner {
         cluster_id: options.cluster_id.clone(),
         role: "controller".to_owned(),
         node: options.node_id.to_string(),
@@ -309,7 +309,7 @@ fn claim(options: &Options) -> Result<DataDir, DataDirError> {
 /// address in `peers`. A controller that is alone uses the address that it listens on. No node can
 /// dial the unspecified address: then the address in `peers` with the same port stays. Controllers
 /// that join later know this one by it.
-fn name_itself(options: &mut Options, addr: SocketAddr) {
+fn set_advertised_addr(options: &mut Options, addr: SocketAddr) {
     let is_alone = options.peers.len() == 1;
     if let Some(own) = options.peers.get_mut(&options.node_id) {
         let has_port = own.ends_with(&format!(":{}", addr.port()));
@@ -325,7 +325,7 @@ fn raft_options(
     options: &Options,
     dialer: NetDialer,
     storage: Arc<dyn Storage>,
-    seams: &Seams,
+    seams: &NodeEnv,
 ) -> raft::Options {
     let mut raft = raft::Options::new(
         options.node_id,
@@ -340,7 +340,7 @@ fn raft_options(
     raft.request_timeout = options.raft.request_timeout.0;
     raft.leader_timeout = LEADER_TIMEOUT.min(raft.request_timeout);
     raft.snapshot_every = options.raft.snapshot_every;
-    raft.keep_applied = options.raft.kept();
+    raft.keep_applied = options.raft.retained_commands();
     raft
 }
 
@@ -349,7 +349,7 @@ fn stores(
     consensus: &Consensus<ReplicatedState>,
     dialer: NetDialer,
     local: LocalBlobs,
-) -> Result<Stores, StartError> {
+) -> Result<BlobStores, StartError> {
     if options.blobs.store == BlobStoreKind::S3 {
         let s3 = options.blobs.s3.to_store();
         let s3 = s3.map_err(|source| StartError::Secret {
@@ -358,12 +358,12 @@ fn stores(
         })?;
         let shared = ObjectBlobs::s3(&s3).map_err(StartError::Blobs)?;
         let store: Arc<dyn BlobStore> = Arc::new(shared.clone());
-        return Ok(Stores {
+        return Ok(BlobStores {
             shared: Some(shared),
             collected: Arc::clone(&store),
             store,
             local,
-            backups: Running::default(),
+            backups: RunningBackup::default(),
         });
     }
     let membership = Membership {
@@ -378,20 +378,20 @@ fn stores(
         Arc::new(membership),
         dialer,
     );
-    Ok(Stores {
+    Ok(BlobStores {
         shared: None,
         store: Arc::new(store),
         collected: Arc::new(local.clone()),
         local,
-        backups: Running::default(),
+        backups: RunningBackup::default(),
     })
 }
 
 /// The components from which the tasks are built.
-struct Parts {
+struct ControllerComponents {
     freshness: Freshness,
     options: Options,
-    seams: Seams,
+    seams: NodeEnv,
     tls: Tls,
     identity: ClusterIdentity,
     consensus: Consensus<ReplicatedState>,
@@ -400,7 +400,7 @@ struct Parts {
     shutdown: Shutdown,
 }
 
-impl Parts {
+impl ControllerComponents {
     fn deps(&self) -> Deps {
         let workers = self.options.workers;
         let timing = PermitTiming {
@@ -427,7 +427,7 @@ impl Parts {
 
     fn spawn_leader_and_server(
         &self,
-        stores: &Stores,
+        stores: &BlobStores,
         listener: Box<dyn hearth_node::net::NetListener>,
     ) {
         let (current, leader) = watch::channel(None);
@@ -443,7 +443,7 @@ impl Parts {
         });
     }
 
-    fn spawn_background(&self, stores: Stores, health: Health) {
+    fn spawn_background(&self, stores: BlobStores, health: Health) {
         let watch = crate::watch::run(
             self.consensus.clone(),
             self.messages.clone(),
@@ -454,7 +454,7 @@ impl Parts {
             self.shutdown.token(),
         );
         self.shutdown.spawn("watch", watch);
-        self.keep_messages();
+        self.spawn_message_tasks();
         if self.options.blobs.store == BlobStoreKind::Local {
             let mirror = crate::mirror::run(
                 self.consensus.clone(),
@@ -464,7 +464,7 @@ impl Parts {
             );
             self.shutdown.spawn("mirror", mirror);
         }
-        let collector = Collector {
+        let collector = BlobCollector {
             consensus: self.consensus.clone(),
             clock: self.seams.clock.clone(),
             metrics: Arc::clone(&self.metrics),
@@ -517,7 +517,7 @@ mod tests {
                 peers: BTreeMap::from([(1, configured.to_owned())]),
                 ..Options::default()
             };
-            name_itself(&mut options, listens.parse().unwrap());
+            set_advertised_addr(&mut options, listens.parse().unwrap());
             assert_eq!(options.peers[&1], known, "{listens}");
         }
     }

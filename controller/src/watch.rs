@@ -53,7 +53,7 @@ impl Freshness {
 
     /// Waits until a controller that has just started has caught up, or knows that it is behind.
     /// Its state may be days old before that.
-    pub(crate) async fn settled(&self) {
+    pub(crate) async fn wait_for_initial_sync(&self) {
         while !self.is_behind() {
             let waited = tokio::time::timeout(ASK_EVERY, self.caught_up_once.wait());
             if waited.await.is_ok() {
@@ -116,11 +116,11 @@ pub(crate) async fn run(
         state.snapshot_bytes.set(gauge(consensus.snapshot_bytes()));
         let used = consensus.read(|machine| machine.usage().percent(state_max_bytes));
         state.used_percent.set(gauge(used));
-        let answer = tokio::select! {
+        let response = tokio::select! {
             () = stop.cancelled() => return,
-            answer = consensus.read_index() => answer,
+            response = consensus.read_index() => response,
         };
-        match answer {
+        match response {
             Ok(index) => {
                 freshness.note_caught_up();
                 health.set_ready(CONSENSUS, true, format!("applied {index}"));
@@ -176,7 +176,7 @@ mod tests {
         let shared: SharedClock = clock.clone();
         let (first, second) = (Freshness::new(&shared), Freshness::new(&shared));
         let is_settled = async |one: &Freshness| {
-            let waited = tokio::time::timeout(ASK_EVERY * 3, one.settled());
+            let waited = tokio::time::timeout(ASK_EVERY * 3, one.wait_for_initial_sync());
             waited.await.is_ok()
         };
         assert!(!is_settled(&first).await);

@@ -137,25 +137,29 @@ async fn local_files_keep_the_contract() {
 #[tokio::test(flavor = "multi_thread")]
 async fn object_stores_keep_the_contract() {
     for prefix in ["", "some/prefix"] {
-        contract(&ObjectBlobs::over(Arc::new(InMemory::new()), prefix)).await;
+        contract(&ObjectBlobs::from_object_store(
+            Arc::new(InMemory::new()),
+            prefix,
+        ))
+        .await;
     }
 }
 
 #[tokio::test]
 async fn an_object_store_belongs_to_the_first_cluster_that_asks() {
     let bucket = Arc::new(InMemory::new());
-    let store = ObjectBlobs::over(bucket.clone(), "some/prefix");
+    let store = ObjectBlobs::from_object_store(bucket.clone(), "some/prefix");
     for (id, is_owner) in [("a", true), ("b", false), ("a", true)] {
         assert_eq!(store.is_owned_by(id).await.unwrap(), is_owner);
     }
     assert!(store.list().await.unwrap().is_empty(), "that is no blob");
-    let beside = ObjectBlobs::over(bucket, "other/prefix");
+    let beside = ObjectBlobs::from_object_store(bucket, "other/prefix");
     assert!(beside.is_owned_by("b").await.unwrap());
 }
 
 /// Starts an S3 endpoint with room for one object, and returns its address. It responds to a
 /// conditional put with `refusal`.
-async fn endpoint(refusal: &'static str) -> String {
+async fn endpoint(rejection: &'static str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
     tokio::spawn(async move {
@@ -179,16 +183,16 @@ async fn endpoint(refusal: &'static str) -> String {
                 kept = Some(body.to_owned());
             }
             let status = match &kept {
-                _ if has_condition => refusal,
+                _ if has_condition => rejection,
                 None => "404 Not Found",
                 Some(_) => "200 OK",
             };
-            let answer = kept.as_deref().filter(|_| !is_put).unwrap_or_default();
-            let answer = format!(
-                "HTTP/1.1 {status}\r\netag: \"e\"\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{answer}",
-                answer.len()
+            let response = kept.as_deref().filter(|_| !is_put).unwrap_or_default();
+            let response = format!(
+                "HTTP/1.1 {status}\r\netag: \"e\"\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{response}",
+                response.len()
             );
-            stream.write_all(answer.as_bytes()).await.unwrap();
+            stream.write_all(response.as_bytes()).await.unwrap();
         }
     });
     format!("http://{addr}")
@@ -196,10 +200,14 @@ async fn endpoint(refusal: &'static str) -> String {
 
 #[tokio::test]
 async fn an_owner_is_written_unconditionally_only_if_necessary() {
-    for (refusal, is_named) in [("501 Not Implemented", true), ("400 Bad Request", false)] {
-        let store = ObjectBlobs::s3(&s3_options(endpoint(refusal).await)).unwrap();
+    for (rejection, is_named) in [("501 Not Implemented", true), ("400 Bad Request", false)] {
+        let store = ObjectBlobs::s3(&s3_options(endpoint(rejection).await)).unwrap();
         let owned = store.is_owned_by("a").await;
-        assert_eq!(matches!(owned, Ok(true)), is_named, "{refusal}: {owned:?}");
+        assert_eq!(
+            matches!(owned, Ok(true)),
+            is_named,
+            "{rejection}: {owned:?}"
+        );
     }
 }
 
@@ -281,15 +289,15 @@ async fn unfinished_files_of_a_crash_are_removed_on_open() {
 }
 
 #[derive(Debug)]
-struct Peers(BTreeMap<u64, String>);
+struct StaticPeers(BTreeMap<u64, String>);
 
-impl BlobPeers for Peers {
+impl BlobPeers for StaticPeers {
     fn controllers(&self) -> BTreeMap<u64, String> {
         self.0.clone()
     }
 }
 
-struct Controllers {
+struct TestControllers {
     dirs: Vec<TempDir>,
     servers: Vec<JoinHandle<()>>,
     stores: Vec<ReplicatedBlobs>,
@@ -305,7 +313,7 @@ fn serve(listener: TcpListener, local: LocalBlobs, shared: Option<ObjectBlobs>) 
 }
 
 /// Starts controllers of which only the first `up` respond.
-async fn controllers(count: usize, up: usize) -> Controllers {
+async fn controllers(count: usize, up: usize) -> TestControllers {
     let mut listeners = Vec::new();
     let mut peers = BTreeMap::new();
     for id in (1_u64..).take(count) {
@@ -313,8 +321,8 @@ async fn controllers(count: usize, up: usize) -> Controllers {
         peers.insert(id, listener.local_addr().unwrap().to_string());
         listeners.push(listener);
     }
-    let peers = Arc::new(Peers(peers));
-    let mut all = Controllers {
+    let peers = Arc::new(StaticPeers(peers));
+    let mut all = TestControllers {
         dirs: Vec::new(),
         servers: Vec::new(),
         stores: Vec::new(),
@@ -331,7 +339,7 @@ async fn controllers(count: usize, up: usize) -> Controllers {
     all
 }
 
-async fn holders(controllers: &Controllers, digest: Digest) -> usize {
+async fn holders(controllers: &TestControllers, digest: Digest) -> usize {
     let mut count = 0;
     for store in &controllers.stores {
         count += usize::from(store.local().exists(digest).await.unwrap());
@@ -393,7 +401,7 @@ async fn a_missing_or_corrupted_copy_is_repaired_from_a_peer() {
 async fn a_controller_hands_out_what_the_shared_store_has() {
     let dir = tempfile::tempdir().unwrap();
     let local = LocalBlobs::open(dir.path()).unwrap();
-    let shared = ObjectBlobs::over(Arc::new(InMemory::new()), "blobs");
+    let shared = ObjectBlobs::from_object_store(Arc::new(InMemory::new()), "blobs");
     let bytes = content(1_000_000);
     let digest = Digest::of(&bytes);
     shared.put(digest, bytes.clone()).await.unwrap();

@@ -18,7 +18,7 @@ use hearth_controller::raft::{
     ProposeError, RestoreError, SwapState,
 };
 use raft_support::journal::{Journal, TIMEOUT, until};
-use raft_support::{Cluster, insist, started};
+use raft_support::{Cluster, propose_until_applied, started};
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::Server;
@@ -46,7 +46,7 @@ async fn commands_reach_every_node_from_any_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commands_at_the_limit_pass_and_larger_ones_are_refused() {
+async fn commands_at_the_limit_pass_and_larger_ones_are_rejected() {
     let cluster = Cluster::start(3).await;
     for (_, node) in cluster.nodes() {
         node.propose(vec![b'x'; MAX_COMMAND_BYTES]).await.unwrap();
@@ -66,12 +66,12 @@ async fn another_node_leads_within_two_seconds_after_the_leader_died() {
         let round = times.len();
         assert!(round < 9, "{times:?}");
         let (leader, node) = cluster.leader().await;
-        insist(&node, &format!("before-{round}")).await;
+        propose_until_applied(&node, &format!("before-{round}")).await;
         drop(node);
         cluster.kill(leader).await;
         let clock = started();
         let survivor = cluster.any();
-        insist(survivor, &format!("after-{round}")).await;
+        propose_until_applied(survivor, &format!("after-{round}")).await;
         times.push(clock.elapsed());
         cluster.restart(leader).await;
         let returned = cluster.node(leader).clone();
@@ -142,7 +142,7 @@ async fn a_leader_without_a_majority_soon_takes_nothing_and_says_so() {
 async fn a_restart_of_all_keeps_everything_and_initialize_is_idempotent() {
     let mut cluster = Cluster::start(3).await;
     for i in 0..20 {
-        insist(cluster.any(), &format!("{i}")).await;
+        propose_until_applied(cluster.any(), &format!("{i}")).await;
     }
     for id in 1..=3 {
         cluster.kill(id).await;
@@ -167,8 +167,8 @@ async fn nodes_join_and_leave() {
     let address = cluster.spawn(4).await;
     let (leader, node) = cluster.leader().await;
     let follower = cluster.nodes().find(|(id, _)| **id != leader && **id != 4);
-    let refused = follower.unwrap().1.add_learner(4, &address).await;
-    assert!(matches!(refused, Err(MembershipError::NotLeader { .. })));
+    let rejected = follower.unwrap().1.add_learner(4, &address).await;
+    assert!(matches!(rejected, Err(MembershipError::NotLeader { .. })));
 
     assert_eq!(cluster.node(4).member_status(), MemberStatus::Unknown);
     // The second time nothing is left to do.
@@ -211,7 +211,7 @@ async fn a_node_that_was_away_too_long_gets_a_snapshot() {
     let node = cluster.node(leader).clone();
     // The commands are large enough that the snapshot travels in several chunks.
     for i in 0..200 {
-        insist(&node, &format!("{i}-{}", "x".repeat(4_000))).await;
+        propose_until_applied(&node, &format!("{i}-{}", "x".repeat(4_000))).await;
     }
     until("the log is purged", || node.purged_index() > 50).await;
     cluster.restart(away).await;
@@ -317,13 +317,13 @@ async fn a_leader_that_stops_in_order_hands_over_first() {
         .await
         .unwrap()
         .unwrap();
-    insist(successor, "after").await;
+    propose_until_applied(successor, "after").await;
     println!("stop and next command took {:?}", clock.elapsed());
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn peers_of_another_cluster_are_refused() {
+async fn peers_of_another_cluster_are_rejected() {
     let cluster = Cluster::start(3).await;
     let dir = tempfile::tempdir().unwrap();
     let options = Options::new(9, "other", dir.path(), cluster.members());
@@ -335,7 +335,7 @@ async fn peers_of_another_cluster_are_refused() {
     assert!(matches!(error, MembershipError::Silent { .. }), "{error}");
     foreign.propose("hello").await.unwrap_err();
     // A busy machine may hold an election at any time, so the term says nothing about that node.
-    insist(cluster.any(), "ours").await;
+    propose_until_applied(cluster.any(), "ours").await;
     let kept = cluster.any().read(Journal::commands);
     assert!(!kept.contains(&"hello".to_owned()), "{kept:?}");
     assert_eq!(foreign.read(Journal::len), 0);
@@ -362,7 +362,7 @@ async fn a_node_that_lost_its_disk_takes_no_part_and_says_what_to_do() {
     assert!(reason.contains("hearth controllers remove"), "{reason}");
     assert_eq!(cluster.node(lost).read(Journal::len), 0);
     // The others continue.
-    insist(&node, "after").await;
+    propose_until_applied(&node, "after").await;
     assert!(node.watch_fatal().borrow().is_none());
     // One of three nodes has its log, and one has none: no node can be elected.
     drop(node);
@@ -374,7 +374,7 @@ async fn a_node_that_lost_its_disk_takes_no_part_and_says_what_to_do() {
     cluster.restart(leader).await;
     cluster.kill(lost).await;
     let address = cluster.spawn(4).await;
-    insist(&alone, "back").await;
+    propose_until_applied(&alone, "back").await;
     let (_, node) = cluster.leader().await;
     node.remove(lost).await.unwrap();
     node.add_learner(4, &address).await.unwrap();
@@ -387,9 +387,9 @@ async fn a_node_that_lost_its_disk_takes_no_part_and_says_what_to_do() {
 }
 
 #[derive(Debug)]
-struct Broken;
+struct PanickingMachine;
 
-impl Machine for Broken {
+impl Machine for PanickingMachine {
     fn apply(&mut self, _index: u64, _command: &[u8]) -> Vec<u8> {
         panic!("a machine must not panic; this one does")
     }
@@ -408,7 +408,7 @@ async fn a_panic_in_the_machine_is_fatal() {
     let dir = tempfile::tempdir().unwrap();
     let members = BTreeMap::from([(1, "127.0.0.1:1".to_owned())]);
     let options = Options::new(1, "broken", dir.path(), members.clone());
-    let node = Consensus::start(options, Broken).await.unwrap();
+    let node = Consensus::start(options, PanickingMachine).await.unwrap();
     node.initialize(&members).await.unwrap();
     let mut fatal = node.watch_fatal();
     node.propose("boom").await.unwrap_err();
@@ -419,9 +419,9 @@ async fn a_panic_in_the_machine_is_fatal() {
 
 /// The journal of a release that reads one level of commands more.
 #[derive(Debug, Default)]
-struct Later(Journal);
+struct NewerJournal(Journal);
 
-impl Machine for Later {
+impl Machine for NewerJournal {
     const LEVEL: u32 = 1;
 
     fn proven_level(&self) -> u32 {
@@ -457,7 +457,7 @@ async fn reachable<M: Machine>(id: u64, dir: &Path, machine: M) -> (Consensus<M>
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_level_is_that_of_the_earliest_release_among_the_members() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
-    let (later, address) = reachable(1, dirs[0].path(), Later::default()).await;
+    let (later, address) = reachable(1, dirs[0].path(), NewerJournal::default()).await;
     let (earlier, other) = reachable(2, dirs[1].path(), Journal::default()).await;
     let members = BTreeMap::from([(1, address)]);
     later.initialize(&members).await.unwrap();
@@ -470,8 +470,8 @@ async fn the_level_is_that_of_the_earliest_release_among_the_members() {
     until("its own level again", || later.level() == 1).await;
 
     later.propose("new").await.unwrap();
-    let refused = later.add_learner(2, &other).await.unwrap_err().to_string();
-    assert!(refused.contains("upgrade it first"), "{refused}");
+    let rejected = later.add_learner(2, &other).await.unwrap_err().to_string();
+    assert!(rejected.contains("upgrade it first"), "{rejected}");
     earlier.shutdown().await;
     later.shutdown().await;
 }

@@ -112,7 +112,7 @@ async fn acknowledged_commands_survive_kill_9() {
 
 /// A directory of another node or cluster is rejected before anything is written to it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn data_of_another_cluster_is_refused() {
+async fn data_of_another_cluster_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     start(dir.path()).await.shutdown().await;
     let mut other = options(dir.path());

@@ -4,18 +4,18 @@
 use std::sync::{Arc, Weak};
 
 use hearth_core::ids::MonotonicMs;
-use hearth_kit::Parts;
-use hearth_lambda::Lambda;
-use hearth_node::Seams;
+use hearth_kit::NodeComponents;
+use hearth_lambda::LambdaComponents;
+use hearth_node::NodeEnv;
 use hearth_node::shutdown::Shutdown;
-use hearth_routing::{Budget, Controllers, Drain, Functions};
+use hearth_routing::{Budget, ControllerClient, DrainHandle, FunctionContext};
 
 use crate::auth::Authenticator;
 use crate::http::authorization_cache::AuthorizationCache;
 use crate::http::metrics::Metrics;
 use crate::iam::Iam;
 use crate::options::Options;
-use crate::services::Services;
+use crate::services::ServiceRegistry;
 
 /// The shared components of a gateway.
 #[derive(Debug)]
@@ -23,19 +23,19 @@ pub(crate) struct App {
     /// This app, for handlers that borrow it and need the platform of the kit.
     pub(crate) me: Weak<Self>,
     pub(crate) options: Options,
-    pub(crate) seams: Seams,
+    pub(crate) seams: NodeEnv,
     /// The owner of the tasks that outlive a request.
     pub(crate) tasks: Shutdown,
     pub(crate) admission: Admission,
     pub(crate) auth: Authenticator,
     pub(crate) iam: Arc<Iam>,
     /// The services on the kit (`services/`).
-    pub(crate) services: Services,
+    pub(crate) services: ServiceRegistry,
     /// The components that only one service uses.
-    pub(crate) parts: Parts,
-    pub(crate) lambda: Arc<Lambda>,
-    pub(crate) functions: Functions,
-    pub(crate) controllers: Arc<Controllers>,
+    pub(crate) parts: NodeComponents,
+    pub(crate) lambda: Arc<LambdaComponents>,
+    pub(crate) functions: FunctionContext,
+    pub(crate) controllers: Arc<ControllerClient>,
 }
 
 impl App {
@@ -53,7 +53,7 @@ impl App {
 /// The limits that requests share, and the counts of requests.
 #[derive(Debug)]
 pub(crate) struct Admission {
-    pub(crate) drain: Drain,
+    pub(crate) drain: DrainHandle,
     pub(crate) metrics: Metrics,
     /// The requests in flight.
     pub(crate) requests: Arc<Budget>,
@@ -68,7 +68,7 @@ pub(crate) struct Admission {
 }
 
 impl Admission {
-    pub(crate) fn new(options: &Options, drain: Drain, metrics: Metrics) -> Self {
+    pub(crate) fn new(options: &Options, drain: DrainHandle, metrics: Metrics) -> Self {
         let body_memory = Budget::new(options.max_body_memory.as_usize());
         Self {
             drain,

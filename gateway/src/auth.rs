@@ -14,7 +14,9 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hearth_aws_protocol::ApiError;
-use hearth_aws_protocol::sigv4::{self, Pending, Scope, SecretKey, StreamedBody, Verifier};
+use hearth_aws_protocol::sigv4::{
+    self, PendingVerification, Scope, SecretKey, StreamedBody, Verifier,
+};
 use hearth_core::ids::AccountId;
 use hearth_node::config::Secret;
 use hearth_node::credentials::Session;
@@ -55,7 +57,7 @@ impl std::fmt::Debug for BasicCredentials {
 }
 
 /// The result of looking up an access key.
-enum Found {
+enum AccessKeyLookup {
     Nobody,
     /// The key is not known here, but this gateway does not know all keys yet.
     Unknown,
@@ -67,13 +69,13 @@ enum Found {
 /// A caller whose request body has not been verified yet.
 #[derive(Debug)]
 #[must_use = "a caller is one when the body was checked"]
-pub(crate) struct Claimed {
+pub(crate) struct UnverifiedCaller {
     caller: Caller,
     access_key_id: String,
-    pending: Option<Pending>,
+    pending: Option<PendingVerification>,
 }
 
-impl Claimed {
+impl UnverifiedCaller {
     /// Returns the access key that the request names. It is empty where no key is needed.
     pub(crate) fn access_key_id(&self) -> &str {
         &self.access_key_id
@@ -157,7 +159,7 @@ impl Authenticator {
         service: &str,
         parts: &Parts,
         unix_ms: u64,
-    ) -> Result<Claimed, ApiError> {
+    ) -> Result<UnverifiedCaller, ApiError> {
         let claimed = self.identify(service, parts, unix_ms)?;
         if claimed.caller.account.is_platform() {
             return Err(ApiError::access_denied(
@@ -167,17 +169,22 @@ impl Authenticator {
         Ok(claimed)
     }
 
-    fn identify(&self, service: &str, parts: &Parts, unix_ms: u64) -> Result<Claimed, ApiError> {
+    fn identify(
+        &self,
+        service: &str,
+        parts: &Parts,
+        unix_ms: u64,
+    ) -> Result<UnverifiedCaller, ApiError> {
         if self.mode == Auth::Any {
             // Without this check, browsers would give every web site that a developer visits all
             // rights of the developer.
-            if !parts.headers.get_all(ORIGIN).iter().all(is_of_this_machine) {
+            if !parts.headers.get_all(ORIGIN).iter().all(is_local_origin) {
                 return Err(ApiError::access_denied(
                     "Where signatures are not checked, only pages of this machine may call.",
                 ));
             }
             let access_key_id = named_key(parts);
-            return Ok(Claimed {
+            return Ok(UnverifiedCaller {
                 caller: self.unchecked(service, access_key_id, parts),
                 access_key_id: access_key_id.to_owned(),
                 pending: None,
@@ -186,7 +193,7 @@ impl Authenticator {
         let nanos = i128::from(unix_ms) * 1_000_000;
         let now =
             OffsetDateTime::from_unix_timestamp_nanos(nanos).unwrap_or(OffsetDateTime::UNIX_EPOCH);
-        let (mut found, mut access_key_id) = (Found::Nobody, String::new());
+        let (mut found, mut access_key_id) = (AccessKeyLookup::Nobody, String::new());
         let lookup = |key: &str, token: Option<&str>| {
             key.clone_into(&mut access_key_id);
             let secret;
@@ -198,61 +205,68 @@ impl Authenticator {
         })?;
         let pending = verifier.begin(parts, lookup, now);
         let pending = pending.map_err(|error| match found {
-            Found::Expired => ApiError::new(
+            AccessKeyLookup::Expired => ApiError::new(
                 codes::EXPIRED_TOKEN,
                 "The security token included in the request is expired",
             ),
             // SDKs retry the request after this error. They do not retry it after "the token is
             // invalid".
-            Found::Unknown => {
+            AccessKeyLookup::Unknown => {
                 let text = "Not all access keys and roles are known here yet. Try again.";
                 ApiError::service_unavailable(text).with_retry_after(1)
             }
-            Found::Nobody | Found::Caller(_) => error,
+            AccessKeyLookup::Nobody | AccessKeyLookup::Caller(_) => error,
         })?;
         if service == "s3" {
             unsigned::reject(parts)?;
         }
         match found {
-            Found::Caller(caller) => Ok(Claimed {
+            AccessKeyLookup::Caller(caller) => Ok(UnverifiedCaller {
                 caller,
                 access_key_id,
                 pending: Some(pending),
             }),
-            Found::Nobody | Found::Unknown | Found::Expired => Err(ApiError::new(
-                codes::UNRECOGNIZED_CLIENT,
-                "The security token included in the request is invalid.",
-            )),
+            AccessKeyLookup::Nobody | AccessKeyLookup::Unknown | AccessKeyLookup::Expired => {
+                Err(ApiError::new(
+                    codes::UNRECOGNIZED_CLIENT,
+                    "The security token included in the request is invalid.",
+                ))
+            }
         }
     }
 
     /// Returns the caller with these credentials, and the secret.
-    fn find(&self, key: &str, token: Option<&str>, unix_ms: u64) -> (Found, Option<String>) {
+    fn find(
+        &self,
+        key: &str,
+        token: Option<&str>,
+        unix_ms: u64,
+    ) -> (AccessKeyLookup, Option<String>) {
         let (directory, vault) = (&self.iam.directory, &self.iam.vaults.keys);
         if let Some(token) = token {
             let Some(session) = Session::open(key, token, &self.iam.vaults.sessions) else {
-                return (Found::Nobody, None);
+                return (AccessKeyLookup::Nobody, None);
             };
             if session.expires_ms <= unix_ms {
-                return (Found::Expired, None);
+                return (AccessKeyLookup::Expired, None);
             }
             let secret = session.secret().to_owned();
             return match session::caller(&session, directory) {
-                Some(caller) => (Found::Caller(caller), Some(secret)),
+                Some(caller) => (AccessKeyLookup::Caller(caller), Some(secret)),
                 None => (self.missing(), None),
             };
         }
         let is_root = key.as_bytes().ct_eq(self.access_key_id.as_bytes());
         if bool::from(is_root) {
             let caller = Caller::root(self.root.clone());
-            return (Found::Caller(caller), Some(self.secret.0.clone()));
+            return (AccessKeyLookup::Caller(caller), Some(self.secret.0.clone()));
         }
         let Some((account, user, sealed)) = directory.user_of(key) else {
             return (self.missing(), None);
         };
         let secret = vault.open(&access_key_purpose(&account, key), &sealed);
         let Some(secret) = secret.and_then(|bytes| String::from_utf8(bytes).ok()) else {
-            return (Found::Nobody, None);
+            return (AccessKeyLookup::Nobody, None);
         };
         let caller = Caller {
             account,
@@ -264,15 +278,15 @@ impl Authenticator {
             source: None,
             issued_ms: None,
         };
-        (Found::Caller(caller), Some(secret))
+        (AccessKeyLookup::Caller(caller), Some(secret))
     }
 
     /// Returns the result for a caller that is not in the directory.
-    fn missing(&self) -> Found {
+    fn missing(&self) -> AccessKeyLookup {
         if self.iam.directory.is_complete() {
-            Found::Nobody
+            AccessKeyLookup::Nobody
         } else {
-            Found::Unknown
+            AccessKeyLookup::Unknown
         }
     }
 
@@ -316,7 +330,7 @@ impl Authenticator {
 
 /// Whether a page with this origin was served from this machine: from `localhost`, a subdomain of
 /// it, or a loopback address.
-fn is_of_this_machine(origin: &HeaderValue) -> bool {
+fn is_local_origin(origin: &HeaderValue) -> bool {
     let origin = Uri::try_from(origin.as_bytes()).unwrap_or_default();
     let host = origin.host().unwrap_or_default();
     let address = host.trim_start_matches('[').trim_end_matches(']');
@@ -346,8 +360,8 @@ mod tests {
     use hearth_core::iam::IamEntity;
     use hearth_iam::Vaults;
     use hearth_kit::{Directory, Mirror, Update, WatchedKind};
-    use hearth_node::Seams;
-    use hearth_node::credentials::{Vault, Whose};
+    use hearth_node::NodeEnv;
+    use hearth_node::credentials::{SessionOwner, Vault};
 
     pub(super) fn authenticator(auth: Auth) -> Authenticator {
         with_mirror(auth).0
@@ -367,7 +381,7 @@ mod tests {
             vaults: Arc::new(Vaults {
                 keys: Vault::new(["k"], "c"),
                 sessions: Vault::new(["k"], "c"),
-                seams: Seams::system(),
+                seams: NodeEnv::system(),
             }),
             discovery: Default::default(),
         });
@@ -386,7 +400,7 @@ mod tests {
 
     #[test]
     fn access_keys_of_users_open_in_a_cluster_with_another_id() {
-        let seams = Seams::system();
+        let seams = NodeEnv::system();
         let vaults = |cluster_id: &str| {
             let options = Options {
                 cluster_id: cluster_id.into(),
@@ -396,10 +410,10 @@ mod tests {
             crate::iam(&options, &seams, Arc::new(Mirror::new([]))).0
         };
         let (old, restored) = (vaults("old"), vaults("restored"));
-        let sealed = old.vaults.keys.seal("p", b"key", &seams.random).unwrap();
+        let sealed = old.vaults.keys.encrypt("p", b"key", &seams.random).unwrap();
         assert_eq!(restored.vaults.keys.open("p", &sealed).unwrap(), b"key");
         let with_id = Vault::new(["hush"], "old");
-        let sealed = with_id.seal("p", b"key", &seams.random).unwrap();
+        let sealed = with_id.encrypt("p", b"key", &seams.random).unwrap();
         assert_eq!(old.vaults.keys.open("p", &sealed).unwrap(), b"key");
     }
 
@@ -424,30 +438,30 @@ mod tests {
     #[test]
     fn any_takes_a_session_of_this_cluster_for_its_account() {
         let auth = authenticator(Auth::Any);
-        let whose = ("123456789012".to_owned(), Whose::Root);
-        let random = Seams::system().random;
+        let whose = ("123456789012".to_owned(), SessionOwner::Root);
+        let random = NodeEnv::system().random;
         let issued = Session::issue(whose, (1, 2), &auth.iam.vaults.sessions, &random).unwrap();
         let key = &issued.access_key_id;
-        let mut asked = parts(&format!("AWS4-HMAC-SHA256 Credential={key}/2030/x"));
-        let account = |asked: &Parts| {
-            let claimed = auth.begin("lambda", asked, 0).unwrap();
+        let mut request = parts(&format!("AWS4-HMAC-SHA256 Credential={key}/2030/x"));
+        let account = |request: &Parts| {
+            let claimed = auth.begin("lambda", request, 0).unwrap();
             claimed.finish(b"").unwrap().account.to_string()
         };
-        assert_eq!(account(&asked), "000000000000");
+        assert_eq!(account(&request), "000000000000");
         let token = issued.token.parse().unwrap();
-        asked.headers.insert("x-amz-security-token", token);
-        assert_eq!(account(&asked), "123456789012");
+        request.headers.insert("x-amz-security-token", token);
+        assert_eq!(account(&request), "123456789012");
     }
 
     #[test]
     fn any_lets_no_pages_of_other_machines_call() {
         let auth = authenticator(Auth::Any);
         let is_taken = |origin: &'static str| {
-            let mut asked = parts("nothing");
-            asked
+            let mut request = parts("nothing");
+            request
                 .headers
                 .insert(ORIGIN, HeaderValue::from_static(origin));
-            auth.begin("lambda", &asked, 0).is_ok()
+            auth.begin("lambda", &request, 0).is_ok()
         };
         for own in [
             "http://localhost:3000",
@@ -472,14 +486,14 @@ mod tests {
     #[test]
     fn an_access_key_is_invalid_only_once_all_users_are_known() {
         let (auth, mirror) = with_mirror(Auth::Sigv4);
-        let mut asked = parts(
+        let mut request = parts(
             "AWS4-HMAC-SHA256 Credential=AKIAU/20300102/us-east-1/lambda/aws4_request, SignedHeaders=host, Signature=0",
         );
         let date = "20300102T000000Z".parse().unwrap();
-        asked.headers.insert("x-amz-date", date);
+        request.headers.insert("x-amz-date", date);
         let status = || {
-            let refused = auth.begin("lambda", &asked, 1_893_542_400_000);
-            refused.unwrap_err().status().as_u16()
+            let rejected = auth.begin("lambda", &request, 1_893_542_400_000);
+            rejected.unwrap_err().status().as_u16()
         };
         assert_eq!(status(), 503);
         mirror.apply(Update {

@@ -14,7 +14,7 @@ use hearth_aws_protocol::{ApiError, ErrorCode, codes};
 use hearth_core::policy::Policy;
 use hearth_kit::Context;
 use hearth_lambda::errors::too_busy;
-use hearth_s3events::{Followed, FormUpload, configure, is_configuration};
+use hearth_s3events::{FormUpload, TrackedRequest, configure, is_configuration};
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, TRANSFER_ENCODING};
 use http::request::Parts;
 use http::{Method, Request, Response};
@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 use tracing::error;
 
 use crate::app::App;
-use crate::outside::s3::{Address, Document, encoded_key};
+use crate::outside::s3::{PermissionDocument, S3Target, encoded_key};
 use crate::outside::xml::{Element, malformed};
 use crate::outside::{self, PolicyWork, keys, lookup, public_access};
 
@@ -40,14 +40,14 @@ const CONTENT_MD5: &str = "content-md5";
 
 /// The target bucket and key of a request whose head is canonical and authorized.
 #[derive(Debug)]
-pub(crate) struct AuthorizedAddress(Address);
+pub(crate) struct AuthorizedAddress(S3Target);
 
 /// Rewrites the head of a request to its canonical form, and authorizes it. If the permissions
 /// depend on the body, [`send`] checks them.
 pub(crate) async fn authorize(
     app: &App,
     cx: &Context,
-    mut address: Address,
+    mut address: S3Target,
     head: &mut Parts,
 ) -> Result<AuthorizedAddress, ApiError> {
     address.canonicalize(head)?;
@@ -55,7 +55,7 @@ pub(crate) async fn authorize(
         Some(_) => address
             .validate_operation(&head.method)
             .map(|()| Vec::new()),
-        None => address.needed(head),
+        None => address.required_permissions(head),
     };
     outside::authorize(app, cx, outside::unless_owner(app, cx, needed)?).await?;
     Ok(AuthorizedAddress(address))
@@ -71,21 +71,24 @@ pub(crate) async fn send(
 ) -> Result<Response<Body>, ApiError> {
     let (mut head, mut body) = request.into_parts();
     let is_write = matches!(head.method, Method::PUT | Method::DELETE);
-    let _change = (is_write && address.key.is_empty()).then(|| lookup::Change(app));
+    let _change = (is_write && address.key.is_empty()).then(|| lookup::CacheInvalidationGuard(app));
     if head.method == Method::PUT && address.key.is_empty() && address.parameter("policy").is_some()
     {
-        let (text, bucket) = (sent(app, &head.headers, body).await?, &address.bucket);
+        let (text, bucket) = (
+            read_request_document(app, &head.headers, body).await?,
+            &address.bucket,
+        );
         let arn = format!("arn:aws:s3:::{bucket}");
         // `Followed` rejects a malformed policy.
-        if let Ok(policy) = Policy::of_bucket(&String::from_utf8_lossy(&text), &arn) {
+        if let Ok(policy) = Policy::parse_bucket(&String::from_utf8_lossy(&text), &arn) {
             public_access::check(app, bucket, &policy, public_access::BLOCK_POLICY).await?;
         }
         body = Body::from(text);
     }
     let document = address.document(&head.method);
     if let Some(kind) = document.filter(|_| outside::has_conditions(app, cx)) {
-        let document = Element::parse(&sent(app, &head.headers, body).await?)?;
-        if kind == Document::Deletions {
+        let document = Element::parse(&read_request_document(app, &head.headers, body).await?)?;
+        if kind == PermissionDocument::Deletions {
             return Box::pin(delete_objects(app, cx, address, head, document)).await;
         }
         outside::authorize(app, cx, address.needed_for_tags(&head, &document)?).await?;
@@ -139,7 +142,7 @@ impl ObjectRequest<'_> {
     /// Checks that the caller may send the request.
     pub(crate) async fn authorize(&self, app: &App, cx: &Context) -> Result<(), ApiError> {
         let (mut head, _) = self.with_body(Bytes::new())?.into_parts();
-        authorize(app, cx, Address::of(&head, "", &[])?, &mut head)
+        authorize(app, cx, S3Target::from_request(&head, "", &[])?, &mut head)
             .await
             .map(drop)
     }
@@ -152,7 +155,13 @@ impl ObjectRequest<'_> {
         body: Bytes,
     ) -> Result<Response<Body>, ApiError> {
         let (mut head, body) = self.with_body(body)?.into_parts();
-        let address = Box::pin(authorize(app, cx, Address::of(&head, "", &[])?, &mut head)).await?;
+        let address = Box::pin(authorize(
+            app,
+            cx,
+            S3Target::from_request(&head, "", &[])?,
+            &mut head,
+        ))
+        .await?;
         Box::pin(send(app, cx, &address, Request::from_parts(head, body))).await
     }
 }
@@ -162,11 +171,11 @@ impl ObjectRequest<'_> {
 async fn delete_objects(
     app: &Arc<App>,
     cx: &Context,
-    address: &Address,
+    address: &S3Target,
     mut head: Parts,
     mut list: Element,
 ) -> Result<Response<Body>, ApiError> {
-    list.only(&["Object", "Quiet"])?;
+    list.check_child_names(&["Object", "Quiet"])?;
     let quiet = list
         .member("Quiet")?
         .map(|text| Element::leaf("Quiet", text));
@@ -207,7 +216,7 @@ async fn delete_objects(
         return Ok(response);
     }
     let (mut head, body) = response.into_parts();
-    let mut result = Element::parse(&whole(body).await?)?;
+    let mut result = Element::parse(&read_document(body).await?)?;
     result.children.extend(errors);
     head.headers.remove(CONTENT_LENGTH);
     Ok(Response::from_parts(head, Body::from(result.document())))
@@ -237,7 +246,7 @@ fn rewritten(headers: &mut HeaderMap, document: &Element) -> Body {
 async fn with_events(
     app: &Arc<App>,
     cx: &Context,
-    Address { bucket, key, .. }: &Address,
+    S3Target { bucket, key, .. }: &S3Target,
     head: Parts,
     body: Body,
 ) -> Result<Response<Body>, ApiError> {
@@ -248,25 +257,25 @@ async fn with_events(
         cx = Cow::Owned(cx.in_account(app.auth.root()));
     }
     if is_configuration(&head, key) {
-        let body = sent(app, &head.headers, body).await?;
-        let answer = Box::pin(configure(&cx, &head, bucket, &body)).await;
-        return Ok(answer.map(Body::from));
+        let body = read_request_document(app, &head.headers, body).await?;
+        let response = Box::pin(configure(&cx, &head, bucket, &body)).await;
+        return Ok(response.map(Body::from));
     }
-    let Some(followed) = Followed::of(&cx, &head, bucket, key).await? else {
+    let Some(followed) = TrackedRequest::from_request(&cx, &head, bucket, key).await? else {
         return pass(app, Request::from_parts(head, body)).await;
     };
     // The server may execute the request even if the client has disconnected. The events are still
     // delivered in that case.
-    let (sender, answer) = oneshot::channel();
+    let (sender, response) = oneshot::channel();
     let (own, cx) = (Arc::clone(app), cx.into_owned());
     app.tasks.spawn("events of a bucket", async move {
         let following = AssertUnwindSafe(follow(&own, &cx, followed, head, body));
         match following.catch_unwind().await {
-            Ok(answer) => drop(sender.send(answer)),
+            Ok(response) => drop(sender.send(response)),
             Err(_) => error!("a request with events panicked"),
         }
     });
-    answer.await.unwrap_or_else(|_| {
+    response.await.unwrap_or_else(|_| {
         let text = "The request ended without an answer.";
         Err(ApiError::internal_failure(text))
     })
@@ -275,12 +284,12 @@ async fn with_events(
 async fn follow(
     app: &Arc<App>,
     cx: &Context,
-    mut followed: Followed,
+    mut followed: TrackedRequest,
     mut head: Parts,
     mut body: Body,
 ) -> Result<Response<Body>, ApiError> {
     if followed.takes_body() {
-        let sent = sent(app, &head.headers, body).await?;
+        let sent = read_request_document(app, &head.headers, body).await?;
         let sent = followed.before(cx, &mut head, sent).await?;
         if let Ok(value) = HeaderValue::from_str(&hex::encode(digest(&sent))) {
             head.headers.insert(CONTENT_SHA256, value);
@@ -289,12 +298,12 @@ async fn follow(
     } else {
         followed.before(cx, &mut head, Bytes::new()).await?;
     }
-    let answer = pass(app, Request::from_parts(head, body)).await?;
-    let (head, body) = answer.into_parts();
+    let response = pass(app, Request::from_parts(head, body)).await?;
+    let (head, body) = response.into_parts();
     // The server has executed the request, so there must be room for its response.
     let _room = app.admission.body_memory.hold(length(&body));
-    let answer = Response::from_parts(head, whole(body).await?);
-    Ok(followed.after(cx, answer).await?.map(Body::from))
+    let response = Response::from_parts(head, read_document(body).await?);
+    Ok(followed.after(cx, response).await?.map(Body::from))
 }
 
 async fn pass(app: &App, request: Request<Body>) -> Result<Response<Body>, ApiError> {
@@ -309,10 +318,14 @@ fn length(body: &Body) -> usize {
 }
 
 /// Reads the document of a request, if there is room for it.
-async fn sent(app: &App, headers: &HeaderMap, body: Body) -> Result<Bytes, ApiError> {
+async fn read_request_document(
+    app: &App,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<Bytes, ApiError> {
     let room = app.admission.body_memory.take(length(&body));
     let _room = room.ok_or_else(too_busy)?;
-    let body = whole(body).await?;
+    let body = read_document(body).await?;
     check_digest(headers, &body)?;
     let declared = headers.get(CONTENT_MD5);
     if declared.is_some_and(|declared| *declared != STANDARD.encode(md5::compute(&body).0)) {
@@ -341,7 +354,7 @@ fn check_digest(headers: &HeaderMap, body: &[u8]) -> Result<(), ApiError> {
 }
 
 /// Reads a document from the server or from a client.
-pub(crate) async fn whole(body: Body) -> Result<Bytes, ApiError> {
+pub(crate) async fn read_document(body: Body) -> Result<Bytes, ApiError> {
     let read = Limited::new(body, DOCUMENT_MAX_BYTES).collect().await;
     let read = read.map_err(|error| {
         let text = format!("A document for S3 cannot be read: {error}");

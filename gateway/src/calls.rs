@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::sigv4::{CONTENT_SHA256, digest};
-use hearth_kit::{Call, Context, Failure};
+use hearth_kit::{CallError, Context, ServiceCall};
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Request, Response};
 use http_body_util::{BodyExt as _, Limited};
@@ -15,18 +15,19 @@ use crate::buckets;
 use crate::outside::{self, json, s3};
 
 /// The response size limit, in bytes. A CloudFormation template has up to 1 MB.
-const ANSWER_MAX_BYTES: usize = 32 << 20;
+const RESPONSE_MAX_BYTES: usize = 32 << 20;
 
 /// Calls an operation of an external service, with the permissions of the caller.
 pub(crate) async fn outside(
     app: &App,
     cx: &Context,
-    call: Call<'_>,
-) -> Result<Map<String, Value>, Failure> {
-    let known = outside::named(call.service).and_then(|(_, service)| json::protocol(service));
+    call: ServiceCall<'_>,
+) -> Result<Map<String, Value>, CallError> {
+    let known =
+        outside::service_by_name(call.service).and_then(|(_, service)| json::protocol(service));
     let Some((content_type, [prefix, ..])) = known else {
         let text = format!("Hearth does not have the service {}.", call.service);
-        return Err(Failure::new("NotImplemented", text, 501));
+        return Err(CallError::new("NotImplemented", text, 501));
     };
     let body = Bytes::from(Value::Object(call.input).to_string());
     let target = format!("{prefix}.{}", call.operation);
@@ -35,7 +36,7 @@ pub(crate) async fn outside(
         .header("x-amz-target", target)
         .body(body);
     let request =
-        request.map_err(|error| Failure::new("InternalFailure", error.to_string(), 500))?;
+        request.map_err(|error| CallError::new("InternalFailure", error.to_string(), 500))?;
     let response = send(app, cx, call.service, request).await?;
     let (status, body) = (response.status(), response.into_body());
     let members: Map<String, Value> = serde_json::from_slice(&body).unwrap_or_default();
@@ -49,7 +50,7 @@ pub(crate) async fn outside(
     // Older servers send the shape with its namespace.
     let code = text(["__type", "code"]);
     let code = code.rsplit('#').next().unwrap_or_default();
-    Err(Failure::new(
+    Err(CallError::new(
         code,
         text(["message", "Message"]),
         status.as_u16(),
@@ -62,28 +63,29 @@ pub(crate) async fn send(
     cx: &Context,
     service: &str,
     request: Request<Bytes>,
-) -> Result<Response<Bytes>, Failure> {
-    let Some((_, service)) = outside::named(service) else {
+) -> Result<Response<Bytes>, CallError> {
+    let Some((_, service)) = outside::service_by_name(service) else {
         let text = format!("Hearth does not have the service {service}.");
-        return Err(Failure::new("NotImplemented", text, 501));
+        return Err(CallError::new("NotImplemented", text, 501));
     };
     let (mut parts, body) = request.into_parts();
     let response = if service == Service::S3 {
         if let Ok(value) = HeaderValue::from_str(&hex::encode(digest(&body))) {
             parts.headers.insert(CONTENT_SHA256, value);
         }
-        let address = s3::Address::of(&parts, "", &[])?;
+        let address = s3::S3Target::from_request(&parts, "", &[])?;
         let address = Box::pin(buckets::authorize(app, cx, address, &mut parts)).await?;
         let app = app.me.upgrade();
         let app =
-            app.ok_or_else(|| Failure::new("ServiceUnavailable", "The gateway ends.", 503))?;
+            app.ok_or_else(|| CallError::new("ServiceUnavailable", "The gateway ends.", 503))?;
         let request = Request::from_parts(parts, Body::from(body));
         Box::pin(buckets::send(&app, cx, &address, request)).await?
     } else {
-        Box::pin(json::send(app, cx, service, (parts, body))).await?
+        Box::pin(json::send(app, cx, service, parts, body)).await?
     };
     let (parts, body) = response.into_parts();
-    let read = Limited::new(body, ANSWER_MAX_BYTES).collect().await;
-    let read = read.map_err(|error| Failure::new("ServiceUnavailable", error.to_string(), 503))?;
+    let read = Limited::new(body, RESPONSE_MAX_BYTES).collect().await;
+    let read =
+        read.map_err(|error| CallError::new("ServiceUnavailable", error.to_string(), 503))?;
     Ok(Response::from_parts(parts, read.to_bytes()))
 }

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use hearth_core::iam::{IamKey, role_named};
+use hearth_core::iam::{IamKey, role_key_from_arn};
 use hearth_core::ids::AccountId;
 use hearth_iam::Vaults;
-use hearth_kit::{Caller, Directory, Identity, Record};
+use hearth_kit::{Caller, Directory, DirectoryEntry, Identity};
 
 use crate::http::discovery::Discovery;
 
@@ -20,8 +20,8 @@ pub(crate) struct Iam {
 
 impl Iam {
     /// Returns the role with this ARN, if the account has it.
-    pub(crate) fn role(&self, account: &AccountId, arn: &str) -> Option<Arc<Record>> {
-        let (_, key) = role_named(arn).filter(|(owner, _)| owner == account)?;
+    pub(crate) fn role(&self, account: &AccountId, arn: &str) -> Option<Arc<DirectoryEntry>> {
+        let (_, key) = role_key_from_arn(arn).filter(|(owner, _)| owner == account)?;
         let found = self.directory.find(account, &key);
         found.filter(|record| record.entity.arn(account) == arn)
     }

@@ -37,19 +37,21 @@ use hearth_aws_client::Services;
 use hearth_ce::Billing;
 use hearth_core::ids::{AccountId, NodeId};
 use hearth_iam::Vaults;
-use hearth_kit::{ClusterNames, Directory, Mirror, Parts};
-use hearth_lambda::links::Links;
-use hearth_lambda::{Code, CodeOptions, Lambda};
+use hearth_kit::{ClusterNames, Directory, Mirror, NodeComponents};
+use hearth_lambda::links::CodeUrlSigner;
+use hearth_lambda::{CodeOptions, CodeTransfers, LambdaComponents};
 use hearth_logs::LogReaders;
-use hearth_node::Seams;
-use hearth_node::admin::Admin;
+use hearth_node::NodeEnv;
+use hearth_node::admin::AdminServer;
 use hearth_node::credentials::{self, Vault};
 use hearth_node::grpc::ClusterIdentity;
 use hearth_node::health::Health;
 use hearth_node::listen::ListenError;
 use hearth_node::shutdown::Shutdown;
 use hearth_node::tls::{NodeRole, Tls, TlsError};
-use hearth_routing::{Blobs, Dialer, Drain, Events, Feeding, Routing, Setup, TokenIssuer};
+use hearth_routing::{
+    BlobClient, Dialer, DrainHandle, EventRunner, EventsConfig, Routing, RoutingConfig, TokenIssuer,
+};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -110,7 +112,7 @@ pub struct Gateway {
     pub addr: SocketAddr,
     /// The address of the admin port.
     pub admin_addr: SocketAddr,
-    drain: Drain,
+    drain: DrainHandle,
     grace: Duration,
     /// The token that is cancelled first, because streams to workers must outlive the running work.
     serving: CancellationToken,
@@ -132,7 +134,7 @@ impl Gateway {
     /// Drains the gateway, then accepts no more connections and requests. Requests in flight may
     /// finish, up to the limits of the options.
     pub async fn shutdown(self) {
-        self.drain.end(self.grace).await;
+        self.drain.drain_for_shutdown(self.grace).await;
         self.serving.cancel();
         // Connections close themselves at the limit. Work without a client finishes sooner.
         let limit = self.limit + SHUTDOWN_SLACK;
@@ -148,7 +150,7 @@ impl Gateway {
 
 /// Starts a gateway. Its ports are open when this returns. The gateway is ready (`/readyz`) when it
 /// has the catalog and a worker.
-pub async fn start(options: Options, seams: Seams) -> Result<Gateway, StartError> {
+pub async fn start(options: Options, seams: NodeEnv) -> Result<Gateway, StartError> {
     options.validate().map_err(StartError::Options)?;
     if options.auth == Auth::Any {
         warn!(
@@ -156,7 +158,7 @@ pub async fn start(options: Options, seams: Seams) -> Result<Gateway, StartError
             options.listen
         );
     }
-    let tls = open_tls(&options, &seams)?;
+    let tls = init_tls(&options, &seams)?;
     let listener = seams.net.listen(options.listen).await;
     let listener = listener.map_err(StartError::Listen)?;
     let admin = seams.net.listen(options.admin_listen).await;
@@ -179,22 +181,22 @@ pub async fn start(options: Options, seams: Seams) -> Result<Gateway, StartError
     let (app, routing) = assemble(&options, node)?;
     let grpc = grpc::routes(&app, &shutdown).await;
     let grpc = grpc.map_err(|error| StartError::Grpc(Box::new(error)))?;
-    Admin {
+    AdminServer {
         health: health.clone(),
         metrics: node_metrics,
     }
     .spawn(admin, &shutdown);
     let advertised = Some(options.advertise.clone()).filter(|address| !address.is_empty());
     let address = advertised.unwrap_or_else(|| addr.to_string());
-    web::Web::of(&app).set_address(address.clone(), [addr, admin_addr]);
+    web::OutboundClient::from_app(&app).set_address(address.clone(), [addr, admin_addr]);
     routing.follow(address, &health, &shutdown);
     support::connect(&app);
-    services::begin(&app, &shutdown);
+    services::start_background_work(&app, &shutdown);
     let (limit, grace) = (options.shutdown_timeout.0, options.drain_grace.0);
     let drain = routing.drain;
     let (serving, served) = (CancellationToken::new(), CancellationToken::new());
     let worked = app.lambda.events.run(&serving, &shutdown);
-    let ending = services::end(Arc::clone(&app));
+    let ending = services::flush_usage(Arc::clone(&app));
     let server = http::server::run(app, grpc, listener, serving.clone());
     let done = served.clone().drop_guard();
     shutdown.spawn("http", async move {
@@ -217,7 +219,7 @@ pub async fn start(options: Options, seams: Seams) -> Result<Gateway, StartError
 }
 
 /// Sets up TLS to the other nodes. Connections with clients do not change.
-fn open_tls(options: &Options, seams: &Seams) -> Result<Tls, StartError> {
+fn init_tls(options: &Options, seams: &NodeEnv) -> Result<Tls, StartError> {
     let me = (
         options.cluster_id.as_str(),
         NodeRole::Gateway,
@@ -229,7 +231,7 @@ fn open_tls(options: &Options, seams: &Seams) -> Result<Tls, StartError> {
 /// The components of this node that its crates share.
 #[derive(Debug)]
 struct Node<'a> {
-    seams: &'a Seams,
+    seams: &'a NodeEnv,
     tls: &'a Tls,
     health: &'a Health,
     shutdown: &'a Shutdown,
@@ -237,7 +239,7 @@ struct Node<'a> {
 }
 
 /// Returns the names that no account may have.
-fn own_names(options: &Options) -> ClusterNames {
+fn reserved_names(options: &Options) -> ClusterNames {
     let issuer = reqwest::Url::parse(&options.iam.issuer).ok();
     let issuer = issuer.and_then(|url| url.host_str().map(str::to_owned));
     let named = [&options.advertise, &options.url_domain].into_iter();
@@ -260,8 +262,8 @@ fn assemble(options: &Options, node: Node<'_>) -> Result<(Arc<App>, Routing), St
         .parse()
         .map_err(|_| StartError::Options(OptionsError::Account(options.account_id.clone())))?;
     let is_outside = |service: &str| options.endpoints.names(service);
-    let table = services::Services::except(is_outside);
-    let routing = Routing::new(Setup {
+    let table = services::ServiceRegistry::except(is_outside);
+    let routing = Routing::new(RoutingConfig {
         node_id: NodeId(options.node_id),
         region: options.region.clone(),
         controllers: &options.controllers,
@@ -279,14 +281,14 @@ fn assemble(options: &Options, node: Node<'_>) -> Result<(Arc<App>, Routing), St
     let (iam, token_issuer) = iam(options, seams, Arc::clone(&table.mirror));
     let clients = Services::new(&options.endpoints, &options.region, root.as_str(), seams)
         .map_err(StartError::Services)?;
-    let feeding = Feeding {
+    let feeding = EventsConfig {
         options: &options.events,
         control_timeout: options.control_timeout.0,
         services: clients,
         token_issuer,
         metrics: node.metrics,
     };
-    let events = Events::new(&routing, feeding);
+    let events = EventRunner::new(&routing, feeding);
     let controllers = Arc::clone(&routing.controllers);
     let lambda = lambda(options, seams, &routing, events)?;
     let readers = LogReaders::new(
@@ -323,22 +325,23 @@ fn assemble(options: &Options, node: Node<'_>) -> Result<(Arc<App>, Routing), St
 fn billing(options: &Options, root: &AccountId) -> Result<Arc<Billing>, StartError> {
     let file = &options.prices;
     let wrong = |error: String| StartError::Prices(file.clone(), error);
-    let text = match file.as_os_str().is_empty() {
-        true => None,
-        false => Some(std::fs::read_to_string(file).map_err(|error| wrong(error.to_string()))?),
+    let text = if file.as_os_str().is_empty() {
+        None
+    } else {
+        Some(std::fs::read_to_string(file).map_err(|error| wrong(error.to_string()))?)
     };
     let billing = Billing::new(text.as_deref(), root.clone());
     billing.map(Arc::new).map_err(wrong)
 }
 
 /// Returns the components that depend only on the options.
-fn parts(options: &Options) -> Parts {
-    let parts = Parts::default()
-        .with(Arc::new(web::Web::new(options)))
-        .with(Arc::new(http::sockets::Places::new(options)))
-        .with(Arc::new(outside::lookup::Descriptions::default()))
-        .with(Arc::new(own_names(options)));
-    match hearth_ecr::Images::new(&options.registries) {
+fn parts(options: &Options) -> NodeComponents {
+    let parts = NodeComponents::default()
+        .with(Arc::new(web::OutboundClient::new(options)))
+        .with(Arc::new(http::sockets::SocketPermits::new(options)))
+        .with(Arc::new(outside::lookup::DescriptionCache::default()))
+        .with(Arc::new(reserved_names(options)));
+    match hearth_ecr::ImageRegistry::new(&options.registries) {
         Some(images) => parts.with(Arc::new(images)),
         None => parts,
     }
@@ -346,22 +349,22 @@ fn parts(options: &Options) -> Parts {
 
 fn lambda(
     options: &Options,
-    seams: &Seams,
+    seams: &NodeEnv,
     routing: &Routing,
-    events: Arc<Events>,
-) -> Result<Arc<Lambda>, StartError> {
+    events: Arc<EventRunner>,
+) -> Result<Arc<LambdaComponents>, StartError> {
     let controllers = Arc::clone(&routing.controllers);
-    let blobs = Blobs::new(Arc::clone(&controllers), options.cluster_id.clone());
-    let links = Links::new(&link_secret(options, seams), &options.cluster_id);
+    let blobs = BlobClient::new(Arc::clone(&controllers), options.cluster_id.clone());
+    let links = CodeUrlSigner::new(&link_secret(options, seams), &options.cluster_id);
     let sources = CodeOptions {
         registries: &options.registries,
         signing_profiles: &options.signing_profiles,
     };
-    Ok(Arc::new(Lambda {
+    Ok(Arc::new(LambdaComponents {
         functions: routing.functions.clone(),
         controllers,
         events,
-        code: Code::new(&sources, blobs, links).map_err(StartError::Signing)?,
+        code: CodeTransfers::new(&sources, blobs, links).map_err(StartError::Signing)?,
         seams: seams.clone(),
         url_domain: options.url_domain.clone(),
         enforce_roles: options.iam.enforce_roles,
@@ -369,7 +372,7 @@ fn lambda(
     }))
 }
 
-fn iam(options: &Options, seams: &Seams, mirror: Arc<Mirror>) -> (Arc<Iam>, Option<TokenIssuer>) {
+fn iam(options: &Options, seams: &NodeEnv, mirror: Arc<Mirror>) -> (Arc<Iam>, Option<TokenIssuer>) {
     let key = match options.iam.key.0.as_str() {
         "" => link_secret(options, seams),
         key => key.to_owned(),
@@ -392,7 +395,7 @@ fn iam(options: &Options, seams: &Seams, mirror: Arc<Mirror>) -> (Arc<Iam>, Opti
     let vaults = Vaults {
         // Users' access keys are in backups, and a restored cluster has another id. So the keys are
         // encrypted without the id. Keys that were encrypted with the id can be decrypted too.
-        keys: vault(&keys, "").opening_also(vault(&keys, &options.cluster_id)),
+        keys: vault(&keys, "").with_decryption_keys(vault(&keys, &options.cluster_id)),
         sessions: vault(&session_keys, &options.cluster_id),
         seams: seams.clone(),
     };
@@ -406,7 +409,7 @@ fn iam(options: &Options, seams: &Seams, mirror: Arc<Mirror>) -> (Arc<Iam>, Opti
 
 /// Returns the secret for links and encrypted data. Without credentials (`auth = "any"`) they are
 /// valid only at this gateway, until it exits.
-fn link_secret(options: &Options, seams: &Seams) -> String {
+fn link_secret(options: &Options, seams: &NodeEnv) -> String {
     match options.secret_access_key.0.as_str() {
         "" => hex::encode(seams.random.bytes(32)),
         secret => secret.to_owned(),

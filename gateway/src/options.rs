@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use hearth_aws_client::{ServicesOptions, ServicesOptionsError};
-use hearth_core::iam::issuer_mistake;
+use hearth_core::iam::issuer_error;
 use hearth_core::limits::TIMEOUT_MAX_S;
 use hearth_node::config::{DocumentedOptions, HumanDuration, HumanSize, Secret};
 use hearth_node::telemetry::TelemetryOptions;
@@ -396,7 +396,7 @@ impl Options {
             return Err(OptionsError::Zero("events.max_in_flight"));
         }
         let issuer = &self.iam.issuer;
-        if let Some(mistake) = issuer_mistake(issuer).filter(|_| !issuer.is_empty()) {
+        if let Some(mistake) = issuer_error(issuer).filter(|_| !issuer.is_empty()) {
             return Err(OptionsError::Issuer(mistake));
         }
         let mut networks = self.outbound_networks.iter();
@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn unsafe_or_useless_options_are_refused() {
+    fn unsafe_or_useless_options_are_rejected() {
         let ok = Options {
             auth: Auth::Any,
             ..Options::default()

@@ -18,10 +18,11 @@ use hearth_kit::authority::{self, AccessRequest};
 use hearth_kit::cloudformation::ResourceTypes;
 use hearth_kit::messages::Messages;
 use hearth_kit::{
-    Asked, Call, Context, Failure, Invocation as Invoking, Invoked, Judge, Members, Mirror, Parts,
-    Permissions, Platform, Question, Signer, Streamed, Tags,
+    AccessQuery, CallError, Context, InputMembers, Invocation as Invoking, InvocationOutput,
+    Mirror, NodeComponents, PermissionEvaluator, Permissions, Platform, RequestInfo, ServiceCall,
+    Signer, StreamedInvocation, Tags,
 };
-use hearth_lambda::invoke::{Invocation, Invoking as Inviting, Trace, prepare, run};
+use hearth_lambda::invoke::{Invocation, InvokingPrincipal as Inviting, Trace, prepare, run};
 
 use hearth_routing::InvokeCall;
 use http::request::Parts as Head;
@@ -29,13 +30,13 @@ use serde_json::{Map, Value};
 
 use crate::app::App;
 use crate::calls;
-use crate::outside::{self, Needed};
+use crate::outside::{self, RequiredPermission};
 use crate::services::check_started;
-use crate::web::Web;
+use crate::web::OutboundClient;
 use hearth_kit::Caller;
 
 /// Returns the context in which handlers serve a caller's request.
-pub(crate) fn context(app: &Arc<App>, caller: &Caller, asked: Asked) -> Context {
+pub(crate) fn context(app: &Arc<App>, caller: &Caller, asked: RequestInfo) -> Context {
     Context {
         caller: caller.clone(),
         permissions: permissions(app, caller.clone()),
@@ -47,18 +48,18 @@ pub(crate) fn context(app: &Arc<App>, caller: &Caller, asked: Asked) -> Context 
 }
 
 /// The policies that apply to one caller.
-struct Policies {
+struct CallerPolicies {
     app: Arc<App>,
     caller: Caller,
 }
 
 /// The caller of an invocation.
-pub(crate) struct Calling<'a> {
+pub(crate) struct InvocationCaller<'a> {
     pub(crate) app: &'a App,
     pub(crate) caller: &'a Caller,
 }
 
-impl Inviting for Calling<'_> {
+impl Inviting for InvocationCaller<'_> {
     fn account(&self) -> &AccountId {
         &self.caller.account
     }
@@ -68,17 +69,17 @@ impl Inviting for Calling<'_> {
     fn source(&self) -> String {
         self.caller.source()
     }
-    fn is_let(&self, question: &Question<'_>) -> bool {
+    fn is_let(&self, question: &AccessQuery<'_>) -> bool {
         let access = access(self.app, question);
-        authority::is_let(&self.app.iam.directory, self.caller, &access)
+        authority::resource_policy_allows(&self.app.iam.directory, self.caller, &access)
     }
 }
 
 /// A service that invokes a function of the same account for a resource. The function's policy
 /// decides.
-struct ForResource<'a>(Invoking<'a>);
+struct ResourceInvoker<'a>(Invoking<'a>);
 
-impl Inviting for ForResource<'_> {
+impl Inviting for ResourceInvoker<'_> {
     fn account(&self) -> &AccountId {
         self.0.account
     }
@@ -91,7 +92,7 @@ impl Inviting for ForResource<'_> {
     fn is_owner(&self) -> bool {
         false
     }
-    fn is_let(&self, question: &Question<'_>) -> bool {
+    fn is_let(&self, question: &AccessQuery<'_>) -> bool {
         let account = self.0.account.as_str();
         let source = [
             ("aws:sourceaccount", account),
@@ -111,7 +112,7 @@ impl Inviting for ForResource<'_> {
     }
 }
 
-fn access<'a>(app: &'a App, question: &Question<'a>) -> AccessRequest<'a> {
+fn access<'a>(app: &'a App, question: &AccessQuery<'a>) -> AccessRequest<'a> {
     AccessRequest {
         action: question.action,
         resource: question.resource,
@@ -125,11 +126,11 @@ fn access<'a>(app: &'a App, question: &Question<'a>) -> AccessRequest<'a> {
 
 fn permissions(app: &Arc<App>, caller: Caller) -> Permissions {
     let app = Arc::clone(app);
-    Permissions::decided_by(Policies { app, caller })
+    Permissions::from_evaluator(CallerPolicies { app, caller })
 }
 
-impl Judge for Policies {
-    fn check(&self, question: &Question<'_>) -> std::result::Result<(), ApiError> {
+impl PermissionEvaluator for CallerPolicies {
+    fn check(&self, question: &AccessQuery<'_>) -> std::result::Result<(), ApiError> {
         let access = access(&self.app, question);
         authority::check(&self.app.iam.directory, &self.caller, &access).map_err(|error| {
             let code = match error.code {
@@ -140,9 +141,9 @@ impl Judge for Policies {
         })
     }
 
-    fn is_let(&self, question: &Question<'_>) -> bool {
+    fn is_let(&self, question: &AccessQuery<'_>) -> bool {
         let access = access(&self.app, question);
-        authority::is_let(&self.app.iam.directory, &self.caller, &access)
+        authority::resource_policy_allows(&self.app.iam.directory, &self.caller, &access)
     }
 }
 
@@ -155,7 +156,7 @@ fn unexpected(reply: &ControlReply) -> Error {
 }
 
 /// Returns the error of an invocation that a service requested.
-fn failed(error: ApiError) -> Error {
+fn invocation_error(error: ApiError) -> Error {
     let code = match error.code() {
         codes::ACCESS_DENIED => ErrorCode::AccessDenied,
         _ => ErrorCode::Unavailable,
@@ -165,7 +166,7 @@ fn failed(error: ApiError) -> Error {
 
 impl App {
     /// Prepares an invocation for a service.
-    async fn call_of(
+    async fn prepare_call(
         &self,
         caller: &dyn Inviting,
         target: Invoking<'_>,
@@ -183,21 +184,23 @@ impl App {
             tenant_id: target.tenant_id,
             trace,
         };
-        prepare(&self.lambda, request).await.map_err(failed)
+        prepare(&self.lambda, request)
+            .await
+            .map_err(invocation_error)
     }
 
     /// Prepares an invocation whose response is streamed to the client as the function writes it.
     pub(crate) async fn streamed_call(
         &self,
         cx: &Context,
-        streamed: Streamed,
+        streamed: StreamedInvocation,
     ) -> Result<InvokeCall> {
         let (account, function_arn) = (cx.account(), &*streamed.function_arn);
         let trace = Trace {
             id: &cx.asked.trace_id,
             parent: "",
         };
-        let service = ForResource(Invoking {
+        let service = ResourceInvoker(Invoking {
             service: streamed.service,
             account,
             source_arn: &streamed.source_arn,
@@ -205,14 +208,14 @@ impl App {
             tenant_id: streamed.tenant_id.as_deref(),
         });
         let caller = &Caller::root(account.clone());
-        let owner = Calling { app: self, caller };
+        let owner = InvocationCaller { app: self, caller };
         // The permission of a role was checked before.
         let caller: &dyn Inviting = if streamed.is_allowed {
             &owner
         } else {
             &service
         };
-        self.call_of(caller, service.0, streamed.payload, trace)
+        self.prepare_call(caller, service.0, streamed.payload, trace)
             .await
     }
 }
@@ -226,7 +229,9 @@ impl Platform for App {
             other => return Err(unexpected(&other)),
         };
         if let (ControlRequest::Transact { transaction }, Ok(revision)) = (&request, &result) {
-            self.services.mirror.wrote(transaction, *revision);
+            self.services
+                .mirror
+                .apply_local_write(transaction, *revision);
         }
         Ok(result)
     }
@@ -244,7 +249,7 @@ impl Platform for App {
         &self.services.mirror
     }
 
-    fn parts(&self) -> &Parts {
+    fn parts(&self) -> &NodeComponents {
         &self.parts
     }
 
@@ -255,7 +260,7 @@ impl Platform for App {
     fn permissions(&self, caller: &Caller) -> Permissions {
         match self.me.upgrade() {
             Some(app) => permissions(&app, caller.clone()),
-            None => Permissions::decided_by(|_: &Question<'_>| {
+            None => Permissions::from_evaluator(|_: &AccessQuery<'_>| {
                 Err(ApiError::service_unavailable("The gateway ends."))
             }),
         }
@@ -267,9 +272,16 @@ impl Platform for App {
         action: &str,
         arn: &str,
     ) -> std::result::Result<(), ApiError> {
-        match outside::named(Arn::parts(arn).service) {
-            Some(_) => outside::authorize(self, cx, vec![Needed::of_role(cx, action, arn)?]).await,
-            None => cx.authorize(&Question::new(action, arn)).await,
+        match outside::service_by_name(Arn::parts(arn).service) {
+            Some(_) => {
+                outside::authorize(
+                    self,
+                    cx,
+                    vec![RequiredPermission::for_role(cx, action, arn)?],
+                )
+                .await
+            }
+            None => cx.authorize(&AccessQuery::new(action, arn)).await,
         }
     }
 
@@ -304,13 +316,13 @@ impl Platform for App {
         Ok(None)
     }
 
-    async fn invoke(&self, invocation: Invoking<'_>, payload: Bytes) -> Result<Invoked> {
-        let caller = ForResource(invocation);
+    async fn invoke(&self, invocation: Invoking<'_>, payload: Bytes) -> Result<InvocationOutput> {
+        let caller = ResourceInvoker(invocation);
         let call = self
-            .call_of(&caller, invocation, payload, Trace::default())
+            .prepare_call(&caller, invocation, payload, Trace::default())
             .await?;
-        let outcome = run(&self.lambda, call).await.map_err(failed)?;
-        Ok(Invoked {
+        let outcome = run(&self.lambda, call).await.map_err(invocation_error)?;
+        Ok(InvocationOutput {
             payload: outcome.payload,
             is_error: !outcome.function_error.is_empty(),
         })
@@ -319,21 +331,21 @@ impl Platform for App {
     async fn call(
         &self,
         cx: &Context,
-        call: Call<'_>,
-    ) -> std::result::Result<Map<String, Value>, Failure> {
-        let service = self.services.with_operation(call.service, call.operation);
+        call: ServiceCall<'_>,
+    ) -> std::result::Result<Map<String, Value>, CallError> {
+        let service = self.services.find_operation(call.service, call.operation);
         let Some((service, operation)) = service else {
             return calls::outside(self, cx, call).await;
         };
         check_started(self)?;
-        let members = Members::of_call(operation, call.input);
+        let members = InputMembers::from_internal_call(operation, call.input);
         service.authorize(cx, operation, &members).await?;
-        let answer = service.call(cx, operation.name, members).await?;
-        Ok(answer.of_call(operation))
+        let response = service.call(cx, operation.name, members).await?;
+        Ok(response.of_call(operation))
     }
 
     fn operation(&self, service: &str, operation: &str) -> Option<&'static Operation> {
-        let found = self.services.with_operation(service, operation);
+        let found = self.services.find_operation(service, operation);
         found.map(|(_, operation)| operation)
     }
 
@@ -355,7 +367,7 @@ impl Platform for App {
         cx: &Context,
         service: &str,
         request: http::Request<Bytes>,
-    ) -> std::result::Result<http::Response<Bytes>, Failure> {
+    ) -> std::result::Result<http::Response<Bytes>, CallError> {
         cx.check_identity()?;
         calls::send(self, cx, service, request).await
     }
@@ -363,33 +375,33 @@ impl Platform for App {
     async fn fetch(
         &self,
         request: http::Request<Bytes>,
-    ) -> std::result::Result<http::Response<Bytes>, Failure> {
+    ) -> std::result::Result<http::Response<Bytes>, CallError> {
         let (parts, body) = request.into_parts();
         // The name of a user pool's issuer points to AWS, but the pools of this cluster are here.
-        if let Some(answer) = hearth_cognito_idp::issued(&self.services.mirror, &parts) {
-            return Ok(answer);
+        if let Some(response) = hearth_cognito_idp::issuer_response(&self.services.mirror, &parts) {
+            return Ok(response);
         }
         // The cluster's own issuer may be at a node's port, which the client does not connect to.
         let issuer = format!("{}/.well-known/", self.options.iam.issuer);
         if parts.uri.to_string().starts_with(&issuer)
-            && let Some(document) = self.iam.discovery.answer(&parts)
+            && let Some(document) = self.iam.discovery.respond(&parts)
         {
             return Ok(document);
         }
         let request = http::Request::from_parts(parts, body);
-        Web::ready(self).await?.fetch(request).await
+        OutboundClient::ready(self).await?.fetch(request).await
     }
 
     fn address(&self) -> String {
-        Web::of(self).address()
+        OutboundClient::from_app(self).address()
     }
 
     async fn relay(
         &self,
         gateway: &str,
         request: http::Request<Bytes>,
-    ) -> std::result::Result<http::Response<Bytes>, Failure> {
-        Web::of(self).relay(gateway, request).await
+    ) -> std::result::Result<http::Response<Bytes>, CallError> {
+        OutboundClient::from_app(self).relay(gateway, request).await
     }
 
     fn signer(

@@ -12,7 +12,9 @@ use hearth_aws_protocol::protocol::query::Form;
 use hearth_aws_protocol::sigv4;
 use hearth_core::ids::AccountId;
 use hearth_kit::cloudformation::ResourceTypes;
-use hearth_kit::{Asked, Mirror, Parts as Own, Service, Work, deliveries};
+use hearth_kit::{
+    BackgroundTaskFn, Mirror, NodeComponents as Own, RequestInfo, Service, deliveries,
+};
 use hearth_node::shutdown::Shutdown;
 use http::Method;
 use http::header::CONTENT_TYPE;
@@ -33,7 +35,7 @@ const ACCOUNTS_AT_A_TIME: usize = 8;
 
 /// The services on the kit.
 #[derive(Debug)]
-pub(crate) struct Services {
+pub(crate) struct ServiceRegistry {
     all: Vec<Arc<Service>>,
     /// The services with endpoints of their own.
     fronts: Vec<Arc<Service>>,
@@ -42,7 +44,7 @@ pub(crate) struct Services {
     pub(crate) resource_types: ResourceTypes,
 }
 
-impl Services {
+impl ServiceRegistry {
     /// Returns all services.
     #[cfg(test)]
     pub(crate) fn all() -> Self {
@@ -113,13 +115,13 @@ impl Services {
     }
 
     /// Returns the service with a name in credential scopes.
-    pub(crate) fn named(&self, name: &str) -> Option<&Arc<Service>> {
+    pub(crate) fn by_name(&self, name: &str) -> Option<&Arc<Service>> {
         self.all.iter().find(|service| service.model.name == name)
     }
 
     /// Returns an operation by its name, and the service that has it. The service is named by its
     /// ID, or as in credential scopes.
-    pub(crate) fn with_operation(
+    pub(crate) fn find_operation(
         &self,
         service: &str,
         operation: &str,
@@ -131,11 +133,11 @@ impl Services {
     }
 
     /// Returns the service of a request, and how its head names the service.
-    pub(crate) fn find(&self, parts: &Parts) -> Option<(&Arc<Service>, Named)> {
+    pub(crate) fn find(&self, parts: &Parts) -> Option<(&Arc<Service>, ServiceNameSource)> {
         if parts.headers.contains_key("x-amz-target") {
             let mut all = self.all.iter();
-            let found = all.find(|service| json::is_addressed(service.model, parts));
-            return Some((found?, Named::Whole));
+            let found = all.find(|service| json::targets_service(service.model, parts));
+            return Some((found?, ServiceNameSource::Whole));
         }
         // Vault sends a client's request to `//`.
         let path = parts.uri.path().trim_start_matches('/');
@@ -145,12 +147,15 @@ impl Services {
         }
         let scope = sigv4::claimed_service(parts);
         // Older clients send forms to a resource URL, such as a queue's.
-        let named = scope.as_deref().and_then(|scope| self.named(scope));
+        let named = scope.as_deref().and_then(|scope| self.by_name(scope));
         if let Some(service) = named.filter(|service| service.model.older.is_some()) {
-            return Some((service, Named::Whole));
+            return Some((service, ServiceNameSource::Whole));
         }
         if !path.is_empty() {
-            return Some((self.of_path(&scope?, parts)?, Named::Whole));
+            return Some((
+                self.by_name_and_path(&scope?, parts)?,
+                ServiceNameSource::Whole,
+            ));
         }
         let is_form = parts.headers.get(CONTENT_TYPE).is_some_and(|value| {
             let form = b"application/x-www-form-urlencoded";
@@ -158,18 +163,22 @@ impl Services {
         });
         match (&parts.method, scope) {
             (&Method::GET, Some(scope)) if scope == "sts" && asks_for_caller(parts) => {
-                Some((self.named(&scope)?, Named::InAddress))
+                Some((self.by_name(&scope)?, ServiceNameSource::InAddress))
             }
-            (&Method::POST, Some(scope)) => Some((self.forms(&scope)?, Named::Whole)),
+            (&Method::POST, Some(scope)) => {
+                Some((self.query_service(&scope)?, ServiceNameSource::Whole))
+            }
             // The form itself names the service.
-            (&Method::POST, None) if is_form => Some((self.named("iam")?, Named::InForm)),
+            (&Method::POST, None) if is_form => {
+                Some((self.by_name("iam")?, ServiceNameSource::InForm))
+            }
             _ => None,
         }
     }
 
     /// Returns the service with this name that serves the request's path. Two services may share a
     /// name in credential scopes, as those of API Gateway do.
-    fn of_path(&self, name: &str, parts: &Parts) -> Option<&Arc<Service>> {
+    fn by_name_and_path(&self, name: &str, parts: &Parts) -> Option<&Arc<Service>> {
         let is_rest = |service: &&Arc<Service>| {
             let is_other = service.model.name != "lambda";
             is_other && service.model.name == name && service.model.protocol == Protocol::RestJson
@@ -181,7 +190,7 @@ impl Services {
     }
 
     /// Finds the service and account that own the request's endpoint.
-    pub(crate) fn at_front(&self, parts: &Parts) -> Option<(&Arc<Service>, AccountId)> {
+    pub(crate) fn route_frontend(&self, parts: &Parts) -> Option<(&Arc<Service>, AccountId)> {
         self.fronts.iter().find_map(|service| {
             let front = service.front()?;
             Some((service, (front.owner)(&self.mirror, parts)?))
@@ -190,24 +199,24 @@ impl Services {
 
     /// Returns the background work that services do as long as the gateway runs, by the service's
     /// name.
-    pub(crate) fn work(&self) -> impl Iterator<Item = (&'static str, Work)> + '_ {
+    pub(crate) fn work(&self) -> impl Iterator<Item = (&'static str, BackgroundTaskFn)> + '_ {
         let all = self.all.iter();
         all.filter_map(|service| Some((service.model.name, service.work()?)))
     }
 
     /// Returns the service with a name, if its requests are forms.
-    fn forms(&self, name: &str) -> Option<&Arc<Service>> {
-        let service = self.named(name);
+    fn query_service(&self, name: &str) -> Option<&Arc<Service>> {
+        let service = self.by_name(name);
         service.filter(|service| service.model.protocol.has_forms())
     }
 
     /// Returns a service by the name of its client in the SDKs.
-    pub(crate) fn of_client(&self, name: &str) -> Option<&Arc<Service>> {
+    pub(crate) fn by_client_name(&self, name: &str) -> Option<&Arc<Service>> {
         self.all.iter().find(|service| service.model.client == name)
     }
 
     /// Returns the service of a form without credentials, by the form's `Version`.
-    pub(crate) fn of_form(&self, body: &[u8]) -> Option<&Arc<Service>> {
+    pub(crate) fn by_form_version(&self, body: &[u8]) -> Option<&Arc<Service>> {
         let form = Form::parse(body).ok()?;
         let version = form.version()?;
         self.all
@@ -218,7 +227,7 @@ impl Services {
 
 /// How a request names its service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Named {
+pub(crate) enum ServiceNameSource {
     /// The head names it.
     Whole,
     /// The request is a form without credentials, which names it.
@@ -236,7 +245,7 @@ fn asks_for_caller(parts: &Parts) -> bool {
 
 /// Starts the services' background work. It starts once the mirror is complete, and stops with the
 /// gateway.
-pub(crate) fn begin(app: &Arc<App>, shutdown: &Shutdown) {
+pub(crate) fn start_background_work(app: &Arc<App>, shutdown: &Shutdown) {
     let spawn = |name, work: BoxFuture<'static, ()>| {
         let (catalog, token) = (Arc::clone(&app.functions.catalog), shutdown.token());
         let working = async move {
@@ -245,13 +254,16 @@ pub(crate) fn begin(app: &Arc<App>, shutdown: &Shutdown) {
         };
         shutdown.spawn(name, token.run_until_cancelled_owned(working).map(drop));
     };
-    spawn("upkeep of services", keep_up(Arc::clone(app)).boxed());
+    spawn(
+        "upkeep of services",
+        run_scheduled_work(Arc::clone(app)).boxed(),
+    );
     spawn("deliveries", deliver(Arc::clone(app)).boxed());
     for (name, work) in app.services.work() {
         let caller = Caller::anonymous(app.auth.root().clone());
         spawn(
             name,
-            work(platform::context(app, &caller, Asked::default())),
+            work(platform::context(app, &caller, RequestInfo::default())),
         );
     }
 }
@@ -260,33 +272,32 @@ pub(crate) fn begin(app: &Arc<App>, shutdown: &Shutdown) {
 /// subscription or policy that is not mirrored yet as nonexistent, and would drop an accepted
 /// message.
 pub(crate) fn check_started(app: &App) -> Result<(), ApiError> {
-    match app.services.mirror.is_complete() {
-        true => Ok(()),
-        false => {
-            let text = "The gateway has not heard from a controller since its start. Try again.";
-            Err(ApiError::service_unavailable(text).with_retry_after(1))
-        }
+    if app.services.mirror.is_complete() {
+        Ok(())
+    } else {
+        let text = "The gateway has not heard from a controller since its start. Try again.";
+        Err(ApiError::service_unavailable(text).with_retry_after(1))
     }
 }
 
 /// Writes the usage of the last requests to a worker.
-pub(crate) async fn end(app: Arc<App>) {
+pub(crate) async fn flush_usage(app: Arc<App>) {
     let owner = Caller::anonymous(app.auth.root().clone());
-    let cx = platform::context(&app, &owner, Asked::default());
+    let cx = platform::context(&app, &owner, RequestInfo::default());
     hearth_ce::write(&cx).await;
 }
 
 /// Performs the services' pending deliveries.
 async fn deliver(app: Arc<App>) {
     let owner = Caller::anonymous(app.auth.root().clone());
-    let cx = platform::context(&app, &owner, Asked::default());
-    let find = |name: &str| app.services.of_client(name)?.deliver();
+    let cx = platform::context(&app, &owner, RequestInfo::default());
+    let find = |name: &str| app.services.by_client_name(name)?.deliver();
     deliveries::work(&cx, find).await;
 }
 
 /// Runs all services' scheduled work that is due, for the cluster's own account and for accounts
 /// with functions or watched documents.
-async fn keep_up(app: Arc<App>) {
+async fn run_scheduled_work(app: Arc<App>) {
     loop {
         tokio::time::sleep(KEEP_UP_EVERY).await;
         let mut accounts = app.functions.catalog.accounts();
@@ -300,9 +311,9 @@ async fn keep_up(app: Arc<App>) {
 }
 
 async fn keep_up_account(app: &Arc<App>, account: AccountId) {
-    let cx = platform::context(app, &Caller::anonymous(account), Asked::default());
+    let cx = platform::context(app, &Caller::anonymous(account), RequestInfo::default());
     for service in &app.services.all {
-        let done = tokio::time::timeout(KEEP_UP_MAX, service.keep_up(&cx)).await;
+        let done = tokio::time::timeout(KEEP_UP_MAX, service.run_periodic_task(&cx)).await;
         let (account, service) = (cx.account(), service.model.name);
         match done {
             Ok(Ok(())) => {}
@@ -316,8 +327,8 @@ async fn keep_up_account(app: &Arc<App>, account: AccountId) {
 
 #[cfg(test)]
 mod tests {
-    use hearth_aws_protocol::shape::{Kind, Shape};
-    use hearth_kit::Members;
+    use hearth_aws_protocol::shape::{Shape, ShapeKind};
+    use hearth_kit::InputMembers;
     use serde_json::{Map, Value, json};
 
     use super::*;
@@ -331,8 +342,8 @@ mod tests {
             all.map(|(name, value)| (name, wrap(value))).collect()
         };
         let members = match shape.kind {
-            Kind::List { member, .. } => return inner(member, &|item| json!([item])),
-            Kind::Map { value, .. } => return inner(value, &|item| json!({"a": item})),
+            ShapeKind::List { member, .. } => return inner(member, &|item| json!([item])),
+            ShapeKind::Map { value, .. } => return inner(value, &|item| json!({"a": item})),
             _ => shape.members(),
         };
         let mut all = Vec::new();
@@ -354,7 +365,7 @@ mod tests {
     #[test]
     fn validation_rejects_an_input_without_a_required_member() {
         let (mut count, mut accepted) = (0, Vec::new());
-        for service in &Services::all().all {
+        for service in &ServiceRegistry::all().all {
             let model = service.model;
             // The nested members of SQS are optional: see `OPTIONAL` in xtask.
             let depth = if model.name == "sqs" { 0 } else { 10 };
@@ -365,7 +376,7 @@ mod tests {
                 let shapes = operation.input.into_iter();
                 for (name, input) in shapes.flat_map(|shape| incomplete(shape, depth)) {
                     count += 1;
-                    let members = Members::from(input.as_object().unwrap().clone());
+                    let members = InputMembers::from(input.as_object().unwrap().clone());
                     let error = service.validate(operation, &members).err();
                     let text = error.map(|error| error.message().to_lowercase());
                     let expected = [
@@ -387,24 +398,28 @@ mod tests {
         assert_eq!(accepted, [""; 0]);
     }
 
-    fn found(method: &str, path: &str, headers: &[(&str, &str)]) -> Option<(&'static str, Named)> {
+    fn found(
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+    ) -> Option<(&'static str, ServiceNameSource)> {
         let mut request = http::Request::builder().method(method).uri(path);
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
         let (parts, ()) = request.body(()).unwrap().into_parts();
-        let services = Services::all();
+        let services = ServiceRegistry::all();
         let found = services.find(&parts);
         found.map(|(service, named)| (service.model.name, named))
     }
 
     #[test]
     fn typed_requests_have_the_members_of_their_models() {
-        let services = Services::all();
+        let services = ServiceRegistry::all();
         // Kinesis is always an external server, so the gateway has no model of it.
         let samples = hearth_kit::requests::samples().into_iter();
         for (service, name, input) in samples.filter(|(service, ..)| *service != "kinesis") {
-            let (_, operation) = services.with_operation(service, name).expect(name);
+            let (_, operation) = services.find_operation(service, name).expect(name);
             let members = operation.input.unwrap().members();
             for key in input.as_object().unwrap().keys() {
                 assert!(
@@ -439,18 +454,25 @@ mod tests {
             ];
             found("POST", "/", &headers)
         };
-        assert_eq!(of("iam"), Some(("iam", Named::Whole)));
-        assert_eq!(of("sts"), Some(("sts", Named::Whole)));
+        assert_eq!(of("iam"), Some(("iam", ServiceNameSource::Whole)));
+        assert_eq!(of("sts"), Some(("sts", ServiceNameSource::Whole)));
         assert_eq!(of("lambda"), None);
         let form = [(
             "content-type",
             "application/x-www-form-urlencoded; charset=utf-8",
         )];
-        assert_eq!(found("POST", "/", &form), Some(("iam", Named::InForm)));
+        assert_eq!(
+            found("POST", "/", &form),
+            Some(("iam", ServiceNameSource::InForm))
+        );
         assert_eq!(found("POST", "/2015-03-31/functions", &form), None);
         assert_eq!(found("GET", "/", &form), None);
-        let services = Services::all();
-        let of_form = |body: &[u8]| services.of_form(body).map(|service| service.model.name);
+        let services = ServiceRegistry::all();
+        let of_form = |body: &[u8]| {
+            services
+                .by_form_version(body)
+                .map(|service| service.model.name)
+        };
         assert_eq!(of_form(b"Action=X&Version=2011-06-15"), Some("sts"));
         assert_eq!(of_form(b"Action=X&Version=2010-05-08"), Some("iam"));
         assert_eq!(of_form(b"Action=X"), None);
@@ -466,7 +488,7 @@ mod tests {
         };
         assert_eq!(
             of("sts", "GetCallerIdentity"),
-            Some(("sts", Named::InAddress))
+            Some(("sts", ServiceNameSource::InAddress))
         );
         assert_eq!(of("sts", "AssumeRole"), None);
         assert_eq!(of("lambda", "GetCallerIdentity"), None);

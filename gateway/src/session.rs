@@ -5,7 +5,7 @@ use std::sync::Arc;
 use hearth_core::iam::{IamKey, SessionAttributes};
 use hearth_core::policy::Policy;
 use hearth_kit::{Caller, Directory, Identity, SessionPolicies};
-use hearth_node::credentials::{Session, Whose};
+use hearth_node::credentials::{Session, SessionOwner};
 use serde::Deserialize as _;
 use serde_json::Value;
 
@@ -17,8 +17,8 @@ pub(crate) fn caller(session: &Session, directory: &Directory) -> Option<Caller>
         found.filter(|record| record.entity.id == id)
     };
     let identity = match &session.whose {
-        Whose::Root => Identity::Root,
-        Whose::User { name, id } => {
+        SessionOwner::Root => Identity::Root,
+        SessionOwner::User { name, id } => {
             let user = find(IamKey::User(name.clone()), id)?;
             Identity::User {
                 name: name.clone(),
@@ -26,7 +26,7 @@ pub(crate) fn caller(session: &Session, directory: &Directory) -> Option<Caller>
                 id: id.clone(),
             }
         }
-        Whose::Role {
+        SessionOwner::Role {
             name,
             id,
             session: name_of_session,
@@ -46,7 +46,7 @@ pub(crate) fn caller(session: &Session, directory: &Directory) -> Option<Caller>
                 attributes: read(attributes)?,
             }
         }
-        Whose::Federated {
+        SessionOwner::Federated {
             name,
             user,
             policy,
@@ -73,7 +73,7 @@ pub(crate) fn caller(session: &Session, directory: &Directory) -> Option<Caller>
 }
 
 fn policies(inline: Option<&str>, arns: &[String]) -> Option<Arc<SessionPolicies>> {
-    let inline = inline.map(Policy::of_identity).transpose().ok()?;
+    let inline = inline.map(Policy::parse_identity).transpose().ok()?;
     let arns = arns.to_vec();
     Some(Arc::new(SessionPolicies { inline, arns }))
 }

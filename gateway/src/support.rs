@@ -5,14 +5,14 @@ use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
 use hearth_core::ids::AccountId;
-use hearth_kit::{Asked, Caller, Context, Failure, Platform as _};
-use hearth_routing::{Brokers, Passed, PipeBatch, SourceSupport};
+use hearth_kit::{CallError, Caller, Context, Platform as _, RequestInfo};
+use hearth_routing::{Brokers, PipeBatch, PipeBatchOutcome, SourceSupport};
 use serde_json::Value;
 use tracing::warn;
 
 use crate::app::App;
 use crate::platform;
-use crate::web::Web;
+use crate::web::OutboundClient;
 
 #[derive(Debug)]
 struct OfGateway {
@@ -34,12 +34,12 @@ pub(crate) fn connect(app: &Arc<App>) {
 
 #[async_trait]
 impl SourceSupport for OfGateway {
-    async fn pass(&self, batch: PipeBatch<'_>) -> Passed {
+    async fn pass(&self, batch: PipeBatch<'_>) -> PipeBatchOutcome {
         let Some(cx) = self.context(batch.account, batch.trace_id) else {
-            return Passed::Refused;
+            return PipeBatchOutcome::Refused;
         };
         match hearth_pipes::pass(&cx, batch.pipe, &batch.event).await {
-            Ok(answer) => Passed::Done(answer.into()),
+            Ok(response) => PipeBatchOutcome::Done(response.into()),
             Err(failure) => {
                 let (pipe, code) = (&batch.pipe.arn, &failure.code);
                 let kind = error_type(&failure);
@@ -51,9 +51,10 @@ impl SourceSupport for OfGateway {
                     pipe,
                     code, kind, denial, "a pipe cannot pass events on, and they come again"
                 );
-                match failure.is_passing() {
-                    true => Passed::Refused,
-                    false => Passed::Failed,
+                if failure.is_retryable() {
+                    PipeBatchOutcome::Refused
+                } else {
+                    PipeBatchOutcome::Failed
                 }
             }
         }
@@ -66,7 +67,7 @@ impl SourceSupport for OfGateway {
     async fn check_servers(&self, servers: &[String]) -> Result<(), String> {
         let app = self.app.upgrade().ok_or("the gateway ends")?;
         let checked = async {
-            Web::ready(&app)
+            OutboundClient::ready(&app)
                 .await?
                 .check_servers(servers.to_vec())
                 .await
@@ -76,7 +77,7 @@ impl SourceSupport for OfGateway {
 
     fn context(&self, account: &AccountId, trace_id: &str) -> Option<Context> {
         let app = self.app.upgrade()?;
-        let asked = Asked {
+        let request = RequestInfo {
             id: app.seams.random.uuid(),
             origin: format!("http://{}", app.address()),
             trace_id: trace_id.to_owned(),
@@ -84,14 +85,14 @@ impl SourceSupport for OfGateway {
         Some(platform::context(
             &app,
             &Caller::anonymous(account.clone()),
-            asked,
+            request,
         ))
     }
 }
 
 /// Returns the type of a function's error. Its message and stack trace are private to the account,
 /// and are in the pipe's log.
-fn error_type(failure: &Failure) -> String {
+fn error_type(failure: &CallError) -> String {
     let payload: Value = hearth_core::json::from_str(&failure.message).unwrap_or_default();
     let kind = payload["errorType"].as_str().unwrap_or_default();
     kind.chars().take(100).collect()

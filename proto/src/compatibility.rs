@@ -4,7 +4,7 @@
 use hearth_core::control::{ControlReply, ControlRequest};
 use prost::Message as _;
 
-use crate::convert::{decode_answer, decode_request};
+use crate::convert::{decode_request, decode_response};
 use crate::internal::v1 as pb;
 use crate::v1 as pb_v1;
 
@@ -39,11 +39,11 @@ fn messages_of_the_release_before_are_read() {
     );
 
     let reply = br#"{"Cluster":{"cluster_id":"c","leader":1,"term":2,"applied":3,"nodes":[{"id":101,"role":"worker","addr":"h:1","alive":true,"sandboxes":4,"free_memory_mib":5}]}}"#;
-    let answer = pb::ControlAnswer {
+    let response = pb::ControlAnswer {
         result: Some(pb::control_answer::Result::Reply(reply.to_vec().into())),
         ..pb::ControlAnswer::default()
     };
-    let Ok(ControlReply::Cluster(cluster)) = decode_answer(&answer) else {
+    let Ok(ControlReply::Cluster(cluster)) = decode_response(&response) else {
         panic!("an answer of the release before");
     };
     let node = &cluster.nodes[0];
@@ -61,10 +61,10 @@ fn members_of_later_releases_are_ignored() {
     assert_eq!(pb::WorkerFrame::decode(&later[..]).unwrap().frame, None);
     assert_eq!(pb::WorkerOrder::decode(&later[..]).unwrap().order, None);
     assert_eq!(pb::WorkerReport::decode(&later[..]).unwrap().report, None);
-    let mut refused = pb::Refused::default().encode_to_vec();
-    refused.extend_from_slice(b"\x10\x63");
-    let refused = pb::Refused::decode(&refused[..]).unwrap();
-    assert_eq!(refused.reason(), pb::refused::Reason::Unspecified);
+    let mut rejected = pb::Refused::default().encode_to_vec();
+    rejected.extend_from_slice(b"\x10\x63");
+    let rejected = pb::Refused::decode(&rejected[..]).unwrap();
+    assert_eq!(rejected.reason(), pb::refused::Reason::Unspecified);
     let update = pb::CatalogUpdate::decode(&later[..]).unwrap();
     assert_eq!(update, pb::CatalogUpdate::default());
     let cluster = br#"{"Cluster":{"cluster_id":"c","leader":null,"term":0,"applied":0,"nodes":[],"mood":"good"}}"#;

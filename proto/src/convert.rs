@@ -52,8 +52,8 @@ pub fn decode_request(call: &pb::ControlCall) -> Result<ControlRequest, ConvertE
 }
 
 /// Converts a response into its message.
-pub fn encode_answer(answer: &Result<ControlReply>) -> pb::ControlAnswer {
-    let result = match answer {
+pub fn encode_response(response: &Result<ControlReply>) -> pb::ControlAnswer {
+    let result = match response {
         Ok(reply) => pb::control_answer::Result::Reply(encode(reply)),
         Err(error) => pb::control_answer::Result::Error(encode(error)),
     };
@@ -64,14 +64,14 @@ pub fn encode_answer(answer: &Result<ControlReply>) -> pb::ControlAnswer {
 }
 
 /// Reads a response from its message. A response that cannot be read is an internal error.
-pub fn decode_answer(answer: &pb::ControlAnswer) -> Result<ControlReply> {
+pub fn decode_response(response: &pb::ControlAnswer) -> Result<ControlReply> {
     let unreadable = |e: &dyn std::fmt::Display| {
         Error::new(
             ErrorCode::Internal,
             format!("unreadable answer of a controller: {e}"),
         )
     };
-    match &answer.result {
+    match &response.result {
         Some(pb::control_answer::Result::Reply(bytes)) => {
             serde_json::from_slice(bytes).map_err(|e| unreadable(&e))
         }

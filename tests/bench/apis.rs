@@ -2,12 +2,12 @@
 //! of the same function.
 
 use anyhow::Context as _;
-use hearth_tests::cluster::{Ready, TestCluster};
+use hearth_tests::cluster::{ReadyFile, TestCluster};
 use hearth_tests::http::{Connection, signed, signed_for};
 use serde_json::{Value, json};
 
-use super::functions::{Kind, deploy, invoke_path};
-use super::load::{answered, until};
+use super::functions::{FunctionKind, deploy, invoke_path};
+use super::load::{send_ok, until};
 use super::turns;
 use super::warm::OFFERED_MIB;
 
@@ -19,7 +19,7 @@ pub(crate) async fn bench() -> anyhow::Result<()> {
     let cluster = TestCluster::new(dir.path(), 1, 1, 2).with(&["--memory-mib", OFFERED_MIB]);
     let cluster = cluster.start().await?;
     let ready = &cluster.ready;
-    deploy(ready, NAME, Kind::Page, 1_769, &[]).await?;
+    deploy(ready, NAME, FunctionKind::Page, 1_769, &[]).await?;
     let requests = [
         ("Invoke", signed(ready, "POST", &invoke_path(NAME), BODY)?),
         ("HTTP API", http_api(ready).await?),
@@ -28,26 +28,26 @@ pub(crate) async fn bench() -> anyhow::Result<()> {
     for (name, request) in &requests {
         until("the API answers", || async {
             let mut connection = Connection::open(&ready.endpoint).await?;
-            let answer = connection.send(request).await?;
-            eprintln!("{name}: {}", answer.status);
-            Ok(answer.status == 200)
+            let response = connection.send(request).await?;
+            eprintln!("{name}: {}", response.status);
+            Ok(response.status == 200)
         })
         .await?;
     }
     turns::compare(&cluster, &requests).await
 }
 
-async fn call(ready: &Ready, service: &str, path: &str, input: Value) -> anyhow::Result<Value> {
+async fn call(ready: &ReadyFile, service: &str, path: &str, input: Value) -> anyhow::Result<Value> {
     let body = input.to_string();
     let request = signed_for(ready, service, "POST", path, body.as_bytes())?;
     let mut connection = Connection::open(&ready.endpoint).await?;
-    let answer = answered(&mut connection, &request).await;
-    let answer = answer.with_context(|| path.to_owned())?;
-    serde_json::from_slice(&answer.body).context("reading an answer")
+    let response = send_ok(&mut connection, &request).await;
+    let response = response.with_context(|| path.to_owned())?;
+    serde_json::from_slice(&response.body).context("reading an answer")
 }
 
 /// Returns a request from an anonymous client.
-fn request(ready: &Ready, path: &str) -> Vec<u8> {
+fn request(ready: &ReadyFile, path: &str) -> Vec<u8> {
     let host = ready.endpoint.trim_start_matches("http://");
     let head = format!(
         "POST {path} HTTP/1.1\r\nhost: {host}\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n",
@@ -56,7 +56,7 @@ fn request(ready: &Ready, path: &str) -> Vec<u8> {
     [head.as_bytes(), BODY].concat()
 }
 
-async fn http_api(ready: &Ready) -> anyhow::Result<Vec<u8>> {
+async fn http_api(ready: &ReadyFile) -> anyhow::Result<Vec<u8>> {
     let permission = json!({
         "StatementId": "api", "Action": "lambda:InvokeFunction",
         "Principal": "apigateway.amazonaws.com",
@@ -73,7 +73,7 @@ async fn http_api(ready: &Ready) -> anyhow::Result<Vec<u8>> {
     Ok(request(ready, &format!("/_aws/execute-api/{id}/a")))
 }
 
-async fn rest_api(ready: &Ready) -> anyhow::Result<Vec<u8>> {
+async fn rest_api(ready: &ReadyFile) -> anyhow::Result<Vec<u8>> {
     let region = &ready.region;
     let function = format!("arn:aws:lambda:{region}:000000000000:function:{NAME}");
     let integration = json!({

@@ -33,7 +33,7 @@ pub(crate) async fn announce() -> anyhow::Result<TcpListener> {
 /// Serves HTTP/1.1 until an accept fails.
 pub(crate) async fn serve_http<F>(
     listener: TcpListener,
-    answer: impl Fn(Request<Incoming>) -> F + Clone + Send + 'static,
+    response: impl Fn(Request<Incoming>) -> F + Clone + Send + 'static,
 ) -> anyhow::Result<()>
 where
     F: Future<Output = Result<Response<Full<Bytes>>, Infallible>> + Send + 'static,
@@ -41,7 +41,7 @@ where
     loop {
         let (stream, _) = listener.accept().await.context("accepting")?;
         let _ = stream.set_nodelay(true);
-        let service = hyper::service::service_fn(answer.clone());
+        let service = hyper::service::service_fn(response.clone());
         let http = hyper::server::conn::http1::Builder::new();
         tokio::spawn(http.serve_connection(TokioIo::new(stream), service));
     }
@@ -49,8 +49,8 @@ where
 
 /// Serves until it is killed, and prints its address on standard output.
 pub(crate) async fn serve() -> anyhow::Result<()> {
-    let answer = |request| async { Ok(Response::new(Full::new(body(request).await))) };
-    serve_http(announce().await?, answer).await
+    let response = |request| async { Ok(Response::new(Full::new(body(request).await))) };
+    serve_http(announce().await?, response).await
 }
 
 /// Starts the echo server as a separate process. Returns the process and its address.

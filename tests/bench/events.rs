@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use hearth_controller::raft::storage::{LogEngine, LogKey, MachineStorage, Storage as _};
-use hearth_tests::cluster::{Ready, Running, TestCluster, repository};
+use hearth_tests::cluster::{ReadyFile, RunningCluster, TestCluster, repository};
 use hearth_tests::http::{Connection, signed};
 use serde::Serialize;
 
-use super::functions::{Kind, deploy};
-use super::load::{Round, drive, now, until};
+use super::functions::{FunctionKind, deploy};
+use super::load::{LoadRound, drive, now, until};
 use super::report;
 
 const SMALL: usize = 1_024;
@@ -32,7 +32,7 @@ const GROUPS: [u32; 2] = [1, 4];
 
 /// Writes of one size. Each write is synced before the next.
 #[derive(Debug, Serialize)]
-struct Writes {
+struct SyncedWrites {
     to: &'static str,
     bytes: usize,
     writes: u64,
@@ -44,17 +44,17 @@ struct Writes {
 
 /// The measurements of a cluster with this number of message log groups.
 #[derive(Debug, Serialize)]
-struct Accepted {
+struct EventThroughput {
     groups: u32,
-    rounds: Vec<Round>,
+    rounds: Vec<LoadRound>,
     /// The events completed per second, from the first until all had run.
     run_per_s: f64,
 }
 
 #[derive(Debug, Serialize)]
 struct Report {
-    disk: Vec<Writes>,
-    accepted: Vec<Accepted>,
+    disk: Vec<SyncedWrites>,
+    accepted: Vec<EventThroughput>,
 }
 
 pub(crate) async fn bench() -> anyhow::Result<()> {
@@ -72,7 +72,11 @@ pub(crate) async fn bench() -> anyhow::Result<()> {
 }
 
 /// Starts a cluster with these numbers of controllers and of message log groups.
-pub(crate) async fn start(dir: &Path, controllers: u16, groups: u32) -> anyhow::Result<Running> {
+pub(crate) async fn start(
+    dir: &Path,
+    controllers: u16,
+    groups: u32,
+) -> anyhow::Result<RunningCluster> {
     let dir = dir.join(format!("cluster-{controllers}-{groups}"));
     std::fs::create_dir(&dir).context("making a directory")?;
     let options = dir.join("options.toml");
@@ -83,7 +87,7 @@ pub(crate) async fn start(dir: &Path, controllers: u16, groups: u32) -> anyhow::
     cluster.start().await
 }
 
-fn disk(dir: &Path) -> anyhow::Result<Vec<Writes>> {
+fn disk(dir: &Path) -> anyhow::Result<Vec<SyncedWrites>> {
     let mut rows = Vec::new();
     for (bytes, writes) in [(SMALL, SMALL_WRITES), (LARGE, LARGE_WRITES)] {
         let path = dir.join(format!("plain-{bytes}"));
@@ -153,9 +157,9 @@ fn delete(engine: &dyn LogEngine, index: u64, bytes: usize) -> anyhow::Result<()
     engine.write(changes).context("deleting")
 }
 
-fn row(to: &'static str, bytes: usize, times: Vec<u64>, left_bytes: u64) -> Writes {
+fn row(to: &'static str, bytes: usize, times: Vec<u64>, left_bytes: u64) -> SyncedWrites {
     let at = |per_mille: usize| times[(times.len() - 1) * per_mille / 1_000];
-    Writes {
+    SyncedWrites {
         to,
         bytes,
         writes: times.len() as u64,
@@ -181,7 +185,7 @@ fn size_of(path: &Path) -> anyhow::Result<u64> {
     Ok(bytes)
 }
 
-async fn accept(groups: u32, cluster: &Running) -> anyhow::Result<Accepted> {
+async fn accept(groups: u32, cluster: &RunningCluster) -> anyhow::Result<EventThroughput> {
     let ready = &cluster.ready;
     let body = [
         b"{\"padding\":\"",
@@ -192,7 +196,7 @@ async fn accept(groups: u32, cluster: &Running) -> anyhow::Result<Accepted> {
     let mut requests = Vec::new();
     for n in 0..FUNCTIONS {
         let name = format!("events-{n}");
-        deploy(ready, &name, Kind::Rust, 1_769, &[]).await?;
+        deploy(ready, &name, FunctionKind::Rust, 1_769, &[]).await?;
         let path = format!("/2014-11-13/functions/{name}/invoke-async/");
         requests.push(signed(ready, "POST", &path, &body)?);
     }
@@ -210,7 +214,7 @@ async fn accept(groups: u32, cluster: &Running) -> anyhow::Result<Accepted> {
     let [_, attempts] = counters(ready).await?;
     #[expect(clippy::cast_precision_loss, reason = "a rate for reading")]
     let run_per_s = attempts as f64 / begun.elapsed().as_secs_f64();
-    Ok(Accepted {
+    Ok(EventThroughput {
         groups,
         rounds,
         run_per_s,
@@ -218,13 +222,13 @@ async fn accept(groups: u32, cluster: &Running) -> anyhow::Result<Accepted> {
 }
 
 /// Returns the number of events that the gateway has accepted, and the number of its attempts.
-async fn counters(ready: &Ready) -> anyhow::Result<[u64; 2]> {
+async fn counters(ready: &ReadyFile) -> anyhow::Result<[u64; 2]> {
     let gateway = ready.nodes.iter().find(|node| node.role == "gateway");
     let addr = &gateway.context("there is a gateway")?.admin_addr;
     let mut connection = Connection::open(addr).await?;
     let request = format!("GET /metrics HTTP/1.1\r\nhost: {addr}\r\n\r\n");
-    let answer = connection.send(request.as_bytes()).await?;
-    let page = String::from_utf8_lossy(&answer.body).into_owned();
+    let response = connection.send(request.as_bytes()).await?;
+    let page = String::from_utf8_lossy(&response.body).into_owned();
     let value = |name: &str| -> anyhow::Result<u64> {
         let line = page.lines().find_map(|line| line.strip_prefix(name));
         let Some(value) = line.and_then(|line| line.trim().parse().ok()) else {

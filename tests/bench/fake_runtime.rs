@@ -48,7 +48,7 @@ async fn answer(
 }
 
 /// Starts `command` with a Runtime API, and returns the microseconds until its first response.
-pub(crate) async fn first_answer(mut command: Command) -> anyhow::Result<u64> {
+pub(crate) async fn time_first_response(mut command: Command) -> anyhow::Result<u64> {
     let listener = TcpListener::bind("127.0.0.1:0")
         .await
         .context("listening")?;

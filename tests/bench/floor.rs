@@ -165,8 +165,8 @@ pub(crate) async fn worker(bootstrap: &str) -> anyhow::Result<()> {
         .context(bootstrap.to_owned())?;
     let pool = Arc::new(Mutex::new(Pool::default()));
     let shared = Arc::clone(&pool);
-    let answer = move |request| runtime_api(request, Arc::clone(&shared), link.clone());
-    tokio::spawn(serve_http(api, answer));
+    let response = move |request| runtime_api(request, Arc::clone(&shared), link.clone());
+    tokio::spawn(serve_http(api, response));
     read(from_gateway, |event| {
         let mut pool = locked(&pool);
         pool.events.push_back(event);

@@ -5,13 +5,13 @@ use std::io::Write as _;
 use anyhow::{Context as _, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hearth_tests::cluster::{Ready, repository};
+use hearth_tests::cluster::{ReadyFile, repository};
 use hearth_tests::http::{Connection, signed};
 use zip::write::SimpleFileOptions;
 
 /// The kind of a function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum FunctionKind {
     /// The static Rust bootstrap of `examples/functions/rust-echo`.
     Rust,
     /// A two-line python handler.
@@ -41,7 +41,7 @@ pub(crate) const SLEEP_MS: u64 = 100;
 /// has started.
 pub(crate) const LONG_SLEEP_S: u64 = 40;
 
-impl Kind {
+impl FunctionKind {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Rust => "rust",
@@ -63,9 +63,9 @@ impl Kind {
 
     /// Returns the one file of the function.
     pub(crate) fn file(self) -> anyhow::Result<(&'static str, Vec<u8>)> {
-        let sleeper = |wait: f64, answer: &str| {
+        let sleeper = |wait: f64, response: &str| {
             format!(
-                "import time, uuid\nOWN = str(uuid.uuid4())\ndef handler(event, context):\n    time.sleep({wait})\n    return {answer}\n"
+                "import time, uuid\nOWN = str(uuid.uuid4())\ndef handler(event, context):\n    time.sleep({wait})\n    return {response}\n"
             )
         };
         Ok(match self {
@@ -108,9 +108,9 @@ pub(crate) fn invoke_path(name: &str) -> String {
 
 /// Creates a function and waits until it is active.
 pub(crate) async fn deploy(
-    ready: &Ready,
+    ready: &ReadyFile,
     name: &str,
-    kind: Kind,
+    kind: FunctionKind,
     memory_mib: u32,
     env: &[(&str, &str)],
 ) -> anyhow::Result<()> {
@@ -122,13 +122,13 @@ pub(crate) async fn deploy(
     });
     let body = serde_json::to_vec(&document).context("encoding a document")?;
     let mut connection = Connection::open(&ready.endpoint).await?;
-    let answer = connection
+    let response = connection
         .send(&signed(ready, "POST", "/2015-03-31/functions", &body)?)
         .await?;
     ensure!(
-        answer.status == 201,
+        response.status == 201,
         "creating {name}: {}",
-        String::from_utf8_lossy(&answer.body)
+        String::from_utf8_lossy(&response.body)
     );
     let get = signed(
         ready,

@@ -4,15 +4,15 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use hearth_node::Seams;
-use hearth_tests::cluster::Ready;
-use hearth_tests::http::{Answer, Connection, JsonService, signed_call};
+use hearth_node::NodeEnv;
+use hearth_tests::cluster::ReadyFile;
+use hearth_tests::http::{Connection, JsonService, RawResponse, signed_call};
 use serde::Serialize;
 use serde_json::Value;
 
 /// The measurements of one round of load.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Round {
+pub(crate) struct LoadRound {
     pub(crate) connections: usize,
     pub(crate) requests: usize,
     pub(crate) rps: f64,
@@ -20,9 +20,9 @@ pub(crate) struct Round {
     pub(crate) p99_us: u64,
 }
 
-impl Round {
+impl LoadRound {
     /// Returns the measurements of requests with these latencies in microseconds.
-    pub(crate) fn of(
+    pub(crate) fn from_latencies(
         connections: usize,
         rps: f64,
         mut latencies: Vec<u64>,
@@ -40,7 +40,7 @@ impl Round {
     }
 
     /// Merges several rounds of one kind: all requests, and the median of each measurement.
-    pub(crate) fn of_all(mut rounds: Vec<Self>) -> anyhow::Result<Self> {
+    pub(crate) fn merge(mut rounds: Vec<Self>) -> anyhow::Result<Self> {
         let requests = rounds.iter().map(|round| round.requests).sum();
         rounds.sort_by(|a, b| a.rps.total_cmp(&b.rps));
         let middle = rounds.len() / 2;
@@ -75,7 +75,7 @@ pub(crate) async fn drive(
     requests: &[impl AsRef<[u8]>],
     connections: usize,
     duration: Duration,
-) -> anyhow::Result<Round> {
+) -> anyhow::Result<LoadRound> {
     let mut open = Vec::new();
     for _ in 0..connections {
         open.push(Connection::open(addr).await?);
@@ -97,7 +97,7 @@ pub(crate) async fn drive(
     }
     #[expect(clippy::cast_precision_loss, reason = "a rate for reading")]
     let rps = latencies.len() as f64 / duration.as_secs_f64();
-    Round::of(connections, rps, latencies)
+    LoadRound::from_latencies(connections, rps, latencies)
 }
 
 async fn one(
@@ -112,7 +112,7 @@ async fn one(
         if sent >= end {
             return Ok(latencies);
         }
-        answered(&mut connection, &request).await?;
+        send_ok(&mut connection, &request).await?;
         if sent >= warm {
             latencies.push(u64::try_from(sent.elapsed().as_micros()).unwrap_or(u64::MAX));
         }
@@ -120,37 +120,37 @@ async fn one(
 }
 
 /// Sends a request that must succeed.
-pub(crate) async fn answered(
+pub(crate) async fn send_ok(
     connection: &mut Connection,
     request: &[u8],
-) -> anyhow::Result<Answer> {
-    let answer = connection.send(request).await?;
-    if !(200..300).contains(&answer.status)
-        || answer
+) -> anyhow::Result<RawResponse> {
+    let response = connection.send(request).await?;
+    if !(200..300).contains(&response.status)
+        || response
             .head
             .to_ascii_lowercase()
             .contains("x-amz-function-error")
     {
         bail!(
             "answer {}: {}",
-            answer.status,
-            String::from_utf8_lossy(&answer.body)
+            response.status,
+            String::from_utf8_lossy(&response.body)
         );
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Calls an operation of a service, and returns its output.
 pub(crate) async fn call(
-    ready: &Ready,
+    ready: &ReadyFile,
     service: JsonService,
     operation: &str,
     input: &Value,
 ) -> anyhow::Result<Value> {
     let request = signed_call(ready, service, operation, input)?;
     let mut connection = Connection::open(&ready.endpoint).await?;
-    let answer = answered(&mut connection, &request).await?;
-    serde_json::from_slice(&answer.body).with_context(|| format!("reading {operation}'s answer"))
+    let response = send_ok(&mut connection, &request).await?;
+    serde_json::from_slice(&response.body).with_context(|| format!("reading {operation}'s answer"))
 }
 
 /// Waits for a condition that a benchmark needs before it starts.
@@ -158,7 +158,7 @@ pub(crate) async fn until<F>(what: &str, mut condition: impl FnMut() -> F) -> an
 where
     F: Future<Output = anyhow::Result<bool>>,
 {
-    let clock = Seams::system().clock;
+    let clock = NodeEnv::system().clock;
     let begin = clock.monotonic_ms();
     while !condition().await? {
         if clock.monotonic_ms() - begin > 60_000 {

@@ -36,8 +36,8 @@ mod turns;
 mod warm;
 
 use anyhow::Context as _;
-use functions::Kind;
-use hearth_tests::cluster::{Running, TestCluster, repository};
+use functions::FunctionKind;
+use hearth_tests::cluster::{RunningCluster, TestCluster, repository};
 
 fn main() -> anyhow::Result<()> {
     let mut arguments = std::env::args().skip(1);
@@ -59,7 +59,7 @@ fn main() -> anyhow::Result<()> {
             if only.is_empty() {
                 runtime.block_on(starts::bench())
             } else {
-                runtime.block_on(starts::first_answers(&only))
+                runtime.block_on(starts::first_responses(&only))
             }
         }
         Some("apis") => runtime.block_on(apis::bench()),
@@ -81,7 +81,7 @@ fn main() -> anyhow::Result<()> {
 async fn bench() -> anyhow::Result<()> {
     let dir = tempfile::tempdir().context("making a directory")?;
     let cluster = cluster(dir.path()).await?;
-    let warm = warm::measure(&cluster, &[Kind::Rust, Kind::Python]).await?;
+    let warm = warm::measure(&cluster, &[FunctionKind::Rust, FunctionKind::Python]).await?;
     let cold = starts::first::measure(&cluster).await?;
     drop(cluster);
     report::write(
@@ -94,7 +94,7 @@ async fn bench() -> anyhow::Result<()> {
 async fn warm_alone() -> anyhow::Result<()> {
     let dir = tempfile::tempdir().context("making a directory")?;
     let cluster = cluster(dir.path()).await?;
-    let warm = warm::measure(&cluster, &[Kind::Rust, Kind::Python]).await?;
+    let warm = warm::measure(&cluster, &[FunctionKind::Rust, FunctionKind::Python]).await?;
     drop(cluster);
     println!("{}", report::warm_table(&warm));
     Ok(())
@@ -102,7 +102,7 @@ async fn warm_alone() -> anyhow::Result<()> {
 
 /// Starts a cluster with two gateways. So every node is a separate process and its CPU time can be
 /// read. Only one gateway gets load.
-async fn cluster(dir: &std::path::Path) -> anyhow::Result<Running> {
+async fn cluster(dir: &std::path::Path) -> anyhow::Result<RunningCluster> {
     let cluster = TestCluster::new(dir, 1, 1, 2).with(&["--memory-mib", warm::OFFERED_MIB]);
     cluster.start().await
 }

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use futures::StreamExt as _;
-use hearth_tests::cluster::{Running, TestCluster, repository};
+use hearth_tests::cluster::{RunningCluster, TestCluster, repository};
 use hearth_tests::http::{Connection, signed};
 use serde::Serialize;
 
 use super::cpu;
-use super::functions::{Kind, deploy, invoke_path};
+use super::functions::{FunctionKind, deploy, invoke_path};
 use super::load::now;
 use super::report::write_json;
 
@@ -79,16 +79,16 @@ pub(crate) async fn bench() -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn measure(cluster: &Running, count: usize) -> anyhow::Result<Row> {
+async fn measure(cluster: &RunningCluster, count: usize) -> anyhow::Result<Row> {
     eprintln!("{count} functions: deploying");
     let names: Vec<String> = (0..count).map(|n| format!("many-{n}")).collect();
     let deploying = names.iter().map(|name| async move {
-        deploy(&cluster.ready, name, Kind::Rust, 128, &[]).await?;
+        deploy(&cluster.ready, name, FunctionKind::Rust, 128, &[]).await?;
         let request = signed(&cluster.ready, "POST", &invoke_path(name), b"{}")?;
         let mut connection = Connection::open(&cluster.ready.endpoint).await?;
-        let answer = connection.send(&request).await?;
-        let text = String::from_utf8_lossy(&answer.body);
-        ensure!(answer.status == 200, "{name}: {} {text}", answer.status);
+        let response = connection.send(&request).await?;
+        let text = String::from_utf8_lossy(&response.body);
+        ensure!(response.status == 200, "{name}: {} {text}", response.status);
         Ok(())
     });
     let done: Vec<anyhow::Result<()>> = futures::stream::iter(deploying)
@@ -207,12 +207,12 @@ async fn one(
         let draw = (state >> 11) as f64 / (1_u64 << 53) as f64;
         let chosen = load.popularity.partition_point(|sum| *sum < draw);
         let request = &load.requests[chosen.min(load.requests.len() - 1)];
-        let answer = connection.send(request).await?;
+        let response = connection.send(request).await?;
         ensure!(
-            answer.status == 200,
+            response.status == 200,
             "answer {}: {}",
-            answer.status,
-            String::from_utf8_lossy(&answer.body)
+            response.status,
+            String::from_utf8_lossy(&response.body)
         );
         latencies.push(u64::try_from(sent.elapsed().as_micros()).unwrap_or(u64::MAX));
     }

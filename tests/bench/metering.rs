@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use anyhow::Context as _;
-use hearth_tests::cluster::{Running, TestCluster};
+use hearth_tests::cluster::{RunningCluster, TestCluster};
 use hearth_tests::http::signed;
 
-use super::functions::{Kind, deploy, invoke_path};
+use super::functions::{FunctionKind, deploy, invoke_path};
 use super::turns;
 use super::warm::OFFERED_MIB;
 
@@ -26,7 +26,7 @@ pub(crate) async fn bench() -> anyhow::Result<()> {
     let mut clusters = Vec::new();
     for (name, options) in CLUSTERS {
         let cluster = start(&dir.path().join(name.replace(' ', "-")), options).await?;
-        deploy(&cluster.ready, NAME, Kind::Rust, 1_769, &[]).await?;
+        deploy(&cluster.ready, NAME, FunctionKind::Rust, 1_769, &[]).await?;
         let request = signed(&cluster.ready, "POST", &invoke_path(NAME), b"{}")?;
         clusters.push((name, cluster, request));
     }
@@ -35,7 +35,7 @@ pub(crate) async fn bench() -> anyhow::Result<()> {
     turns::compare_clusters(&requests.collect::<Vec<_>>()).await
 }
 
-async fn start(dir: &Path, options: &str) -> anyhow::Result<Running> {
+async fn start(dir: &Path, options: &str) -> anyhow::Result<RunningCluster> {
     std::fs::create_dir(dir).context("making a directory")?;
     let file = dir.join("options.toml");
     std::fs::write(&file, options).context("writing the options")?;

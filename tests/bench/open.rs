@@ -16,15 +16,15 @@ const IN_FLIGHT_MAX: usize = 8_000;
 
 /// One request: its time since the start, and its outcome.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sent {
+pub(crate) struct RequestSample {
     pub(crate) at: Duration,
     pub(crate) took: Duration,
-    pub(crate) outcome: Outcome,
+    pub(crate) outcome: RequestOutcome,
 }
 
 /// The outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum RequestOutcome {
     /// Status 200 within the deadline.
     Good,
     /// Status 429.
@@ -37,7 +37,7 @@ pub(crate) enum Outcome {
     NotSent,
 }
 
-type Idle = Arc<Mutex<Vec<Connection>>>;
+type IdleConnections = Arc<Mutex<Vec<Connection>>>;
 
 /// Sends `rate` requests a second for `span`. Each request times out after `deadline`.
 pub(crate) async fn drive(
@@ -46,9 +46,9 @@ pub(crate) async fn drive(
     rate: f64,
     span: Duration,
     deadline: Duration,
-) -> anyhow::Result<Vec<Sent>> {
+) -> anyhow::Result<Vec<RequestSample>> {
     let (addr, request): (Arc<str>, Arc<[u8]>) = (addr.into(), request.into());
-    let idle = Idle::default();
+    let idle = IdleConnections::default();
     let begin = now();
     let (mut tasks, mut sent, mut count) = (JoinSet::new(), Vec::new(), 0_u32);
     loop {
@@ -65,8 +65,8 @@ pub(crate) async fn drive(
         }
         count += 1;
         if tasks.len() >= IN_FLIGHT_MAX {
-            let (took, outcome) = (Duration::ZERO, Outcome::NotSent);
-            sent.push(Sent { at, took, outcome });
+            let (took, outcome) = (Duration::ZERO, RequestOutcome::NotSent);
+            sent.push(RequestSample { at, took, outcome });
             // The other tasks must run.
             tokio::task::yield_now().await;
             continue;
@@ -84,19 +84,19 @@ pub(crate) async fn drive(
 async fn one(
     addr: &str,
     request: &[u8],
-    idle: &Idle,
+    idle: &IdleConnections,
     at: Duration,
     begin: Instant,
     deadline: Duration,
-) -> Sent {
+) -> RequestSample {
     let exchange = async {
         let known = idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
         let mut connection = match known {
             Some(connection) => connection,
             None => Connection::open(addr).await?,
         };
-        let answer = connection.send(request).await?;
-        anyhow::Ok((connection, answer.status))
+        let response = connection.send(request).await?;
+        anyhow::Ok((connection, response.status))
     };
     let outcome = match tokio::time::timeout(deadline, exchange).await {
         Ok(Ok((connection, status))) => {
@@ -104,16 +104,16 @@ async fn one(
                 .unwrap_or_else(PoisonError::into_inner)
                 .push(connection);
             match status {
-                200 => Outcome::Good,
-                429 => Outcome::Throttled,
-                _ => Outcome::Failed,
+                200 => RequestOutcome::Good,
+                429 => RequestOutcome::Throttled,
+                _ => RequestOutcome::Failed,
             }
         }
-        Ok(Err(_)) => Outcome::Failed,
-        Err(_) => Outcome::Late,
+        Ok(Err(_)) => RequestOutcome::Failed,
+        Err(_) => RequestOutcome::Late,
     };
     // The time counts from the planned start of the request, so that a late client does not improve
     // the result.
     let took = begin.elapsed().saturating_sub(at);
-    Sent { at, took, outcome }
+    RequestSample { at, took, outcome }
 }

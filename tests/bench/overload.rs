@@ -5,13 +5,13 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use hearth_tests::cluster::{Running, TestCluster, repository};
+use hearth_tests::cluster::{RunningCluster, TestCluster, repository};
 use hearth_tests::http::signed;
 use serde::Serialize;
 
-use super::functions::{Kind, deploy, invoke_path};
+use super::functions::{FunctionKind, deploy, invoke_path};
 use super::load;
-use super::open::{Outcome, Sent, drive};
+use super::open::{RequestOutcome, RequestSample, drive};
 use super::report::write_json;
 
 /// The number of sandboxes that fit into the memory. With one function of 128 MB, this number is
@@ -36,7 +36,7 @@ const RECOVERED_MS: u128 = 2_000;
 
 /// The numbers of one run.
 #[derive(Clone, Debug, Serialize)]
-struct Overload {
+struct OverloadReport {
     sandboxes: usize,
     capacity: Capacity,
     offered_rps: f64,
@@ -44,11 +44,11 @@ struct Overload {
     goodput_rps: f64,
     /// The goodput of each second of the burst.
     seconds: Vec<usize>,
-    bad: Bad,
+    bad: FailureCounts,
     good: Latency,
     throttles: Latency,
     recovered_ms: Option<u128>,
-    after: After,
+    after: RecoveryStats,
 }
 
 /// The requests that the cluster serves in a closed loop.
@@ -60,7 +60,7 @@ struct Capacity {
 
 /// The numbers of requests without a successful response in the burst.
 #[derive(Clone, Debug, Serialize)]
-struct Bad {
+struct FailureCounts {
     throttled: usize,
     failed: usize,
     late: usize,
@@ -75,7 +75,7 @@ struct Latency {
 
 /// The numbers of requests after the burst.
 #[derive(Clone, Debug, Serialize)]
-struct After {
+struct RecoveryStats {
     good: usize,
     all: usize,
 }
@@ -112,8 +112,15 @@ pub(crate) async fn bench() -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn measure(cluster: &Running) -> anyhow::Result<Overload> {
-    deploy(&cluster.ready, "over", Kind::Sleeper, MEMORY_MIB, &[]).await?;
+async fn measure(cluster: &RunningCluster) -> anyhow::Result<OverloadReport> {
+    deploy(
+        &cluster.ready,
+        "over",
+        FunctionKind::Sleeper,
+        MEMORY_MIB,
+        &[],
+    )
+    .await?;
     let request = signed(&cluster.ready, "POST", &invoke_path("over"), b"{}")?;
     let addr = &cluster.ready.endpoint;
     eprintln!("capacity: {SANDBOXES} connections");
@@ -131,10 +138,10 @@ async fn measure(cluster: &Running) -> anyhow::Result<Overload> {
     };
     let burst = drive(addr, &request, offered, BURST, DEADLINE);
     let (burst, after) = tokio::try_join!(burst, after)?;
-    let count = |of: Outcome| burst.iter().filter(|sent| sent.outcome == of).count();
-    let good = sorted(&burst, Outcome::Good);
-    let throttled = sorted(&burst, Outcome::Throttled);
-    Ok(Overload {
+    let count = |of: RequestOutcome| burst.iter().filter(|sent| sent.outcome == of).count();
+    let good = sorted(&burst, RequestOutcome::Good);
+    let throttled = sorted(&burst, RequestOutcome::Throttled);
+    Ok(OverloadReport {
         sandboxes: SANDBOXES,
         capacity: Capacity {
             rps: capacity.rps,
@@ -144,26 +151,29 @@ async fn measure(cluster: &Running) -> anyhow::Result<Overload> {
         burst_s: BURST.as_secs(),
         goodput_rps: rate(good.len(), BURST),
         seconds: by_second(&burst),
-        bad: Bad {
+        bad: FailureCounts {
             throttled: throttled.len(),
-            failed: count(Outcome::Failed),
-            late: count(Outcome::Late),
-            not_sent: count(Outcome::NotSent),
+            failed: count(RequestOutcome::Failed),
+            late: count(RequestOutcome::Late),
+            not_sent: count(RequestOutcome::NotSent),
         },
         good: Latency::of(&good),
         throttles: Latency::of(&throttled),
-        recovered_ms: recovered(&after),
-        after: After {
-            good: after.iter().filter(|s| s.outcome == Outcome::Good).count(),
+        recovered_ms: recovery_ms(&after),
+        after: RecoveryStats {
+            good: after
+                .iter()
+                .filter(|s| s.outcome == RequestOutcome::Good)
+                .count(),
             all: after.len(),
         },
     })
 }
 
 /// Returns the successful responses in each second. Goodput is counted by response time.
-fn by_second(sent: &[Sent]) -> Vec<usize> {
+fn by_second(sent: &[RequestSample]) -> Vec<usize> {
     let mut seconds = vec![0; usize::try_from(BURST.as_secs()).unwrap_or(0)];
-    for sent in sent.iter().filter(|s| s.outcome == Outcome::Good) {
+    for sent in sent.iter().filter(|s| s.outcome == RequestOutcome::Good) {
         let second = usize::try_from((sent.at + sent.took).as_secs()).unwrap_or(usize::MAX);
         if let Some(count) = seconds.get_mut(second) {
             *count += 1;
@@ -174,15 +184,16 @@ fn by_second(sent: &[Sent]) -> Vec<usize> {
 
 /// Returns the milliseconds after which every request had a successful response. `None` if the last
 /// request had none.
-fn recovered(after: &[Sent]) -> Option<u128> {
-    let is_well = |s: &Sent| s.outcome == Outcome::Good && s.took.as_millis() <= WELL_MS;
+fn recovery_ms(after: &[RequestSample]) -> Option<u128> {
+    let is_well =
+        |s: &RequestSample| s.outcome == RequestOutcome::Good && s.took.as_millis() <= WELL_MS;
     match after.iter().rposition(|sent| !is_well(sent)) {
         None => Some(0),
         Some(last) => after.get(last + 1).map(|sent| sent.at.as_millis()),
     }
 }
 
-fn sorted(sent: &[Sent], outcome: Outcome) -> Vec<Duration> {
+fn sorted(sent: &[RequestSample], outcome: RequestOutcome) -> Vec<Duration> {
     let of = sent.iter().filter(|sent| sent.outcome == outcome);
     let mut took: Vec<Duration> = of.map(|sent| sent.took).collect();
     took.sort_unstable();
@@ -203,7 +214,7 @@ fn rate(count: usize, span: Duration) -> f64 {
     count as f64 / span.as_secs_f64()
 }
 
-fn table(report: &Overload) -> String {
+fn table(report: &OverloadReport) -> String {
     let share = 100.0 * report.goodput_rps / report.capacity.rps;
     let worst = report.seconds.iter().skip(1).min().copied().unwrap_or(0);
     let recovered = report.recovered_ms.map_or_else(

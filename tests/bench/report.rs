@@ -5,14 +5,14 @@ use std::path::Path;
 use anyhow::Context as _;
 use serde::Serialize;
 
-use super::starts::first::Cold;
-use super::warm::Warm;
+use super::starts::first::ColdStartResult;
+use super::warm::WarmResult;
 
 /// The numbers of one run.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Report {
-    pub(crate) warm: Vec<Warm>,
-    pub(crate) cold: Vec<Cold>,
+    pub(crate) warm: Vec<WarmResult>,
+    pub(crate) cold: Vec<ColdStartResult>,
 }
 
 pub(crate) fn write(report: &Report, dir: &Path) -> anyhow::Result<()> {
@@ -31,7 +31,7 @@ pub(crate) fn write_json<T: Serialize>(report: &T, dir: &Path, name: &str) -> an
 }
 
 /// Returns the table of the warm path.
-pub(crate) fn warm_table(rows: &[Warm]) -> String {
+pub(crate) fn warm_table(rows: &[WarmResult]) -> String {
     let mut out = String::from(
         "\nWarm path: HTTP client -> gateway -> worker -> function and back; echo = bare hyper server, same client, same run\n\
          function  conns      rps  echo rps  ratio  p50 ms  p99 ms  echo p50  gateway us  worker us  echo us  platform/echo\n",

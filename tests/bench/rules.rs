@@ -4,7 +4,7 @@
 
 use anyhow::{Context as _, ensure};
 use futures::{StreamExt as _, TryStreamExt as _};
-use hearth_tests::cluster::{Ready, TestCluster};
+use hearth_tests::cluster::{ReadyFile, TestCluster};
 use hearth_tests::http::{EVENTS, signed_call};
 use serde_json::json;
 
@@ -38,7 +38,7 @@ pub(crate) async fn bench() -> anyhow::Result<()> {
     turns::compare(&cluster, &requests).await
 }
 
-async fn make(ready: &Ready, bus: &str, rules: usize) -> anyhow::Result<()> {
+async fn make(ready: &ReadyFile, bus: &str, rules: usize) -> anyhow::Result<()> {
     call(ready, EVENTS, "CreateEventBus", &json!({ "Name": bus })).await?;
     let rules = (0..rules).map(|number| async move {
         let customer = format!("c-{number}");

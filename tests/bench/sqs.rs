@@ -4,13 +4,13 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use hearth_node::Seams;
-use hearth_tests::cluster::{Ready, repository};
+use hearth_node::NodeEnv;
+use hearth_tests::cluster::{ReadyFile, repository};
 use hearth_tests::http::{Connection, SQS, signed_call};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::load::{Round, answered, call, drive, now};
+use super::load::{LoadRound, call, drive, now, send_ok};
 use super::{events, report};
 
 /// The clusters, with the numbers of their controllers and of the groups of their message log.
@@ -29,8 +29,8 @@ const ROUND: Duration = Duration::from_secs(2);
 #[derive(Debug, Serialize)]
 struct Row {
     server: String,
-    sent: Round,
-    received: Round,
+    sent: LoadRound,
+    received: LoadRound,
 }
 
 pub(crate) async fn bench(arguments: impl Iterator<Item = String>) -> anyhow::Result<()> {
@@ -47,7 +47,7 @@ pub(crate) async fn bench(arguments: impl Iterator<Item = String>) -> anyhow::Re
     let keys = servers[0].1.clone();
     for (name, endpoint) in peers {
         let keys = keys.clone();
-        servers.push((name, Ready { endpoint, ..keys }));
+        servers.push((name, ReadyFile { endpoint, ..keys }));
     }
     let mut rows = Vec::new();
     for connections in CONNECTIONS {
@@ -64,8 +64,8 @@ pub(crate) async fn bench(arguments: impl Iterator<Item = String>) -> anyhow::Re
         for ((name, _), (sent, received)) in servers.iter().zip(rounds) {
             rows.push(Row {
                 server: name.clone(),
-                sent: Round::of_all(sent)?,
-                received: Round::of_all(received)?,
+                sent: LoadRound::merge(sent)?,
+                received: LoadRound::merge(received)?,
             });
         }
     }
@@ -86,8 +86,8 @@ fn peers(mut arguments: impl Iterator<Item = String>) -> anyhow::Result<Vec<(Str
 }
 
 /// Sends to new queues for a while, then receives from them for a while.
-async fn measure(server: &Ready, connections: usize) -> anyhow::Result<(Round, Round)> {
-    let id = Seams::system().clock.unix_ms();
+async fn measure(server: &ReadyFile, connections: usize) -> anyhow::Result<(LoadRound, LoadRound)> {
+    let id = NodeEnv::system().clock.unix_ms();
     let mut queues = Vec::new();
     for number in 0..QUEUES {
         let name = json!({ "QueueName": format!("bench-{id}-{number}") });
@@ -117,14 +117,17 @@ async fn measure(server: &Ready, connections: usize) -> anyhow::Result<(Round, R
     let mut connection = Connection::open(&server.endpoint).await?;
     for queue in queues {
         let deletion = signed_call(server, SQS, "DeleteQueue", &json!({ "QueueUrl": queue }))?;
-        answered(&mut connection, &deletion).await?;
+        send_ok(&mut connection, &deletion).await?;
     }
-    Ok((sent, Round::of(connections, rate, latencies)?))
+    Ok((
+        sent,
+        LoadRound::from_latencies(connections, rate, latencies)?,
+    ))
 }
 
 /// Receives and deletes one message after the other, until the end or until the queue is empty.
 /// Returns the time that each message took, in microseconds.
-async fn consume(server: Ready, queue: Value, end: Instant) -> anyhow::Result<Vec<u64>> {
+async fn consume(server: ReadyFile, queue: Value, end: Instant) -> anyhow::Result<Vec<u64>> {
     let mut connection = Connection::open(&server.endpoint).await?;
     let input = json!({ "QueueUrl": queue, "WaitTimeSeconds": 1 });
     let receive = signed_call(&server, SQS, "ReceiveMessage", &input)?;
@@ -134,15 +137,15 @@ async fn consume(server: Ready, queue: Value, end: Instant) -> anyhow::Result<Ve
         if begun >= end {
             return Ok(latencies);
         }
-        let answer = answered(&mut connection, &receive).await?;
-        let output: Value = serde_json::from_slice(&answer.body).context("reading messages")?;
+        let response = send_ok(&mut connection, &receive).await?;
+        let output: Value = serde_json::from_slice(&response.body).context("reading messages")?;
         let receipt = &output["Messages"][0]["ReceiptHandle"];
         if receipt.is_null() {
             return Ok(latencies);
         }
         let input = json!({ "QueueUrl": queue, "ReceiptHandle": receipt });
         let deletion = signed_call(&server, SQS, "DeleteMessage", &input)?;
-        answered(&mut connection, &deletion).await?;
+        send_ok(&mut connection, &deletion).await?;
         latencies.push(u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX));
     }
 }

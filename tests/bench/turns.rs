@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use hearth_tests::cluster::Running;
+use hearth_tests::cluster::RunningCluster;
 
 use super::cpu;
 use super::load::drive;
@@ -17,14 +17,19 @@ const ROUND: Duration = Duration::from_millis(500);
 const AFTER: Duration = Duration::from_millis(100);
 
 /// Drives a cluster with each request in turn, and prints their costs next to those of the first.
-pub(crate) async fn compare(cluster: &Running, requests: &[(&str, Vec<u8>)]) -> anyhow::Result<()> {
+pub(crate) async fn compare(
+    cluster: &RunningCluster,
+    requests: &[(&str, Vec<u8>)],
+) -> anyhow::Result<()> {
     let requests = requests.iter();
     let requests = requests.map(|(name, request)| (*name, cluster, request.as_slice()));
     compare_clusters(&requests.collect::<Vec<_>>()).await
 }
 
 /// Does the same with a cluster for each request.
-pub(crate) async fn compare_clusters(requests: &[(&str, &Running, &[u8])]) -> anyhow::Result<()> {
+pub(crate) async fn compare_clusters(
+    requests: &[(&str, &RunningCluster, &[u8])],
+) -> anyhow::Result<()> {
     let mut costs = vec![Vec::new(); requests.len()];
     for round in 0..=ROUNDS {
         for ((_, cluster, request), costs) in requests.iter().zip(&mut costs) {
@@ -49,7 +54,7 @@ pub(crate) async fn compare_clusters(requests: &[(&str, &Running, &[u8])]) -> an
 /// Returns the CPU time of gateway and worker for one request, and the median latency, both in
 /// microseconds.
 #[expect(clippy::cast_precision_loss, reason = "means for reading")]
-async fn cost(cluster: &Running, request: &[u8]) -> anyhow::Result<[f64; 2]> {
+async fn cost(cluster: &RunningCluster, request: &[u8]) -> anyhow::Result<[f64; 2]> {
     let used =
         || anyhow::Ok(cpu::micros(cluster.pid("gateway")?)? + cpu::micros(cluster.pid("worker")?)?);
     let before = used()?;

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use hearth_tests::cluster::Running;
+use hearth_tests::cluster::RunningCluster;
 use hearth_tests::http::{Connection, signed};
 use serde::Serialize;
 
-use super::functions::{Kind, deploy, invoke_path};
-use super::load::{Round, drive};
+use super::functions::{FunctionKind, deploy, invoke_path};
+use super::load::{LoadRound, drive};
 use super::{cpu, echo};
 
 const BODY: &[u8] = br#"{"hello":"world","n":1234567890}  "#;
@@ -28,17 +28,17 @@ const ROUND: Duration = Duration::from_millis(800);
 
 /// The results for one number of connections: Hearth and the echo server, in alternating rounds.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Warm {
+pub(crate) struct WarmResult {
     pub(crate) function: &'static str,
-    pub(crate) hearth: Round,
-    pub(crate) echo: Round,
+    pub(crate) hearth: LoadRound,
+    pub(crate) echo: LoadRound,
     /// The CPU time of each process for one request, in microseconds.
     pub(crate) gateway_us: f64,
     pub(crate) worker_us: f64,
     pub(crate) echo_us: f64,
 }
 
-impl Warm {
+impl WarmResult {
     pub(crate) fn platform_ratio(&self) -> f64 {
         (self.gateway_us + self.worker_us) / self.echo_us
     }
@@ -47,14 +47,17 @@ impl Warm {
 /// The rounds so far of one number of connections.
 #[derive(Debug, Default)]
 struct Rounds {
-    hearth: Vec<Round>,
-    echo: Vec<Round>,
+    hearth: Vec<LoadRound>,
+    echo: Vec<LoadRound>,
     /// The CPU time of gateway, worker and echo server during these rounds, in microseconds.
     cpu_us: [u64; 3],
 }
 
 /// Measures the functions of these kinds.
-pub(crate) async fn measure(cluster: &Running, kinds: &[Kind]) -> anyhow::Result<Vec<Warm>> {
+pub(crate) async fn measure(
+    cluster: &RunningCluster,
+    kinds: &[FunctionKind],
+) -> anyhow::Result<Vec<WarmResult>> {
     let (mut echo, echo_addr) = echo::start().await?;
     let pids = [
         cluster.pid("gateway")?,
@@ -106,14 +109,14 @@ impl Rounds {
         Ok(())
     }
 
-    fn result(self, kind: Kind) -> anyhow::Result<Warm> {
-        let (hearth, echo) = (Round::of_all(self.hearth)?, Round::of_all(self.echo)?);
+    fn result(self, kind: FunctionKind) -> anyhow::Result<WarmResult> {
+        let (hearth, echo) = (LoadRound::merge(self.hearth)?, LoadRound::merge(self.echo)?);
         let [gateway, worker, echo_cpu] = self.cpu_us;
-        Ok(Warm {
+        Ok(WarmResult {
             function: kind.name(),
-            gateway_us: each(gateway, &hearth),
-            worker_us: each(worker, &hearth),
-            echo_us: each(echo_cpu, &echo),
+            gateway_us: cpu_per_request(gateway, &hearth),
+            worker_us: cpu_per_request(worker, &hearth),
+            echo_us: cpu_per_request(echo_cpu, &echo),
             hearth,
             echo,
         })
@@ -132,7 +135,7 @@ fn cpu_of(pids: [u32; 3]) -> anyhow::Result<[u64; 3]> {
 /// Returns the CPU time of one request. The CPU time includes the tenth of the round that warmed
 /// up, so the divisor includes it too.
 #[expect(clippy::cast_precision_loss, reason = "a mean for reading")]
-fn each(cpu_us: u64, round: &Round) -> f64 {
+fn cpu_per_request(cpu_us: u64, round: &LoadRound) -> f64 {
     cpu_us as f64 / (round.requests as f64 * 1.1)
 }
 

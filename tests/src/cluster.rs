@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use serde::Deserialize;
 
 /// The maximum time until a cluster responds, in milliseconds.
@@ -13,7 +13,7 @@ const READY_MS: u64 = 90_000;
 
 /// The content of `--ready-file`.
 #[derive(Clone, Debug, Deserialize)]
-pub struct Ready {
+pub struct ReadyFile {
     /// URL of the first gateway.
     pub endpoint: String,
     /// URLs of all gateways.
@@ -54,10 +54,10 @@ pub struct TestCluster {
 
 /// A running cluster. Dropping the value terminates every process of the cluster.
 #[derive(Debug)]
-pub struct Running {
+pub struct RunningCluster {
     child: Child,
     /// The content of the cluster's ready file.
-    pub ready: Ready,
+    pub ready: ReadyFile,
 }
 
 /// Returns the directory of the executables of this build.
@@ -106,7 +106,7 @@ impl TestCluster {
     }
 
     /// Starts the cluster and waits until it responds.
-    pub async fn start(&self) -> anyhow::Result<Running> {
+    pub async fn start(&self) -> anyhow::Result<RunningCluster> {
         let hearth = build_dir()?.join("hearth");
         if !hearth.exists() {
             bail!(
@@ -132,8 +132,8 @@ impl TestCluster {
             .stderr(log)
             .spawn()
             .with_context(|| format!("starting {}", hearth.display()))?;
-        let mut running = Starting(Some(child));
-        let clock = Seams::system().clock;
+        let mut running = StartupGuard(Some(child));
+        let clock = NodeEnv::system().clock;
         let begin = clock.monotonic_ms();
         let ready = loop {
             if let Some(ready) = std::fs::read(&ready_file)
@@ -149,14 +149,14 @@ impl TestCluster {
             tokio::time::sleep(Duration::from_millis(20)).await;
         };
         let child = running.0.take().context("the child is here until now")?;
-        Ok(Running { child, ready })
+        Ok(RunningCluster { child, ready })
     }
 }
 
 /// A guard that terminates the child if the start is abandoned.
-struct Starting(Option<Child>);
+struct StartupGuard(Option<Child>);
 
-impl Starting {
+impl StartupGuard {
     fn ended(&mut self) -> bool {
         self.0
             .as_mut()
@@ -164,15 +164,15 @@ impl Starting {
     }
 }
 
-impl Drop for Starting {
+impl Drop for StartupGuard {
     fn drop(&mut self) {
         if let Some(child) = &mut self.0 {
-            end(child);
+            terminate(child);
         }
     }
 }
 
-impl Running {
+impl RunningCluster {
     /// Returns the process id of the first node of a role.
     pub fn pid(&self, role: &str) -> anyhow::Result<u32> {
         self.ready
@@ -184,14 +184,14 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningCluster {
     fn drop(&mut self) {
-        end(&mut self.child);
+        terminate(&mut self.child);
     }
 }
 
 /// Terminates `hearth up` and all its nodes with SIGTERM. `hearth up` limits its own shutdown time.
-fn end(child: &mut Child) {
+fn terminate(child: &mut Child) {
     if let Ok(pid) = i32::try_from(child.id()) {
         let _ = nix::sys::signal::kill(
             nix::unistd::Pid::from_raw(pid),

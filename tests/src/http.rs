@@ -3,11 +3,11 @@
 
 use anyhow::{Context as _, bail};
 use hearth_aws_protocol::sigv4::{SecretKey, Signer, sign};
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::cluster::Ready;
+use crate::cluster::ReadyFile;
 
 /// A service with a JSON protocol. A header of its requests names the operation.
 #[derive(Clone, Copy, Debug)]
@@ -36,13 +36,13 @@ pub const EVENTS: JsonService = JsonService {
 
 /// Returns a request to Lambda as bytes. The request can be sent any number of times within the
 /// signature's five minutes.
-pub fn signed(ready: &Ready, method: &str, path: &str, body: &[u8]) -> anyhow::Result<Vec<u8>> {
+pub fn signed(ready: &ReadyFile, method: &str, path: &str, body: &[u8]) -> anyhow::Result<Vec<u8>> {
     signed_for(ready, "lambda", method, path, body)
 }
 
 /// Returns a request to a service, as [`signed`] does.
 pub fn signed_for(
-    ready: &Ready,
+    ready: &ReadyFile,
     service: &str,
     method: &str,
     path: &str,
@@ -57,7 +57,7 @@ pub fn signed_for(
 
 /// Returns a call of an operation, as [`signed`] does.
 pub fn signed_call(
-    ready: &Ready,
+    ready: &ReadyFile,
     service: JsonService,
     operation: &str,
     input: &serde_json::Value,
@@ -71,7 +71,7 @@ pub fn signed_call(
 }
 
 fn sign_head(
-    ready: &Ready,
+    ready: &ReadyFile,
     service: &str,
     head: ::http::request::Builder,
     body: &[u8],
@@ -90,7 +90,7 @@ fn sign_head(
         region: &ready.region,
         service,
     };
-    let now = i128::from(Seams::system().clock.unix_ms()) * 1_000_000;
+    let now = i128::from(NodeEnv::system().clock.unix_ms()) * 1_000_000;
     let now = time::OffsetDateTime::from_unix_timestamp_nanos(now).context("reading the clock")?;
     sign(&mut parts, body, signer, now).context("signing")?;
     let mut head = format!(
@@ -125,7 +125,7 @@ pub struct Connection {
 
 /// A response.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct RawResponse {
     /// HTTP status.
     pub status: u16,
     /// The body.
@@ -149,7 +149,7 @@ impl Connection {
     }
 
     /// Sends a request and reads its response. The response must have `content-length`.
-    pub async fn send(&mut self, request: &[u8]) -> anyhow::Result<Answer> {
+    pub async fn send(&mut self, request: &[u8]) -> anyhow::Result<RawResponse> {
         self.stream.write_all(request).await.context("sending")?;
         self.buffer.clear();
         let head_end = loop {
@@ -173,7 +173,7 @@ impl Connection {
         while self.buffer.len() < head_end + length {
             self.fill().await?;
         }
-        Ok(Answer {
+        Ok(RawResponse {
             status,
             body: self.buffer[head_end..head_end + length].to_vec(),
             head,

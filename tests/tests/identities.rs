@@ -9,7 +9,7 @@ mod identities {
     const PRIVILEGED: [(&str, &[&str]); 6] = [
         ("Caller::root(", &[]),
         ("Permissions::all(", &[]),
-        ("Permissions::decided_by(", &[]),
+        ("Permissions::from_evaluator(", &[]),
         (
             ".resume_as(",
             &[

@@ -23,13 +23,13 @@ use crate::sandbox::driver::ExitStatus;
 use crate::sandbox::fake::FakeDriver;
 use crate::test_support::{ACCOUNT, code_of, fake_runtimes, function, version, zip_of};
 
-type Orders = mpsc::Sender<Result<pb::WorkerOrder, Status>>;
+type OrderSender = mpsc::Sender<Result<pb::WorkerOrder, Status>>;
 
-type Out<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// A controller simulated by the test.
 #[derive(Debug, Clone)]
-struct Played {
+struct FakeController {
     /// The address of the leader. Empty if this controller is the leader.
     leader_addr: String,
     function: bytes::Bytes,
@@ -37,7 +37,7 @@ struct Played {
     /// The reports that the leader receives.
     heard: mpsc::Sender<Report>,
     /// The channel for the leader's orders, from the test.
-    say: Arc<Mutex<Option<Orders>>>,
+    say: Arc<Mutex<Option<OrderSender>>>,
 }
 
 fn order(order: Order) -> pb::WorkerOrder {
@@ -45,8 +45,8 @@ fn order(order: Order) -> pb::WorkerOrder {
 }
 
 #[tonic::async_trait]
-impl WorkerRegistry for Played {
-    type SessionStream = Out<pb::WorkerOrder>;
+impl WorkerRegistry for FakeController {
+    type SessionStream = ResponseStream<pb::WorkerOrder>;
 
     async fn session(
         &self,
@@ -94,8 +94,8 @@ impl WorkerRegistry for Played {
 }
 
 #[tonic::async_trait]
-impl CatalogApi for Played {
-    type WatchStream = Out<pb::CatalogUpdate>;
+impl CatalogApi for FakeController {
+    type WatchStream = ResponseStream<pb::CatalogUpdate>;
 
     async fn watch(
         &self,
@@ -132,7 +132,7 @@ impl CatalogApi for Played {
         Ok(Response::new(pb::LogGroupsReply { groups }))
     }
 
-    type FollowStream = Out<pb::FollowUpdate>;
+    type FollowStream = ResponseStream<pb::FollowUpdate>;
 
     /// Sends the only function, once it is requested.
     async fn follow(
@@ -153,8 +153,8 @@ impl CatalogApi for Played {
 }
 
 #[tonic::async_trait]
-impl BlobPeer for Played {
-    type GetBlobStream = Out<pb::BlobChunk>;
+impl BlobPeer for FakeController {
+    type GetBlobStream = ResponseStream<pb::BlobChunk>;
 
     async fn put_blob(
         &self,
@@ -194,8 +194,8 @@ impl BlobPeer for Played {
     }
 }
 
-async fn serve(played: Played) -> String {
-    let seams = Seams::system();
+async fn serve(played: FakeController) -> String {
+    let seams = NodeEnv::system();
     let listener = seams
         .net
         .listen("127.0.0.1:0".parse().unwrap())
@@ -213,18 +213,18 @@ async fn serve(played: Played) -> String {
     addr
 }
 
-struct Leader {
-    say: Orders,
+struct LeaderHandle {
+    say: OrderSender,
     heard: mpsc::Receiver<Report>,
 }
 
-impl Leader {
+impl LeaderHandle {
     async fn send(&self, what: Order) {
         self.say.send(Ok(order(what))).await.unwrap();
     }
 
     /// Returns the next report that `pick` accepts.
-    async fn hear<T>(&mut self, pick: impl Fn(Report) -> Option<T>) -> T {
+    async fn next_report<T>(&mut self, pick: impl Fn(Report) -> Option<T>) -> T {
         let hearing = async {
             loop {
                 let report = self.heard.recv().await.expect("the worker reports");
@@ -239,13 +239,13 @@ impl Leader {
 }
 
 /// Returns a worker that knows only the follower controller, and the leader.
-async fn worker_and_leader(dir: &std::path::Path) -> (Worker, Leader, VersionKey) {
+async fn worker_and_leader(dir: &std::path::Path) -> (Worker, LeaderHandle, VersionKey) {
     fake_runtimes(&dir.join("runtimes"));
     let package = zip_of(&[("app.py", b"print('hello')")]);
     let (key, mut version) = version("f", 1);
     version.code = code_of(&package);
     let (heard, mut reports) = mpsc::channel(64);
-    let played = Played {
+    let played = FakeController {
         leader_addr: String::new(),
         function: encode_function(&function("f", version)),
         package,
@@ -254,7 +254,7 @@ async fn worker_and_leader(dir: &std::path::Path) -> (Worker, Leader, VersionKey
     };
     let say = Arc::clone(&played.say);
     let leader_addr = serve(played.clone()).await;
-    let follower_addr = serve(Played {
+    let follower_addr = serve(FakeController {
         leader_addr,
         ..played
     })
@@ -270,7 +270,7 @@ async fn worker_and_leader(dir: &std::path::Path) -> (Worker, Leader, VersionKey
         ..Options::default()
     };
     let driver = Arc::new(FakeDriver::new(|_| async { ExitStatus::Exited(0) }));
-    let worker = start(options, Seams::system(), driver).await.unwrap();
+    let worker = start(options, NodeEnv::system(), driver).await.unwrap();
     let first = tokio::time::timeout(Duration::from_secs(20), reports.recv()).await;
     let Some(Report::Register(register)) = first.unwrap() else {
         panic!("the first report is a registration");
@@ -282,7 +282,7 @@ async fn worker_and_leader(dir: &std::path::Path) -> (Worker, Leader, VersionKey
     assert_eq!(register.addr, worker.addr.to_string());
     assert_eq!(register.runtimes, ["fake"]);
     let say = say.lock().unwrap().clone().unwrap();
-    let leader = Leader {
+    let leader = LeaderHandle {
         say,
         heard: reports,
     };
@@ -298,9 +298,9 @@ fn session(report: Report) -> Option<u64> {
     }
 }
 
-fn shrink_answer(report: Report) -> Option<(u32, u64)> {
+fn shrink_response(report: Report) -> Option<(u32, u64)> {
     match report {
-        Report::ShrinkAnswer(answer) => Some((answer.permits, answer.base_sequence)),
+        Report::ShrinkAnswer(response) => Some((response.permits, response.base_sequence)),
         _ => None,
     }
 }
@@ -309,7 +309,7 @@ fn shrink_answer(report: Report) -> Option<(u32, u64)> {
 async fn a_worker_finds_the_leader_and_returns_its_permits_at_the_end() {
     let dir = tempfile::tempdir().unwrap();
     let (worker, mut leader, _) = worker_and_leader(dir.path()).await;
-    let session = leader.hear(session).await;
+    let session = leader.next_report(session).await;
     let incarnation = worker.incarnation.0;
     let pool = Some(pb::Pool {
         account: ACCOUNT.into(),
@@ -330,7 +330,7 @@ async fn a_worker_finds_the_leader_and_returns_its_permits_at_the_end() {
             None
         }
     };
-    assert_eq!(leader.hear(taken).await, 5);
+    assert_eq!(leader.next_report(taken).await, 5);
     assert!(worker.engine.gates.holds_grants());
     let shrink = pb::Shrink {
         pool,
@@ -340,14 +340,14 @@ async fn a_worker_finds_the_leader_and_returns_its_permits_at_the_end() {
         session,
     };
     leader.send(Order::Shrink(shrink)).await;
-    assert_eq!(leader.hear(shrink_answer).await, (1, 5));
+    assert_eq!(leader.next_report(shrink_response).await, (1, 5));
     worker.shutdown().await;
     // The worker reports this without a request.
     let mut is_draining = false;
     let given_back = loop {
-        match leader.hear(Some).await {
+        match leader.next_report(Some).await {
             Report::Heartbeat(beat) => is_draining = beat.draining,
-            Report::ShrinkAnswer(answer) => break (answer.permits, answer.base_sequence),
+            Report::ShrinkAnswer(response) => break (response.permits, response.base_sequence),
             _ => {}
         }
     };
@@ -397,7 +397,7 @@ async fn code_is_prepared_when_the_leader_asks() {
             None
         }
     };
-    let prepared = leader.hear(prepared).await;
+    let prepared = leader.next_report(prepared).await;
     assert!(prepared.ok, "{prepared:?}");
     assert!(worker.engine.sources.catalog.contains(&key));
     worker.shutdown().await;
@@ -413,10 +413,10 @@ async fn rules_of_log_groups_are_the_controllers() {
         timestamp_ms: 1,
         message: b"x",
     };
-    let begun = store.groups_begun();
+    let begun = store.groups_started();
     store.append(&account, &group, &"s".parse().unwrap(), &[event]);
     store.flushed().await;
-    assert_eq!(store.groups_begun(), begun + 1);
+    assert_eq!(store.groups_started(), begun + 1);
     // The worker sends its query within a second, and then deletes the events here.
     let deleted = async {
         while !store.groups_all().is_empty() {

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::grpc::{ChannelError, ChannelOptions, ClusterChannel, ClusterIdentity, channel};
 
 /// The maximum number of cached channels. Their addresses come from the options and from leader
@@ -21,7 +21,7 @@ pub(crate) struct Controllers {
     addrs: Arc<Vec<String>>,
     /// The addresses from the catalog, besides those of the options.
     learned: Arc<Mutex<Vec<String>>>,
-    seams: Seams,
+    seams: NodeEnv,
     options: ChannelOptions,
     identity: ClusterIdentity,
     channels: Arc<Mutex<HashMap<String, ClusterChannel>>>,
@@ -30,7 +30,7 @@ pub(crate) struct Controllers {
 impl Controllers {
     pub(crate) fn new(
         addrs: Vec<String>,
-        seams: Seams,
+        seams: NodeEnv,
         options: ChannelOptions,
         identity: ClusterIdentity,
     ) -> Self {
@@ -54,7 +54,7 @@ impl Controllers {
     }
 
     /// Returns all addresses, starting at a random one.
-    pub(crate) fn in_random_order(&self, seams: &Seams) -> Vec<String> {
+    pub(crate) fn in_random_order(&self, seams: &NodeEnv) -> Vec<String> {
         let mut addrs = self.addrs.as_ref().clone();
         let learned = self.learned.lock().unwrap_or_else(PoisonError::into_inner);
         addrs.extend(learned.iter().cloned());
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn learned_controllers_come_and_go_and_configured_ones_stay() {
-        let seams = Seams::system();
+        let seams = NodeEnv::system();
         let known = |names: &[&str]| names.iter().map(|n| (*n).to_owned()).collect::<Vec<_>>();
         let controllers = Controllers::new(
             known(&["a:1", "b:1"]),

@@ -4,7 +4,7 @@
 use std::sync::{Mutex, PoisonError};
 
 /// A saturation threshold. The kernel counts idle time in steps of 10 ms.
-struct Test {
+struct SaturationThreshold {
     /// Shortest time since the last reading, microseconds.
     after_us: u64,
     /// Share of idle time below which CPUs are saturated, percent.
@@ -13,33 +13,33 @@ struct Test {
 
 /// The onset of saturation is detected quickly, because a burst starts many sandboxes in the
 /// meantime.
-const BEGINS: Test = Test {
+const BEGINS: SaturationThreshold = SaturationThreshold {
     after_us: 40_000,
     idle_percent: 15,
 };
 
 /// The threshold for leaving saturation has a margin. Gateways send less to saturated CPUs, and
 /// this alone leaves them idle for up to a fifth of the time.
-const GOES_ON: Test = Test {
+const GOES_ON: SaturationThreshold = SaturationThreshold {
     after_us: 100_000,
     idle_percent: 30,
 };
 
 /// The CPUs that the worker may use.
 #[derive(Debug)]
-pub(crate) struct Cpus {
+pub(crate) struct CpuMonitor {
     count: u64,
-    last: Mutex<Reading>,
+    last: Mutex<CpuSample>,
 }
 
 #[derive(Debug, Default)]
-struct Reading {
+struct CpuSample {
     at_us: u64,
     idle_us: u64,
     is_saturated: bool,
 }
 
-impl Cpus {
+impl CpuMonitor {
     /// Returns the state for `count` CPUs.
     pub(crate) fn new(count: usize) -> Self {
         Self {
@@ -59,7 +59,7 @@ impl Cpus {
         {
             let could_us = passed_us.saturating_mul(self.count);
             let idle_percent = idle_us.saturating_sub(last.idle_us).saturating_mul(100) / could_us;
-            *last = Reading {
+            *last = CpuSample {
                 at_us: now_us,
                 idle_us,
                 is_saturated: idle_percent < test.idle_percent,
@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn cpus_are_saturated_while_they_have_nearly_no_idle_time() {
-        let cpus = Cpus::new(2);
+        let cpus = CpuMonitor::new(2);
         let at = |now_ms: u64, idle_ms: u64| {
             cpus.saturated(now_ms * 1_000, || Some(idle_ms * 1_000)) == 2
         };

@@ -31,7 +31,7 @@ mod worker;
 pub use code::CodeError;
 pub use code::image::LayerError;
 pub use code::unpack::UnpackError;
-pub use hearth_node::Seams;
+pub use hearth_node::NodeEnv;
 pub use options::{
     EndpointUrl, LogsOptions, MetricsOptions, NetworkMode, NetworkOptions, Options, OptionsError,
     PoolsOptions, usable_memory_mib,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_core::usage::Item;
+use hearth_core::usage::BillableItem;
 use hearth_node::metrics::Metrics;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue};
 use prometheus_client::metrics::counter::Counter;
@@ -12,7 +12,7 @@ use prometheus_client::metrics::histogram::Histogram;
 
 /// The result of an invocation, as a label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EncodeLabelValue)]
-pub(crate) enum Ended {
+pub(crate) enum OutcomeLabel {
     Success,
     FunctionError,
     Timeout,
@@ -23,7 +23,7 @@ pub(crate) enum Ended {
 
 /// The kind of sandbox that a start used, as a label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EncodeLabelValue)]
-pub(crate) enum Start {
+pub(crate) enum StartKind {
     Stem,
     Empty,
     Nothing,
@@ -31,12 +31,12 @@ pub(crate) enum Start {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(crate) struct StartLabel {
-    from: Start,
+    from: StartKind,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(crate) struct EndedLabel {
-    outcome: Ended,
+    outcome: OutcomeLabel,
 }
 
 /// A billing item, as a label.
@@ -50,7 +50,7 @@ pub(crate) struct ItemLabel {
 #[derive(Debug, Clone)]
 pub(crate) struct WorkerMetrics {
     pub(crate) cold_starts: Counter,
-    pub(crate) times: Times,
+    pub(crate) times: PhaseDurations,
     pub(crate) in_flight: Gauge,
     pub(crate) sandboxes: Gauge,
     pub(crate) disk_stalls: Gauge,
@@ -63,7 +63,7 @@ pub(crate) struct WorkerMetrics {
 
 /// The durations of the phases of an invocation.
 #[derive(Debug, Clone)]
-pub(crate) struct Times {
+pub(crate) struct PhaseDurations {
     pub(crate) init: Histogram,
     pub(crate) code_fetch: Histogram,
     pub(crate) sandbox_start: Histogram,
@@ -87,7 +87,7 @@ pub(crate) struct OutputMetrics {
     pub(crate) dropped: Counter,
 }
 
-impl Times {
+impl PhaseDurations {
     fn new(metrics: &Metrics) -> Self {
         let seconds = |name, help| metrics.register_seconds(name, help);
         Self {
@@ -110,7 +110,7 @@ impl WorkerMetrics {
     pub(crate) fn new(metrics: &Metrics) -> Self {
         Self {
             cold_starts: metrics.register_counter("cold_starts", "Sandboxes started"),
-            times: Times::new(metrics),
+            times: PhaseDurations::new(metrics),
             in_flight: metrics
                 .register_gauge("invocations_in_flight", "Invocations that hold a permit"),
             sandboxes: metrics.register_gauge("sandboxes", "Sandboxes of all states"),
@@ -149,7 +149,7 @@ impl WorkerMetrics {
     }
 
     /// Adds billable usage.
-    pub(crate) fn used(&self, counted: BTreeMap<Item, u64>) {
+    pub(crate) fn record_usage(&self, counted: BTreeMap<BillableItem, u64>) {
         for (item, amount) in counted {
             let label = ItemLabel {
                 service: item.code,
@@ -159,11 +159,11 @@ impl WorkerMetrics {
         }
     }
 
-    pub(crate) fn started_from(&self, from: Start) {
+    pub(crate) fn started_from(&self, from: StartKind) {
         self.starts.get_or_create(&StartLabel { from }).inc();
     }
 
-    pub(crate) fn ended(&self, outcome: Ended) {
+    pub(crate) fn ended(&self, outcome: OutcomeLabel) {
         self.invocations
             .get_or_create(&EndedLabel { outcome })
             .inc();

@@ -44,14 +44,14 @@ pub(crate) fn code_of(archive: &[u8]) -> CodeRef {
 
 /// A source of packages in memory that counts fetches.
 #[derive(Debug, Default)]
-pub(crate) struct Packages {
+pub(crate) struct FakePackageSource {
     pub(crate) by_digest: HashMap<Digest, Vec<u8>>,
     pub(crate) fetches: std::sync::atomic::AtomicUsize,
     /// The images by the digest of their manifest. Their layers are packages.
     pub(crate) images: HashMap<Digest, Image>,
 }
 
-impl Packages {
+impl FakePackageSource {
     pub(crate) fn of(archives: &[Vec<u8>]) -> Self {
         let entries = archives.iter().map(|a| (code_of(a).digest, a.clone()));
         Self {
@@ -63,7 +63,7 @@ impl Packages {
 }
 
 #[async_trait]
-impl PackageSource for Packages {
+impl PackageSource for FakePackageSource {
     async fn fetch(&self, code: &CodeRef, file: &Path) -> Result<(), CodeError> {
         self.fetches
             .fetch_add(1, std::sync::atomic::Ordering::SeqCst);
@@ -89,7 +89,7 @@ impl PackageSource for Packages {
         let found = reference.digest.and_then(|digest| self.images.get(&digest));
         let missing = || RegistryError::NotFound {
             host: reference.host.clone(),
-            what: reference.wanted(),
+            what: reference.digest_or_tag(),
         };
         Ok(found.cloned().ok_or_else(missing)?)
     }
@@ -182,13 +182,13 @@ pub(crate) struct Client {
 
 /// A response from the Runtime API.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct ApiResponse {
     pub(crate) status: u16,
     pub(crate) headers: http::HeaderMap,
     pub(crate) body: bytes::Bytes,
 }
 
-impl Answer {
+impl ApiResponse {
     pub(crate) fn header(&self, name: &str) -> &str {
         self.headers
             .get(name)
@@ -204,7 +204,7 @@ impl Client {
         Self { sender }
     }
 
-    pub(crate) async fn send(&mut self, method: &str, path: &str, body: Vec<u8>) -> Answer {
+    pub(crate) async fn send(&mut self, method: &str, path: &str, body: Vec<u8>) -> ApiResponse {
         let path = format!("/2018-06-01/runtime/{path}");
         self.call(method, &path, ("x-test", ""), body).await
     }
@@ -216,7 +216,7 @@ impl Client {
         path: &str,
         (name, value): (&str, &str),
         body: Vec<u8>,
-    ) -> Answer {
+    ) -> ApiResponse {
         use http_body_util::BodyExt as _;
         let request = http::Request::builder()
             .method(method)
@@ -231,14 +231,14 @@ impl Client {
             .await
             .unwrap()
             .into_parts();
-        Answer {
+        ApiResponse {
             status: head.status.as_u16(),
             headers: head.headers,
             body: body.collect().await.unwrap().to_bytes(),
         }
     }
 
-    pub(crate) async fn next(&mut self) -> Answer {
+    pub(crate) async fn next(&mut self) -> ApiResponse {
         self.send("GET", "invocation/next", Vec::new()).await
     }
 }

@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use hearth_core::ids::{AccountId, VersionKey};
 use hearth_core::vpc::{
-    self, Assigned, Firewall, Interface, InterfacesReply, InterfacesRequest, NO_ADDRESS, VpcConfig,
-    Wanted,
+    self, AssignedInterface, Firewall, Interface, InterfaceSpec, InterfacesReply,
+    InterfacesRequest, NO_ADDRESS, VpcConfig,
 };
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_proto::internal::v1 as pb;
 use pb::catalog_client::CatalogClient;
 use tokio_util::sync::CancellationToken;
@@ -33,7 +33,7 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 /// The maximum wait for one controller.
 const DEADLINE: Duration = Duration::from_secs(2);
 /// The maximum response size, in bytes. It has the firewalls of all interfaces.
-const ANSWER_MAX: usize = 64 << 20;
+const RESPONSE_MAX: usize = 64 << 20;
 /// The maximum time that a sandbox waits for a new interface. A leader may have to be elected
 /// first.
 const OPEN_LIMIT: Duration = Duration::from_secs(8);
@@ -42,20 +42,20 @@ const IDLE_MS: u64 = 5 * 60_000;
 
 /// The interfaces of a worker.
 #[derive(Debug)]
-pub(crate) struct Interfaces {
+pub(crate) struct VpcInterfaces {
     node_id: u64,
     bandwidth_bytes: u64,
     driver: Arc<dyn Driver>,
     controllers: Controllers,
-    seams: Seams,
-    open: Mutex<Vec<Arc<Open>>>,
+    seams: NodeEnv,
+    open: Mutex<Vec<Arc<OpenInterface>>>,
     /// The lock is held during each request to the controllers, and until its response is applied.
-    agreed: tokio::sync::Mutex<Agreed>,
+    agreed: tokio::sync::Mutex<ControllerView>,
 }
 
 /// The worker's view of the controllers' state.
 #[derive(Debug, Default)]
-struct Agreed {
+struct ControllerView {
     /// Whether the controllers are known to have no interfaces of this worker but the open ones. An
     /// earlier incarnation, or a request without a response, may have left some.
     is_exact: bool,
@@ -65,15 +65,15 @@ struct Agreed {
 
 /// An interface that exists in the kernel.
 #[derive(Debug)]
-struct Open {
+struct OpenInterface {
     account: AccountId,
     interface: Interface,
     router: Arc<dyn PrivateInterface>,
-    usage: Mutex<Usage>,
+    usage: Mutex<InterfaceUsage>,
 }
 
 #[derive(Debug)]
-struct Usage {
+struct InterfaceUsage {
     /// The addresses without a sandbox. The one that has been free for longest is first.
     free: VecDeque<Ipv4Addr>,
     /// The version that took an address last.
@@ -86,18 +86,18 @@ struct Usage {
 
 /// The address of one sandbox. Drop it only once no process of the sandbox is left.
 #[derive(Debug)]
-pub(crate) struct Lease {
-    open: Arc<Open>,
+pub(crate) struct AddressLease {
+    open: Arc<OpenInterface>,
     address: Ipv4Addr,
 }
 
-impl Lease {
+impl AddressLease {
     pub(crate) fn network(&self) -> SandboxNetwork {
         SandboxNetwork::Private(Arc::clone(&self.open.router), self.address)
     }
 }
 
-impl Drop for Lease {
+impl Drop for AddressLease {
     fn drop(&mut self) {
         lock(&self.open.usage).free.push_back(self.address);
     }
@@ -107,7 +107,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Open {
+impl OpenInterface {
     /// Whether sandboxes of a function may have addresses of this interface.
     fn fits(&self, account: &AccountId, config: &VpcConfig) -> bool {
         self.account == *account
@@ -115,12 +115,12 @@ impl Open {
             && config.subnet_ids.contains(&self.interface.subnet)
     }
 
-    fn take(self: &Arc<Self>, key: &VersionKey, now_ms: u64) -> Option<Lease> {
+    fn take(self: &Arc<Self>, key: &VersionKey, now_ms: u64) -> Option<AddressLease> {
         let mut usage = lock(&self.usage);
         let address = usage.free.pop_front()?;
         (usage.last_user, usage.used_ms) = (key.clone(), now_ms);
         let open = Arc::clone(self);
-        Some(Lease { open, address })
+        Some(AddressLease { open, address })
     }
 
     async fn set_firewall(&self, firewall: Firewall) -> std::io::Result<()> {
@@ -132,12 +132,12 @@ impl Open {
     }
 }
 
-impl Interfaces {
+impl VpcInterfaces {
     pub(crate) fn new(
         options: &Options,
         driver: Arc<dyn Driver>,
         controllers: Controllers,
-        seams: Seams,
+        seams: NodeEnv,
     ) -> Self {
         Self {
             node_id: options.node_id,
@@ -158,7 +158,7 @@ impl Interfaces {
         &self,
         key: &VersionKey,
         config: &VpcConfig,
-    ) -> Result<Lease, String> {
+    ) -> Result<AddressLease, String> {
         if let Some(lease) = self.take(key, config) {
             return Ok(lease);
         }
@@ -169,17 +169,19 @@ impl Interfaces {
                 return Ok(lease);
             }
             match self.open(&mut agreed, key, config).await {
-                Err(refusal) if refusal == NO_ADDRESS && self.close_idle(&mut agreed, |_| true) => {
+                Err(rejection)
+                    if rejection == NO_ADDRESS && self.close_idle(&mut agreed, |_| true) =>
+                {
                     self.open(&mut agreed, key, config).await
                 }
                 opened => opened,
             }
         };
         let opened = tokio::time::timeout(OPEN_LIMIT, opening).await;
-        opened.unwrap_or_else(|_| Err(no_answer("the time is over")))
+        opened.unwrap_or_else(|_| Err(no_response("the time is over")))
     }
 
-    fn take(&self, key: &VersionKey, config: &VpcConfig) -> Option<Lease> {
+    fn take(&self, key: &VersionKey, config: &VpcConfig) -> Option<AddressLease> {
         let now_ms = self.seams.clock.monotonic_ms();
         let open = lock(&self.open);
         let mut fitting = open.iter().filter(|open| open.fits(&key.account, config));
@@ -189,18 +191,18 @@ impl Interfaces {
     /// Opens one more interface, and takes its first address.
     async fn open(
         &self,
-        agreed: &mut Agreed,
+        agreed: &mut ControllerView,
         key: &VersionKey,
         config: &VpcConfig,
-    ) -> Result<Lease, String> {
+    ) -> Result<AddressLease, String> {
         let networks = self.driver.private_networks();
         let networks = networks.ok_or("this worker has no private networks")?;
-        let sizes = |open: &[Arc<Open>]| {
+        let sizes = |open: &[Arc<OpenInterface>]| {
             let fitting = open.iter().filter(|open| open.fits(&key.account, config));
             fitting.map(|open| open.interface.secondary.len()).sum()
         };
         let id = vpc::id("eni", self.seams.random.u64());
-        let wanted = Wanted {
+        let wanted = InterfaceSpec {
             account: key.account.clone(),
             id: id.clone(),
             subnets: config.subnet_ids.clone(),
@@ -208,22 +210,22 @@ impl Interfaces {
             in_use: sizes(&lock(&self.open)),
             devices: networks.devices(),
         };
-        let reply = self.ask(agreed, Some(wanted)).await;
-        let mut reply = reply.map_err(|status| no_answer(status.message()))?;
+        let reply = self.query_controllers(agreed, Some(wanted)).await;
+        let mut reply = reply.map_err(|status| no_response(status.message()))?;
         let made = reply.interfaces.iter().find(|one| one.interface.id == id);
         let Some((made, subnet)) = made.and_then(|made| Some((made, made.subnet.as_ref()?))) else {
-            let refusal = reply.refusal.take();
+            let rejection = reply.refusal.take();
             self.apply(agreed, reply).await;
-            return Err(refusal.unwrap_or_else(|| "its subnet was removed".to_owned()));
+            return Err(rejection.unwrap_or_else(|| "its subnet was removed".to_owned()));
         };
         let failed = |error| format!("its network interface could not be made: {error}");
         let router = networks.open(&made.interface, subnet, self.bandwidth_bytes);
         let now_ms = self.seams.clock.monotonic_ms();
-        let open = Arc::new(Open {
+        let open = Arc::new(OpenInterface {
             account: made.account.clone(),
             interface: made.interface.clone(),
             router: router.await.map_err(failed)?,
-            usage: Mutex::new(Usage {
+            usage: Mutex::new(InterfaceUsage {
                 free: made.interface.secondary.iter().copied().collect(),
                 last_user: key.clone(),
                 used_ms: now_ms,
@@ -240,7 +242,11 @@ impl Interfaces {
 
     /// Closes the interfaces without sandboxes that `is_due` selects. Returns whether there were
     /// any.
-    fn close_idle(&self, agreed: &mut Agreed, is_due: impl Fn(&Usage) -> bool) -> bool {
+    fn close_idle(
+        &self,
+        agreed: &mut ControllerView,
+        is_due: impl Fn(&InterfaceUsage) -> bool,
+    ) -> bool {
         let (now_ms, before) = (self.seams.clock.monotonic_ms(), agreed.unused.len());
         lock(&self.open).retain(|open| {
             let mut usage = lock(&open.usage);
@@ -257,11 +263,11 @@ impl Interfaces {
     }
 
     /// Updates the kernel's state to match a response.
-    async fn apply(&self, agreed: &mut Agreed, reply: InterfacesReply) {
+    async fn apply(&self, agreed: &mut ControllerView, reply: InterfacesReply) {
         let mut assigned = reply.interfaces;
         let all = lock(&self.open).clone();
         for open in all {
-            let is_same = |one: &Assigned| one.interface == open.interface;
+            let is_same = |one: &AssignedInterface| one.interface == open.interface;
             let found = assigned.iter().position(is_same);
             let found = found.map(|index| assigned.swap_remove(index));
             let id = &open.interface.id;
@@ -284,10 +290,10 @@ impl Interfaces {
     }
 
     /// Queries any controller. The request also closes the unused interfaces.
-    async fn ask(
+    async fn query_controllers(
         &self,
-        agreed: &mut Agreed,
-        open: Option<Wanted>,
+        agreed: &mut ControllerView,
+        open: Option<InterfaceSpec>,
     ) -> Result<InterfacesReply, Status> {
         let (close, is_opening) = (agreed.unused.clone(), open.is_some());
         let request = serde_json::to_vec(&InterfacesRequest { open, close });
@@ -299,12 +305,12 @@ impl Interfaces {
         let mut last = Status::unavailable("no controller is known");
         for controller in self.controllers.in_random_order(&self.seams) {
             let channel = self.controllers.channel(&controller).map_err(internal)?;
-            let mut client = CatalogClient::new(channel).max_decoding_message_size(ANSWER_MAX);
+            let mut client = CatalogClient::new(channel).max_decoding_message_size(RESPONSE_MAX);
             match hearth_node::grpc::with_deadline(client.interfaces(call.clone()), DEADLINE).await
             {
-                Ok(answer) => {
+                Ok(response) => {
                     agreed.is_exact = !is_opening;
-                    return serde_json::from_slice(&answer.get_ref().reply).map_err(internal);
+                    return serde_json::from_slice(&response.get_ref().reply).map_err(internal);
                 }
                 Err(status) => last = status,
             }
@@ -313,13 +319,13 @@ impl Interfaces {
     }
 
     /// Closes the idle interfaces that `is_due` selects, and reads the firewalls of the others.
-    async fn tend(&self, is_due: impl Fn(&Usage) -> bool) {
+    async fn reconcile(&self, is_due: impl Fn(&InterfaceUsage) -> bool) {
         let mut agreed = self.agreed.lock().await;
         self.close_idle(&mut agreed, is_due);
         if agreed.is_exact && agreed.unused.is_empty() && lock(&self.open).is_empty() {
             return;
         }
-        match self.ask(&mut agreed, None).await {
+        match self.query_controllers(&mut agreed, None).await {
             Ok(reply) => self.apply(&mut agreed, reply).await,
             // The session reports unreachable controllers.
             Err(status) if matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded) => {
@@ -337,8 +343,9 @@ impl Interfaces {
         let following = async {
             loop {
                 let now_ms = self.seams.clock.monotonic_ms();
-                let is_old = |usage: &Usage| now_ms.saturating_sub(usage.used_ms) >= IDLE_MS;
-                self.tend(|usage| is_old(usage) || !catalog.is_current(&usage.last_user))
+                let is_old =
+                    |usage: &InterfaceUsage| now_ms.saturating_sub(usage.used_ms) >= IDLE_MS;
+                self.reconcile(|usage| is_old(usage) || !catalog.is_current(&usage.last_user))
                     .await;
                 tokio::time::sleep(ASK_EVERY).await;
             }
@@ -346,7 +353,7 @@ impl Interfaces {
         ended.run_until_cancelled(following).await;
         if !lock(&self.open).is_empty() {
             // The next incarnation closes the interfaces if no controller responds now.
-            let _ = tokio::time::timeout(DEADLINE, self.tend(|_| true)).await;
+            let _ = tokio::time::timeout(DEADLINE, self.reconcile(|_| true)).await;
         }
     }
 }
@@ -355,6 +362,6 @@ fn internal(error: impl std::fmt::Display) -> Status {
     Status::internal(error.to_string())
 }
 
-fn no_answer(reason: &str) -> String {
+fn no_response(reason: &str) -> String {
     format!("the controllers gave no address in its subnet ({reason}). Try again later")
 }

@@ -11,10 +11,10 @@ use std::time::Duration;
 use hearth_core::function::Function;
 use hearth_core::ids::{Incarnation, NodeId};
 use hearth_logstore::{StoreError, Writer};
-use hearth_node::Seams;
-use hearth_node::admin::Admin;
+use hearth_node::NodeEnv;
+use hearth_node::admin::AdminServer;
 use hearth_node::blocking;
-use hearth_node::data_dir::{DataDir, DataDirError, Identity};
+use hearth_node::data_dir::{DataDir, DataDirError, DataDirOwner};
 use hearth_node::grpc::{self, ClusterIdError, ClusterIdentity};
 use hearth_node::health::Health;
 use hearth_node::listen::{ListenError, parse_addr};
@@ -28,35 +28,38 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 use crate::catalog::Catalog;
-use crate::code::fetch::FromControllers;
+use crate::code::fetch::RemotePackageSource;
 use crate::code::{CodeError, CodeStore, PackageSource};
 use crate::controllers::Controllers;
-use crate::cpu::Cpus;
+use crate::cpu::CpuMonitor;
 use crate::endpoint::Endpoint;
 use crate::invoke::InvocationService;
 use crate::logs::keep::Logs;
 use crate::logs::serve::LogService;
-use crate::measured::Measured;
+use crate::measured::MetricsRecorder;
 use crate::measured::serve::MetricService;
 use crate::metrics::WorkerMetrics;
 use crate::options::{Options, OptionsError, usable_memory_mib};
-use crate::pool::changes::Changes;
-use crate::pool::compile::Compiling;
-use crate::pool::gates::Gates;
+use crate::pool::changes::ChangeTracker;
+use crate::pool::compile::CompileQueue;
+use crate::pool::gates::PermitGates;
 use crate::pool::identity::TokenFiles;
-use crate::pool::memory::Memory;
+use crate::pool::memory::MemoryBudget;
 use crate::pool::prepared_pool::PreparedPool;
-use crate::pool::{Condition, Engine, Settings, Shared, Sources, Starts, Versions, Work};
-use crate::runtimes::Runtimes;
+use crate::pool::{
+    BackgroundTasks, ColdStartState, Engine, EngineSettings, SandboxSources, SharedPoolState,
+    VersionPools, WorkerCondition,
+};
+use crate::runtimes::RuntimePacks;
 use crate::sandbox::driver::Driver;
 use crate::session::incarnation;
-use crate::vpc::Interfaces;
+use crate::vpc::VpcInterfaces;
 
 /// The time that tasks have to exit once no sandbox runs any more.
 const STOP_LIMIT: Duration = Duration::from_secs(15);
 
 /// The time allowed for the last responses to be sent.
-const LAST_ANSWERS: Duration = Duration::from_millis(100);
+const LAST_RESPONSES: Duration = Duration::from_millis(100);
 
 /// The reason why a worker did not start.
 #[derive(Debug, thiserror::Error)]
@@ -118,7 +121,7 @@ pub struct Worker {
 /// The reason for the failure. Nothing is left running.
 pub async fn start(
     options: Options,
-    mut seams: Seams,
+    mut seams: NodeEnv,
     driver: Arc<dyn Driver>,
 ) -> Result<Worker, StartError> {
     let tls = open_tls(&options, &seams)?;
@@ -131,13 +134,13 @@ pub async fn start(
         options.channel.clone(),
         identity,
     );
-    let source = FromControllers {
+    let source = RemotePackageSource {
         controllers: controllers.clone(),
         cluster_id: options.cluster_id.clone(),
         seams: seams.clone(),
         registry: Registry::new(options.registries.clone()),
     };
-    let parts = Parts {
+    let parts = WorkerDeps {
         driver,
         controllers,
         source: Arc::new(source),
@@ -147,7 +150,7 @@ pub async fn start(
     start_with(options, seams, parts).await
 }
 
-fn open_tls(options: &Options, seams: &Seams) -> Result<Tls, StartError> {
+fn open_tls(options: &Options, seams: &NodeEnv) -> Result<Tls, StartError> {
     let me = (
         options.cluster_id.as_str(),
         NodeRole::Worker,
@@ -157,7 +160,7 @@ fn open_tls(options: &Options, seams: &Seams) -> Result<Tls, StartError> {
 }
 
 /// The replaceable parts of a worker.
-pub(crate) struct Parts {
+pub(crate) struct WorkerDeps {
     pub(crate) driver: Arc<dyn Driver>,
     pub(crate) controllers: Controllers,
     pub(crate) source: Arc<dyn PackageSource>,
@@ -169,10 +172,10 @@ pub(crate) struct Parts {
 /// Does the same as [`start`], with packages from another source.
 pub(crate) async fn start_with(
     options: Options,
-    seams: Seams,
-    parts: Parts,
+    seams: NodeEnv,
+    parts: WorkerDeps,
 ) -> Result<Worker, StartError> {
-    let Parts {
+    let WorkerDeps {
         driver,
         controllers,
         source,
@@ -190,7 +193,7 @@ pub(crate) async fn start_with(
     let metrics = Metrics::new("worker");
     let (logs, writer) = open_logs(&options, &seams).await?;
     let endpoint = Endpoint::new(&options, plain, driver.endpoint_tls());
-    let interfaces = Interfaces::new(
+    let interfaces = VpcInterfaces::new(
         &options,
         Arc::clone(&driver),
         controllers.clone(),
@@ -217,13 +220,13 @@ pub(crate) async fn start_with(
         drain_timeout: options.drain_timeout.0,
         _data_dir: data_dir,
     };
-    Admin {
+    AdminServer {
         health: health.clone(),
         metrics,
     }
     .spawn(admin_listener, &worker.shutdown);
     worker.serve(listener, &options);
-    worker.tend(&options);
+    worker.spawn_maintenance(&options);
     worker.follow(&options, &seams, controllers, health);
     info!(%addr, %admin_addr, %incarnation, node = options.node_id, "the worker started");
     Ok(worker)
@@ -249,7 +252,7 @@ fn check_host(driver: &dyn Driver) -> Result<(), StartError> {
 
 fn open_data_dir(options: &Options) -> Result<DataDir, StartError> {
     let dir = DataDir::open(&options.data_dir).map_err(StartError::DataDir)?;
-    let identity = Identity {
+    let identity = DataDirOwner {
         cluster_id: options.cluster_id.clone(),
         role: "worker".into(),
         node: options.node_id.to_string(),
@@ -258,12 +261,15 @@ fn open_data_dir(options: &Options) -> Result<DataDir, StartError> {
     Ok(dir)
 }
 
-async fn open_logs(options: &Options, seams: &Seams) -> Result<(Logs, Option<Writer>), StartError> {
+async fn open_logs(
+    options: &Options,
+    seams: &NodeEnv,
+) -> Result<(Logs, Option<Writer>), StartError> {
     let (logs, dir) = (options.logs.clone(), options.data_dir.clone());
     let (node_id, seams) = (options.node_id, seams.clone());
     let (path, metrics) = (dir.clone(), options.metrics.clone());
     let opened = blocking::run(move || {
-        let measured = Measured::open(&metrics, &dir, Arc::clone(&seams.clock));
+        let measured = MetricsRecorder::open(&metrics, &dir, Arc::clone(&seams.clock));
         let measured = Arc::new(measured.map_err(StartError::Metrics)?);
         Logs::open(&logs, &dir, node_id, &seams, measured).map_err(StartError::Logs)
     });
@@ -284,16 +290,21 @@ async fn listen(net: &SharedNet, addr: &str) -> Result<Box<dyn NetListener>, Sta
 
 /// Returns the directory for data that must not be written to a disk. It is beside that of the
 /// native driver.
-fn in_memory(options: &Options) -> PathBuf {
+fn in_memory_dir(options: &Options) -> PathBuf {
     let name = format!("{}-{}", options.cluster_id, options.node_id);
     Path::new("/run/hearth").join(name)
 }
 
 fn engine(
     options: &Options,
-    seams: &Seams,
+    seams: &NodeEnv,
     driver: Arc<dyn Driver>,
-    (source, logs, endpoint, interfaces): (Arc<dyn PackageSource>, Logs, Arc<Endpoint>, Interfaces),
+    (source, logs, endpoint, interfaces): (
+        Arc<dyn PackageSource>,
+        Logs,
+        Arc<Endpoint>,
+        VpcInterfaces,
+    ),
     incarnation: Incarnation,
     metrics: &Metrics,
 ) -> Result<Arc<Engine>, StartError> {
@@ -305,14 +316,14 @@ fn engine(
         metrics.clone(),
     )
     .map_err(StartError::Code)?;
-    let changes = Arc::new(Changes::default());
+    let changes = Arc::new(ChangeTracker::default());
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
     let slots = match options.max_cold_starts {
         Some(slots) => usize::try_from(slots).unwrap_or(Semaphore::MAX_PERMITS),
         None => cpus * 2,
     };
     let offered_mib = options.offered_mib(usable_memory_mib());
-    let gates = Gates::new(
+    let gates = PermitGates::new(
         NodeId(options.node_id),
         incarnation,
         options.lease.as_millis(),
@@ -321,7 +332,7 @@ fn engine(
     );
     let clock = || Arc::clone(&seams.clock);
     Ok(Arc::new(Engine {
-        settings: Settings {
+        settings: EngineSettings {
             labels: options.all_labels(),
             incarnation: incarnation.0,
             region: options.region.clone(),
@@ -330,35 +341,35 @@ fn engine(
             freeze_after_us: options.freeze_after.as_millis() * 1_000,
         },
         seams: seams.clone(),
-        sources: Sources {
+        sources: SandboxSources {
             driver,
             code,
-            runtimes: Arc::new(Runtimes::new(options.runtimes_dir.clone(), clock())),
+            runtimes: Arc::new(RuntimePacks::new(options.runtimes_dir.clone(), clock())),
             catalog: Catalog::new(clock()),
-            tokens: TokenFiles::new(in_memory(options).join("identity")),
-            compiling: Compiling::default(),
+            tokens: TokenFiles::new(in_memory_dir(options).join("identity")),
+            compiling: CompileQueue::default(),
             endpoint,
             interfaces,
         },
         gates,
-        shared: Shared {
+        shared: SharedPoolState {
             clock: clock(),
             changes,
-            memory: Memory::new(offered_mib),
+            memory: MemoryBudget::new(offered_mib),
             freezer: Arc::default(),
         },
-        starts: Starts::new(slots),
+        starts: ColdStartState::new(slots),
         prepared_pool: PreparedPool::new(&options.pools, offered_mib),
         metrics,
         logs,
-        condition: Condition {
+        condition: WorkerCondition {
             draining: AtomicBool::new(false),
             drain_ordered: AtomicBool::new(false),
             disk_stalls: AtomicBool::new(false),
-            cpus: Cpus::new(cpus),
+            cpus: CpuMonitor::new(cpus),
         },
-        work: Work::default(),
-        versions: Versions::default(),
+        work: BackgroundTasks::default(),
+        versions: VersionPools::default(),
     }))
 }
 
@@ -415,7 +426,7 @@ impl Worker {
         // sent.
         let engine = Arc::clone(&self.engine);
         let stopping = tokio::spawn(async move { engine.stop().await });
-        tokio::time::sleep(LAST_ANSWERS).await;
+        tokio::time::sleep(LAST_RESPONSES).await;
         self.streams.cancel();
         self.shutdown.start();
         if let Err(error) = stopping.await {
@@ -433,7 +444,7 @@ impl Worker {
     async fn drained(&self) {
         let mut changes = self.engine.shared.changes.reader();
         changes.read();
-        while !self.engine.is_calm() {
+        while !self.engine.is_idle() {
             // Every completed invocation changes its gate.
             changes.changed().await;
             changes.read();

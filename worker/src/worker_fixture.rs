@@ -21,7 +21,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::super::*;
 use crate::sandbox::driver::ExitStatus;
 use crate::sandbox::fake::{FakeDriver, FakeSandbox};
-use crate::test_support::{Client, Packages, code_of, fake_runtimes, function, version, zip_of};
+use crate::test_support::{
+    Client, FakePackageSource, code_of, fake_runtimes, function, version, zip_of,
+};
 
 /// The number of lines that a flooding function prints. They are more than a pipe holds, and many
 /// events.
@@ -33,15 +35,15 @@ pub(super) const SHORT_INIT: HumanDuration = HumanDuration::from_secs(2);
 
 /// The system's clock, plus the time that a test adds.
 #[derive(Debug, Default)]
-pub(crate) struct Later(AtomicU64);
+pub(crate) struct OffsetClock(AtomicU64);
 
-impl Later {
+impl OffsetClock {
     pub(crate) fn advance_ms(&self, ms: u64) {
         self.0.fetch_add(ms, Ordering::SeqCst);
     }
 }
 
-impl Clock for Later {
+impl Clock for OffsetClock {
     fn unix_ms(&self) -> u64 {
         SystemClock.unix_ms() + self.0.load(Ordering::SeqCst)
     }
@@ -58,8 +60,8 @@ pub(super) async fn script(mut inside: FakeSandbox) -> ExitStatus {
     match inside.spec.argv[1].as_str() {
         "init-error" => {
             let document = br#"{"errorMessage":"no module","errorType":"Runtime.ImportModuleError","requestId":"","stackTrace":[]}"#;
-            let answer = client.send("POST", "init/error", document.to_vec()).await;
-            assert_eq!(answer.status, 202);
+            let response = client.send("POST", "init/error", document.to_vec()).await;
+            assert_eq!(response.status, 202);
             return ExitStatus::Exited(1);
         }
         "init-exit" => return ExitStatus::Exited(7),
@@ -84,8 +86,8 @@ pub(super) async fn script(mut inside: FakeSandbox) -> ExitStatus {
                     .await;
             }
             b"huge" => {
-                let answer = client.send("POST", &respond, vec![b'x'; 6_291_557]).await;
-                assert_eq!(answer.status, 413);
+                let response = client.send("POST", &respond, vec![b'x'; 6_291_557]).await;
+                assert_eq!(response.status, 413);
             }
             b"left" => {
                 let deadline = event.header("lambda-runtime-deadline-ms");
@@ -108,9 +110,9 @@ pub(super) async fn script(mut inside: FakeSandbox) -> ExitStatus {
                 client.send("POST", &respond, b"null".to_vec()).await;
             }
             event => {
-                let answer = client.send("POST", &respond, event.to_vec()).await;
+                let response = client.send("POST", &respond, event.to_vec()).await;
                 assert_eq!(
-                    (answer.status, &answer.body[..]),
+                    (response.status, &response.body[..]),
                     (202, &b"{\"status\":\"OK\"}\n"[..])
                 );
             }
@@ -148,7 +150,7 @@ impl Fixture {
 
     /// Returns a worker with a function that has one second for each invocation, so that a hanging
     /// one ends soon.
-    pub(super) async fn hurried(handler: &str, permits: u32, memory_mib: u64) -> Self {
+    pub(super) async fn with_short_timeout(handler: &str, permits: u32, memory_mib: u64) -> Self {
         let driver = Arc::new(FakeDriver::new(script));
         Self::with(driver, handler, permits, memory_mib, |_, version| {
             version.config.timeout_s = 1;
@@ -187,17 +189,20 @@ impl Fixture {
             memory_mib: Some(memory_mib),
             ..Options::default()
         };
-        let seams = Seams {
+        let seams = NodeEnv {
             clock,
-            ..Seams::system()
+            ..NodeEnv::system()
         };
         let identity = ClusterIdentity::known("c").unwrap();
         let controllers =
             Controllers::new(Vec::new(), seams.clone(), options.channel.clone(), identity);
         // Used as a layer, this package provides an extension.
         let package = zip_of(&[("app.py", b"x"), ("extensions/e", b"")]);
-        let (code, source) = (code_of(&package), Arc::new(Packages::of(&[package])));
-        let parts = Parts {
+        let (code, source) = (
+            code_of(&package),
+            Arc::new(FakePackageSource::of(&[package])),
+        );
+        let parts = WorkerDeps {
             driver,
             controllers,
             source,
@@ -308,7 +313,7 @@ impl Fixture {
     }
 
     /// Waits for the next heartbeat and responds to it.
-    pub(super) async fn answer_heartbeat(&mut self) {
+    pub(super) async fn response_heartbeat(&mut self) {
         loop {
             if let FromWorker::Heartbeat(heartbeat) = self.next_frame().await {
                 let sent_at_ms = heartbeat.sent_at_ms;
@@ -323,10 +328,12 @@ impl Fixture {
     }
 
     /// Returns the next complete response, or a rejection.
-    pub(super) async fn answer(&mut self) -> Result<(pb::Response, Vec<u8>), pb::refused::Reason> {
+    pub(super) async fn next_response(
+        &mut self,
+    ) -> Result<(pb::Response, Vec<u8>), pb::refused::Reason> {
         loop {
             match self.next_frame().await {
-                FromWorker::Refused(refused) => return Err(refused.reason()),
+                FromWorker::Refused(rejected) => return Err(rejected.reason()),
                 FromWorker::Response(response) if response.last => {
                     let payload = response.payload.to_vec();
                     return Ok((response, payload));
@@ -355,7 +362,7 @@ impl Fixture {
 
     pub(super) async fn call(&mut self, id: u64, event: &[u8]) -> (pb::Response, String) {
         self.invoke(id, event).await;
-        let (response, payload) = self.answer().await.expect("not refused");
+        let (response, payload) = self.next_response().await.expect("not refused");
         (response, String::from_utf8(payload).unwrap())
     }
 
@@ -363,7 +370,7 @@ impl Fixture {
     /// before the failure return to the queue.
     pub(super) async fn call_again(&mut self, id: u64, event: &[u8]) -> (pb::Response, String) {
         self.invoke(id, event).await;
-        match self.answer().await {
+        match self.next_response().await {
             Ok((response, payload)) => (response, String::from_utf8(payload).unwrap()),
             Err(reason) => {
                 assert_eq!(reason, pb::refused::Reason::NoSandbox);
@@ -421,7 +428,7 @@ where
     f.start(1).await;
     f.idle(1).await;
     f.invoke(1, event).await;
-    let (_, payload) = f.answer().await.unwrap();
+    let (_, payload) = f.next_response().await.unwrap();
     f.worker.shutdown().await;
     payload
 }

@@ -1,6 +1,6 @@
 //! Tests of the functions' logs that a worker stores, and of its responses to gateways about them.
 
-use hearth_core::logs::page::Position;
+use hearth_core::logs::page::EventPosition;
 use hearth_node::config::HumanSize;
 use hearth_proto::internal::v1 as pb;
 use pb::function_logs_client::FunctionLogsClient;
@@ -41,7 +41,7 @@ async fn logging(config: &str) -> Fixture {
 
 /// Waits until everything is written. A reader waits for a second at most, and a busy host may need
 /// longer.
-async fn written(f: &Fixture) {
+async fn wait_until_written(f: &Fixture) {
     if let Some(store) = f.worker.engine.logs.store() {
         for _ in 0..20 {
             store.flushed().await;
@@ -52,7 +52,7 @@ async fn written(f: &Fixture) {
 /// Runs an invocation and waits until its lines are written.
 async fn call(f: &mut Fixture, id: u64, event: &[u8]) {
     call_only(f, id, event).await;
-    written(f).await;
+    wait_until_written(f).await;
 }
 
 /// Sends an invocation without a request for the tail, and waits for nothing.
@@ -67,7 +67,7 @@ async fn call_only(f: &mut Fixture, id: u64, event: &[u8]) {
         ..pb::Invoke::default()
     }))
     .await;
-    f.answer().await.unwrap();
+    f.next_response().await.unwrap();
 }
 
 fn all(group: &str) -> pb::ReadLogEventsRequest {
@@ -99,8 +99,8 @@ async fn groups(f: &Fixture, name: &str) -> Vec<pb::LogGroupSummary> {
         name: name.to_owned(),
         deleted: Vec::new(),
     };
-    let answer = client(f).await.list_groups(request).await.unwrap();
-    let mut parts = answer.into_inner();
+    let response = client(f).await.list_groups(request).await.unwrap();
+    let mut parts = response.into_inner();
     let mut found = Vec::new();
     while let Some(part) = parts.message().await.unwrap() {
         assert!(part.now_ms > 0, "it says its clock");
@@ -116,8 +116,8 @@ async fn streams(f: &Fixture, prefix: &str) -> Vec<pb::LogStreamSummary> {
         prefix: prefix.to_owned(),
         deleted_ms: 0,
     };
-    let answer = client(f).await.list_streams(request).await.unwrap();
-    let mut parts = answer.into_inner();
+    let response = client(f).await.list_streams(request).await.unwrap();
+    let mut parts = response.into_inner();
     let mut found = Vec::new();
     while let Some(part) = parts.message().await.unwrap() {
         found.extend(part.streams);
@@ -137,7 +137,7 @@ async fn an_invocation_is_in_one_stream_in_order_as_soon_as_it_is_answered() {
         if events.len() < first + 4 {
             // The writer may sometimes get no CPU for as long as a reader waits.
             late += 1;
-            written(&f).await;
+            wait_until_written(&f).await;
             events = read(&f, all(GROUP)).await;
         }
         let texts = texts(&events);
@@ -193,7 +193,7 @@ async fn an_invocation_is_in_one_stream_in_order_as_soon_as_it_is_answered() {
 }
 
 #[tokio::test]
-async fn a_flood_does_not_keep_its_answer_and_has_its_end_last() {
+async fn a_flood_does_not_keep_its_response_and_has_its_end_last() {
     let mut f = logging("{}").await;
     call(&mut f, 1, b"flood").await;
     // A reader waits for a second at most. A slow host has not written all of it then.
@@ -220,7 +220,7 @@ async fn a_flood_does_not_keep_its_answer_and_has_its_end_last() {
 async fn json_records_are_in_the_tail_and_in_the_configured_group() {
     let mut f = logging(r#"{"LogFormat":"JSON","SystemLogLevel":"DEBUG","LogGroup":"all"}"#).await;
     let (response, _) = f.call(1, b"print").await;
-    written(&f).await;
+    wait_until_written(&f).await;
     let events = read(&f, all("all")).await;
     assert!(events[0].stream.contains("/f[$LATEST]"));
     let kinds: Vec<String> = texts(&events)
@@ -256,8 +256,8 @@ async fn a_tail_begins_at_once_and_hears_what_comes() {
         groups: vec![GROUP.to_owned()],
         streams: None,
     };
-    let answer = client(&f).await.tail(request).await.unwrap();
-    let mut parts = answer.into_inner();
+    let response = client(&f).await.tail(request).await.unwrap();
+    let mut parts = response.into_inner();
     let first = parts.message().await.unwrap().unwrap();
     assert_eq!(first, pb::LogTailPart::default());
     call(&mut f, 1, b"print").await;
@@ -305,7 +305,7 @@ async fn everything_is_on_disk_when_the_worker_has_stopped() {
     call(&mut f, 1, b"print").await;
     let dir = f.dir;
     f.worker.shutdown().await;
-    let Seams { clock, random, .. } = Seams::system();
+    let NodeEnv { clock, random, .. } = NodeEnv::system();
     let path = dir.path().join("data/logs");
     let options = crate::options::LogsOptions::default().store(1);
     let (store, _writer) = hearth_logstore::LogStore::open(&path, options, clock, random).unwrap();
@@ -381,8 +381,8 @@ async fn where_nothing_is_kept_there_is_nothing() {
         groups: vec![GROUP.to_owned()],
         streams: None,
     };
-    let answer = client(&f).await.tail(request).await.unwrap();
-    let first = answer.into_inner().message().await.unwrap();
+    let response = client(&f).await.tail(request).await.unwrap();
+    let first = response.into_inner().message().await.unwrap();
     assert_eq!(first, Some(pb::LogTailPart::default()));
     assert!(!f.dir.path().join("data/logs").exists());
     f.worker.shutdown().await;
@@ -399,7 +399,7 @@ async fn a_reader_that_goes_gives_its_turn_back() {
         assert!(parts.message().await.unwrap().is_some());
     }
     let last = pb::ReadLogEventsRequest {
-        from: Position::FIRST.to_bytes().to_vec().into(),
+        from: EventPosition::FIRST.to_bytes().to_vec().into(),
         max_events: 1,
         ..all(GROUP)
     };
@@ -432,7 +432,7 @@ async fn the_last_words_of_a_function_and_its_extensions_are_kept() {
         ends.recv().await.unwrap();
     }
     f.worker.engine.stop().await;
-    written(&f).await;
+    wait_until_written(&f).await;
     let texts = texts(&read(&f, all(GROUP)).await);
     let count = |line: &str| texts.iter().filter(|text| *text == line).count();
     let counts = [count("function\n"), count("extension\n")];

@@ -55,9 +55,9 @@ async fn started(f: &mut Fixture, key: &VersionKey) {
                     return;
                 }
             }
-            FromWorker::StartRefused(refused) => {
-                let reason = refused.reason();
-                assert_eq!(reason, pb::start_refused::Reason::NoMemory, "{refused:?}");
+            FromWorker::StartRefused(rejected) => {
+                let reason = rejected.reason();
+                assert_eq!(reason, pb::start_refused::Reason::NoMemory, "{rejected:?}");
                 f.start(1).await;
             }
             _ => {}
@@ -78,7 +78,7 @@ async fn a_sandbox_never_sees_two_tenants_whatever_a_gateway_asks_for() {
     ] {
         f.key = key;
         f.invoke(1, b"{}").await;
-        assert_eq!(f.answer().await.unwrap_err(), reason);
+        assert_eq!(f.next_response().await.unwrap_err(), reason);
     }
     started(&mut f, &of("green")).await;
     let mut served: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
@@ -108,12 +108,12 @@ async fn a_sandbox_has_a_tenant_exactly_if_its_function_isolates() {
     for (key, mut f) in cases {
         f.key = key;
         f.start(1).await;
-        let refused = loop {
-            if let FromWorker::StartRefused(refused) = f.next_frame().await {
-                break refused.reason();
+        let rejected = loop {
+            if let FromWorker::StartRefused(rejected) = f.next_frame().await {
+                break rejected.reason();
             }
         };
-        assert_eq!(refused, pb::start_refused::Reason::UnknownVersion);
+        assert_eq!(rejected, pb::start_refused::Reason::UnknownVersion);
         f.worker.shutdown().await;
     }
 }

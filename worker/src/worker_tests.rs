@@ -19,14 +19,14 @@ use crate::sandbox::driver::ExitStatus;
 use crate::sandbox::fake::{FakeDriver, FakeSandbox};
 use crate::test_support::{Client, function, silent_archive, silent_image};
 use fixture::{Fixture, SHORT_INIT, script};
-pub(crate) use fixture::{Later, lone_worker, lone_worker_at, run_function, run_streamed};
+pub(crate) use fixture::{OffsetClock, lone_worker, lone_worker_at, run_function, run_streamed};
 
 #[tokio::test]
 async fn cold_then_warm_with_log_tail_and_lines_as_on_aws() {
     let mut f = Fixture::new("app.handler", 1, 1_000).await;
     f.invoke(1, b"{}").await;
     assert_eq!(
-        f.answer().await.unwrap_err(),
+        f.next_response().await.unwrap_err(),
         pb::refused::Reason::NoSandbox
     );
     f.start(1).await;
@@ -69,18 +69,18 @@ async fn small_responses_overtake_large_ones() {
     let large = vec![b'7'; 6_000_000];
     f.invoke(1, &large).await;
     f.invoke(2, b"small").await;
-    let mut answers = BTreeMap::new();
+    let mut responses = BTreeMap::new();
     for _ in 0..2 {
-        let (response, payload) = f.answer().await.unwrap();
-        answers.insert(response.id, payload);
+        let (response, payload) = f.next_response().await.unwrap();
+        responses.insert(response.id, payload);
     }
-    assert_eq!(answers[&2], b"small");
-    assert!(answers[&1] == large);
+    assert_eq!(responses[&2], b"small");
+    assert!(responses[&1] == large);
     f.worker.shutdown().await;
 }
 
 #[tokio::test]
-async fn errors_of_the_function_are_its_answer_and_the_sandbox_stays() {
+async fn errors_of_the_function_are_its_response_and_the_sandbox_stays() {
     let mut f = Fixture::new("app.handler", 1, 1_000).await;
     f.start(1).await;
     f.idle(1).await;
@@ -103,7 +103,7 @@ async fn errors_of_the_function_are_its_answer_and_the_sandbox_stays() {
 
 #[tokio::test]
 async fn a_timeout_and_an_exit_end_the_sandbox_with_awss_words() {
-    let mut f = Fixture::hurried("app.handler", 1, 1_000).await;
+    let mut f = Fixture::with_short_timeout("app.handler", 1, 1_000).await;
     f.start(1).await;
     f.idle(1).await;
     let (response, payload) = f.call(1, b"hang").await;
@@ -146,7 +146,7 @@ async fn an_init_error_is_reported_after_the_init_has_run_again() {
         assert_eq!(f.worker.engine.metrics.cold_starts.get(), 2);
         f.invoke(2, b"{}").await;
         assert_eq!(
-            f.answer().await.unwrap_err(),
+            f.next_response().await.unwrap_err(),
             pb::refused::Reason::NoSandbox
         );
         f.worker.shutdown().await;
@@ -178,7 +178,7 @@ async fn an_init_that_takes_too_long_is_run_again_within_the_invocation() {
     // The sandbox was expected to be ready soon, and is not.
     f.invoke(9, b"early").await;
     assert_eq!(
-        f.answer().await.unwrap_err(),
+        f.next_response().await.unwrap_err(),
         pb::refused::Reason::NoSandbox
     );
     f.idle(1).await;
@@ -205,7 +205,7 @@ async fn an_init_that_takes_too_long_is_run_again_within_the_invocation() {
     f.start(1).await;
     f.idle(1).await;
     f.invoke(9, b"early").await;
-    f.answer().await.unwrap_err();
+    f.next_response().await.unwrap_err();
     f.idle(1).await;
     let (_, payload) = f.call(1, b"{}").await;
     assert!(
@@ -217,12 +217,15 @@ async fn an_init_that_takes_too_long_is_run_again_within_the_invocation() {
 
 #[tokio::test]
 async fn permits_and_memory_bound_what_runs() {
-    let mut f = Fixture::hurried("app.handler", 1, 300).await;
+    let mut f = Fixture::with_short_timeout("app.handler", 1, 300).await;
     f.start(3).await;
     f.idle(2).await;
     f.invoke(1, b"hang").await;
     f.invoke(2, b"{}").await;
-    assert_eq!(f.answer().await.unwrap_err(), pb::refused::Reason::NoPermit);
+    assert_eq!(
+        f.next_response().await.unwrap_err(),
+        pb::refused::Reason::NoPermit
+    );
     f.send(ToWorker::Cancel(pb::Cancel { id: 1 })).await;
     // The cancelled invocation keeps running until its timeout, and then releases its permit.
     f.idle(1).await;
@@ -237,7 +240,7 @@ async fn permits_and_memory_bound_what_runs() {
 #[tokio::test]
 async fn an_unused_version_is_not_reported_and_is_dropped_after_a_day() {
     const HOUR_MS: u64 = 3_600_000;
-    let clock = Arc::new(Later::default());
+    let clock = Arc::new(OffsetClock::default());
     let driver = Arc::new(FakeDriver::new(script));
     let same = Arc::clone(&clock);
     let mut f = Fixture::with_clock(same, driver, "app.handler", 1, 1_000, |_, _| {}).await;
@@ -303,15 +306,15 @@ async fn a_start_whose_image_does_not_come_gives_its_memory_back() {
     pool.is_image_late.store(true, Ordering::Relaxed);
     let archive = std::mem::replace(&mut f.key, image);
     f.start(1).await;
-    let refused = async {
+    let rejected = async {
         loop {
-            if let FromWorker::StartRefused(refused) = f.next_frame().await {
-                return refused.reason();
+            if let FromWorker::StartRefused(rejected) = f.next_frame().await {
+                return rejected.reason();
             }
         }
     };
-    let refused = tokio::time::timeout(Duration::from_secs(20), refused).await;
-    let reason = refused.expect("a refusal in time");
+    let rejected = tokio::time::timeout(Duration::from_secs(20), rejected).await;
+    let reason = rejected.expect("a refusal in time");
     assert_eq!(reason, pb::start_refused::Reason::NotRunnable);
     f.key = archive;
     f.start(1).await;
@@ -327,7 +330,7 @@ async fn an_unknown_generation_and_a_draining_worker_are_reported() {
     f.key.generation = 9;
     f.invoke(1, b"{}").await;
     assert_eq!(
-        f.answer().await.unwrap_err(),
+        f.next_response().await.unwrap_err(),
         pb::refused::Reason::UnknownVersion
     );
     f.worker
@@ -336,7 +339,10 @@ async fn an_unknown_generation_and_a_draining_worker_are_reported() {
         .draining
         .store(true, Ordering::Release);
     f.invoke(2, b"{}").await;
-    assert_eq!(f.answer().await.unwrap_err(), pb::refused::Reason::Draining);
+    assert_eq!(
+        f.next_response().await.unwrap_err(),
+        pb::refused::Reason::Draining
+    );
     f.worker.shutdown().await;
     let mut last = None;
     while let Some(frame) = f.hear.message().await.unwrap() {
@@ -372,12 +378,15 @@ async fn nothing_is_begun_without_a_lease_where_heartbeats_are_answered() {
     }))
     .await;
     f.invoke(1, b"{}").await;
-    assert_eq!(f.answer().await.unwrap_err(), pb::refused::Reason::Late);
+    assert_eq!(
+        f.next_response().await.unwrap_err(),
+        pb::refused::Reason::Late
+    );
     let mut tries = 0..20;
     let payload = loop {
-        f.answer_heartbeat().await;
+        f.response_heartbeat().await;
         f.invoke(2, b"{}").await;
-        match f.answer().await {
+        match f.next_response().await {
             Ok((_, payload)) => break payload,
             // On a busy host the lease may expire before the invocation is read.
             Err(reason) => assert_eq!(reason, pb::refused::Reason::Late),
@@ -391,13 +400,16 @@ async fn nothing_is_begun_without_a_lease_where_heartbeats_are_answered() {
         while !matches!(f.next_frame().await, FromWorker::Heartbeat(_)) {}
     }
     f.invoke(3, b"{}").await;
-    assert_eq!(f.answer().await.unwrap_err(), pb::refused::Reason::Late);
+    assert_eq!(
+        f.next_response().await.unwrap_err(),
+        pb::refused::Reason::Late
+    );
     f.worker.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_long_invocation_is_acknowledged_before_its_answer() {
-    let mut f = Fixture::hurried("app.handler", 1, 1_000).await;
+async fn a_long_invocation_is_acknowledged_before_its_response() {
+    let mut f = Fixture::with_short_timeout("app.handler", 1, 1_000).await;
     f.start(1).await;
     f.idle(1).await;
     f.invoke(7, b"hang").await;
@@ -415,7 +427,7 @@ async fn a_long_invocation_is_acknowledged_before_its_answer() {
 /// Another worker runs the invocations that were not acknowledged before the closing frame.
 #[tokio::test]
 async fn new_invocations_are_acknowledged_before_a_stream_closes() {
-    let mut f = Fixture::hurried("app.handler", 1, 1_000).await;
+    let mut f = Fixture::with_short_timeout("app.handler", 1, 1_000).await;
     f.start(1).await;
     f.idle(1).await;
     f.invoke(7, b"hang").await;
@@ -462,10 +474,13 @@ async fn a_function_at_work_after_a_streamed_response_is_busy() {
     f.idle(1).await;
     assert_eq!(f.call(1, b"{}").await.0.idle, 0);
     f.invoke(2, b"{}").await;
-    assert_eq!(f.answer().await.unwrap_err(), pb::refused::Reason::NoPermit);
+    assert_eq!(
+        f.next_response().await.unwrap_err(),
+        pb::refused::Reason::NoPermit
+    );
     let mut changes = f.worker.engine.shared.changes.reader();
     done.notify_one();
-    let notified = tokio::time::timeout(Duration::from_secs(20), changes.hurried());
+    let notified = tokio::time::timeout(Duration::from_secs(20), changes.urgent_change());
     notified.await.expect("gateways are notified at once");
     f.idle(1).await;
     assert_eq!(f.call(3, b"{}").await.1, "null");

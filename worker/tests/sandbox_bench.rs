@@ -19,9 +19,9 @@ mod tests {
             return;
         }
         let images = tempfile::tempdir().unwrap();
-        let plain = Bench::new().await;
+        let plain = TestBench::new().await;
         let imaged =
-            Bench::with(|config| config.scratch_dir = Some(images.path().join("images"))).await;
+            TestBench::with(|config| config.scratch_dir = Some(images.path().join("images"))).await;
         let rows = [
             ("sporadic", &plain, 20),
             ("sporadic, /tmp on an image", &imaged, 100),
@@ -71,7 +71,7 @@ mod tests {
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let script = "import socket; s = socket.create_connection(('127.0.0.1', 9001))\nwhile True: s.sendall(s.recv(1))";
         let mut sandbox = bench.start(&["/usr/bin/python3", "-I", "-c", script]).await;
         let mut stream = sandbox.runtime_api.accept().await.unwrap();

@@ -45,7 +45,7 @@ mod tests {
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let mark = format!("1000.{}", unique("0").replace('-', ""));
         let sandbox = bench.start(&["/bin/sleep", &mark]).await;
         until("the sleeper", || processes_with(&mark).len() == 1).await;
@@ -91,7 +91,7 @@ mod tests {
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let mut sandboxes = Vec::new();
         for _ in 0..600 {
             sandboxes.push(bench.start(&["/bin/sleep", "1000"]).await);
@@ -121,7 +121,7 @@ mod tests {
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let mark = format!("1000.{}", unique("0").replace('-', ""));
         let script =
             format!("(setsid sleep {mark} &) ; (sleep {mark} &) ; echo up; exec sleep {mark}");
@@ -153,7 +153,7 @@ mod tests {
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let mark = format!("1000.{}", unique("0").replace('-', ""));
         let (output, report) = bench
             .sh(&format!("(setsid sleep {mark} &); echo done"))
@@ -171,7 +171,7 @@ mod tests {
         if !is_root() {
             return;
         }
-        let bench = Bench::with(|config| config.sandboxes_max = 1).await;
+        let bench = TestBench::with(|config| config.sandboxes_max = 1).await;
         let mark = format!("1000.{}", unique("0").replace('-', ""));
         let sandbox = bench.start(&["/bin/sleep", &mark]).await;
         drop(sandbox);
@@ -197,7 +197,7 @@ mod tests {
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let script = "while :; do echo tick; sleep 0.01; done";
         let mut sandbox = bench.start(&["/bin/sh", "-c", script]).await;
         await_output(&mut sandbox, "tick").await;
@@ -227,7 +227,7 @@ mod tests {
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         // The script burns CPU until a signal says that the quota is set. Then the script prints
         // the time that 0.3 s of CPU take. A late signal does no harm.
         let script = "import signal, time\n\
@@ -257,7 +257,7 @@ mod tests {
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let mark = format!("1000.{}", unique("0").replace('-', ""));
         let sandbox = bench.start(&["/bin/sleep", &mark]).await;
         let spawner = spawner_of_this_process(&std::env::temp_dir().join(&bench.worker_id));
@@ -285,7 +285,7 @@ mod tests {
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let count = sandboxes_at_once();
         let starts = (0..count)
             .map(|_| bench.start(&["/bin/sh", "-c", "cat /proc/self/uid_map; exec sleep 1000"]));
@@ -313,7 +313,7 @@ mod tests {
         }
         let directory = tempfile::tempdir().unwrap();
         let images = directory.path().join("images");
-        let bench = Bench::with(|config| config.scratch_dir = Some(images.clone())).await;
+        let bench = TestBench::with(|config| config.scratch_dir = Some(images.clone())).await;
         let lacks = bench.driver.diagnose();
         if let Some(lack) = lacks.iter().find(|lack| lack.message.starts_with("/tmp")) {
             eprintln!("***** SKIPPED: {} *****", lack.message);
@@ -366,7 +366,8 @@ mod tests {
         if !is_root() {
             return;
         }
-        let bench = Bench::with(|config| config.scratch_dir = Some("/proc/no/such".into())).await;
+        let bench =
+            TestBench::with(|config| config.scratch_dir = Some("/proc/no/such".into())).await;
         let lacks = bench.driver.diagnose();
         // A host with few descriptors has another problem in the list.
         let said = lacks
@@ -392,7 +393,7 @@ mod tests {
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let mark = format!("1000.{}", unique("0").replace('-', ""));
         let state_dir = std::env::temp_dir().join(&bench.worker_id);
         let spawner = spawner_of_this_process(&state_dir);
@@ -412,7 +413,7 @@ mod tests {
                 .exists()
         );
 
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let sandbox = bench.start(&["/bin/sleep", &mark]).await;
         let spawner = spawner_of_this_process(&std::env::temp_dir().join(&bench.worker_id));
         drop(bench.driver);
@@ -466,7 +467,7 @@ mod tests {
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let spawner = spawner_of_this_process(&std::env::temp_dir().join(&bench.worker_id));
         let count = |what: &str| {
             fs::read_dir(format!("/proc/{spawner}/{what}"))

@@ -14,7 +14,7 @@ mod tests {
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let other = bench.start(&["/bin/sleep", "1000"]).await;
         let script = r"
 top, seen, changed = '/sys/fs/cgroup', set(), []
@@ -41,7 +41,7 @@ print(sorted(seen), changed)
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let place = bench.home.path().join("root/sys");
         std::fs::remove_dir(&place).unwrap();
         assert_eq!(bench.sh("ls -d /sys 2>&- || echo none").await.0, "none\n");
@@ -59,7 +59,7 @@ print(sorted(seen), changed)
             eprintln!("***** SKIPPED: no /usr/bin/java on this host *****");
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let mut spec = bench.spec(&["/usr/bin/java", "-XX:+PrintFlagsFinal", "-version"]);
         // Java's configuration is a link into /etc.
         spec.mounts.push(Mount {

@@ -18,7 +18,7 @@ mod tests {
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let mut spec = bench.spec(&["/usr/bin/env"]);
         spec.cwd = "/var/task".into();
         let (output, report) = finish(bench.driver.start(spec.clone()).await.unwrap()).await;
@@ -39,7 +39,7 @@ mod tests {
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let mut spec = bench.spec(&["/bin/sh", "-c", "ls /proc/1/cmdline /dev/null; ls /sys"]);
         (spec.root, spec.mounts) = ("/".into(), Vec::new());
         let (output, report) = finish(bench.driver.start(spec).await.unwrap()).await;
@@ -53,7 +53,7 @@ mod tests {
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let code = bench.home.path().join("code");
         std::fs::create_dir(&code).unwrap();
         std::fs::write(code.join("handler"), "code here").unwrap();
@@ -86,7 +86,7 @@ mod tests {
             return;
         }
         use std::os::unix::fs::PermissionsExt;
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let data = bench.home.path().join("data");
         std::fs::create_dir(&data).unwrap();
         std::fs::set_permissions(&data, std::fs::Permissions::from_mode(0o777)).unwrap();
@@ -113,7 +113,7 @@ mod tests {
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         // Processes: init, program. Network: loopback. Mounts: not the host's. Descriptors: stdio.
         let (output, _) = bench
             .python(
@@ -158,7 +158,7 @@ for path in ('/proc/1/environ', '/proc/1/mem', '/proc/1/cwd'):
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let script = "import socket; s = socket.create_connection(('127.0.0.1', 9001)); s.sendall(b'ping'); print(s.recv(4), flush=True); s.close(); print(socket.create_connection(('127.0.0.1', 9100)).recv(4), flush=True); socket.socket().bind(('0.0.0.0', 80))";
         let mut one = bench.start(&["/usr/bin/python3", "-c", script]).await;
         let other = bench.start(&["/bin/sh", "-c", "sleep 1000"]).await;
@@ -174,18 +174,18 @@ for path in ('/proc/1/environ', '/proc/1/mem', '/proc/1/cwd'):
         // Port 80 requires CAP_NET_BIND_SERVICE, which no process in the sandbox has.
         assert!(output.contains("PermissionError"), "{output}");
         assert_eq!(report.status, ExitStatus::Exited(1));
-        let refused = TcpStream::connect("127.0.0.1:9001").unwrap_err();
-        assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused);
+        let rejected = TcpStream::connect("127.0.0.1:9001").unwrap_err();
+        assert_eq!(rejected.kind(), std::io::ErrorKind::ConnectionRefused);
         drop(other);
         bench.driver.shutdown().await;
     }
 
     #[tokio::test]
-    async fn forbidden_calls_are_refused() {
+    async fn forbidden_calls_are_rejected() {
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let (output, _) = bench
             .python(
                 r"
@@ -222,11 +222,11 @@ print(subprocess.check_output(['/bin/echo', 'child runs'], text=True), end='')
     }
 
     #[tokio::test]
-    async fn a_second_wall_refuses_what_mounts_and_modes_would_allow() {
+    async fn a_second_wall_rejects_what_mounts_and_modes_would_allow() {
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         // The file modes and mounts allow both. Only Landlock denies them. A function's other needs
         // still work.
         let (output, report) = bench
@@ -266,7 +266,7 @@ print([resource.getrlimit(what)[1] for what in (resource.RLIMIT_NOFILE, resource
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let (output, report) = bench
             .python("x = bytearray(400 << 20); print('survived')")
             .await;
@@ -284,7 +284,7 @@ print([resource.getrlimit(what)[1] for what in (resource.RLIMIT_NOFILE, resource
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let script = r"
 import os, time
 count = 0
@@ -305,7 +305,7 @@ except BlockingIOError: print('stopped after', count)
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let script = r"
 import ctypes, time
 libc, count = ctypes.CDLL(None), 0
@@ -327,7 +327,7 @@ time.sleep(1000)
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let (_, report) = bench.python("import os; os.kill(os.getpid(), 15)").await;
         assert_eq!(report.status, ExitStatus::Signaled(15));
         let (_, report) = bench.python("import os; os.kill(os.getpid(), 9)").await;
@@ -342,7 +342,7 @@ time.sleep(1000)
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let error = bench
             .driver
             .start(bench.spec(&["/var/task/bootstrap"]))
@@ -388,7 +388,7 @@ time.sleep(1000)
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let root = bench.home.path().join("root");
         std::fs::remove_dir_all(root.join("var")).unwrap();
         std::fs::create_dir_all(root.join("elsewhere/task")).unwrap();
@@ -420,7 +420,7 @@ time.sleep(1000)
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let programs: [&[&str]; 4] = [
             &[
                 "/usr/bin/python3",
@@ -471,14 +471,14 @@ time.sleep(1000)
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let home = bench.home.path();
         let (packs, layer, file) = (
             home.join("packs"),
             home.join("layer"),
             home.join("r.tar.gz"),
         );
-        make_root(&packs.join("r/root"));
+        create_root(&packs.join("r/root"));
         std::fs::write(packs.join("r/root/etc/late"), "whole").unwrap();
         let manifest = "name = 'r'\nrecipe = '1'\nargv = ['/bin/r']\n";
         std::fs::write(packs.join("r/runtime.toml"), manifest).unwrap();
@@ -507,16 +507,16 @@ time.sleep(1000)
         if !is_root() {
             return;
         }
-        let bench = Bench::with(|config| config.sandboxes_max = 1).await;
+        let bench = TestBench::with(|config| config.sandboxes_max = 1).await;
         let first = bench.start(&["/bin/sleep", "1000"]).await;
-        let refused = bench
+        let rejected = bench
             .driver
             .start(bench.spec(&["/bin/true"]))
             .await
             .unwrap_err();
         assert!(
-            matches!(refused, DriverError::TooManySandboxes { limit: 1 }),
-            "{refused:?}"
+            matches!(rejected, DriverError::TooManySandboxes { limit: 1 }),
+            "{rejected:?}"
         );
         first.control.kill();
         assert_eq!(first.control.wait().await.status, ExitStatus::Signaled(9));

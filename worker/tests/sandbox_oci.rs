@@ -28,7 +28,7 @@ mod tests {
             let state_dir = config.state_dir.join("oci");
             let native = Arc::new(NativeDriver::open(config).await.expect("open the driver"));
             let home = tempfile::tempdir().expect("make a directory");
-            make_root(&home.path().join("root"));
+            create_root(&home.path().join("root"));
             Self {
                 home,
                 native,

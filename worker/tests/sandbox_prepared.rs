@@ -26,14 +26,14 @@ print(received.decode().split("\0"), os.listdir("/var/task"), os.listdir("/proc/
 
     /// Returns the specification of a prepared sandbox. The host's programs are there from the
     /// start, as in a runtime pack.
-    fn held(bench: &Bench, argv: &[&str]) -> SandboxSpec {
+    fn held(bench: &TestBench, argv: &[&str]) -> SandboxSpec {
         SandboxSpec {
             env: vec![("STEM".into(), "1".into())],
             ..bench.spec(argv)
         }
     }
 
-    fn owner(bench: &Bench, argv: &[&str]) -> SandboxSpec {
+    fn owner(bench: &TestBench, argv: &[&str]) -> SandboxSpec {
         let code = bench.home.path().join("code");
         std::fs::create_dir_all(&code).unwrap();
         std::fs::write(code.join("app.py"), "x = 1\n").unwrap();
@@ -49,7 +49,7 @@ print(received.decode().split("\0"), os.listdir("/var/task"), os.listdir("/proc/
     }
 
     async fn prepare_and_start(
-        bench: &Bench,
+        bench: &TestBench,
         held: SandboxSpec,
         owner: SandboxSpec,
     ) -> Result<StartedSandbox, DriverError> {
@@ -63,7 +63,7 @@ print(received.decode().split("\0"), os.listdir("/var/task"), os.listdir("/proc/
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let script = "pwd; cat app.py; env; id -u; ls /proc/self/fd; grep -E 'Cap|NoNewPrivs|Seccomp:' /proc/self/status \
             /proc/1/status; touch /var/task/y 2>&1; touch /tmp/y && echo /tmp; stat -c 'owner %u %g' app.py";
         let owner = owner(&bench, &["/bin/sh", "-c", script]);
@@ -100,7 +100,7 @@ print(received.decode().split("\0"), os.listdir("/var/task"), os.listdir("/proc/
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let held = held(&bench, &["/usr/bin/python3", "-I", "-S", "-c", STEM]);
         let owner = owner(&bench, &["/bin/program", "a handler"]);
         let started = prepare_and_start(&bench, held, owner).await.unwrap();
@@ -123,7 +123,7 @@ print(received.decode().split("\0"), os.listdir("/var/task"), os.listdir("/proc/
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         // The signal is blocked, so that a signal which comes before `sigwait` is not missed.
         let waits = "import signal, sys\n\
             signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})\n\
@@ -155,7 +155,7 @@ print(received.decode().split("\0"), os.listdir("/var/task"), os.listdir("/proc/
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let held = held(&bench, &[]);
         for memory_mib in [32, held.memory_mib, 1_024] {
             let script = format!("{SEEN_MEMORY}x = bytearray(200 << 20)");
@@ -183,7 +183,7 @@ print(received.decode().split("\0"), os.listdir("/var/task"), os.listdir("/proc/
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let owner = owner(&bench, &["/nowhere"]);
         let error = prepare_and_start(&bench, held(&bench, &[]), owner)
             .await
@@ -193,11 +193,11 @@ print(received.decode().split("\0"), os.listdir("/var/task"), os.listdir("/proc/
     }
 
     #[tokio::test]
-    async fn an_ended_stem_is_refused_and_a_dropped_one_leaves_nothing() {
+    async fn an_ended_stem_is_rejected_and_a_dropped_one_leaves_nothing() {
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let short = held(&bench, &["/usr/bin/true"]);
         assert!(
             bench.driver.prepare(short).await.is_err(),
@@ -221,7 +221,7 @@ print(received.decode().split("\0"), os.listdir("/var/task"), os.listdir("/proc/
         if !is_root() {
             return;
         }
-        let bench = Bench::new().await;
+        let bench = TestBench::new().await;
         let held = held(&bench, &["/usr/bin/python3", "-I", "-S", "-c", STEM]);
         let prepared = bench.driver.prepare(held).await.unwrap();
         bench.driver.shutdown().await;

@@ -12,15 +12,15 @@ use pb::cluster_admin_server::ClusterAdmin;
 use tonic::{Code, Request, Response, Status};
 
 use super::control::unavailable;
-use super::forward::{Controllers, forwarded, is_forwarded};
+use super::forward::{ControllerChannels, forwarded, is_forwarded};
 use super::readers::Readers;
-use crate::joining::{Joining, VOTERS_MAX};
+use crate::joining::{LearnerPromoter, VOTERS_MAX};
 use crate::leader::LeaderWatch;
 use crate::machine::ReplicatedState;
 use crate::messages::log::MessageLog;
 use crate::messages::members;
 use crate::raft::{Consensus, MembershipError, ProposeError};
-use crate::state::command::{Command, Role};
+use crate::state::command::{ClusterRole, Command};
 
 /// Timeout for a membership change at the leader. It includes copying code blobs and updating the
 /// message log's group.
@@ -46,7 +46,7 @@ const TRIES_MAX: u32 = 100;
 
 /// A change of controller membership.
 #[derive(Clone, Debug)]
-enum Change {
+enum MembershipChange {
     Add(pb::AddControllerRequest),
     Remove(pb::RemoveControllerRequest),
 }
@@ -54,13 +54,13 @@ enum Change {
 #[derive(Clone, Debug)]
 pub(crate) struct AdminService {
     pub(crate) consensus: Consensus<ReplicatedState>,
-    pub(crate) controllers: Controllers,
+    pub(crate) controllers: ControllerChannels,
     pub(crate) leader: LeaderWatch,
     pub(crate) readers: Readers,
     /// The message log. Its members follow those of the metadata.
     pub(crate) messages: MessageLog,
     /// Promotes the controllers that are added here to voters.
-    pub(crate) joining: Joining,
+    pub(crate) joining: LearnerPromoter,
 }
 
 impl AdminService {
@@ -88,7 +88,11 @@ impl AdminService {
 
     /// Applies a change at the leader. A change that reached no leader is retried, since a leader
     /// may just have been removed. Changes are idempotent.
-    async fn change(&self, change: Change, sent_on: bool) -> Result<pb::MembersReply, Status> {
+    async fn change(
+        &self,
+        change: MembershipChange,
+        sent_on: bool,
+    ) -> Result<pb::MembersReply, Status> {
         if sent_on {
             return self.change_as_leader(&change).await;
         }
@@ -105,17 +109,20 @@ impl AdminService {
         Err(last)
     }
 
-    async fn change_at_leader(&self, change: &Change) -> Result<pb::MembersReply, Status> {
+    async fn change_at_leader(
+        &self,
+        change: &MembershipChange,
+    ) -> Result<pb::MembersReply, Status> {
         if self.leads() {
             return self.change_as_leader(change).await;
         }
         let mut client = ClusterAdminClient::new(self.controllers.to_leader()?);
         let reply = match change.clone() {
-            Change::Add(add) => {
+            MembershipChange::Add(add) => {
                 let call = client.add_controller(forwarded(add));
                 grpc::with_deadline(call, CHANGE_TIMEOUT).await
             }
-            Change::Remove(remove) => {
+            MembershipChange::Remove(remove) => {
                 let call = client.remove_controller(forwarded(remove));
                 grpc::with_deadline(call, CHANGE_TIMEOUT).await
             }
@@ -123,23 +130,26 @@ impl AdminService {
         reply.map(Response::into_inner)
     }
 
-    async fn change_as_leader(&self, change: &Change) -> Result<pb::MembersReply, Status> {
+    async fn change_as_leader(
+        &self,
+        change: &MembershipChange,
+    ) -> Result<pb::MembersReply, Status> {
         if !self.leads() {
             return Err(Status::unavailable("the leader has just changed"));
         }
         match change {
-            Change::Add(request) => self.add(request).await?,
-            Change::Remove(request) => self.remove(request.id).await?,
+            MembershipChange::Add(request) => self.add(request).await?,
+            MembershipChange::Remove(request) => self.remove(request.id).await?,
         }
-        self.messages_follow().await?;
+        self.wait_for_message_log().await?;
         Ok(self.members_reply())
     }
 
     /// Waits for the message log's groups, so that the operator does not stop a controller that
     /// they still need.
-    async fn messages_follow(&self) -> Result<(), Status> {
+    async fn wait_for_message_log(&self) -> Result<(), Status> {
         let wanted = self.consensus.members().voters;
-        if members::followed(&self.messages, &wanted, FOLLOW_TIMEOUT).await {
+        if members::wait_for_voters(&self.messages, &wanted, FOLLOW_TIMEOUT).await {
             return Ok(());
         }
         Err(Status::deadline_exceeded(
@@ -160,12 +170,12 @@ impl AdminService {
         }
         let added = self.consensus.add_learner(request.id, &request.addr).await;
         added.map_err(|error| status(&error))?;
-        self.votes(request.id, &request.addr).await
+        self.wait_until_voter(request.id, &request.addr).await
     }
 
     /// Waits until an added controller is a voter. The leader promotes it even if no request is
     /// waiting.
-    async fn votes(&self, id: u64, addr: &str) -> Result<(), Status> {
+    async fn wait_until_voter(&self, id: u64, addr: &str) -> Result<(), Status> {
         // The local member list may briefly lag behind the addition. A quick removal may happen
         // before the first poll.
         let (mut was_member, mut looks) = (false, 0);
@@ -194,7 +204,10 @@ impl AdminService {
         if let Ok(done) = tokio::time::timeout(JOIN_TIMEOUT, voting).await {
             return done;
         }
-        let obstacle = self.joining.obstacle(id, addr, &mut BTreeSet::new()).await;
+        let obstacle = self
+            .joining
+            .promotion_blocker(id, addr, &mut BTreeSet::new())
+            .await;
         let obstacle = obstacle.map_or_else(String::new, |obstacle| format!(": {obstacle}"));
         Err(Status::deadline_exceeded(format!(
             "controller {id} is a learner and does not vote yet{obstacle}. The leader lets it vote when it \
@@ -211,13 +224,14 @@ impl AdminService {
         }
         let mut stay = members.voters;
         stay.remove(&id);
-        self.has_copies(&Vec::from_iter(stay.into_values())).await?;
+        self.check_code_copies(&Vec::from_iter(stay.into_values()))
+            .await?;
         let removed = self.consensus.remove(id).await;
         removed.map_err(|error| status(&error))
     }
 
     /// Checks that a change of members leaves no code on a minority of the controllers.
-    async fn has_copies(&self, addrs: &[String]) -> Result<(), Status> {
+    async fn check_code_copies(&self, addrs: &[String]) -> Result<(), Status> {
         let Some(copies) = &self.joining.copies else {
             return Ok(());
         };
@@ -238,7 +252,7 @@ impl ClusterAdmin for AdminService {
         request: Request<pb::AddControllerRequest>,
     ) -> Result<Response<pb::MembersReply>, Status> {
         let sent_on = is_forwarded(&request);
-        let change = Change::Add(request.into_inner());
+        let change = MembershipChange::Add(request.into_inner());
         self.change(change, sent_on).await.map(Response::new)
     }
 
@@ -247,7 +261,7 @@ impl ClusterAdmin for AdminService {
         request: Request<pb::RemoveControllerRequest>,
     ) -> Result<Response<pb::MembersReply>, Status> {
         let sent_on = is_forwarded(&request);
-        let change = Change::Remove(request.into_inner());
+        let change = MembershipChange::Remove(request.into_inner());
         self.change(change, sent_on).await.map(Response::new)
     }
 
@@ -304,9 +318,9 @@ impl ClusterAdmin for AdminService {
     ) -> Result<Response<pb::DrainReply>, Status> {
         let request = request.into_inner();
         let role = match request.role.as_str() {
-            "controller" => Role::Controller,
-            "worker" => Role::Worker,
-            "gateway" => Role::Gateway,
+            "controller" => ClusterRole::Controller,
+            "worker" => ClusterRole::Worker,
+            "gateway" => ClusterRole::Gateway,
             other => {
                 return Err(Status::invalid_argument(format!(
                     "`{other}` is no role of a node"
@@ -326,7 +340,7 @@ impl ClusterAdmin for AdminService {
 impl AdminService {
     /// Proposes a command. Both commands are idempotent.
     async fn propose(&self, command: &Command) -> Result<(), Status> {
-        let committed = self.consensus.commit_again(command).await;
+        let committed = self.consensus.commit_idempotent(command).await;
         committed.map(drop).map_err(|error| match error {
             ProposeError::Level { .. } => Status::failed_precondition(error.to_string()),
             ProposeError::NotLeader { .. }

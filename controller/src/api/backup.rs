@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use super::control::unavailable;
-use crate::backup::{self, Taken};
+use crate::backup::{self, MetadataSnapshot};
 use crate::blobs::{BlobStore, Digest};
 use crate::machine::ReplicatedState;
 use crate::raft::{Consensus, Machine as _};
@@ -32,7 +32,7 @@ pub(crate) struct BackupService {
     /// Whether all controllers share the store. The leader alone collects a shared store, so only
     /// the leader can hold blobs.
     pub(crate) is_shared: bool,
-    pub(crate) running: Running,
+    pub(crate) running: RunningBackup,
     /// The keys that encrypt the metadata, if the operator configured one.
     pub(crate) vault: Option<Arc<Vault>>,
     pub(crate) random: SharedRandom,
@@ -41,12 +41,12 @@ pub(crate) struct BackupService {
 
 /// The running backup, of which there is at most one. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Running {
+pub(crate) struct RunningBackup {
     /// The time of the backup's last progress.
     moved_ms: Arc<Mutex<Option<u64>>>,
 }
 
-impl Running {
+impl RunningBackup {
     /// Whether a backup needs the blobs that were referenced when it started.
     pub(crate) fn holds_blobs(&self, now_ms: u64) -> bool {
         self.moved()
@@ -58,11 +58,11 @@ impl Running {
     }
 
     /// Starts a backup. `None`: another backup is running.
-    fn begin(&self, clock: SharedClock) -> Option<Hold> {
+    fn begin(&self, clock: SharedClock) -> Option<BlobHold> {
         if self.holds_blobs(clock.monotonic_ms()) {
             return None;
         }
-        let hold = Hold {
+        let hold = BlobHold {
             running: self.clone(),
             clock,
         };
@@ -72,18 +72,18 @@ impl Running {
 }
 
 /// A guard that protects blobs from garbage collection. The backup stream owns it.
-struct Hold {
-    running: Running,
+struct BlobHold {
+    running: RunningBackup,
     clock: SharedClock,
 }
 
-impl Hold {
+impl BlobHold {
     fn moves(&self) {
         *self.running.moved() = Some(self.clock.monotonic_ms());
     }
 }
 
-impl Drop for Hold {
+impl Drop for BlobHold {
     fn drop(&mut self) {
         *self.running.moved() = None;
     }
@@ -123,7 +123,7 @@ impl Backups for BackupService {
             hold.moves();
             piece.map(Part::Data).map_err(|error| {
                 tracing::warn!(%error, "a backup failed");
-                unavailable(chain(&error))
+                unavailable(error_chain(&error))
             })
         });
         let parts = stream::iter([Ok(Part::Head(head))]).chain(data);
@@ -135,7 +135,7 @@ impl Backups for BackupService {
 }
 
 impl BackupService {
-    fn taken(&self) -> Taken {
+    fn taken(&self) -> MetadataSnapshot {
         let term = self.consensus.leadership().term;
         self.consensus.read(|machine| {
             let functions = &machine.state().functions;
@@ -147,7 +147,7 @@ impl BackupService {
                 let (plain, random) = (metadata, self.random.clone());
                 metadata = Box::new(move || backup::encrypt(&plain(), accounts, &vault, &random));
             }
-            Taken {
+            MetadataSnapshot {
                 cluster_id: self.cluster_id.clone(),
                 region: machine.state().region.clone(),
                 applied_index: machine.applied(),
@@ -165,7 +165,7 @@ impl BackupService {
 }
 
 /// Returns an error with its causes on one line.
-fn chain(error: &dyn std::error::Error) -> String {
+fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {
@@ -185,7 +185,7 @@ mod tests {
     fn one_backup_at_a_time_holds_blobs_until_it_ends_or_stalls() {
         let clock = Arc::new(ManualClock::new(0));
         let shared: SharedClock = clock.clone();
-        let running = Running::default();
+        let running = RunningBackup::default();
         assert!(!running.holds_blobs(clock.monotonic_ms()));
         let hold = running.begin(shared.clone()).unwrap();
         assert!(running.begin(shared.clone()).is_none());

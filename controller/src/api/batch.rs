@@ -9,7 +9,7 @@ use hearth_core::store::Key;
 use hearth_proto::internal::v1 as pb;
 use serde::Serialize;
 
-use crate::state::nodes::Worker;
+use crate::state::nodes::RegisteredWorker;
 
 /// Returns the JSON of one change.
 pub(super) fn encoded(content: &impl Serialize) -> Bytes {
@@ -20,7 +20,7 @@ pub(super) fn encoded(content: &impl Serialize) -> Bytes {
 
 /// Changes that are sent together.
 #[derive(Default)]
-pub(super) struct Batch {
+pub(super) struct ChangeBatch {
     pub(super) update: pb::CatalogUpdate,
     /// Documents of functions. `None` stands for a deleted function.
     functions: BTreeMap<(AccountId, FunctionName), Option<Bytes>>,
@@ -30,7 +30,7 @@ pub(super) struct Batch {
     pub(super) bytes: usize,
 }
 
-impl Batch {
+impl ChangeBatch {
     /// Adds a function in its current state, which may be newer than the reported change. If the
     /// function has since been deleted or recreated, that later change reports it, because a reader
     /// applies a deletion as of the update's index.
@@ -67,7 +67,7 @@ impl Batch {
 pub(super) fn push_worker(
     update: &mut pb::CatalogUpdate,
     id: NodeId,
-    worker: Option<&Worker>,
+    worker: Option<&RegisteredWorker>,
     drain: bool,
 ) {
     match worker.filter(|w| w.reachable) {
@@ -91,7 +91,7 @@ mod tests {
     fn a_deletion_is_sent_with_its_own_change() {
         let key = || ("123456789012".parse().unwrap(), "f".parse().unwrap());
         let counts = |now: Option<&'static str>, is_deleted| {
-            let mut batch = Batch::default();
+            let mut batch = ChangeBatch::default();
             batch.add(key(), now.map(Bytes::from), is_deleted);
             let update = batch.into_update();
             (update.functions.len(), update.deleted_functions.len())

@@ -22,21 +22,21 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::batch::{Batch, encoded, push_worker};
-use super::control::is_of_controller;
-use super::environments::Environments;
+use super::batch::{ChangeBatch, encoded, push_worker};
+use super::control::is_from_controller;
+use super::environments::SecretCipher;
 use super::follow::{self, Followers};
-use super::forward::{Controllers, forwarded};
+use super::forward::{ControllerChannels, forwarded};
 use super::readers::Readers;
-use super::roles::Issuer;
-use super::sources::Sources;
+use super::roles::CredentialIssuer;
+use super::sources::SourceReaders;
 use super::{interfaces, log_groups};
-use crate::document::Document;
-use crate::machine::{Change, ReplicatedState};
+use crate::document::FunctionDocument;
+use crate::machine::{CatalogChange, ReplicatedState};
 use crate::metrics::ControllerMetrics;
 use crate::raft::{Consensus, MemberStatus};
-use crate::state::command::Role;
-use crate::state::nodes::Worker;
+use crate::state::command::ClusterRole;
+use crate::state::nodes::RegisteredWorker;
 use crate::watch::Freshness;
 
 /// Size of the documents in one update, bytes. It is well below a gRPC message's limit, and large
@@ -64,10 +64,10 @@ pub(crate) struct CatalogService {
     pub(crate) stop: CancellationToken,
     pub(crate) readers: Readers,
     pub(crate) followers: Followers,
-    pub(crate) issuer: Arc<Issuer>,
-    pub(crate) environments: Arc<Environments>,
-    pub(crate) sources: Sources,
-    pub(crate) controllers: Controllers,
+    pub(crate) issuer: Arc<CredentialIssuer>,
+    pub(crate) environments: Arc<SecretCipher>,
+    pub(crate) sources: SourceReaders,
+    pub(crate) controllers: ControllerChannels,
     pub(crate) clock: SharedClock,
 }
 
@@ -93,9 +93,9 @@ impl Catalog for CatalogService {
         if kinds.len() > KINDS_MAX {
             return Err(Status::invalid_argument("too many kinds of documents"));
         }
-        let place = self.place()?;
+        let place = self.acquire_slot()?;
         let (updates, stream) = mpsc::channel(UPDATES_MAX);
-        let feed = Feed {
+        let feed = CatalogFeed {
             consensus: self.consensus.clone(),
             freshness: self.freshness.clone(),
             limits: self.limits,
@@ -124,9 +124,9 @@ impl Catalog for CatalogService {
         &self,
         requests: Request<Streaming<pb::FollowRequest>>,
     ) -> Result<Response<Self::FollowStream>, Status> {
-        let place = self.place()?;
+        let place = self.acquire_slot()?;
         let (updates, stream) = mpsc::channel(follow::UPDATES_MAX);
-        let feed = follow::Feed {
+        let feed = follow::FollowFeed {
             consensus: self.consensus.clone(),
             freshness: self.freshness.clone(),
             followers: self.followers.clone(),
@@ -161,15 +161,15 @@ impl Catalog for CatalogService {
     ) -> Result<Response<pb::InterfacesAnswer>, Status> {
         let worker = request.get_ref().node_id;
         grpc::check_claim(request.extensions(), NodeRole::Worker, worker)?;
-        let answer = interfaces::answer(&self.consensus, request.into_inner());
-        answer.await.map(Response::new)
+        let response = interfaces::sync_interfaces(&self.consensus, request.into_inner());
+        response.await.map(Response::new)
     }
 
     async fn event_sources(
         &self,
         request: Request<pb::EventSourcesRequest>,
     ) -> Result<Response<pb::EventSourcesReply>, Status> {
-        if !is_of_controller(&request) {
+        if !is_from_controller(&request) {
             let gateway = request.get_ref().node_id;
             grpc::check_claim(request.extensions(), NodeRole::Gateway, gateway)?;
         }
@@ -182,15 +182,15 @@ impl Catalog for CatalogService {
         }
         let request = request.into_inner();
         let now = MonotonicMs(self.clock.monotonic_ms());
-        let reply = self.sources.ask(&request, leadership.term, now)?;
+        let reply = self.sources.record_poll(&request, leadership.term, now)?;
         Ok(Response::new(reply))
     }
 }
 
 impl CatalogService {
     /// Reserves a slot for one more reader, if one is free.
-    fn place(&self) -> Result<Place, Status> {
-        let place = Place(Arc::clone(&self.metrics));
+    fn acquire_slot(&self) -> Result<ReaderSlot, Status> {
+        let place = ReaderSlot(Arc::clone(&self.metrics));
         if self.metrics.catalog.readers.inc() >= READERS_MAX {
             return Err(Status::resource_exhausted(
                 "too many readers of the catalog",
@@ -201,22 +201,22 @@ impl CatalogService {
 }
 
 /// A reader's slot.
-struct Place(Arc<ControllerMetrics>);
+struct ReaderSlot(Arc<ControllerMetrics>);
 
-impl Drop for Place {
+impl Drop for ReaderSlot {
     fn drop(&mut self) {
         self.0.catalog.readers.dec();
     }
 }
 
 /// The stream of one reader.
-struct Feed {
+struct CatalogFeed {
     consensus: Consensus<ReplicatedState>,
     freshness: Freshness,
     limits: pb::AccountLimits,
     metrics: Arc<ControllerMetrics>,
     /// The keys for environments, for readers that run functions.
-    environments: Option<Arc<Environments>>,
+    environments: Option<Arc<SecretCipher>>,
     /// The id of the reader, if it is a gateway.
     gateway: Option<NodeId>,
     /// Kinds of documents that the reader mirrors.
@@ -225,12 +225,12 @@ struct Feed {
 }
 
 /// A part of a full snapshot, encoded.
-enum Part {
+enum SnapshotPart {
     Function(Bytes),
     Document(Bytes),
 }
 
-impl Part {
+impl SnapshotPart {
     /// Adds the part to an update, and returns its size.
     fn push(self, update: &mut pb::CatalogUpdate) -> usize {
         let (all, bytes) = match self {
@@ -249,16 +249,16 @@ struct Disconnected;
 /// The last values that were sent to a reader besides the catalog. They stay valid after a new
 /// snapshot.
 #[derive(Default)]
-struct Sent {
+struct SentValues {
     controllers: Vec<String>,
     drain: bool,
     /// The log index of the newest update.
     index: u64,
 }
 
-impl Sent {
+impl SentValues {
     /// Adds the values that differ from the last ones sent.
-    fn note(&mut self, addrs: Vec<String>, drain: bool, update: &mut pb::CatalogUpdate) {
+    fn add_changed(&mut self, addrs: Vec<String>, drain: bool, update: &mut pb::CatalogUpdate) {
         if !addrs.is_empty() && addrs != self.controllers {
             self.controllers.clone_from(&addrs);
             update.controllers = Some(pb::Controllers { addrs });
@@ -270,14 +270,14 @@ impl Sent {
     }
 }
 
-impl Feed {
+impl CatalogFeed {
     async fn run(&self) {
-        self.freshness.settled().await;
+        self.freshness.wait_for_initial_sync().await;
         // A controller that waits to be added has no state. The reader tries the next one.
         if self.consensus.member_status() == MemberStatus::Unknown {
             return;
         }
-        let mut sent = Sent::default();
+        let mut sent = SentValues::default();
         while self.snapshot_and_changes(&mut sent).await.is_ok() {
             self.metrics.catalog.restarts.inc();
         }
@@ -291,7 +291,7 @@ impl Feed {
     }
 
     /// Adds the changes that are not in the catalog.
-    fn note(&self, sent: &mut Sent, update: &mut pb::CatalogUpdate) {
+    fn add_non_catalog_changes(&self, sent: &mut SentValues, update: &mut pb::CatalogUpdate) {
         let members = self.consensus.members();
         let all = members
             .voters
@@ -299,27 +299,33 @@ impl Feed {
             .chain(members.learners.into_values());
         let drain = self.gateway.is_some_and(|id| {
             self.consensus
-                .read(|m| m.state().nodes.is_drain_wanted(Role::Gateway, id))
+                .read(|m| m.state().nodes.is_drain_wanted(ClusterRole::Gateway, id))
         });
-        sent.note(all.collect(), drain, update);
+        sent.add_changed(all.collect(), drain, update);
     }
 
     /// Sends a snapshot and then the changes. It ends when the feed has lost changes or the state
     /// was replaced.
-    async fn snapshot_and_changes(&self, sent: &mut Sent) -> Result<(), Disconnected> {
+    async fn snapshot_and_changes(&self, sent: &mut SentValues) -> Result<(), Disconnected> {
         let (index, mut changes, functions, workers, documents) = self.consensus.read(|m| {
             m.watch_kinds(&self.kinds);
             let (index, changes) = m.subscribe();
-            let functions: Vec<Document> = m
+            let functions: Vec<FunctionDocument> = m
                 .state()
                 .functions
                 .iter()
-                .map(|f| Document::new(f.clone()))
+                .map(|f| FunctionDocument::new(f.clone()))
                 .collect();
             let nodes = &m.state().nodes;
-            let workers: Vec<(NodeId, Worker, bool)> = nodes
+            let workers: Vec<(NodeId, RegisteredWorker, bool)> = nodes
                 .workers()
-                .map(|(id, w)| (id, w.clone(), nodes.is_drain_wanted(Role::Worker, id)))
+                .map(|(id, w)| {
+                    (
+                        id,
+                        w.clone(),
+                        nodes.is_drain_wanted(ClusterRole::Worker, id),
+                    )
+                })
                 .collect();
             let documents: Vec<_> = m.state().documents.of_kinds(&self.kinds).collect();
             (index, changes, functions, workers, documents)
@@ -337,10 +343,10 @@ impl Feed {
         // The snapshot is consumed as it is sent, since the stream may last for weeks.
         let functions = functions
             .into_iter()
-            .map(|function| Part::Function(self.encoded(&function)));
+            .map(|function| SnapshotPart::Function(self.encoded(&function)));
         let documents = documents
             .into_iter()
-            .map(|document| Part::Document(encoded(&document)));
+            .map(|document| SnapshotPart::Document(encoded(&document)));
         for part in functions.chain(documents) {
             bytes += part.push(&mut update);
             if bytes >= UPDATE_BYTES {
@@ -354,15 +360,15 @@ impl Feed {
         }
         update.complete = true;
         sent.index = index;
-        self.note(sent, &mut update);
+        self.add_non_catalog_changes(sent, &mut update);
         self.send(update).await?;
         self.changes(&mut changes, sent).await
     }
 
     async fn changes(
         &self,
-        changes: &mut broadcast::Receiver<Change>,
-        sent: &mut Sent,
+        changes: &mut broadcast::Receiver<CatalogChange>,
+        sent: &mut SentValues,
     ) -> Result<(), Disconnected> {
         let mut idle = tokio::time::interval(IDLE);
         idle.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -380,17 +386,17 @@ impl Feed {
                         sent.index = index;
                         let behind = self.freshness.is_behind();
                         let mut update = pb::CatalogUpdate { index, behind, ..pb::CatalogUpdate::default() };
-                        self.note(sent, &mut update);
+                        self.add_non_catalog_changes(sent, &mut update);
                         self.send(update).await?;
                     }
                     continue;
                 }
             };
-            let mut batch = Batch::default();
+            let mut batch = ChangeBatch::default();
             let mut next = Ok(first);
             loop {
                 match next {
-                    Ok(Change::Restored) | Err(TryRecvError::Lagged(_)) => return Ok(()),
+                    Ok(CatalogChange::Restored) | Err(TryRecvError::Lagged(_)) => return Ok(()),
                     Ok(change) => self.push(&mut batch, change),
                     Err(TryRecvError::Empty | TryRecvError::Closed) => break,
                 }
@@ -401,15 +407,15 @@ impl Feed {
             }
             let mut update = batch.into_update();
             sent.index = update.index;
-            self.note(sent, &mut update);
+            self.add_non_catalog_changes(sent, &mut update);
             self.send(update).await?;
         }
     }
 
     /// Adds a change. An update contains only the newest state of each function and worker.
-    fn push(&self, batch: &mut Batch, change: Change) {
+    fn push(&self, batch: &mut ChangeBatch, change: CatalogChange) {
         match change {
-            Change::Function {
+            CatalogChange::Function {
                 index,
                 account,
                 name,
@@ -420,7 +426,7 @@ impl Feed {
                 let document = function.map(|function| self.encoded(&function));
                 batch.add((account, name), document, is_deleted);
             }
-            Change::Document {
+            CatalogChange::Document {
                 index,
                 account,
                 key,
@@ -434,7 +440,7 @@ impl Feed {
                     batch.documents.insert((account, key), document);
                 }
             }
-            Change::Worker {
+            CatalogChange::Worker {
                 index,
                 id,
                 worker,
@@ -447,16 +453,16 @@ impl Feed {
                 push_worker(update, id, worker.as_deref(), drain);
             }
             // The caller adds whether the reader itself is to drain.
-            Change::Drain { index } => batch.update.index = index,
+            CatalogChange::Drain { index } => batch.update.index = index,
             // The caller handles this change.
-            Change::Restored => {}
+            CatalogChange::Restored => {}
         }
     }
 
-    fn encoded(&self, function: &Document) -> Bytes {
+    fn encoded(&self, function: &FunctionDocument) -> Bytes {
         match &self.environments {
-            Some(environments) => function.whole(environments),
-            None => function.bare(),
+            Some(environments) => function.with_environments(environments),
+            None => function.without_environments(),
         }
     }
 }
@@ -468,10 +474,10 @@ mod tests {
     /// A drain may be undone while the reader is behind. The reader then gets a new snapshot.
     #[test]
     fn a_draining_reader_is_notified_when_its_drain_is_undone() {
-        let mut sent = Sent::default();
+        let mut sent = SentValues::default();
         let mut note = |drain| {
             let mut update = pb::CatalogUpdate::default();
-            sent.note(vec!["c:1".to_owned()], drain, &mut update);
+            sent.add_changed(vec!["c:1".to_owned()], drain, &mut update);
             (update.controllers.is_some(), update.drain)
         };
         assert_eq!(note(true), (true, Some(true)));

@@ -20,10 +20,10 @@ use pb::control_server::Control;
 use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
 
-use super::forward::{Controllers, forwarded};
+use super::forward::{ControllerChannels, forwarded};
 use super::operations::Operations;
-use crate::leader::{Event, LeaderWatch, NEED_DEADLINE_MS, WorkerStatus};
-use crate::state::command::Role;
+use crate::leader::{LeaderEvent, LeaderWatch, NEED_DEADLINE_MS, WorkerStatus};
+use crate::state::command::ClusterRole;
 use crate::state::once::TOKEN_MAX;
 
 /// Timeout for a capacity request. It is longer than the leader holds the request.
@@ -38,7 +38,7 @@ pub(crate) struct ControlService {
     pub(crate) cluster_id: String,
     pub(crate) operations: Operations,
     pub(crate) leader: LeaderWatch,
-    pub(crate) controllers: Controllers,
+    pub(crate) controllers: ControllerChannels,
 }
 
 #[tonic::async_trait]
@@ -49,10 +49,10 @@ impl Control for ControlService {
     ) -> Result<Response<pb::ControlAnswer>, Status> {
         let request = convert::decode_request(call.get_ref())
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let said = |answer: pb::ControlAnswer| {
+        let said = |response: pb::ControlAnswer| {
             Ok(Response::new(pb::ControlAnswer {
                 takes_once: true,
-                ..answer
+                ..response
             }))
         };
         if request == ControlRequest::ClusterStatus {
@@ -66,15 +66,15 @@ impl Control for ControlService {
             return Err(Status::failed_precondition("the token is malformed"));
         }
         let token = call.once.then_some(call.token);
-        let answer = self.operations.execute(request, token).await;
-        said(convert::encode_answer(&answer))
+        let response = self.operations.execute(request, token).await;
+        said(convert::encode_response(&response))
     }
 
     async fn need_capacity(
         &self,
         request: Request<pb::NeedCapacityRequest>,
     ) -> Result<Response<pb::NeedCapacityReply>, Status> {
-        if !is_of_controller(&request) {
+        if !is_from_controller(&request) {
             let gateway = request.get_ref().gateway_id;
             grpc::check_claim(request.extensions(), NodeRole::Gateway, gateway)?;
         }
@@ -92,20 +92,20 @@ impl Control for ControlService {
                 "this leader cannot reach a majority of the controllers; ask another one",
             ));
         }
-        let (reply, answer) = oneshot::channel();
-        let asked = leader.send(Event::Need {
+        let (reply, response) = oneshot::channel();
+        let asked = leader.send(LeaderEvent::Need {
             request: request.into_inner(),
             reply,
         });
-        let answer = async {
+        let response = async {
             let lost = || Status::unavailable("the leader did not answer in time; ask again");
             if !asked.await {
                 return Err(lost());
             }
-            answer.await.map_err(|_| lost())
+            response.await.map_err(|_| lost())
         };
-        let answer = grpc::with_deadline(answer, NEED_TIMEOUT).await?;
-        Ok(Response::new(answer))
+        let response = grpc::with_deadline(response, NEED_TIMEOUT).await?;
+        Ok(Response::new(response))
     }
 }
 
@@ -122,20 +122,20 @@ impl ControlService {
         {
             let mut client = ControlClient::new(channel);
             let call = client.execute(forwarded(call.into_inner()));
-            if let Ok(answer) = grpc::with_deadline(call, STATUS_TIMEOUT).await {
-                return Ok(answer);
+            if let Ok(response) = grpc::with_deadline(call, STATUS_TIMEOUT).await {
+                return Ok(response);
             }
         }
         let workers = match leader {
             Some(leader) => {
-                let (reply, answer) = oneshot::channel();
-                leader.send(Event::Status { reply }).await;
-                answer.await.unwrap_or_default()
+                let (reply, response) = oneshot::channel();
+                leader.send(LeaderEvent::Status { reply }).await;
+                response.await.unwrap_or_default()
             }
             None => Vec::new(),
         };
-        let answer = Ok(ControlReply::Cluster(self.summary(workers).await));
-        Ok(Response::new(convert::encode_answer(&answer)))
+        let response = Ok(ControlReply::Cluster(self.summary(workers).await));
+        Ok(Response::new(convert::encode_response(&response)))
     }
 
     /// Returns the provisioned concurrency. The state has the requested number. The leader knows
@@ -164,19 +164,19 @@ impl ControlService {
                     "the log gave an unexpected answer to a function",
                 ));
             }
-            Err(error) => return Ok(Response::new(convert::encode_answer(&Err(error)))),
+            Err(error) => return Ok(Response::new(convert::encode_response(&Err(error)))),
         };
-        let (reply, answer) = oneshot::channel();
-        let event = Event::Provisioned {
+        let (reply, response) = oneshot::channel();
+        let event = LeaderEvent::Provisioned {
             account,
             name,
             reply,
         };
         leader.send(event).await;
         let lost = |_| unavailable("the leader has just changed");
-        let status = answer.await.map_err(lost)?;
-        let answer = Ok(ControlReply::Provisioned { function, status });
-        Ok(Response::new(convert::encode_answer(&answer)))
+        let status = response.await.map_err(lost)?;
+        let response = Ok(ControlReply::Provisioned { function, status });
+        Ok(Response::new(convert::encode_response(&response)))
     }
 
     async fn summary(&self, workers: Vec<WorkerStatus>) -> ClusterSummary {
@@ -189,9 +189,9 @@ impl ControlService {
         let status: BTreeMap<_, _> = workers.into_iter().map(|w| (w.id, w)).collect();
         nodes.extend(consensus.read(|m| {
             let known = &m.state().nodes;
-            let summary = |(id, worker): (NodeId, &crate::state::nodes::Worker)| {
+            let summary = |(id, worker): (NodeId, &crate::state::nodes::RegisteredWorker)| {
                 let status = status.get(&id);
-                let is_wanted = known.is_drain_wanted(Role::Worker, id);
+                let is_wanted = known.is_drain_wanted(ClusterRole::Worker, id);
                 NodeSummary {
                     id: id.0,
                     role: "worker".to_owned(),
@@ -229,19 +229,19 @@ impl ControlService {
             let id = NodeId(id);
             consensus.read(|m| m.state().nodes.is_drain_wanted(role, id))
         };
-        let asked = members.map(async |(id, addr)| {
+        let request = members.map(async |(id, addr)| {
             let said = self.ask_members(&addr).await;
             (id, addr, said)
         });
         let mut nodes = Vec::new();
         let mut gateways = BTreeMap::new();
-        for (id, addr, said) in join_all(asked).await {
+        for (id, addr, said) in join_all(request).await {
             nodes.push(NodeSummary {
                 id,
                 role: "controller".to_owned(),
                 addr,
                 alive: said.is_some() || id == consensus.node_id(),
-                draining: wanted(Role::Controller, id),
+                draining: wanted(ClusterRole::Controller, id),
                 release: said
                     .as_ref()
                     .map_or_else(String::new, |s| s.release.clone()),
@@ -256,7 +256,7 @@ impl ControlService {
             role: "gateway".to_owned(),
             addr: gateway.addr,
             alive: true,
-            draining: wanted(Role::Gateway, gateway.id),
+            draining: wanted(ClusterRole::Gateway, gateway.id),
             release: gateway.release,
             ..NodeSummary::default()
         }));
@@ -273,7 +273,7 @@ impl ControlService {
 }
 
 /// Whether another controller forwarded the request. That controller has checked the caller.
-pub(crate) fn is_of_controller<T>(request: &Request<T>) -> bool {
+pub(crate) fn is_from_controller<T>(request: &Request<T>) -> bool {
     let peer = request.extensions().get::<Peer>();
     peer.is_some_and(
         |peer| matches!(&peer.caller, Caller::Node(name) if name.role == NodeRole::Controller),

@@ -19,7 +19,7 @@ use crate::options::Options;
 
 /// Encrypts and decrypts secrets, if the operator gave this controller a key.
 #[derive(Debug)]
-pub(crate) struct Environments(Option<Vault>);
+pub(crate) struct SecretCipher(Option<Vault>);
 
 type Variables = BTreeMap<String, String>;
 
@@ -34,13 +34,13 @@ fn document_purpose(account: &AccountId, key: &Key) -> String {
     format!("document\n{account}\n{}\n{}", key.kind, key.name)
 }
 
-impl Environments {
+impl SecretCipher {
     pub(crate) fn new(options: &Options) -> Self {
         Self(encryption::vault(options))
     }
 
     /// Returns the request with its secrets encrypted, so that it can be written to the log.
-    pub(crate) fn seal(
+    pub(crate) fn encrypt_request(
         &self,
         mut request: ControlRequest,
         random: &SharedRandom,
@@ -52,25 +52,25 @@ impl Environments {
     }
 
     /// Decrypts the variables of a function, for readers that may know them.
-    pub(crate) fn open(&self, function: &mut Function) {
+    pub(crate) fn decrypt_function(&self, function: &mut Function) {
         let purpose = purpose(&function.account, &function.name);
         let published = function.versions.values_mut().map(|v| &mut v.snapshot);
         let current = std::iter::once(&mut function.latest).chain(&mut function.serving);
         for version in current.chain(published) {
-            if !self.open_one(&purpose, &mut version.config) {
+            if !self.decrypt_config(&purpose, &mut version.config) {
                 warn!(account = %function.account, function = %function.name, "environment variables cannot be decrypted: this controller does not have their key");
             }
         }
     }
 
     /// Decrypts the variables of all functions in a response.
-    pub(crate) fn open_reply(&self, mut reply: ControlReply) -> ControlReply {
+    pub(crate) fn decrypt_reply(&self, mut reply: ControlReply) -> ControlReply {
         match &mut reply {
-            ControlReply::Function(function) => self.open(function),
+            ControlReply::Function(function) => self.decrypt_function(function),
             ControlReply::Functions { functions, .. } => {
                 functions
                     .iter_mut()
-                    .for_each(|function| self.open(function));
+                    .for_each(|function| self.decrypt_function(function));
             }
             _ => {}
         }
@@ -79,7 +79,7 @@ impl Environments {
 
     /// Decrypts the secrets of documents. A secret that this controller's keys cannot decrypt stays
     /// encrypted.
-    pub(crate) fn open_documents(&self, account: &AccountId, page: &mut Page) {
+    pub(crate) fn decrypt_documents(&self, account: &AccountId, page: &mut Page) {
         let Some(vault) = &self.0 else { return };
         for (key, document) in &mut page.documents {
             let Some(Secret::Sealed(sealed)) = &document.content.secret else {
@@ -96,7 +96,7 @@ impl Environments {
     }
 
     /// Decrypts the variables of one configuration. Returns whether all were decrypted.
-    fn open_one(&self, purpose: &str, config: &mut FunctionConfig) -> bool {
+    fn decrypt_config(&self, purpose: &str, config: &mut FunctionConfig) -> bool {
         let Some(sealed) = &config.sealed_environment else {
             return true;
         };
@@ -116,7 +116,7 @@ impl Environments {
 fn seal_in(request: &mut ControlRequest, vault: &Vault, random: &SharedRandom) {
     let seal = |account: &AccountId, name: &FunctionName, plain: &mut Option<Variables>| {
         let json = serde_json::to_vec(plain.as_ref()?).ok()?;
-        let sealed = vault.seal(&purpose(account, name), &json, random)?;
+        let sealed = vault.encrypt(&purpose(account, name), &json, random)?;
         *plain = None;
         Some(sealed)
     };
@@ -152,7 +152,7 @@ fn seal_documents(transaction: &mut Transaction, vault: &Vault, random: &SharedR
         if let Some(secret) = secret
             && let Secret::Plain(plain) = secret
             && let purpose = document_purpose(&transaction.account, &write.key)
-            && let Some(sealed) = vault.seal(&purpose, plain.as_bytes(), random)
+            && let Some(sealed) = vault.encrypt(&purpose, plain.as_bytes(), random)
         {
             *secret = Secret::Sealed(sealed);
         }
@@ -162,18 +162,18 @@ fn seal_documents(transaction: &mut Transaction, vault: &Vault, random: &SharedR
 #[cfg(test)]
 mod tests {
     use hearth_core::function::ConfigPatch;
-    use hearth_core::store::{self, Body, Content, Document, Write};
+    use hearth_core::store::{self, Document, DocumentContent, DocumentWrite, JsonBody};
     use hearth_node::config::Secret;
     use hearth_node::random::SystemRandom;
 
     use super::*;
 
-    fn environments(session_key: &str, key: &str, old: &[&str]) -> Environments {
+    fn environments(session_key: &str, key: &str, old: &[&str]) -> SecretCipher {
         let mut options = Options::default();
         options.iam.session_key = Secret(session_key.into());
         options.environments.key = Secret(key.into());
         options.environments.old_keys = old.iter().map(|key| Secret((*key).into())).collect();
-        Environments::new(&options)
+        SecretCipher::new(&options)
     }
 
     fn update(name: &str, value: &str) -> ControlRequest {
@@ -208,14 +208,15 @@ mod tests {
     #[test]
     fn sealed_variables_open_only_for_their_function_and_key() {
         let own = environments("s", "", &[]);
-        let request = own.seal(update("f", "hush"), &SystemRandom::shared());
+        let request = own.encrypt_request(update("f", "hush"), &SystemRandom::shared());
         assert!(!serde_json::to_string(&request).unwrap().contains("hush"));
         let sealed = config(&request);
         let purpose =
             |name: &str| purpose(&"123456789012".parse().unwrap(), &name.parse().unwrap());
-        let opens = |by: &Environments, name: &str| {
+        let opens = |by: &SecretCipher, name: &str| {
             let mut config = sealed.clone();
-            by.open_one(&purpose(name), &mut config).then_some(config)
+            by.decrypt_config(&purpose(name), &mut config)
+                .then_some(config)
         };
         assert_eq!(opens(&own, "f"), Some(config(&update("f", "hush"))));
         assert_eq!(opens(&own, "g"), None);
@@ -228,14 +229,14 @@ mod tests {
     fn encrypted_secrets_open_only_for_their_own_document() {
         let own = environments("s", "", &[]);
         let account: AccountId = "123456789012".parse().unwrap();
-        let content = Content {
+        let content = DocumentContent {
             schema: 1,
             tags: BTreeMap::new(),
-            body: Body::of(&1).unwrap(),
+            body: JsonBody::from_value(&1).unwrap(),
             secret: Some(store::Secret::Plain("hush".into())),
             blobs: Vec::new(),
         };
-        let write = Write {
+        let write = DocumentWrite {
             key: Key::new("ssm/parameter", "a"),
             content: Some(content),
         };
@@ -245,7 +246,7 @@ mod tests {
             writes: vec![write],
         };
         let request = ControlRequest::Transact { transaction };
-        let sealed = own.seal(request, &SystemRandom::shared());
+        let sealed = own.encrypt_request(request, &SystemRandom::shared());
         assert!(!serde_json::to_string(&sealed).unwrap().contains("hush"));
         let ControlRequest::Transact { transaction } = sealed else {
             panic!("{sealed:?}")
@@ -261,7 +262,7 @@ mod tests {
                 documents,
                 more: false,
             };
-            own.open_documents(&account, &mut page);
+            own.decrypt_documents(&account, &mut page);
             page.documents[0].1.content.secret.clone()
         };
         assert_eq!(open("a"), Some(store::Secret::Plain("hush".into())));
@@ -270,7 +271,8 @@ mod tests {
 
     #[test]
     fn without_a_key_nothing_is_sealed() {
-        let none = environments("", "", &[]).seal(update("f", "x"), &SystemRandom::shared());
+        let none =
+            environments("", "", &[]).encrypt_request(update("f", "x"), &SystemRandom::shared());
         assert_eq!(none, update("f", "x"));
     }
 }

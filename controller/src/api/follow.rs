@@ -12,7 +12,7 @@ use bytes::Bytes;
 use hearth_core::iam::IamEntity;
 use hearth_core::ids::{AccountId, MonotonicMs};
 use hearth_core::name::FunctionName;
-use hearth_core::store::Stored as _;
+use hearth_core::store::DocumentType as _;
 use hearth_proto::internal::v1 as pb;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Notify, broadcast, mpsc};
@@ -20,9 +20,9 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
-use super::environments::Environments;
-use super::roles::{AllGiven, Issuer};
-use crate::machine::{Change, ReplicatedState};
+use super::environments::SecretCipher;
+use super::roles::{CredentialIssuer, IssuedCredentialsByRole};
+use crate::machine::{CatalogChange, ReplicatedState};
 use crate::raft::Consensus;
 use crate::watch::Freshness;
 
@@ -43,12 +43,12 @@ type Key = (AccountId, FunctionName);
 
 /// Functions that are due to be sent to a reader.
 #[derive(Debug, Default)]
-struct Due {
+struct DueFunctions {
     keys: Mutex<BTreeSet<Key>>,
     signal: Notify,
 }
 
-impl Due {
+impl DueFunctions {
     fn keys(&self) -> MutexGuard<'_, BTreeSet<Key>> {
         self.keys.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -61,19 +61,19 @@ impl Due {
 
 #[derive(Debug)]
 struct Follower {
-    due: Arc<Due>,
+    due: Arc<DueFunctions>,
     followed: BTreeSet<Key>,
 }
 
 #[derive(Debug, Default)]
-struct Index {
+struct FollowerIndex {
     next: u64,
     followers: BTreeMap<u64, Follower>,
     /// Ids of the readers that follow each function.
     by_function: BTreeMap<Key, BTreeSet<u64>>,
 }
 
-impl Index {
+impl FollowerIndex {
     fn leave(&mut self, number: u64, key: &Key) {
         if let Some(numbers) = self.by_function.get_mut(key) {
             numbers.remove(&number);
@@ -87,13 +87,13 @@ impl Index {
 /// The readers and the functions that they follow here. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Followers {
-    index: Arc<Mutex<Index>>,
+    index: Arc<Mutex<FollowerIndex>>,
     /// Count of IAM changes. It increases when a role may have been created, changed or deleted.
     iam_changes: Arc<AtomicU64>,
 }
 
 impl Followers {
-    fn index(&self) -> MutexGuard<'_, Index> {
+    fn index(&self) -> MutexGuard<'_, FollowerIndex> {
         self.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -121,7 +121,7 @@ impl Followers {
     /// Forwards changes until `stop`.
     pub(crate) async fn run(
         self,
-        mut changes: broadcast::Receiver<Change>,
+        mut changes: broadcast::Receiver<CatalogChange>,
         stop: CancellationToken,
     ) {
         loop {
@@ -130,13 +130,19 @@ impl Followers {
                 change = changes.recv() => change,
             };
             match change {
-                Ok(Change::Function { account, name, .. }) => self.on_change(&(account, name)),
-                Ok(Change::Document { key, .. }) if key.kind == IamEntity::KIND => {
+                Ok(CatalogChange::Function { account, name, .. }) => {
+                    self.on_change(&(account, name))
+                }
+                Ok(CatalogChange::Document { key, .. }) if key.kind == IamEntity::KIND => {
                     self.on_iam_change();
                 }
                 // Workers get no information about each other.
-                Ok(Change::Document { .. } | Change::Worker { .. } | Change::Drain { .. }) => {}
-                Ok(Change::Restored) | Err(RecvError::Lagged(_)) => {
+                Ok(
+                    CatalogChange::Document { .. }
+                    | CatalogChange::Worker { .. }
+                    | CatalogChange::Drain { .. },
+                ) => {}
+                Ok(CatalogChange::Restored) | Err(RecvError::Lagged(_)) => {
                     self.on_iam_change();
                     self.on_missed();
                 }
@@ -145,18 +151,18 @@ impl Followers {
         }
     }
 
-    fn begin(&self) -> Following {
+    fn begin(&self) -> FollowerGuard {
         let mut index = self.index();
         index.next += 1;
         let number = index.next;
-        let due = Arc::<Due>::default();
+        let due = Arc::<DueFunctions>::default();
         let follower = Follower {
             due: Arc::clone(&due),
             followed: BTreeSet::new(),
         };
         index.followers.insert(number, follower);
         drop(index);
-        Following {
+        FollowerGuard {
             followers: self.clone(),
             number,
             due,
@@ -165,13 +171,13 @@ impl Followers {
 }
 
 /// A reader's registration. Dropping it removes the reader's list of functions.
-struct Following {
+struct FollowerGuard {
     followers: Followers,
     number: u64,
-    due: Arc<Due>,
+    due: Arc<DueFunctions>,
 }
 
-impl Following {
+impl FollowerGuard {
     fn follow(&self, keys: &[Key]) -> Result<(), Status> {
         let mut index = self.followers.index();
         let Some(follower) = index.followers.get_mut(&self.number) else {
@@ -205,7 +211,7 @@ impl Following {
     }
 }
 
-impl Drop for Following {
+impl Drop for FollowerGuard {
     fn drop(&mut self) {
         let mut index = self.followers.index();
         if let Some(follower) = index.followers.remove(&self.number) {
@@ -217,29 +223,29 @@ impl Drop for Following {
 }
 
 /// The stream of one reader.
-pub(super) struct Feed {
+pub(super) struct FollowFeed {
     pub(super) consensus: Consensus<ReplicatedState>,
     pub(super) freshness: Freshness,
     pub(super) followers: Followers,
-    pub(super) issuer: Arc<Issuer>,
-    pub(super) environments: Arc<Environments>,
+    pub(super) issuer: Arc<CredentialIssuer>,
+    pub(super) environments: Arc<SecretCipher>,
     pub(super) updates: mpsc::Sender<Result<pb::FollowUpdate, Status>>,
 }
 
 /// The values that were sent to a reader.
 #[derive(Default)]
-struct Sent {
+struct SentValues {
     controllers: Vec<String>,
     /// Digests of the documents that the reader has.
     documents: BTreeMap<Key, Vec<u8>>,
     /// Credentials that the reader was given, for functions that it follows.
-    roles: BTreeMap<Key, AllGiven>,
+    roles: BTreeMap<Key, IssuedCredentialsByRole>,
     /// The last check of all roles: the IAM change count, and the time.
     roles_looked_at: (u64, MonotonicMs),
 }
 
 /// The lookup result for one function.
-enum Answer {
+enum FunctionLookup {
     Document(Bytes),
     Absent,
     /// The reader has this document.
@@ -249,11 +255,11 @@ enum Answer {
 /// The error for a reader that has disconnected.
 struct Disconnected;
 
-impl Feed {
+impl FollowFeed {
     /// Serves the reader until it closes the stream or violates the protocol.
     pub(super) async fn run(self, mut requests: Streaming<pb::FollowRequest>) {
         let following = self.followers.begin();
-        let mut sent = Sent::default();
+        let mut sent = SentValues::default();
         let mut idle = tokio::time::interval(IDLE);
         idle.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -280,14 +286,14 @@ impl Feed {
     /// content.
     async fn send_due(
         &self,
-        following: &Following,
-        sent: &mut Sent,
+        following: &FollowerGuard,
+        sent: &mut SentValues,
         is_idle: bool,
     ) -> Result<(), Disconnected> {
         let mut update = self.empty();
         if is_idle {
             update.behind = self.freshness.is_behind();
-            self.note_controllers(sent, &mut update);
+            self.add_controller_addrs(sent, &mut update);
             self.renew_roles(sent, &mut update);
         }
         let mut due = std::mem::take(&mut *following.due.keys());
@@ -298,15 +304,15 @@ impl Feed {
             }
             let given = update.roles.len();
             match self.answer(&key, sent) {
-                Answer::Known => self.note_roles(&key, sent, &mut update),
-                Answer::Absent => update.absent.push(pb::FunctionKey {
+                FunctionLookup::Known => self.add_role_credentials(&key, sent, &mut update),
+                FunctionLookup::Absent => update.absent.push(pb::FunctionKey {
                     account: key.0.as_str().to_owned(),
                     name: key.1.as_str().to_owned(),
                 }),
-                Answer::Document(document) => {
+                FunctionLookup::Document(document) => {
                     bytes += document.len();
                     update.functions.push(document);
-                    self.note_roles(&key, sent, &mut update);
+                    self.add_role_credentials(&key, sent, &mut update);
                 }
             }
             bytes += (update.roles.len() - given) * CREDENTIALS_BYTES;
@@ -339,37 +345,45 @@ impl Feed {
             .map_err(|_| Disconnected)
     }
 
-    fn answer(&self, key: &Key, sent: &mut Sent) -> Answer {
+    fn answer(&self, key: &Key, sent: &mut SentValues) -> FunctionLookup {
         let Some(document) = self.consensus.read(|m| m.document(&key.0, &key.1)) else {
             sent.documents.remove(key);
             sent.roles.remove(key);
-            return Answer::Absent;
+            return FunctionLookup::Absent;
         };
         let digest = document.whole_digest(&self.environments);
         let known = sent.documents.get(key);
         if known.is_some_and(|known| *known == digest) {
-            return Answer::Known;
+            return FunctionLookup::Known;
         }
         sent.documents.insert(key.clone(), digest.to_vec());
-        Answer::Document(document.whole(&self.environments))
+        FunctionLookup::Document(document.with_environments(&self.environments))
     }
 
     /// Adds credentials of a function's roles, if the reader needs new ones.
-    fn note_roles(&self, key: &Key, sent: &mut Sent, update: &mut pb::FollowUpdate) {
+    fn add_role_credentials(
+        &self,
+        key: &Key,
+        sent: &mut SentValues,
+        update: &mut pb::FollowUpdate,
+    ) {
         if !self.issuer.is_on() {
             return;
         }
         let given = sent.roles.entry(key.clone()).or_default();
         let due = self.consensus.read(|m| {
             let function = m.state().functions.function(&key.0, &key.1)?;
-            Some(self.issuer.due(function, &m.state().documents, given))
+            Some(
+                self.issuer
+                    .due_credentials(function, &m.state().documents, given),
+            )
         });
         update.roles.extend(due.unwrap_or_default());
     }
 
     /// Adds credentials for all functions of the reader. It runs when roles have changed, and at
     /// intervals.
-    fn renew_roles(&self, sent: &mut Sent, update: &mut pb::FollowUpdate) {
+    fn renew_roles(&self, sent: &mut SentValues, update: &mut pb::FollowUpdate) {
         let changes = self.followers.iam_changes.load(Ordering::Acquire);
         let (seen, at) = sent.roles_looked_at;
         let now = MonotonicMs(self.issuer.now_ms());
@@ -382,13 +396,13 @@ impl Feed {
                 // The other credentials follow in a second.
                 return;
             }
-            self.note_roles(&key, sent, update);
+            self.add_role_credentials(&key, sent, update);
         }
         sent.roles_looked_at = (changes, now);
     }
 
     /// Adds the addresses of the controllers, if they have changed.
-    fn note_controllers(&self, sent: &mut Sent, update: &mut pb::FollowUpdate) {
+    fn add_controller_addrs(&self, sent: &mut SentValues, update: &mut pb::FollowUpdate) {
         let members = self.consensus.members();
         let all = members
             .voters
@@ -403,8 +417,8 @@ impl Feed {
 }
 
 fn on_request(
-    following: &Following,
-    sent: &mut Sent,
+    following: &FollowerGuard,
+    sent: &mut SentValues,
     request: pb::FollowRequest,
 ) -> Result<(), Status> {
     let leave: Vec<Key> = request.leave.iter().filter_map(key).collect();
@@ -447,7 +461,7 @@ mod tests {
         ("123456789012".parse().unwrap(), name.parse().unwrap())
     }
 
-    fn due(following: &Following) -> Vec<String> {
+    fn due(following: &FollowerGuard) -> Vec<String> {
         let keys = std::mem::take(&mut *following.due.keys());
         keys.into_iter().map(|key| key.1.to_string()).collect()
     }

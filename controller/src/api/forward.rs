@@ -18,7 +18,7 @@ const CHANNELS_MAX: usize = 16;
 
 /// Channels to other controllers. Clones share them.
 #[derive(Clone, Debug)]
-pub(crate) struct Controllers {
+pub(crate) struct ControllerChannels {
     consensus: Consensus<ReplicatedState>,
     net: SharedNet,
     identity: ClusterIdentity,
@@ -26,7 +26,7 @@ pub(crate) struct Controllers {
     channels: Arc<Mutex<BTreeMap<String, ClusterChannel>>>,
 }
 
-impl Controllers {
+impl ControllerChannels {
     pub(crate) fn new(
         consensus: Consensus<ReplicatedState>,
         net: SharedNet,
@@ -66,7 +66,8 @@ impl Controllers {
         }
     }
 
-    /// Does the same as [`Controllers::to_leader`], unless the request has been forwarded already.
+    /// Does the same as [`ControllerChannels::to_leader`], unless the request has been forwarded
+    /// already.
     pub(crate) fn to_leader_once<T>(&self, request: &Request<T>) -> Result<ClusterChannel, Status> {
         if is_forwarded(request) {
             return Err(Status::unavailable("the leader has just changed"));

@@ -4,15 +4,15 @@
 
 use std::collections::BTreeMap;
 
-use hearth_core::attached::AttachedChange;
+use hearth_core::attached::FunctionSettingsChange;
 use hearth_core::control::VersionChange;
 use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::ids::AccountId;
-use hearth_core::store::{Documents, Sizes, Transaction};
+use hearth_core::store::{DocumentSizes, Documents, Transaction};
 
 use super::operations::Operations;
 use crate::machine::ReplicatedState;
-use crate::shares::{self, Growth, Service};
+use crate::shares::{self, Growth, QuotaService};
 use crate::state::command::Command;
 
 /// Largest growth of a transaction that changes or deletes a document and may use the overdraft,
@@ -54,7 +54,7 @@ fn growth_of<'a>(command: &'a Command, documents: &Documents) -> Vec<Growth<'a>>
     let of_function = |account: &'a AccountId| {
         vec![Growth {
             account,
-            service: Service::LAMBDA,
+            service: QuotaService::LAMBDA,
             bytes: shares::json_bytes(command),
             may_overdraw: false,
         }]
@@ -112,19 +112,19 @@ fn growth_of_documents<'a>(transaction: &'a Transaction, documents: &Documents) 
     // The last write of a key decides its content.
     let writes = transaction.writes.iter();
     let writes: BTreeMap<_, _> = writes.map(|write| (&write.key, &write.content)).collect();
-    let mut added: BTreeMap<Service<'a>, i64> = BTreeMap::new();
+    let mut added: BTreeMap<QuotaService<'a>, i64> = BTreeMap::new();
     let (mut changes_existing, mut is_progress) = (false, true);
     for (key, new) in writes {
-        let size = |content| Sizes::of_document(&key.name, content).cast_signed();
+        let size = |content| DocumentSizes::document_bytes(&key.name, content).cast_signed();
         let old = documents.get(account, key).map(|old| &old.content);
-        *added.entry(Service::of(&key.kind)).or_default() +=
+        *added.entry(QuotaService::from_kind(&key.kind)).or_default() +=
             new.as_ref().map_or(0, size) - old.map_or(0, size);
         changes_existing |= old.is_some();
         is_progress &= PROGRESS_KINDS.contains(&key.kind.as_str());
     }
     let total: i64 = added.values().sum();
     added.retain(|_, bytes| total > 0 && *bytes > 0);
-    let growth = |(service, bytes): (Service<'a>, i64)| Growth {
+    let growth = |(service, bytes): (QuotaService<'a>, i64)| Growth {
         account,
         service,
         bytes: bytes.unsigned_abs(),
@@ -133,25 +133,25 @@ fn growth_of_documents<'a>(transaction: &'a Transaction, documents: &Documents) 
     added.into_iter().map(growth).collect()
 }
 
-fn attaches(change: &AttachedChange) -> bool {
+fn attaches(change: &FunctionSettingsChange) -> bool {
     match change {
-        AttachedChange::Permit { .. }
-        | AttachedChange::SetEventInvoke { .. }
-        | AttachedChange::CreateUrl { .. }
-        | AttachedChange::UpdateUrl { .. }
-        | AttachedChange::SetRuntimeManagement { .. } => true,
-        AttachedChange::SetPolicy { policy, .. } => policy.is_some(),
-        AttachedChange::Revoke { .. }
-        | AttachedChange::DeleteEventInvoke { .. }
-        | AttachedChange::DeleteUrl { .. }
-        | AttachedChange::SetRecursion { .. }
-        | AttachedChange::SetCodeSigning { .. } => false,
+        FunctionSettingsChange::Permit { .. }
+        | FunctionSettingsChange::SetEventInvoke { .. }
+        | FunctionSettingsChange::CreateUrl { .. }
+        | FunctionSettingsChange::UpdateUrl { .. }
+        | FunctionSettingsChange::SetRuntimeManagement { .. } => true,
+        FunctionSettingsChange::SetPolicy { policy, .. } => policy.is_some(),
+        FunctionSettingsChange::Revoke { .. }
+        | FunctionSettingsChange::DeleteEventInvoke { .. }
+        | FunctionSettingsChange::DeleteUrl { .. }
+        | FunctionSettingsChange::SetRecursion { .. }
+        | FunctionSettingsChange::SetCodeSigning { .. } => false,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use hearth_core::store::{Body, Content, Key, Write};
+    use hearth_core::store::{DocumentContent, DocumentWrite, JsonBody, Key};
 
     use super::*;
     use crate::machine::encode;
@@ -163,9 +163,9 @@ mod tests {
 
     /// Builds the command that writes a document of this size, or deletes it.
     fn write(account: &AccountId, kind: &str, name: &str, bytes: Option<usize>) -> Command {
-        let content = bytes.map(|bytes| Content {
+        let content = bytes.map(|bytes| DocumentContent {
             schema: 1,
-            body: Body::of(&"a".repeat(bytes)).unwrap(),
+            body: JsonBody::from_value(&"a".repeat(bytes)).unwrap(),
             secret: None,
             tags: BTreeMap::new(),
             blobs: Vec::new(),
@@ -174,7 +174,7 @@ mod tests {
         let transaction = Transaction {
             account: account.clone(),
             checks: Vec::new(),
-            writes: vec![Write { key, content }],
+            writes: vec![DocumentWrite { key, content }],
         };
         Command::Transact { transaction }
     }
@@ -190,7 +190,11 @@ mod tests {
         let next = |n: u64| write(account, kind, &n.to_string(), Some(400));
         let error = (0..CAPACITY).find_map(|n| submit(machine, &next(n)).err());
         assert_eq!(error.unwrap().code, ErrorCode::LimitExceeded);
-        let mut kinds = machine.state().documents.sizes().of_account(account);
+        let mut kinds = machine
+            .state()
+            .documents
+            .sizes()
+            .by_kind_in_account(account);
         kinds.find(|one| one.0 == kind).map_or(0, |one| one.1)
     }
 
@@ -255,7 +259,7 @@ mod tests {
     #[test]
     fn the_usage_after_commands_equals_that_of_their_snapshot() {
         let mut machine = ReplicatedState::default();
-        for (index, command) in (1..).zip(crate::state::golden_log::everything()) {
+        for (index, command) in (1..).zip(crate::state::golden_log::all_commands()) {
             machine.apply(index, &encode(&command));
             let mut restored = ReplicatedState::default();
             restored.restore(&machine.snapshot()).unwrap();

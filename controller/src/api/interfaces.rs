@@ -3,7 +3,7 @@
 
 use hearth_core::ids::NodeId;
 use hearth_core::store::Transaction;
-use hearth_core::vpc::{self, InterfacesReply, InterfacesRequest, Wanted};
+use hearth_core::vpc::{self, InterfaceSpec, InterfacesReply, InterfacesRequest};
 use hearth_proto::internal::v1 as pb;
 use tonic::Status;
 
@@ -17,11 +17,11 @@ const ATTEMPTS: usize = 16;
 /// The most interfaces that one call closes. The worker requests the others again.
 const CLOSED_MAX: usize = 16;
 
-type Log = Consensus<ReplicatedState>;
+type MetadataLog = Consensus<ReplicatedState>;
 
 /// Applies the changes that a worker requests, and returns all its interfaces.
-pub(super) async fn answer(
-    log: &Log,
+pub(super) async fn sync_interfaces(
+    log: &MetadataLog,
     call: pb::InterfacesCall,
 ) -> Result<pb::InterfacesAnswer, Status> {
     let worker = NodeId(call.node_id);
@@ -47,7 +47,7 @@ pub(super) async fn answer(
 }
 
 /// Deletes all interfaces of a worker that is dead.
-pub(super) async fn close_all(log: &Log, worker: NodeId) -> Result<(), Status> {
+pub(super) async fn close_all(log: &MetadataLog, worker: NodeId) -> Result<(), Status> {
     for one in log.read(|machine| vpc::assigned(&machine.state().documents, worker)) {
         commit(log, vpc::close(worker, &one.account, &one.interface.id)).await?;
     }
@@ -55,7 +55,11 @@ pub(super) async fn close_all(log: &Log, worker: NodeId) -> Result<(), Status> {
 }
 
 /// Creates an interface, and waits until this controller has it. The inner error is a rejection.
-async fn open(log: &Log, worker: NodeId, wanted: &Wanted) -> Result<Result<(), String>, Status> {
+async fn open(
+    log: &MetadataLog,
+    worker: NodeId,
+    wanted: &InterfaceSpec,
+) -> Result<Result<(), String>, Status> {
     for _ in 0..ATTEMPTS {
         let planned = log.read(|machine| {
             let state = machine.state();
@@ -65,7 +69,7 @@ async fn open(log: &Log, worker: NodeId, wanted: &Wanted) -> Result<Result<(), S
         match planned {
             Ok(Some(transaction)) => commit(log, transaction).await?,
             Ok(None) => return Ok(Ok(())),
-            Err(refusal) => return Ok(Err(refusal)),
+            Err(rejection) => return Ok(Err(rejection)),
         }
         catch_up(log).await?;
     }
@@ -73,12 +77,12 @@ async fn open(log: &Log, worker: NodeId, wanted: &Wanted) -> Result<Result<(), S
 }
 
 /// Proposes a transaction. The state shows afterwards whether its checks held.
-async fn commit(log: &Log, transaction: Transaction) -> Result<(), Status> {
+async fn commit(log: &MetadataLog, transaction: Transaction) -> Result<(), Status> {
     let committed = log.commit(&Command::Transact { transaction }).await;
     committed.map(drop).map_err(unavailable)
 }
 
-async fn catch_up(log: &Log) -> Result<(), Status> {
+async fn catch_up(log: &MetadataLog) -> Result<(), Status> {
     log.read_index().await.map(drop).map_err(unavailable)
 }
 

@@ -4,7 +4,7 @@
 
 use hearth_core::ids::AccountId;
 use hearth_core::logs::{GroupName, LogGroup, LogGroupRule};
-use hearth_core::store::{Key as DocumentKey, Stored as _};
+use hearth_core::store::{DocumentType as _, Key as DocumentKey};
 use hearth_proto::internal::v1 as pb;
 use tonic::Status;
 
@@ -26,10 +26,10 @@ pub(super) fn keys(request: pb::LogGroupsRequest) -> Result<Vec<Key>, Status> {
     request.groups.into_iter().map(key).collect()
 }
 
-fn key(asked: pb::LogGroupKey) -> Result<Key, Status> {
-    let account = asked.account.parse();
+fn key(request: pb::LogGroupKey) -> Result<Key, Status> {
+    let account = request.account.parse();
     let account = account.map_err(|_| Status::invalid_argument("malformed account"))?;
-    let name = asked.name.parse();
+    let name = request.name.parse();
     let name = name.map_err(|_| Status::invalid_argument("malformed name of a log group"))?;
     Ok((account, name))
 }
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_and_too_many_keys_are_refused() {
+    fn malformed_and_too_many_keys_are_rejected() {
         let read = |groups| keys(pb::LogGroupsRequest { groups });
         let good = asked("123456789012", "/aws/lambda/f");
         assert_eq!(read(vec![good.clone(); KEYS_MAX]).unwrap().len(), KEYS_MAX);
@@ -79,8 +79,8 @@ mod tests {
             vec![good.clone(), asked("", "/aws/lambda/f")],
             vec![good, asked("123456789012", "a b")],
         ] {
-            let refused = read(groups).unwrap_err();
-            assert_eq!(refused.code(), tonic::Code::InvalidArgument);
+            let rejected = read(groups).unwrap_err();
+            assert_eq!(rejected.code(), tonic::Code::InvalidArgument);
         }
     }
 }

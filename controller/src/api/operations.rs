@@ -8,13 +8,13 @@ use hearth_core::function::{CodeRef, Function};
 use hearth_core::ids::{AccountId, Digest, UnixMs};
 use hearth_core::limits;
 use hearth_core::name::FunctionName;
-use hearth_core::planted::{self, Bug};
+use hearth_core::planted::{self, PlantedBug};
 use hearth_core::store::{Secret, Transaction};
 use hearth_node::clock::SharedClock;
 use hearth_node::random::SharedRandom;
 
-use super::environments::Environments;
-use super::page::Page;
+use super::environments::SecretCipher;
+use super::page::PageBudget;
 use crate::blobs::{self, BlobStore};
 use crate::machine::ReplicatedState;
 use crate::metrics::ControllerMetrics;
@@ -35,7 +35,7 @@ pub(crate) struct Operations {
     pub(crate) metrics: Arc<ControllerMetrics>,
     /// The store that must have the code before a function references it.
     pub(crate) blobs: Arc<dyn BlobStore>,
-    pub(crate) environments: Arc<Environments>,
+    pub(crate) environments: Arc<SecretCipher>,
     /// The size of the replicated state that accounts and services share.
     pub(crate) state_max_bytes: u64,
 }
@@ -48,7 +48,7 @@ impl Operations {
         request: ControlRequest,
         token: Option<String>,
     ) -> Result<ControlReply> {
-        let request = self.environments.seal(request, &self.random);
+        let request = self.environments.encrypt_request(request, &self.random);
         if has_plain_secret(&request) {
             let text = "The controllers have no key to encrypt secrets with. Set [environments] key in their options.";
             return Err(Error::new(ErrorCode::InvalidParameterValue, text));
@@ -59,9 +59,9 @@ impl Operations {
         };
         let mut reply = self.execute_sealed(request, token).await?;
         if let (ControlReply::Documents(page), Some(account)) = (&mut reply, owner) {
-            self.environments.open_documents(&account, page);
+            self.environments.decrypt_documents(&account, page);
         }
-        Ok(self.environments.open_reply(reply))
+        Ok(self.environments.decrypt_reply(reply))
     }
 
     async fn execute_sealed(
@@ -86,7 +86,7 @@ impl Operations {
     /// Checks that all code that a command references is in the blob store. Garbage collection
     /// skips recent blobs.
     async fn check_code(&self, command: &Command) -> Result<()> {
-        for digest in named_blobs(command) {
+        for digest in referenced_blobs(command) {
             let digest = blobs::Digest::from_bytes(digest.0);
             match self.blobs.exists(digest).await {
                 Ok(true) => {}
@@ -114,7 +114,7 @@ impl Operations {
         self.check_growth(command).await?;
         self.metrics.proposals.inc();
         let reply = if once {
-            self.consensus.commit_again(command).await
+            self.consensus.commit_idempotent(command).await
         } else {
             self.consensus.commit(command).await
         };
@@ -132,7 +132,7 @@ impl Operations {
 
     /// Waits until this controller can serve a linearizable read.
     pub(crate) async fn barrier(&self) -> Result<()> {
-        if planted::is(Bug::ReadsUnconfirmed) {
+        if planted::is_planted(PlantedBug::ReadsUnconfirmed) {
             return Ok(());
         }
         let read = self.consensus.read_index().await;
@@ -141,7 +141,7 @@ impl Operations {
 
     async fn read(&self, request: ControlRequest) -> Result<ControlReply> {
         self.barrier().await?;
-        self.consensus.read(|m| answer(m.state(), &request))
+        self.consensus.read(|m| execute_read(m.state(), &request))
     }
 
     /// Returns the command of a write. `None`: the request only reads.
@@ -183,17 +183,17 @@ impl Operations {
                 revision_id: self.random.uuid(),
             }),
             request @ (ControlRequest::ChangeVersions { .. }
-            | ControlRequest::ChangeAttached { .. }) => self.changing(request),
+            | ControlRequest::ChangeAttached { .. }) => self.change_command(request),
             request @ (ControlRequest::CreateFunction { .. }
             | ControlRequest::UpdateFunctionCode { dry_run: false, .. }
             | ControlRequest::UpdateFunctionConfiguration { .. }
-            | ControlRequest::SetReservedConcurrency { .. }) => self.revising(request),
+            | ControlRequest::SetReservedConcurrency { .. }) => self.revision_command(request),
         }
     }
 
     /// Returns the command of a change that has a type in `core`. The proposer assigns ids and
     /// time.
-    fn changing(&self, request: ControlRequest) -> Option<Command> {
+    fn change_command(&self, request: ControlRequest) -> Option<Command> {
         let at = UnixMs(self.clock.unix_ms());
         let revision_id = self.random.uuid();
         match request {
@@ -226,7 +226,7 @@ impl Operations {
 
     /// Returns the command of a write that gives the function a new revision. The proposer assigns
     /// id and time.
-    fn revising(&self, request: ControlRequest) -> Option<Command> {
+    fn revision_command(&self, request: ControlRequest) -> Option<Command> {
         let at = UnixMs(self.clock.unix_ms());
         let revision_id = self.random.uuid();
         match request {
@@ -306,7 +306,7 @@ fn has_plain_secret(request: &ControlRequest) -> bool {
 }
 
 /// Digests of the blobs that a command references: those of code, of layers and of documents.
-fn named_blobs(command: &Command) -> Vec<Digest> {
+fn referenced_blobs(command: &Command) -> Vec<Digest> {
     let stored = |codes: &mut dyn Iterator<Item = &CodeRef>| {
         // An image is in its registry. A worker finds out whether it exists.
         let archives = codes.filter(|code| code.image.is_none());
@@ -328,10 +328,10 @@ fn named_blobs(command: &Command) -> Vec<Digest> {
         Command::UpdateFunctionConfiguration { patch, .. } => {
             stored(&mut patch.layers.iter().flat_map(|layers| &layers.contents))
         }
-        Command::ThenPublish { first, .. } => named_blobs(first),
+        Command::ThenPublish { first, .. } => referenced_blobs(first),
         Command::Transact { transaction } => of_documents(transaction),
         Command::WithDocuments { first, transaction } => {
-            let mut named = named_blobs(first);
+            let mut named = referenced_blobs(first);
             named.extend(of_documents(transaction));
             named
         }
@@ -340,7 +340,7 @@ fn named_blobs(command: &Command) -> Vec<Digest> {
 }
 
 /// Executes a read and returns its response.
-fn answer(state: &State, request: &ControlRequest) -> Result<ControlReply> {
+fn execute_read(state: &State, request: &ControlRequest) -> Result<ControlReply> {
     match request {
         ControlRequest::GetFunction { account, name } => {
             let function = state.functions.find(&state.region, account, name)?;
@@ -352,8 +352,8 @@ fn answer(state: &State, request: &ControlRequest) -> Result<ControlReply> {
             limit,
         } => {
             let range = (after.as_ref(), (*limit).clamp(1, PAGE_MAX));
-            let mut page = Page::new();
-            let fits = |function: &Function| page.takes(function);
+            let mut page = PageBudget::new();
+            let fits = |function: &Function| page.try_add(function);
             let (functions, more) = state.functions.page(account, range, fits);
             Ok(ControlReply::Functions { functions, more })
         }

@@ -9,21 +9,21 @@ const PAGE_BYTES: usize = 4 * 1024 * 1024;
 
 /// The free space of a page, bytes.
 #[derive(Debug)]
-pub(super) struct Page(usize);
+pub(super) struct PageBudget(usize);
 
-impl Page {
+impl PageBudget {
     pub(super) fn new() -> Self {
         Self(PAGE_BYTES)
     }
 
     /// Accepts a document if it fits. The first document that does not fit ends the page. It is
     /// measured only up to the free space.
-    pub(super) fn takes(&mut self, document: &impl Serialize) -> bool {
+    pub(super) fn try_add(&mut self, document: &impl Serialize) -> bool {
         serde_json::to_writer(&mut *self, document).is_ok()
     }
 }
 
-impl io::Write for Page {
+impl io::Write for PageBudget {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let left = self.0.checked_sub(bytes.len());
         self.0 = left.unwrap_or(0);
@@ -43,9 +43,9 @@ mod tests {
     #[test]
     fn a_page_ends_with_the_first_that_does_not_fit() {
         let half = "x".repeat(PAGE_BYTES / 2 - 2);
-        let mut page = Page::new();
-        assert!(page.takes(&half));
-        assert!(!page.takes(&"x".repeat(PAGE_BYTES)));
-        assert!(!page.takes(&"small"));
+        let mut page = PageBudget::new();
+        assert!(page.try_add(&half));
+        assert!(!page.try_add(&"x".repeat(PAGE_BYTES)));
+        assert!(!page.try_add(&"small"));
     }
 }

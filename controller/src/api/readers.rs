@@ -19,7 +19,7 @@ pub(crate) struct Readers {
 
 /// A gateway's entry in the list. Dropping it removes the gateway.
 #[derive(Debug)]
-pub(crate) struct Reading {
+pub(crate) struct ReaderGuard {
     readers: Readers,
     number: u64,
 }
@@ -30,7 +30,7 @@ impl Readers {
     }
 
     /// Adds a gateway that starts reading. The caller limits the number of gateways.
-    pub(crate) fn begin(&self, request: &pb::WatchCatalogRequest) -> Reading {
+    pub(crate) fn begin(&self, request: &pb::WatchCatalogRequest) -> ReaderGuard {
         let text = |text: &str| text.chars().take(TEXT_MAX).collect();
         let reader = pb::GatewayReader {
             id: request.node_id,
@@ -39,7 +39,7 @@ impl Readers {
         };
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         self.lock().insert(number, reader);
-        Reading {
+        ReaderGuard {
             readers: self.clone(),
             number,
         }
@@ -51,7 +51,7 @@ impl Readers {
     }
 }
 
-impl Drop for Reading {
+impl Drop for ReaderGuard {
     fn drop(&mut self) {
         self.readers.lock().remove(&self.number);
     }

@@ -16,7 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Extensions, Request, Response, Status, Streaming};
 
-use crate::leader::{Event, LeaderWatch, ORDERS_MAX};
+use crate::leader::{LeaderEvent, LeaderWatch, ORDERS_MAX};
 use crate::machine::ReplicatedState;
 use crate::raft::Consensus;
 
@@ -33,7 +33,7 @@ pub(crate) struct RegistryService {
     sessions: Arc<AtomicU64>,
 }
 
-type Out = mpsc::Sender<Result<pb::WorkerOrder, Status>>;
+type OrderSender = mpsc::Sender<Result<pb::WorkerOrder, Status>>;
 
 impl RegistryService {
     pub(crate) fn new(
@@ -67,7 +67,7 @@ impl RegistryService {
         &self,
         caller: &Extensions,
         mut reports: Streaming<pb::WorkerReport>,
-        out: &Out,
+        out: &OrderSender,
     ) {
         let leader = self.leader.borrow().clone();
         let Some(leader) = leader else {
@@ -90,7 +90,7 @@ impl RegistryService {
         }
         let session = self.sessions.fetch_add(1, Ordering::Relaxed);
         let (orders, mut inbox) = mpsc::channel(ORDERS_MAX);
-        let open = Event::Open {
+        let open = LeaderEvent::Open {
             session,
             register,
             orders,
@@ -104,7 +104,7 @@ impl RegistryService {
                 },
                 message = reports.message() => match message {
                     Ok(Some(pb::WorkerReport { report: Some(report) })) => {
-                        leader.send(Event::Report { session, worker, report }).await
+                        leader.send(LeaderEvent::Report { session, worker, report }).await
                     }
                     // The report is from a later release.
                     Ok(Some(pb::WorkerReport { report: None })) => true,
@@ -113,7 +113,7 @@ impl RegistryService {
                 () = out.closed() => false,
             };
         }
-        leader.send(Event::Closed { session, worker }).await;
+        leader.send(LeaderEvent::Closed { session, worker }).await;
         let _closed = out.send(Ok(self.not_leader())).await;
     }
 }

@@ -6,12 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hearth_core::function::Function;
-use hearth_core::iam::{Claims, IamEntity, IamKind, LAMBDA_SERVICE, TokenParameters, role_named};
+use hearth_core::iam::{
+    Claims, IamEntity, IamKind, LAMBDA_SERVICE, TokenParameters, role_key_from_arn,
+};
 use hearth_core::ids::{AccountId, UnixMs};
 use hearth_core::policy::Policy;
-use hearth_core::store::{Documents, Key, Stored as _};
-use hearth_node::Seams;
-use hearth_node::credentials::{IdentityKey, Session, Vault, Whose};
+use hearth_core::store::{DocumentType as _, Documents, Key};
+use hearth_node::NodeEnv;
+use hearth_node::credentials::{IdentityKey, Session, SessionOwner, Vault};
 use hearth_proto::internal::v1 as pb;
 
 use crate::options::IamOptions;
@@ -22,30 +24,30 @@ const LIFE_MS: u64 = 12 * 3_600_000;
 const RENEWED_BEFORE_MS: u64 = LIFE_MS / 2;
 
 /// Issues credentials, if the operator gave this controller the key for it.
-pub(crate) struct Issuer {
+pub(crate) struct CredentialIssuer {
     vault: Option<Vault>,
-    identity: Option<Identity>,
-    seams: Seams,
+    identity: Option<IdentityTokenIssuer>,
+    seams: NodeEnv,
 }
 
 /// The issuer of identity tokens, which prove to outside services that a function is genuine.
-struct Identity {
+struct IdentityTokenIssuer {
     key: IdentityKey,
     issuer: String,
     audiences: Vec<String>,
     region: String,
 }
 
-impl std::fmt::Debug for Issuer {
+impl std::fmt::Debug for CredentialIssuer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Issuer").finish_non_exhaustive()
+        f.debug_struct("CredentialIssuer").finish_non_exhaustive()
     }
 }
 
-impl Identity {
+impl IdentityTokenIssuer {
     /// Returns the identity token of a function. It lasts as long as credentials that are issued
     /// now. It is empty if it cannot be created.
-    fn token(&self, function: &Function, role: &IamEntity, now_ms: u64, seams: &Seams) -> String {
+    fn token(&self, function: &Function, role: &IamEntity, now_ms: u64, seams: &NodeEnv) -> String {
         let parameters = TokenParameters {
             issuer: &self.issuer,
             audiences: &self.audiences,
@@ -53,31 +55,36 @@ impl Identity {
         };
         let whose = (&function.account, &function.name);
         let life = (UnixMs(now_ms), UnixMs(now_ms + LIFE_MS));
-        let claims = Claims::of_function(parameters, whose, role, seams.random.uuid(), life);
+        let claims = Claims::for_function(parameters, whose, role, seams.random.uuid(), life);
         self.key.sign(&claims).unwrap_or_default()
     }
 }
 
 /// The credentials that a reader was given for one role of a function.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Given {
+pub(super) struct IssuedCredentials {
     /// Unique id of the role. A role that is created again has another id.
     role_id: String,
     expires_ms: u64,
 }
 
 /// The issued credentials, by role ARN.
-pub(super) type AllGiven = BTreeMap<String, Given>;
+pub(super) type IssuedCredentialsByRole = BTreeMap<String, IssuedCredentials>;
 
-impl Issuer {
+impl CredentialIssuer {
     /// Creates an issuer. Without a key, functions get no credentials. Without an issuer of tokens,
     /// they get no identity tokens.
-    pub(crate) fn new(options: &IamOptions, cluster_id: &str, region: &str, seams: Seams) -> Self {
+    pub(crate) fn new(
+        options: &IamOptions,
+        cluster_id: &str,
+        region: &str,
+        seams: NodeEnv,
+    ) -> Self {
         let key = options.session_key.0.as_str();
         let has_issuer = !key.is_empty() && !options.issuer.is_empty();
         Self {
             vault: (!key.is_empty()).then(|| Vault::new([key], cluster_id)),
-            identity: has_issuer.then(|| Identity {
+            identity: has_issuer.then(|| IdentityTokenIssuer {
                 key: IdentityKey::new(key, cluster_id),
                 issuer: options.issuer.clone(),
                 audiences: options.audiences.clone(),
@@ -97,11 +104,11 @@ impl Issuer {
 
     /// Returns the credentials that a reader needs now for a function that it follows, besides
     /// those it was given before.
-    pub(super) fn due(
+    pub(super) fn due_credentials(
         &self,
         function: &Function,
         documents: &Documents,
-        given: &mut AllGiven,
+        given: &mut IssuedCredentialsByRole,
     ) -> Vec<pb::RoleCredentials> {
         let Some(vault) = &self.vault else {
             return Vec::new();
@@ -114,7 +121,7 @@ impl Issuer {
         given.retain(|role, _| roles.contains(role.as_str()));
         let mut due = Vec::new();
         for arn in roles {
-            let Some(role) = trusting(documents, &function.account, arn) else {
+            let Some(role) = find_trusting_role(documents, &function.account, arn) else {
                 given.remove(arn);
                 continue;
             };
@@ -124,7 +131,7 @@ impl Issuer {
             if is_good {
                 continue;
             }
-            let whose = Whose::Role {
+            let whose = SessionOwner::Role {
                 name: role.name.clone(),
                 id: role.id.clone(),
                 session: function.name.to_string(),
@@ -136,7 +143,7 @@ impl Issuer {
             let issued =
                 Session::issue(owner, (now_ms, now_ms + LIFE_MS), vault, &self.seams.random);
             let Some(issued) = issued else { continue };
-            let new = Given {
+            let new = IssuedCredentials {
                 role_id: role.id.clone(),
                 expires_ms: issued.expires_ms,
             };
@@ -161,15 +168,15 @@ impl Issuer {
 }
 
 /// Returns the role of an ARN, if it exists and trusts Lambda.
-fn trusting(documents: &Documents, account: &AccountId, arn: &str) -> Option<IamEntity> {
-    let (owner, role) = role_named(arn)?;
+fn find_trusting_role(documents: &Documents, account: &AccountId, arn: &str) -> Option<IamEntity> {
+    let (owner, role) = role_key_from_arn(arn)?;
     let key = Key::new(IamEntity::KIND, role.document());
     let found = documents.get(&owner, &key).filter(|_| owner == *account)?;
     let role: IamEntity = found.content.body.read().ok()?;
     let IamKind::Role { trust, .. } = &role.kind else {
         return None;
     };
-    let trust = Policy::of_trust(trust).ok()?;
+    let trust = Policy::parse_trust(trust).ok()?;
     (role.arn(account) == arn && trust.trusts_service(LAMBDA_SERVICE, arn, None)).then_some(role)
 }
 
@@ -180,9 +187,9 @@ mod tests {
     use base64::Engine as _;
     use base64::engine::general_purpose::URL_SAFE_NO_PAD;
     use hearth_core::function::{CodeRef, FunctionConfig};
-    use hearth_core::iam::Rights;
+    use hearth_core::iam::IdentityPermissions;
     use hearth_core::ids::{Digest, UnixMs};
-    use hearth_core::store::{Body, Content, Transaction, Write};
+    use hearth_core::store::{DocumentContent, DocumentWrite, JsonBody, Transaction};
     use hearth_node::clock::ManualClock;
     use hearth_node::config::Secret;
     use serde_json::json;
@@ -228,14 +235,14 @@ mod tests {
 
     /// Writes or deletes the role `r`.
     fn change(state: &mut State, index: u64, role: Option<&IamEntity>) {
-        let content = role.map(|role| Content {
+        let content = role.map(|role| DocumentContent {
             schema: 1,
             tags: BTreeMap::new(),
-            body: Body::of(role).unwrap(),
+            body: JsonBody::from_value(role).unwrap(),
             secret: None,
             blobs: Vec::new(),
         });
-        let write = Write {
+        let write = DocumentWrite {
             key: Key::new(IamEntity::KIND, "role/r"),
             content,
         };
@@ -261,7 +268,7 @@ mod tests {
             kind: IamKind::Role {
                 trust,
                 max_session_s: 3_600,
-                rights: Rights::default(),
+                rights: IdentityPermissions::default(),
             },
         };
         change(state, index, Some(&role));
@@ -288,7 +295,7 @@ mod tests {
         ] {
             let mut state = configured();
             create(&mut state, 50, principal);
-            let found = trusting(&state.documents, &account(), &arn(role));
+            let found = find_trusting_role(&state.documents, &account(), &arn(role));
             assert_eq!(found.is_some(), wanted, "{principal} {role}");
         }
     }
@@ -298,29 +305,29 @@ mod tests {
     #[test]
     fn credentials_are_given_once_and_renewed_in_time() {
         let clock = Arc::new(ManualClock::new(UNIX_MS));
-        let seams = Seams {
+        let seams = NodeEnv {
             clock: clock.clone(),
-            ..Seams::system()
+            ..NodeEnv::system()
         };
         let mut options = IamOptions {
             session_key: Secret("key".into()),
             issuer: "https://h".into(),
             ..IamOptions::default()
         };
-        let issuer = Issuer::new(&options, "c", "us-east-1", seams);
+        let issuer = CredentialIssuer::new(&options, "c", "us-east-1", seams);
         let mut state = configured();
         create(&mut state, 50, LAMBDA_SERVICE);
         let name = "f".parse().unwrap();
         let function = state.functions.function(&account(), &name).unwrap().clone();
-        let mut given = AllGiven::default();
-        let due = issuer.due(&function, &state.documents, &mut given);
+        let mut given = IssuedCredentialsByRole::default();
+        let due = issuer.due_credentials(&function, &state.documents, &mut given);
         let [first] = due.as_slice() else {
             panic!("{} given", due.len());
         };
         let vault = Vault::new(["key"], "c");
         let session = Session::open(&first.access_key_id, &first.session_token, &vault).unwrap();
         assert!(
-            matches!(&session.whose, Whose::Role { name, session, .. } if name == "r" && session == "f")
+            matches!(&session.whose, SessionOwner::Role { name, session, .. } if name == "r" && session == "f")
         );
         assert_eq!(session.expires_ms, UNIX_MS + LIFE_MS);
         let claims = claims(&first.identity_token);
@@ -332,27 +339,46 @@ mod tests {
         clock.advance_ms(LIFE_MS / 2 - 1);
         assert!(
             issuer
-                .due(&function, &state.documents, &mut given)
+                .due_credentials(&function, &state.documents, &mut given)
                 .is_empty()
         );
         clock.advance_ms(1);
-        assert_eq!(issuer.due(&function, &state.documents, &mut given).len(), 1);
+        assert_eq!(
+            issuer
+                .due_credentials(&function, &state.documents, &mut given)
+                .len(),
+            1
+        );
         change(&mut state, 51, None);
         assert!(
             issuer
-                .due(&function, &state.documents, &mut given)
+                .due_credentials(&function, &state.documents, &mut given)
                 .is_empty()
         );
         create(&mut state, 52, LAMBDA_SERVICE);
-        assert_eq!(issuer.due(&function, &state.documents, &mut given).len(), 1);
+        assert_eq!(
+            issuer
+                .due_credentials(&function, &state.documents, &mut given)
+                .len(),
+            1
+        );
         options.issuer.clear();
-        let no_issuer = Issuer::new(&options, "c", "us-east-1", Seams::system());
-        let due = no_issuer.due(&function, &state.documents, &mut AllGiven::default());
+        let no_issuer = CredentialIssuer::new(&options, "c", "us-east-1", NodeEnv::system());
+        let due = no_issuer.due_credentials(
+            &function,
+            &state.documents,
+            &mut IssuedCredentialsByRole::default(),
+        );
         assert_eq!((due.len(), due[0].identity_token.as_str()), (1, ""));
-        let off = Issuer::new(&IamOptions::default(), "c", "us-east-1", Seams::system());
+        let off =
+            CredentialIssuer::new(&IamOptions::default(), "c", "us-east-1", NodeEnv::system());
         assert!(
-            off.due(&function, &state.documents, &mut AllGiven::default())
-                .is_empty()
+            off.due_credentials(
+                &function,
+                &state.documents,
+                &mut IssuedCredentialsByRole::default()
+            )
+            .is_empty()
         );
     }
 }

@@ -4,17 +4,17 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use hearth_core::ids::{MonotonicMs, NodeId};
-use hearth_core::mapping::Gateways;
+use hearth_core::mapping::GatewayRoster;
 use hearth_proto::internal::v1 as pb;
 use tonic::Status;
 
 /// The gateways that ask for sources, while this controller leads. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Sources(Arc<Mutex<Gateways>>);
+pub(crate) struct SourceReaders(Arc<Mutex<GatewayRoster>>);
 
-impl Sources {
+impl SourceReaders {
     /// Records that a gateway polled in this term, and lists all polling gateways.
-    pub(super) fn ask(
+    pub(super) fn record_poll(
         &self,
         request: &pb::EventSourcesRequest,
         term: u64,
@@ -22,7 +22,7 @@ impl Sources {
     ) -> Result<pb::EventSourcesReply, Status> {
         let mut gateways = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let gateway = (NodeId(request.node_id), request.leaves);
-        if !gateways.ask(term, gateway, now) {
+        if !gateways.record_poll(term, gateway, now) {
             return Err(Status::unavailable(
                 "the leader is new and does not know all gateways yet",
             ));

@@ -9,7 +9,9 @@ use std::time::Duration;
 use hearth_core::error::{Error, Result};
 use hearth_core::ids::{NodeId, UnixMs};
 use hearth_node::net::{Caller, Peer};
-use hearth_node::tls::{Authority, Bundle, KeyPem, NodeName, NodeRole, Tls, fingerprint};
+use hearth_node::tls::{
+    CaBundle, CertificateAuthority, KeyPem, NodeName, NodeRole, Tls, fingerprint,
+};
 use hearth_proto::internal::v1 as pb;
 use hearth_proto::status::to_status;
 use pb::trust_server::Trust;
@@ -18,7 +20,7 @@ use tonic::{Request, Response, Status};
 use super::operations::Operations;
 use super::readers::Readers;
 use crate::state::command::Command;
-use crate::state::tokens::Joining;
+use crate::state::tokens::JoinAttempt;
 
 /// Maximum lifetime of a token. A token is for a node that starts soon, and is not to be kept.
 const TTL_MAX: Duration = Duration::from_secs(7 * 86_400);
@@ -39,14 +41,14 @@ pub(crate) struct TrustService {
 }
 
 impl TrustService {
-    fn bundle(&self) -> Result<Bundle, Status> {
+    fn bundle(&self) -> Result<CaBundle, Status> {
         let off = || Status::failed_precondition("TLS between nodes is off at this controller");
         self.tls.bundle().ok_or_else(off)
     }
 
     /// Returns the CA that signs here. Its key is read at each use: joins and renewals are rare,
     /// and the operator may replace the file.
-    async fn authority(&self, bundle: Bundle) -> Result<Authority, Status> {
+    async fn authority(&self, bundle: CaBundle) -> Result<CertificateAuthority, Status> {
         if self.ca_key.as_os_str().is_empty() {
             return Err(Status::failed_precondition(
                 "this controller has no CA key (tls.ca_key) and signs nothing; ask another one",
@@ -55,7 +57,7 @@ impl TrustService {
         let path = self.ca_key.clone();
         let read = tokio::task::spawn_blocking(move || {
             let key = KeyPem::load(&path).map_err(|error| error.to_string())?;
-            Authority::of(&bundle, &key).map_err(|error| error.to_string())
+            CertificateAuthority::from_bundle(&bundle, &key).map_err(|error| error.to_string())
         });
         let authority = read
             .await
@@ -74,7 +76,7 @@ impl TrustService {
 
     /// Whether the cluster has the node, as far as this controller knows. Gateways register
     /// nowhere, so it knows only those that read the catalog here.
-    fn is_there(&self, role: NodeRole, id: u64) -> bool {
+    fn node_exists(&self, role: NodeRole, id: u64) -> bool {
         let consensus = &self.operations.consensus;
         match role {
             NodeRole::Controller => {
@@ -90,10 +92,10 @@ impl TrustService {
     /// Checks the token of a node that joins. Any client that reaches this port may call this, and
     /// must not fill the log with made-up tokens. No node takes the name of an existing node,
     /// unless the token allows it.
-    async fn check_token(&self, name: &NodeName, joining: &Joining<'_>) -> Result<()> {
+    async fn check_token(&self, name: &NodeName, joining: &JoinAttempt<'_>) -> Result<()> {
         // The token may have been created a moment ago at another controller.
         self.operations.barrier().await?;
-        let is_known = self.is_there(name.role, name.id);
+        let is_known = self.node_exists(name.role, name.id);
         let consensus = &self.operations.consensus;
         consensus.read(|m| m.state().join_tokens.check(joining, is_known))
     }
@@ -105,7 +107,7 @@ impl TrustService {
             NodeRole::Controller => "it is added with `hearth controllers add`",
             NodeRole::Worker => "a worker that was forgotten has to be restarted",
         };
-        if self.is_there(name.role, name.id) {
+        if self.node_exists(name.role, name.id) {
             return Ok(());
         }
         Err(Status::permission_denied(format!(
@@ -115,8 +117,8 @@ impl TrustService {
 
     fn sign(
         &self,
-        authority: &Authority,
-        bundle: &Bundle,
+        authority: &CertificateAuthority,
+        bundle: &CaBundle,
         request: &[u8],
         name: &NodeName,
     ) -> Result<Response<pb::SignedReply>, Status> {
@@ -158,19 +160,19 @@ impl Trust for TrustService {
         let hash = fingerprint(join.secret.as_bytes());
         let request = fingerprint(&join.request);
         let at = UnixMs(self.now_ms());
-        let joining = Joining {
+        let joining = JoinAttempt {
             hash: &hash,
             role: role.as_str(),
             node: join.node_id,
             request: &request,
             at,
         };
-        let refused = |refusal: Error| {
-            tracing::warn!(node = %name, reason = %refusal, "a node was refused");
-            to_status(&refusal)
+        let rejected = |rejection: Error| {
+            tracing::warn!(node = %name, reason = %rejection, "a node was refused");
+            to_status(&rejection)
         };
         let checked = self.check_token(&name, &joining).await;
-        checked.map_err(refused)?;
+        checked.map_err(rejected)?;
         // The bundle is read before the token is used up.
         let bundle = self.bundle()?;
         let authority = self.authority(bundle.clone()).await?;
@@ -183,7 +185,7 @@ impl Trust for TrustService {
             at,
         };
         let admitted = self.operations.write(&command, false).await;
-        admitted.map_err(refused)?;
+        admitted.map_err(rejected)?;
         tracing::info!(node = %name, "a node joined");
         Ok(signed)
     }
@@ -255,7 +257,7 @@ impl Trust for TrustService {
             at: UnixMs(now_ms),
         };
         let created = self.operations.write(&command, false).await;
-        created.map_err(|refusal| to_status(&refusal))?;
+        created.map_err(|rejection| to_status(&rejection))?;
         tracing::info!(%role, node = wanted.node_id, "a join token was created");
         Ok(Response::new(pb::CreateTokenReply {
             token: format!("{TOKEN_PREFIX}.{pin}.{secret}"),

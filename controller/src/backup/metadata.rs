@@ -40,7 +40,7 @@ pub(crate) fn encrypt(
     let (id, chunks) = (random.uuid(), snapshot.chunks(CHUNK_BYTES));
     let count = chunks.len();
     let seal = |(number, chunk)| {
-        let sealed = vault.seal(&purpose(&id, number, count), chunk, random);
+        let sealed = vault.encrypt(&purpose(&id, number, count), chunk, random);
         sealed.expect("the vault has a key, and a chunk is small")
     };
     let encrypted = chunks.enumerate().map(seal).collect();

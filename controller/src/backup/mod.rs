@@ -23,11 +23,11 @@ use sha2::{Digest as _, Sha256};
 use crate::blobs::{BlobError, Digest};
 
 pub(crate) use metadata::encrypt;
-pub(crate) use pending::Pending;
+pub(crate) use pending::PendingRestore;
 pub use pending::{check_key, is_pending};
 pub use read::{VerifyError, verify};
-pub use restore::{NewCluster, RestoreError, Restored, restore};
-pub(crate) use stream::{Taken, file};
+pub use restore::{NewCluster, RestoreError, RestoreSummary, restore};
+pub(crate) use stream::{MetadataSnapshot, file};
 
 /// The version of the file's layout. A newer version is rejected.
 pub const FORMAT_VERSION: u32 = 1;

@@ -28,7 +28,7 @@ const TERM_GAP: u64 = 1 << 32;
 
 /// A restored backup that no controller has loaded yet. All methods block.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Pending {
+pub(crate) struct PendingRestore {
     pub(super) node_id: u64,
     pub(super) cluster_id: String,
     /// Whether the cluster's id differs from the backup's.
@@ -50,10 +50,11 @@ pub fn is_pending(dir: &Path) -> bool {
 /// Checks that a controller with these options can decrypt its restored backup, if it has one. Blocks.
 pub fn check_key(options: &Options) -> Result<(), RestoreError> {
     let vault = encryption::vault(options);
-    Pending::load(&options.data_dir)?.map_or(Ok(()), |mut pending| pending.decrypt(vault.as_ref()))
+    PendingRestore::load(&options.data_dir)?
+        .map_or(Ok(()), |mut pending| pending.decrypt(vault.as_ref()))
 }
 
-impl Pending {
+impl PendingRestore {
     pub(super) fn save(&self, dir: &Path) -> Result<(), RestoreError> {
         let header = serde_json::to_vec(self).expect("texts have no failing serializers");
         let (path, content) = (

@@ -37,7 +37,7 @@ pub enum VerifyError {
 
 /// The manifest, and the file offset where each of its members starts.
 #[derive(Debug)]
-pub(super) struct Contents {
+pub(super) struct BackupContents {
     pub(super) manifest: Manifest,
     pub(super) offsets: Vec<u64>,
 }
@@ -50,7 +50,7 @@ pub fn verify(file: &Path, progress: &mut dyn FnMut(u64, u64)) -> Result<Manifes
 pub(super) fn contents(
     file: &Path,
     progress: &mut dyn FnMut(u64, u64),
-) -> Result<Contents, VerifyError> {
+) -> Result<BackupContents, VerifyError> {
     let mut file = File::open(file).map_err(VerifyError::Io)?;
     let length = file.metadata().map_err(VerifyError::Io)?.len();
     let manifest_bytes = manifest_bytes(&mut file)?;
@@ -62,7 +62,7 @@ pub(super) fn contents(
 /// digest elsewhere.
 fn manifest_bytes(file: &mut File) -> Result<Vec<u8>, VerifyError> {
     #[derive(Deserialize)]
-    struct Version {
+    struct ManifestVersion {
         format_version: u32,
     }
     let mut archive = tar::Archive::new(BufReader::new(file));
@@ -81,7 +81,8 @@ fn manifest_bytes(file: &mut File) -> Result<Vec<u8>, VerifyError> {
     if bytes.len() as u64 != expected {
         return Err(VerifyError::Digest);
     }
-    let version: Version = serde_json::from_slice(&bytes).map_err(|_| VerifyError::NoBackup)?;
+    let version: ManifestVersion =
+        serde_json::from_slice(&bytes).map_err(|_| VerifyError::NoBackup)?;
     if version.format_version == FORMAT_VERSION {
         Ok(bytes)
     } else {
@@ -124,7 +125,11 @@ fn check_whole(
 
 /// Checks that the members are in the order of the manifest, with nothing between or after them,
 /// and that they match their digests.
-fn check_members(file: &mut File, length: u64, manifest: Vec<u8>) -> Result<Contents, VerifyError> {
+fn check_members(
+    file: &mut File,
+    length: u64,
+    manifest: Vec<u8>,
+) -> Result<BackupContents, VerifyError> {
     let wrong = |problem: String| VerifyError::Inconsistent(problem);
     let first = manifest.len() as u64;
     let manifest: Manifest =
@@ -154,7 +159,7 @@ fn check_members(file: &mut File, length: u64, manifest: Vec<u8>) -> Result<Cont
         offsets.push(at + BLOCK_BYTES as u64);
         let mut sum = Sha256::new();
         let mut body = Read::by_ref(&mut content).take(member.bytes);
-        io::copy(&mut body, &mut Summing(&mut sum)).map_err(VerifyError::Io)?;
+        io::copy(&mut body, &mut HashingWriter(&mut sum)).map_err(VerifyError::Io)?;
         if hex::encode(sum.finalize()) != member.sha256 {
             return Err(wrong(format!("{path} does not have its digest")));
         }
@@ -167,12 +172,12 @@ fn check_members(file: &mut File, length: u64, manifest: Vec<u8>) -> Result<Cont
     if at + TAIL_BYTES as u64 != length {
         return Err(wrong("it has more than its manifest says".to_owned()));
     }
-    Ok(Contents { manifest, offsets })
+    Ok(BackupContents { manifest, offsets })
 }
 
-struct Summing<'a>(&'a mut Sha256);
+struct HashingWriter<'a>(&'a mut Sha256);
 
-impl io::Write for Summing<'_> {
+impl io::Write for HashingWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.update(bytes);
         Ok(bytes.len())

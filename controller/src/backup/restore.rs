@@ -1,6 +1,6 @@
 //! Restores a backup into the data directory of a single controller. Functions, quotas and tags are
 //! kept. Workers, their permits, and the other controllers are not kept, since they belonged to the
-//! lost cluster. The controller's first start completes the work ([`Pending`]).
+//! lost cluster. The controller's first start completes the work ([`PendingRestore`]).
 
 use std::fs;
 use std::io::{self, SeekFrom};
@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 
 use futures::{StreamExt, stream};
 use hearth_core::ids::AccountId;
-use hearth_node::data_dir::{DataDir, DataDirError, Identity};
+use hearth_node::data_dir::{DataDir, DataDirError, DataDirOwner};
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
 
-use super::read::{self, Contents, VerifyError};
-use super::{Manifest, Member, Pending, metadata};
+use super::read::{self, BackupContents, VerifyError};
+use super::{Manifest, Member, PendingRestore, metadata};
 use crate::blobs::{BlobError, BlobStore as _, BlobStream, CHUNK_BYTES, Digest, LocalBlobs};
 use crate::encryption::KEY_ADVICE;
 use crate::raft::{self, SeedError};
@@ -32,7 +32,7 @@ pub struct NewCluster {
 
 /// The result of a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Restored {
+pub struct RestoreSummary {
     /// The backup's manifest.
     pub manifest: Manifest,
     /// The cluster's new id.
@@ -83,7 +83,7 @@ pub async fn restore(
     file: &Path,
     new: &NewCluster,
     progress: &mut (dyn FnMut(u64, u64) + Send),
-) -> Result<Restored, RestoreError> {
+) -> Result<RestoreSummary, RestoreError> {
     if !is_vacant(&new.data_dir).map_err(failed(&new.data_dir))? {
         return Err(RestoreError::NotEmpty(new.data_dir.clone()));
     }
@@ -92,12 +92,12 @@ pub async fn restore(
     let mut accounts = metadata::accounts(&metadata).map_err(RestoreError::Metadata)?;
     accounts.retain(|account| !account.is_platform());
     let cluster_id = new.cluster_id.as_ref();
-    let restored = Restored {
+    let restored = RestoreSummary {
         cluster_id: cluster_id.unwrap_or(&contents.manifest.cluster_id).clone(),
         accounts,
         manifest: contents.manifest.clone(),
     };
-    let pending = Pending {
+    let pending = PendingRestore {
         node_id: new.node_id,
         cluster_id: restored.cluster_id.clone(),
         is_new_cluster: new.cluster_id.is_some(),
@@ -119,9 +119,9 @@ pub async fn restore(
 /// not empty and must be removed by hand.
 async fn write(
     file: &Path,
-    contents: &Contents,
+    contents: &BackupContents,
     new: &NewCluster,
-    pending: &Pending,
+    pending: &PendingRestore,
     progress: &mut (dyn FnMut(u64, u64) + Send),
 ) -> Result<(), RestoreError> {
     let dir = DataDir::open(&new.data_dir).map_err(RestoreError::DataDir)?;
@@ -138,7 +138,7 @@ async fn write(
         progress(done, total);
     }
     pending.save(&new.data_dir)?;
-    dir.claim(&Identity {
+    dir.claim(&DataDirOwner {
         cluster_id: pending.cluster_id.clone(),
         role: "controller".to_owned(),
         node: new.node_id.to_string(),
@@ -146,7 +146,7 @@ async fn write(
     .map_err(RestoreError::DataDir)
 }
 
-async fn read_metadata(file: &Path, contents: &Contents) -> Result<Vec<u8>, RestoreError> {
+async fn read_metadata(file: &Path, contents: &BackupContents) -> Result<Vec<u8>, RestoreError> {
     let (Some(member), Some(offset)) =
         (contents.manifest.members.first(), contents.offsets.first())
     else {
@@ -203,10 +203,8 @@ fn is_vacant(dir: &Path) -> io::Result<bool> {
 /// Removes the contents of the directory. It was empty before, so everything in it is from this
 /// restore.
 fn clear(dir: &Path, existed: bool) {
-    let removed = fs::remove_dir_all(dir).and_then(|()| match existed {
-        true => fs::create_dir(dir),
-        false => Ok(()),
-    });
+    let removed =
+        fs::remove_dir_all(dir).and_then(|()| if existed { fs::create_dir(dir) } else { Ok(()) });
     if let Err(error) = removed {
         tracing::warn!(dir = %dir.display(), %error, "the files of a failed restore cannot be removed");
     }

@@ -16,10 +16,10 @@ use crate::blobs::{BlobStore, CHUNK_BYTES, Digest};
 use crate::raft::WriteSnapshot;
 
 /// Chunks of a file.
-type Pieces = BoxStream<'static, Result<Bytes, BackupError>>;
+type ChunkStream = BoxStream<'static, Result<Bytes, BackupError>>;
 
 /// The metadata and the information about it, all captured at the same moment.
-pub(crate) struct Taken {
+pub(crate) struct MetadataSnapshot {
     pub(crate) cluster_id: String,
     pub(crate) region: String,
     pub(crate) applied_index: u64,
@@ -36,13 +36,13 @@ pub(crate) struct Taken {
 /// Returns the length of the file and its content. The metadata is written on a blocking thread,
 /// since that is slow with many functions.
 pub(crate) async fn file(
-    taken: Taken,
+    taken: MetadataSnapshot,
     store: Arc<dyn BlobStore>,
-) -> Result<(u64, Pieces), JoinError> {
+) -> Result<(u64, ChunkStream), JoinError> {
     blocking::run(move || written(taken, store)).await
 }
 
-fn written(taken: Taken, store: Arc<dyn BlobStore>) -> (u64, Pieces) {
+fn written(taken: MetadataSnapshot, store: Arc<dyn BlobStore>) -> (u64, ChunkStream) {
     let metadata = Bytes::from((taken.metadata)());
     let blobs = taken.blobs.iter();
     let blobs = blobs.map(|(digest, bytes)| Member::blob(*digest, *bytes));
@@ -69,7 +69,7 @@ fn written(taken: Taken, store: Arc<dyn BlobStore>) -> (u64, Pieces) {
 }
 
 /// Returns a member that is in memory.
-fn whole(path: &str, content: Bytes) -> Pieces {
+fn whole(path: &str, content: Bytes) -> ChunkStream {
     let bytes = content.len() as u64;
     let front = Bytes::copy_from_slice(&header(path, bytes));
     let pieces = stream::unfold(content, |mut rest| async move {
@@ -82,7 +82,7 @@ fn whole(path: &str, content: Bytes) -> Pieces {
 }
 
 /// Returns the member of a blob. The blob is opened when its turn comes.
-fn blob(store: Arc<dyn BlobStore>, digest: Digest, bytes: u64) -> Pieces {
+fn blob(store: Arc<dyn BlobStore>, digest: Digest, bytes: u64) -> ChunkStream {
     let front = Bytes::copy_from_slice(&header(&Member::blob(digest, bytes).path, bytes));
     let opened = async move { store.get_stream(digest).await };
     let content = stream::once(opened)
@@ -113,17 +113,17 @@ fn blob(store: Arc<dyn BlobStore>, digest: Digest, bytes: u64) -> Pieces {
     one(front).chain(counted).chain(fill(bytes)).boxed()
 }
 
-fn one(piece: Bytes) -> Pieces {
+fn one(piece: Bytes) -> ChunkStream {
     stream::iter([Ok(piece)]).boxed()
 }
 
-fn fill(bytes: u64) -> Pieces {
+fn fill(bytes: u64) -> ChunkStream {
     let zeros = Bytes::from(vec![0; padding(bytes)]);
     stream::iter((!zeros.is_empty()).then_some(Ok(zeros))).boxed()
 }
 
 /// Appends the end of the file, which follows from the digest. After an error nothing more is sent.
-fn with_digest(content: Pieces) -> Pieces {
+fn with_digest(content: ChunkStream) -> ChunkStream {
     let state = Some((content, Sha256::new()));
     stream::unfold(state, |state| async move {
         let (mut content, mut sum) = state?;

@@ -29,8 +29,8 @@ fn machine() -> ReplicatedState {
     machine
 }
 
-fn taken(blobs: BTreeMap<Digest, u64>) -> Taken {
-    Taken {
+fn taken(blobs: BTreeMap<Digest, u64>) -> MetadataSnapshot {
+    MetadataSnapshot {
         cluster_id: "old".to_owned(),
         region: "us-east-1".to_owned(),
         applied_index: machine().applied(),
@@ -54,7 +54,10 @@ async fn store(dir: &Path, codes: &[&'static [u8]]) -> (Arc<dyn BlobStore>, BTre
     (Arc::new(store), blobs)
 }
 
-async fn collected(taken: Taken, store: Arc<dyn BlobStore>) -> Result<Vec<u8>, BackupError> {
+async fn collected(
+    taken: MetadataSnapshot,
+    store: Arc<dyn BlobStore>,
+) -> Result<Vec<u8>, BackupError> {
     let (length, pieces) = file(taken, store).await.unwrap();
     let pieces: Vec<bytes::Bytes> = pieces.try_collect().await?;
     let bytes = pieces.concat();
@@ -114,7 +117,7 @@ async fn metadata_is_written_on_another_thread() {
         assert_ne!(std::thread::current().id(), here);
         METADATA_OF_FORMAT_1.to_vec()
     };
-    let taken = Taken {
+    let taken = MetadataSnapshot {
         metadata: Box::new(metadata),
         ..taken(blobs)
     };
@@ -147,7 +150,7 @@ fn signed(mut content: Vec<u8>) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn later_formats_and_altered_members_are_refused() {
+async fn later_formats_and_altered_members_are_rejected() {
     let (_dir, path, good) = backup(&CODES).await;
     let text = br#""format_version": 1"#;
     let at = good.windows(text.len()).position(|w| w == text).unwrap();
@@ -196,10 +199,10 @@ async fn a_restored_directory_is_a_cluster_of_one_that_goes_on() {
     for code in CODES {
         assert_eq!(blobs.get(Digest::of(code)).await.unwrap(), code);
     }
-    let mut pending = Pending::load(&new.data_dir).unwrap().unwrap();
+    let mut pending = PendingRestore::load(&new.data_dir).unwrap().unwrap();
     pending.decrypt(None).unwrap();
     pending.complete(&new.data_dir, &MachineStorage).unwrap();
-    assert!(Pending::load(&new.data_dir).unwrap().is_none());
+    assert!(PendingRestore::load(&new.data_dir).unwrap().is_none());
     let peers = BTreeMap::from([(1, new.addr.clone())]);
     let raft_dir = new.data_dir.join("raft");
     let open = || {

@@ -9,7 +9,7 @@ use super::{BlobError, BlobStore, Digest, age};
 
 /// The result of one collection.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Collected {
+pub struct GcOutcome {
     /// The deleted blobs.
     pub deleted: Vec<Digest>,
     /// The blobs that could not be deleted; the next collection tries again.
@@ -38,7 +38,7 @@ pub async fn collect<R>(
     referenced: impl FnOnce() -> R,
     now: SystemTime,
     grace: Duration,
-) -> Result<Collected, BlobError>
+) -> Result<GcOutcome, BlobError>
 where
     R: Future<Output = Result<BTreeSet<Digest>, BlobError>>,
 {
@@ -49,7 +49,7 @@ where
         .collect();
     let referenced = referenced().await?;
     let planned: BTreeSet<Digest> = plan_gc(&referenced, &present, grace).into_iter().collect();
-    let mut collected = Collected::default();
+    let mut collected = GcOutcome::default();
     for info in listed.iter().filter(|info| planned.contains(&info.digest)) {
         match store.delete_unchanged(info).await {
             Ok(true) => collected.deleted.push(info.digest),

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use nix::sys::statvfs::fstatvfs;
 
-use super::read::{Check, checked};
+use super::read::{DigestCheck, checked};
 use super::{BlobError, BlobInfo, BlobStore, BlobStream, CHUNK_BYTES, Digest};
 
 /// The directory of unfinished files; it is emptied on open.
@@ -80,8 +80,8 @@ impl LocalBlobs {
     /// Writes, checks and syncs a new file, then renames it into place.
     async fn write(&self, expected: Digest, mut content: BlobStream) -> Result<(), BlobError> {
         let path = self.temporary(expected);
-        let mut unfinished = Unfinished::create(path, expected).await?;
-        let mut check = Check::default();
+        let mut unfinished = PartialFile::create(path, expected).await?;
+        let mut check = DigestCheck::default();
         while let Some(chunk) = content.try_next().await? {
             check.add(&chunk)?;
             unfinished.write(chunk, self.reserve).await?;
@@ -143,13 +143,13 @@ impl LocalBlobs {
 }
 
 /// A file that is removed unless it is finished.
-struct Unfinished {
+struct PartialFile {
     file: Option<File>,
     path: PathBuf,
     digest: Digest,
 }
 
-impl Unfinished {
+impl PartialFile {
     async fn create(path: PathBuf, digest: Digest) -> Result<Self, BlobError> {
         blocking(digest, "create", move || {
             let file = File::create_new(&path)?;
@@ -200,7 +200,7 @@ impl Unfinished {
     }
 }
 
-impl Drop for Unfinished {
+impl Drop for PartialFile {
     fn drop(&mut self) {
         // A finished file no longer has this name.
         drop(fs::remove_file(&self.path));

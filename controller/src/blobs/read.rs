@@ -9,12 +9,12 @@ use super::{BlobError, BlobStream, Digest, MAX_BLOB_BYTES};
 
 /// The digest and size of the bytes so far.
 #[derive(Debug, Default)]
-pub(super) struct Check {
+pub(super) struct DigestCheck {
     sum: Sha256,
     length: u64,
 }
 
-impl Check {
+impl DigestCheck {
     /// Adds the next chunk. Returns an error once there are too many bytes.
     pub(super) fn add(&mut self, chunk: &[u8]) -> Result<(), BlobError> {
         self.length += chunk.len() as u64;
@@ -39,7 +39,7 @@ pub(super) fn checked(
     content: impl Stream<Item = Result<Bytes, BlobError>> + Send + 'static,
     on_corruption: impl FnOnce() + Send + 'static,
 ) -> BlobStream {
-    let state = Some((content.boxed(), Check::default(), on_corruption));
+    let state = Some((content.boxed(), DigestCheck::default(), on_corruption));
     stream::unfold(state, move |state| async move {
         let (mut content, mut check, on_corruption) = state?;
         match content.next().await {

@@ -291,12 +291,12 @@ impl BlobStore for ReplicatedBlobs {
         let mut others = self.peers.controllers();
         let most_absent = others.len().saturating_sub(1) / 2;
         let mut absent = usize::from(others.remove(&self.node_id).is_some());
-        let mut asked: FuturesUnordered<_> = others
+        let mut request: FuturesUnordered<_> = others
             .values()
             .map(|address| self.has(address, digest))
             .collect();
-        while let Some(answer) = asked.next().await {
-            match answer {
+        while let Some(response) = request.next().await {
+            match response {
                 Some(true) => return Ok(true),
                 Some(false) => absent += 1,
                 None => {}

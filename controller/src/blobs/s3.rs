@@ -13,7 +13,7 @@ use object_store::{
     WriteMultipart,
 };
 
-use super::read::{Check, checked};
+use super::read::{DigestCheck, checked};
 use super::{BlobError, BlobInfo, BlobStore, BlobStream, Digest, in_chunks};
 
 /// Deadline of one HTTP request: a part of 5 MiB over a slow link.
@@ -99,11 +99,11 @@ impl ObjectBlobs {
             action: "configure",
             source: source.into(),
         })?;
-        Ok(Self::over(Arc::new(store), &options.prefix))
+        Ok(Self::from_object_store(Arc::new(store), &options.prefix))
     }
 
     /// Creates a blob store in any object store.
-    pub fn over(store: Arc<dyn ObjectStore>, prefix: &str) -> Self {
+    pub fn from_object_store(store: Arc<dyn ObjectStore>, prefix: &str) -> Self {
         Self {
             store,
             prefix: Path::from(prefix),
@@ -156,7 +156,7 @@ impl ObjectBlobs {
     async fn put_parts(
         &self,
         expected: Digest,
-        mut check: Check,
+        mut check: DigestCheck,
         first: Vec<u8>,
         mut content: BlobStream,
     ) -> Result<(), BlobError> {
@@ -224,7 +224,7 @@ fn failed(digest: Digest, action: &'static str) -> impl FnOnce(object_store::Err
 #[async_trait]
 impl BlobStore for ObjectBlobs {
     async fn put_stream(&self, expected: Digest, mut content: BlobStream) -> Result<(), BlobError> {
-        let mut check = Check::default();
+        let mut check = DigestCheck::default();
         let mut first = Vec::new();
         while let Some(chunk) = content.try_next().await? {
             check.add(&chunk)?;

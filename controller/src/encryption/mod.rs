@@ -79,7 +79,7 @@ pub(crate) fn wrap(
     let key = key.ok_or_else(wrong_key)?;
     let cipher = Cipher::new(&key, random.clone()).ok_or_else(wrong_key)?;
     // Each start encrypts the data key with the current key, so it no longer needs an old one.
-    let encrypted = vault.and_then(|vault| vault.seal(PURPOSE, &key, random));
+    let encrypted = vault.and_then(|vault| vault.encrypt(PURPOSE, &key, random));
     match save(&*files, dir, &encrypted.ok_or_else(wrong_key)?) {
         // A controller with a full disk must start, so that it can delete data.
         Err(error) if files.read(&path).is_ok() && error.kind() == io::ErrorKind::StorageFull => {

@@ -6,18 +6,18 @@ use std::collections::BTreeSet;
 use hearth_core::function::{Function, FunctionConfig};
 use hearth_core::ids::{MonotonicMs, NodeId, PoolKey, Version};
 use hearth_core::permits::{
-    GrantChange, GrantTable, Granted, GrowPlan, LeaderPermits, Need, PermitAction,
+    CapacityNeed, CommittedShare, GrantChange, GrantTable, GrowPlan, LeaderPermits, PermitAction,
 };
 use hearth_proto::internal::v1 as pb;
 use pb::need_capacity_reply::Outcome;
 use pb::worker_order::Order;
 use tokio::sync::oneshot;
 
-use super::commits::Commits;
+use super::commits::GrantCommitQueue;
 use super::needs::{self, NEED_DEADLINE_MS, NeedKey, Waiter};
-use super::term::{Done, Term};
+use super::term::{LeaderTerm, TaskResult};
 use crate::raft::ProposeError;
-use crate::reconcile::observed::Observed;
+use crate::reconcile::observed::ObservedWorkers;
 use crate::state::command::Command;
 use crate::state::reply::Reply;
 
@@ -31,7 +31,7 @@ const OTHERS_LOOKED_AT: usize = 32;
 const WAITING_EACH: u32 = 32;
 
 /// The result of planning a capacity request.
-enum Planned {
+enum PlanOutcome {
     NotFound,
     Grow {
         pool: PoolKey,
@@ -45,12 +45,12 @@ enum Planned {
 /// gateway is told that no permit is left.
 fn unreported(
     table: &GrantTable,
-    need: &Need,
+    need: &CapacityNeed,
     permits: &LeaderPermits,
-    observed: &Observed,
+    observed: &ObservedWorkers,
     since: MonotonicMs,
 ) -> Vec<NodeId> {
-    let is_unreported = |(worker, granted): &(NodeId, Granted)| {
+    let is_unreported = |(worker, granted): &(NodeId, CommittedShare)| {
         let heard = observed.worker(*worker).filter(|w| w.last_heard >= since);
         let is_behind = heard.is_some_and(|w| {
             let report = permits.report(*worker, &need.pool);
@@ -67,10 +67,11 @@ fn unreported(
 /// worker that lost its connection, or has not found this leader yet, may have some. Permits that a
 /// worker has released are free after their commit, unless the limit has fallen.
 fn may_spare(
-    (worker, granted): (NodeId, Granted),
-    (table, pool): (&GrantTable, &PoolKey),
+    (worker, granted): (NodeId, CommittedShare),
+    table: &GrantTable,
+    pool: &PoolKey,
     permits: &LeaderPermits,
-    observed: &Observed,
+    observed: &ObservedWorkers,
     now: MonotonicMs,
 ) -> bool {
     match observed.worker(worker).filter(|w| w.has_reported()) {
@@ -90,7 +91,7 @@ fn others_looked_at(wanted: u32) -> usize {
 }
 
 /// Returns the configuration of a version that invocations run with.
-fn serving(function: &Function, version: Version) -> &FunctionConfig {
+fn serving_config(function: &Function, version: Version) -> &FunctionConfig {
     let published = match version {
         Version::Latest => None,
         Version::Number(_) => function.version(version),
@@ -99,7 +100,7 @@ fn serving(function: &Function, version: Version) -> &FunctionConfig {
     &published.unwrap_or_else(latest).config
 }
 
-impl Term {
+impl LeaderTerm {
     pub(super) fn on_need(
         &mut self,
         request: pb::NeedCapacityRequest,
@@ -113,7 +114,7 @@ impl Term {
         }
         let (Ok(account), Ok(function)) = (request.account.parse(), request.function.parse())
         else {
-            let _closed = reply.send(needs::without(Outcome::NotFound));
+            let _closed = reply.send(needs::without_workers(Outcome::NotFound));
             return;
         };
         let waiter = Waiter {
@@ -129,7 +130,7 @@ impl Term {
         let key = (account, function, version);
         let now = self.now();
         self.needs.push(key.clone(), waiter);
-        if let Some(wanted) = self.needs.wanted(&key, now) {
+        if let Some(wanted) = self.needs.missing_permits(&key, now) {
             self.plan_one(&key, wanted, now);
         }
     }
@@ -144,10 +145,10 @@ impl Term {
 
     fn plan_one(&mut self, key: &NeedKey, wanted: u32, now: MonotonicMs) {
         match self.plan_need(key, wanted, now) {
-            Planned::NotFound => self
+            PlanOutcome::NotFound => self
                 .needs
-                .answer(key, |_| needs::without(Outcome::NotFound)),
-            Planned::Grow {
+                .respond(key, |_| needs::without_workers(Outcome::NotFound)),
+            PlanOutcome::Grow {
                 pool,
                 plan,
                 unreported,
@@ -155,7 +156,7 @@ impl Term {
         }
     }
 
-    fn plan_need(&mut self, key: &NeedKey, wanted: u32, now: MonotonicMs) -> Planned {
+    fn plan_need(&mut self, key: &NeedKey, wanted: u32, now: MonotonicMs) -> PlanOutcome {
         let since = self.heard_since(now);
         let asked_mib = self.needs.memory_mib(key);
         let ejected = Some(self.needs.ejected(key));
@@ -163,20 +164,20 @@ impl Term {
         self.deps.consensus.read(|m| {
             let state = m.state();
             let Some(function) = state.functions.function(&key.0, &key.1) else {
-                return Planned::NotFound;
+                return PlanOutcome::NotFound;
             };
-            let config = serving(function, key.2);
+            let config = serving_config(function, key.2);
             let memory_mib = asked_mib.unwrap_or(config.memory_mib);
             let place = config.place.as_deref();
             let table = state.grants.table();
             let pool = function.pool();
             let is_outside = |worker: &NodeId| {
                 let known = observed.worker(*worker);
-                known.is_none_or(|worker| !worker.is_in(place))
+                known.is_none_or(|worker| !worker.matches_placement(place))
             };
             let outside = place.iter().flat_map(|_| table.shares(&pool));
             let outside = outside.map(|(worker, _)| worker).filter(is_outside);
-            let need = Need {
+            let need = CapacityNeed {
                 outside: outside.collect(),
                 count: wanted,
                 pool,
@@ -193,10 +194,10 @@ impl Term {
                 others_looked_at(wanted),
             );
             let has_holders = holders().nth(HOLDERS_LOOKED_AT).is_none();
-            let plan = permits.plan_grow_of_some(table, &need, &some, has_holders, now);
+            let plan = permits.plan_grow_with_subset(table, &need, &some, has_holders, now);
             let plan = plan.unwrap_or_else(|| {
-                let asked = (memory_mib, place);
-                let all = observed.candidates(asked, since, &ejected, holders(), usize::MAX);
+                let request = (memory_mib, place);
+                let all = observed.candidates(request, since, &ejected, holders(), usize::MAX);
                 permits.plan_grow(table, &need, &all, now)
             });
             let is_throttled = plan == GrowPlan::Throttle;
@@ -208,9 +209,9 @@ impl Term {
             // Permits may be idle on workers that no gateway sends to. They move away once they are
             // reported.
             let may_move = unreported.iter().any(|worker| ejected.contains(worker));
-            let may_spare = |share| may_spare(share, (table, &need.pool), permits, observed, now);
+            let may_spare = |share| may_spare(share, table, &need.pool, permits, observed, now);
             let may_return = is_throttled && may_run && table.shares(&need.pool).any(may_spare);
-            Planned::Grow {
+            PlanOutcome::Grow {
                 pool: need.pool.clone(),
                 plan: if may_move || may_return {
                     GrowPlan::Wait
@@ -230,7 +231,8 @@ impl Term {
         unreported: &[NodeId],
         now: MonotonicMs,
     ) {
-        let is_changing = |worker: &NodeId| self.proposals.commits.changes(*worker, &pool);
+        let is_changing =
+            |worker: &NodeId| self.proposals.commits.has_pending_change(*worker, &pool);
         match plan {
             GrowPlan::Commit(changes) => {
                 self.note_given(&changes);
@@ -241,7 +243,7 @@ impl Term {
             GrowPlan::UseIdle(workers) if workers.iter().all(is_changing) => {
                 self.needs.await_change(key, pool, now);
             }
-            GrowPlan::UseIdle(workers) => self.answer_with(key, &pool, &workers),
+            GrowPlan::UseIdle(workers) => self.respond_with_workers(key, &pool, &workers),
             GrowPlan::Move(_) => {
                 self.next_tick.is_move_wanted = true;
                 self.needs.await_change(key, pool, now);
@@ -249,9 +251,9 @@ impl Term {
             GrowPlan::Wait => self.needs.await_change(key, pool, now),
             GrowPlan::NoRoom => self
                 .needs
-                .answer(key, |_| needs::without(Outcome::NoWorker)),
+                .respond(key, |_| needs::without_workers(Outcome::NoWorker)),
             // Shares that were granted a moment ago look used up until the worker's next report.
-            GrowPlan::Throttle => self.answer_with(key, &pool, unreported),
+            GrowPlan::Throttle => self.respond_with_workers(key, &pool, unreported),
         }
     }
 
@@ -268,15 +270,15 @@ impl Term {
                 .consensus
                 .read(|m| m.state().grants.table().granted(*worker, pool));
             let more = n.saturating_sub(has.map_or(0, |granted| granted.n));
-            self.observed.on_given(*worker, more);
+            self.observed.on_granted(*worker, more);
         }
     }
 
     /// Returns the workers to each gateway that they have not rejected. The other gateways are told
     /// that the limit is reached, since a rejection is newer than a report.
-    fn answer_with(&mut self, key: &NeedKey, pool: &PoolKey, workers: &[NodeId]) {
+    fn respond_with_workers(&mut self, key: &NeedKey, pool: &PoolKey, workers: &[NodeId]) {
         let throttled = &self.deps.metrics.throttled;
-        self.needs.answer(key, |waiter| {
+        self.needs.respond(key, |waiter| {
             let left: BTreeSet<NodeId> = workers
                 .iter()
                 .filter(|w| !waiter.refused_by.contains(w))
@@ -298,7 +300,7 @@ impl Term {
         if !self.proposals.commits.is_behind() {
             self.plan_reclaims_and_repairs();
         }
-        self.even_out();
+        self.rebalance();
         self.plan_shrinks();
     }
 
@@ -339,17 +341,17 @@ impl Term {
     }
 
     pub(super) fn push_commits(&mut self, changes: impl IntoIterator<Item = GrantChange>) {
-        self.push_by(Commits::push, changes);
+        self.push_by(GrantCommitQueue::push, changes);
     }
 
     /// Adds new permits, which take priority over repairs.
     pub(crate) fn push_urgent(&mut self, changes: Vec<GrantChange>) {
-        self.push_by(Commits::push_urgent, changes);
+        self.push_by(GrantCommitQueue::push_urgent, changes);
     }
 
     fn push_by(
         &mut self,
-        push: fn(&mut Commits, GrantChange) -> bool,
+        push: fn(&mut GrantCommitQueue, GrantChange) -> bool,
         changes: impl IntoIterator<Item = GrantChange>,
     ) {
         for change in changes {
@@ -368,7 +370,10 @@ impl Term {
                 term: self.elected.term,
                 changes: changes.clone(),
             };
-            self.propose(&command, move |result| Done::Granted { changes, result });
+            self.propose(&command, move |result| TaskResult::Granted {
+                changes,
+                result,
+            });
         }
     }
 
@@ -402,8 +407,8 @@ impl Term {
                     self.needs.on_committed(&outcome.pool);
                     outcomes.push(outcome);
                 }
-                refused => {
-                    if let Some(Err(error)) = refused {
+                rejected => {
+                    if let Some(Err(error)) = rejected {
                         tracing::debug!(?change, %error, "the change of a grant was refused");
                     }
                     self.permits.on_commit_failed(change.key().1);
@@ -453,7 +458,7 @@ mod tests {
     use hearth_core::permits::{PermitTiming, PoolReport, Renewal};
 
     use super::*;
-    use crate::reconcile::observed::Worker;
+    use crate::reconcile::observed::ObservedWorker;
 
     /// The pool has two permits, both with one worker.
     #[test]
@@ -486,7 +491,7 @@ mod tests {
                 pools: vec![(pool.clone(), report)],
             };
             permits.on_renewal(&table, renewal, now);
-            let worker = Worker {
+            let worker = ObservedWorker {
                 incarnation,
                 memory_mib: 1_000,
                 free_memory_mib: 500,
@@ -499,14 +504,14 @@ mod tests {
                 in_flight,
                 kept: BTreeMap::new(),
             };
-            let mut observed = Observed::default();
+            let mut observed = ObservedWorkers::default();
             observed.insert(id, worker);
-            let granted = Granted {
+            let granted = CommittedShare {
                 n: 2,
                 sequence: GrantSequence(2),
                 incarnation,
             };
-            let may_spare = may_spare((id, granted), (&table, &pool), &permits, &observed, now);
+            let may_spare = may_spare((id, granted), &table, &pool, &permits, &observed, now);
             assert_eq!(may_spare, expected, "{draining} {ceiling} {in_flight}");
         }
     }

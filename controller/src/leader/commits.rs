@@ -18,7 +18,7 @@ const LOOKED_AT_MAX: usize = 8 * BATCH_MAX;
 
 /// The queue of changes for the log.
 #[derive(Debug, Default)]
-pub(crate) struct Commits {
+pub(crate) struct GrantCommitQueue {
     /// Changes that gateways wait for. They go first, as thousands of shares may be repaired after
     /// an outage.
     urgent: VecDeque<GrantChange>,
@@ -27,7 +27,7 @@ pub(crate) struct Commits {
     in_flight: Option<BTreeSet<(NodeId, PoolKey)>>,
 }
 
-impl Commits {
+impl GrantCommitQueue {
     /// Adds a change. Returns `false` when the queue is full.
     pub(crate) fn push(&mut self, change: GrantChange) -> bool {
         push(&mut self.queue, change)
@@ -47,7 +47,7 @@ impl Commits {
     }
 
     /// Whether a change of the share is in the in-flight entry, or waits for one of the next few.
-    pub(crate) fn changes(&self, worker: NodeId, pool: &PoolKey) -> bool {
+    pub(crate) fn has_pending_change(&self, worker: NodeId, pool: &PoolKey) -> bool {
         let mut next = self.queue.iter().take(LOOKED_AT_MAX);
         let share = (worker, pool.clone());
         self.in_flight.iter().any(|shares| shares.contains(&share))
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn a_share_occurs_once_in_a_batch_and_order_is_kept() {
-        let mut commits = Commits::default();
+        let mut commits = GrantCommitQueue::default();
         for change in [shrink(1, 5), shrink(2, 5), shrink(1, 4)] {
             assert!(commits.push(change));
         }
@@ -130,9 +130,11 @@ mod tests {
 
     #[test]
     fn a_share_changes_until_its_entry_is_committed() {
-        let (mut commits, change) = (Commits::default(), shrink(1, 0));
+        let (mut commits, change) = (GrantCommitQueue::default(), shrink(1, 0));
         let pool = change.key().1.clone();
-        let changing = |commits: &Commits| [1, 2].map(|id| commits.changes(NodeId(id), &pool));
+        let changing = |commits: &GrantCommitQueue| {
+            [1, 2].map(|id| commits.has_pending_change(NodeId(id), &pool))
+        };
         commits.push(change);
         assert_eq!(changing(&commits), [true, false]);
         commits.next_batch();
@@ -145,7 +147,7 @@ mod tests {
     /// that time.
     #[test]
     fn urgent_changes_do_not_wait_for_repairs() {
-        let mut commits = Commits::default();
+        let mut commits = GrantCommitQueue::default();
         for worker in 0..=QUEUE_MAX as u64 {
             assert_eq!(commits.push(shrink(worker, 1)), worker < QUEUE_MAX as u64);
             assert_eq!(commits.is_behind(), worker >= BATCH_MAX as u64, "{worker}");
@@ -163,7 +165,7 @@ mod tests {
 
     #[test]
     fn a_batch_fits_an_entry() {
-        let mut commits = Commits::default();
+        let mut commits = GrantCommitQueue::default();
         let pool = PoolKey {
             account: "123456789012".parse().unwrap(),
             function: Some("f".repeat(64).parse().unwrap()),

@@ -1,10 +1,10 @@
 //! The level of commands in the log. It rises once every member has reported that it can read more.
 //! From then on the level holds even while members are offline.
 
-use super::term::{Done, Term};
+use super::term::{LeaderTerm, TaskResult};
 use crate::state::command::Command;
 
-impl Term {
+impl LeaderTerm {
     /// Proposes a higher level. The tick repeats this until the state has it.
     pub(super) fn raise_level(&mut self) {
         let level = self.deps.consensus.level();
@@ -12,7 +12,7 @@ impl Term {
         let command = Command::RaiseLevel { level };
         if level > recorded && level >= command.since_level() {
             tracing::info!(level, "every controller can read commands of this level");
-            self.propose(&command, |result| Done::Proposed {
+            self.propose(&command, |result| TaskResult::Proposed {
                 what: "level",
                 result,
             });

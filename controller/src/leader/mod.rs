@@ -30,7 +30,7 @@ use hearth_proto::internal::v1 as pb;
 use tokio::sync::{mpsc, oneshot};
 
 pub(crate) use needs::NEED_DEADLINE_MS;
-pub(crate) use term::{Done, Term};
+pub(crate) use term::{LeaderTerm, TaskResult};
 pub(crate) use terms::{Deps, LeaderWatch, run};
 
 /// Maximum queued events for the leader's task; further senders have to wait. The task needs a few
@@ -50,7 +50,7 @@ pub(crate) struct LeaderOptions {
 
 /// An event for the leader's task.
 #[derive(Debug)]
-pub(crate) enum Event {
+pub(crate) enum LeaderEvent {
     /// A worker opened a session.
     Open {
         /// The number of the session, unique on this controller.
@@ -101,12 +101,12 @@ pub(crate) struct WorkerStatus {
 /// The handle through which services reach the leader's task.
 #[derive(Clone, Debug)]
 pub(crate) struct LeaderHandle {
-    events: mpsc::Sender<Event>,
+    events: mpsc::Sender<LeaderEvent>,
 }
 
 impl LeaderHandle {
     /// Sends an event. Returns `false` when this node no longer leads.
-    pub(crate) async fn send(&self, event: Event) -> bool {
+    pub(crate) async fn send(&self, event: LeaderEvent) -> bool {
         self.events.send(event).await.is_ok()
     }
 }

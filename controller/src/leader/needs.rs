@@ -42,7 +42,7 @@ pub(crate) struct Waiter {
 
 /// The event that a group waits for before it is planned again.
 #[derive(Debug)]
-struct Awaited {
+struct AwaitedChange {
     pool: PoolKey,
     since: MonotonicMs,
     /// Whether a grant of the pool was committed or is about to be. Otherwise no permit could be
@@ -50,7 +50,7 @@ struct Awaited {
     is_grant: bool,
 }
 
-impl Awaited {
+impl AwaitedChange {
     fn is_late(&self, now: MonotonicMs) -> bool {
         let timeout_ms = if self.is_grant {
             TAKEN_WITHIN_MS
@@ -62,30 +62,30 @@ impl Awaited {
 }
 
 #[derive(Debug, Default)]
-struct Group {
+struct WaiterGroup {
     waiters: Vec<Waiter>,
-    awaiting: Option<Awaited>,
+    awaiting: Option<AwaitedChange>,
 }
 
-impl Group {
+impl WaiterGroup {
     fn is_free(&self, now: MonotonicMs) -> bool {
         self.awaiting.as_ref().is_none_or(|a| a.is_late(now))
     }
 
     /// Returns the requests that are still pending. A gateway with a response from another
     /// controller has cancelled its request here.
-    fn open(&self) -> impl Iterator<Item = &Waiter> {
+    fn pending(&self) -> impl Iterator<Item = &Waiter> {
         self.waiters.iter().filter(|w| !w.reply.is_closed())
     }
 
     fn wanted(&self) -> u32 {
-        let wanted = self.open().map(|w| w.wanted.max(1));
+        let wanted = self.pending().map(|w| w.wanted.max(1));
         wanted.fold(0, u32::saturating_add)
     }
 
     /// Ends the wait of a group that could get no permit. Returns whether the group still waits for
     /// a grant.
-    fn look_again(&mut self) -> bool {
+    fn allow_replan(&mut self) -> bool {
         let is_grant = self.awaiting.as_ref().is_some_and(|a| a.is_grant);
         if !is_grant {
             self.awaiting = None;
@@ -96,14 +96,14 @@ impl Group {
 
 /// All pending capacity requests.
 #[derive(Debug, Default)]
-pub(crate) struct Needs {
-    groups: BTreeMap<NeedKey, Group>,
+pub(crate) struct CapacityRequests {
+    groups: BTreeMap<NeedKey, WaiterGroup>,
     /// The groups that wait for a change of each pool. This map is derived from `groups`.
     awaiting: BTreeMap<PoolKey, BTreeSet<NeedKey>>,
     waiting: usize,
 }
 
-impl Needs {
+impl CapacityRequests {
     /// Adds a request. When there are too many, the request is dropped, and the gateway notices
     /// that.
     pub(crate) fn push(&mut self, key: NeedKey, waiter: Waiter) {
@@ -119,7 +119,7 @@ impl Needs {
     }
 
     /// Returns the number of missing permits for a function, if a plan can be made now.
-    pub(crate) fn wanted(&self, key: &NeedKey, now: MonotonicMs) -> Option<u32> {
+    pub(crate) fn missing_permits(&self, key: &NeedKey, now: MonotonicMs) -> Option<u32> {
         let group = self.groups.get(key)?;
         group.is_free(now).then(|| group.wanted())
     }
@@ -148,13 +148,17 @@ impl Needs {
 
     /// Returns the largest sandbox that a gateway asks for, MB.
     pub(crate) fn memory_mib(&self, key: &NeedKey) -> Option<u32> {
-        let largest = self.groups.get(key)?.open().map(|w| w.memory_mib).max();
+        let largest = self.groups.get(key)?.pending().map(|w| w.memory_mib).max();
         largest.filter(|mib| *mib > 0)
     }
 
     /// Returns the workers that none of the waiting gateways would send to.
     pub(crate) fn ejected(&self, key: &NeedKey) -> BTreeSet<NodeId> {
-        let mut waiters = self.groups.get(key).into_iter().flat_map(Group::open);
+        let mut waiters = self
+            .groups
+            .get(key)
+            .into_iter()
+            .flat_map(WaiterGroup::pending);
         let mut ejected = waiters.next().map(|w| w.ejected.clone());
         for waiter in waiters {
             if let Some(ejected) = &mut ejected {
@@ -166,7 +170,7 @@ impl Needs {
 
     /// Records that grants of the pool are in flight for this function.
     pub(crate) fn await_grant(&mut self, key: &NeedKey, pool: PoolKey, now: MonotonicMs) {
-        let awaited = Awaited {
+        let awaited = AwaitedChange {
             pool,
             since: now,
             is_grant: true,
@@ -177,7 +181,7 @@ impl Needs {
     /// Records that this function could get no permit of the pool yet. A share has to shrink first,
     /// or a report has to arrive.
     pub(crate) fn await_change(&mut self, key: &NeedKey, pool: PoolKey, now: MonotonicMs) {
-        let awaited = Awaited {
+        let awaited = AwaitedChange {
             pool,
             since: now,
             is_grant: false,
@@ -185,7 +189,7 @@ impl Needs {
         self.wait(key, awaited);
     }
 
-    fn wait(&mut self, key: &NeedKey, awaited: Awaited) {
+    fn wait(&mut self, key: &NeedKey, awaited: AwaitedChange) {
         if let Some(group) = self.groups.get_mut(key) {
             forget(&mut self.awaiting, key, group.awaiting.as_ref());
             let keys = self.awaiting.entry(awaited.pool.clone()).or_default();
@@ -199,7 +203,7 @@ impl Needs {
     pub(crate) fn on_committed(&mut self, pool: &PoolKey) {
         if let Some(keys) = self.awaiting.get_mut(pool) {
             let groups = &mut self.groups;
-            keys.retain(|key| groups.get_mut(key).is_some_and(Group::look_again));
+            keys.retain(|key| groups.get_mut(key).is_some_and(WaiterGroup::allow_replan));
             if keys.is_empty() {
                 self.awaiting.remove(pool);
             }
@@ -220,14 +224,14 @@ impl Needs {
     pub(crate) fn on_taken(&mut self, worker: NodeId, pool: &PoolKey) {
         for key in self.awaiting.remove(pool).unwrap_or_default() {
             let group = self.groups.get_mut(&key);
-            if group.is_some_and(Group::look_again) {
-                self.answer(&key, |_| granted([worker]));
+            if group.is_some_and(WaiterGroup::allow_replan) {
+                self.respond(&key, |_| granted([worker]));
             }
         }
     }
 
     /// Responds to all gateways that wait for the function.
-    pub(crate) fn answer(
+    pub(crate) fn respond(
         &mut self,
         key: &NeedKey,
         reply: impl Fn(&Waiter) -> pb::NeedCapacityReply,
@@ -253,9 +257,9 @@ impl Needs {
 fn forget(
     awaiting: &mut BTreeMap<PoolKey, BTreeSet<NeedKey>>,
     key: &NeedKey,
-    awaited: Option<&Awaited>,
+    awaited: Option<&AwaitedChange>,
 ) {
-    let Some(Awaited { pool, .. }) = awaited else {
+    let Some(AwaitedChange { pool, .. }) = awaited else {
         return;
     };
     if let Some(keys) = awaiting.get_mut(pool) {
@@ -290,7 +294,7 @@ pub(crate) fn at_limit(pool: &PoolKey) -> pb::NeedCapacityReply {
 }
 
 /// Returns a response without workers.
-pub(crate) fn without(outcome: Outcome) -> pb::NeedCapacityReply {
+pub(crate) fn without_workers(outcome: Outcome) -> pb::NeedCapacityReply {
     pb::NeedCapacityReply {
         outcome: outcome.into(),
         workers: Vec::new(),
@@ -315,16 +319,16 @@ mod tests {
         }
     }
 
-    fn ask(needs: &mut Needs, wanted: u32) -> oneshot::Receiver<pb::NeedCapacityReply> {
+    fn ask(needs: &mut CapacityRequests, wanted: u32) -> oneshot::Receiver<pb::NeedCapacityReply> {
         ask_without(needs, wanted, &[])
     }
 
     fn ask_without(
-        needs: &mut Needs,
+        needs: &mut CapacityRequests,
         wanted: u32,
         ejected: &[u64],
     ) -> oneshot::Receiver<pb::NeedCapacityReply> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let waiter = Waiter {
             wanted,
             memory_mib: 0,
@@ -334,27 +338,27 @@ mod tests {
             until: MonotonicMs(NEED_DEADLINE_MS),
         };
         needs.push(key(), waiter);
-        answer
+        response
     }
 
     #[test]
     fn questions_about_one_function_are_one_need() {
-        let mut needs = Needs::default();
-        let mut answers = [ask(&mut needs, 2), ask(&mut needs, 0), ask(&mut needs, 3)];
+        let mut needs = CapacityRequests::default();
+        let mut responses = [ask(&mut needs, 2), ask(&mut needs, 0), ask(&mut needs, 3)];
         assert_eq!(needs.plannable(MonotonicMs(0)), [(key(), 6)]);
         needs.await_grant(&key(), pool(), MonotonicMs(0));
         assert_eq!(needs.plannable(MonotonicMs(TAKEN_WITHIN_MS - 1)), []);
         needs.on_taken(NodeId(7), &pool());
-        for answer in &mut answers {
-            assert_eq!(answer.try_recv().unwrap(), granted([NodeId(7)]));
+        for response in &mut responses {
+            assert_eq!(response.try_recv().unwrap(), granted([NodeId(7)]));
         }
         assert!(needs.is_empty());
     }
 
     #[test]
     fn a_grant_that_was_lost_is_planned_again() {
-        let mut needs = Needs::default();
-        let _answer = ask(&mut needs, 1);
+        let mut needs = CapacityRequests::default();
+        let _response = ask(&mut needs, 1);
         needs.await_grant(&key(), pool(), MonotonicMs(0));
         assert_eq!(needs.plannable(MonotonicMs(TAKEN_WITHIN_MS)).len(), 1);
         needs.await_grant(&key(), pool(), MonotonicMs(TAKEN_WITHIN_MS));
@@ -364,19 +368,23 @@ mod tests {
 
     #[test]
     fn unmet_requests_are_retried_after_a_commit_or_a_pause() {
-        let mut needs = Needs::default();
+        let mut needs = CapacityRequests::default();
         let mut first = ask(&mut needs, 1);
         let at = MonotonicMs;
         needs.await_change(&key(), pool(), at(0));
-        assert_eq!(needs.wanted(&key(), at(LOOK_AGAIN_MS - 1)), None);
-        assert_eq!(needs.wanted(&key(), at(LOOK_AGAIN_MS)), Some(1));
+        assert_eq!(needs.missing_permits(&key(), at(LOOK_AGAIN_MS - 1)), None);
+        assert_eq!(needs.missing_permits(&key(), at(LOOK_AGAIN_MS)), Some(1));
         needs.on_committed(&pool());
-        assert_eq!(needs.wanted(&key(), at(0)), Some(1));
+        assert_eq!(needs.missing_permits(&key(), at(0)), Some(1));
         assert!(needs.awaiting.is_empty());
 
         needs.await_change(&key(), pool(), at(0));
         let _second = ask(&mut needs, 1);
-        assert_eq!(needs.wanted(&key(), at(0)), Some(2), "who asks is heard");
+        assert_eq!(
+            needs.missing_permits(&key(), at(0)),
+            Some(2),
+            "who asks is heard"
+        );
         assert!(needs.awaiting.is_empty());
 
         needs.await_change(&key(), pool(), at(0));
@@ -384,23 +392,27 @@ mod tests {
         assert!(first.try_recv().is_err(), "the grant was for another");
         needs.await_grant(&key(), pool(), at(0));
         needs.on_committed(&pool());
-        assert_eq!(needs.wanted(&key(), at(0)), None, "it is to be taken yet");
+        assert_eq!(
+            needs.missing_permits(&key(), at(0)),
+            None,
+            "it is to be taken yet"
+        );
         needs.on_taken(NodeId(7), &pool());
         assert_eq!(first.try_recv().unwrap(), granted([NodeId(7)]));
     }
 
     #[test]
     fn requests_of_disconnected_gateways_do_not_count() {
-        let mut needs = Needs::default();
+        let mut needs = CapacityRequests::default();
         drop(ask(&mut needs, 5));
         let _open = ask_without(&mut needs, 1, &[7]);
         assert_eq!(needs.ejected(&key()), BTreeSet::from([NodeId(7)]));
-        assert_eq!(needs.wanted(&key(), MonotonicMs(0)), Some(1));
+        assert_eq!(needs.missing_permits(&key(), MonotonicMs(0)), Some(1));
     }
 
     #[test]
     fn late_and_disconnected_requests_are_dropped() {
-        let mut needs = Needs::default();
+        let mut needs = CapacityRequests::default();
         let mut late = ask(&mut needs, 1);
         drop(ask(&mut needs, 1));
         assert_eq!(needs.plannable(MonotonicMs(0)), [(key(), 1)]);
@@ -411,11 +423,11 @@ mod tests {
 
     #[test]
     fn the_pools_that_a_function_awaits_are_dropped_with_it() {
-        let mut needs = Needs::default();
-        let _answer = ask(&mut needs, 1);
-        assert_eq!(needs.wanted(&key(), MonotonicMs(0)), Some(1));
+        let mut needs = CapacityRequests::default();
+        let _response = ask(&mut needs, 1);
+        assert_eq!(needs.missing_permits(&key(), MonotonicMs(0)), Some(1));
         needs.await_grant(&key(), pool(), MonotonicMs(0));
-        assert_eq!(needs.wanted(&key(), MonotonicMs(0)), None);
+        assert_eq!(needs.missing_permits(&key(), MonotonicMs(0)), None);
         needs.await_grant(
             &key(),
             PoolKey::reserved(&key().0, &key().1),

@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 
 use hearth_core::function::StateReason;
 use hearth_core::ids::{GrantSequence, Incarnation, MonotonicMs, NodeId, PoolKey};
-use hearth_core::permits::{GrantTable, PoolReport, Renewal, RenewalReply, ShrinkAnswer};
-use hearth_core::planted::{self, Bug};
+use hearth_core::permits::{GrantTable, PoolReport, Renewal, RenewalReply, ShrinkResponse};
+use hearth_core::planted::{self, PlantedBug};
 use hearth_proto::convert;
 use hearth_proto::internal::v1 as pb;
 use pb::worker_order::Order;
 use pb::worker_report::Report;
 use tokio::sync::mpsc;
 
-use super::term::{Done, Term};
+use super::term::{LeaderTerm, TaskResult};
 use crate::raft::ProposeError;
-use crate::reconcile::observed::{Kept, Worker};
-use crate::state::command::{Command, Registration, Role};
+use crate::reconcile::observed::{ObservedWorker, ProvisionedSandboxes};
+use crate::state::command::{ClusterRole, Command, Registration};
 use crate::state::reply::Reply;
 
 /// The time after which a missing change of health is proposed again, milliseconds.
@@ -34,7 +34,7 @@ struct Session {
 
 /// A session whose worker incarnation is still being committed.
 #[derive(Debug)]
-struct Opening {
+struct PendingSession {
     worker: NodeId,
     registration: Registration,
     release: String,
@@ -47,7 +47,7 @@ struct Opening {
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
     open: BTreeMap<NodeId, Session>,
-    opening: BTreeMap<u64, Opening>,
+    opening: BTreeMap<u64, PendingSession>,
     /// The time when each worker was last heard from in this term, closed sessions included.
     last_heard: BTreeMap<NodeId, MonotonicMs>,
 }
@@ -62,7 +62,7 @@ impl Sessions {
     }
 
     /// Whether a new incarnation of a worker is in the log, and its session is about to start.
-    fn is_life_beginning(&self, table: &GrantTable) -> bool {
+    fn is_incarnation_starting(&self, table: &GrantTable) -> bool {
         self.opening.values().any(|opening| {
             let life = Some(opening.registration.incarnation);
             !opening.is_known && table.incarnation(opening.worker) == life
@@ -75,10 +75,13 @@ impl Sessions {
     }
 }
 
-impl Term {
+impl LeaderTerm {
     pub(crate) fn is_life_beginning(&self) -> bool {
         let consensus = &self.deps.consensus;
-        consensus.read(|m| self.sessions.is_life_beginning(m.state().grants.table()))
+        consensus.read(|m| {
+            self.sessions
+                .is_incarnation_starting(m.state().grants.table())
+        })
     }
 
     pub(super) fn on_open(
@@ -98,7 +101,7 @@ impl Term {
             .deps
             .consensus
             .read(|m| m.state().grants.table().incarnation(worker));
-        let opening = Opening {
+        let opening = PendingSession {
             worker,
             registration: registration.clone(),
             release,
@@ -110,7 +113,10 @@ impl Term {
             worker,
             registration,
         };
-        self.propose(&command, move |result| Done::Registered { session, result });
+        self.propose(&command, move |result| TaskResult::Registered {
+            session,
+            result,
+        });
     }
 
     pub(super) fn on_registered(&mut self, session: u64, result: Result<Reply, ProposeError>) {
@@ -137,7 +143,7 @@ impl Term {
         } else {
             self.permits.on_registered(worker, incarnation, now);
         }
-        let observed = Worker {
+        let observed = ObservedWorker {
             incarnation,
             memory_mib: opening.registration.memory_mib,
             free_memory_mib: opening.registration.memory_mib,
@@ -204,7 +210,7 @@ impl Term {
             Report::Register(_) => {}
             Report::Heartbeat(heartbeat) => self.on_heartbeat(worker, heartbeat),
             Report::GrantTaken(taken) => self.on_grant_taken(worker, &taken),
-            Report::ShrinkAnswer(answer) => self.on_shrink_answer(worker, &answer),
+            Report::ShrinkAnswer(response) => self.on_shrink_response(worker, &response),
             Report::Prepared(prepared) => self.on_prepared(worker, &prepared),
         }
     }
@@ -228,7 +234,10 @@ impl Term {
         let (reply, is_drain_wanted) = self.deps.consensus.read(|m| {
             let state = m.state();
             let reply = permits.on_renewal(state.grants.table(), renewal, now);
-            (reply, state.nodes.is_drain_wanted(Role::Worker, worker))
+            (
+                reply,
+                state.nodes.is_drain_wanted(ClusterRole::Worker, worker),
+            )
         });
         observed.last_heard = now;
         observed.free_memory_mib = heartbeat.free_memory_mib;
@@ -283,9 +292,9 @@ impl Term {
         let consensus = self.deps.consensus.clone();
         let term = self.elected.term;
         self.proposals.tasks.spawn(async move {
-            if planted::is(Bug::RenewalUnconfirmed) {
+            if planted::is_planted(PlantedBug::RenewalUnconfirmed) {
                 let is_leader = true;
-                return Done::Confirmed {
+                return TaskResult::Confirmed {
                     renewals,
                     is_leader,
                 };
@@ -293,7 +302,7 @@ impl Term {
             let read = consensus.read_index().await;
             // Another leader may have confirmed the read. This node then knew of that leader.
             let leadership = consensus.leadership();
-            Done::Confirmed {
+            TaskResult::Confirmed {
                 renewals,
                 is_leader: read.is_ok() && leadership.is_leader && leadership.term == term,
             }
@@ -324,21 +333,21 @@ impl Term {
         }
     }
 
-    fn on_shrink_answer(&mut self, worker: NodeId, answer: &pb::ShrinkAnswer) {
-        let Ok(pool) = convert::required_pool(answer.pool.as_ref()) else {
+    fn on_shrink_response(&mut self, worker: NodeId, response: &pb::ShrinkAnswer) {
+        let Ok(pool) = convert::required_pool(response.pool.as_ref()) else {
             return;
         };
-        let answer = ShrinkAnswer {
+        let response = ShrinkResponse {
             worker,
             pool,
-            n: answer.permits,
-            base: GrantSequence(answer.base_sequence),
+            n: response.permits,
+            base: GrantSequence(response.base_sequence),
         };
         let permits = &self.permits;
         let change = self
             .deps
             .consensus
-            .read(|m| permits.on_shrink_answer(m.state().grants.table(), &answer));
+            .read(|m| permits.on_shrink_response(m.state().grants.table(), &response));
         self.push_commits(change);
     }
 
@@ -352,7 +361,7 @@ impl Term {
         let Ok(key) = key else {
             return;
         };
-        let answer = if prepared.ok {
+        let response = if prepared.ok {
             Ok(())
         } else {
             Err(StateReason {
@@ -360,7 +369,7 @@ impl Term {
                 message: prepared.reason.chars().take(4 * TEXT_MAX).collect(),
             })
         };
-        self.preparations.on_prepared(worker, &key, answer);
+        self.preparations.on_prepared(worker, &key, response);
     }
 
     /// Records workers that are silent, so that gateways learn of them.
@@ -413,7 +422,7 @@ impl Term {
             draining,
         };
         tracing::info!(%worker, reachable, draining, "the health of a worker changed");
-        self.propose(&command, |result| Done::Proposed {
+        self.propose(&command, |result| TaskResult::Proposed {
             what: "worker health",
             result,
         });
@@ -460,12 +469,12 @@ fn registration(register: pb::RegisterWorker) -> Option<Registration> {
 }
 
 /// Returns the retained sandboxes in a report.
-fn kept(kept: &[pb::Kept]) -> BTreeMap<PoolKey, Kept> {
+fn kept(kept: &[pb::Kept]) -> BTreeMap<PoolKey, ProvisionedSandboxes> {
     kept.iter()
         .filter_map(|kept| {
             let pool = convert::required_pool(kept.pool.as_ref()).ok()?;
             let failure = kept.failure.chars().take(TEXT_MAX).collect::<String>();
-            let kept = Kept {
+            let kept = ProvisionedSandboxes {
                 ready: kept.ready,
                 starting: kept.starting,
                 failure: Some(failure).filter(|text| !text.is_empty()),
@@ -505,7 +514,7 @@ mod tests {
             runtimes: Vec::new(),
             labels: BTreeMap::new(),
         };
-        let opening = Opening {
+        let opening = PendingSession {
             worker,
             registration,
             release: String::new(),
@@ -515,10 +524,13 @@ mod tests {
         let mut sessions = Sessions::default();
         sessions.opening.insert(1, opening);
         let mut table = GrantTable::default();
-        assert!(!sessions.is_life_beginning(&table), "not in the log yet");
+        assert!(
+            !sessions.is_incarnation_starting(&table),
+            "not in the log yet"
+        );
         let _ = table.register_worker(worker, life, GrantSequence(1));
-        assert!(sessions.is_life_beginning(&table));
+        assert!(sessions.is_incarnation_starting(&table));
         sessions.opening.clear();
-        assert!(!sessions.is_life_beginning(&table), "in session");
+        assert!(!sessions.is_incarnation_starting(&table), "in session");
     }
 }

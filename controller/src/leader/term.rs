@@ -14,15 +14,15 @@ use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-use super::commits::Commits;
-use super::needs::Needs;
+use super::commits::GrantCommitQueue;
+use super::needs::CapacityRequests;
 use super::sessions::Sessions;
 use super::terms::Deps;
-use super::{Event, WorkerStatus};
-use crate::machine::Change;
+use super::{LeaderEvent, WorkerStatus};
+use crate::machine::CatalogChange;
 use crate::proposals;
 use crate::raft::ProposeError;
-use crate::reconcile::observed::Observed;
+use crate::reconcile::observed::ObservedWorkers;
 use crate::reconcile::plan::Preparations;
 use crate::state::command::Command;
 use crate::state::reply::Reply;
@@ -44,7 +44,7 @@ const TOGETHER_MAX: usize = 32;
 
 /// The result of a background task of the leader.
 #[derive(Debug)]
-pub(crate) enum Done {
+pub(crate) enum TaskResult {
     /// Grants were committed, or the commit failed.
     Granted {
         changes: Vec<GrantChange>,
@@ -69,30 +69,30 @@ pub(crate) enum Done {
 
 /// All in-memory state of the leader for one term.
 #[derive(Debug)]
-pub(crate) struct Term {
+pub(crate) struct LeaderTerm {
     pub(crate) deps: Deps,
-    pub(super) elected: Elected,
+    pub(super) elected: Election,
     pub(crate) permits: LeaderPermits,
-    pub(crate) observed: Observed,
+    pub(crate) observed: ObservedWorkers,
     pub(super) sessions: Sessions,
-    pub(super) needs: Needs,
+    pub(super) needs: CapacityRequests,
     pub(crate) preparations: Preparations,
-    pub(crate) without_worker: WithoutWorker,
-    pub(super) confirmation: Confirmation,
+    pub(crate) without_worker: UnplacedPools,
+    pub(super) confirmation: LeadershipConfirmation,
     pub(super) next_tick: NextTick,
     pub(super) proposals: Proposals,
 }
 
 /// The election that started the term.
 #[derive(Debug)]
-pub(super) struct Elected {
+pub(super) struct Election {
     pub(super) term: u64,
     pub(super) at: MonotonicMs,
 }
 
 /// The provisioned pools with permits that cannot be placed on any worker.
 #[derive(Debug)]
-pub(crate) struct WithoutWorker {
+pub(crate) struct UnplacedPools {
     /// The pools, each with the reason.
     pub(crate) pools: BTreeMap<PoolKey, String>,
     /// The time of the last search for workers for these pools.
@@ -101,7 +101,7 @@ pub(crate) struct WithoutWorker {
 
 /// The confirmation that this controller still leads. Renewals of leases wait for it.
 #[derive(Debug, Default)]
-pub(super) struct Confirmation {
+pub(super) struct LeadershipConfirmation {
     /// Renewals that arrived since the last confirmation started.
     pub(super) renewals: Vec<(NodeId, pb::Renewal)>,
     pub(super) is_running: bool,
@@ -119,13 +119,13 @@ pub(super) struct NextTick {
 /// The proposals of the leader.
 #[derive(Debug, Default)]
 pub(super) struct Proposals {
-    pub(super) commits: Commits,
+    pub(super) commits: GrantCommitQueue,
     /// The time when a change of each worker's health was last proposed. It limits repetition.
     pub(super) health_at: BTreeMap<NodeId, MonotonicMs>,
-    pub(super) tasks: JoinSet<Done>,
+    pub(super) tasks: JoinSet<TaskResult>,
 }
 
-impl Term {
+impl LeaderTerm {
     /// Starts a term. The state must have everything that was committed before the term.
     pub(crate) fn begin(deps: Deps, term: u64) -> Self {
         let now = MonotonicMs(deps.clock.monotonic_ms());
@@ -135,17 +135,17 @@ impl Term {
             .read(|m| LeaderPermits::elected(timing, m.state().grants.table(), now));
         Self {
             deps,
-            elected: Elected { term, at: now },
+            elected: Election { term, at: now },
             permits,
-            observed: Observed::default(),
+            observed: ObservedWorkers::default(),
             sessions: Sessions::default(),
-            needs: Needs::default(),
+            needs: CapacityRequests::default(),
             preparations: Preparations::default(),
-            without_worker: WithoutWorker {
+            without_worker: UnplacedPools {
                 pools: BTreeMap::new(),
                 searched_at: now,
             },
-            confirmation: Confirmation::default(),
+            confirmation: LeadershipConfirmation::default(),
             next_tick: NextTick::default(),
             proposals: Proposals::default(),
         }
@@ -153,7 +153,11 @@ impl Term {
 
     /// Runs until `stop`. Dropping the future ends the term too: sessions and pending requests
     /// close.
-    pub(super) async fn run(mut self, mut events: mpsc::Receiver<Event>, stop: CancellationToken) {
+    pub(super) async fn run(
+        mut self,
+        mut events: mpsc::Receiver<LeaderEvent>,
+        stop: CancellationToken,
+    ) {
         let mut fast = tokio::time::interval(FAST_TICK);
         let mut permit = tokio::time::interval(PERMIT_TICK);
         let mut silence = tokio::time::interval(SILENCE_TICK);
@@ -185,7 +189,7 @@ impl Term {
                 _ = silence.tick() => self.on_silence_tick(),
             }
             if self.proposals.tasks.len() < TASKS_MAX {
-                waiting(&mut events).for_each(|event| self.on_event(event));
+                drain_ready(&mut events).for_each(|event| self.on_event(event));
             }
             self.flush_commits();
         }
@@ -200,20 +204,20 @@ impl Term {
         MonotonicMs(now.0.saturating_sub(self.deps.options.silent_after_ms))
     }
 
-    fn on_event(&mut self, event: Event) {
+    fn on_event(&mut self, event: LeaderEvent) {
         match event {
-            Event::Open {
+            LeaderEvent::Open {
                 session,
                 register,
                 orders,
             } => self.on_open(session, register, orders),
-            Event::Report {
+            LeaderEvent::Report {
                 session,
                 worker,
                 report,
             } => self.on_report(session, NodeId(worker), report),
-            Event::Closed { session, worker } => self.on_closed(session, NodeId(worker)),
-            Event::Status { reply } => {
+            LeaderEvent::Closed { session, worker } => self.on_closed(session, NodeId(worker)),
+            LeaderEvent::Status { reply } => {
                 let now = self.now();
                 let heard = self.observed.iter().filter(|(_, w)| w.has_reported());
                 let status = heard.map(|(id, w)| WorkerStatus {
@@ -228,7 +232,7 @@ impl Term {
                 // The caller may have disconnected.
                 let _ = reply.send(status.collect());
             }
-            Event::Provisioned {
+            LeaderEvent::Provisioned {
                 account,
                 name,
                 reply,
@@ -236,15 +240,15 @@ impl Term {
                 // The caller may have disconnected.
                 let _ = reply.send(self.provisioned_status(&account, &name));
             }
-            Event::Need { request, reply } => self.on_need(request, reply),
+            LeaderEvent::Need { request, reply } => self.on_need(request, reply),
         }
     }
 
     /// Handles a change of the state. A lowered limit takes effect at the next fast tick, and not
     /// only at the slow one.
-    fn on_change(&mut self, change: Result<Change, RecvError>) {
+    fn on_change(&mut self, change: Result<CatalogChange, RecvError>) {
         match change {
-            Ok(Change::Function { account, name, .. }) => {
+            Ok(CatalogChange::Function { account, name, .. }) => {
                 let permits = &mut self.permits;
                 let is_lower = self.deps.consensus.read(|m| {
                     let table = m.state().grants.table();
@@ -253,23 +257,27 @@ impl Term {
                 self.next_tick.is_move_wanted |= is_lower;
             }
             // These changes concern no limit.
-            Ok(Change::Document { .. } | Change::Worker { .. } | Change::Drain { .. }) => {}
+            Ok(
+                CatalogChange::Document { .. }
+                | CatalogChange::Worker { .. }
+                | CatalogChange::Drain { .. },
+            ) => {}
             // The state's end of the feed lives as long as this node's consensus.
-            Ok(Change::Restored) | Err(RecvError::Lagged(_) | RecvError::Closed) => {
+            Ok(CatalogChange::Restored) | Err(RecvError::Lagged(_) | RecvError::Closed) => {
                 self.next_tick.are_limits_unsure = true;
             }
         }
     }
 
-    fn on_done(&mut self, done: Done) {
+    fn on_done(&mut self, done: TaskResult) {
         match done {
-            Done::Granted { changes, result } => self.on_granted(&changes, result),
-            Done::Registered { session, result } => self.on_registered(session, result),
-            Done::Confirmed {
+            TaskResult::Granted { changes, result } => self.on_granted(&changes, result),
+            TaskResult::Registered { session, result } => self.on_registered(session, result),
+            TaskResult::Confirmed {
                 renewals,
                 is_leader,
             } => self.on_confirmed(renewals, is_leader),
-            Done::Proposed { what, result } => match result {
+            TaskResult::Proposed { what, result } => match result {
                 Ok(_) => {}
                 // The missing effect shows in the state, and a tick proposes the change again.
                 Err(error) => tracing::warn!(what, %error, "the leader's proposal failed"),
@@ -303,7 +311,7 @@ impl Term {
     pub(crate) fn propose(
         &mut self,
         command: &Command,
-        make: impl FnOnce(Result<Reply, ProposeError>) -> Done + Send + 'static,
+        make: impl FnOnce(Result<Reply, ProposeError>) -> TaskResult + Send + 'static,
     ) {
         let consensus = self.deps.consensus.clone();
         let admitted = consensus.admit(command);
@@ -313,14 +321,14 @@ impl Term {
                 Ok(bytes) => consensus.propose(bytes).await,
                 Err(error) => Err(error),
             };
-            make(proposed.and_then(|proposed| proposals::answer(&proposed.reply)))
+            make(proposed.and_then(|proposed| proposals::decode_reply(&proposed.reply)))
         });
     }
 }
 
 /// Returns the messages that have arrived by now. They are handled before the next log entry is
 /// built. So grants that were requested together share one entry, and no caller waits for that.
-fn waiting<T>(inbox: &mut mpsc::Receiver<T>) -> impl Iterator<Item = T> {
+fn drain_ready<T>(inbox: &mut mpsc::Receiver<T>) -> impl Iterator<Item = T> {
     std::iter::from_fn(|| inbox.try_recv().ok()).take(TOGETHER_MAX)
 }
 
@@ -355,9 +363,9 @@ mod tests {
         for event in 0..=TOGETHER_MAX {
             outbox.try_send(event).unwrap();
         }
-        assert!(waiting(&mut inbox).eq(0..TOGETHER_MAX));
-        assert!(waiting(&mut inbox).eq([TOGETHER_MAX]));
-        assert_eq!(waiting(&mut inbox).next(), None);
+        assert!(drain_ready(&mut inbox).eq(0..TOGETHER_MAX));
+        assert!(drain_ready(&mut inbox).eq([TOGETHER_MAX]));
+        assert_eq!(drain_ready(&mut inbox).next(), None);
     }
 
     #[test]

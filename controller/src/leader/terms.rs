@@ -9,7 +9,7 @@ use hearth_node::random::SharedRandom;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::term::Term;
+use super::term::LeaderTerm;
 use super::{EVENTS_MAX, LeaderHandle, LeaderOptions};
 use crate::machine::ReplicatedState;
 use crate::metrics::ControllerMetrics;
@@ -49,7 +49,7 @@ pub(crate) async fn run(
             let term_over = stop.child_token();
             let ended_early = tokio::select! {
                 () = stop.cancelled() => false,
-                () = lost(&mut leadership, now.term) => false,
+                () = wait_for_term_end(&mut leadership, now.term) => false,
                 () = lead(&deps, now.term, &current, term_over) => true,
             };
             current.send_replace(None);
@@ -69,7 +69,7 @@ pub(crate) async fn run(
 }
 
 /// Waits until `term` is over for this node.
-async fn lost(leadership: &mut watch::Receiver<crate::raft::Leadership>, term: u64) {
+async fn wait_for_term_end(leadership: &mut watch::Receiver<crate::raft::Leadership>, term: u64) {
     // An error means that consensus has stopped.
     let _ended = leadership
         .wait_for(|l| !l.is_leader || l.term != term)
@@ -96,7 +96,7 @@ async fn lead(
         tokio::time::sleep(AGAIN).await;
     }
     let (events, inbox) = mpsc::channel(EVENTS_MAX);
-    let task = Term::begin(deps.clone(), term);
+    let task = LeaderTerm::begin(deps.clone(), term);
     current.send_replace(Some(LeaderHandle { events }));
     task.run(inbox, stop).await;
 }

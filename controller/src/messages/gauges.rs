@@ -1,7 +1,7 @@
 //! Metrics of this controller's replica of the message log.
 
 use hearth_core::ids::UnixMs;
-use hearth_core::messages::Totals;
+use hearth_core::messages::MessageTotals;
 use hearth_node::metrics::Metrics;
 use prometheus_client::metrics::gauge::Gauge;
 
@@ -38,7 +38,7 @@ impl MessageGauges {
         }
     }
 
-    pub(crate) fn show(&self, totals: &Totals, now: UnixMs) {
+    pub(crate) fn show(&self, totals: &MessageTotals, now: UnixMs) {
         let count = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
         self.queued.set(count(totals.queued));
         self.leased.set(count(totals.leased));

@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use hearth_core::error::Error;
 use hearth_core::ids::{MonotonicMs, UnixMs};
-use hearth_core::messages::{Change, Command, Step};
+use hearth_core::messages::{Command, MessageChange, MessageStep};
 use hearth_node::clock::SharedClock;
 use tokio::sync::Mutex;
 use tracing::info;
 
 use super::machine::MessageMachine;
-use super::not_here;
+use super::retry_elsewhere_error;
 use crate::raft::Consensus;
 
 /// The grace period for consumers. They renew every 10 s (`crates/routing/src/events/settle.rs`),
@@ -27,12 +27,12 @@ const BATCH: usize = 1_000;
 
 /// The time when this controller was last seen to lead with a majority.
 #[derive(Clone, Copy, Debug)]
-struct Led {
+struct LastLeadership {
     term: u64,
     at: MonotonicMs,
 }
 
-impl Led {
+impl LastLeadership {
     /// Whether consumers could reach this leader all the time since then.
     fn goes_on(self, term: u64, now: MonotonicMs) -> bool {
         self.term == term && now.since(self.at) < AWAY_MS
@@ -41,13 +41,13 @@ impl Led {
 
 /// The grace period of one group. Clones share the state.
 #[derive(Clone, Debug)]
-pub(crate) struct Grace {
+pub(crate) struct LeaseGrace {
     consensus: Consensus<MessageMachine>,
     clock: SharedClock,
-    led: Arc<Mutex<Option<Led>>>,
+    led: Arc<Mutex<Option<LastLeadership>>>,
 }
 
-impl Grace {
+impl LeaseGrace {
     pub(crate) fn new(consensus: Consensus<MessageMachine>, clock: SharedClock) -> Self {
         Self {
             consensus,
@@ -59,23 +59,25 @@ impl Grace {
     /// Waits until messages with an expired lease may be leased again. It is called before each
     /// lease, and every second. It returns an error if this controller does not lead, or has no
     /// majority.
-    pub(super) async fn given(&self) -> Result<(), Error> {
+    pub(super) async fn ensure_granted(&self) -> Result<(), Error> {
         let mut led = self.led.lock().await;
         let leadership = self.consensus.leadership();
         if !leadership.is_leader {
-            return Err(not_here("the group's leader has just changed"));
+            return Err(retry_elsewhere_error("the group's leader has just changed"));
         }
         // A command would wait for the majority, and be applied before any consumer could renew its
         // lease.
         if self.consensus.has_lost_quorum() {
-            return Err(not_here("the group's leader cannot reach a majority"));
+            return Err(retry_elsewhere_error(
+                "the group's leader cannot reach a majority",
+            ));
         }
         let term = leadership.term;
         if !led.is_some_and(|led| led.goes_on(term, self.now())) {
             self.give().await?;
         }
         let at = self.now();
-        *led = Some(Led { term, at });
+        *led = Some(LastLeadership { term, at });
         Ok(())
     }
 
@@ -86,14 +88,14 @@ impl Grace {
     async fn give(&self) -> Result<(), Error> {
         // Leases that earlier leaders granted may not be applied here yet.
         let read = self.consensus.read_index().await;
-        read.map_err(|error| not_here(&error.to_string()))?;
+        read.map_err(|error| retry_elsewhere_error(&error.to_string()))?;
         let now = UnixMs(self.clock.unix_ms());
         let until = UnixMs(now.0.saturating_add(GRACE_MS));
-        let ending = |machine: &MessageMachine| machine.group().leases_over_by(until);
+        let ending = |machine: &MessageMachine| machine.group().leases_expiring_by(until);
         let leases = self.consensus.read(ending);
-        let step = Step::Hold { until };
+        let step = MessageStep::Hold { until };
         for some in leases.chunks(BATCH) {
-            let changes = some.iter().map(|lease| Change {
+            let changes = some.iter().map(|lease| MessageChange {
                 lease: *lease,
                 step: step.clone(),
             });
@@ -120,7 +122,7 @@ mod tests {
     #[test]
     fn a_new_term_and_a_long_absence_give_time_to_consumers() {
         let at = MonotonicMs(1_000);
-        let led = Led { term: 3, at };
+        let led = LastLeadership { term: 3, at };
         for (term, now, goes_on) in [
             (3, 1_000, true),
             (3, 5_999, true),

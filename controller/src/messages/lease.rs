@@ -9,17 +9,18 @@ use bytes::Bytes;
 use hearth_core::error::{Error, ErrorCode};
 use hearth_core::ids::{NodeId, UnixMs};
 use hearth_core::messages::{
-    Change, Command, LeaseId, Message, Phase, RoundRobin, Step, Target, Want,
+    Command, LeaseFilter, LeaseId, Message, MessageChange, MessagePhase, MessageStep, RoundRobin,
+    Target,
 };
-use hearth_core::planted::{self, Bug};
+use hearth_core::planted::{self, PlantedBug};
 use hearth_node::clock::SharedClock;
 use hearth_node::shutdown::Shutdown;
 use tokio::sync::{Mutex, oneshot, watch};
 use tracing::{debug, info};
 
-use super::grace::Grace;
+use super::grace::LeaseGrace;
 use super::machine::MessageMachine;
-use super::not_here;
+use super::retry_elsewhere_error;
 use crate::raft::Consensus;
 
 /// Maximum messages per batch: 64 MiB of payloads, if all are of the largest size.
@@ -39,8 +40,8 @@ const ENDS: &str = "this controller is shutting down";
 
 /// A consumer's request for messages.
 #[derive(Clone, Debug)]
-pub(crate) struct Ask {
-    pub(crate) want: Want,
+pub(crate) struct LeaseQuery {
+    pub(crate) want: LeaseFilter,
     pub(crate) holder: NodeId,
     pub(crate) lease_ms: u64,
     pub(crate) wait: Duration,
@@ -49,12 +50,12 @@ pub(crate) struct Ask {
 /// Messages with their payloads, being delivered to a consumer. Messages that it does not take are
 /// returned to the log.
 #[derive(Debug)]
-pub(crate) struct Handed {
+pub(crate) struct LeasedBatch {
     messages: std::vec::IntoIter<(Message, Bytes)>,
     taken: watch::Sender<usize>,
 }
 
-impl Iterator for Handed {
+impl Iterator for LeasedBatch {
     type Item = (Message, Bytes);
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -68,24 +69,24 @@ impl Iterator for Handed {
 #[derive(Clone, Debug)]
 pub(crate) struct Leases {
     consensus: Consensus<MessageMachine>,
-    pub(super) grace: Grace,
+    pub(super) grace: LeaseGrace,
     clock: SharedClock,
     shutdown: Shutdown,
-    lines: Arc<Lines>,
+    lines: Arc<ConsumerQueues>,
 }
 
 /// The wait queues of consumers. Consumers of one message kind share a queue, and so do those of
 /// one target. A target's messages are leased either by kind or by target, so no message is in two
 /// queues.
 #[derive(Debug, Default)]
-struct Lines(StdMutex<BTreeMap<LineKey, Arc<Line>>>);
+struct ConsumerQueues(StdMutex<BTreeMap<ConsumerQueueKey, Arc<ConsumerQueue>>>);
 
 /// The kind of the messages, or their only target.
-type LineKey = (String, Option<Target>);
+type ConsumerQueueKey = (String, Option<Target>);
 
 /// A wait queue of consumers.
 #[derive(Debug, Default)]
-struct Line {
+struct ConsumerQueue {
     /// The turn of a consumer that waits for messages. Consumers that do not wait need none.
     turn: Mutex<()>,
     /// The order of the messages.
@@ -96,32 +97,32 @@ struct Line {
 }
 
 /// A guard that marks messages, by sequence number, while their leases are being committed.
-struct Leasing<'l>(&'l Line, Vec<u64>);
+struct LeasingGuard<'l>(&'l ConsumerQueue, Vec<u64>);
 
-impl Line {
+impl ConsumerQueue {
     fn leasing(&self) -> MutexGuard<'_, BTreeSet<u64>> {
         self.leasing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl<'l> Leasing<'l> {
-    fn begin(line: &'l Line, chosen: &[LeaseId]) -> Self {
+impl<'l> LeasingGuard<'l> {
+    fn begin(line: &'l ConsumerQueue, chosen: &[LeaseId]) -> Self {
         let numbers: Vec<u64> = chosen.iter().map(|lease| lease.number).collect();
         line.leasing().extend(&numbers);
         Self(line, numbers)
     }
 }
 
-impl Drop for Leasing<'_> {
+impl Drop for LeasingGuard<'_> {
     fn drop(&mut self) {
         let mut leasing = self.0.leasing();
         self.1.iter().for_each(|number| _ = leasing.remove(number));
     }
 }
 
-impl Lines {
+impl ConsumerQueues {
     /// Returns a consumer's wait queue. Per-target queues are removed when they are empty.
-    fn of(&self, want: &Want) -> Arc<Line> {
+    fn queue_for(&self, want: &LeaseFilter) -> Arc<ConsumerQueue> {
         let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         lines.retain(|(_, target), line| target.is_none() || Arc::strong_count(line) > 1);
         let kind = match want.only {
@@ -139,7 +140,7 @@ impl Leases {
         shutdown: Shutdown,
     ) -> Self {
         Self {
-            grace: Grace::new(consensus.clone(), clock.clone()),
+            grace: LeaseGrace::new(consensus.clone(), clock.clone()),
             consensus,
             clock,
             shutdown,
@@ -150,20 +151,21 @@ impl Leases {
     /// Returns due messages. `None`: there were none in time. It returns an error if this
     /// controller does not lead or is stopping, so that a consumer tries another one, after a
     /// pause.
-    pub(crate) async fn next(&self, mut ask: Ask) -> Result<Option<Handed>, Error> {
+    pub(crate) async fn next(&self, mut ask: LeaseQuery) -> Result<Option<LeasedBatch>, Error> {
         ask.want.count = ask.want.count.clamp(1, COUNT_MAX);
         let mut over = std::pin::pin!(tokio::time::sleep(ask.wait.min(WAIT_MAX)));
-        let line = self.lines.of(&ask.want);
+        let line = self.lines.queue_for(&ask.want);
         let turn = async {
-            match ask.wait.is_zero() {
-                true => None,
-                false => Some(line.turn.lock().await),
+            if ask.wait.is_zero() {
+                None
+            } else {
+                Some(line.turn.lock().await)
             }
         };
         let mut turn = tokio::select! {
             biased;
             turn = turn => turn,
-            () = self.shutdown.cancelled() => return Err(not_here(ENDS)),
+            () = self.shutdown.cancelled() => return Err(retry_elsewhere_error(ENDS)),
             () = &mut over => return Ok(None),
         };
         let mut applied = self.consensus.watch_applied();
@@ -171,7 +173,7 @@ impl Leases {
         loop {
             applied.mark_unchanged();
             leadership.mark_unchanged();
-            self.grace.given().await?;
+            self.grace.ensure_granted().await?;
             let mut order = line.order.lock().await;
             let now = UnixMs(self.clock.unix_ms());
             self.check_in_flight(&ask.want, now)?;
@@ -179,7 +181,7 @@ impl Leases {
             let (chosen, due) = self.choose(&mut order, &ask.want, now);
             if !chosen.is_empty() {
                 let leasing = ask.want.only.as_ref();
-                let _leasing = leasing.map(|_| Leasing::begin(&line, &chosen));
+                let _leasing = leasing.map(|_| LeasingGuard::begin(&line, &chosen));
                 let _order = match ask.want.only {
                     None => Some(order),
                     Some(_) => {
@@ -200,14 +202,14 @@ impl Leases {
                 _ = applied.changed() => {}
                 _ = leadership.changed() => {}
                 () = tokio::time::sleep(until_due.unwrap_or(WAIT_MAX)) => {}
-                () = self.shutdown.cancelled() => return Err(not_here(ENDS)),
+                () = self.shutdown.cancelled() => return Err(retry_elsewhere_error(ENDS)),
                 () = &mut over => return Ok(None),
             }
         }
     }
 
     /// Checks that consumers of a target do not have too many messages already.
-    fn check_in_flight(&self, want: &Want, now: UnixMs) -> Result<(), Error> {
+    fn check_in_flight(&self, want: &LeaseFilter, now: UnixMs) -> Result<(), Error> {
         let Some(target) = &want.only else {
             return Ok(());
         };
@@ -224,7 +226,7 @@ impl Leases {
     fn choose(
         &self,
         order: &mut RoundRobin,
-        want: &Want,
+        want: &LeaseFilter,
         now: UnixMs,
     ) -> (Vec<LeaseId>, Option<UnixMs>) {
         self.consensus.read(|machine| {
@@ -232,7 +234,7 @@ impl Leases {
             let chosen = order.choose(group, want, now);
             let lost = chosen
                 .iter()
-                .filter(|m| m.terms.is_none() && matches!(m.phase, Phase::Leased { .. }));
+                .filter(|m| m.terms.is_none() && matches!(m.phase, MessagePhase::Leased { .. }));
             let lost = lost.count();
             if lost > 0 {
                 info!(lost, "leases ended without an answer from their consumers");
@@ -245,29 +247,36 @@ impl Leases {
     /// Leases messages in a separate task. The consumer may disconnect before the lease is
     /// committed. Without the task, no other consumer would get the messages until the lease
     /// expires.
-    async fn lease(&self, ask: &Ask, chosen: Vec<LeaseId>, now: UnixMs) -> Result<Handed, Error> {
+    async fn lease(
+        &self,
+        ask: &LeaseQuery,
+        chosen: Vec<LeaseId>,
+        now: UnixMs,
+    ) -> Result<LeasedBatch, Error> {
         let lease_ms = match &ask.want.only {
-            Some(_) if planted::is(Bug::HeldMessageLeased) => 0,
+            Some(_) if planted::is_planted(PlantedBug::HeldMessageLeased) => 0,
             Some(_) => ask.lease_ms.min(LEASE_OF_TARGET_MAX_MS),
             None => ask.lease_ms.clamp(*LEASE_MS.start(), *LEASE_MS.end()),
         };
-        let step = Step::Lease {
+        let step = MessageStep::Lease {
             holder: ask.holder,
             until: UnixMs(now.0.saturating_add(lease_ms)),
         };
-        let (consumer, answer) = oneshot::channel();
-        let leasing = self.clone().hand(chosen, step, now, consumer);
+        let (consumer, response) = oneshot::channel();
+        let leasing = self.clone().lease_and_deliver(chosen, step, now, consumer);
         self.shutdown.spawn("lease of messages", leasing);
-        answer.await.unwrap_or_else(|_| Err(not_here(ENDS)))
+        response
+            .await
+            .unwrap_or_else(|_| Err(retry_elsewhere_error(ENDS)))
     }
 
     /// Leases messages for a consumer, and releases those that it never takes.
-    async fn hand(
+    async fn lease_and_deliver(
         self,
         chosen: Vec<LeaseId>,
-        step: Step,
+        step: MessageStep,
         now: UnixMs,
-        consumer: oneshot::Sender<Result<Handed, Error>>,
+        consumer: oneshot::Sender<Result<LeasedBatch, Error>>,
     ) {
         let messages = match self.commit(&chosen, &step, now).await {
             Ok(messages) => messages,
@@ -277,26 +286,28 @@ impl Leases {
         let leases: Vec<LeaseId> = messages.iter().map(|(one, _)| one.lease_id()).collect();
         let (taken, mut so_far) = watch::channel(0);
         let messages = messages.into_iter();
-        drop(consumer.send(Ok(Handed { messages, taken })));
+        drop(consumer.send(Ok(LeasedBatch { messages, taken })));
         // The loop ends when the messages are dropped.
         while so_far.changed().await.is_ok() {}
         let taken = *so_far.borrow();
-        self.give_back(leases.get(taken..).unwrap_or_default())
-            .await;
+        self.release(leases.get(taken..).unwrap_or_default()).await;
     }
 
     /// Returns messages to the log. They are due at once, and the attempt does not count.
-    async fn give_back(&self, leases: &[LeaseId]) {
+    async fn release(&self, leases: &[LeaseId]) {
         if leases.is_empty() {
             return;
         }
         let now = UnixMs(self.clock.unix_ms());
-        let step = Step::Return {
+        let step = MessageStep::Return {
             due: now,
             counts: false,
             reason: None,
         };
-        let returned = self.consensus.change(all(leases, &step, now)).await;
+        let returned = self
+            .consensus
+            .change(command_for_all(leases, &step, now))
+            .await;
         if let Err(error) = returned {
             debug!(%error, "messages without a consumer are delivered again after their leases");
         }
@@ -305,10 +316,13 @@ impl Leases {
     async fn commit(
         &self,
         chosen: &[LeaseId],
-        step: &Step,
+        step: &MessageStep,
         now: UnixMs,
     ) -> Result<Vec<(Message, Bytes)>, Error> {
-        let (epoch, _) = self.consensus.change(all(chosen, step, now)).await?;
+        let (epoch, _) = self
+            .consensus
+            .change(command_for_all(chosen, step, now))
+            .await?;
         // A leader that has applied the lease has the payloads.
         Ok(self.consensus.read(|machine| {
             let numbers = chosen.iter().map(|lease| lease.number);
@@ -321,8 +335,8 @@ impl Leases {
 }
 
 /// Returns a command with the same step for all leases.
-fn all(leases: &[LeaseId], step: &Step, now: UnixMs) -> Command {
-    let change = |lease: &LeaseId| Change {
+fn command_for_all(leases: &[LeaseId], step: &MessageStep, now: UnixMs) -> Command {
+    let change = |lease: &LeaseId| MessageChange {
         lease: *lease,
         step: step.clone(),
     };
@@ -335,8 +349,8 @@ mod tests {
     use std::collections::BTreeMap;
     use std::path::Path;
 
-    use hearth_core::messages::{NewMessage, Reply, Room, Target};
-    use hearth_core::store::{Body, Key};
+    use hearth_core::messages::{GroupCapacity, NewMessage, Reply, Target};
+    use hearth_core::store::{JsonBody, Key};
     use hearth_node::clock::SystemClock;
     use hearth_node::health::Health;
 
@@ -359,12 +373,12 @@ mod tests {
                     account: "123456789012".parse().unwrap(),
                     key: Key::new(KIND, "q"),
                 },
-                details: Body::of(&()).unwrap(),
+                details: JsonBody::from_value(&()).unwrap(),
                 payload_bytes: 0,
                 due: UnixMs(1),
                 terms: None,
             },
-            room: Room {
+            room: GroupCapacity {
                 messages: 1,
                 bytes: 1_024,
             },
@@ -381,14 +395,14 @@ mod tests {
     async fn messages_that_a_consumer_does_not_take_are_due_again_at_no_cost() {
         let dir = tempfile::tempdir().unwrap();
         let leases = leases(dir.path()).await;
-        while leases.grace.given().await.is_err() {
+        while leases.grace.ensure_granted().await.is_err() {
             tokio::task::yield_now().await;
         }
-        let ask = Ask {
-            want: Want {
+        let ask = LeaseQuery {
+            want: LeaseFilter {
                 kind: KIND.to_owned(),
                 count: 1,
-                ..Want::default()
+                ..LeaseFilter::default()
             },
             holder: NodeId(201),
             lease_ms: 300_000,

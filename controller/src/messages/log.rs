@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use futures::future::{join_all, try_join_all};
 use hearth_core::error::Error;
-use hearth_core::messages::{Held, Limits, NewMessage, Refusal, Room, Target, Totals};
+use hearth_core::messages::{
+    AppendRejection, GroupCapacity, Limits, LogUsage, MessageTotals, NewMessage, Target,
+};
 
 use super::lease::Leases;
 use super::machine::MessageMachine;
-use super::not_here;
+use super::retry_elsewhere_error;
 use crate::raft::Consensus;
 
 /// One group.
@@ -43,15 +45,19 @@ impl MessageLog {
     }
 
     /// Waits until reads here see all that was committed before.
-    pub(super) async fn current(&self) -> Result<(), Error> {
+    pub(super) async fn read_barrier(&self) -> Result<(), Error> {
         let reads = self.groups.iter().map(|group| group.consensus.read_index());
         let read = try_join_all(reads).await;
-        read.map(drop).map_err(|error| not_here(&error.to_string()))
+        read.map(drop)
+            .map_err(|error| retry_elsewhere_error(&error.to_string()))
     }
 
     /// Returns the space available for a message. A message that does not fit is rejected before
     /// its payload is written to every log, since clients keep retrying.
-    pub(super) async fn room(&self, message: &NewMessage) -> Result<Room, Refusal> {
+    pub(super) async fn available_space(
+        &self,
+        message: &NewMessage,
+    ) -> Result<GroupCapacity, AppendRejection> {
         if let Ok(room) = self.check(message) {
             return Ok(room);
         }
@@ -61,9 +67,9 @@ impl MessageLog {
         self.check(message)
     }
 
-    fn check(&self, message: &NewMessage) -> Result<Room, Refusal> {
+    fn check(&self, message: &NewMessage) -> Result<GroupCapacity, AppendRejection> {
         let at = self.group_of(&message.target);
-        let (mut here, mut elsewhere) = (Held::default(), Held::default());
+        let (mut here, mut elsewhere) = (LogUsage::default(), LogUsage::default());
         for (n, group) in self.groups.iter().enumerate() {
             let held = group.consensus.read(|m| m.group().held(&message.target));
             let sum = if n == at { &mut here } else { &mut elsewhere };
@@ -82,7 +88,7 @@ impl MessageLog {
             let group = machine.group();
             // A message that is in the log already needs no space.
             let room = match room {
-                Err(_) if group.get(&message.id).is_some() => Room {
+                Err(_) if group.get(&message.id).is_some() => GroupCapacity {
                     messages: self.limits.per_target,
                     bytes: self.limits.bytes,
                 },
@@ -93,10 +99,10 @@ impl MessageLog {
     }
 
     /// Returns the numbers of messages in all groups.
-    pub(super) fn totals(&self) -> Totals {
+    pub(super) fn totals(&self) -> MessageTotals {
         let groups = self.groups.iter();
         let totals = groups.map(|group| group.consensus.read(|m| m.group().totals()));
-        totals.fold(Totals::default(), |sum, totals| sum + totals)
+        totals.fold(MessageTotals::default(), |sum, totals| sum + totals)
     }
 }
 

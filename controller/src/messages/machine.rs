@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use hearth_core::error::{Error, ErrorCode};
-use hearth_core::messages::{Command, Group, Message, Reply};
+use hearth_core::messages::{Command, Message, MessageGroupState, Reply};
 use hearth_proto::internal::v1 as pb;
 use prost::Message as _;
 use tokio::sync::watch;
 
-use super::not_here;
+use super::retry_elsewhere_error;
 use crate::raft::{Consensus, Machine, ProposeError, RestoreError, SwapState, WriteSnapshot};
 
 /// Format of the log and of snapshots. A snapshot of another format is rejected.
@@ -20,7 +20,7 @@ const FORMAT: u32 = 1;
 /// The state of a group.
 #[derive(Debug, Default)]
 pub(crate) struct MessageMachine {
-    group: Group,
+    group: MessageGroupState,
     /// Payloads by the message's number.
     payloads: BTreeMap<u64, Bytes>,
     /// Bytes of the records since this controller's start.
@@ -46,7 +46,7 @@ fn read(record: &[u8]) -> Result<(Command, Bytes), String> {
 
 impl MessageMachine {
     /// Returns the messages.
-    pub(crate) fn group(&self) -> &Group {
+    pub(crate) fn group(&self) -> &MessageGroupState {
         &self.group
     }
 
@@ -58,7 +58,7 @@ impl MessageMachine {
 
     /// Returns the bytes of the records since this controller's start, including rejected ones: the
     /// growth of the log.
-    pub(super) fn brought(&self) -> u64 {
+    pub(super) fn appended_bytes(&self) -> u64 {
         self.brought
     }
 
@@ -131,7 +131,8 @@ impl Machine for MessageMachine {
             return Err(RestoreError(text));
         }
         let group = serde_json::from_slice(&stored.group);
-        let mut group: Group = group.map_err(|error| RestoreError(error.to_string()))?;
+        let mut group: MessageGroupState =
+            group.map_err(|error| RestoreError(error.to_string()))?;
         let payloads = stored.payloads.into_iter();
         let mut payloads = payloads.map(|one| (one.number, one.payload)).collect();
         Ok(Box::new(move |machine: &mut Self| {
@@ -150,7 +151,7 @@ impl Consensus<MessageMachine> {
         command: &Command,
         payload: Bytes,
     ) -> Result<(u64, Reply), Error> {
-        let proposed = self.propose_again(record(command, payload)).await;
+        let proposed = self.propose_idempotent(record(command, payload)).await;
         let proposed = proposed.map_err(|error| propose_error(&error))?;
         let reply = serde_json::from_slice(&proposed.reply).map_err(|error| {
             let text = format!("the message log's answer cannot be read: {error}");
@@ -178,7 +179,7 @@ fn propose_error(error: &ProposeError) -> Error {
         ProposeError::TooLarge { .. } => Error::new(ErrorCode::RequestTooLarge, text),
         ProposeError::Level { .. }
         | ProposeError::NotLeader { .. }
-        | ProposeError::Unavailable(_) => not_here(&text),
+        | ProposeError::Unavailable(_) => retry_elsewhere_error(&text),
         ProposeError::OutcomeUnknown(_) => Error::new(ErrorCode::Unavailable, text),
     }
 }
@@ -190,7 +191,7 @@ mod tests {
     /// Applies the commands of the golden log, one per line, to a new machine.
     fn replayed() -> MessageMachine {
         #[derive(serde::Deserialize)]
-        struct Line {
+        struct GoldenLine {
             index: u64,
             command: serde_json::Value,
             payload: Option<String>,
@@ -198,7 +199,7 @@ mod tests {
         }
         let mut machine = MessageMachine::default();
         for line in include_str!("golden/log.jsonl").lines() {
-            let line: Line = serde_json::from_str(line).unwrap();
+            let line: GoldenLine = serde_json::from_str(line).unwrap();
             let record = pb::MessageLogRecord {
                 command: line.command.to_string().into(),
                 payload: line.payload.unwrap_or_default().into(),
@@ -235,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_or_a_snapshot_of_a_later_release_is_refused() {
+    fn a_record_or_a_snapshot_of_a_later_release_is_rejected() {
         let mut machine = MessageMachine::default();
         let newer = pb::MessageLogSnapshot {
             format_version: FORMAT + 1,

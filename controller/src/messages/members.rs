@@ -13,7 +13,7 @@ use super::log::MessageLog;
 use super::machine::MessageMachine;
 use crate::machine::ReplicatedState;
 use crate::raft::{Consensus, Members, Progress};
-use crate::state::command::Role;
+use crate::state::command::ClusterRole;
 
 /// The period of the checks of a group, milliseconds. A step that failed is repeated by the next one.
 const EVERY_MS: u64 = 250;
@@ -27,7 +27,7 @@ const STEADY: u32 = 40;
 
 /// One step towards the membership of the metadata group.
 #[derive(Debug, PartialEq, Eq)]
-enum Step {
+enum MembershipStep {
     /// Adds a controller, first as a learner.
     Add(u64, String),
     /// Makes these controllers the voters.
@@ -39,26 +39,32 @@ enum Step {
 /// Returns the next step, if any. There is one step at a time, and none while a change is in
 /// progress. `has_log` says whether a learner has the group's log. A voter without the log is no
 /// help when another voter fails.
-fn next_step(wanted: &Members, found: &Members, has_log: impl Fn(u64) -> bool) -> Option<Step> {
+fn next_step(
+    wanted: &Members,
+    found: &Members,
+    has_log: impl Fn(u64) -> bool,
+) -> Option<MembershipStep> {
     if wanted.voters.is_empty() || wanted.changing || found.changing {
         return None;
     }
     let is_member = |id: &u64| found.voters.contains_key(id) || found.learners.contains_key(id);
     if let Some((id, addr)) = wanted.voters.iter().find(|(id, _)| !is_member(id)) {
-        return Some(Step::Add(*id, addr.clone()));
+        return Some(MembershipStep::Add(*id, addr.clone()));
     }
     let voters: BTreeSet<u64> = wanted.voters.keys().copied().collect();
     if !voters.iter().eq(found.voters.keys()) {
         let mut new = voters.iter().filter(|id| !found.voters.contains_key(id));
-        return new.all(|id| has_log(*id)).then_some(Step::Vote(voters));
+        return new
+            .all(|id| has_log(*id))
+            .then_some(MembershipStep::Vote(voters));
     }
     let left = found.learners.keys().find(|id| !voters.contains(id));
-    left.map(|id| Step::Remove(*id))
+    left.map(|id| MembershipStep::Remove(*id))
 }
 
 /// Returns the controller that leads a group in a healthy cluster: each leads about the same number
 /// of groups.
-fn preferred(
+fn preferred_leader(
     group: usize,
     voters: &BTreeMap<u64, String>,
     drains: impl Fn(u64) -> bool,
@@ -68,7 +74,7 @@ fn preferred(
 }
 
 /// Whether the voters of all groups are these controllers, or become so in time.
-pub(crate) async fn followed(
+pub(crate) async fn wait_for_voters(
     log: &MessageLog,
     wanted: &BTreeMap<u64, String>,
     limit: Duration,
@@ -121,11 +127,11 @@ pub(crate) async fn run(
             continue;
         }
         let drains = |id: u64| {
-            let (role, id) = (Role::Controller, NodeId(id));
+            let (role, id) = (ClusterRole::Controller, NodeId(id));
             metadata.read(|m| m.state().nodes.is_drain_wanted(role, id))
         };
         let own = group.node_id();
-        let better = preferred(number, &wanted.voters, drains).filter(|id| *id != own);
+        let better = preferred_leader(number, &wanted.voters, drains).filter(|id| *id != own);
         let better = better.filter(|id| has_log(&group, *id));
         unsteady = if better.is_some() { unsteady + 1 } else { 0 };
         if let Some(better) = better
@@ -143,16 +149,16 @@ fn has_log(group: &Consensus<MessageMachine>, id: u64) -> bool {
     group.progress(id) == Progress::CaughtUp
 }
 
-async fn take(group: &Consensus<MessageMachine>, number: usize, step: Step) {
+async fn take(group: &Consensus<MessageMachine>, number: usize, step: MembershipStep) {
     tracing::info!(
         number,
         ?step,
         "a group of the message log follows the cluster's members"
     );
     let done = match step {
-        Step::Add(id, addr) => group.add_learner(id, &addr).await,
-        Step::Vote(voters) => group.change_membership(voters).await,
-        Step::Remove(id) => group.remove(id).await,
+        MembershipStep::Add(id, addr) => group.add_learner(id, &addr).await,
+        MembershipStep::Vote(voters) => group.change_membership(voters).await,
+        MembershipStep::Remove(id) => group.remove(id).await,
     };
     if let Err(error) = done {
         tracing::warn!(number, %error, "the members of a group could not be changed yet");
@@ -177,18 +183,18 @@ mod tests {
         let wanted = members(&[1, 3, 4], &[9]);
         let mut found = members(&[1, 2, 3], &[]);
         let next = |found: &Members| next_step(&wanted, found, |_| true);
-        assert_eq!(next(&found), Some(Step::Add(4, "h:4".to_owned())));
+        assert_eq!(next(&found), Some(MembershipStep::Add(4, "h:4".to_owned())));
         found.learners.insert(4, "h:4".to_owned());
         assert_eq!(
             next_step(&wanted, &found, |_| false),
             None,
             "it has no log yet"
         );
-        assert_eq!(next(&found), Some(Step::Vote([1, 3, 4].into())));
+        assert_eq!(next(&found), Some(MembershipStep::Vote([1, 3, 4].into())));
         // Former voters leave with that change. Learners that are not members of the metadata are
         // removed.
         let found = members(&[1, 3, 4], &[2]);
-        assert_eq!(next(&found), Some(Step::Remove(2)));
+        assert_eq!(next(&found), Some(MembershipStep::Remove(2)));
         assert_eq!(next(&members(&[1, 3, 4], &[])), None);
     }
 
@@ -209,7 +215,8 @@ mod tests {
     fn controllers_lead_as_many_groups_each_and_drained_ones_none() {
         let voters = members(&[1, 3, 4], &[]).voters;
         let leaders = |drained: &[u64]| -> Vec<u64> {
-            let leaders = (0..4).filter_map(|n| preferred(n, &voters, |id| drained.contains(&id)));
+            let leaders =
+                (0..4).filter_map(|n| preferred_leader(n, &voters, |id| drained.contains(&id)));
             leaders.collect()
         };
         assert_eq!(leaders(&[]), [1, 3, 4, 1]);

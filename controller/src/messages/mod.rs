@@ -27,6 +27,6 @@ use hearth_core::error::{Error, ErrorCode, NOT_DONE};
 pub(crate) const PATH: &str = "messages";
 
 /// Returns an error that allows a retry at another controller, because nothing happened.
-fn not_here(text: &str) -> Error {
+fn retry_elsewhere_error(text: &str) -> Error {
     Error::new(ErrorCode::Unavailable, text).with_reason(NOT_DONE)
 }

@@ -11,8 +11,8 @@ use hearth_core::error::{Error, ErrorCode};
 use hearth_core::ids::{NodeId, UnixMs};
 use hearth_core::limits::{ASYNC_REQUEST_MAX_BYTES, MESSAGE_CHANGES_MAX};
 use hearth_core::messages::{
-    Change, Command, Message, NewMessage, Phase, Refusal, Reply, Selection, Step, Target, Terms,
-    Want,
+    AppendRejection, Command, LeaseFilter, Message, MessageChange, MessageFilter, MessagePhase,
+    MessageStep, NewMessage, QueueMessageOptions, Reply, Target,
 };
 use hearth_core::store::Key;
 use hearth_node::clock::SharedClock;
@@ -24,10 +24,10 @@ use pb::message_log_client::MessageLogClient;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use super::lease::Ask;
+use super::lease::LeaseQuery;
 use super::log::{MessageGroup, MessageLog};
-use crate::api::control::is_of_controller;
-use crate::api::forward::{Controllers, forwarded, is_forwarded};
+use crate::api::control::is_from_controller;
+use crate::api::forward::{ControllerChannels, forwarded, is_forwarded};
 
 /// Maximum targets that a consumer may skip. A consumer with more of them gets messages for which
 /// it has no capacity.
@@ -43,7 +43,7 @@ const FRAME_MAX_BYTES: usize = 1_024;
 #[derive(Clone, Debug)]
 pub(crate) struct MessageLogService {
     pub(crate) log: MessageLog,
-    pub(crate) controllers: Controllers,
+    pub(crate) controllers: ControllerChannels,
     pub(crate) clock: SharedClock,
     pub(crate) stop: CancellationToken,
 }
@@ -74,7 +74,7 @@ impl pb::message_log_server::MessageLog for MessageLogService {
             return Err(Status::invalid_argument("the payload is too large"));
         }
         if asked.is_optional && !self.log.totals().is_half_empty(self.log.limits) {
-            return Err(to_status(&Refusal::LogFull.to_error()));
+            return Err(to_status(&AppendRejection::LogFull.to_error()));
         }
         let now = self.now();
         let message = NewMessage {
@@ -83,14 +83,14 @@ impl pb::message_log_server::MessageLog for MessageLogService {
             details: serde_json::from_slice(&asked.details).map_err(|_| invalid("details"))?,
             payload_bytes: u32::try_from(asked.payload.len()).unwrap_or(u32::MAX),
             due: UnixMs(now.0.saturating_add(u64::from(asked.delay_ms))),
-            terms: asked
-                .terms
-                .map(|terms| Terms::new(now, terms.keep_ms, terms.group, terms.unique)),
+            terms: asked.terms.map(|terms| {
+                QueueMessageOptions::new(now, terms.keep_ms, terms.group, terms.unique)
+            }),
         };
         let id = message.id.clone();
         let group = &self.log.groups[self.log.group_of(&message.target)];
-        let room = self.log.room(&message).await;
-        let room = room.map_err(|refusal| to_status(&refusal.to_error()))?;
+        let room = self.log.available_space(&message).await;
+        let room = room.map_err(|rejection| to_status(&rejection.to_error()))?;
         let command = Command::Append { message, room, now };
         let kept = group.consensus.commit(&command, asked.payload).await;
         match kept.map_err(|error| to_status(&error))? {
@@ -104,7 +104,7 @@ impl pb::message_log_server::MessageLog for MessageLogService {
             (_, Reply::Duplicate { id, number }) => {
                 Ok(Response::new(pb::AppendMessageReply { id, number }))
             }
-            (_, Reply::Refused(refusal)) => Err(to_status(&refusal.to_error())),
+            (_, Reply::Refused(rejection)) => Err(to_status(&rejection.to_error())),
             (_, other @ Reply::Changed(_)) => {
                 let text = format!("the message log answered with {other:?}");
                 Err(to_status(&Error::new(ErrorCode::Internal, text)))
@@ -116,7 +116,7 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         &self,
         request: Request<pb::LeaseMessagesRequest>,
     ) -> Result<Response<LeasedMessages>, Status> {
-        if !is_of_controller(&request) {
+        if !is_from_controller(&request) {
             let gateway = request.get_ref().holder;
             grpc::check_claim(request.extensions(), NodeRole::Gateway, gateway)?;
         }
@@ -131,13 +131,13 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         }
         let asked = request.into_inner();
         let skip = asked.skip.into_iter().take(SKIP_MAX).map(target);
-        let leased = group.leases.next(Ask {
-            want: Want {
+        let leased = group.leases.next(LeaseQuery {
+            want: LeaseFilter {
                 kind: asked.kind,
                 skip: skip.collect::<Result<BTreeSet<_>, _>>()?,
                 only,
                 count: usize::try_from(asked.count).unwrap_or(usize::MAX),
-                ..Want::default()
+                ..LeaseFilter::default()
             },
             holder: NodeId(asked.holder),
             lease_ms: u64::from(asked.lease_ms),
@@ -162,13 +162,16 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         let asked = request.into_inner();
         let group = self.group(asked.group)?;
         let changes = few(asked.changes)?.into_iter().map(|change| {
-            let change: Change = serde_json::from_slice(&change).map_err(|_| invalid("change"))?;
+            let change: MessageChange =
+                serde_json::from_slice(&change).map_err(|_| invalid("change"))?;
             match change.step {
-                Step::Hold { .. }
-                | Step::Return { .. }
-                | Step::End { .. }
-                | Step::Delete { .. } => Ok(change),
-                Step::Lease { .. } | Step::Redrive | Step::Forget => Err(invalid("step")),
+                MessageStep::Hold { .. }
+                | MessageStep::Return { .. }
+                | MessageStep::End { .. }
+                | MessageStep::Delete { .. } => Ok(change),
+                MessageStep::Lease { .. } | MessageStep::Redrive | MessageStep::Forget => {
+                    Err(invalid("step"))
+                }
             }
         });
         let changes = changes.collect::<Result<_, Status>>()?;
@@ -202,7 +205,7 @@ impl pb::message_log_server::MessageLog for MessageLogService {
             limit => limit.min(LIST_MAX),
         };
         let account = (!asked.account.is_empty()).then(|| asked.account.parse());
-        let selection = Selection {
+        let selection = MessageFilter {
             kind: asked.kind,
             account: account.transpose().map_err(|_| invalid("account"))?,
             name: Some(asked.name).filter(|name| !name.is_empty()),
@@ -247,13 +250,13 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         let up_to = group.consensus.applied_index();
         // A message that is leased meanwhile is found in a later round.
         for _ in 0..PURGE_ROUNDS {
-            let changes: Vec<Change> = group.consensus.read(|machine| {
+            let changes: Vec<MessageChange> = group.consensus.read(|machine| {
                 let all = machine
                     .group()
-                    .of_target(&target, up_to, MESSAGE_CHANGES_MAX);
-                let changes = all.into_iter().map(|message| Change {
+                    .open_messages_for(&target, up_to, MESSAGE_CHANGES_MAX);
+                let changes = all.into_iter().map(|message| MessageChange {
                     lease: message.lease_id(),
-                    step: Step::Delete { in_time: false },
+                    step: MessageStep::Delete { in_time: false },
                 });
                 changes.collect()
             });
@@ -276,12 +279,12 @@ impl pb::message_log_server::MessageLog for MessageLogService {
             let failed: Vec<Message> = group.consensus.read(|machine| {
                 let found = asked.iter().filter_map(|id| machine.group().get(id));
                 let failed =
-                    found.filter(|m| matches!(m.phase, Phase::Settled { failed: true, .. }));
+                    found.filter(|m| matches!(m.phase, MessagePhase::Settled { failed: true, .. }));
                 failed.cloned().collect()
             });
-            let changes = failed.iter().map(|message| Change {
+            let changes = failed.iter().map(|message| MessageChange {
                 lease: message.lease_id(),
-                step: Step::Redrive,
+                step: MessageStep::Redrive,
             });
             let taken = self.commit(group, changes.collect()).await?;
             let redriven = failed.into_iter().zip(taken).filter(|(_, taken)| *taken);
@@ -313,7 +316,7 @@ impl MessageLogService {
     async fn commit(
         &self,
         group: &MessageGroup,
-        changes: Vec<Change>,
+        changes: Vec<MessageChange>,
     ) -> Result<Vec<bool>, Status> {
         if changes.is_empty() {
             return Ok(Vec::new());
@@ -329,7 +332,7 @@ impl MessageLogService {
     }
 
     async fn current(&self) -> Result<(), Status> {
-        let current = self.log.current().await;
+        let current = self.log.read_barrier().await;
         current.map_err(|error| to_status(&error))
     }
 
@@ -346,11 +349,11 @@ impl MessageLogService {
         let mut leader = MessageLogClient::new(self.controllers.channel(&addr)?);
         let asked = request.into_inner();
         let wait = Duration::from_millis(u64::from(asked.wait_ms)) + FORWARD_SLACK;
-        let answer = tokio::select! {
-            answer = grpc::with_deadline(leader.lease(forwarded(asked)), wait) => answer?,
+        let response = tokio::select! {
+            response = grpc::with_deadline(leader.lease(forwarded(asked)), wait) => response?,
             () = self.stop.cancelled() => return Err(Status::unavailable("this controller is shutting down")),
         };
-        Ok(Response::new(Box::pin(answer.into_inner())))
+        Ok(Response::new(Box::pin(response.into_inner())))
     }
 }
 

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use hearth_core::ids::UnixMs;
-use hearth_core::messages::{Change, Command, Keep, Step};
+use hearth_core::messages::{Command, MessageChange, MessageStep, SettledRetention};
 use hearth_node::clock::SharedClock;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -30,7 +30,7 @@ const SNAPSHOT_BYTES: u64 = 64 * 1024 * 1024;
 /// Runs until `stop`.
 pub(crate) async fn run(
     log: MessageLog,
-    keep: Keep,
+    keep: SettledRetention,
     clock: SharedClock,
     gauges: MessageGauges,
     stop: CancellationToken,
@@ -44,7 +44,7 @@ pub(crate) async fn run(
         }
         let (totals, now) = (log.totals(), UnixMs(clock.unix_ms()));
         gauges.show(&totals, now);
-        let keep = keep.within(&totals, log.limits);
+        let keep = keep.for_usage(&totals, log.limits);
         for (group, written) in log.groups.iter().zip(&mut written) {
             snapshot(&group.consensus, written, snapshot_bytes).await;
             clean(group, keep, now).await;
@@ -55,7 +55,7 @@ pub(crate) async fn run(
 /// Takes a snapshot if the log has grown by enough bytes, and drops the records that no snapshot
 /// needs. Raft would go by the number of commands, which says little about the size of the log.
 async fn snapshot(consensus: &Consensus<MessageMachine>, written: &mut u64, least: u64) {
-    let (brought, held) = consensus.read(|m| (m.brought(), m.group().totals().bytes));
+    let (brought, held) = consensus.read(|m| (m.appended_bytes(), m.group().totals().bytes));
     if brought.saturating_sub(*written) >= least.max(held) {
         *written = brought;
         if let Err(error) = consensus.trigger_snapshot().await {
@@ -70,18 +70,19 @@ async fn snapshot(consensus: &Consensus<MessageMachine>, written: &mut u64, leas
 /// Requeues messages with an expired lease, and removes settled ones after their retention time, if
 /// this controller leads the group. The grace period is polled every second, so that it knows since
 /// when this controller has been the leader.
-async fn clean(group: &MessageGroup, keep: Keep, now: UnixMs) {
-    if !group.consensus.leadership().is_leader || group.leases.grace.given().await.is_err() {
+async fn clean(group: &MessageGroup, keep: SettledRetention, now: UnixMs) {
+    if !group.consensus.leadership().is_leader || group.leases.grace.ensure_granted().await.is_err()
+    {
         return;
     }
     for _ in 0..ROUNDS {
         let changes = group.consensus.read(|machine: &MessageMachine| {
             let outdated = machine.group().outdated(keep, MOST, now).into_iter();
-            let forget = outdated.map(|lease| Change {
+            let forget = outdated.map(|lease| MessageChange {
                 lease,
-                step: Step::Forget,
+                step: MessageStep::Forget,
             });
-            let mut changes = machine.group().lapse(MOST, now);
+            let mut changes = machine.group().requeue_expired_leases(MOST, now);
             changes.extend(machine.group().expired(MOST, now));
             changes.extend(forget);
             changes

@@ -22,7 +22,7 @@ impl RaftOptions {
     /// Returns the number of commands kept behind the newest snapshot. The snapshot before it can
     /// replace it only if the log continues from there. Snapshots are taken a little later than they
     /// are due.
-    pub(crate) fn kept(&self) -> u64 {
+    pub(crate) fn retained_commands(&self) -> u64 {
         let between = self.snapshot_every.saturating_add(self.snapshot_every / 5);
         self.keep_applied.max(between)
     }

@@ -201,7 +201,7 @@ mod tests {
 
     fn joint() -> Membership {
         let nodes: BTreeMap<u64, Member> = (1..=4)
-            .map(|id| (id, Member::at(format!("host-{id}:7000"))))
+            .map(|id| (id, Member::with_addr(format!("host-{id}:7000"))))
             .collect();
         Membership::new(vec![BTreeSet::from([1, 2]), BTreeSet::from([1, 3])], nodes).unwrap()
     }

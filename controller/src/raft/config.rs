@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearth_core::planted::{self, Bug};
+use hearth_core::planted::{self, PlantedBug};
 use openraft::{Config, SnapshotPolicy};
 
 use super::options::Options;
-use crate::rules::election::{HEARTBEAT_MS, Timing};
+use crate::rules::election::{ElectionTiming, HEARTBEAT_MS};
 
 /// Deadline of one snapshot transfer, installation included. The time for the snapshot's size comes
 /// on top.
@@ -25,7 +25,7 @@ const API_QUEUE: u64 = 1_024;
 
 pub(super) fn raft_config(
     options: &Options,
-    timing: Timing,
+    timing: ElectionTiming,
 ) -> Result<Arc<Config>, openraft::ConfigError> {
     let config = Config {
         cluster_name: options.cluster_id.clone(),
@@ -40,7 +40,7 @@ pub(super) fn raft_config(
         // vote. Entries are replicated while they are still being flushed. So the leader's log may
         // then be shorter than the entries that the followers committed, and committed entries
         // would be overwritten.
-        enable_leader_restore: Some(planted::is(Bug::LeaderRestoreOn)),
+        enable_leader_restore: Some(planted::is_planted(PlantedBug::LeaderRestoreOn)),
         // A log that went backwards means a lost disk. Such a node joins again under a new id.
         allow_log_reversion: Some(false),
         // A node with better connections can then be elected (openraft #2080).

@@ -24,17 +24,17 @@ use super::network::Network;
 use super::options::Options;
 use super::peers::{MAX_MESSAGE_BYTES, Peers};
 use super::service::PeerService;
-use super::snapshot::{Kept, Snapshots};
+use super::snapshot::{SnapshotStore, StoredSnapshots};
 use super::state_machine::StateMachine;
-use super::store::{LogStore, Owner};
+use super::store::{LogOwner, LogStore};
 use super::timers;
 use super::types::TypeConfig;
-use super::watcher::{self, Leadership, Watched};
+use super::watcher::{self, Leadership, WatchSenders};
 use crate::rules::election;
 
 /// A command that was committed and applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Proposed {
+pub struct CommittedCommand {
     /// The command's index in the log.
     pub index: u64,
     /// The machine's reply.
@@ -43,10 +43,10 @@ pub struct Proposed {
 
 /// A running node of the cluster. Clones are handles to the same node.
 pub struct Consensus<M: Machine> {
-    inner: Arc<Inner<M>>,
+    inner: Arc<ConsensusInner<M>>,
 }
 
-pub(super) struct Inner<M: Machine> {
+pub(super) struct ConsensusInner<M: Machine> {
     pub(super) raft: Raft<TypeConfig, StateMachine<M>>,
     pub(super) cell: Arc<MachineCell<M>>,
     pub(super) peers: Arc<Peers>,
@@ -71,7 +71,7 @@ pub(super) struct Limits {
 
 /// The channels on which a node publishes its status.
 pub(super) struct Signals {
-    snapshots: watch::Receiver<Kept>,
+    snapshots: watch::Receiver<StoredSnapshots>,
     pub(super) leadership: watch::Receiver<Leadership>,
     fatal: watch::Receiver<Option<String>>,
     /// The reason to terminate the process, if the cluster knows this node with another disk.
@@ -91,7 +91,7 @@ impl Limits {
 }
 
 impl Signals {
-    fn new(watched: &Watched, snapshots: watch::Receiver<Kept>) -> Self {
+    fn new(watched: &WatchSenders, snapshots: watch::Receiver<StoredSnapshots>) -> Self {
         Self {
             snapshots,
             leadership: watched.leadership.subscribe(),
@@ -149,10 +149,12 @@ impl<M: Machine> Consensus<M> {
         let limits = Limits::new(&options, lease_ms);
         let peers = Arc::new(Peers::new(
             options.node_id,
-            (options.cluster_id, path),
+            options.cluster_id,
+            path,
             log.disk_id().to_owned(),
             options.peers,
-            (options.dialer, options.channels),
+            options.dialer,
+            options.channels,
         ));
         let network = Network {
             peers: Arc::clone(&peers),
@@ -161,8 +163,8 @@ impl<M: Machine> Consensus<M> {
         let raft = Raft::new(options.node_id, config, network, log.clone(), machine)
             .await
             .map_err(|error| StartError::Raft(error.to_string()))?;
-        let watched = Watched::default();
-        let inner = Arc::new(Inner {
+        let watched = WatchSenders::default();
+        let inner = Arc::new(ConsensusInner {
             raft,
             cell,
             peers,
@@ -180,7 +182,7 @@ impl<M: Machine> Consensus<M> {
         inner.tasks.spawn(watch_level(Arc::clone(&inner)));
         let voters = inner.learn_membership().await;
         if voters > 1 {
-            inner.measurements.began_anew();
+            inner.measurements.on_restart();
         }
         let timers = timers::run(Arc::clone(&inner), options.clock);
         inner.tasks.spawn(timers);
@@ -218,14 +220,20 @@ impl<M: Machine> Consensus<M> {
     }
 
     /// Commits and applies a command on the current leader.
-    pub async fn propose(&self, command: impl Into<Bytes>) -> Result<Proposed, ProposeError> {
+    pub async fn propose(
+        &self,
+        command: impl Into<Bytes>,
+    ) -> Result<CommittedCommand, ProposeError> {
         self.inner.propose(command.into(), false).await
     }
 
     /// Does the same as [`Consensus::propose`] for an idempotent command: the machine executes it
     /// once, however often it is in the log. The command is proposed again when its outcome is
     /// unknown.
-    pub async fn propose_again(&self, command: impl Into<Bytes>) -> Result<Proposed, ProposeError> {
+    pub async fn propose_idempotent(
+        &self,
+        command: impl Into<Bytes>,
+    ) -> Result<CommittedCommand, ProposeError> {
         self.inner.propose(command.into(), true).await
     }
 
@@ -407,7 +415,7 @@ const LEVEL_SOON: Duration = Duration::from_millis(200);
 const LEVEL_EVERY: Duration = Duration::from_secs(2);
 
 /// Updates the level until the node stops.
-async fn watch_level<M: Machine>(inner: Arc<Inner<M>>) {
+async fn watch_level<M: Machine>(inner: Arc<ConsensusInner<M>>) {
     let mut known = BTreeMap::new();
     loop {
         let level = inner.level(&mut known).await;
@@ -430,27 +438,27 @@ async fn watch_level<M: Machine>(inner: Arc<Inner<M>>) {
 }
 
 /// The opened log, state machine and snapshots of a node.
-type Opened<M> = (LogStore, StateMachine<M>, watch::Receiver<Kept>);
+type OpenedStores<M> = (LogStore, StateMachine<M>, watch::Receiver<StoredSnapshots>);
 
 /// Opens the data on disk. Snapshots come first, because the log needs to know how far they reach.
 fn open<M: Machine>(
     options: &Options,
     cell: Arc<MachineCell<M>>,
     measurements: &Arc<Measurements>,
-) -> Result<Opened<M>, StartError> {
+) -> Result<OpenedStores<M>, StartError> {
     let snapshot_dir = options.data_dir.join("snapshots");
     let log_dir = options.data_dir.join("log");
     let in_snapshots = |source| StartError::Snapshot {
         path: snapshot_dir.clone(),
         source,
     };
-    let owner = Owner {
+    let owner = LogOwner {
         node_id: options.node_id,
         cluster_id: options.cluster_id.clone(),
         new_disk: options.random.uuid(),
     };
     let files = options.storage.files();
-    let snapshots = Snapshots::open(files, &snapshot_dir).map_err(in_snapshots)?;
+    let snapshots = SnapshotStore::open(files, &snapshot_dir).map_err(in_snapshots)?;
     let log = LogStore::open(
         &options.storage,
         &log_dir,
@@ -465,7 +473,7 @@ fn open<M: Machine>(
     let snapshot = snapshots
         .load(log.purged().as_ref())
         .map_err(in_snapshots)?;
-    let kept = snapshots.kept();
+    let kept = snapshots.watch_stored();
     let machine = StateMachine::load(cell, snapshots, snapshot)
         .map_err(|error| StartError::Raft(error.to_string()))?;
     Ok((log, machine, kept))
@@ -477,9 +485,9 @@ mod tests {
     use crate::raft::machine::{RestoreError, SwapState};
 
     #[derive(Debug)]
-    struct Nothing;
+    struct NoopMachine;
 
-    impl Machine for Nothing {
+    impl Machine for NoopMachine {
         fn apply(&mut self, _index: u64, _command: &[u8]) -> Vec<u8> {
             Vec::new()
         }
@@ -495,9 +503,9 @@ mod tests {
     #[test]
     fn all_operations_can_be_spawned() {
         fn is_send<T: Send>(_: &T) {}
-        let _compiled = |node: Consensus<Nothing>, options: Options| {
+        let _compiled = |node: Consensus<NoopMachine>, options: Options| {
             let members = BTreeMap::new();
-            is_send(&Consensus::start(options, Nothing));
+            is_send(&Consensus::start(options, NoopMachine));
             is_send(&node.initialize(&members));
             is_send(&node.propose("x"));
             is_send(&node.read_index());

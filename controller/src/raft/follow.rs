@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::codec;
-use super::consensus::{Inner, Proposed};
+use super::consensus::{CommittedCommand, ConsensusInner};
 use super::error::{ProposeError, ReadError};
 use super::machine::Machine;
 use super::peers::{Lane, never_sent, request};
@@ -30,7 +30,7 @@ const LAST_WORD: Duration = Duration::from_millis(100);
 
 /// The reasons why a node did not execute a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum RequestFailure {
     /// The node does not lead, or its lease has expired. Nothing happened: try the leader.
     NotLeader(Option<(u64, String)>),
     /// The command is too large. Nothing happened, and a retry will not help.
@@ -41,9 +41,9 @@ pub(super) enum Refusal {
     Unknown(String),
 }
 
-impl Refusal {
+impl RequestFailure {
     /// Whether nothing happened and a retry may succeed soon.
-    fn is_temporary(&self) -> bool {
+    fn is_retryable(&self) -> bool {
         match self {
             Self::NotLeader(_) | Self::Unavailable(_) => true,
             Self::TooLarge(_) | Self::Unknown(_) => false,
@@ -53,13 +53,13 @@ impl Refusal {
 
 /// Schedules the attempts. The first starts as soon as a leader is known. After a rejection, the
 /// next starts after a pause, or immediately if the leader has changed.
-struct Tries {
+struct RetrySchedule {
     pause: Duration,
     tried: Leadership,
     leadership: watch::Receiver<Leadership>,
 }
 
-impl Tries {
+impl RetrySchedule {
     fn new(leadership: watch::Receiver<Leadership>) -> Self {
         Self {
             pause: FIRST_PAUSE,
@@ -70,7 +70,7 @@ impl Tries {
 
     /// Waits for a leader, since no other node can execute the request. Returns early when this
     /// node stops.
-    async fn begin(&mut self, stop: &CancellationToken) {
+    async fn wait_for_leader(&mut self, stop: &CancellationToken) {
         let is_known = |leadership: &Leadership| leadership.leader.is_some();
         tokio::select! {
             known = self.leadership.wait_for(is_known) => {
@@ -95,13 +95,13 @@ impl Tries {
     }
 }
 
-impl<M: Machine> Inner<M> {
+impl<M: Machine> ConsensusInner<M> {
     /// Proposes on whichever node leads, until the deadline.
     pub(super) async fn propose(
         &self,
         command: Bytes,
         repeatable: bool,
-    ) -> Result<Proposed, ProposeError> {
+    ) -> Result<CommittedCommand, ProposeError> {
         if command.len() > self.limits.max_command_bytes {
             return Err(self.too_large(command.len()));
         }
@@ -111,10 +111,10 @@ impl<M: Machine> Inner<M> {
         let tries = self.propose_somewhere(command, repeatable, &sent);
         match tokio::time::timeout(self.limits.request_timeout, tries).await {
             Ok(Ok(proposed)) => Ok(proposed),
-            Ok(Err(Refusal::TooLarge(bytes))) => Err(self.too_large(bytes)),
-            Ok(Err(Refusal::Unknown(detail))) => Err(ProposeError::OutcomeUnknown(detail)),
-            Ok(Err(Refusal::NotLeader(leader))) => Err(ProposeError::NotLeader { leader }),
-            Ok(Err(Refusal::Unavailable(detail))) => Err(ProposeError::Unavailable(detail)),
+            Ok(Err(RequestFailure::TooLarge(bytes))) => Err(self.too_large(bytes)),
+            Ok(Err(RequestFailure::Unknown(detail))) => Err(ProposeError::OutcomeUnknown(detail)),
+            Ok(Err(RequestFailure::NotLeader(leader))) => Err(ProposeError::NotLeader { leader }),
+            Ok(Err(RequestFailure::Unavailable(detail))) => Err(ProposeError::Unavailable(detail)),
             Err(_) if sent.load(Ordering::Relaxed) => Err(ProposeError::OutcomeUnknown(format!(
                 "no answer within {:?}",
                 self.limits.request_timeout
@@ -133,7 +133,7 @@ impl<M: Machine> Inner<M> {
         };
         let needed = match tokio::time::timeout(self.limits.request_timeout, tries).await {
             Ok(Ok(index)) => index,
-            Ok(Err(Refusal::Unavailable(detail))) if self.stop.is_cancelled() => {
+            Ok(Err(RequestFailure::Unavailable(detail))) if self.stop.is_cancelled() => {
                 return Err(ReadError::Stopped(detail));
             }
             Ok(Err(_)) | Err(_) => return Err(no_leader()),
@@ -155,14 +155,14 @@ impl<M: Machine> Inner<M> {
         command: Bytes,
         repeatable: bool,
         sent: &AtomicBool,
-    ) -> Result<Proposed, Refusal> {
-        let mut tries = Tries::new(self.signals.leadership.clone());
+    ) -> Result<CommittedCommand, RequestFailure> {
+        let mut tries = RetrySchedule::new(self.signals.leadership.clone());
         let mut leader_timeout = std::pin::pin!(tokio::time::sleep(self.limits.leader_timeout));
         let mut unknown = None;
         loop {
             tokio::select! {
-                () = &mut leader_timeout => return Err(unknown.unwrap_or(Refusal::NotLeader(None))),
-                () = tries.begin(&self.stop) => {}
+                () = &mut leader_timeout => return Err(unknown.unwrap_or(RequestFailure::NotLeader(None))),
+                () = tries.wait_for_leader(&self.stop) => {}
             }
             sent.store(true, Ordering::Relaxed);
             let result = match self.leader_elsewhere() {
@@ -170,30 +170,31 @@ impl<M: Machine> Inner<M> {
                 Some(leader) => {
                     let id = leader.0;
                     let forward = self.forward(leader, command.clone());
-                    let late = || Refusal::Unknown(format!("node {id} leads no more"));
+                    let late = || RequestFailure::Unknown(format!("node {id} leads no more"));
                     // An idempotent command need not wait.
                     let grace = if repeatable {
                         Duration::ZERO
                     } else {
                         LAST_WORD
                     };
-                    let answer = self.unless_deposed(id, grace, forward).await;
-                    answer.unwrap_or_else(|| Err(late()))
+                    let response = self.unless_deposed(id, grace, forward).await;
+                    response.unwrap_or_else(|| Err(late()))
                 }
             };
             sent.store(false, Ordering::Relaxed);
-            let may_repeat = |refusal: &Refusal| {
-                refusal.is_temporary() || (repeatable && matches!(refusal, Refusal::Unknown(_)))
+            let may_repeat = |rejection: &RequestFailure| {
+                rejection.is_retryable()
+                    || (repeatable && matches!(rejection, RequestFailure::Unknown(_)))
             };
             match result {
-                Err(refusal) if may_repeat(&refusal) && !self.stop.is_cancelled() => {
-                    if matches!(refusal, Refusal::Unknown(_)) {
-                        unknown = Some(refusal.clone());
+                Err(rejection) if may_repeat(&rejection) && !self.stop.is_cancelled() => {
+                    if matches!(rejection, RequestFailure::Unknown(_)) {
+                        unknown = Some(rejection.clone());
                     }
                     tokio::select! {
                         // An earlier attempt may have had an effect, even if a later one certainly
                         // had none.
-                        () = &mut leader_timeout => return Err(unknown.unwrap_or(refusal)),
+                        () = &mut leader_timeout => return Err(unknown.unwrap_or(rejection)),
                         () = tries.pause() => {}
                     }
                 }
@@ -203,24 +204,26 @@ impl<M: Machine> Inner<M> {
     }
 
     /// Retries until a leader with a quorum responds. The caller sets the deadline.
-    async fn read_index_somewhere(&self) -> Result<u64, Refusal> {
-        let mut tries = Tries::new(self.signals.leadership.clone());
+    async fn read_index_somewhere(&self) -> Result<u64, RequestFailure> {
+        let mut tries = RetrySchedule::new(self.signals.leadership.clone());
         loop {
-            tries.begin(&self.stop).await;
+            tries.wait_for_leader(&self.stop).await;
             let result = match self.leader_elsewhere() {
                 None => self.read_index_here().await,
                 Some(leader) => {
                     let id = leader.0;
-                    let answer =
+                    let response =
                         self.unless_deposed(id, Duration::ZERO, self.ask_read_index(leader));
-                    let answer = answer.await;
-                    answer.unwrap_or_else(|| {
-                        Err(Refusal::Unavailable(format!("node {id} leads no more")))
+                    let response = response.await;
+                    response.unwrap_or_else(|| {
+                        Err(RequestFailure::Unavailable(format!(
+                            "node {id} leads no more"
+                        )))
                     })
                 }
             };
             match result {
-                Err(refusal) if refusal.is_temporary() && !self.stop.is_cancelled() => {}
+                Err(rejection) if rejection.is_retryable() && !self.stop.is_cancelled() => {}
                 other => return other,
             }
             tries.pause().await;
@@ -233,7 +236,7 @@ impl<M: Machine> Inner<M> {
         &self,
         id: u64,
         grace: Duration,
-        answer: impl Future<Output = T>,
+        response: impl Future<Output = T>,
     ) -> Option<T> {
         let mut leadership = self.signals.leadership.clone();
         let deposed = async {
@@ -244,7 +247,7 @@ impl<M: Machine> Inner<M> {
             tokio::time::sleep(grace).await;
         };
         tokio::select! {
-            answer = answer => Some(answer),
+            response = response => Some(response),
             () = deposed => None,
         }
     }
@@ -262,27 +265,32 @@ impl<M: Machine> Inner<M> {
     }
 
     /// Proposes the command if this node leads.
-    pub(super) async fn propose_here(&self, command: Bytes) -> Result<Proposed, Refusal> {
+    pub(super) async fn propose_here(
+        &self,
+        command: Bytes,
+    ) -> Result<CommittedCommand, RequestFailure> {
         if command.len() > self.limits.max_command_bytes {
-            return Err(Refusal::TooLarge(command.len()));
+            return Err(RequestFailure::TooLarge(command.len()));
         }
         if self.stop.is_cancelled() {
-            return Err(Refusal::Unavailable("this node is stopping".to_owned()));
+            return Err(RequestFailure::Unavailable(
+                "this node is stopping".to_owned(),
+            ));
         }
         // The command could be written here but not committed, and the caller would wait without a
         // response.
         if self.has_lost_quorum() {
-            return Err(Refusal::NotLeader(None));
+            return Err(RequestFailure::NotLeader(None));
         }
         match self.raft.client_write(Command(command)).await {
-            Ok(written) => Ok(Proposed {
+            Ok(written) => Ok(CommittedCommand {
                 index: written.log_id.index,
                 reply: written.data,
             }),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {
                 Err(self.not_leader(to))
             }
-            Err(error) => Err(Refusal::Unknown(error.to_string())),
+            Err(error) => Err(RequestFailure::Unknown(error.to_string())),
         }
     }
 
@@ -298,31 +306,35 @@ impl<M: Machine> Inner<M> {
 
     /// Returns the index that a linearizable read needs, if this node leads and a quorum confirms
     /// it.
-    pub(super) async fn read_index_here(&self) -> Result<u64, Refusal> {
+    pub(super) async fn read_index_here(&self) -> Result<u64, RequestFailure> {
         match self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
             Ok(linearizer) => Ok(linearizer.read_log_id().index()),
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
                 Err(self.not_leader(to))
             }
-            Err(error) => Err(Refusal::Unavailable(error.to_string())),
+            Err(error) => Err(RequestFailure::Unavailable(error.to_string())),
         }
     }
 
-    fn not_leader(&self, to: ForwardToLeader<TypeConfig>) -> Refusal {
+    fn not_leader(&self, to: ForwardToLeader<TypeConfig>) -> RequestFailure {
         let leader = to.leader_id.and_then(|id| {
             let recorded = to.leader_node.as_ref().map(|node| node.addr.as_str());
             Some((id, self.peers.known_address(id, recorded)?))
         });
-        Refusal::NotLeader(leader)
+        RequestFailure::NotLeader(leader)
     }
 
-    async fn forward(&self, leader: (u64, String), command: Bytes) -> Result<Proposed, Refusal> {
+    async fn forward(
+        &self,
+        leader: (u64, String),
+        command: Bytes,
+    ) -> Result<CommittedCommand, RequestFailure> {
         use pb::forward_reply::Result as Reply;
         let (node, address) = leader;
         let mut client = self
             .peers
             .client(node, &address, Lane::Forward)
-            .map_err(Refusal::Unavailable)?;
+            .map_err(RequestFailure::Unavailable)?;
         let message = pb::ForwardRequest {
             header: self.peers.header(node),
             command,
@@ -332,30 +344,32 @@ impl<M: Machine> Inner<M> {
             .await
         {
             Ok(reply) => match reply.into_inner().result {
-                Some(Reply::Applied(applied)) => Ok(Proposed {
+                Some(Reply::Applied(applied)) => Ok(CommittedCommand {
                     index: applied.index,
                     reply: applied.reply.into(),
                 }),
-                Some(Reply::Refusal(refusal)) => Err(refusal_from_pb(refusal)),
-                None => Err(Refusal::Unknown("the leader's answer is empty".to_owned())),
+                Some(Reply::Refusal(rejection)) => Err(rejection_from_pb(rejection)),
+                None => Err(RequestFailure::Unknown(
+                    "the leader's answer is empty".to_owned(),
+                )),
             },
             Err(status) if never_sent(&status) => {
-                Err(Refusal::Unavailable(status.message().to_owned()))
+                Err(RequestFailure::Unavailable(status.message().to_owned()))
             }
-            Err(status) => Err(Refusal::Unknown(format!(
+            Err(status) => Err(RequestFailure::Unknown(format!(
                 "node {node} did not answer: {}",
                 status.message()
             ))),
         }
     }
 
-    async fn ask_read_index(&self, leader: (u64, String)) -> Result<u64, Refusal> {
+    async fn ask_read_index(&self, leader: (u64, String)) -> Result<u64, RequestFailure> {
         use pb::read_index_reply::Result as Reply;
         let (node, address) = leader;
         let mut client = self
             .peers
             .client(node, &address, Lane::Forward)
-            .map_err(Refusal::Unavailable)?;
+            .map_err(RequestFailure::Unavailable)?;
         let message = pb::ReadIndexRequest {
             header: self.peers.header(node),
         };
@@ -364,23 +378,25 @@ impl<M: Machine> Inner<M> {
         let reply = client
             .read_index(request(message, timeout))
             .await
-            .map_err(|status| Refusal::Unavailable(status.message().to_owned()))?;
+            .map_err(|status| RequestFailure::Unavailable(status.message().to_owned()))?;
         match reply.into_inner().result {
             Some(Reply::Index(index)) => Ok(index),
-            Some(Reply::Refusal(refusal)) => Err(refusal_from_pb(refusal)),
-            None => Err(Refusal::Unavailable("the answer is empty".to_owned())),
+            Some(Reply::Refusal(rejection)) => Err(rejection_from_pb(rejection)),
+            None => Err(RequestFailure::Unavailable(
+                "the answer is empty".to_owned(),
+            )),
         }
     }
 }
 
 /// Returns a rejection in the wire format.
-pub(super) fn refusal_to_pb(refusal: Refusal) -> pb::ForwardRefusal {
+pub(super) fn rejection_to_pb(rejection: RequestFailure) -> pb::ForwardRefusal {
     use pb::forward_refusal::Kind;
-    let (kind, leader, detail) = match refusal {
-        Refusal::NotLeader(leader) => (Kind::NotLeader, leader, String::new()),
-        Refusal::TooLarge(bytes) => (Kind::TooLarge, None, bytes.to_string()),
-        Refusal::Unavailable(detail) => (Kind::Unavailable, None, detail),
-        Refusal::Unknown(detail) => (Kind::OutcomeUnknown, None, detail),
+    let (kind, leader, detail) = match rejection {
+        RequestFailure::NotLeader(leader) => (Kind::NotLeader, leader, String::new()),
+        RequestFailure::TooLarge(bytes) => (Kind::TooLarge, None, bytes.to_string()),
+        RequestFailure::Unavailable(detail) => (Kind::Unavailable, None, detail),
+        RequestFailure::Unknown(detail) => (Kind::OutcomeUnknown, None, detail),
     };
     pb::ForwardRefusal {
         kind: kind.into(),
@@ -391,17 +407,17 @@ pub(super) fn refusal_to_pb(refusal: Refusal) -> pb::ForwardRefusal {
 
 /// Reads a rejection from the wire. An unknown rejection from a newer release counts as an unknown
 /// outcome.
-fn refusal_from_pb(refusal: pb::ForwardRefusal) -> Refusal {
+fn rejection_from_pb(rejection: pb::ForwardRefusal) -> RequestFailure {
     use pb::forward_refusal::Kind;
-    match refusal.kind() {
-        Kind::NotLeader => Refusal::NotLeader(
-            refusal
+    match rejection.kind() {
+        Kind::NotLeader => RequestFailure::NotLeader(
+            rejection
                 .leader
                 .map(|leader| (leader.node_id, leader.address)),
         ),
-        Kind::TooLarge => Refusal::TooLarge(refusal.detail.parse().unwrap_or(usize::MAX)),
-        Kind::Unavailable => Refusal::Unavailable(refusal.detail),
-        Kind::OutcomeUnknown | Kind::Unspecified => Refusal::Unknown(refusal.detail),
+        Kind::TooLarge => RequestFailure::TooLarge(rejection.detail.parse().unwrap_or(usize::MAX)),
+        Kind::Unavailable => RequestFailure::Unavailable(rejection.detail),
+        Kind::OutcomeUnknown | Kind::Unspecified => RequestFailure::Unknown(rejection.detail),
     }
 }
 
@@ -410,15 +426,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_survive_the_wire() {
-        for refusal in [
-            Refusal::NotLeader(None),
-            Refusal::NotLeader(Some((3, "host:1".to_owned()))),
-            Refusal::TooLarge(70_000),
-            Refusal::Unavailable("stopping".to_owned()),
-            Refusal::Unknown("lost".to_owned()),
+    fn rejections_survive_the_wire() {
+        for rejection in [
+            RequestFailure::NotLeader(None),
+            RequestFailure::NotLeader(Some((3, "host:1".to_owned()))),
+            RequestFailure::TooLarge(70_000),
+            RequestFailure::Unavailable("stopping".to_owned()),
+            RequestFailure::Unknown("lost".to_owned()),
         ] {
-            assert_eq!(refusal_from_pb(refusal_to_pb(refusal.clone())), refusal);
+            assert_eq!(
+                rejection_from_pb(rejection_to_pb(rejection.clone())),
+                rejection
+            );
         }
     }
 
@@ -433,13 +452,13 @@ mod tests {
     async fn attempts_begin_at_once_when_a_leader_is_elected() {
         let stop = CancellationToken::new();
         let (sender, leadership) = watch::channel(led_by(None));
-        let mut tries = Tries::new(leadership);
+        let mut tries = RetrySchedule::new(leadership);
         let minute = Duration::from_secs(60);
-        let early = tokio::time::timeout(minute, tries.begin(&stop)).await;
+        let early = tokio::time::timeout(minute, tries.wait_for_leader(&stop)).await;
         assert!(early.is_err(), "nobody leads, and it was tried");
 
         sender.send_replace(led_by(Some(1)));
-        tries.begin(&stop).await;
+        tries.wait_for_leader(&stop).await;
         let short = tokio::time::timeout(2 * FIRST_PAUSE, tries.pause()).await;
         assert!(short.is_ok(), "the first pause is long");
         for _ in 0..8 {
@@ -454,6 +473,6 @@ mod tests {
 
         sender.send_replace(led_by(None));
         stop.cancel();
-        tries.begin(&stop).await;
+        tries.wait_for_leader(&stop).await;
     }
 }

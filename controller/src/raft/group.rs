@@ -55,12 +55,13 @@ impl<M: Machine, P: NamedService> NamedService for GroupsService<M, P> {
     const NAME: &'static str = P::NAME;
 }
 
-type Answer<M> = <RaftPeerServer<PeerService<M>> as Service<Request<Body>>>::Future;
+type PeerResponseFuture<M> = <RaftPeerServer<PeerService<M>> as Service<Request<Body>>>::Future;
 
 impl<M: Machine, P: NamedService> Service<Request<Body>> for GroupsService<M, P> {
     type Response = Response<Body>;
     type Error = Infallible;
-    type Future = Either<Answer<M>, std::future::Ready<Result<Response<Body>, Infallible>>>;
+    type Future =
+        Either<PeerResponseFuture<M>, std::future::Ready<Result<Response<Body>, Infallible>>>;
 
     fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         // Peer services are always ready.
@@ -71,8 +72,8 @@ impl<M: Machine, P: NamedService> Service<Request<Body>> for GroupsService<M, P>
         let found = split(P::NAME, request.uri());
         let found = found.and_then(|(number, uri)| Some((self.groups.get(number)?.clone(), uri)));
         let Some((mut group, uri)) = found else {
-            let refusal = Status::unimplemented("there is no such group").into_http();
-            return Either::Right(std::future::ready(Ok(refusal)));
+            let rejection = Status::unimplemented("there is no such group").into_http();
+            return Either::Right(std::future::ready(Ok(rejection)));
         };
         *request.uri_mut() = uri;
         Either::Left(group.call(request))

@@ -10,7 +10,7 @@ use hearth_node::clock::SharedClock;
 use tokio::sync::Notify;
 
 use super::types::Vote;
-use crate::rules::election::{self, Measured, Worst};
+use crate::rules::election::{self, RecentLatencies, WindowedMax};
 
 /// The duration from which a flush counts as slow, milliseconds. Such a flush delays everything
 /// that waits for it.
@@ -20,15 +20,15 @@ const SLOW_FLUSH_MS: u64 = 50;
 #[derive(Debug)]
 pub(super) struct Measurements {
     clock: SharedClock,
-    state: Mutex<State>,
+    state: Mutex<MeasurementState>,
     /// The signal for a new reason to wait.
     heard: Notify,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    flush: Worst,
-    gap: Worst,
+struct MeasurementState {
+    flush: WindowedMax,
+    gap: WindowedMax,
     /// The vote of the last leader that was heard from, and the time.
     last: Option<(Vote, MonotonicMs)>,
     /// The time before which this node does not ask for votes.
@@ -44,7 +44,7 @@ impl Measurements {
         })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, MeasurementState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -53,7 +53,7 @@ impl Measurements {
     }
 
     /// Returns the start time for [`Measurements::flushed`].
-    pub(super) fn begin(&self) -> MonotonicMs {
+    pub(super) fn flush_start(&self) -> MonotonicMs {
         self.now()
     }
 
@@ -73,7 +73,7 @@ impl Measurements {
     }
 
     /// Records a message from the leader with this vote.
-    pub(super) fn hear(&self, leader: Vote) {
+    pub(super) fn on_leader_message(&self, leader: Vote) {
         let now = self.now();
         let mut state = self.state();
         if let Some((_, at)) = state.last.filter(|(vote, _)| *vote == leader) {
@@ -84,10 +84,10 @@ impl Measurements {
         self.heard.notify_one();
     }
 
-    pub(super) fn measured(&self) -> Measured {
+    pub(super) fn measured(&self) -> RecentLatencies {
         let now = self.now();
         let mut state = self.state();
-        Measured {
+        RecentLatencies {
             flush_ms: state.flush.get(now),
             gap_ms: state.gap.get(now),
         }
@@ -95,7 +95,7 @@ impl Measurements {
 
     /// Records that an earlier run wrote the log, with other nodes: see
     /// [`election::START_TIMEOUT_MS`].
-    pub(super) fn began_anew(&self) {
+    pub(super) fn on_restart(&self) {
         let now = self.now();
         let mut state = self.state();
         state.hold_until = now.plus(election::START_TIMEOUT_MS);
@@ -112,7 +112,7 @@ impl Measurements {
     }
 
     /// Returns the remaining time without a leader after which this node may request votes.
-    fn left(&self) -> Duration {
+    fn time_until_election(&self) -> Duration {
         let timeout = election::leader_timeout_ms(self.measured());
         let now = self.now();
         let state = self.state();
@@ -122,9 +122,9 @@ impl Measurements {
     }
 
     /// Calls `may_elect` at every change. Never returns.
-    pub(super) async fn govern(&self, may_elect: impl Fn(bool)) {
+    pub(super) async fn gate_elections(&self, may_elect: impl Fn(bool)) {
         loop {
-            let left = self.left();
+            let left = self.time_until_election();
             may_elect(left.is_zero());
             if left.is_zero() {
                 self.heard.notified().await;
@@ -146,45 +146,51 @@ mod tests {
         let clock = Arc::new(ManualClock::new(0));
         let measurements = Measurements::new(clock.clone());
         assert_eq!(
-            measurements.left(),
+            measurements.time_until_election(),
             Duration::ZERO,
             "who never heard a leader may ask at once"
         );
         let leader = Vote::new_committed(1, 1);
         for _ in 0..3 {
-            measurements.hear(leader);
+            measurements.on_leader_message(leader);
             clock.advance_ms(200);
         }
         measurements.flush_took(50);
         assert_eq!(
             measurements.measured(),
-            Measured {
+            RecentLatencies {
                 flush_ms: 50,
                 gap_ms: 200
             }
         );
-        assert_eq!(measurements.left(), Duration::from_millis(700 - 200));
+        assert_eq!(
+            measurements.time_until_election(),
+            Duration::from_millis(700 - 200)
+        );
         clock.advance_ms(500);
-        assert_eq!(measurements.left(), Duration::ZERO);
+        assert_eq!(measurements.time_until_election(), Duration::ZERO);
     }
 
     #[test]
     fn a_node_that_comes_back_lets_the_others_elect_first() {
         let clock = Arc::new(ManualClock::new(0));
         let measurements = Measurements::new(clock.clone());
-        measurements.began_anew();
+        measurements.on_restart();
         clock.advance_ms(400);
         let left = election::START_TIMEOUT_MS - 400;
-        assert_eq!(measurements.left(), Duration::from_millis(left));
+        assert_eq!(
+            measurements.time_until_election(),
+            Duration::from_millis(left)
+        );
     }
 
     #[test]
     fn the_time_without_any_leader_is_no_pause_of_one() {
         let clock = Arc::new(ManualClock::new(0));
         let measurements = Measurements::new(clock.clone());
-        measurements.hear(Vote::new_committed(1, 1));
+        measurements.on_leader_message(Vote::new_committed(1, 1));
         clock.advance_ms(5_000);
-        measurements.hear(Vote::new_committed(2, 2));
+        measurements.on_leader_message(Vote::new_committed(2, 2));
         assert_eq!(measurements.measured().gap_ms, 0);
     }
 }

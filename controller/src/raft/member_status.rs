@@ -7,7 +7,7 @@ use std::time::Duration;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
 
-use super::consensus::Inner;
+use super::consensus::ConsensusInner;
 use super::machine::Machine;
 use super::types::Membership;
 
@@ -56,10 +56,10 @@ pub enum Progress {
     CaughtUp,
 }
 
-/// What the leader knows about a member's log. Positions are indexes, `None` before the first
+/// The leader's view of a member's log. Positions are indexes, `None` before the first
 /// entry.
 #[derive(Debug, Clone, Copy)]
-struct Copied {
+struct ReplicationState {
     /// The time since the member last responded; `None` if it never did.
     silence: Option<Duration>,
     /// The last entry that the member has.
@@ -70,7 +70,7 @@ struct Copied {
     last: Option<u64>,
 }
 
-impl Copied {
+impl ReplicationState {
     /// Returns the member's progress. A member without the entry of its own membership does not
     /// know yet that it is a member, however short the log is.
     fn progress(self, most_behind: u64) -> Progress {
@@ -86,7 +86,7 @@ impl Copied {
     }
 }
 
-impl<M: Machine> Inner<M> {
+impl<M: Machine> ConsensusInner<M> {
     pub(super) fn member_status(&self) -> MemberStatus {
         let metrics = self.raft.metrics().borrow_watched().clone();
         MemberStatus::of(self.peers.node_id, metrics.membership_config.membership())
@@ -98,7 +98,7 @@ impl<M: Machine> Inner<M> {
         let heard = metrics.heartbeat.as_ref().and_then(|all| *all.get(&id)?);
         let matched = metrics.replication.as_ref().and_then(|all| *all.get(&id)?);
         let membership = metrics.membership_config.log_id().as_ref();
-        let copied = Copied {
+        let copied = ReplicationState {
             silence: heard.map(|heard| heard.elapsed()),
             matched: matched.map(|matched| matched.index),
             membership: membership.map(|entry| entry.index),
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn a_member_has_caught_up_when_it_lacks_few_entries() {
-        let copied = |matched, last| Copied {
+        let copied = |matched, last| ReplicationState {
             silence: Some(Duration::from_millis(100)),
             matched,
             membership: Some(50),
@@ -162,7 +162,7 @@ mod tests {
             assert_eq!(copied.progress(1_000), expected, "{copied:?}");
         }
         for silence in [None, Some(SILENT_AFTER + Duration::from_millis(1))] {
-            let silent = Copied {
+            let silent = ReplicationState {
                 silence,
                 ..copied(Some(50), 50)
             };

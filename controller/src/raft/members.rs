@@ -12,7 +12,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, InitializeError, RaftError};
 
 use super::codec;
-use super::consensus::Inner;
+use super::consensus::ConsensusInner;
 use super::error::MembershipError;
 use super::machine::Machine;
 use super::peers::{Lane, disk_lost, request};
@@ -56,7 +56,7 @@ impl Members {
 
 /// A member's own report.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Heard {
+pub(super) struct MemberReport {
     /// The level of the commands that the member can read.
     pub(super) level: u32,
     /// The id of the member's disk. Empty: the member's release has no such ids.
@@ -65,7 +65,7 @@ pub(super) struct Heard {
 
 type WriteError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
 
-impl<M: Machine> Inner<M> {
+impl<M: Machine> ConsensusInner<M> {
     /// See [`super::Consensus::initialize`]. The given number of members must respond.
     pub(super) async fn initialize(
         &self,
@@ -78,15 +78,15 @@ impl<M: Machine> Inner<M> {
         }
         // A silent member may be part of a cluster that this node has forgotten. Also, its disk
         // must be known before it can vote.
-        let asked = members.iter().map(async |(id, address)| {
+        let request = members.iter().map(async |(id, address)| {
             if *id == self.peers.node_id {
                 return Some((false, self.peers.disk.clone()));
             }
             let status = self.peer_status(*id, address, Lane::Control).await?;
             Some((status.initialized, status.disk))
         });
-        let answers = join_all(asked).await;
-        if answers
+        let responses = join_all(request).await;
+        if responses
             .iter()
             .flatten()
             .any(|(initialized, _)| *initialized)
@@ -94,16 +94,16 @@ impl<M: Machine> Inner<M> {
             // The leader will find this node if it is a member.
             return Ok(false);
         }
-        let mut silent = members.keys().zip(&answers).filter(|(_, a)| a.is_none());
-        if answers.iter().flatten().count() < needed
+        let mut silent = members.keys().zip(&responses).filter(|(_, a)| a.is_none());
+        if responses.iter().flatten().count() < needed
             && let Some((node, _)) = silent.next()
         {
             return Err(MembershipError::Silent { node: *node });
         }
-        let nodes = members.iter().zip(answers).map(|((id, addr), answer)| {
+        let nodes = members.iter().zip(responses).map(|((id, addr), response)| {
             let addr = addr.clone();
             // The leader records a silent member's disk id when that member responds.
-            let disk = answer.map(|(_, disk)| disk).unwrap_or_default();
+            let disk = response.map(|(_, disk)| disk).unwrap_or_default();
             (*id, Member { addr, disk })
         });
         let nodes: BTreeMap<u64, Member> = nodes.collect();
@@ -120,16 +120,16 @@ impl<M: Machine> Inner<M> {
 
     /// Returns the lowest level of commands that all members can read. It uses the members'
     /// responses to this and to earlier queries, which are kept in `known`.
-    pub(super) async fn level(&self, known: &mut BTreeMap<u64, Heard>) -> u32 {
+    pub(super) async fn level(&self, known: &mut BTreeMap<u64, MemberReport>) -> u32 {
         let members = self.members();
         let all: Vec<(u64, String)> = members.voters.into_iter().chain(members.learners).collect();
         known.retain(|id, _| all.iter().any(|(member, _)| member == id));
-        let asked = all.iter().map(async |(id, address)| {
+        let request = all.iter().map(async |(id, address)| {
             if *id == self.peers.node_id {
                 let disk = self.peers.disk.clone();
                 return Some((
                     *id,
-                    Heard {
+                    MemberReport {
                         level: M::LEVEL,
                         disk,
                     },
@@ -138,13 +138,13 @@ impl<M: Machine> Inner<M> {
             // The query goes over every lane that an election needs: an existing connection saves
             // the time to connect.
             let lanes = [Lane::Control, Lane::Log, Lane::Forward];
-            let asked = lanes.map(|lane| self.peer_status(*id, address, lane));
-            let replies = join_all(asked).await;
+            let request = lanes.map(|lane| self.peer_status(*id, address, lane));
+            let replies = join_all(request).await;
             let reply = replies.into_iter().flatten().next()?;
             let (level, disk) = (reply.level, reply.disk);
-            Some((*id, Heard { level, disk }))
+            Some((*id, MemberReport { level, disk }))
         });
-        known.extend(join_all(asked).await.into_iter().flatten());
+        known.extend(join_all(request).await.into_iter().flatten());
         let level = |(id, _): &(u64, String)| known.get(id).map_or(0, |heard| heard.level);
         all.iter().map(level).min().unwrap_or(0)
     }
@@ -272,12 +272,12 @@ impl<M: Machine> Inner<M> {
         });
         // A stopped Raft serves no request.
         let (voters, disks) = membership.await.unwrap_or_default();
-        self.peers.know_disks(disks);
+        self.peers.set_disk_ids(disks);
         voters
     }
 
     /// Records the disks of members that were silent when the group was formed. Leader only.
-    pub(super) async fn adopt_disks(&self, known: &BTreeMap<u64, Heard>) {
+    pub(super) async fn adopt_disks(&self, known: &BTreeMap<u64, MemberReport>) {
         if !self.signals.leadership.borrow().is_leader {
             return;
         }
@@ -455,7 +455,7 @@ mod tests {
     fn a_node_of_an_earlier_release_is_not_let_in() {
         assert_eq!(check_release(4, 9, 9), Ok(()));
         assert_eq!(check_release(4, 10, 9), Ok(()));
-        let refused = check_release(4, 8, 9).unwrap_err().to_string();
-        assert!(refused.contains("upgrade it first"), "{refused}");
+        let rejected = check_release(4, 8, 9).unwrap_err().to_string();
+        assert!(rejected.contains("upgrade it first"), "{rejected}");
     }
 }

@@ -46,7 +46,7 @@ mod timers;
 mod types;
 mod watcher;
 
-pub use consensus::{Consensus, Proposed};
+pub use consensus::{CommittedCommand, Consensus};
 pub use error::{MembershipError, ProposeError, ReadError, StartError};
 pub use group::GroupsService;
 pub(crate) use machine::check_level;

@@ -49,7 +49,7 @@ impl Network {
             target,
             recorded: node.addr.clone(),
             lane,
-            common: Common::Unknown,
+            common: CommonEntry::Unknown,
         }
     }
 }
@@ -59,7 +59,10 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, target: u64, node: &Member) -> Peer {
         // openraft creates this client when a term starts, before the term's own entries.
-        let common = self.log.last().map_or(Common::Unknown, Common::Guess);
+        let common = self
+            .log
+            .last()
+            .map_or(CommonEntry::Unknown, CommonEntry::Guess);
         Peer {
             common,
             ..self.peer(target, node, Lane::Log)
@@ -83,7 +86,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 /// empty append after those entries. If the peer accepts it, openraft's next probes are answered
 /// locally.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Common {
+enum CommonEntry {
     /// The entry is not known; openraft searches for it.
     Unknown,
     /// The entry may be this one.
@@ -92,7 +95,7 @@ enum Common {
     Known(Vote, LogId),
 }
 
-impl Common {
+impl CommonEntry {
     /// Whether the peer has already confirmed everything in this request.
     fn covers(&self, rpc: &AppendEntriesRequest<TypeConfig>) -> bool {
         let last = rpc.entries.last().map(|entry| entry.log_id);
@@ -110,7 +113,7 @@ pub(super) struct Peer {
     target: u64,
     recorded: String,
     lane: Lane,
-    common: Common,
+    common: CommonEntry,
 }
 
 impl Peer {
@@ -128,7 +131,7 @@ impl Peer {
     ) -> Result<T, RpcError> {
         match tokio::time::timeout(timeout, call).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(rpc_error(&hearth_node::grpc::explained(status))),
+            Ok(Err(status)) => Err(rpc_error(&hearth_node::grpc::with_root_cause(status))),
             Err(_) => Err(Timeout {
                 action,
                 id: self.peers.node_id,
@@ -141,12 +144,12 @@ impl Peer {
 
     /// Asks whether the peer has the entries that the leader had at its election. openraft handles
     /// any response other than yes or no.
-    async fn ask_common(
+    async fn probe_common_entry(
         &mut self,
         vote: Vote,
         option: &RPCOption,
     ) -> Result<Option<AppendEntriesResponse<TypeConfig>>, RpcError> {
-        let Common::Guess(guess) = self.common else {
+        let CommonEntry::Guess(guess) = self.common else {
             return Ok(None);
         };
         let question = AppendEntriesRequest {
@@ -156,13 +159,13 @@ impl Peer {
             leader_commit: None,
         };
         let timeout = option.hard_ttl().max(APPEND_TIMEOUT);
-        let answer = self.send_append(question, timeout).await?;
-        self.common = match answer {
-            AppendEntriesResponse::Success => Common::Known(vote, guess),
+        let response = self.send_append(question, timeout).await?;
+        self.common = match response {
+            AppendEntriesResponse::Success => CommonEntry::Known(vote, guess),
             AppendEntriesResponse::PartialSuccess(_) | AppendEntriesResponse::Conflict => {
-                Common::Unknown
+                CommonEntry::Unknown
             }
-            AppendEntriesResponse::HigherVote(_) => return Ok(Some(answer)),
+            AppendEntriesResponse::HigherVote(_) => return Ok(Some(response)),
         };
         Ok(None)
     }
@@ -227,8 +230,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         if rpc.entries.is_empty() {
             return self.send_append(rpc, option.hard_ttl()).await;
         }
-        if let Some(answer) = self.ask_common(rpc.vote, &option).await? {
-            return Ok(answer);
+        if let Some(response) = self.probe_common_entry(rpc.vote, &option).await? {
+            return Ok(response);
         }
         if self.common.covers(&rpc) {
             return Ok(AppendEntriesResponse::Success);
@@ -397,13 +400,13 @@ mod tests {
     #[test]
     fn only_what_the_peer_said_to_this_very_leader_is_answered_for_it() {
         let (vote, later) = (Vote::new_committed(3, 1), Vote::new_committed(4, 1));
-        let known = Common::Known(vote, log_id(9));
+        let known = CommonEntry::Known(vote, log_id(9));
         assert!(known.covers(&append(vote, 4..8)));
         assert!(known.covers(&append(vote, 4..10)));
         assert!(!known.covers(&append(vote, 4..11)), "the last one is new");
         assert!(!known.covers(&append(later, 4..8)), "another term");
         assert!(!known.covers(&append(vote, 4..4)), "a heartbeat goes out");
-        assert!(!Common::Guess(log_id(9)).covers(&append(vote, 4..8)));
-        assert!(!Common::Unknown.covers(&append(vote, 4..8)));
+        assert!(!CommonEntry::Guess(log_id(9)).covers(&append(vote, 4..8)));
+        assert!(!CommonEntry::Unknown.covers(&append(vote, 4..8)));
     }
 }

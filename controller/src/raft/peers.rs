@@ -76,10 +76,12 @@ pub(super) struct Peers {
 impl Peers {
     pub(super) fn new(
         node_id: u64,
-        (cluster_id, path): (String, Uri),
+        cluster_id: String,
+        path: Uri,
         disk: String,
         addresses: BTreeMap<u64, String>,
-        (dialer, channels): (Arc<dyn Dialer>, Arc<Channels>),
+        dialer: Arc<dyn Dialer>,
+        channels: Arc<Channels>,
     ) -> Self {
         Self {
             node_id,
@@ -138,7 +140,7 @@ impl Peers {
     }
 
     /// Stores the ids of the nodes' disks from the membership.
-    pub(super) fn know_disks(&self, disks: BTreeMap<u64, String>) {
+    pub(super) fn set_disk_ids(&self, disks: BTreeMap<u64, String>) {
         *self.disks.lock().unwrap_or_else(PoisonError::into_inner) = disks;
     }
 
@@ -161,14 +163,18 @@ impl Peers {
 
     /// Rejects messages from or to a node that has lost its original disk. Such a node has
     /// forgotten its promises, so it neither votes nor acknowledges.
-    pub(super) fn check_disks(&self, header: &pb::PeerHeader) -> Result<(), DiskLost> {
+    pub(super) fn check_disks(&self, header: &pb::PeerHeader) -> Result<(), DiskMismatch> {
         let from = header.from_node;
         // A sender of an earlier release sends no disk id.
         if let Some(known) = self.known_disk(from)
             && !header.from_disk.is_empty()
             && header.from_disk != known
         {
-            return Err(DiskLost::Theirs(disk_lost(from, &known, &header.from_disk)));
+            return Err(DiskMismatch::Theirs(disk_lost(
+                from,
+                &known,
+                &header.from_disk,
+            )));
         }
         if header.to_disk.is_empty() || header.to_disk == self.disk {
             return Ok(());
@@ -176,9 +182,9 @@ impl Peers {
         let text = disk_lost(self.node_id, &header.to_disk, &self.disk);
         if self.known_disk(self.node_id).as_ref() == Some(&self.disk) {
             // This node's own log contradicts the sender, which has an older log.
-            return Err(DiskLost::Theirs(text));
+            return Err(DiskMismatch::Theirs(text));
         }
-        Err(DiskLost::Ours(text))
+        Err(DiskMismatch::Ours(text))
     }
 
     /// Rejects requests from another cluster and requests for another node.
@@ -187,9 +193,9 @@ impl Peers {
         header: Option<&'a pb::PeerHeader>,
     ) -> Result<&'a pb::PeerHeader, Status> {
         let header = header
-            .ok_or_else(|| refusal(ErrorCode::InvalidParameterValue, "peer header is missing"))?;
+            .ok_or_else(|| rejection(ErrorCode::InvalidParameterValue, "peer header is missing"))?;
         if header.cluster_id != self.cluster_id {
-            return Err(refusal(
+            return Err(rejection(
                 ErrorCode::PreconditionFailed,
                 format!(
                     "this is cluster {}, not {}",
@@ -198,7 +204,7 @@ impl Peers {
             ));
         }
         if header.to_node != 0 && header.to_node != self.node_id {
-            return Err(refusal(
+            return Err(rejection(
                 ErrorCode::PreconditionFailed,
                 format!("this is node {}, not {}", self.node_id, header.to_node),
             ));
@@ -207,9 +213,9 @@ impl Peers {
     }
 }
 
-/// Which node has a new disk. That is the reason to reject a message.
+/// The node with a new disk, because of which a message is rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum DiskLost {
+pub(super) enum DiskMismatch {
     /// The other node has a different disk.
     Theirs(String),
     /// This node has a different disk and must exit.
@@ -226,7 +232,7 @@ pub(super) fn disk_lost(node: u64, known: &str, found: &str) -> String {
 }
 
 /// Builds the status that rejects a peer's request.
-pub(super) fn refusal(code: ErrorCode, message: impl Into<String>) -> Status {
+pub(super) fn rejection(code: ErrorCode, message: impl Into<String>) -> Status {
     to_status(&Error::new(code, message.into()))
 }
 

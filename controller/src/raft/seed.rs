@@ -10,9 +10,9 @@ use bytes::Bytes;
 use hearth_node::random::{Random as _, SystemRandom};
 use openraft::vote::RaftVote as _;
 
-use super::snapshot::{SnapshotError, Snapshots};
+use super::snapshot::{SnapshotError, SnapshotStore};
 use super::storage::Storage;
-use super::store::{self, OpenError, Owner};
+use super::store::{self, LogOwner, OpenError};
 use super::types::{LeaderId, LogId, Member, Membership, SnapshotMeta, StoredMembership, Vote};
 
 /// The initial state of a new cluster of one node.
@@ -71,14 +71,14 @@ pub fn seed(storage: &dyn Storage, dir: &Path, seed: &Seed) -> Result<(), SeedEr
         last_log_id: Some(log_id),
         last_membership: StoredMembership::new(Some(log_id), membership),
     };
-    let snapshots =
-        Snapshots::open(storage.files(), &dir.join("snapshots")).map_err(SeedError::Snapshots)?;
+    let snapshots = SnapshotStore::open(storage.files(), &dir.join("snapshots"))
+        .map_err(SeedError::Snapshots)?;
     snapshots
         .save(&meta, &seed.state)
         .map_err(SeedError::Snapshot)?;
     let vote = Vote::from_leader_id(leader_id, false);
     let log = dir.join("log");
-    let owner = Owner {
+    let owner = LogOwner {
         node_id: seed.node_id,
         cluster_id: seed.cluster_id.clone(),
         new_disk: disk,

@@ -17,17 +17,17 @@ use openraft::raft::{
 use tonic::{Extensions, Request, Response, Status, Streaming};
 
 use super::codec::{self, CodecError};
-use super::consensus::Inner;
+use super::consensus::ConsensusInner;
 use super::follow;
 use super::machine::Machine;
-use super::peers::{DiskLost, refusal};
+use super::peers::{DiskMismatch, rejection};
 use super::snapshot_file::{self, FormatError};
 use super::types::{Snapshot, TypeConfig};
 
 /// The peer service of one node. `RaftPeerServer` serves it; see
 /// [`super::Consensus::peer_service`].
 pub struct PeerService<M: Machine> {
-    pub(super) inner: Arc<Inner<M>>,
+    pub(super) inner: Arc<ConsensusInner<M>>,
 }
 
 impl<M: Machine> Clone for PeerService<M> {
@@ -46,7 +46,7 @@ impl<M: Machine> fmt::Debug for PeerService<M> {
 
 impl<M: Machine> PeerService<M> {
     /// Returns the message, if the peer may send it.
-    fn open<T>(
+    fn authorize<T>(
         &self,
         request: Request<T>,
         header: impl Fn(&T) -> Option<&pb::PeerHeader>,
@@ -63,8 +63,8 @@ impl<M: Machine> PeerService<M> {
         check_claim(caller, NodeRole::Controller, header.from_node)?;
         self.inner.peers.check_disks(header).map_err(|lost| {
             let text = match lost {
-                DiskLost::Theirs(text) => text,
-                DiskLost::Ours(text) => {
+                DiskMismatch::Theirs(text) => text,
+                DiskMismatch::Ours(text) => {
                     self.inner
                         .signals
                         .disk_lost
@@ -72,7 +72,7 @@ impl<M: Machine> PeerService<M> {
                     text
                 }
             };
-            refusal(ErrorCode::PreconditionFailed, text)
+            rejection(ErrorCode::PreconditionFailed, text)
         })
     }
 
@@ -94,12 +94,12 @@ impl<M: Machine> RaftPeer for PeerService<M> {
         request: Request<pb::AppendEntriesRequest>,
     ) -> Result<Response<pb::AppendEntriesReply>, Status> {
         use pb::append_entries_reply::Result as Reply;
-        let message = self.open(request, |message| message.header.as_ref())?;
+        let message = self.authorize(request, |message| message.header.as_ref())?;
         let rpc = append_request(message).map_err(malformed)?;
         let leader = rpc.vote;
         let response = self.inner.raft.append_entries(rpc).await.map_err(stopped)?;
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-            self.inner.measurements.hear(leader);
+            self.inner.measurements.on_leader_message(leader);
         }
         let result = match response {
             AppendEntriesResponse::Success => Reply::Success(pb::RaftBlank {}),
@@ -118,7 +118,7 @@ impl<M: Machine> RaftPeer for PeerService<M> {
         &self,
         request: Request<pb::VoteRequest>,
     ) -> Result<Response<pb::VoteReply>, Status> {
-        let message = self.open(request, |message| message.header.as_ref())?;
+        let message = self.authorize(request, |message| message.header.as_ref())?;
         let rpc = vote_request(message).map_err(malformed)?;
         let response = self.inner.raft.vote(rpc).await.map_err(stopped)?;
         if response.vote_granted {
@@ -131,7 +131,7 @@ impl<M: Machine> RaftPeer for PeerService<M> {
         &self,
         request: Request<pb::VoteRequest>,
     ) -> Result<Response<pb::VoteReply>, Status> {
-        let message = self.open(request, |message| message.header.as_ref())?;
+        let message = self.authorize(request, |message| message.header.as_ref())?;
         let rpc = vote_request(message).map_err(malformed)?;
         let response = self.inner.raft.pre_vote(rpc).await.map_err(stopped)?;
         Ok(Response::new(vote_reply(&response)))
@@ -145,7 +145,7 @@ impl<M: Machine> RaftPeer for PeerService<M> {
         let (_, caller, mut parts) = request.into_parts();
         let first = parts.message().await?.and_then(|message| message.part);
         let Some(Part::Start(start)) = first else {
-            return Err(refusal(
+            return Err(rejection(
                 ErrorCode::InvalidParameterValue,
                 "a snapshot begins with its header",
             ));
@@ -153,7 +153,7 @@ impl<M: Machine> RaftPeer for PeerService<M> {
         self.check(&caller, start.header.as_ref())?;
         let vote = codec::vote_from_pb(start.vote).map_err(malformed)?;
         let header = start.snapshot.ok_or_else(|| {
-            refusal(
+            rejection(
                 ErrorCode::InvalidParameterValue,
                 "snapshot header is missing",
             )
@@ -176,7 +176,7 @@ impl<M: Machine> RaftPeer for PeerService<M> {
         request: Request<pb::TransferLeaderRequest>,
     ) -> Result<Response<pb::TransferLeaderReply>, Status> {
         use pb::transfer_leader_reply::Result as Reply;
-        let message = self.open(request, |message| message.header.as_ref())?;
+        let message = self.authorize(request, |message| message.header.as_ref())?;
         let from = codec::vote_from_pb(message.from_leader).map_err(malformed)?;
         let last = codec::opt_log_id_from_pb(message.last_log_id).map_err(malformed)?;
         let rpc = TransferLeaderRequest::new(from, message.to_node, last);
@@ -206,13 +206,13 @@ impl<M: Machine> RaftPeer for PeerService<M> {
         request: Request<pb::ForwardRequest>,
     ) -> Result<Response<pb::ForwardReply>, Status> {
         use pb::forward_reply::Result as Reply;
-        let message = self.open(request, |message| message.header.as_ref())?;
+        let message = self.authorize(request, |message| message.header.as_ref())?;
         let result = match self.inner.propose_here(message.command).await {
             Ok(proposed) => Reply::Applied(pb::Applied {
                 index: proposed.index,
                 reply: proposed.reply.into(),
             }),
-            Err(refusal) => Reply::Refusal(follow::refusal_to_pb(refusal)),
+            Err(rejection) => Reply::Refusal(follow::rejection_to_pb(rejection)),
         };
         Ok(Response::new(pb::ForwardReply {
             result: Some(result),
@@ -224,10 +224,10 @@ impl<M: Machine> RaftPeer for PeerService<M> {
         request: Request<pb::ReadIndexRequest>,
     ) -> Result<Response<pb::ReadIndexReply>, Status> {
         use pb::read_index_reply::Result as Reply;
-        self.open(request, |message| message.header.as_ref())?;
+        self.authorize(request, |message| message.header.as_ref())?;
         let result = match self.inner.read_index_here().await {
             Ok(index) => Reply::Index(index),
-            Err(refusal) => Reply::Refusal(follow::refusal_to_pb(refusal)),
+            Err(rejection) => Reply::Refusal(follow::rejection_to_pb(rejection)),
         };
         Ok(Response::new(pb::ReadIndexReply {
             result: Some(result),
@@ -252,13 +252,13 @@ async fn receive_body(
     let mut body = BytesMut::new();
     while let Some(message) = parts.message().await? {
         let Some(Part::Chunk(chunk)) = message.part else {
-            return Err(refusal(
+            return Err(rejection(
                 ErrorCode::InvalidParameterValue,
                 "a snapshot has one header",
             ));
         };
         if (body.len() + chunk.len()) as u64 > header.length {
-            return Err(refusal(
+            return Err(rejection(
                 ErrorCode::InvalidParameterValue,
                 "the snapshot is longer than its header says",
             ));
@@ -301,20 +301,20 @@ fn vote_reply(response: &openraft::raft::VoteResponse<TypeConfig>) -> pb::VoteRe
 }
 
 fn malformed(error: CodecError) -> Status {
-    refusal(ErrorCode::InvalidParameterValue, error.to_string())
+    rejection(ErrorCode::InvalidParameterValue, error.to_string())
 }
 
 fn bad_snapshot(error: FormatError) -> Status {
-    refusal(
+    rejection(
         ErrorCode::InvalidParameterValue,
         format!("snapshot: {error}"),
     )
 }
 
 fn stopped(error: RaftError<TypeConfig>) -> Status {
-    refusal(ErrorCode::Unavailable, error.to_string())
+    rejection(ErrorCode::Unavailable, error.to_string())
 }
 
 fn fatal(error: Fatal<TypeConfig>) -> Status {
-    refusal(ErrorCode::Unavailable, error.to_string())
+    rejection(ErrorCode::Unavailable, error.to_string())
 }

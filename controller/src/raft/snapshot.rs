@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use hearth_core::planted::{self, Bug};
+use hearth_core::planted::{self, PlantedBug};
 use tokio::sync::watch;
 
 use super::snapshot_file::{self, FormatError};
@@ -43,7 +43,7 @@ pub enum SnapshotError {
     Unusable {
         /// The last entry that only a snapshot has.
         purged: u64,
-        /// What is wrong with the newest snapshot.
+        /// The problem with the newest snapshot.
         problem: String,
     },
 }
@@ -57,7 +57,7 @@ impl SnapshotError {
 
 /// The snapshots on disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Kept {
+pub(super) struct StoredSnapshots {
     /// The index of the newest snapshot.
     pub(super) newest: Option<u64>,
     /// The size of the machine's state in the newest snapshot, bytes.
@@ -69,17 +69,17 @@ pub(super) struct Kept {
 
 /// The snapshots of one node. Clones share the directory.
 #[derive(Debug, Clone)]
-pub(super) struct Snapshots {
+pub(super) struct SnapshotStore {
     dir: Arc<PathBuf>,
     files: Arc<dyn Files>,
     /// The index of the newest snapshot that survives a crash.
     durable: Arc<watch::Sender<Option<u64>>>,
-    kept: Arc<watch::Sender<Kept>>,
+    kept: Arc<watch::Sender<StoredSnapshots>>,
     /// The lock for writers: openraft may build one snapshot while another is installed.
     writing: Arc<Mutex<()>>,
 }
 
-impl Snapshots {
+impl SnapshotStore {
     /// Opens or creates the directory, and removes the remains of interrupted writes. Blocks.
     pub(super) fn open(files: Arc<dyn Files>, dir: &Path) -> Result<Self, SnapshotError> {
         files.make_dir(dir).map_err(failed("make", dir))?;
@@ -103,7 +103,7 @@ impl Snapshots {
     }
 
     /// Returns a receiver of the snapshots on disk.
-    pub(super) fn kept(&self) -> watch::Receiver<Kept> {
+    pub(super) fn watch_stored(&self) -> watch::Receiver<StoredSnapshots> {
         self.kept.subscribe()
     }
 
@@ -141,7 +141,7 @@ impl Snapshots {
         }
         let newest = last.map(|last| last.index);
         self.durable.send_replace(newest);
-        self.kept.send_replace(Kept {
+        self.kept.send_replace(StoredSnapshots {
             newest,
             bytes: found.as_ref().map_or(0, |(_, body)| body.len() as u64),
             fallback: None,
@@ -190,7 +190,7 @@ impl Snapshots {
         })?;
         let path = temporary.with_extension(EXTENSION);
         self.files.rename(&temporary, &path)?;
-        if !planted::is(Bug::SnapshotNotSynced) {
+        if !planted::is_planted(PlantedBug::SnapshotNotSynced) {
             self.files.sync_dir(&self.dir)?;
         }
         let before = self.durable.send_replace(index);
@@ -282,7 +282,7 @@ mod tests {
         }
     }
 
-    fn damage(snapshots: &Snapshots, index: u64) {
+    fn damage(snapshots: &SnapshotStore, index: u64) {
         let path = snapshots.dir.join(format!("{index:020}-{:020}.snap", 1));
         let mut bytes = fs::read(&path).unwrap();
         bytes[10] ^= 1;
@@ -292,7 +292,7 @@ mod tests {
     #[test]
     fn the_newest_is_loaded_and_two_are_kept() {
         let dir = tempfile::tempdir().unwrap();
-        let snapshots = Snapshots::open(Arc::new(MachineFiles), dir.path()).unwrap();
+        let snapshots = SnapshotStore::open(Arc::new(MachineFiles), dir.path()).unwrap();
         assert_eq!(snapshots.load(None).unwrap(), None);
         for index in [9, 10, 110] {
             snapshots.save(&meta(index), &[1; 100]).unwrap();
@@ -300,29 +300,29 @@ mod tests {
         }
         // An older snapshot that comes late is not kept.
         snapshots.save(&meta(50), b"late").unwrap();
-        let kept = Kept {
+        let kept = StoredSnapshots {
             newest: Some(110),
             bytes: 100,
             fallback: Some(10),
         };
-        assert_eq!(*snapshots.kept().borrow(), kept);
+        assert_eq!(*snapshots.watch_stored().borrow(), kept);
         assert_eq!(snapshots.newest_first().unwrap().len(), 2);
-        let again = Snapshots::open(Arc::new(MachineFiles), dir.path()).unwrap();
+        let again = SnapshotStore::open(Arc::new(MachineFiles), dir.path()).unwrap();
         let (loaded, body) = again.load(Some(&log_id(100))).unwrap().unwrap();
         assert_eq!(loaded, meta(110));
-        assert_eq!(again.kept().borrow().bytes, 100);
+        assert_eq!(again.watch_stored().borrow().bytes, 100);
         assert_eq!(&*body, &[1; 100]);
     }
 
     #[test]
     fn a_peer_does_not_wait_for_the_one_that_is_being_written() {
         let dir = tempfile::tempdir().unwrap();
-        let snapshots = Snapshots::open(Arc::new(MachineFiles), dir.path()).unwrap();
+        let snapshots = SnapshotStore::open(Arc::new(MachineFiles), dir.path()).unwrap();
         snapshots.save(&meta(5), b"whole").unwrap();
         let writing = snapshots.writing.lock().unwrap();
         let (found, newest) = mpsc::sync_channel(1);
-        let asked = snapshots.clone();
-        let peer = thread::spawn(move || drop(found.send(asked.newest().unwrap())));
+        let request = snapshots.clone();
+        let peer = thread::spawn(move || drop(found.send(request.newest().unwrap())));
         let newest = newest.recv_timeout(Duration::from_secs(20)).unwrap();
         assert_eq!(newest, Some((meta(5), Bytes::from_static(b"whole"))));
         drop(writing);
@@ -331,9 +331,9 @@ mod tests {
 
     /// The machine's files, but the first file that is read was deleted just before.
     #[derive(Debug, Default)]
-    struct Deleting(AtomicBool);
+    struct DeletingFiles(AtomicBool);
 
-    impl Files for Deleting {
+    impl Files for DeletingFiles {
         fn make_dir(&self, dir: &Path) -> io::Result<()> {
             MachineFiles.make_dir(dir)
         }
@@ -363,7 +363,8 @@ mod tests {
     #[test]
     fn a_snapshot_deleted_before_the_read_is_replaced_by_another() {
         let dir = tempfile::tempdir().unwrap();
-        let snapshots = Snapshots::open(Arc::new(Deleting::default()), dir.path()).unwrap();
+        let snapshots =
+            SnapshotStore::open(Arc::new(DeletingFiles::default()), dir.path()).unwrap();
         for index in [10, 20] {
             snapshots.save(&meta(index), b"state").unwrap();
         }
@@ -374,10 +375,10 @@ mod tests {
     #[test]
     fn a_torn_temporary_file_is_ignored_and_removed() {
         let dir = tempfile::tempdir().unwrap();
-        let snapshots = Snapshots::open(Arc::new(MachineFiles), dir.path()).unwrap();
+        let snapshots = SnapshotStore::open(Arc::new(MachineFiles), dir.path()).unwrap();
         snapshots.save(&meta(5), b"good").unwrap();
         fs::write(dir.path().join("00000000000000000009-1.tmp"), b"torn").unwrap();
-        let snapshots = Snapshots::open(Arc::new(MachineFiles), dir.path()).unwrap();
+        let snapshots = SnapshotStore::open(Arc::new(MachineFiles), dir.path()).unwrap();
         let (loaded, _) = snapshots.load(None).unwrap().unwrap();
         assert_eq!(loaded, meta(5));
         assert!(snapshots.files_with(TEMPORARY).unwrap().is_empty());
@@ -386,7 +387,7 @@ mod tests {
     #[test]
     fn an_older_snapshot_is_used_only_if_the_log_reaches_back_to_it() {
         let dir = tempfile::tempdir().unwrap();
-        let snapshots = Snapshots::open(Arc::new(MachineFiles), dir.path()).unwrap();
+        let snapshots = SnapshotStore::open(Arc::new(MachineFiles), dir.path()).unwrap();
         snapshots.save(&meta(10), b"older").unwrap();
         snapshots.save(&meta(20), b"newer").unwrap();
         damage(&snapshots, 20);

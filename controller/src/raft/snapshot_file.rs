@@ -161,7 +161,7 @@ mod tests {
             index,
         };
         let nodes: BTreeMap<u64, Member> = (1..=3)
-            .map(|id| (id, Member::at(format!("host-{id}:7400"))))
+            .map(|id| (id, Member::with_addr(format!("host-{id}:7400"))))
             .collect();
         let membership = Membership::new(vec![BTreeSet::from([1, 2])], nodes).unwrap();
         SnapshotMeta {

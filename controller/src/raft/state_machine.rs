@@ -11,7 +11,7 @@ use openraft::EntryPayload;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 
 use super::machine::{Machine, MachineCell, RestoreError, SwapState, WriteSnapshot};
-use super::snapshot::Snapshots;
+use super::snapshot::SnapshotStore;
 use super::types::{LogId, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// The number of commands that are applied under one lock. Readers wait for no more than these.
@@ -19,7 +19,7 @@ const APPLY_CHUNK: usize = 64;
 
 pub(super) struct StateMachine<M> {
     cell: Arc<MachineCell<M>>,
-    snapshots: Snapshots,
+    snapshots: SnapshotStore,
     applied: Option<LogId>,
     membership: StoredMembership,
 }
@@ -28,7 +28,7 @@ impl<M: Machine> StateMachine<M> {
     /// Restores the machine from `snapshot`, or keeps it as it is. The log has the rest.
     pub(super) fn load(
         cell: Arc<MachineCell<M>>,
-        snapshots: Snapshots,
+        snapshots: SnapshotStore,
         snapshot: Option<(SnapshotMeta, Bytes)>,
     ) -> Result<Self, RestoreError> {
         let mut machine = Self {
@@ -145,7 +145,7 @@ pub(super) struct Builder {
     meta: SnapshotMeta,
     /// The copy, which the first build takes. Each builder has one.
     write: Option<WriteSnapshot>,
-    snapshots: Snapshots,
+    snapshots: SnapshotStore,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
@@ -176,9 +176,9 @@ mod tests {
 
     /// A machine that records the thread that read it.
     #[derive(Debug, Default)]
-    struct ReadBy(Option<ThreadId>);
+    struct ThreadRecorder(Option<ThreadId>);
 
-    impl Machine for ReadBy {
+    impl Machine for ThreadRecorder {
         fn apply(&mut self, _index: u64, _command: &[u8]) -> Vec<u8> {
             Vec::new()
         }
@@ -196,8 +196,8 @@ mod tests {
     #[tokio::test]
     async fn a_snapshot_of_a_peer_is_read_by_a_thread_that_may_block() {
         let dir = tempfile::tempdir().unwrap();
-        let snapshots = Snapshots::open(Arc::new(MachineFiles), dir.path()).unwrap();
-        let cell = MachineCell::new(ReadBy::default());
+        let snapshots = SnapshotStore::open(Arc::new(MachineFiles), dir.path()).unwrap();
+        let cell = MachineCell::new(ThreadRecorder::default());
         let mut machine = StateMachine::load(Arc::clone(&cell), snapshots, None).unwrap();
         let meta = SnapshotMeta::default();
         let installed = machine.install_snapshot(&meta, Bytes::new()).await;

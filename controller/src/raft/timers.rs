@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use hearth_node::clock::{SharedClock, next_multiple};
 
-use super::consensus::Inner;
+use super::consensus::ConsensusInner;
 use super::machine::Machine;
 use crate::rules::election::HEARTBEAT_MS;
 
 /// Runs the timers of this node's role until the node stops.
-pub(super) async fn run<M: Machine>(inner: Arc<Inner<M>>, clock: SharedClock) {
+pub(super) async fn run<M: Machine>(inner: Arc<ConsensusInner<M>>, clock: SharedClock) {
     let mut leadership = inner.signals.leadership.clone();
     loop {
         let is_leader = leadership.borrow_and_update().is_leader;
@@ -26,12 +26,12 @@ pub(super) async fn run<M: Machine>(inner: Arc<Inner<M>>, clock: SharedClock) {
             () = lead(&inner, &clock), if is_leader => return,
             // This delays votes if the node recently missed heartbeats of a healthy leader.
             // openraft alone would wait for a shorter time.
-            () = inner.measurements.govern(|may| allow_elections(&inner, may)), if !is_leader => {}
+            () = inner.measurements.gate_elections(|may| allow_elections(&inner, may)), if !is_leader => {}
         }
     }
 }
 
-fn allow_elections<M: Machine>(inner: &Inner<M>, may_elect: bool) {
+fn allow_elections<M: Machine>(inner: &ConsensusInner<M>, may_elect: bool) {
     let config = inner.raft.runtime_config();
     config.elect(may_elect);
     config.tick(may_elect);
@@ -39,7 +39,7 @@ fn allow_elections<M: Machine>(inner: &Inner<M>, may_elect: bool) {
 
 /// Sends heartbeats until Raft stops. The first one is sent immediately: the first entry of a term
 /// waits for a disk, and a follower that knows no leader may ask for votes meanwhile.
-async fn lead<M: Machine>(inner: &Inner<M>, clock: &SharedClock) {
+async fn lead<M: Machine>(inner: &ConsensusInner<M>, clock: &SharedClock) {
     allow_elections(inner, false);
     while inner.raft.trigger().heartbeat().await.is_ok() {
         next_multiple(clock, HEARTBEAT_MS).await;

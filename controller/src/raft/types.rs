@@ -27,7 +27,7 @@ pub(crate) struct Member {
 impl Member {
     /// Returns a node with an unknown disk.
     #[cfg(test)]
-    pub(crate) fn at(addr: impl Into<String>) -> Self {
+    pub(crate) fn with_addr(addr: impl Into<String>) -> Self {
         Self {
             addr: addr.into(),
             disk: String::new(),

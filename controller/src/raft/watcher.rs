@@ -9,7 +9,7 @@ use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::watch;
 
-use super::consensus::Inner;
+use super::consensus::ConsensusInner;
 use super::machine::Machine;
 use super::types::{Membership, TypeConfig};
 
@@ -30,13 +30,16 @@ pub struct Leadership {
 
 /// The sending ends of the watcher's channels.
 #[derive(Default)]
-pub(super) struct Watched {
+pub(super) struct WatchSenders {
     pub(super) leadership: watch::Sender<Leadership>,
     pub(super) fatal: watch::Sender<Option<String>>,
 }
 
 /// Publishes the metrics until the node stops.
-pub(super) async fn watch_metrics<M: Machine>(inner: Arc<Inner<M>>, watched: Watched) {
+pub(super) async fn watch_metrics<M: Machine>(
+    inner: Arc<ConsensusInner<M>>,
+    watched: WatchSenders,
+) {
     let mut metrics = inner.raft.metrics();
     let mut panicked = inner.cell.panicked();
     let mut log_fatal = inner.log.fatal();
@@ -65,7 +68,7 @@ pub(super) async fn watch_metrics<M: Machine>(inner: Arc<Inner<M>>, watched: Wat
         inner
             .peers
             .retain(|node| membership.get_node(&node).is_some());
-        inner.peers.know_disks(disks(membership));
+        inner.peers.set_disk_ids(disks(membership));
         if let Err(reason) = &now.running_state
             && !inner.stop.is_cancelled()
         {
@@ -97,7 +100,7 @@ pub(super) async fn watch_metrics<M: Machine>(inner: Arc<Inner<M>>, watched: Wat
 }
 
 /// Returns the last published term.
-fn leadership_term(watched: &Watched) -> u64 {
+fn leadership_term(watched: &WatchSenders) -> u64 {
     watched.leadership.borrow().term
 }
 
@@ -107,7 +110,7 @@ pub(super) fn disks(membership: &Membership) -> BTreeMap<u64, String> {
     nodes.map(|(id, node)| (*id, node.disk.clone())).collect()
 }
 
-fn leadership<M: Machine>(inner: &Inner<M>, metrics: &Metrics) -> Leadership {
+fn leadership<M: Machine>(inner: &ConsensusInner<M>, metrics: &Metrics) -> Leadership {
     let membership = metrics.membership_config.membership();
     let leader = metrics.current_leader.and_then(|id| {
         let recorded = membership.get_node(&id).map(|node| node.addr.as_str());

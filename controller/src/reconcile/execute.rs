@@ -6,8 +6,8 @@ use hearth_core::function::Function;
 use hearth_proto::internal::v1 as pb;
 use pb::worker_order::Order;
 
-use super::plan::{Action, Wanted};
-use crate::leader::{Done, Term};
+use super::plan::{PendingVersion, ReconcileAction};
+use crate::leader::{LeaderTerm, TaskResult};
 use crate::state::command::Command;
 
 /// Number of images, and of archives, examined per account in addition to those in progress. The
@@ -17,8 +17,8 @@ use crate::state::command::Command;
 const FUNCTIONS_LOOKED_AT: usize = 128;
 
 /// Returns the requirements of a function that waits for a worker.
-fn wanted(function: &Function) -> Wanted {
-    Wanted {
+fn pending_version(function: &Function) -> PendingVersion {
+    PendingVersion {
         key: function.version_key(&function.latest),
         runtime: function.latest.config.runtime.clone(),
         memory_mib: function.latest.config.memory_mib,
@@ -26,21 +26,21 @@ fn wanted(function: &Function) -> Wanted {
     }
 }
 
-impl Term {
+impl LeaderTerm {
     /// Compares the desired state with the workers' reports, and acts.
     pub(crate) fn reconcile(&mut self) {
         let now = self.now();
         let preparations = &self.preparations;
-        let unsettled: Vec<Wanted> = self.deps.consensus.read(|m| {
+        let unsettled: Vec<PendingVersion> = self.deps.consensus.read(|m| {
             let functions = &m.state().functions;
-            let under_way = preparations.under_way().filter_map(|key| {
+            let under_way = preparations.in_progress().filter_map(|key| {
                 let is_same = |f: &&Function| f.latest.generation == key.generation;
                 functions
                     .unsettled_of(&key.account, &key.function)
                     .filter(is_same)
             });
             let next = functions.unsettled(FUNCTIONS_LOOKED_AT);
-            let all = under_way.chain(next).map(wanted);
+            let all = under_way.chain(next).map(pending_version);
             let all: BTreeMap<_, _> = all.map(|w| (w.key.clone(), w)).collect();
             all.into_values().collect()
         });
@@ -56,9 +56,9 @@ impl Term {
         self.provision();
     }
 
-    fn act(&mut self, action: Action) {
+    fn act(&mut self, action: ReconcileAction) {
         match action {
-            Action::Prepare { worker, key } => {
+            ReconcileAction::Prepare { worker, key } => {
                 let order = pb::Prepare {
                     account: key.account.as_str().to_owned(),
                     function: key.function.as_str().to_owned(),
@@ -67,7 +67,7 @@ impl Term {
                 };
                 self.order(worker, Order::Prepare(order));
             }
-            Action::Settle { key, outcome } => {
+            ReconcileAction::Settle { key, outcome } => {
                 tracing::info!(%key, ?outcome, "a function became active or failed");
                 let command = Command::SettleFunction {
                     account: key.account,
@@ -76,7 +76,7 @@ impl Term {
                     outcome,
                     revision_id: self.deps.random.uuid(),
                 };
-                self.propose(&command, |result| Done::Proposed {
+                self.propose(&command, |result| TaskResult::Proposed {
                     what: "settlement",
                     result,
                 });

@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hearth_core::ids::{Incarnation, MonotonicMs, NodeId, PoolKey};
 use hearth_core::permits::Candidate;
-use hearth_core::provider::{Labels, Place};
+use hearth_core::provider::{Labels, WorkerPlacement};
 
-use super::plan::Host;
+use super::plan::CandidateHost;
 
 /// "A pool with more than one permit is granted to at least two workers" (`hearth_core::permits`).
 const HOLDERS_MIN: usize = 2;
 
 /// A worker with an open session.
 #[derive(Clone, Debug)]
-pub(crate) struct Worker {
+pub(crate) struct ObservedWorker {
     pub(crate) incarnation: Incarnation,
     pub(crate) memory_mib: u64,
     pub(crate) free_memory_mib: u64,
@@ -27,15 +27,15 @@ pub(crate) struct Worker {
     pub(crate) drain_sent: Option<bool>,
     /// The time of the newest report.
     pub(crate) last_heard: MonotonicMs,
-    /// Invocations in flight, of all pools. Only [`Observed::on_load`] changes the number.
+    /// Invocations in flight, of all pools. Only [`ObservedWorkers::on_load`] changes the number.
     pub(crate) in_flight: u32,
-    pub(crate) kept: BTreeMap<PoolKey, Kept>,
+    pub(crate) kept: BTreeMap<PoolKey, ProvisionedSandboxes>,
 }
 
-impl Worker {
+impl ObservedWorker {
     /// Whether sandboxes for this placement may be created on the worker.
-    pub(crate) fn is_in(&self, place: Option<&Place>) -> bool {
-        Place::allows(place, &self.labels)
+    pub(crate) fn matches_placement(&self, place: Option<&WorkerPlacement>) -> bool {
+        WorkerPlacement::allows(place, &self.labels)
     }
 
     /// Whether the worker has sent a report in this session. The response to each report carries
@@ -47,7 +47,7 @@ impl Worker {
 
 /// Sandboxes that a worker keeps for a version's provisioned concurrency.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Kept {
+pub(crate) struct ProvisionedSandboxes {
     /// Sandboxes that have completed their init phase.
     pub(crate) ready: u32,
     pub(crate) starting: u32,
@@ -57,8 +57,8 @@ pub(crate) struct Kept {
 
 /// All workers with an open session, in the order in which they get work.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Observed {
-    workers: BTreeMap<NodeId, Worker>,
+pub(crate) struct ObservedWorkers {
+    workers: BTreeMap<NodeId, ObservedWorker>,
     /// Invocations in flight as reported, and the permits granted since. Without the latter, all
     /// work between two reports would go to one worker.
     loads: BTreeMap<NodeId, u32>,
@@ -66,8 +66,8 @@ pub(crate) struct Observed {
     by_load: BTreeSet<(u32, NodeId)>,
 }
 
-impl Observed {
-    pub(crate) fn insert(&mut self, id: NodeId, worker: Worker) {
+impl ObservedWorkers {
+    pub(crate) fn insert(&mut self, id: NodeId, worker: ObservedWorker) {
         self.set_load(id, Some(worker.in_flight));
         self.workers.insert(id, worker);
     }
@@ -102,27 +102,30 @@ impl Observed {
     }
 
     /// Records that a worker is about to get this many more permits.
-    pub(crate) fn on_given(&mut self, id: NodeId, permits: u32) {
+    pub(crate) fn on_granted(&mut self, id: NodeId, permits: u32) {
         if let Some(load) = self.loads.get(&id) {
             let load = load.saturating_add(permits);
             self.set_load(id, Some(load));
         }
     }
 
-    pub(crate) fn worker(&self, id: NodeId) -> Option<&Worker> {
+    pub(crate) fn worker(&self, id: NodeId) -> Option<&ObservedWorker> {
         self.workers.get(&id)
     }
 
-    pub(crate) fn worker_mut(&mut self, id: NodeId) -> Option<&mut Worker> {
+    pub(crate) fn worker_mut(&mut self, id: NodeId) -> Option<&mut ObservedWorker> {
         self.workers.get_mut(&id)
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (NodeId, &Worker)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (NodeId, &ObservedWorker)> {
         self.workers.iter().map(|(id, worker)| (*id, worker))
     }
 
     /// Returns the workers that accept work and have reported at `since` or later.
-    pub(super) fn available(&self, since: MonotonicMs) -> impl Iterator<Item = (NodeId, &Worker)> {
+    pub(super) fn available(
+        &self,
+        since: MonotonicMs,
+    ) -> impl Iterator<Item = (NodeId, &ObservedWorker)> {
         self.iter().filter(move |(_, w)| is_available(w, since))
     }
 
@@ -134,20 +137,22 @@ impl Observed {
     /// permits there may move.
     pub(crate) fn candidates(
         &self,
-        (memory_mib, place): (u32, Option<&Place>),
+        (memory_mib, place): (u32, Option<&WorkerPlacement>),
         since: MonotonicMs,
         ejected: &BTreeSet<NodeId>,
         holders: impl IntoIterator<Item = NodeId>,
         others: usize,
     ) -> Vec<Candidate> {
         let memory_mib = u64::from(memory_mib);
-        let is_free = |w: &Worker| w.free_memory_mib >= memory_mib && w.is_in(place);
-        let is_large = |w: &Worker| w.memory_mib >= memory_mib && w.is_in(place);
+        let is_free =
+            |w: &ObservedWorker| w.free_memory_mib >= memory_mib && w.matches_placement(place);
+        let is_large =
+            |w: &ObservedWorker| w.memory_mib >= memory_mib && w.matches_placement(place);
         let usable = || {
             let all = self.least_loaded(since);
             all.filter(move |(id, _)| !ejected.contains(id))
         };
-        let mut chosen: BTreeMap<NodeId, &Worker> =
+        let mut chosen: BTreeMap<NodeId, &ObservedWorker> =
             usable().filter(|(_, w)| is_free(w)).take(others).collect();
         let anyone_free = !chosen.is_empty();
         // If only one worker has capacity, a crowded one may still be the second holder.
@@ -161,7 +166,7 @@ impl Observed {
             is_available(worker, since).then_some((id, worker))
         });
         chosen.extend(held);
-        let candidate = |(worker, observed): (NodeId, &Worker)| {
+        let candidate = |(worker, observed): (NodeId, &ObservedWorker)| {
             let is_usable = !ejected.contains(&worker);
             let has_room = if anyone_free {
                 is_free(observed)
@@ -182,16 +187,16 @@ impl Observed {
         chosen.into_iter().map(candidate).collect()
     }
 
-    fn least_loaded(&self, since: MonotonicMs) -> impl Iterator<Item = (NodeId, &Worker)> {
+    fn least_loaded(&self, since: MonotonicMs) -> impl Iterator<Item = (NodeId, &ObservedWorker)> {
         let ordered = self.by_load.iter();
         let known = ordered.filter_map(|(_, id)| Some((*id, self.workers.get(id)?)));
         known.filter(move |(_, worker)| is_available(worker, since))
     }
 
     /// Returns the workers that could prepare a version.
-    pub(crate) fn hosts(&self, since: MonotonicMs) -> Vec<Host> {
+    pub(crate) fn hosts(&self, since: MonotonicMs) -> Vec<CandidateHost> {
         self.available(since)
-            .map(|(id, worker)| Host {
+            .map(|(id, worker)| CandidateHost {
                 worker: id,
                 free_memory_mib: worker.free_memory_mib,
                 memory_mib: worker.memory_mib,
@@ -203,7 +208,7 @@ impl Observed {
 }
 
 /// Whether the worker accepts work, and its newest report came at `since` or later.
-fn is_available(worker: &Worker, since: MonotonicMs) -> bool {
+fn is_available(worker: &ObservedWorker, since: MonotonicMs) -> bool {
     !worker.draining && worker.last_heard >= since
 }
 
@@ -215,10 +220,10 @@ mod tests {
     const NOW: MonotonicMs = MonotonicMs(1_000);
 
     /// Returns workers 1, 2, ... with the given free memory, out of 1,000 MB each.
-    fn observed(free: &[u64]) -> Observed {
-        let mut observed = Observed::default();
+    fn observed(free: &[u64]) -> ObservedWorkers {
+        let mut observed = ObservedWorkers::default();
         for (id, free_memory_mib) in (1..).zip(free) {
-            let worker = Worker {
+            let worker = ObservedWorker {
                 incarnation: Incarnation(1),
                 memory_mib: 1_000,
                 free_memory_mib: *free_memory_mib,
@@ -236,7 +241,7 @@ mod tests {
         observed
     }
 
-    fn chosen(observed: &Observed, holders: &[u64], others: usize) -> Vec<(u64, bool)> {
+    fn chosen(observed: &ObservedWorkers, holders: &[u64], others: usize) -> Vec<(u64, bool)> {
         let holders = holders.iter().map(|id| NodeId(*id));
         let candidates = observed.candidates((128, None), NOW, &BTreeSet::new(), holders, others);
         let shown = candidates.iter().map(|c| (c.worker.0, c.has_room));
@@ -271,14 +276,14 @@ mod tests {
             let labels = &mut observed.worker_mut(NodeId(id)).unwrap().labels;
             labels.insert("gpu".into(), "yes".into());
         }
-        let place = Place {
+        let place = WorkerPlacement {
             provider: "arn".into(),
             selector: Selector {
                 labels: [("gpu".into(), "yes".into())].into(),
                 ..Selector::default()
             },
         };
-        let chosen = |observed: &Observed, holders: &[u64]| -> Vec<(u64, bool)> {
+        let chosen = |observed: &ObservedWorkers, holders: &[u64]| -> Vec<(u64, bool)> {
             let holders = holders.iter().map(|id| NodeId(*id));
             let found = observed.candidates((128, Some(&place)), NOW, &BTreeSet::new(), holders, 9);
             found.iter().map(|c| (c.worker.0, c.has_room)).collect()
@@ -297,7 +302,7 @@ mod tests {
         let mut order = Vec::new();
         for _ in 0..6 {
             let (id, _) = chosen(&observed, &[], 1)[0];
-            observed.on_given(NodeId(id), 1);
+            observed.on_granted(NodeId(id), 1);
             order.push(id);
         }
         assert_eq!(order, [1, 2, 3, 1, 2, 3]);

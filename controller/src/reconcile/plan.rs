@@ -18,10 +18,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hearth_core::function::StateReason;
 use hearth_core::ids::{AccountId, MonotonicMs, NodeId, VersionKey};
-use hearth_core::provider::{Labels, Place};
+use hearth_core::provider::{Labels, WorkerPlacement};
 use hearth_core::runtime::install_command;
 
-use crate::state::command::Settled;
+use crate::state::command::SettleOutcome;
 
 /// "GetFunction straight after an update must still show InProgress even if the work took no time."
 const SETTLE_AFTER_MS: u64 = 250;
@@ -51,7 +51,7 @@ const ACCOUNT_PREPARING_MAX: usize = 64;
 
 /// A version that waits for a worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct PendingVersion {
     /// The key of the version.
     pub key: VersionKey,
     /// The runtime of the version; `None` for images.
@@ -59,12 +59,12 @@ pub(crate) struct Wanted {
     /// Memory of a sandbox, MB.
     pub memory_mib: u32,
     /// The placement constraint: where the version may run.
-    pub place: Option<Place>,
+    pub place: Option<WorkerPlacement>,
 }
 
 /// A worker that could prepare a version.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Host {
+pub(crate) struct CandidateHost {
     /// The id of the worker.
     pub worker: NodeId,
     /// Memory not allocated to sandboxes, MB.
@@ -77,24 +77,24 @@ pub(crate) struct Host {
     pub labels: Labels,
 }
 
-impl Host {
-    fn has_runtime(&self, wanted: &Wanted) -> bool {
+impl CandidateHost {
+    fn has_runtime(&self, wanted: &PendingVersion) -> bool {
         let runtime = wanted.runtime.as_ref();
         runtime.is_none_or(|runtime| self.runtimes.contains(runtime))
     }
 
-    fn is_in(&self, place: Option<&Place>) -> bool {
-        Place::allows(place, &self.labels)
+    fn is_in(&self, place: Option<&WorkerPlacement>) -> bool {
+        WorkerPlacement::allows(place, &self.labels)
     }
 
-    fn suits(&self, wanted: &Wanted) -> bool {
+    fn suits(&self, wanted: &PendingVersion) -> bool {
         self.has_runtime(wanted)
             && self.memory_mib >= u64::from(wanted.memory_mib)
             && self.is_in(wanted.place.as_ref())
     }
 }
 
-impl Wanted {
+impl PendingVersion {
     fn is_image(&self) -> bool {
         self.runtime.is_none()
     }
@@ -109,13 +109,13 @@ impl Wanted {
     }
 
     /// Returns the reason why none of `hosts` is suitable, and the remedy.
-    fn lacking(&self, hosts: &[Host]) -> StateReason {
+    fn unsuitable_reason(&self, hosts: &[CandidateHost]) -> StateReason {
         let runtime = self.runtime.as_deref().unwrap_or_default();
         let in_place = || hosts.iter().filter(|h| h.is_in(self.place.as_ref()));
         if let Some(place) = self.place.as_ref().filter(|_| in_place().next().is_none()) {
             return StateReason {
                 code: "InsufficientCapacity".to_owned(),
-                message: place.lacking(),
+                message: place.no_workers_message(),
             };
         }
         if in_place().any(|host| host.has_runtime(self)) {
@@ -139,7 +139,7 @@ impl Wanted {
 
 /// A task for `execute`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Action {
+pub(crate) enum ReconcileAction {
     /// Ask a worker to unpack and check a version.
     Prepare {
         /// The worker that is asked.
@@ -152,12 +152,12 @@ pub(crate) enum Action {
         /// The version that is settled.
         key: VersionKey,
         /// The outcome of the creation or update.
-        outcome: Settled,
+        outcome: SettleOutcome,
     },
 }
 
 #[derive(Clone, Debug)]
-struct Asked {
+struct PrepareAttempt {
     /// The time when the wait for the worker's response started.
     since: MonotonicMs,
     /// The time of the last order to the worker.
@@ -166,7 +166,7 @@ struct Asked {
     answer: Option<Result<(), StateReason>>,
 }
 
-impl Asked {
+impl PrepareAttempt {
     /// Whether the worker may still respond in time.
     fn is_awaited(&self, timeout_ms: u64, now: MonotonicMs) -> bool {
         self.answer.is_none() && now.since(self.since) < timeout_ms
@@ -176,28 +176,31 @@ impl Asked {
 #[derive(Clone, Debug)]
 struct Preparation {
     since: MonotonicMs,
-    asked: BTreeMap<NodeId, Asked>,
+    asked: BTreeMap<NodeId, PrepareAttempt>,
     proposed: Option<MonotonicMs>,
 }
 
 /// The workers as one run of the plan sees them.
-struct Workers<'a> {
-    hosts: &'a [Host],
+struct WorkerSnapshot<'a> {
+    hosts: &'a [CandidateHost],
     present: BTreeSet<NodeId>,
     /// Preparations that each worker was asked for and has not responded to.
     preparing: BTreeMap<NodeId, usize>,
 }
 
-impl<'a> Workers<'a> {
-    fn new<'p>(hosts: &'a [Host], under_way: impl Iterator<Item = &'p Preparation>) -> Self {
+impl<'a> WorkerSnapshot<'a> {
+    fn new<'p>(
+        hosts: &'a [CandidateHost],
+        under_way: impl Iterator<Item = &'p Preparation>,
+    ) -> Self {
         let mut workers = Self {
             hosts,
             present: hosts.iter().map(|host| host.worker).collect(),
             preparing: BTreeMap::new(),
         };
         for preparation in under_way {
-            let asked = preparation.asked.iter();
-            for (worker, _) in asked.filter(|(_, asked)| asked.answer.is_none()) {
+            let request = preparation.asked.iter();
+            for (worker, _) in request.filter(|(_, request)| request.answer.is_none()) {
                 workers.on_asked(*worker);
             }
         }
@@ -215,34 +218,34 @@ impl<'a> Workers<'a> {
 
 /// The occupied preparation slots.
 #[derive(Debug, Default)]
-struct Places<'a> {
+struct PreparationSlots<'a> {
     /// Counts by kind. The key is true for images.
     kinds: BTreeMap<bool, usize>,
     accounts: BTreeMap<(bool, &'a AccountId), usize>,
 }
 
-impl<'a> Places<'a> {
+impl<'a> PreparationSlots<'a> {
     /// Returns the slots used by versions of the kind of `wanted`, and those used by its account.
-    fn taken(&mut self, wanted: &'a Wanted) -> (&mut usize, &mut usize) {
+    fn used_slots(&mut self, wanted: &'a PendingVersion) -> (&mut usize, &mut usize) {
         let kind = wanted.is_image();
         let account = (kind, &wanted.key.account);
         let of_kind = self.kinds.entry(kind).or_default();
         (of_kind, self.accounts.entry(account).or_default())
     }
 
-    fn has_one_for(&mut self, wanted: &'a Wanted) -> bool {
-        let (of_kind, of_account) = self.taken(wanted);
+    fn has_one_for(&mut self, wanted: &'a PendingVersion) -> bool {
+        let (of_kind, of_account) = self.used_slots(wanted);
         *of_kind < PREPARING_MAX && *of_account < ACCOUNT_PREPARING_MAX
     }
 
-    fn take(&mut self, wanted: &'a Wanted) {
-        let (of_kind, of_account) = self.taken(wanted);
+    fn take(&mut self, wanted: &'a PendingVersion) {
+        let (of_kind, of_account) = self.used_slots(wanted);
         *of_kind += 1;
         *of_account += 1;
     }
 
-    fn give_back(&mut self, wanted: &'a Wanted) {
-        let (of_kind, of_account) = self.taken(wanted);
+    fn give_back(&mut self, wanted: &'a PendingVersion) {
+        let (of_kind, of_account) = self.used_slots(wanted);
         *of_kind -= 1;
         *of_account -= 1;
     }
@@ -250,7 +253,7 @@ impl<'a> Places<'a> {
 
 /// A version for which no connected worker is suitable.
 #[derive(Clone, Debug)]
-struct Unsuited {
+struct UnplaceableVersion {
     since: MonotonicMs,
     proposed: Option<MonotonicMs>,
 }
@@ -261,12 +264,12 @@ pub(crate) struct Preparations {
     under_way: BTreeMap<VersionKey, Preparation>,
     /// Versions without a suitable worker. There are also at most [`PREPARING_MAX`]: each soon
     /// fails and frees its slot.
-    unsuited: BTreeMap<VersionKey, Unsuited>,
+    unsuited: BTreeMap<VersionKey, UnplaceableVersion>,
 }
 
 impl Preparations {
     /// Returns the versions in preparation.
-    pub(crate) fn under_way(&self) -> impl Iterator<Item = &VersionKey> {
+    pub(crate) fn in_progress(&self) -> impl Iterator<Item = &VersionKey> {
         self.under_way.keys().chain(self.unsuited.keys())
     }
 
@@ -275,14 +278,14 @@ impl Preparations {
         &mut self,
         worker: NodeId,
         key: &VersionKey,
-        answer: Result<(), StateReason>,
+        response: Result<(), StateReason>,
     ) {
-        let asked = self
+        let request = self
             .under_way
             .get_mut(key)
             .and_then(|preparation| preparation.asked.get_mut(&worker));
-        if let Some(asked) = asked {
-            asked.answer = Some(answer);
+        if let Some(request) = request {
+            request.answer = Some(response);
         }
     }
 
@@ -290,18 +293,18 @@ impl Preparations {
     /// connected worker.
     pub(crate) fn plan(
         &mut self,
-        wanted: &[Wanted],
-        hosts: &[Host],
+        wanted: &[PendingVersion],
+        hosts: &[CandidateHost],
         now: MonotonicMs,
-    ) -> Vec<Action> {
+    ) -> Vec<ReconcileAction> {
         let keys: BTreeSet<&VersionKey> = wanted.iter().map(|w| &w.key).collect();
         self.under_way.retain(|key, _| keys.contains(key));
         self.unsuited
             .retain(|key, _| keys.contains(key) && !hosts.is_empty());
         let mut actions = Vec::new();
-        let mut workers = Workers::new(hosts, self.under_way.values());
-        let mut places = Places::default();
-        let is_under_way = |w: &&Wanted| self.under_way.contains_key(&w.key);
+        let mut workers = WorkerSnapshot::new(hosts, self.under_way.values());
+        let mut places = PreparationSlots::default();
+        let is_under_way = |w: &&PendingVersion| self.under_way.contains_key(&w.key);
         for wanted in wanted.iter().filter(is_under_way) {
             places.take(wanted);
         }
@@ -335,26 +338,29 @@ impl Preparations {
 
     fn plan_unsuited(
         &mut self,
-        wanted: &Wanted,
-        hosts: &[Host],
+        wanted: &PendingVersion,
+        hosts: &[CandidateHost],
         now: MonotonicMs,
-    ) -> Option<Action> {
+    ) -> Option<ReconcileAction> {
         let is_full = self.unsuited.len() >= PREPARING_MAX;
         if hosts.is_empty() || is_full && !self.unsuited.contains_key(&wanted.key) {
             return None;
         }
-        let unsuited = self.unsuited.entry(wanted.key.clone()).or_insert(Unsuited {
-            since: now,
-            proposed: None,
-        });
+        let unsuited = self
+            .unsuited
+            .entry(wanted.key.clone())
+            .or_insert(UnplaceableVersion {
+                since: now,
+                proposed: None,
+            });
         let is_early = now.since(unsuited.since) < NOBODY_SUITS_MS;
         if is_early || is_proposed(unsuited.proposed, now) {
             return None;
         }
         unsuited.proposed = Some(now);
-        Some(Action::Settle {
+        Some(ReconcileAction::Settle {
             key: wanted.key.clone(),
-            outcome: Settled::Failed(wanted.lacking(hosts)),
+            outcome: SettleOutcome::Failed(wanted.unsuitable_reason(hosts)),
         })
     }
 }
@@ -375,47 +381,48 @@ impl Preparation {
 
     fn plan(
         &mut self,
-        wanted: &Wanted,
-        workers: &mut Workers<'_>,
+        wanted: &PendingVersion,
+        workers: &mut WorkerSnapshot<'_>,
         now: MonotonicMs,
-        actions: &mut Vec<Action>,
+        actions: &mut Vec<ReconcileAction>,
     ) {
         // A worker that left without responding will never respond.
         self.asked
             .retain(|id, a| a.answer.is_some() || workers.present.contains(id));
-        let answers = || self.asked.values().filter_map(|a| a.answer.as_ref());
-        if answers().any(Result::is_ok) {
-            actions.extend(self.settle(wanted, Settled::Successful, now));
+        let responses = || self.asked.values().filter_map(|a| a.answer.as_ref());
+        if responses().any(Result::is_ok) {
+            actions.extend(self.settle(wanted, SettleOutcome::Successful, now));
             return;
         }
         let timeout_ms = wanted.timeout_ms();
-        self.ask_again(wanted, timeout_ms, now, actions);
-        let is_awaited = |a: &&Asked| a.is_awaited(timeout_ms, now);
+        self.resend_orders(wanted, timeout_ms, now, actions);
+        let is_awaited = |a: &&PrepareAttempt| a.is_awaited(timeout_ms, now);
         let waiting = self.asked.values().filter(is_awaited).count();
         let mut missing = WORKERS_ASKED.saturating_sub(waiting);
         if missing == 0 {
             return;
         }
-        let suitable: Vec<&Host> = workers.hosts.iter().filter(|h| h.suits(wanted)).collect();
+        let suitable: Vec<&CandidateHost> =
+            workers.hosts.iter().filter(|h| h.suits(wanted)).collect();
         if let Some(reason) = self.failure(&suitable, waiting, now) {
-            actions.extend(self.settle(wanted, Settled::Failed(reason), now));
+            actions.extend(self.settle(wanted, SettleOutcome::Failed(reason), now));
             return;
         }
-        for host in self.in_order(suitable, workers, timeout_ms, now) {
+        for host in self.ranked_workers(suitable, workers, timeout_ms, now) {
             if missing == 0 {
                 break;
             }
             missing -= 1;
             let times = self.asked.get(&host.worker).map_or(0, |a| a.times);
-            let asked = Asked {
+            let request = PrepareAttempt {
                 since: now,
                 repeated: now,
                 times: times.saturating_add(1),
                 answer: None,
             };
-            self.asked.insert(host.worker, asked);
+            self.asked.insert(host.worker, request);
             workers.on_asked(host.worker);
-            actions.push(Action::Prepare {
+            actions.push(ReconcileAction::Prepare {
                 worker: host.worker,
                 key: wanted.key.clone(),
             });
@@ -424,17 +431,17 @@ impl Preparation {
 
     /// Resends the order to workers whose response is late. The order or the response may have been
     /// lost with the worker's session. A worker that is still preparing the version continues.
-    fn ask_again(
+    fn resend_orders(
         &mut self,
-        wanted: &Wanted,
+        wanted: &PendingVersion,
         timeout_ms: u64,
         now: MonotonicMs,
-        actions: &mut Vec<Action>,
+        actions: &mut Vec<ReconcileAction>,
     ) {
-        for (worker, asked) in &mut self.asked {
-            if asked.is_awaited(timeout_ms, now) && now.since(asked.repeated) >= ASK_AGAIN_MS {
-                asked.repeated = now;
-                actions.push(Action::Prepare {
+        for (worker, request) in &mut self.asked {
+            if request.is_awaited(timeout_ms, now) && now.since(request.repeated) >= ASK_AGAIN_MS {
+                request.repeated = now;
+                actions.push(ReconcileAction::Prepare {
                     worker: *worker,
                     key: wanted.key.clone(),
                 });
@@ -444,13 +451,13 @@ impl Preparation {
 
     /// Returns the workers that can be asked now. Workers that were never asked come first, then
     /// those with the fewest preparations, then those with the most memory.
-    fn in_order<'a>(
+    fn ranked_workers<'a>(
         &self,
-        mut hosts: Vec<&'a Host>,
-        workers: &Workers<'_>,
+        mut hosts: Vec<&'a CandidateHost>,
+        workers: &WorkerSnapshot<'_>,
         timeout_ms: u64,
         now: MonotonicMs,
-    ) -> Vec<&'a Host> {
+    ) -> Vec<&'a CandidateHost> {
         hosts.retain(|host| {
             self.asked
                 .get(&host.worker)
@@ -465,28 +472,38 @@ impl Preparation {
     }
 
     /// Returns the reason why the version cannot be prepared, if that is final.
-    fn failure(&self, suitable: &[&Host], waiting: usize, now: MonotonicMs) -> Option<StateReason> {
-        let answers = || self.asked.values().filter_map(|a| a.answer.as_ref());
+    fn failure(
+        &self,
+        suitable: &[&CandidateHost],
+        waiting: usize,
+        now: MonotonicMs,
+    ) -> Option<StateReason> {
+        let responses = || self.asked.values().filter_map(|a| a.answer.as_ref());
         // One failure may be specific to that worker. It counts if a second worker fails too, or if
         // there is no other worker.
-        let failures = answers().count();
+        let failures = responses().count();
         let is_hopeless = now.since(self.since) >= LATE_MS;
-        let is_over = |asked: &Asked| asked.answer.is_some() || is_hopeless;
+        let is_over = |request: &PrepareAttempt| request.answer.is_some() || is_hopeless;
         let nobody_else = suitable
             .iter()
             .all(|h| self.asked.get(&h.worker).is_some_and(is_over));
         let is_final = waiting == 0 && (failures >= WORKERS_ASKED || nobody_else);
-        let reason = answers().find_map(|a| a.as_ref().err())?;
+        let reason = responses().find_map(|a| a.as_ref().err())?;
         is_final.then(|| reason.clone())
     }
 
-    fn settle(&mut self, wanted: &Wanted, outcome: Settled, now: MonotonicMs) -> Option<Action> {
+    fn settle(
+        &mut self,
+        wanted: &PendingVersion,
+        outcome: SettleOutcome,
+        now: MonotonicMs,
+    ) -> Option<ReconcileAction> {
         let is_early = now.since(self.since) < SETTLE_AFTER_MS;
         if is_early || is_proposed(self.proposed, now) {
             return None;
         }
         self.proposed = Some(now);
-        Some(Action::Settle {
+        Some(ReconcileAction::Settle {
             key: wanted.key.clone(),
             outcome,
         })

@@ -4,8 +4,8 @@ use super::*;
 use hearth_core::ids::Version;
 use hearth_core::provider::Selector;
 
-fn wanted(name: &str) -> Wanted {
-    Wanted {
+fn wanted(name: &str) -> PendingVersion {
+    PendingVersion {
         key: VersionKey {
             account: "123456789012".parse().unwrap(),
             function: name.parse().unwrap(),
@@ -19,8 +19,8 @@ fn wanted(name: &str) -> Wanted {
     }
 }
 
-fn host(id: u64) -> Host {
-    Host {
+fn host(id: u64) -> CandidateHost {
+    CandidateHost {
         worker: NodeId(id),
         free_memory_mib: 10_000 - id,
         memory_mib: 10_000,
@@ -36,14 +36,14 @@ fn gpu() -> Labels {
 #[test]
 fn only_workers_of_its_provider_prepare_a_version() {
     let mut f = wanted("f");
-    f.place = Some(Place {
+    f.place = Some(WorkerPlacement {
         provider: "arn:p".into(),
         selector: Selector {
             labels: gpu(),
             ..Selector::default()
         },
     });
-    let of_it = Host {
+    let of_it = CandidateHost {
         labels: gpu(),
         ..host(3)
     };
@@ -54,7 +54,7 @@ fn only_workers_of_its_provider_prepare_a_version() {
     let mut plan = Preparations::default();
     assert_eq!(plan.plan(&wanted, &hosts[..2], at(0)), []);
     let actions = plan.plan(&wanted, &hosts[..2], at(NOBODY_SUITS_MS));
-    let Some(Settled::Failed(reason)) = settled(&actions) else {
+    let Some(SettleOutcome::Failed(reason)) = settled(&actions) else {
         panic!("{actions:?}");
     };
     assert_eq!(reason.code, "InsufficientCapacity");
@@ -65,20 +65,20 @@ fn at(ms: u64) -> MonotonicMs {
     MonotonicMs(ms)
 }
 
-fn asked(actions: &[Action]) -> Vec<u64> {
+fn asked(actions: &[ReconcileAction]) -> Vec<u64> {
     actions
         .iter()
         .filter_map(|a| match a {
-            Action::Prepare { worker, .. } => Some(worker.0),
-            Action::Settle { .. } => None,
+            ReconcileAction::Prepare { worker, .. } => Some(worker.0),
+            ReconcileAction::Settle { .. } => None,
         })
         .collect()
 }
 
-fn settled(actions: &[Action]) -> Option<&Settled> {
+fn settled(actions: &[ReconcileAction]) -> Option<&SettleOutcome> {
     actions.iter().find_map(|a| match a {
-        Action::Settle { outcome, .. } => Some(outcome),
-        Action::Prepare { .. } => None,
+        ReconcileAction::Settle { outcome, .. } => Some(outcome),
+        ReconcileAction::Prepare { .. } => None,
     })
 }
 
@@ -98,7 +98,7 @@ fn first_success_settles_but_not_before_a_quarter_of_a_second() {
     plan.on_prepared(NodeId(2), &f.key, Ok(()));
     assert_eq!(plan.plan(&wanted, &hosts, at(249)), []);
     let actions = plan.plan(&wanted, &hosts, at(250));
-    assert_eq!(settled(&actions), Some(&Settled::Successful));
+    assert_eq!(settled(&actions), Some(&SettleOutcome::Successful));
     assert_eq!(plan.plan(&wanted, &hosts, at(1_249)), []);
     assert_eq!(
         plan.plan(&wanted, &hosts, at(1_250)).len(),
@@ -109,10 +109,10 @@ fn first_success_settles_but_not_before_a_quarter_of_a_second() {
     assert!(plan.under_way.is_empty());
 }
 
-fn failure(actions: &[Action]) -> Option<(&str, &str)> {
+fn failure(actions: &[ReconcileAction]) -> Option<(&str, &str)> {
     match settled(actions)? {
-        Settled::Failed(reason) => Some((&reason.code, &reason.message)),
-        Settled::Successful => None,
+        SettleOutcome::Failed(reason) => Some((&reason.code, &reason.message)),
+        SettleOutcome::Successful => None,
     }
 }
 
@@ -143,7 +143,7 @@ fn a_runtime_that_no_worker_has_fails_and_says_what_to_do() {
     assert_eq!(failure(&actions), Some(("InvalidRuntime", text)));
     let mut old = wanted("old");
     old.runtime = Some("python3.8".into());
-    let reason = old.lacking(&hosts).message;
+    let reason = old.unsuitable_reason(&hosts).message;
     let command = "`hearth runtime install python3.8 --image public.ecr.aws/lambda/python:3.8`";
     assert!(reason.contains(command), "{reason}");
     assert_eq!(plan.plan(&f, &hosts[..1], at(3_999)), []);
@@ -182,7 +182,7 @@ fn an_image_that_takes_long_stays_with_the_workers_that_were_asked() {
     let mut image = wanted("f");
     image.runtime = None;
     let image = [image];
-    let hosts: Vec<Host> = (1..=6).map(host).collect();
+    let hosts: Vec<CandidateHost> = (1..=6).map(host).collect();
     assert_eq!(asked(&plan.plan(&image, &hosts, at(0))), [1, 2]);
     assert_eq!(plan.plan(&image, &hosts, at(4_999)), []);
     for now in [5_000, 10_000, 60_000] {
@@ -212,7 +212,7 @@ fn failure_needs_a_second_opinion_when_there_is_one() {
     assert_eq!(plan.plan(&wanted, &both, at(300)), []);
     plan.on_prepared(NodeId(2), &f.key, Err(reason()));
     let actions = plan.plan(&wanted, &both, at(301));
-    assert_eq!(settled(&actions), Some(&Settled::Failed(reason())));
+    assert_eq!(settled(&actions), Some(&SettleOutcome::Failed(reason())));
 }
 
 #[test]
@@ -228,7 +228,7 @@ fn one_that_is_slow_is_waited_for_though_another_has_failed() {
     let mut silent = plan.clone();
     plan.on_prepared(NodeId(2), &f.key, Ok(()));
     let actions = plan.plan(&wanted, &both, at(ASK_AGAIN_MS + 1));
-    assert_eq!(settled(&actions), Some(&Settled::Successful));
+    assert_eq!(settled(&actions), Some(&SettleOutcome::Successful));
 
     let mut later = (2..20).map(|n| n * ASK_AGAIN_MS);
     let ended = later.find(|now| settled(&silent.plan(&wanted, &both, at(*now))).is_some());
@@ -244,7 +244,7 @@ fn success_anywhere_outweighs_a_failure() {
     plan.on_prepared(NodeId(1), &f.key, Err(reason()));
     plan.on_prepared(NodeId(2), &f.key, Ok(()));
     let actions = plan.plan(&wanted, &both, at(300));
-    assert_eq!(settled(&actions), Some(&Settled::Successful));
+    assert_eq!(settled(&actions), Some(&SettleOutcome::Successful));
 }
 
 #[test]
@@ -255,21 +255,21 @@ fn the_only_worker_decides_a_failure() {
     plan.plan(&wanted, &[host(1)], at(0));
     plan.on_prepared(NodeId(1), &f.key, Err(reason()));
     let actions = plan.plan(&wanted, &[host(1)], at(250));
-    assert_eq!(settled(&actions), Some(&Settled::Failed(reason())));
+    assert_eq!(settled(&actions), Some(&SettleOutcome::Failed(reason())));
 }
 
 #[test]
 fn preparations_are_spread_over_the_workers() {
     let mut plan = Preparations::default();
-    let many: Vec<Wanted> = (0..6).map(|i| wanted(&format!("f{i}"))).collect();
-    let hosts: Vec<Host> = (1..=4).map(host).collect();
+    let many: Vec<PendingVersion> = (0..6).map(|i| wanted(&format!("f{i}"))).collect();
+    let hosts: Vec<CandidateHost> = (1..=4).map(host).collect();
     let mut asked = asked(&plan.plan(&many, &hosts, at(0)));
     asked.sort_unstable();
     assert_eq!(asked, [1, 1, 1, 2, 2, 2, 3, 3, 3, 4, 4, 4]);
 }
 
 /// Returns the given number of functions for each of the given number of accounts.
-fn waiting(accounts: usize, functions: usize) -> Vec<Wanted> {
+fn waiting(accounts: usize, functions: usize) -> Vec<PendingVersion> {
     let all = (0..accounts).flat_map(|account| (0..functions).map(move |i| (account, i)));
     let all = all.map(|(account, i)| {
         let mut one = wanted(&format!("f{i}"));
@@ -303,7 +303,7 @@ fn slow_images_hold_up_neither_archives_nor_the_images_of_others() {
     let mut of_another = wanted("z");
     of_another.runtime = None;
     all.extend([archive.clone(), of_another.clone()]);
-    let prepare = |wanted: Wanted| Action::Prepare {
+    let prepare = |wanted: PendingVersion| ReconcileAction::Prepare {
         worker: NodeId(1),
         key: wanted.key,
     };
@@ -314,7 +314,7 @@ fn slow_images_hold_up_neither_archives_nor_the_images_of_others() {
 #[test]
 fn versions_that_no_worker_can_prepare_do_not_delay_others() {
     let mut plan = Preparations::default();
-    let mut many: Vec<Wanted> = (0..PREPARING_MAX + 10)
+    let mut many: Vec<PendingVersion> = (0..PREPARING_MAX + 10)
         .map(|i| wanted(&format!("f{i}")))
         .collect();
     for wanted in &mut many {

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use hearth_core::function::Function;
 use hearth_core::ids::{AccountId, MonotonicMs, NodeId, PoolKey, Version};
 use hearth_core::name::FunctionName;
-use hearth_core::permits::{GrantChange, Host, LeaderPermits};
-use hearth_core::provider::Place;
+use hearth_core::permits::{GrantChange, LeaderPermits, ProvisionHost};
+use hearth_core::provider::WorkerPlacement;
 use hearth_core::versions::ProvisionedStatus;
 
-use super::observed::Observed;
-use crate::leader::Term;
+use super::observed::ObservedWorkers;
+use crate::leader::LeaderTerm;
 use crate::state::State;
 
 /// Pause per pool before the next search for workers for unplaced sandboxes. Each search examines
@@ -28,18 +28,18 @@ fn is_look_due(unplaced: usize, looked_ago_ms: u64) -> bool {
 
 /// The requirements of a version with a provisioned pool.
 #[derive(Clone, Debug)]
-struct Needs {
+struct VersionRequirements {
     runtime: Option<String>,
     memory_mib: u32,
-    place: Option<Place>,
+    place: Option<WorkerPlacement>,
 }
 
-fn needs(state: &State, pool: &PoolKey) -> Option<Needs> {
+fn needs(state: &State, pool: &PoolKey) -> Option<VersionRequirements> {
     let function = state
         .functions
         .function(&pool.account, pool.function.as_ref()?)?;
     let version = function.version(Version::Number(pool.provisioned?))?;
-    Some(Needs {
+    Some(VersionRequirements {
         runtime: version.config.runtime.clone(),
         memory_mib: version.config.memory_mib,
         place: version.config.place.as_deref().cloned(),
@@ -48,7 +48,7 @@ fn needs(state: &State, pool: &PoolKey) -> Option<Needs> {
 
 /// Memory of a worker that is not committed to any sandbox, MB.
 #[derive(Clone, Copy, Debug, Default)]
-struct Room {
+struct AvailableMemory {
     /// Memory that no sandbox uses, not even an idle one.
     free_mib: u64,
     /// Free memory, and the memory of idle and running sandboxes of other kinds, which can be
@@ -57,11 +57,15 @@ struct Room {
 }
 
 /// Returns the available memory of every worker, minus the current and pending provisioned shares.
-fn rooms(state: &State, observed: &Observed, since: MonotonicMs) -> BTreeMap<NodeId, Room> {
-    let mut rooms: BTreeMap<NodeId, Room> = observed
+fn available_memory(
+    state: &State,
+    observed: &ObservedWorkers,
+    since: MonotonicMs,
+) -> BTreeMap<NodeId, AvailableMemory> {
+    let mut rooms: BTreeMap<NodeId, AvailableMemory> = observed
         .available(since)
         .map(|(id, worker)| {
-            let room = Room {
+            let room = AvailableMemory {
                 free_mib: worker.free_memory_mib,
                 whole_mib: worker.memory_mib,
             };
@@ -90,17 +94,17 @@ fn rooms(state: &State, observed: &Observed, since: MonotonicMs) -> BTreeMap<Nod
 
 /// Returns the workers that could run a version, with the available memory that `room_mib` gives.
 fn hosts(
-    observed: &Observed,
-    rooms: &BTreeMap<NodeId, Room>,
-    needs: &Needs,
-    room_mib: impl Fn(&Room) -> u64,
-) -> Vec<Host> {
+    observed: &ObservedWorkers,
+    rooms: &BTreeMap<NodeId, AvailableMemory>,
+    needs: &VersionRequirements,
+    room_mib: impl Fn(&AvailableMemory) -> u64,
+) -> Vec<ProvisionHost> {
     let runtime = needs.runtime.as_ref();
     let suitable = rooms.iter().filter_map(|(id, room)| {
         let worker = observed.worker(*id)?;
         let has_runtime = runtime.is_none_or(|runtime| worker.runtimes.contains(runtime));
-        let suits = has_runtime && worker.is_in(needs.place.as_ref());
-        suits.then(|| Host {
+        let suits = has_runtime && worker.matches_placement(needs.place.as_ref());
+        suits.then(|| ProvisionHost {
             worker: *id,
             incarnation: worker.incarnation,
             room_mib: room_mib(room),
@@ -113,18 +117,18 @@ fn hosts(
 /// If no worker has enough, the memory that others could free up counts too. A worker that failed
 /// to create its sandboxes gets more only if no other worker can take them.
 fn hosts_for_more(
-    observed: &Observed,
-    rooms: &BTreeMap<NodeId, Room>,
+    observed: &ObservedWorkers,
+    rooms: &BTreeMap<NodeId, AvailableMemory>,
     pool: &PoolKey,
-    needs: &Needs,
-) -> Vec<Host> {
-    let has_room = |host: &Host| host.room_mib >= u64::from(needs.memory_mib);
+    needs: &VersionRequirements,
+) -> Vec<ProvisionHost> {
+    let has_room = |host: &ProvisionHost| host.room_mib >= u64::from(needs.memory_mib);
     let free = hosts(observed, rooms, needs, |room| room.free_mib);
     if free.iter().any(has_room) {
         return free;
     }
     let mut whole = hosts(observed, rooms, needs, |room| room.whole_mib);
-    let has_failed = |host: &Host| {
+    let has_failed = |host: &ProvisionHost| {
         let worker = observed.worker(host.worker);
         let kept = worker.and_then(|worker| worker.kept.get(pool));
         kept.is_some_and(|kept| kept.failure.is_some())
@@ -138,20 +142,24 @@ fn hosts_for_more(
 /// Moves provisioned concurrency away from workers on which its version may not run any more. An
 /// uneven spread is rebalanced only into free memory. Otherwise a ready sandbox might be terminated
 /// for a new one that does not fit.
-fn even_out(
+fn plan_rebalance(
     state: &State,
-    observed: &Observed,
+    observed: &ObservedWorkers,
     permits: &mut LeaderPermits,
     since: MonotonicMs,
     now: MonotonicMs,
 ) {
     let table = state.grants.table();
-    let rooms = rooms(state, observed, since);
+    let rooms = available_memory(state, observed, since);
     for pool in table.provisioned() {
         if let Some(needs) = needs(state, pool) {
             let place = needs.place.as_ref();
             // The labels of an absent worker are not known.
-            let may_stay = |id| observed.worker(id).is_none_or(|worker| worker.is_in(place));
+            let may_stay = |id| {
+                observed
+                    .worker(id)
+                    .is_none_or(|worker| worker.matches_placement(place))
+            };
             permits.plan_leave(table, pool, may_stay, now);
             // Shares of one sandbox are as even as they can be, on any workers.
             let may_move = table.shares(pool).any(|(_, granted)| granted.n > 1);
@@ -160,18 +168,23 @@ fn even_out(
             } else {
                 Vec::new()
             };
-            permits.plan_even(table, pool, needs.memory_mib, &hosts, now);
+            permits.plan_rebalance(table, pool, needs.memory_mib, &hosts, now);
         }
     }
 }
 
 /// Returns the reason why nothing of a pool could be placed although there are workers.
-fn lacking(needs: &Needs, hosts: &[Host], observed: &Observed, since: MonotonicMs) -> String {
+fn unplaced_reason(
+    needs: &VersionRequirements,
+    hosts: &[ProvisionHost],
+    observed: &ObservedWorkers,
+    since: MonotonicMs,
+) -> String {
     let place = needs.place.as_ref();
     let mut available = observed.available(since);
-    let is_anyone_in = available.any(|(_, worker)| worker.is_in(place));
+    let is_anyone_in = available.any(|(_, worker)| worker.matches_placement(place));
     if let Some(place) = place.filter(|_| !is_anyone_in) {
-        return place.lacking();
+        return place.no_workers_message();
     }
     if hosts.is_empty() {
         let runtime = needs.runtime.as_deref().unwrap_or_default();
@@ -187,7 +200,7 @@ fn lacking(needs: &Needs, hosts: &[Host], observed: &Observed, since: MonotonicM
 /// version may not run any more do not count.
 fn status(
     state: &State,
-    observed: &Observed,
+    observed: &ObservedWorkers,
     pool: &PoolKey,
     since: MonotonicMs,
 ) -> ProvisionedStatus {
@@ -200,7 +213,7 @@ fn status(
     };
     for (id, granted) in state.grants.table().shares(pool) {
         let heard = observed.worker(id).filter(|w| w.last_heard >= since);
-        let Some(worker) = heard.filter(|worker| worker.is_in(place)) else {
+        let Some(worker) = heard.filter(|worker| worker.matches_placement(place)) else {
             continue;
         };
         if let Some(kept) = worker.kept.get(pool) {
@@ -215,7 +228,7 @@ fn status(
     status
 }
 
-impl Term {
+impl LeaderTerm {
     /// Grants the unassigned part of provisioned pools to workers.
     pub(super) fn provision(&mut self) {
         // The shares of a worker's previous incarnation wait for that worker, which is about to
@@ -244,7 +257,7 @@ impl Term {
             if free.is_empty() {
                 return Vec::new();
             }
-            let mut rooms = rooms(state, observed, since);
+            let mut rooms = available_memory(state, observed, since);
             let mut all = Vec::new();
             for pool in free {
                 let Some(needs) = needs(state, pool) else {
@@ -255,7 +268,7 @@ impl Term {
                 let changes =
                     permits.plan_provision(table, pool, needs.memory_mib, &mut hosts, now);
                 for (worker, _) in changes.iter().map(GrantChange::key) {
-                    let room_mib = |hosts: &[Host]| {
+                    let room_mib = |hosts: &[ProvisionHost]| {
                         let host = hosts.iter().find(|host| host.worker == worker);
                         host.map_or(0, |host| host.room_mib)
                     };
@@ -265,9 +278,12 @@ impl Term {
                         room.whole_mib = room.whole_mib.saturating_sub(taken);
                     }
                 }
-                let has_room = |host: &Host| host.room_mib >= u64::from(needs.memory_mib);
+                let has_room = |host: &ProvisionHost| host.room_mib >= u64::from(needs.memory_mib);
                 if changes.is_empty() && !rooms.is_empty() && !before.iter().any(has_room) {
-                    unplaced.insert(pool.clone(), lacking(&needs, &before, observed, since));
+                    unplaced.insert(
+                        pool.clone(),
+                        unplaced_reason(&needs, &before, observed, since),
+                    );
                 }
                 all.extend(changes);
             }
@@ -283,13 +299,13 @@ impl Term {
 
     /// Moves provisioned concurrency that is spread unevenly. Its shrinks are planned with all
     /// others.
-    pub(crate) fn even_out(&mut self) {
+    pub(crate) fn rebalance(&mut self) {
         let now = self.now();
         let since = self.heard_since(now);
         let (permits, observed) = (&mut self.permits, &self.observed);
         self.deps
             .consensus
-            .read(|m| even_out(m.state(), observed, permits, since, now));
+            .read(|m| plan_rebalance(m.state(), observed, permits, since, now));
     }
 
     /// Returns the status of a function's provisioned concurrency, by version.

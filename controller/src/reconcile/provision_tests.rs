@@ -4,10 +4,10 @@
 use hearth_core::control::VersionChange;
 use hearth_core::ids::{Incarnation, UnixMs};
 use hearth_core::permits::{GrantTable, PermitAction, PermitTiming, Renewal};
-use hearth_core::provider::{Labels, Place, Selector, provider_arn};
+use hearth_core::provider::{Labels, Selector, WorkerPlacement, provider_arn};
 
 use super::*;
-use crate::reconcile::observed::{Kept, Worker};
+use crate::reconcile::observed::{ObservedWorker, ProvisionedSandboxes};
 use crate::state::command::{Command, Registration};
 use crate::state::tests::history;
 
@@ -30,8 +30,8 @@ fn change(change: VersionChange) -> Command {
 }
 
 /// The placement of functions whose provider selects workers with these labels.
-fn place(labels: Labels) -> Place {
-    Place {
+fn place(labels: Labels) -> WorkerPlacement {
+    WorkerPlacement {
         provider: provider_arn("us-east-1", &pool().account, "p"),
         selector: Selector {
             labels,
@@ -92,13 +92,13 @@ fn state() -> State {
     state
 }
 
-fn worker(free_memory_mib: u64, ready: u32, failure: Option<&str>) -> Worker {
-    let kept = Kept {
+fn worker(free_memory_mib: u64, ready: u32, failure: Option<&str>) -> ObservedWorker {
+    let kept = ProvisionedSandboxes {
         ready,
         starting: 0,
         failure: failure.map(str::to_owned),
     };
-    Worker {
+    ObservedWorker {
         incarnation: LIFE,
         memory_mib: 1_000,
         free_memory_mib,
@@ -135,13 +135,13 @@ fn ready_sandboxes_move_only_to_free_memory() {
     for (free_mib, expected) in [(0, false), (127, false), (128, true)] {
         let timing = PermitTiming::default();
         let mut permits = LeaderPermits::elected(timing, table, MonotonicMs(0));
-        let mut observed = Observed::default();
+        let mut observed = ObservedWorkers::default();
         observed.insert(NodeId(1), worker(0, 2, None));
         observed.insert(NodeId(2), worker(free_mib, 0, None));
         let mut is_moved = false;
         for now in (0..10).map(|second| MonotonicMs(1_000 * second)) {
             renew(&mut permits, table, now);
-            even_out(&state, &observed, &mut permits, MonotonicMs(0), now);
+            plan_rebalance(&state, &observed, &mut permits, MonotonicMs(0), now);
             is_moved |= !permits.plan_shrinks(table, now).is_empty();
         }
         assert_eq!(is_moved, expected, "{free_mib} MB free");
@@ -153,9 +153,9 @@ fn ready_sandboxes_move_only_to_free_memory() {
 fn provisioned_sandboxes_leave_workers_that_are_not_selected() {
     let (mut state, now) = (state(), MonotonicMs(0));
     let labels = Labels::from([("gpu".to_owned(), "yes".to_owned())]);
-    let mut observed = Observed::default();
+    let mut observed = ObservedWorkers::default();
     observed.insert(NodeId(1), worker(0, 2, None));
-    let selected = Worker {
+    let selected = ObservedWorker {
         labels: labels.clone(),
         ..worker(500, 0, None)
     };
@@ -164,7 +164,7 @@ fn provisioned_sandboxes_leave_workers_that_are_not_selected() {
     let mut permits = LeaderPermits::elected(timing, state.grants.table(), now);
     renew(&mut permits, state.grants.table(), now);
     let mut shrinks = |state: &State| {
-        even_out(state, &observed, &mut permits, now, now);
+        plan_rebalance(state, &observed, &mut permits, now, now);
         permits.plan_shrinks(state.grants.table(), now)
     };
     let available = |state: &State| status(state, &observed, &pool(), now).available;
@@ -187,7 +187,7 @@ fn provisioned_sandboxes_leave_workers_that_are_not_selected() {
 fn sandboxes_whose_init_fails_are_not_allocated() {
     let (state, now) = (state(), MonotonicMs(0));
     for (ready, failure) in [(0, None), (0, Some("init")), (1, Some("init")), (2, None)] {
-        let mut observed = Observed::default();
+        let mut observed = ObservedWorkers::default();
         observed.insert(NodeId(1), worker(0, ready, failure));
         let expected = ProvisionedStatus {
             allocated: ready,
@@ -217,26 +217,26 @@ fn a_provider_whose_workers_drain_lacks_workers_and_no_runtime() {
     let mut selector = Selector::default();
     selector.labels.clone_from(&labels);
     let provider = "arn:p".to_owned();
-    let needs = Needs {
+    let needs = VersionRequirements {
         runtime: Some("python3.11".to_owned()),
         memory_mib: 128,
-        place: Some(Place { provider, selector }),
+        place: Some(WorkerPlacement { provider, selector }),
     };
-    let mut observed = Observed::default();
+    let mut observed = ObservedWorkers::default();
     observed.insert(NodeId(1), worker(500, 0, None));
-    let draining = Worker {
+    let draining = ObservedWorker {
         labels,
         draining: true,
         ..worker(500, 0, None)
     };
     observed.insert(NodeId(2), draining);
-    let text = lacking(&needs, &[], &observed, MonotonicMs(0));
+    let text = unplaced_reason(&needs, &[], &observed, MonotonicMs(0));
     assert!(text.contains("gpu=yes"), "{text}");
 }
 
 #[test]
 fn a_failed_worker_gets_more_only_if_no_other_has_memory() {
-    let needs = Needs {
+    let needs = VersionRequirements {
         runtime: None,
         memory_mib: 128,
         place: None,
@@ -247,11 +247,11 @@ fn a_failed_worker_gets_more_only_if_no_other_has_memory() {
         ([true, false], 127, vec![1, 2]),
         ([true, true], 500, vec![1, 2]),
     ] {
-        let (mut observed, mut rooms) = (Observed::default(), BTreeMap::new());
+        let (mut observed, mut rooms) = (ObservedWorkers::default(), BTreeMap::new());
         for (id, failed) in (1..).map(NodeId).zip(failed) {
             observed.insert(id, worker(0, 0, failed.then_some("no memory")));
             let whole_mib = if id == NodeId(2) { whole_mib } else { 500 };
-            let room = Room {
+            let room = AvailableMemory {
                 free_mib: 0,
                 whole_mib,
             };

@@ -9,10 +9,11 @@
 //!         |-------------------- leader_timeout_ms at least ----------|
 //! ```
 //!
-//! A vote takes two flushes (the candidate's and the voter's) and may last [`Timing::vote_ms`]. A
-//! flush or other work of its machine can delay a controller. It then misses heartbeats of a
-//! healthy leader. So the longest pause between two heartbeats is measured too. A controller asks
-//! for votes only after a silence of at least three times that pause.
+//! A vote takes two flushes (the candidate's and the voter's) and may last
+//! [`ElectionTiming::vote_ms`]. A flush or other work of its machine can delay a controller. It
+//! then misses heartbeats of a healthy leader. So the longest pause between two heartbeats is
+//! measured too. A controller asks for votes only after a silence of at least three times that
+//! pause.
 //!
 //! The first measurements set the lease and the random waits, since Raft cannot change these while
 //! it runs. Later measurements set the shortest silence before a vote. On a fast machine, votes are
@@ -30,7 +31,7 @@ use hearth_core::ids::MonotonicMs;
 pub(crate) const HEARTBEAT_MS: u64 = 100;
 /// The time of a vote besides its two flushes: the round trip on a busy machine. Milliseconds.
 const VOTE_WAY_MS: u64 = 100;
-/// The bounds of [`Timing::vote_ms`], milliseconds.
+/// The bounds of [`ElectionTiming::vote_ms`], milliseconds.
 const VOTE_MIN_MS: u64 = 250;
 const VOTE_MAX_MS: u64 = 500;
 /// The difference between the lease and the time of a vote, milliseconds. Random waits differ by up
@@ -48,7 +49,7 @@ const WINDOW_MS: u64 = 10_000;
 
 /// Election timeouts, milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Timing {
+pub(crate) struct ElectionTiming {
     /// The shortest random wait after the lease, and the longest time of a vote.
     pub(crate) vote_ms: u64,
     /// The lease. A follower that heard from its leader denies votes for this time. A leader that
@@ -61,13 +62,13 @@ pub(crate) struct Timing {
 }
 
 /// Returns the times of a controller with flushes of up to `flush_ms`.
-pub(crate) fn timing(flush_ms: u64) -> Timing {
+pub(crate) fn timing(flush_ms: u64) -> ElectionTiming {
     let vote_ms = flush_ms
         .saturating_mul(2)
         .saturating_add(VOTE_WAY_MS)
         .clamp(VOTE_MIN_MS, VOTE_MAX_MS);
     let lease_ms = vote_ms + SPREAD_MS;
-    Timing {
+    ElectionTiming {
         vote_ms,
         lease_ms,
         probe_ms: PROBE_LEASES * lease_ms,
@@ -76,7 +77,7 @@ pub(crate) fn timing(flush_ms: u64) -> Timing {
 
 /// The recent measurements of a controller.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Measured {
+pub(crate) struct RecentLatencies {
     /// Longest flush of its log, milliseconds.
     pub(crate) flush_ms: u64,
     /// Longest pause between two heartbeats of one leader, milliseconds.
@@ -90,7 +91,7 @@ pub(crate) const START_TIMEOUT_MS: u64 = 1_000;
 
 /// Returns the silence that a follower must have observed before it asks for votes, for any random
 /// wait.
-pub(crate) fn leader_timeout_ms(measured: Measured) -> u64 {
+pub(crate) fn leader_timeout_ms(measured: RecentLatencies) -> u64 {
     let gaps = measured.gap_ms.saturating_mul(3);
     let flushes = measured.flush_ms.saturating_mul(2);
     gaps.saturating_add(flushes).min(TIMEOUT_MAX_MS)
@@ -99,7 +100,7 @@ pub(crate) fn leader_timeout_ms(measured: Measured) -> u64 {
 /// Returns the time for which a controller requests no votes after it has cast one, to itself or
 /// another. In this time the elected leader has to learn of the vote, persist that, and announce
 /// it. Each new term in between makes all controllers write again.
-pub(crate) fn after_vote_ms(measured: Measured) -> u64 {
+pub(crate) fn after_vote_ms(measured: RecentLatencies) -> u64 {
     let flushes = measured.flush_ms.saturating_mul(3);
     flushes
         .saturating_add(2 * VOTE_WAY_MS)
@@ -108,13 +109,13 @@ pub(crate) fn after_vote_ms(measured: Measured) -> u64 {
 
 /// The largest recent measurement. A single event is forgotten after a while.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Worst {
+pub(crate) struct WindowedMax {
     since: MonotonicMs,
     current: u64,
     previous: u64,
 }
 
-impl Worst {
+impl WindowedMax {
     /// Adds a measurement.
     pub(crate) fn add(&mut self, value: u64, now: MonotonicMs) {
         self.rotate(now);
@@ -152,7 +153,7 @@ mod tests {
         ];
         for (flush, vote_ms, lease_ms) in table {
             let probe_ms = PROBE_LEASES * lease_ms;
-            let expected = Timing {
+            let expected = ElectionTiming {
                 vote_ms,
                 lease_ms,
                 probe_ms,
@@ -177,7 +178,7 @@ mod tests {
 
     #[test]
     fn a_machine_that_keeps_up_waits_no_longer_than_its_draw() {
-        let measured = |flush_ms, gap_ms| Measured { flush_ms, gap_ms };
+        let measured = |flush_ms, gap_ms| RecentLatencies { flush_ms, gap_ms };
         let soonest = timing(10).lease_ms + timing(10).vote_ms;
         assert!(leader_timeout_ms(measured(10, 125)) < soonest);
         assert_eq!(leader_timeout_ms(measured(20, 250)), 790);
@@ -186,7 +187,7 @@ mod tests {
             leader_timeout_ms(measured(u64::MAX, u64::MAX)),
             TIMEOUT_MAX_MS
         );
-        assert_eq!(leader_timeout_ms(Measured::default()), 0);
+        assert_eq!(leader_timeout_ms(RecentLatencies::default()), 0);
         assert_eq!(after_vote_ms(measured(5, 100)), VOTE_MIN_MS);
         assert_eq!(after_vote_ms(measured(200, 100)), 800);
         assert_eq!(after_vote_ms(measured(9_000, 0)), TIMEOUT_MAX_MS);
@@ -194,7 +195,7 @@ mod tests {
 
     #[test]
     fn the_worst_is_kept_for_a_while() {
-        let mut worst = Worst::default();
+        let mut worst = WindowedMax::default();
         let at = MonotonicMs;
         worst.add(7, at(5));
         worst.add(3, at(6));

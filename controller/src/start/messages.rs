@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::shutdown::Shutdown;
 use hearth_proto::internal::v1::message_log_server::MessageLogServer;
 
-use super::{Controller, Parts, StartError, raft_options};
-use crate::api::forward::Controllers;
+use super::{Controller, ControllerComponents, StartError, raft_options};
+use crate::api::forward::ControllerChannels;
 use crate::messages::lease::Leases;
 use crate::messages::log::{MessageGroup, MessageLog};
 use crate::messages::machine::MessageMachine;
@@ -29,13 +29,13 @@ const KEEP_APPLIED: u64 = u64::MAX;
 
 /// Registers [`PATH`] as the service name with the gRPC server.
 #[derive(Debug)]
-pub(super) struct Name;
+pub(super) struct MessageServiceName;
 
-impl tonic::server::NamedService for Name {
+impl tonic::server::NamedService for MessageServiceName {
     const NAME: &'static str = PATH;
 }
 
-type Peers = GroupsService<MessageMachine, Name>;
+type MessagePeerService = GroupsService<MessageMachine, MessageServiceName>;
 
 /// Starts this controller's nodes of the groups. The number of groups is part of their cluster
 /// name, so a log or a controller with a different number is rejected. Otherwise messages would be
@@ -44,7 +44,7 @@ pub(super) async fn start(
     options: &Options,
     dialer: &NetDialer,
     storage: &Arc<dyn Storage>,
-    seams: &Seams,
+    seams: &NodeEnv,
     shutdown: &Shutdown,
 ) -> Result<MessageLog, StartError> {
     let (count, channels) = (options.messages.groups, Arc::new(Channels::default()));
@@ -75,12 +75,12 @@ pub(super) async fn start(
     })
 }
 
-impl Parts {
+impl ControllerComponents {
     /// The services for the groups' other nodes and for gateways.
     pub(super) fn message_services(
         &self,
-        controllers: &Controllers,
-    ) -> (Peers, MessageLogServer<MessageLogService>) {
+        controllers: &ControllerChannels,
+    ) -> (MessagePeerService, MessageLogServer<MessageLogService>) {
         let groups = self.messages.groups.iter();
         let peers = GroupsService::new(groups.map(|group| &group.consensus));
         let max = self.options.server.max_message_size.as_usize();
@@ -97,7 +97,7 @@ impl Parts {
     }
 
     /// Starts the tasks that maintain the log.
-    pub(super) fn keep_messages(&self) {
+    pub(super) fn spawn_message_tasks(&self) {
         let (log, stop) = (&self.messages, self.shutdown.token());
         for (number, group) in log.groups.iter().enumerate() {
             let (metadata, group) = (self.consensus.clone(), group.consensus.clone());
@@ -105,7 +105,7 @@ impl Parts {
             let following = members::run(metadata, number, group, clock, stop.clone());
             self.shutdown.spawn("members of a message group", following);
         }
-        let keep = self.options.messages.keep();
+        let keep = self.options.messages.retention();
         let (clock, gauges) = (self.seams.clock.clone(), self.metrics.messages.clone());
         let sweeping = sweep::run(log.clone(), keep, clock, gauges, stop);
         self.shutdown.spawn("sweep of the message log", sweeping);

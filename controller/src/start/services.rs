@@ -6,35 +6,39 @@ use hearth_node::grpc::{self, ClusterRouter};
 use hearth_proto::internal::v1 as pb;
 use pb::trust_server::TrustServer;
 
-use super::{Parts, Stores};
+use super::{BlobStores, ControllerComponents};
 use crate::api::admin::AdminService;
 use crate::api::backup::BackupService;
 use crate::api::catalog::CatalogService;
 use crate::api::code::BlobsService;
 use crate::api::control::ControlService;
-use crate::api::environments::Environments;
+use crate::api::environments::SecretCipher;
 use crate::api::follow::Followers;
-use crate::api::forward::Controllers;
+use crate::api::forward::ControllerChannels;
 use crate::api::operations::Operations;
 use crate::api::readers::Readers;
 use crate::api::registry::RegistryService;
-use crate::api::roles::Issuer;
-use crate::api::sources::Sources;
+use crate::api::roles::CredentialIssuer;
+use crate::api::sources::SourceReaders;
 use crate::api::trust::TrustService;
 use crate::blobs::BlobPeerService;
 use crate::encryption;
-use crate::joining::Joining;
+use crate::joining::LearnerPromoter;
 use crate::leader;
-use crate::mirror::Copies;
+use crate::mirror::ReplicaChecker;
 use crate::options::{BlobStoreKind, Options};
 
 /// Largest accepted certificate message, also from callers without a certificate. A node's
 /// certificate request has a few hundred bytes.
 const TRUST_MAX_BYTES: usize = 64 * 1024;
 
-impl Parts {
-    pub(super) fn router(&self, stores: &Stores, leader: &leader::LeaderWatch) -> ClusterRouter {
-        let controllers = Controllers::new(
+impl ControllerComponents {
+    pub(super) fn router(
+        &self,
+        stores: &BlobStores,
+        leader: &leader::LeaderWatch,
+    ) -> ClusterRouter {
+        let controllers = ControllerChannels::new(
             self.consensus.clone(),
             self.seams.net.clone(),
             self.identity.clone(),
@@ -66,7 +70,7 @@ impl Parts {
             followers: self.followers(),
             issuer: self.issuer(),
             environments,
-            sources: Sources::default(),
+            sources: SourceReaders::default(),
             controllers: controllers.clone(),
             clock: self.seams.clock.clone(),
         };
@@ -108,11 +112,11 @@ impl Parts {
         &self,
         leader: &leader::LeaderWatch,
         readers: Readers,
-        controllers: Controllers,
+        controllers: ControllerChannels,
     ) -> AdminService {
-        let joining = Joining {
+        let joining = LearnerPromoter {
             consensus: self.consensus.clone(),
-            copies: (self.options.blobs.store == BlobStoreKind::Local).then(|| Copies {
+            copies: (self.options.blobs.store == BlobStoreKind::Local).then(|| ReplicaChecker {
                 cluster_id: self.options.cluster_id.clone(),
                 consensus: self.consensus.clone(),
                 controllers: controllers.clone(),
@@ -130,14 +134,19 @@ impl Parts {
         }
     }
 
-    fn issuer(&self) -> Arc<Issuer> {
+    fn issuer(&self) -> Arc<CredentialIssuer> {
         let Options {
             iam,
             cluster_id,
             region,
             ..
         } = &self.options;
-        Arc::new(Issuer::new(iam, cluster_id, region, self.seams.clone()))
+        Arc::new(CredentialIssuer::new(
+            iam,
+            cluster_id,
+            region,
+            self.seams.clone(),
+        ))
     }
 
     fn followers(&self) -> Followers {
@@ -148,7 +157,7 @@ impl Parts {
         followers
     }
 
-    fn backups(&self, stores: &Stores) -> BackupService {
+    fn backups(&self, stores: &BlobStores) -> BackupService {
         BackupService {
             cluster_id: self.options.cluster_id.clone(),
             consensus: self.consensus.clone(),
@@ -162,14 +171,14 @@ impl Parts {
         }
     }
 
-    fn operations(&self, stores: &Stores) -> Operations {
+    fn operations(&self, stores: &BlobStores) -> Operations {
         Operations {
             consensus: self.consensus.clone(),
             clock: self.seams.clock.clone(),
             random: self.seams.random.clone(),
             metrics: Arc::clone(&self.metrics),
             blobs: Arc::clone(&stores.store),
-            environments: Arc::new(Environments::new(&self.options)),
+            environments: Arc::new(SecretCipher::new(&self.options)),
             state_max_bytes: self.options.raft.state_bytes.0,
         }
     }

@@ -7,7 +7,7 @@ use hearth_node::blocking;
 use hearth_node::random::SharedRandom;
 
 use super::StartError;
-use crate::backup::Pending;
+use crate::backup::PendingRestore;
 use crate::encryption;
 use crate::options::Options;
 use crate::raft::storage::Storage;
@@ -28,7 +28,7 @@ pub(super) async fn open(
     let is_simulated = storage.simulated_sync().is_some();
     let open = move || {
         // The backup is decrypted first. A start with a wrong key must not create the data key.
-        let mut pending = Pending::load(&dir).map_err(StartError::Restore)?;
+        let mut pending = PendingRestore::load(&dir).map_err(StartError::Restore)?;
         if let Some(pending) = &mut pending {
             pending
                 .decrypt(vault.as_ref())

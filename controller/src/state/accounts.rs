@@ -72,7 +72,7 @@ impl State {
             unreserved: self.limits.unreserved(self.functions.set_aside(account)),
             code_storage_limit_bytes: self.limits.code_storage_bytes,
             code_bytes: self.code_bytes(account),
-            functions: self.functions.of(account).map(|_| 1).sum(),
+            functions: self.functions.in_account(account).map(|_| 1).sum(),
         }
     }
 }

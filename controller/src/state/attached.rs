@@ -1,17 +1,21 @@
 //! Changes of the settings attached to functions. `core` computes the change of one function. This
 //! module performs the checks that need other functions and resources.
 
-use hearth_core::attached::{AttachedChange, Stamp};
+use hearth_core::attached::{ChangeContext, FunctionSettingsChange};
 use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::function::Function;
 use hearth_core::limits::PUBLISHED_MAX_BYTES;
 
 use super::command::Command;
 use super::published::document_bytes;
-use super::{Outcome, State, changed, done};
+use super::{ApplyOutcome, State, changed, done};
 
 impl State {
-    pub(super) fn change_attached(&mut self, index: u64, command: &Command) -> Result<Outcome> {
+    pub(super) fn change_attached(
+        &mut self,
+        index: u64,
+        command: &Command,
+    ) -> Result<ApplyOutcome> {
         let Command::ChangeAttached {
             account,
             name,
@@ -25,7 +29,7 @@ impl State {
         let mut function = self.functions.find(&self.region, account, name)?.clone();
         self.check_attached(&function, change)?;
         let before = function.attached.metadata_bytes();
-        let stamp = Stamp {
+        let stamp = ChangeContext {
             region: &self.region,
             revision_id,
             at: *at,
@@ -39,9 +43,9 @@ impl State {
     }
 
     /// Checks that the functions and resources that the change references exist.
-    fn check_attached(&self, function: &Function, change: &AttachedChange) -> Result<()> {
+    fn check_attached(&self, function: &Function, change: &FunctionSettingsChange) -> Result<()> {
         match change {
-            AttachedChange::SetEventInvoke { members, .. } => {
+            FunctionSettingsChange::SetEventInvoke { members, .. } => {
                 members.check(function.name.as_str(), |name| {
                     let name = name.parse().ok();
                     name.is_some_and(|name| {
@@ -49,16 +53,16 @@ impl State {
                     })
                 })
             }
-            AttachedChange::Permit { .. }
-            | AttachedChange::Revoke { .. }
-            | AttachedChange::SetPolicy { .. }
-            | AttachedChange::DeleteEventInvoke { .. }
-            | AttachedChange::CreateUrl { .. }
-            | AttachedChange::UpdateUrl { .. }
-            | AttachedChange::DeleteUrl { .. }
-            | AttachedChange::SetRecursion { .. }
-            | AttachedChange::SetRuntimeManagement { .. }
-            | AttachedChange::SetCodeSigning { .. } => Ok(()),
+            FunctionSettingsChange::Permit { .. }
+            | FunctionSettingsChange::Revoke { .. }
+            | FunctionSettingsChange::SetPolicy { .. }
+            | FunctionSettingsChange::DeleteEventInvoke { .. }
+            | FunctionSettingsChange::CreateUrl { .. }
+            | FunctionSettingsChange::UpdateUrl { .. }
+            | FunctionSettingsChange::DeleteUrl { .. }
+            | FunctionSettingsChange::SetRecursion { .. }
+            | FunctionSettingsChange::SetRuntimeManagement { .. }
+            | FunctionSettingsChange::SetCodeSigning { .. } => Ok(()),
         }
     }
 }

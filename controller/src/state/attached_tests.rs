@@ -3,7 +3,7 @@
 
 use hearth_core::ErrorCode;
 use hearth_core::attached::{
-    AttachedChange, Destinations, EventInvokeMembers, UrlAuth, UrlMembers,
+    Destinations, EventInvokeFields, FunctionSettingsChange, UrlAuth, UrlFields,
 };
 use hearth_core::control::VersionChange;
 use hearth_core::function::Function;
@@ -12,13 +12,13 @@ use hearth_core::name::Qualifier;
 use hearth_core::policy::{Permission, Statement};
 
 use super::State;
-use super::command::{Command, Settled};
+use super::command::{Command, SettleOutcome};
 use super::reply::{Effect, Reply};
 use super::snapshot::Snapshot;
 use super::tests::{ARN, account, configured, create, name, settle};
 use super::versions_tests::{alias_to, change, published};
 
-fn attach(change: AttachedChange) -> Command {
+fn attach(change: FunctionSettingsChange) -> Command {
     Command::ChangeAttached {
         account: account(),
         name: name("f"),
@@ -39,7 +39,7 @@ fn statement() -> Box<Statement> {
 }
 
 fn permit(qualifier: Option<Qualifier>) -> Command {
-    attach(AttachedChange::Permit {
+    attach(FunctionSettingsChange::Permit {
         qualifier,
         statement: statement(),
         revision_id: None,
@@ -47,11 +47,11 @@ fn permit(qualifier: Option<Qualifier>) -> Command {
 }
 
 fn url(qualifier: Option<Qualifier>) -> Command {
-    attach(AttachedChange::CreateUrl {
+    attach(FunctionSettingsChange::CreateUrl {
         qualifier,
-        members: UrlMembers {
+        members: UrlFields {
             auth: Some(UrlAuth::None),
-            ..UrlMembers::default()
+            ..UrlFields::default()
         },
     })
 }
@@ -68,7 +68,7 @@ fn version(n: u64) -> Option<Qualifier> {
 fn state() -> State {
     let mut state = configured();
     state.apply(2, &create("f"));
-    state.apply(3, &settle("f", 2, Settled::Successful));
+    state.apply(3, &settle("f", 2, SettleOutcome::Successful));
     state.apply(4, &change("f", published()));
     state.apply(5, &change("f", alias_to("live", Version::Number(1))));
     state
@@ -98,7 +98,7 @@ fn a_change_raises_the_index_and_gives_a_revision_to_what_it_is_of() {
     let missing = Command::ChangeAttached {
         account: account(),
         name: name("g"),
-        change: Box::new(AttachedChange::SetRecursion { allow: true }),
+        change: Box::new(FunctionSettingsChange::SetRecursion { allow: true }),
         revision_id: "r".into(),
         at: UnixMs(0),
     };
@@ -158,14 +158,14 @@ fn policies_and_urls_are_deleted_with_their_version_or_alias() {
 fn events_go_to_functions_that_exist() {
     let mut state = state();
     let to = |arn: String| {
-        attach(AttachedChange::SetEventInvoke {
+        attach(FunctionSettingsChange::SetEventInvoke {
             qualifier: None,
-            members: EventInvokeMembers {
+            members: EventInvokeFields {
                 destinations: Some(Destinations {
                     on_success: Some(arn),
                     on_failure: None,
                 }),
-                ..EventInvokeMembers::default()
+                ..EventInvokeFields::default()
             },
             is_update: false,
         })
@@ -184,7 +184,7 @@ fn it_is_kept_in_snapshots() {
     let mut state = state();
     done(&mut state, 9, &permit(live()));
     done(&mut state, 10, &url(None));
-    let stored = serde_json::to_vec(&Snapshot::of(&state)).unwrap();
+    let stored = serde_json::to_vec(&Snapshot::from_state(&state)).unwrap();
     let restored: Snapshot = serde_json::from_slice(&stored).unwrap();
     assert_eq!(restored.into_state().unwrap(), state);
 }

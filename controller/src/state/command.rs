@@ -8,13 +8,13 @@
 
 use std::collections::BTreeMap;
 
-use hearth_core::attached::AttachedChange;
+use hearth_core::attached::FunctionSettingsChange;
 use hearth_core::control::VersionChange;
 use hearth_core::function::{CodeRef, ConfigPatch, FunctionConfig, StateReason};
 use hearth_core::ids::{AccountId, Incarnation, NodeId, UnixMs};
 use hearth_core::name::FunctionName;
 use hearth_core::permits::GrantChange;
-use hearth_core::provider::Place;
+use hearth_core::provider::WorkerPlacement;
 use hearth_core::store::Transaction;
 use serde::{Deserialize, Serialize};
 
@@ -99,7 +99,7 @@ pub enum Command {
         name: FunctionName,
         /// The generation of the change that completes.
         generation: u64,
-        outcome: Settled,
+        outcome: SettleOutcome,
         /// The next revision.
         revision_id: String,
     },
@@ -220,7 +220,7 @@ pub enum Command {
     /// finishes its work and accepts no more.
     SetDrain {
         /// The node's role.
-        role: Role,
+        role: ClusterRole,
         /// The node's id.
         node: NodeId,
         /// Whether the node is to drain.
@@ -231,7 +231,7 @@ pub enum Command {
         /// The owner.
         account: AccountId,
         name: FunctionName,
-        change: Box<AttachedChange>,
+        change: Box<FunctionSettingsChange>,
         /// The next revision of a changed setting, and the id of a new one.
         revision_id: String,
         /// The time of the proposal.
@@ -252,7 +252,7 @@ pub enum Command {
         /// The owner.
         account: AccountId,
         /// The provider and its selector.
-        place: Place,
+        place: WorkerPlacement,
     },
     /// Raises the level of commands. All members can read commands of the new level, and a node
     /// that cannot read them will never be a member.
@@ -283,7 +283,7 @@ impl Command {
 
 /// A role of a node. Ids of different roles may be equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Role {
+pub enum ClusterRole {
     Controller,
     Worker,
     Gateway,
@@ -291,7 +291,7 @@ pub enum Role {
 
 /// The outcome of a creation or update.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Settled {
+pub enum SettleOutcome {
     /// A worker holds the code, unpacked and valid.
     Successful,
     /// The code cannot be run.

@@ -4,7 +4,7 @@
 use hearth_core::function::{Function, FunctionConfig, State as FunctionState};
 use hearth_core::ids::{AccountId, Version};
 use hearth_core::name::FunctionName;
-use hearth_core::provider::Place;
+use hearth_core::provider::WorkerPlacement;
 
 use super::State;
 use super::reply::Effect;
@@ -22,14 +22,18 @@ impl State {
         account: &AccountId,
         arn: &'s str,
     ) -> impl Iterator<Item = Dependent<'s>> {
-        self.functions.of(account).flat_map(move |function| {
-            let signs = function.attached.code_signing.as_deref() == Some(arn);
-            let named = configs(function).filter(move |(version, config, _)| {
-                let is_signed = signs && *version == Version::Latest;
-                is_signed || config.provider().as_deref() == Some(arn) || config.names_in_vpc(arn)
-            });
-            named.map(|(version, _, state)| (&function.name, version, state))
-        })
+        self.functions
+            .in_account(account)
+            .flat_map(move |function| {
+                let signs = function.attached.code_signing.as_deref() == Some(arn);
+                let named = configs(function).filter(move |(version, config, _)| {
+                    let is_signed = signs && *version == Version::Latest;
+                    is_signed
+                        || config.provider().as_deref() == Some(arn)
+                        || config.references_vpc_resource(arn)
+                });
+                named.map(|(version, _, state)| (&function.name, version, state))
+            })
     }
 
     /// Returns at most `limit` dependents after the given one, and whether there are more.
@@ -54,7 +58,7 @@ impl State {
         &mut self,
         index: u64,
         account: &AccountId,
-        new: &Place,
+        new: &WorkerPlacement,
     ) -> Vec<Effect> {
         let is_moved = |config: &FunctionConfig| {
             let place = config.place.as_ref();
@@ -62,7 +66,7 @@ impl State {
         };
         let moved: Vec<FunctionName> = self
             .functions
-            .of(account)
+            .in_account(account)
             .filter(|function| configs(function).any(|(_, config, _)| is_moved(config)))
             .map(|function| function.name.clone())
             .collect();

@@ -7,19 +7,19 @@ use hearth_core::control::VersionChange;
 use hearth_core::error::Error;
 use hearth_core::function::{ConfigPatch, Function};
 use hearth_core::ids::{PoolKey, UnixMs, Version};
-use hearth_core::provider::{Place, Selector, provider_arn};
+use hearth_core::provider::{Selector, WorkerPlacement, provider_arn};
 use hearth_core::versions::Scaling;
 use serde_json::json;
 
 use super::State;
-use super::command::{Command, Settled};
+use super::command::{Command, SettleOutcome};
 use super::reply::{Effect, Reply};
 use super::tests::{account, configured, create, error, function, name, settle, update_code};
 use super::versions_tests::{self, alias_to, put, update_alias};
 
 /// The placement of a provider that selects workers by one label.
-fn place(provider: &str, zone: &str) -> Place {
-    Place {
+fn place(provider: &str, zone: &str) -> WorkerPlacement {
+    WorkerPlacement {
         provider: arn(provider),
         selector: Selector {
             labels: [("zone".to_owned(), zone.to_owned())].into(),
@@ -85,10 +85,10 @@ pub(super) fn scalable(text: &str) -> State {
     let mut state = configured();
     let commands = [
         create_on(text, "a"),
-        settle(text, 3, Settled::Successful),
+        settle(text, 3, SettleOutcome::Successful),
         publish(text),
         update_code(text, None),
-        settle(text, 6, Settled::Successful),
+        settle(text, 6, SettleOutcome::Successful),
         publish(text),
     ];
     for (index, command) in (3..).zip(&commands) {
@@ -123,7 +123,7 @@ fn a_function_runs_where_its_provider_says_also_when_that_changes() {
     let mut state = configured();
     let made = function(state.apply(3, &create_on("f", "a")));
     assert_eq!(zones(&made), ["a"]);
-    state.apply(4, &settle("f", 3, Settled::Successful));
+    state.apply(4, &settle("f", 3, SettleOutcome::Successful));
     state.apply(5, &publish("f"));
     state.apply(6, &create("g"));
     let update = Command::PlaceFunctions {
@@ -141,11 +141,11 @@ fn a_function_runs_where_its_provider_says_also_when_that_changes() {
 fn a_function_can_change_its_provider_but_not_add_a_first_one() {
     let mut state = configured();
     state.apply(4, &create_on("f", "a"));
-    state.apply(5, &settle("f", 4, Settled::Successful));
+    state.apply(5, &settle("f", 4, SettleOutcome::Successful));
     let moving = function(state.apply(6, &update_to("f", "b")));
     assert_eq!(zones(&moving), ["b", "a"], "the old configuration serves");
     state.apply(7, &create("plain"));
-    state.apply(8, &settle("plain", 7, Settled::Successful));
+    state.apply(8, &settle("plain", 7, SettleOutcome::Successful));
     let error = refused(&mut state, &update_to("plain", "a"));
     assert_eq!(error.code, ErrorCode::InvalidParameterValue);
     assert!(error.message.ends_with("for Lambda Default functions."));
@@ -156,7 +156,7 @@ fn dependents_come_in_pages() {
     let mut state = configured();
     for (index, text) in [(3, "f"), (13, "g")] {
         state.apply(index, &create_on(text, "a"));
-        state.apply(index + 1, &settle(text, index, Settled::Successful));
+        state.apply(index + 1, &settle(text, index, SettleOutcome::Successful));
         state.apply(index + 2, &publish(text));
     }
     state.apply(20, &create("plain"));

@@ -1,14 +1,18 @@
 //! Transactions on documents, alone or together with a command about a function.
 
 use hearth_core::error::Result;
-use hearth_core::store::{Blob, Conflict, Transaction, Write};
+use hearth_core::store::{Blob, Conflict, DocumentWrite, Transaction};
 
 use super::command::Command;
 use super::reply::{Effect, Reply};
-use super::{Outcome, State};
+use super::{ApplyOutcome, State};
 
 impl State {
-    pub(super) fn transact(&mut self, index: u64, transaction: &Transaction) -> Result<Outcome> {
+    pub(super) fn transact(
+        &mut self,
+        index: u64,
+        transaction: &Transaction,
+    ) -> Result<ApplyOutcome> {
         if let Err(conflict) = self.check_documents(transaction) {
             return Ok((Reply::Transacted(Err(conflict)), Vec::new()));
         }
@@ -24,7 +28,7 @@ impl State {
         index: u64,
         first: &Command,
         transaction: &Transaction,
-    ) -> Result<Outcome> {
+    ) -> Result<ApplyOutcome> {
         if let Err(conflict) = self.check_documents(transaction) {
             return Ok((Reply::Transacted(Err(conflict)), Vec::new()));
         }
@@ -63,7 +67,7 @@ impl State {
     fn write_documents(&mut self, index: u64, transaction: &Transaction) -> Vec<Effect> {
         self.documents.write(index, transaction);
         let account = &transaction.account;
-        let effect = |write: &Write| Effect::Document(account.clone(), write.key.clone());
+        let effect = |write: &DocumentWrite| Effect::Document(account.clone(), write.key.clone());
         transaction.writes.iter().map(effect).collect()
     }
 }
@@ -80,7 +84,7 @@ mod tests {
 
     use hearth_core::ErrorCode;
     use hearth_core::ids::Digest;
-    use hearth_core::store::{Body, Check, Content, Key};
+    use hearth_core::store::{DocumentContent, JsonBody, Key, TransactionCheck};
 
     use super::*;
     use crate::state::dependents_tests::{arn, create_on};
@@ -91,11 +95,11 @@ mod tests {
     }
 
     /// Writes a document that refers to a blob of this size.
-    fn transaction(checks: Vec<Check>, name: &str, size_bytes: u64) -> Transaction {
-        let content = Content {
+    fn transaction(checks: Vec<TransactionCheck>, name: &str, size_bytes: u64) -> Transaction {
+        let content = DocumentContent {
             schema: 1,
             tags: BTreeMap::new(),
-            body: Body::of(&name).unwrap(),
+            body: JsonBody::from_value(&name).unwrap(),
             secret: None,
             blobs: vec![Blob {
                 digest: Digest([7; 32]),
@@ -105,7 +109,7 @@ mod tests {
         Transaction {
             account: account(),
             checks,
-            writes: vec![Write {
+            writes: vec![DocumentWrite {
                 key: key(name),
                 content: Some(content),
             }],
@@ -122,7 +126,7 @@ mod tests {
     #[test]
     fn a_function_and_its_documents_are_written_together_or_not_at_all() {
         let mut state = configured();
-        let absent = || vec![Check::Absent(key("a"))];
+        let absent = || vec![TransactionCheck::Absent(key("a"))];
         let command = with(create("f"), transaction(absent(), "a", 1));
         let (reply, effects) = state.apply(2, &command);
         assert_eq!(function((reply, Vec::new())).name.as_str(), "f");
@@ -145,7 +149,7 @@ mod tests {
         let delete = |provider: &str| Command::Transact {
             transaction: Transaction {
                 account: account(),
-                checks: vec![Check::Unused(arn(provider))],
+                checks: vec![TransactionCheck::Unused(arn(provider))],
                 writes: Vec::new(),
             },
         };

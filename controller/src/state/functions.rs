@@ -13,36 +13,36 @@ use hearth_core::limits;
 use hearth_core::name::{FunctionName, function_arn};
 use serde::{Deserialize, Serialize};
 
-use super::command::Settled;
+use super::command::SettleOutcome;
 use super::published;
-use super::unsettled::Unsettled;
+use super::unsettled::UnsettledFunctions;
 
 type ByName = BTreeMap<FunctionName, Function>;
 
 /// The functions of all accounts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Stored", into = "Stored")]
+#[serde(from = "StoredFunctions", into = "StoredFunctions")]
 pub struct Functions {
     accounts: BTreeMap<AccountId, ByName>,
     /// The functions that wait for a worker, derived from `accounts`.
-    unsettled: Unsettled,
+    unsettled: UnsettledFunctions,
     /// The sums over each account's functions, derived from `accounts`. Every command of an account
     /// needs them.
-    totals: BTreeMap<AccountId, Totals>,
+    totals: BTreeMap<AccountId, UsageTotals>,
 }
 
 /// The amounts that one function, or all functions of an account, use of the account's limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Totals {
+struct UsageTotals {
     set_aside: u64,
     code_bytes: u128,
 }
 
-impl Totals {
+impl UsageTotals {
     fn of(function: &Function) -> Self {
         let versions = std::iter::once(&function.latest).chain(published::snapshots(function));
         Self {
-            set_aside: function.set_aside(),
+            set_aside: function.dedicated_concurrency(),
             code_bytes: versions.map(|v| u128::from(v.code.size_bytes)).sum(),
         }
     }
@@ -55,11 +55,11 @@ impl Totals {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct StoredFunctions {
     accounts: BTreeMap<AccountId, ByName>,
 }
 
-impl From<Functions> for Stored {
+impl From<Functions> for StoredFunctions {
     fn from(functions: Functions) -> Self {
         Self {
             accounts: functions.accounts,
@@ -67,20 +67,20 @@ impl From<Functions> for Stored {
     }
 }
 
-impl From<Stored> for Functions {
-    fn from(stored: Stored) -> Self {
+impl From<StoredFunctions> for Functions {
+    fn from(stored: StoredFunctions) -> Self {
         let mut functions = Self {
             accounts: stored.accounts,
-            unsettled: Unsettled::default(),
+            unsettled: UnsettledFunctions::default(),
             totals: BTreeMap::new(),
         };
         for (account, names) in &functions.accounts {
             let totals = functions.totals.entry(account.clone()).or_default();
             for function in names.values() {
-                totals.replace(Totals::default(), Totals::of(function));
+                totals.replace(UsageTotals::default(), UsageTotals::of(function));
             }
         }
-        let mut unsettled = Unsettled::default();
+        let mut unsettled = UnsettledFunctions::default();
         for function in functions.iter().filter(|f| f.is_unsettled()) {
             unsettled.insert(function);
         }
@@ -91,7 +91,7 @@ impl From<Stored> for Functions {
 
 /// The generation, time and revision id of a change of code or configuration.
 #[derive(Clone, Debug)]
-pub(super) struct Change<'a> {
+pub(super) struct RevisionStamp<'a> {
     pub(super) generation: u64,
     pub(super) at: UnixMs,
     pub(super) revision_id: &'a str,
@@ -101,7 +101,7 @@ impl Functions {
     pub(super) fn create(
         &mut self,
         mut function: Function,
-        change: &Change<'_>,
+        change: &RevisionStamp<'_>,
     ) -> Result<Function> {
         check_tags(&function.tags)?;
         let names = self.accounts.entry(function.account.clone()).or_default();
@@ -115,7 +115,7 @@ impl Functions {
         self.unsettled.insert(&function);
         names.insert(function.name.clone(), function.clone());
         let totals = self.totals.entry(function.account.clone()).or_default();
-        totals.replace(Totals::default(), Totals::of(&function));
+        totals.replace(UsageTotals::default(), UsageTotals::of(&function));
         Ok(function)
     }
 
@@ -154,7 +154,7 @@ impl Functions {
         &mut self,
         account: &AccountId,
         name: &FunctionName,
-        change: &Change<'_>,
+        change: &RevisionStamp<'_>,
         edit: impl FnOnce(&mut FunctionVersion),
     ) -> Option<Function> {
         let function = self.edit(account, name, |function| {
@@ -174,7 +174,7 @@ impl Functions {
         account: &AccountId,
         name: &FunctionName,
         generation: u64,
-        outcome: &Settled,
+        outcome: &SettleOutcome,
         revision_id: &str,
     ) -> Option<Function> {
         self.function(account, name)
@@ -203,7 +203,7 @@ impl Functions {
             self.unsettled.remove(removed);
         }
         if let (Some(removed), Some(totals)) = (&removed, self.totals.get_mut(account)) {
-            totals.replace(Totals::of(removed), Totals::default());
+            totals.replace(UsageTotals::of(removed), UsageTotals::default());
         }
         if self.accounts.get(account).is_some_and(BTreeMap::is_empty) {
             self.accounts.remove(account);
@@ -268,10 +268,10 @@ impl Functions {
         edit: impl FnOnce(&mut Function) -> T,
     ) -> Option<T> {
         let function = self.accounts.get_mut(account)?.get_mut(name)?;
-        let before = Totals::of(function);
+        let before = UsageTotals::of(function);
         let result = edit(function);
         let totals = self.totals.entry(account.clone()).or_default();
-        totals.replace(before, Totals::of(function));
+        totals.replace(before, UsageTotals::of(function));
         Some(result)
     }
 
@@ -281,7 +281,7 @@ impl Functions {
     }
 
     /// Returns the functions of an account, ordered by name.
-    pub fn of(&self, account: &AccountId) -> impl Iterator<Item = &Function> {
+    pub fn in_account(&self, account: &AccountId) -> impl Iterator<Item = &Function> {
         self.accounts
             .get(account)
             .into_iter()
@@ -355,7 +355,7 @@ impl Functions {
     }
 }
 
-impl Change<'_> {
+impl RevisionStamp<'_> {
     fn stamp(&self, version: &mut FunctionVersion) {
         version.generation = self.generation;
         version.last_modified = self.at;
@@ -366,12 +366,12 @@ impl Change<'_> {
 /// Rejects an image for an archive function, and an archive for an image function. Gateways check
 /// this too, but the function may have been recreated since.
 pub(super) fn check_kind(function: &Function, code: &CodeRef) -> Result<()> {
-    let refused = match (function.latest.config.package_type, &code.image) {
+    let rejected = match (function.latest.config.package_type, &code.image) {
         (PackageType::Zip, None) | (PackageType::Image, Some(_)) => return Ok(()),
         (PackageType::Zip, Some(_)) => image::IMAGE_FOR_ZIP,
         (PackageType::Image, None) => image::ZIP_FOR_IMAGE,
     };
-    Err(Error::new(ErrorCode::InvalidParameterValue, refused))
+    Err(Error::new(ErrorCode::InvalidParameterValue, rejected))
 }
 
 /// Rejects settings that the function cannot have. An image brings its own runtime, and everything
@@ -400,14 +400,14 @@ pub(super) fn check_patch(function: &Function, patch: &ConfigPatch) -> Result<()
 }
 
 /// Records the outcome of a creation or update in the function.
-fn settle(function: &mut Function, outcome: &Settled) {
+fn settle(function: &mut Function, outcome: &SettleOutcome) {
     match outcome {
-        Settled::Successful => {
+        SettleOutcome::Successful => {
             function.state = State::Active;
             function.update = UpdateStatus::Successful;
             function.serving = Some(function.latest.clone());
         }
-        Settled::Failed(reason) => {
+        SettleOutcome::Failed(reason) => {
             if function.state == State::Pending {
                 function.state = State::Failed(reason.clone());
             }

@@ -2,26 +2,28 @@
 
 use std::collections::BTreeMap;
 
-use hearth_core::attached::AttachedChange;
+use hearth_core::attached::FunctionSettingsChange;
 use hearth_core::ids::{Digest, NodeId, UnixMs, Version};
-use hearth_core::provider::{Place, Selector};
-use hearth_core::store::{Blob, Body, Check, Content, Key, Secret, Transaction, Write};
+use hearth_core::provider::{Selector, WorkerPlacement};
+use hearth_core::store::{
+    Blob, DocumentContent, DocumentWrite, JsonBody, Key, Secret, Transaction, TransactionCheck,
+};
 
-use super::command::{Command, Role, Settled};
+use super::command::{ClusterRole, Command, SettleOutcome};
 use super::dependents_tests::{arn, create_on};
 use super::tests::{account, create, history, name, settle, update_code, update_timeout};
 use super::versions_tests::{alias_to, change, published};
 
-fn documents(name: &str, checks: Vec<Check>) -> Transaction {
+fn documents(name: &str, checks: Vec<TransactionCheck>) -> Transaction {
     Transaction {
         account: account(),
         checks,
-        writes: vec![Write {
+        writes: vec![DocumentWrite {
             key: Key::new("test/thing", name),
-            content: Some(Content {
+            content: Some(DocumentContent {
                 schema: 1,
                 tags: BTreeMap::from([("team".into(), "a".into())]),
-                body: Body::of(&name).unwrap(),
+                body: JsonBody::from_value(&name).unwrap(),
                 secret: Some(Secret::Sealed("sealed".into())),
                 blobs: vec![Blob {
                     digest: Digest([9; 32]),
@@ -33,7 +35,7 @@ fn documents(name: &str, checks: Vec<Check>) -> Transaction {
 }
 
 /// Every command of level 1.
-pub(crate) fn everything() -> Vec<Command> {
+pub(crate) fn all_commands() -> Vec<Command> {
     let once = |token: &str, command| Command::Once {
         token: token.into(),
         command: Box::new(command),
@@ -47,24 +49,30 @@ pub(crate) fn everything() -> Vec<Command> {
     };
     let mut all = history();
     all.extend([
-        settle("f", 4, Settled::Successful),
-        settle("g", 5, Settled::Successful),
+        settle("f", 4, SettleOutcome::Successful),
+        settle("g", 5, SettleOutcome::Successful),
         Command::Transact {
-            transaction: documents("a", vec![Check::Absent(Key::new("test/thing", "a"))]),
+            transaction: documents(
+                "a",
+                vec![TransactionCheck::Absent(Key::new("test/thing", "a"))],
+            ),
         },
         Command::WithDocuments {
             first: Box::new(create_on("h", "p")),
-            transaction: documents("b", vec![Check::Revision(Key::new("test/thing", "a"), 16)]),
+            transaction: documents(
+                "b",
+                vec![TransactionCheck::Revision(Key::new("test/thing", "a"), 16)],
+            ),
         },
         Command::PlaceFunctions {
             account: account(),
-            place: Place {
+            place: WorkerPlacement {
                 provider: arn("p"),
                 selector: Selector::default(),
             },
         },
         once("t-timeout", update_timeout("g", 9)),
-        settle("g", 19, Settled::Successful),
+        settle("g", 19, SettleOutcome::Successful),
         once("t-refused", create("g")),
         change("f", published()),
         change("f", alias_to("live", Version::Number(1))),
@@ -75,7 +83,7 @@ pub(crate) fn everything() -> Vec<Command> {
         Command::ChangeAttached {
             account: account(),
             name: name("f"),
-            change: Box::new(AttachedChange::SetRecursion { allow: true }),
+            change: Box::new(FunctionSettingsChange::SetRecursion { allow: true }),
             revision_id: "r-attached".into(),
             at: UnixMs(9),
         },
@@ -89,7 +97,7 @@ pub(crate) fn everything() -> Vec<Command> {
             at: UnixMs(10),
         },
         Command::SetDrain {
-            role: Role::Worker,
+            role: ClusterRole::Worker,
             node: NodeId(1),
             drain: true,
         },

@@ -6,7 +6,7 @@ use hearth_core::ids::Digest;
 use hearth_core::image;
 
 use super::State;
-use super::command::{Command, Settled};
+use super::command::{Command, SettleOutcome};
 use super::reply::Reply;
 use super::tests::{account, configured, create, name, settle, update_code};
 
@@ -45,7 +45,7 @@ fn with_image() -> State {
         at,
     };
     assert!(matches!(state.apply(2, &command).0, Reply::Function(_)));
-    let end = settle("f", 2, Settled::Successful);
+    let end = settle("f", 2, SettleOutcome::Successful);
     state.apply(3, &end);
     state
 }
@@ -75,7 +75,7 @@ fn images_are_no_blobs_and_take_no_storage() {
         code: "ImageDeleted".into(),
         message: "gone".into(),
     };
-    state.apply(5, &settle("f", 4, Settled::Failed(reason)));
+    state.apply(5, &settle("f", 4, SettleOutcome::Failed(reason)));
     let function = state.functions.function(&account(), &name("f")).unwrap();
     let serving = function.serving.as_ref().unwrap();
     assert_eq!(
@@ -93,7 +93,7 @@ fn a_function_of_images_stays_one_and_one_of_archives_too() {
     assert_eq!(refusal(&mut state, &zip), image::ZIP_FOR_IMAGE);
     let mut state = configured();
     state.apply(2, &create("f"));
-    state.apply(3, &settle("f", 2, Settled::Successful));
+    state.apply(3, &settle("f", 2, SettleOutcome::Successful));
     let update = with_code(update_code("f", None), &image_code(8));
     assert_eq!(refusal(&mut state, &update), image::IMAGE_FOR_ZIP);
 }
@@ -120,8 +120,11 @@ fn an_image_has_no_runtime_handler_or_layers() {
         }),
         ..ConfigPatch::default()
     };
-    for refused in [runtime, layers(vec!["arn".into()])] {
-        assert_eq!(refusal(&mut state, &update(refused)), image::NOT_FOR_IMAGES);
+    for rejected in [runtime, layers(vec!["arn".into()])] {
+        assert_eq!(
+            refusal(&mut state, &update(rejected)),
+            image::NOT_FOR_IMAGES
+        );
     }
     let none = update(layers(Vec::new()));
     assert!(matches!(state.apply(9, &none).0, Reply::Function(_)));

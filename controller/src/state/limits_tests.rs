@@ -2,7 +2,7 @@
 
 use hearth_core::ids::{GrantSequence, Incarnation, NodeId};
 
-use super::command::{Command, Settled};
+use super::command::{Command, SettleOutcome};
 use super::reply::{Effect, Reply};
 use super::tests::*;
 
@@ -52,7 +52,7 @@ fn new_limits_reach_every_pool_and_the_region_stays() {
 fn longest_timeout_is_never_forgotten_while_it_may_matter() {
     let mut state = active();
     function(state.apply(4, &update_timeout("f", 60)));
-    function(state.apply(5, &settle("f", 4, Settled::Successful)));
+    function(state.apply(5, &settle("f", 4, SettleOutcome::Successful)));
     function(state.apply(6, &reserve("f", Some(10))));
     function(state.apply(7, &update_timeout("f", 2)));
     for pool in [pool(None), pool(Some("f"))] {

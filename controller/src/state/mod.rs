@@ -47,10 +47,10 @@ use serde::{Deserialize, Serialize};
 
 use accounts::AccountLimits;
 use command::{Command, Registration};
-use functions::{Change, Functions};
+use functions::{Functions, RevisionStamp};
 use grants::Grants;
 use nodes::Nodes;
-use once::Once;
+use once::DedupCache;
 use reply::{Effect, Reply};
 use tokens::JoinTokens;
 
@@ -68,8 +68,8 @@ pub struct State {
     /// The newest term in which a leader has started its work.
     pub leader_term: u64,
     /// The outcomes of the newest deduplicated commands.
-    #[serde(default, skip_serializing_if = "Once::is_empty")]
-    pub once: Once,
+    #[serde(default, skip_serializing_if = "DedupCache::is_empty")]
+    pub once: DedupCache,
     /// The tokens with which nodes join.
     #[serde(default, skip_serializing_if = "JoinTokens::is_empty")]
     pub join_tokens: JoinTokens,
@@ -94,17 +94,17 @@ fn is_zero(level: &u32) -> bool {
 }
 
 /// The reply and the effects of one command.
-type Outcome = (Reply, Vec<Effect>);
+type ApplyOutcome = (Reply, Vec<Effect>);
 
-fn done() -> Outcome {
+fn done() -> ApplyOutcome {
     (Reply::Done, Vec::new())
 }
 
-fn refused(error: Error) -> Outcome {
+fn refused(error: Error) -> ApplyOutcome {
     (Reply::Refused(error), Vec::new())
 }
 
-fn changed(function: Function) -> Outcome {
+fn changed(function: Function) -> ApplyOutcome {
     let effect = Effect::Function(function.account.clone(), function.name.clone());
     (Reply::Function(Box::new(function)), vec![effect])
 }
@@ -118,7 +118,7 @@ impl State {
         outcome
     }
 
-    fn try_apply(&mut self, index: u64, command: &Command) -> Result<Outcome> {
+    fn try_apply(&mut self, index: u64, command: &Command) -> Result<ApplyOutcome> {
         match command {
             Command::Configure { .. } => Ok(self.configure(index, command)),
             Command::CreateFunction { .. } => self.create_function(index, command),
@@ -187,7 +187,7 @@ impl State {
         }
     }
 
-    fn configure(&mut self, index: u64, command: &Command) -> Outcome {
+    fn configure(&mut self, index: u64, command: &Command) -> ApplyOutcome {
         let Command::Configure {
             region,
             concurrency_limit,
@@ -210,7 +210,7 @@ impl State {
         done()
     }
 
-    fn create_function(&mut self, index: u64, command: &Command) -> Result<Outcome> {
+    fn create_function(&mut self, index: u64, command: &Command) -> Result<ApplyOutcome> {
         let Command::CreateFunction {
             account,
             name,
@@ -230,7 +230,7 @@ impl State {
             let after = before.saturating_add(code.size_bytes);
             self.limits.check_code(before, after)?;
         }
-        let change = Change {
+        let change = RevisionStamp {
             generation: index,
             at: *at,
             revision_id,
@@ -243,7 +243,7 @@ impl State {
         Ok(changed(function))
     }
 
-    fn update_code(&mut self, index: u64, command: &Command) -> Result<Outcome> {
+    fn update_code(&mut self, index: u64, command: &Command) -> Result<ApplyOutcome> {
         let Command::UpdateFunctionCode {
             account,
             name,
@@ -257,7 +257,7 @@ impl State {
             return Ok(done());
         };
         self.check_code_update(account, name, code, expected_revision.as_deref())?;
-        let change = Change {
+        let change = RevisionStamp {
             generation: index,
             at: *at,
             revision_id,
@@ -294,7 +294,7 @@ impl State {
         Ok(function)
     }
 
-    fn update_config(&mut self, index: u64, command: &Command) -> Result<Outcome> {
+    fn update_config(&mut self, index: u64, command: &Command) -> Result<ApplyOutcome> {
         let Command::UpdateFunctionConfiguration {
             account,
             name,
@@ -316,7 +316,7 @@ impl State {
         let mut config = function.latest.config.clone();
         patch.apply_to(&mut config);
         layer::check_unpacked(&function.latest.code, &config.layer_contents)?;
-        let change = Change {
+        let change = RevisionStamp {
             generation: index,
             at: *at,
             revision_id,
@@ -338,9 +338,10 @@ impl State {
         index: u64,
         account: &AccountId,
         name: &FunctionName,
-    ) -> Result<Outcome> {
+    ) -> Result<ApplyOutcome> {
         let function = self.functions.delete(&self.region, account, name)?;
-        let has_own_pools = function.set_aside() > 0 || function.reserved_concurrency.is_some();
+        let has_own_pools =
+            function.dedicated_concurrency() > 0 || function.reserved_concurrency.is_some();
         if function.reserved_concurrency.is_some() {
             self.grants
                 .set_reserved(account, name, None, GrantSequence(index));
@@ -357,7 +358,7 @@ impl State {
         ))
     }
 
-    fn settle_function(&mut self, command: &Command) -> Outcome {
+    fn settle_function(&mut self, command: &Command) -> ApplyOutcome {
         let Command::SettleFunction {
             account,
             name,
@@ -373,7 +374,7 @@ impl State {
             .map_or_else(done, changed)
     }
 
-    fn set_reserved(&mut self, index: u64, command: &Command) -> Result<Outcome> {
+    fn set_reserved(&mut self, index: u64, command: &Command) -> Result<ApplyOutcome> {
         let Command::SetReservedConcurrency {
             account,
             name,
@@ -387,7 +388,7 @@ impl State {
         let provisioned = function.provisioned_total();
         let before = self.functions.set_aside(account);
         let wanted = reserved.map_or(provisioned, u64::from);
-        let after = before - function.set_aside() + wanted;
+        let after = before - function.dedicated_concurrency() + wanted;
         self.limits
             .check_set_aside("ReservedConcurrentExecutions", before, after)?;
         provisioned::check_reserved(*reserved, provisioned)?;
@@ -416,7 +417,7 @@ impl State {
         index: u64,
         worker: NodeId,
         registration: &Registration,
-    ) -> Outcome {
+    ) -> ApplyOutcome {
         let registered = self.grants.table.register_worker(
             worker,
             registration.incarnation,
@@ -429,7 +430,7 @@ impl State {
         (Reply::Done, vec![Effect::Worker(worker)])
     }
 
-    fn set_worker_health(&mut self, command: &Command) -> Outcome {
+    fn set_worker_health(&mut self, command: &Command) -> ApplyOutcome {
         let Command::SetWorkerHealth {
             worker,
             incarnation,
@@ -446,7 +447,7 @@ impl State {
         (Reply::Done, effect.into_iter().collect())
     }
 
-    fn forget_worker(&mut self, index: u64, worker: NodeId) -> Outcome {
+    fn forget_worker(&mut self, index: u64, worker: NodeId) -> ApplyOutcome {
         // An unknown worker counts as forgotten.
         let _unknown = self
             .grants
@@ -456,16 +457,16 @@ impl State {
         (Reply::Done, effect.into_iter().collect())
     }
 
-    fn apply_once(&mut self, index: u64, token: &str, command: &Command) -> Outcome {
+    fn apply_once(&mut self, index: u64, token: &str, command: &Command) -> ApplyOutcome {
         if let Some(reply) = self.once.reply(token, self) {
             return (reply, Vec::new());
         }
         let outcome = self.apply(index, command);
-        self.once.keep(token, &outcome.0);
+        self.once.store(token, &outcome.0);
         outcome
     }
 
-    fn begin_term(&mut self, term: u64) -> Outcome {
+    fn begin_term(&mut self, term: u64) -> ApplyOutcome {
         if term < self.leader_term {
             return (Reply::Superseded, Vec::new());
         }
@@ -473,7 +474,7 @@ impl State {
         done()
     }
 
-    fn change_grants(&mut self, index: u64, changes: &[GrantChange]) -> Outcome {
+    fn change_grants(&mut self, index: u64, changes: &[GrantChange]) -> ApplyOutcome {
         let table = &mut self.grants.table;
         let apply = |change| table.apply(change, GrantSequence(index));
         (

@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use hearth_core::ids::{Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::command::{Registration, Role};
+use super::command::{ClusterRole, Registration};
 use super::reply::{Effect, Reply};
-use super::{Outcome, State, done};
+use super::{ApplyOutcome, State, done};
 
 /// A registered worker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Worker {
+pub struct RegisteredWorker {
     /// The data that the worker sent when it registered.
     pub registration: Registration,
     /// Whether the leader heard from the worker recently. If not, gateways send nothing to the
@@ -25,10 +25,10 @@ pub struct Worker {
 /// The workers, and the nodes that are to drain.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Nodes {
-    workers: BTreeMap<NodeId, Worker>,
+    workers: BTreeMap<NodeId, RegisteredWorker>,
     /// The nodes that the operator wants to drain. A node that comes back still drains.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    drains: BTreeSet<(Role, NodeId)>,
+    drains: BTreeSet<(ClusterRole, NodeId)>,
 }
 
 /// The maximum number of nodes in `drains`: far more nodes than a cluster has.
@@ -36,7 +36,7 @@ const DRAINS_MAX: usize = 16_384;
 
 impl Nodes {
     pub(super) fn register(&mut self, id: NodeId, registration: Registration) {
-        let worker = Worker {
+        let worker = RegisteredWorker {
             registration,
             reachable: true,
             draining: false,
@@ -66,13 +66,13 @@ impl Nodes {
     }
 
     pub(super) fn forget(&mut self, id: NodeId) -> bool {
-        self.drains.remove(&(Role::Worker, id));
+        self.drains.remove(&(ClusterRole::Worker, id));
         self.workers.remove(&id).is_some()
     }
 
     /// Records whether a node is to drain. Returns whether this changed anything. Beyond
     /// `DRAINS_MAX` nodes, nothing is recorded.
-    pub(super) fn set_drain(&mut self, role: Role, id: NodeId, drain: bool) -> bool {
+    pub(super) fn set_drain(&mut self, role: ClusterRole, id: NodeId, drain: bool) -> bool {
         if drain {
             self.drains.len() < DRAINS_MAX && self.drains.insert((role, id))
         } else {
@@ -81,28 +81,33 @@ impl Nodes {
     }
 
     /// Whether the operator wants a node to drain.
-    pub fn is_drain_wanted(&self, role: Role, id: NodeId) -> bool {
+    pub fn is_drain_wanted(&self, role: ClusterRole, id: NodeId) -> bool {
         self.drains.contains(&(role, id))
     }
 
-    pub fn worker(&self, id: NodeId) -> Option<&Worker> {
+    pub fn worker(&self, id: NodeId) -> Option<&RegisteredWorker> {
         self.workers.get(&id)
     }
 
     /// Returns all workers, ordered by id.
-    pub fn workers(&self) -> impl Iterator<Item = (NodeId, &Worker)> {
+    pub fn workers(&self) -> impl Iterator<Item = (NodeId, &RegisteredWorker)> {
         self.workers.iter().map(|(id, worker)| (*id, worker))
     }
 }
 
 impl State {
-    pub(super) fn set_drain(&mut self, role: Role, node: NodeId, drain: bool) -> Outcome {
+    pub(super) fn set_drain(
+        &mut self,
+        role: ClusterRole,
+        node: NodeId,
+        drain: bool,
+    ) -> ApplyOutcome {
         if !self.nodes.set_drain(role, node, drain) {
             return done();
         }
         let effect = match role {
-            Role::Worker => Effect::Worker(node),
-            Role::Controller | Role::Gateway => Effect::Drain,
+            ClusterRole::Worker => Effect::Worker(node),
+            ClusterRole::Controller | ClusterRole::Gateway => Effect::Drain,
         };
         (Reply::Done, vec![effect])
     }

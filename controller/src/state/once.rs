@@ -20,13 +20,13 @@ use super::reply::Reply;
 const KEPT_MAX: usize = 16_384;
 /// Maximum stored length of a rejection message, in characters. Some messages quote the request,
 /// which may be long.
-const REFUSAL_MAX: usize = 512;
+const REJECTION_MAX: usize = 512;
 /// The longest token that is stored. A UUID has 36 characters.
 pub(crate) const TOKEN_MAX: usize = 64;
 
 /// The part of a reply that is stored. A function is not stored, as it is in the state already.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Outcome {
+enum StoredOutcome {
     /// A function, with the number of its last version then. Another client may have published a
     /// version since.
     Function(AccountId, FunctionName, u64),
@@ -36,19 +36,19 @@ enum Outcome {
 }
 
 /// A token and the outcome of its command, in the form that snapshots have.
-type Kept = (Arc<str>, Arc<Outcome>);
+type OutcomeEntry = (Arc<str>, Arc<StoredOutcome>);
 
 /// The outcomes of the newest commands, by token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Vec<Kept>", into = "Vec<Kept>")]
-pub struct Once {
+#[serde(from = "Vec<OutcomeEntry>", into = "Vec<OutcomeEntry>")]
+pub struct DedupCache {
     /// The tokens, the oldest first.
     order: VecDeque<Arc<str>>,
-    outcomes: BTreeMap<Arc<str>, Arc<Outcome>>,
+    outcomes: BTreeMap<Arc<str>, Arc<StoredOutcome>>,
 }
 
-impl From<Vec<Kept>> for Once {
-    fn from(kept: Vec<Kept>) -> Self {
+impl From<Vec<OutcomeEntry>> for DedupCache {
+    fn from(kept: Vec<OutcomeEntry>) -> Self {
         Self {
             order: kept.iter().map(|(token, _)| Arc::clone(token)).collect(),
             outcomes: kept.into_iter().collect(),
@@ -56,9 +56,9 @@ impl From<Vec<Kept>> for Once {
     }
 }
 
-impl From<Once> for Vec<Kept> {
-    fn from(once: Once) -> Self {
-        let Once { order, outcomes } = once;
+impl From<DedupCache> for Vec<OutcomeEntry> {
+    fn from(once: DedupCache) -> Self {
+        let DedupCache { order, outcomes } = once;
         let kept = |token: Arc<str>| {
             let outcome = Arc::clone(outcomes.get(&token)?);
             Some((token, outcome))
@@ -67,7 +67,7 @@ impl From<Once> for Vec<Kept> {
     }
 }
 
-impl Once {
+impl DedupCache {
     /// Whether no outcome is stored.
     pub fn is_empty(&self) -> bool {
         self.order.is_empty()
@@ -78,7 +78,7 @@ impl Once {
     /// reply is `Done`.
     pub(super) fn reply(&self, token: &str, state: &State) -> Option<Reply> {
         Some(match &**self.outcomes.get(token)? {
-            Outcome::Function(account, name, last_version) => state
+            StoredOutcome::Function(account, name, last_version) => state
                 .functions
                 .function(account, name)
                 .map_or(Reply::Done, |f| {
@@ -87,22 +87,22 @@ impl Once {
                         ..f.clone()
                     }))
                 }),
-            Outcome::Transacted(result) => Reply::Transacted(*result),
-            Outcome::Done => Reply::Done,
-            Outcome::Refused(error) => Reply::Refused(error.clone()),
+            StoredOutcome::Transacted(result) => Reply::Transacted(*result),
+            StoredOutcome::Done => Reply::Done,
+            StoredOutcome::Refused(error) => Reply::Refused(error.clone()),
         })
     }
 
     /// Stores a reply. Replies that no client receives are not stored.
-    pub(super) fn keep(&mut self, token: &str, reply: &Reply) {
+    pub(super) fn store(&mut self, token: &str, reply: &Reply) {
         let outcome = match reply {
             Reply::Function(f) => {
-                Outcome::Function(f.account.clone(), f.name.clone(), f.last_version)
+                StoredOutcome::Function(f.account.clone(), f.name.clone(), f.last_version)
             }
-            Reply::Transacted(result) => Outcome::Transacted(*result),
-            Reply::Done => Outcome::Done,
-            Reply::Refused(error) => Outcome::Refused(Error {
-                message: error.message.chars().take(REFUSAL_MAX).collect(),
+            Reply::Transacted(result) => StoredOutcome::Transacted(*result),
+            Reply::Done => StoredOutcome::Done,
+            Reply::Refused(error) => StoredOutcome::Refused(Error {
+                message: error.message.chars().take(REJECTION_MAX).collect(),
                 ..error.clone()
             }),
             Reply::Grants(_) | Reply::Superseded | Reply::Unreadable => return,
@@ -129,7 +129,7 @@ mod tests {
 
     use super::*;
     use crate::state::command::Command;
-    use crate::state::command::Settled;
+    use crate::state::command::SettleOutcome;
     use crate::state::tests::{create, function, history, settle, update_timeout};
     use crate::state::versions_tests::{change, published};
 
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_command_changes_nothing_and_gets_the_same_answer() {
+    fn a_repeated_command_changes_nothing_and_gets_the_same_response() {
         let mut state = State::default();
         state.apply(1, &history()[0]);
         let (first, effects) = state.apply(2, &once("a", create("f")));
@@ -150,9 +150,9 @@ mod tests {
         let (second, effects) = state.apply(3, &once("a", create("f")));
         assert_eq!((&second, effects.len()), (&first, 0));
         assert_eq!(state, before);
-        let (refused, _) = state.apply(4, &once("b", create("f")));
-        assert!(matches!(refused, Reply::Refused(_)), "another client's");
-        assert_eq!(state.apply(5, &once("b", create("f"))).0, refused);
+        let (rejected, _) = state.apply(4, &once("b", create("f")));
+        assert!(matches!(rejected, Reply::Refused(_)), "another client's");
+        assert_eq!(state.apply(5, &once("b", create("f"))).0, rejected);
     }
 
     /// A plain retry cannot solve this case: the second update would conflict with the first
@@ -162,7 +162,7 @@ mod tests {
         let mut state = State::default();
         state.apply(1, &history()[0]);
         state.apply(2, &create("f"));
-        state.apply(3, &settle("f", 2, Settled::Successful));
+        state.apply(3, &settle("f", 2, SettleOutcome::Successful));
         let (first, _) = state.apply(50, &once("u", update_timeout("f", 9)));
         assert!(matches!(first, Reply::Function(_)), "{first:?}");
         assert_eq!(state.apply(51, &once("u", update_timeout("f", 9))).0, first);
@@ -176,11 +176,11 @@ mod tests {
         let mut state = State::default();
         state.apply(1, &history()[0]);
         state.apply(3, &create("f"));
-        state.apply(4, &settle("f", 3, Settled::Successful));
+        state.apply(4, &settle("f", 3, SettleOutcome::Successful));
         let publish = once("p", change("f", published()));
         let first = function(state.apply(5, &publish));
         state.apply(6, &update_timeout("f", 9));
-        state.apply(7, &settle("f", 6, Settled::Successful));
+        state.apply(7, &settle("f", 6, SettleOutcome::Successful));
         let other = function(state.apply(8, &change("f", published())));
         let again = function(state.apply(9, &publish));
         let numbers = [&first, &other, &again].map(|f| f.last_version);
@@ -191,9 +191,9 @@ mod tests {
     #[test]
     fn only_the_newest_are_kept() {
         let state = State::default();
-        let mut kept = Once::default();
+        let mut kept = DedupCache::default();
         for n in 0..=KEPT_MAX {
-            kept.keep(&n.to_string(), &Reply::Done);
+            kept.store(&n.to_string(), &Reply::Done);
         }
         assert_eq!(
             (kept.order.len(), kept.outcomes.len()),
@@ -202,7 +202,7 @@ mod tests {
         assert_eq!(kept.reply("0", &state), None);
         assert_eq!(kept.reply("1", &state), Some(Reply::Done));
         let long = "x".repeat(TOKEN_MAX + 1);
-        kept.keep(&long, &Reply::Done);
+        kept.store(&long, &Reply::Done);
         assert_eq!(
             kept.order.len(),
             KEPT_MAX,
@@ -211,13 +211,13 @@ mod tests {
     }
 
     #[test]
-    fn of_a_long_refusal_the_beginning_is_kept() {
-        let mut kept = Once::default();
+    fn of_a_long_rejection_the_beginning_is_kept() {
+        let mut kept = DedupCache::default();
         let long = Error::new(ErrorCode::InvalidParameterValue, "é".repeat(60_000));
-        kept.keep("t", &Reply::Refused(long));
+        kept.store("t", &Reply::Refused(long));
         let Some(Reply::Refused(error)) = kept.reply("t", &State::default()) else {
             panic!("it was refused");
         };
-        assert_eq!(error.message, "é".repeat(REFUSAL_MAX));
+        assert_eq!(error.message, "é".repeat(REJECTION_MAX));
     }
 }

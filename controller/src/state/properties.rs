@@ -8,7 +8,7 @@ use hearth_core::permits::GrantChange;
 use hearth_core::versions::Scaling;
 use proptest::prelude::*;
 
-use super::command::{Command, Settled};
+use super::command::{Command, SettleOutcome};
 use super::dependents_tests::{create_on, scalable};
 use super::reply::Reply;
 use super::snapshot::Snapshot;
@@ -75,7 +75,7 @@ fn commands() -> impl Strategy<Value = Command> {
         text.clone().prop_map(made),
         text.clone().prop_map(|t| update_code(t, None)),
         (text.clone(), 1_u32..900).prop_map(|(t, s)| update_timeout(t, s)),
-        (text.clone(), FIRST..50).prop_map(|(t, g)| settle(t, g, Settled::Successful)),
+        (text.clone(), FIRST..50).prop_map(|(t, g)| settle(t, g, SettleOutcome::Successful)),
         (text.clone(), prop::option::of(0_u32..950)).prop_map(|(t, r)| reserve(t, r)),
         (text.clone(), "[xy]").prop_map(|(t, value)| Command::TagFunction {
             account: account(),
@@ -119,7 +119,7 @@ proptest! {
         let (mut a, mut b) = (scalable(SCALABLE), scalable(SCALABLE));
         for (index, command) in (FIRST..).zip(&history) {
             if index == cut + FIRST {
-                let json = serde_json::to_vec(&Snapshot::of(&b)).unwrap();
+                let json = serde_json::to_vec(&Snapshot::from_state(&b)).unwrap();
                 let restored: Snapshot = serde_json::from_slice(&json).unwrap();
                 b = restored.into_state().unwrap();
             }
@@ -169,14 +169,14 @@ proptest! {
             let limit = |pool: &PoolKey| u64::from(table.limit(pool).unwrap_or(0));
             let account = account();
             let mut sum = limit(&PoolKey::unreserved(&account));
-            for function in state.functions.of(&account) {
+            for function in state.functions.in_account(&account) {
                 let own = table.pools_of(&account, &function.name);
                 let own: u64 = own.iter().map(limit).sum();
-                prop_assert_eq!(own, function.set_aside());
-                prop_assert!(function.provisioned_total() <= function.set_aside());
+                prop_assert_eq!(own, function.dedicated_concurrency());
+                prop_assert!(function.provisioned_total() <= function.dedicated_concurrency());
                 sum += own;
             }
-            if state.functions.of(&account).next().is_some() {
+            if state.functions.in_account(&account).next().is_some() {
                 prop_assert_eq!(sum, 1_000);
             }
             let stored = serde_json::to_string(&state.functions).unwrap();

@@ -12,7 +12,7 @@ use hearth_core::provider::NO_PROVIDER;
 use hearth_core::versions::{ProvisionedConcurrency, Scaling};
 
 use super::State;
-use super::published::Stamp;
+use super::published::VersionStamp;
 
 fn invalid(text: impl Into<String>) -> Error {
     Error::new(ErrorCode::InvalidParameterValue, text)
@@ -85,7 +85,7 @@ impl State {
         function: &mut Function,
         qualifier: &Qualifier,
         requested: u32,
-        stamp: &Stamp<'_>,
+        stamp: &VersionStamp<'_>,
     ) -> Result<bool> {
         let version = self.check_qualifier(function, qualifier)?;
         let Version::Number(number) = version else {
@@ -93,7 +93,7 @@ impl State {
         };
         check_scaling(function, number, requested)?;
         self.check_amount(function, number, requested)?;
-        check_place(function, qualifier, number)?;
+        check_single_config(function, qualifier, number)?;
         let wanted = ProvisionedConcurrency {
             requested,
             last_modified: stamp.at,
@@ -109,7 +109,7 @@ impl State {
         function: &mut Function,
         version: u64,
         scaling: Option<Scaling>,
-        stamp: &Stamp<'_>,
+        stamp: &VersionStamp<'_>,
     ) -> Result<bool> {
         if function.latest.config.provider().is_none() {
             return Err(invalid(NO_PROVIDER));
@@ -119,7 +119,7 @@ impl State {
         let qualifier = Qualifier::Version(Version::Number(version));
         let before = function.versions.get_mut(&version);
         let before = before.and_then(|version| version.scaling.take());
-        if before.is_some_and(|scaling| scaling.keeps()) {
+        if before.is_some_and(|scaling| scaling.keeps_warm_sandboxes()) {
             function.provisioned.remove(&qualifier);
         }
         if let Some(min) = min.filter(|min| *min > 0) {
@@ -161,7 +161,7 @@ impl State {
         }
         // The changed copy of the function may have given up some executions already.
         let known = self.functions.function(&function.account, &function.name);
-        let known = known.unwrap_or(function).set_aside();
+        let known = known.unwrap_or(function).dedicated_concurrency();
         let before = self.functions.set_aside(&function.account);
         let after = before - known + total;
         self.limits
@@ -193,7 +193,7 @@ impl State {
 pub(super) fn check_scaling(function: &Function, version: u64, requested: u32) -> Result<()> {
     let scaling = function.versions.get(&version).and_then(|v| v.scaling);
     let scaling = scaling.unwrap_or_default();
-    if scaling.keeps() || scaling.max.is_some_and(|max| requested > max) {
+    if scaling.keeps_warm_sandboxes() || scaling.max.is_some_and(|max| requested > max) {
         return Err(conflict(
             "The version has a scaling configuration, which says how many execution environments it has. Change it with PutFunctionScalingConfig.",
         ));
@@ -203,7 +203,7 @@ pub(super) fn check_scaling(function: &Function, version: u64, requested: u32) -
 
 /// Checks that the version can have provisioned concurrency. A version has at most one
 /// configuration of it: its own or an alias's.
-fn check_place(function: &Function, qualifier: &Qualifier, version: u64) -> Result<()> {
+fn check_single_config(function: &Function, qualifier: &Qualifier, version: u64) -> Result<()> {
     if let FunctionState::Pending | FunctionState::Failed(_) = function.versions[&version].state {
         let state = match function.versions[&version].state {
             FunctionState::Pending => "Pending",

@@ -11,15 +11,15 @@ use hearth_core::limits::PUBLISHED_MAX_BYTES;
 use hearth_core::name::{FunctionName, Qualifier, function_arn};
 use hearth_core::versions::{Alias, PublishedVersion, Weight};
 
-use super::command::{Command, Settled};
+use super::command::{Command, SettleOutcome};
 use super::functions::not_found;
 use super::provisioned::check_scaling;
 use super::reply::Reply;
-use super::{Outcome, State, changed, done};
+use super::{ApplyOutcome, State, changed, done};
 
 /// The log index, revision ids and time of a change of versions.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Stamp<'a> {
+pub(super) struct VersionStamp<'a> {
     pub(super) index: u64,
     pub(super) revision_id: &'a str,
     pub(super) latest_revision_id: &'a str,
@@ -33,13 +33,13 @@ pub(super) fn snapshots(function: &Function) -> impl Iterator<Item = &FunctionVe
 
 /// Settles the versions that were published from a change of `$LATEST`. They get the outcome of
 /// that change.
-pub(super) fn settle(function: &mut Function, generation: u64, outcome: &Settled) {
+pub(super) fn settle(function: &mut Function, generation: u64, outcome: &SettleOutcome) {
     let waiting =
         |v: &&mut PublishedVersion| v.source == generation && v.state == FunctionState::Pending;
     for version in function.versions.values_mut().filter(waiting) {
         version.state = match outcome {
-            Settled::Successful => FunctionState::Active,
-            Settled::Failed(reason) => FunctionState::Failed(reason.clone()),
+            SettleOutcome::Successful => FunctionState::Active,
+            SettleOutcome::Failed(reason) => FunctionState::Failed(reason.clone()),
         };
     }
 }
@@ -70,7 +70,7 @@ impl State {
         index: u64,
         first: &Command,
         revision_id: &str,
-    ) -> Result<Outcome> {
+    ) -> Result<ApplyOutcome> {
         let (Command::CreateFunction {
             account,
             name,
@@ -93,7 +93,7 @@ impl State {
         self.check_published(account, name)?;
         self.check_code_twice(account, name, code.size_bytes)?;
         self.try_apply(index, first)?;
-        let stamp = Stamp {
+        let stamp = VersionStamp {
             index,
             revision_id,
             latest_revision_id: revision_id,
@@ -118,7 +118,11 @@ impl State {
         self.limits.check_code(before, after)
     }
 
-    pub(super) fn change_versions(&mut self, index: u64, command: &Command) -> Result<Outcome> {
+    pub(super) fn change_versions(
+        &mut self,
+        index: u64,
+        command: &Command,
+    ) -> Result<ApplyOutcome> {
         let Command::ChangeVersions {
             account,
             name,
@@ -130,7 +134,7 @@ impl State {
         else {
             return Ok(done());
         };
-        let stamp = Stamp {
+        let stamp = VersionStamp {
             index,
             revision_id,
             latest_revision_id,
@@ -154,7 +158,7 @@ impl State {
         &self,
         function: &mut Function,
         change: &VersionChange,
-        stamp: &Stamp<'_>,
+        stamp: &VersionStamp<'_>,
     ) -> Result<bool> {
         match change {
             VersionChange::Publish {
@@ -186,7 +190,7 @@ impl State {
                 let removed = function.aliases.remove(alias).is_some();
                 let qualifier = Qualifier::Alias(alias.clone());
                 function.provisioned.remove(&qualifier);
-                function.attached.forget(&qualifier);
+                function.attached.remove_qualifier(&qualifier);
                 Ok(removed)
             }
             VersionChange::PutProvisioned {
@@ -220,7 +224,7 @@ impl State {
                 "The operation cannot be performed at this time. The function is currently in the following state: Failed",
             ));
         }
-        let current = function.latest.code.shown_sha256();
+        let current = function.latest.code.code_sha256();
         match code_sha256 {
             Some(expected) if !expected.is_empty() && expected != current => Err(invalid(format!(
                 "CodeSHA256 ({expected}) is different from current CodeSHA256 in $LATEST ({current}). Please try again with the CodeSHA256 in $LATEST."
@@ -250,7 +254,7 @@ impl State {
         &self,
         function: &mut Function,
         change: &VersionChange,
-        stamp: &Stamp<'_>,
+        stamp: &VersionStamp<'_>,
     ) -> Result<bool> {
         let VersionChange::CreateAlias {
             alias: name,
@@ -281,7 +285,7 @@ impl State {
         &self,
         function: &mut Function,
         change: &VersionChange,
-        stamp: &Stamp<'_>,
+        stamp: &VersionStamp<'_>,
     ) -> Result<bool> {
         let VersionChange::UpdateAlias {
             alias: name,
@@ -365,7 +369,7 @@ impl State {
 }
 
 /// Publishes `$LATEST` as the next version.
-fn publish(function: &mut Function, description: Option<&str>, stamp: &Stamp<'_>) {
+fn publish(function: &mut Function, description: Option<&str>, stamp: &VersionStamp<'_>) {
     let state = match (&function.state, &function.update) {
         (FunctionState::Active, UpdateStatus::InProgress) => FunctionState::Pending,
         // The code that failed is not the code that serves. A version has no other code to serve.
@@ -411,6 +415,6 @@ fn delete_version(function: &mut Function, version: u64) -> Result<bool> {
     let removed = function.versions.remove(&version).is_some();
     let qualifier = Qualifier::Version(Version::Number(version));
     function.provisioned.remove(&qualifier);
-    function.attached.forget(&qualifier);
+    function.attached.remove_qualifier(&qualifier);
     Ok(removed)
 }

@@ -38,7 +38,7 @@ impl std::error::Error for UnknownFormat {}
 
 impl Snapshot {
     /// Returns a snapshot of the state as it is now.
-    pub fn of(state: &State) -> Self {
+    pub fn from_state(state: &State) -> Self {
         Self {
             format_version: FORMAT_VERSION,
             state: state.clone(),

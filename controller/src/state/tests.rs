@@ -13,7 +13,7 @@ use hearth_core::name::FunctionName;
 use hearth_core::permits::GrantChange;
 
 use super::State;
-use super::command::{Command, Registration, Settled};
+use super::command::{Command, Registration, SettleOutcome};
 use super::reply::{Effect, Reply};
 
 pub(super) const ARN: &str = "arn:aws:lambda:us-east-1:123456789012:function:f";
@@ -63,7 +63,7 @@ pub(crate) fn create(text: &str) -> Command {
     }
 }
 
-pub(super) fn settle(text: &str, generation: u64, outcome: Settled) -> Command {
+pub(super) fn settle(text: &str, generation: u64, outcome: SettleOutcome) -> Command {
     Command::SettleFunction {
         account: account(),
         name: name(text),
@@ -165,7 +165,7 @@ pub(crate) fn history() -> Vec<Command> {
     vec![
         configure,
         create("f"),
-        settle("f", 2, Settled::Successful),
+        settle("f", 2, SettleOutcome::Successful),
         update_code("f", None),
         create("g"),
         reserve("f", Some(300)),
@@ -194,7 +194,7 @@ pub(crate) fn history() -> Vec<Command> {
 pub(super) fn active() -> State {
     let mut state = configured();
     function(state.apply(2, &create("f")));
-    function(state.apply(3, &settle("f", 2, Settled::Successful)));
+    function(state.apply(3, &settle("f", 2, SettleOutcome::Successful)));
     state
 }
 
@@ -207,7 +207,7 @@ fn creation_is_pending_until_it_settles_under_a_new_revision() {
     assert_eq!((created.latest.generation, created.serving), (2, None));
     assert_eq!(state.functions.unsettled(9).count(), 1);
 
-    let settled = function(state.apply(3, &settle("f", 2, Settled::Successful)));
+    let settled = function(state.apply(3, &settle("f", 2, SettleOutcome::Successful)));
     assert_eq!(settled.state, FunctionState::Active);
     assert_eq!(settled.update, UpdateStatus::Successful);
     assert_eq!(settled.serving.as_ref(), Some(&settled.latest));
@@ -215,7 +215,7 @@ fn creation_is_pending_until_it_settles_under_a_new_revision() {
     assert_eq!(settled.latest.generation, 2);
     assert_eq!(state.functions.unsettled(9).count(), 0);
     assert_eq!(
-        state.apply(4, &settle("f", 2, Settled::Successful)),
+        state.apply(4, &settle("f", 2, SettleOutcome::Successful)),
         (Reply::Done, vec![]),
         "a second end says nothing"
     );
@@ -232,7 +232,7 @@ fn the_old_version_serves_until_the_update_settles() {
     assert_eq!(state.digests().len(), 2);
 
     assert_eq!(
-        state.apply(5, &settle("f", 2, Settled::Successful)).0,
+        state.apply(5, &settle("f", 2, SettleOutcome::Successful)).0,
         Reply::Done,
         "the end of an older change is void"
     );
@@ -240,33 +240,33 @@ fn the_old_version_serves_until_the_update_settles() {
         code: "InvalidZipFileException".into(),
         message: "no".into(),
     };
-    let failed = function(state.apply(6, &settle("f", 4, Settled::Failed(reason.clone()))));
+    let failed = function(state.apply(6, &settle("f", 4, SettleOutcome::Failed(reason.clone()))));
     assert_eq!(failed.update, UpdateStatus::Failed(reason));
     assert_eq!(failed.state, FunctionState::Active);
     assert_eq!(failed.serving.as_ref().unwrap().code, code(1));
 
     function(state.apply(7, &update_code("f", None)));
-    let settled = function(state.apply(8, &settle("f", 7, Settled::Successful)));
+    let settled = function(state.apply(8, &settle("f", 7, SettleOutcome::Successful)));
     assert_eq!(settled.serving.unwrap().code, code(2));
 }
 
 #[test]
-fn a_creation_that_failed_can_be_mended_by_an_update() {
+fn a_creation_that_failed_can_be_fixed_by_an_update() {
     let mut state = configured();
     function(state.apply(2, &create("f")));
     let reason = StateReason {
         code: "InvalidRuntime".into(),
         message: "no".into(),
     };
-    let failed = function(state.apply(3, &settle("f", 2, Settled::Failed(reason.clone()))));
+    let failed = function(state.apply(3, &settle("f", 2, SettleOutcome::Failed(reason.clone()))));
     assert_eq!(failed.state, FunctionState::Failed(reason));
     function(state.apply(4, &update_code("f", None)));
-    let mended = function(state.apply(5, &settle("f", 4, Settled::Successful)));
-    assert_eq!(mended.state, FunctionState::Active);
+    let fixed = function(state.apply(5, &settle("f", 4, SettleOutcome::Successful)));
+    assert_eq!(fixed.state, FunctionState::Active);
 }
 
 /// Asserts that the command is rejected with this error and changes nothing.
-fn assert_refused(mut state: State, command: &Command, code: ErrorCode, text: &str) {
+fn assert_rejected(mut state: State, command: &Command, code: ErrorCode, text: &str) {
     let before = state.clone();
     let (reply, effects) = state.apply(100, command);
     assert_eq!(effects, vec![], "{command:?}");
@@ -276,7 +276,7 @@ fn assert_refused(mut state: State, command: &Command, code: ErrorCode, text: &s
 }
 
 #[test]
-fn missing_and_existing_functions_are_refused_in_awss_words() {
+fn missing_and_existing_functions_are_rejected_in_awss_words() {
     let missing = format!("Function not found: {ARN}");
     let delete = Command::DeleteFunction {
         account: account(),
@@ -288,9 +288,9 @@ fn missing_and_existing_functions_are_refused_in_awss_words() {
         update_timeout("f", 5),
         reserve("f", Some(1)),
     ] {
-        assert_refused(configured(), &command, ErrorCode::NotFound, &missing);
+        assert_rejected(configured(), &command, ErrorCode::NotFound, &missing);
     }
-    assert_refused(
+    assert_rejected(
         active(),
         &create("f"),
         ErrorCode::ResourceConflict,
@@ -299,7 +299,7 @@ fn missing_and_existing_functions_are_refused_in_awss_words() {
 }
 
 #[test]
-fn updates_are_refused_with_the_texts_of_aws() {
+fn updates_are_rejected_with_the_texts_of_aws() {
     let mut pending = configured();
     function(pending.apply(2, &create("f")));
     let mut updating = active();
@@ -328,12 +328,12 @@ fn updates_are_refused_with_the_texts_of_aws() {
         ),
     ];
     for (state, command, code, text) in table {
-        assert_refused(state, &command, code, text);
+        assert_rejected(state, &command, code, text);
     }
 }
 
 #[test]
-fn limits_are_refused_with_the_texts_of_aws() {
+fn limits_are_rejected_with_the_texts_of_aws() {
     let many: BTreeMap<_, _> = (0..51).map(|i| (i.to_string(), String::new())).collect();
     let tag = Command::TagFunction {
         account: account(),
@@ -342,13 +342,13 @@ fn limits_are_refused_with_the_texts_of_aws() {
         remove: vec![],
         revision_id: "r-tagged".into(),
     };
-    assert_refused(
+    assert_rejected(
         active(),
         &tag,
         ErrorCode::InvalidParameterValue,
         "Number of tags exceeds resource tag limit.",
     );
-    assert_refused(
+    assert_rejected(
         active(),
         &reserve("f", Some(901)),
         ErrorCode::InvalidParameterValue,
@@ -383,15 +383,15 @@ fn a_page_ends_before_what_does_not_fit_but_has_at_least_one() {
         function(state.apply(index, &create(text)));
     }
     for (room, expected) in [(0, "a"), (1, "a"), (2, "ab")] {
-        let mut asked = 0;
+        let mut request = 0;
         let fits = |_: &Function| {
-            asked += 1;
-            asked <= room
+            request += 1;
+            request <= room
         };
         let (functions, more) = state.functions.page(&account(), (None, 4), fits);
         let names: String = functions.iter().map(|f| f.name.to_string()).collect();
         assert_eq!((names.as_str(), more), (expected, true));
-        assert!(asked <= expected.len() + 1, "the rest is not looked at");
+        assert!(request <= expected.len() + 1, "the rest is not looked at");
     }
 }
 
@@ -427,7 +427,7 @@ fn functions_that_wait_do_not_hide_those_of_other_accounts_and_kinds() {
         names.join("")
     };
     assert_eq!(waiting(&state), "abde");
-    state.apply(7, &settle("a", 2, Settled::Successful));
+    state.apply(7, &settle("a", 2, SettleOutcome::Successful));
     assert_eq!(waiting(&state), "bcde");
 }
 

@@ -8,7 +8,7 @@ use hearth_core::ids::{NodeId, UnixMs};
 use serde::{Deserialize, Serialize};
 
 use super::command::Command;
-use super::{Outcome, State, done};
+use super::{ApplyOutcome, State, done};
 
 /// The maximum number of tokens at a time. Used and expired tokens count until they are removed.
 const TOKENS_MAX: usize = 1_000;
@@ -39,7 +39,7 @@ struct TokenUse {
 
 /// A node's request to join.
 #[derive(Clone, Copy, Debug)]
-pub struct Joining<'a> {
+pub struct JoinAttempt<'a> {
     /// The SHA-256 of the token's secret, in hex.
     pub hash: &'a str,
     /// The node's role: `controller`, `worker` or `gateway`.
@@ -81,7 +81,7 @@ impl JoinTokens {
     /// Checks that [`Self::admit`] would let the node in. The check runs on a copy of the entries
     /// that it needs. The caller knows of more nodes than the state does: members of the consensus,
     /// and gateways.
-    pub(crate) fn check(&self, joining: &Joining<'_>, is_known: bool) -> Result<()> {
+    pub(crate) fn check(&self, joining: &JoinAttempt<'_>, is_known: bool) -> Result<()> {
         let name = format!("{}/{}", joining.role, joining.node);
         let token = self.tokens.get(joining.hash).cloned();
         let mut copy = Self {
@@ -124,8 +124,8 @@ impl JoinTokens {
 
     /// Lets one node join. The same request may come again, because its first response may have
     /// been lost. The node is then admitted again: the request brings the same key and nothing new.
-    pub(super) fn admit(&mut self, joining: &Joining<'_>, is_known: bool) -> Result<()> {
-        let Joining {
+    pub(super) fn admit(&mut self, joining: &JoinAttempt<'_>, is_known: bool) -> Result<()> {
+        let JoinAttempt {
             hash,
             role,
             node,
@@ -180,7 +180,7 @@ impl JoinTokens {
 }
 
 impl State {
-    pub(super) fn create_join_token(&mut self, command: &Command) -> Result<Outcome> {
+    pub(super) fn create_join_token(&mut self, command: &Command) -> Result<ApplyOutcome> {
         let Command::CreateJoinToken {
             hash,
             role,
@@ -196,7 +196,7 @@ impl State {
         Ok(done())
     }
 
-    pub(super) fn use_join_token(&mut self, command: &Command) -> Result<Outcome> {
+    pub(super) fn use_join_token(&mut self, command: &Command) -> Result<ApplyOutcome> {
         let Command::UseJoinToken {
             hash,
             role,
@@ -208,7 +208,7 @@ impl State {
             return Ok(done());
         };
         let is_known = role == "worker" && self.nodes.worker(NodeId(*node)).is_some();
-        let joining = Joining {
+        let joining = JoinAttempt {
             hash,
             role,
             node: *node,
@@ -230,8 +230,8 @@ mod tests {
         node: u64,
         request: &'a str,
         at: u64,
-    ) -> Joining<'a> {
-        Joining {
+    ) -> JoinAttempt<'a> {
+        JoinAttempt {
             hash,
             role,
             node,
@@ -248,7 +248,7 @@ mod tests {
         tokens
     }
 
-    fn refusal(tokens: &mut JoinTokens, joining: &Joining<'_>) -> String {
+    fn refusal(tokens: &mut JoinTokens, joining: &JoinAttempt<'_>) -> String {
         tokens.admit(joining, false).expect_err("refused").message
     }
 
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_use_of_a_token_does_not_consume_it() {
+    fn a_rejected_use_of_a_token_does_not_consume_it() {
         let mut tokens = with(None);
         for (wrong, text) in [
             (joining("x", "worker", 7, "r", 1), "unknown"),

@@ -8,14 +8,14 @@ use hearth_core::ids::AccountId;
 use hearth_core::name::FunctionName;
 
 /// An account, and whether the group holds its image functions (`true`) or its archive functions.
-type Group = (AccountId, bool);
+type UnsettledGroup = (AccountId, bool);
 
 /// The functions with a creation or update in progress. No group is empty, so that equal states are
 /// equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Unsettled(BTreeMap<Group, BTreeSet<FunctionName>>);
+pub(super) struct UnsettledFunctions(BTreeMap<UnsettledGroup, BTreeSet<FunctionName>>);
 
-impl Unsettled {
+impl UnsettledFunctions {
     pub(super) fn insert(&mut self, function: &Function) {
         let names = self.0.entry(group(function)).or_default();
         names.insert(function.name.clone());
@@ -40,7 +40,7 @@ impl Unsettled {
     }
 }
 
-fn group(function: &Function) -> Group {
+fn group(function: &Function) -> UnsettledGroup {
     let is_image = function.latest.config.package_type == PackageType::Image;
     (function.account.clone(), is_image)
 }

@@ -9,7 +9,7 @@ use hearth_core::ids::{PoolKey, UnixMs, Version};
 use hearth_core::versions::Weight;
 
 use super::State;
-use super::command::{Command, Settled};
+use super::command::{Command, SettleOutcome};
 use super::reply::Reply;
 use super::tests::{
     ARN, account, configured, create, error, function, grow, name, register, reserve, settle,
@@ -65,19 +65,19 @@ pub(super) fn update_alias(alias: &str, version: Option<u64>, weighted: &[u64]) 
 }
 
 /// A state with an active function `f`, and the index of the next command.
-struct Log {
+struct TestState {
     state: State,
     index: u64,
 }
 
-impl Log {
+impl TestState {
     fn new() -> Self {
         let mut log = Self {
             state: configured(),
             index: 1,
         };
         log.apply(&create("f"));
-        log.apply(&settle("f", 2, Settled::Successful));
+        log.apply(&settle("f", 2, SettleOutcome::Successful));
         log
     }
 
@@ -93,7 +93,7 @@ impl Log {
     /// Changes the code of `f`, and settles the change.
     fn updated(&mut self) {
         self.apply(&update_code("f", None));
-        self.apply(&settle("f", self.index, Settled::Successful));
+        self.apply(&settle("f", self.index, SettleOutcome::Successful));
     }
 
     fn limit(&self, pool: &PoolKey) -> Option<u32> {
@@ -107,7 +107,7 @@ fn provisioned(version: u64) -> PoolKey {
 
 #[test]
 fn version_numbers_are_unique_and_need_an_update() {
-    let mut log = Log::new();
+    let mut log = TestState::new();
     let first = function(log.change(published()));
     assert_eq!(first.last_version, 1);
     assert_eq!(first.latest.revision_id, "r-latest");
@@ -132,7 +132,7 @@ fn version_numbers_are_unique_and_need_an_update() {
 
 #[test]
 fn failed_conditions_of_a_publication_have_awss_texts() {
-    let mut log = Log::new();
+    let mut log = TestState::new();
     let publish = |sha: Option<&str>, revision: Option<&str>| VersionChange::Publish {
         code_sha256: sha.map(str::to_owned),
         description: Some("first".into()),
@@ -165,21 +165,21 @@ fn failed_conditions_of_a_publication_have_awss_texts() {
 
 #[test]
 fn a_version_published_with_a_change_gets_the_state_of_it() {
-    let mut log = Log::new();
+    let mut log = TestState::new();
     let with = |first| Command::ThenPublish {
         first: Box::new(first),
         revision_id: "r-published".into(),
     };
     let made = function(log.apply(&with(create("g"))));
     assert_eq!(made.versions[&1].state, FunctionState::Pending);
-    let settled = function(log.apply(&settle("g", log.index, Settled::Successful)));
+    let settled = function(log.apply(&settle("g", log.index, SettleOutcome::Successful)));
     assert_eq!(settled.versions[&1].state, FunctionState::Active);
     function(log.apply(&with(update_code("g", None))));
     let reason = StateReason {
         code: "InvalidZipFileException".into(),
         message: "broken".into(),
     };
-    let failed = Settled::Failed(reason.clone());
+    let failed = SettleOutcome::Failed(reason.clone());
     let settled = function(log.apply(&settle("g", log.index, failed)));
     assert_eq!(settled.versions[&2].state, FunctionState::Failed(reason));
     let (code, _) = error(log.apply(&with(create("g"))));
@@ -188,7 +188,7 @@ fn a_version_published_with_a_change_gets_the_state_of_it() {
 
 #[test]
 fn code_that_is_published_as_it_is_set_counts_twice() {
-    let mut log = Log::new();
+    let mut log = TestState::new();
     let storage = |code_storage_bytes| Command::Configure {
         region: "us-east-1".into(),
         concurrency_limit: 1_000,
@@ -208,7 +208,7 @@ fn code_that_is_published_as_it_is_set_counts_twice() {
 
 #[test]
 fn code_of_versions_counts_and_is_kept() {
-    let mut log = Log::new();
+    let mut log = TestState::new();
     log.change(published());
     log.updated();
     let digests = log.state.digests();
@@ -220,8 +220,8 @@ fn code_of_versions_counts_and_is_kept() {
 }
 
 #[test]
-fn aliases_are_refused_in_awss_words() {
-    let mut log = Log::new();
+fn aliases_are_rejected_in_awss_words() {
+    let mut log = TestState::new();
     log.change(published());
     log.updated();
     log.change(published());
@@ -293,7 +293,7 @@ fn aliases_are_refused_in_awss_words() {
 
 #[test]
 fn provisioned_concurrency_is_taken_from_the_functions_pool() {
-    let mut log = Log::new();
+    let mut log = TestState::new();
     log.change(published());
     let unreserved = PoolKey::unreserved(&account());
     let reserved = PoolKey::reserved(&account(), &name("f"));
@@ -319,8 +319,8 @@ fn provisioned_concurrency_is_taken_from_the_functions_pool() {
 }
 
 #[test]
-fn amounts_are_refused_in_awss_words() {
-    let mut log = Log::new();
+fn amounts_are_rejected_in_awss_words() {
+    let mut log = TestState::new();
     log.change(published());
     for (requested, text) in [
         (
@@ -348,7 +348,7 @@ fn amounts_are_refused_in_awss_words() {
 
 #[test]
 fn a_version_has_one_configuration_and_an_alias_takes_its_own_along() {
-    let mut log = Log::new();
+    let mut log = TestState::new();
     log.change(published());
     log.updated();
     log.change(published());
@@ -404,12 +404,12 @@ fn a_version_has_one_configuration_and_an_alias_takes_its_own_along() {
 
 #[test]
 fn a_silent_worker_keeps_its_share_for_the_longest_timeout() {
-    let mut log = Log::new();
+    let mut log = TestState::new();
     log.apply(&update_timeout("f", 300));
-    log.apply(&settle("f", log.index, Settled::Successful));
+    log.apply(&settle("f", log.index, SettleOutcome::Successful));
     log.change(published());
     log.apply(&update_timeout("f", 3));
-    log.apply(&settle("f", log.index, Settled::Successful));
+    log.apply(&settle("f", log.index, SettleOutcome::Successful));
     log.change(put("1", 2));
     log.apply(&reserve("f", Some(10)));
     let grants = &log.state.grants;

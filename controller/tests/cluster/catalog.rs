@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use hearth_core::control::ControlRequest;
 use hearth_core::function::{Function, State};
-use hearth_core::store::{Body, ChangedDocument, Content, Key, Transaction, Write};
+use hearth_core::store::{
+    ChangedDocument, DocumentContent, DocumentWrite, JsonBody, Key, Transaction,
+};
 use hearth_node::grpc::ClusterChannel;
 use hearth_proto::convert;
 use hearth_proto::internal::v1 as pb;
@@ -26,7 +28,7 @@ const WATCHED: &str = "test/watched";
 
 /// A reader's copy of the catalog.
 #[derive(Default)]
-pub(crate) struct Copy {
+pub(crate) struct CatalogCopy {
     pub(crate) functions: BTreeMap<String, Function>,
     pub(crate) workers: BTreeMap<u64, String>,
     /// Texts of documents by name, of one kind.
@@ -36,14 +38,14 @@ pub(crate) struct Copy {
     pub(crate) idle_updates: u32,
 }
 
-pub(crate) struct Reader {
-    pub(crate) copy: Arc<Mutex<Copy>>,
+pub(crate) struct CatalogReader {
+    pub(crate) copy: Arc<Mutex<CatalogCopy>>,
     _task: AbortOnDropHandle<()>,
 }
 
-impl Reader {
+impl CatalogReader {
     pub(crate) fn start(channel: ClusterChannel, audience: Audience) -> Self {
-        let copy = Arc::<Mutex<Copy>>::default();
+        let copy = Arc::<Mutex<CatalogCopy>>::default();
         let shared = Arc::clone(&copy);
         let task = tokio::spawn(async move {
             let request = pb::WatchCatalogRequest {
@@ -67,7 +69,7 @@ impl Reader {
         }
     }
 
-    pub(crate) async fn until(&self, what: &str, condition: impl Fn(&Copy) -> bool) {
+    pub(crate) async fn until(&self, what: &str, condition: impl Fn(&CatalogCopy) -> bool) {
         until(what, async || {
             condition(&self.copy.lock().unwrap()).then_some(())
         })
@@ -75,7 +77,7 @@ impl Reader {
     }
 }
 
-impl Copy {
+impl CatalogCopy {
     fn take(&mut self, update: pb::CatalogUpdate) {
         if update.restart {
             *self = Self::default();
@@ -118,8 +120,8 @@ impl Copy {
 async fn readers_see_the_snapshot_and_then_every_change() {
     let cluster = Cluster::start(3).await;
     cluster.function(1, &create("old")).await;
-    let reader = Reader::start(cluster.channel(2), Audience::Gateway);
-    let worker_view = Reader::start(cluster.channel(3), Audience::Worker);
+    let reader = CatalogReader::start(cluster.channel(2), Audience::Gateway);
+    let worker_view = CatalogReader::start(cluster.channel(3), Audience::Worker);
     reader
         .until("the snapshot", |c| {
             c.is_complete && c.functions.contains_key("old")
@@ -127,7 +129,7 @@ async fn readers_see_the_snapshot_and_then_every_change() {
         .await;
 
     cluster.function(3, &create("new")).await;
-    cluster.ask(1, &delete("old")).await.unwrap();
+    cluster.execute(1, &delete("old")).await.unwrap();
     cluster.function(1, &reserve("new", Some(5))).await;
     for reader in [&reader, &worker_view] {
         reader
@@ -138,7 +140,7 @@ async fn readers_see_the_snapshot_and_then_every_change() {
             })
             .await;
     }
-    let environment = |reader: &Reader| {
+    let environment = |reader: &CatalogReader| {
         let copy = reader.copy.lock().unwrap();
         copy.functions["new"].latest.config.environment.is_some()
     };
@@ -149,10 +151,10 @@ async fn readers_see_the_snapshot_and_then_every_change() {
 
 /// Returns the request that writes a document, or deletes it.
 fn write(kind: &str, name: &str, text: Option<&str>) -> ControlRequest {
-    let content = text.map(|text| Content {
+    let content = text.map(|text| DocumentContent {
         schema: 1,
         tags: BTreeMap::new(),
-        body: Body::of(&text).unwrap(),
+        body: JsonBody::from_value(&text).unwrap(),
         secret: None,
         blobs: Vec::new(),
     });
@@ -161,7 +163,7 @@ fn write(kind: &str, name: &str, text: Option<&str>) -> ControlRequest {
         transaction: Transaction {
             account: "123456789012".parse().unwrap(),
             checks: Vec::new(),
-            writes: vec![Write { key, content }],
+            writes: vec![DocumentWrite { key, content }],
         },
     }
 }
@@ -173,13 +175,13 @@ async fn readers_see_documents_of_the_kinds_that_they_mirror() {
         write(WATCHED, "old", Some("1")),
         write("test/other", "never", Some("1")),
     ] {
-        cluster.ask(1, &request).await.unwrap();
+        cluster.execute(1, &request).await.unwrap();
     }
-    let reader = Reader::start(cluster.channel(2), Audience::Gateway);
+    let reader = CatalogReader::start(cluster.channel(2), Audience::Gateway);
     let sees = async |what, expected: &[(&str, &str)]| {
         let owned = |(name, text): &(&str, &str)| ((*name).to_owned(), (*text).to_owned());
         let expected: BTreeMap<String, String> = expected.iter().map(owned).collect();
-        let is_there = |c: &Copy| c.is_complete && c.documents == expected;
+        let is_there = |c: &CatalogCopy| c.is_complete && c.documents == expected;
         reader.until(what, is_there).await;
     };
     sees("the snapshot", &[("old", "1")]).await;
@@ -188,17 +190,20 @@ async fn readers_see_documents_of_the_kinds_that_they_mirror() {
         write("test/other", "never", Some("2")),
         write(WATCHED, "old", Some("3")),
     ] {
-        cluster.ask(3, &request).await.unwrap();
+        cluster.execute(3, &request).await.unwrap();
     }
     sees("the changes", &[("new", "2"), ("old", "3")]).await;
-    cluster.ask(1, &write(WATCHED, "new", None)).await.unwrap();
+    cluster
+        .execute(1, &write(WATCHED, "new", None))
+        .await
+        .unwrap();
     sees("the deletion", &[("old", "3")]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_silent_worker_leaves_the_catalog_and_comes_back() {
     let cluster = Cluster::start(1).await;
-    let reader = Reader::start(cluster.channel(1), Audience::Gateway);
+    let reader = CatalogReader::start(cluster.channel(1), Audience::Gateway);
     let worker = ScriptedWorker::start(&cluster, 11, 1).await;
     reader
         .until("the worker", |c| {
@@ -311,7 +316,7 @@ async fn a_worker_hears_of_what_it_follows_and_of_nothing_else() {
         "missing"
     );
 
-    cluster.ask(1, &delete("f")).await.unwrap();
+    cluster.execute(1, &delete("f")).await.unwrap();
     for follower in [&mut worker, &mut other] {
         assert_eq!(follower.next().await.absent, [named("f")]);
     }

@@ -45,8 +45,8 @@ async fn code_put_through_one_controller_is_read_from_any() {
         assert_eq!(Digest::of(&got), digest, "controller {id}");
     }
     let other = Digest::of(b"other");
-    let refused = first.put(tokio_stream::iter(put(other, &content))).await;
-    assert_eq!(refused.unwrap_err().code(), Code::InvalidArgument);
+    let rejected = first.put(tokio_stream::iter(put(other, &content))).await;
+    assert_eq!(rejected.unwrap_err().code(), Code::InvalidArgument);
     let missing = pb::GetBlobRequest {
         sha256: Bytes::copy_from_slice(other.as_bytes()),
         ..pb::GetBlobRequest::default()

@@ -47,8 +47,8 @@ async fn acknowledged_writes_and_sessions_survive_a_leaders_death() {
     }
     // The new leader keeps the current grants, and grants no more than the limit.
     until("every permit", async || {
-        let answer = need(&cluster, follower, "f0", 3, &[]).await;
-        let has_all = answer.outcome() == Outcome::Granted && worker.ceiling(&pool) == 3;
+        let response = need(&cluster, follower, "f0", 3, &[]).await;
+        let has_all = response.outcome() == Outcome::Granted && worker.ceiling(&pool) == 3;
         has_all.then_some(())
     })
     .await;
@@ -80,8 +80,8 @@ async fn a_stopped_leader_hands_over_and_returns_with_its_data() {
 async fn a_leader_without_a_majority_soon_says_nothing_of_capacity() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
-    let answer = need(&cluster, leader, "made-elsewhere", 1, &[]).await;
-    assert_eq!(answer.outcome(), Outcome::NotFound);
+    let response = need(&cluster, leader, "made-elsewhere", 1, &[]).await;
+    assert_eq!(response.outcome(), Outcome::NotFound);
     for other in (1..=3).filter(|id| *id != leader) {
         cluster.kill(other);
     }
@@ -93,9 +93,9 @@ async fn a_leader_without_a_majority_soon_says_nothing_of_capacity() {
         ..pb::NeedCapacityRequest::default()
     };
     until("no answer about capacity", async || {
-        let answer = cluster.control(leader).need_capacity(request.clone()).await;
+        let response = cluster.control(leader).need_capacity(request.clone()).await;
         let is_unavailable = |status: tonic::Status| status.code() == tonic::Code::Unavailable;
-        answer.is_err_and(is_unavailable).then_some(())
+        response.is_err_and(is_unavailable).then_some(())
     })
     .await;
 }
@@ -128,7 +128,7 @@ async fn status_names_every_node_and_who_is_there() {
     // On a busy host a live controller may respond late, and another one may lead.
     until("the status of those who are there", async || {
         let reply = cluster
-            .ask(followers[1], &ControlRequest::ClusterStatus)
+            .execute(followers[1], &ControlRequest::ClusterStatus)
             .await;
         let summary = match reply {
             Ok(ControlReply::Cluster(summary)) => summary,

@@ -14,9 +14,9 @@ async fn functions_are_managed_through_any_controller() {
     assert_eq!(created.state, State::Pending);
     assert_eq!(cluster.function(2, &get("f")).await, created);
 
-    let conflict = cluster.ask(3, &create("f")).await.unwrap_err();
+    let conflict = cluster.execute(3, &create("f")).await.unwrap_err();
     assert_eq!(conflict.code, ErrorCode::ResourceConflict);
-    let pending = cluster.ask(2, &update_code("f", 2)).await.unwrap_err();
+    let pending = cluster.execute(2, &update_code("f", 2)).await.unwrap_err();
     assert_eq!(pending.code, ErrorCode::ResourceConflict);
 
     for name in ["b", "a", "c"] {
@@ -27,7 +27,7 @@ async fn functions_are_managed_through_any_controller() {
         after: Some("a".parse().unwrap()),
         limit: 2,
     };
-    let Ok(ControlReply::Functions { functions, more }) = cluster.ask(1, &list).await else {
+    let Ok(ControlReply::Functions { functions, more }) = cluster.execute(1, &list).await else {
         panic!("not a page");
     };
     let names: Vec<_> = functions.iter().map(|f| f.name.as_str()).collect();
@@ -35,16 +35,22 @@ async fn functions_are_managed_through_any_controller() {
 
     let reserved = cluster.function(2, &reserve("f", Some(900))).await;
     assert_eq!(reserved.reserved_concurrency, Some(900));
-    let too_much = cluster.ask(1, &reserve("a", Some(1))).await.unwrap_err();
+    let too_much = cluster
+        .execute(1, &reserve("a", Some(1)))
+        .await
+        .unwrap_err();
     assert_eq!(too_much.code, ErrorCode::InvalidParameterValue);
     let account = ControlRequest::GetAccount { account: account() };
-    let Ok(ControlReply::Account(summary)) = cluster.ask(3, &account).await else {
+    let Ok(ControlReply::Account(summary)) = cluster.execute(3, &account).await else {
         panic!("not an account");
     };
     assert_eq!((summary.unreserved, summary.functions), (100, 4));
 
-    assert_eq!(cluster.ask(2, &delete("f")).await, Ok(ControlReply::Done));
-    let missing = cluster.ask(3, &get("f")).await.unwrap_err();
+    assert_eq!(
+        cluster.execute(2, &delete("f")).await,
+        Ok(ControlReply::Done)
+    );
+    let missing = cluster.execute(3, &get("f")).await.unwrap_err();
     assert_eq!(missing.code, ErrorCode::NotFound);
     assert_eq!(
         missing.message,
@@ -53,31 +59,34 @@ async fn functions_are_managed_through_any_controller() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn code_that_was_not_put_is_refused() {
+async fn code_that_was_not_put_is_rejected() {
     let mut cluster = Cluster::start(3).await;
-    let refused = cluster.ask(1, &update_code("f", 9)).await.unwrap_err();
-    assert_eq!(refused.code, ErrorCode::InvalidParameterValue);
+    let rejected = cluster.execute(1, &update_code("f", 9)).await.unwrap_err();
+    assert_eq!(rejected.code, ErrorCode::InvalidParameterValue);
     assert!(
-        refused.message.contains(&code(9).digest.to_string()),
-        "{refused:?}"
+        rejected.message.contains(&code(9).digest.to_string()),
+        "{rejected:?}"
     );
     // Two of three controllers lack the code. The third, which is offline, cannot form a majority.
     let leader = cluster.leader().await;
-    let (killed, asked) = if leader == 3 { (2, 1) } else { (3, leader) };
+    let (killed, request) = if leader == 3 { (2, 1) } else { (3, leader) };
     cluster.kill(killed);
-    let refused = cluster.ask(asked, &update_code("f", 9)).await.unwrap_err();
-    assert_eq!(refused.code, ErrorCode::InvalidParameterValue);
-    cluster.function(asked, &create("f")).await;
+    let rejected = cluster
+        .execute(request, &update_code("f", 9))
+        .await
+        .unwrap_err();
+    assert_eq!(rejected.code, ErrorCode::InvalidParameterValue);
+    cluster.function(request, &create("f")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn too_large_a_document_is_refused_whole() {
+async fn too_large_a_document_is_rejected_whole() {
     let cluster = Cluster::start(1).await;
     let mut request = create("f");
     if let ControlRequest::CreateFunction { config, .. } = &mut request {
         config.description = "d".repeat(hearth_core::limits::COMMAND_MAX_BYTES);
     }
-    let error = cluster.ask(1, &request).await.unwrap_err();
+    let error = cluster.execute(1, &request).await.unwrap_err();
     assert_eq!(error.code, ErrorCode::RequestTooLarge);
-    assert!(cluster.ask(1, &get("f")).await.is_err());
+    assert!(cluster.execute(1, &get("f")).await.is_err());
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use hearth_controller::blobs::Digest as BlobDigest;
-use hearth_controller::{Controller, Options, Seams};
+use hearth_controller::{Controller, NodeEnv, Options};
 use hearth_core::control::{ControlReply, ControlRequest};
 use hearth_core::error::{Error, Result};
 use hearth_core::function::{CodeRef, Function, FunctionConfig};
@@ -38,10 +38,10 @@ const CODES: [u8; 2] = [1, 2];
 /// The loopback network with names. Controllers listen on free ports and are known by name before
 /// they have one.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Names(Arc<Mutex<BTreeMap<String, SocketAddr>>>);
+pub(crate) struct NamedNetwork(Arc<Mutex<BTreeMap<String, SocketAddr>>>);
 
 #[async_trait]
-impl Net for Names {
+impl Net for NamedNetwork {
     async fn connect(&self, addr: &str) -> io::Result<NetStream> {
         let known = self.0.lock().unwrap().get(addr).copied();
         match known {
@@ -57,9 +57,9 @@ impl Net for Names {
 
 /// A machine clock that is skewed by this many milliseconds.
 #[derive(Debug)]
-struct Off(i64);
+struct SkewedClock(i64);
 
-impl Clock for Off {
+impl Clock for SkewedClock {
     fn unix_ms(&self) -> u64 {
         SystemClock.unix_ms().saturating_add_signed(self.0)
     }
@@ -109,7 +109,7 @@ impl Drop for Node {
 }
 
 pub(crate) struct Cluster {
-    pub(crate) names: Names,
+    pub(crate) names: NamedNetwork,
     pub(crate) nodes: BTreeMap<u64, Node>,
     dirs: BTreeMap<u64, tempfile::TempDir>,
     first: Vec<u64>,
@@ -132,7 +132,7 @@ impl Cluster {
     pub(crate) async fn start_with(size: u64, edit: fn(&mut Options)) -> Self {
         let mut cluster = Self {
             edit,
-            names: Names::default(),
+            names: NamedNetwork::default(),
             nodes: BTreeMap::new(),
             dirs: BTreeMap::new(),
             clocks: BTreeMap::new(),
@@ -172,10 +172,10 @@ impl Cluster {
         };
         (self.edit)(&mut options);
         let clock = self.clocks.get(&id).cloned();
-        let seams = Seams {
+        let seams = NodeEnv {
             net: self.net(),
             clock: clock.unwrap_or_else(SystemClock::shared),
-            ..Seams::system()
+            ..NodeEnv::system()
         };
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
@@ -202,9 +202,9 @@ impl Cluster {
     }
 
     /// Stops a controller and starts it with a skewed wall clock.
-    pub(crate) async fn restart_off(&mut self, id: u64, by_ms: i64) {
+    pub(crate) async fn restart_with_skew(&mut self, id: u64, by_ms: i64) {
         self.stop(id).await;
-        self.clocks.insert(id, Arc::new(Off(by_ms)));
+        self.clocks.insert(id, Arc::new(SkewedClock(by_ms)));
         self.start_node(id, true).await;
     }
 
@@ -291,7 +291,7 @@ impl Cluster {
     }
 
     /// Returns the path at which a controller stores the blob of [`code`].
-    pub(crate) fn copy(&self, id: u64, byte: u8) -> PathBuf {
+    pub(crate) fn blob_path(&self, id: u64, byte: u8) -> PathBuf {
         let digest = BlobDigest::of(&content(byte)).to_hex();
         let blobs = self.dirs[&id].path().join("data/blobs");
         blobs.join(&digest[..2]).join(&digest[2..])
@@ -311,19 +311,19 @@ impl Cluster {
 
     /// Runs one operation through controller `id`. Like a gateway, it retries if it is certain that
     /// nothing happened: on a busy host there may be no leader for a while.
-    pub(crate) async fn ask(&self, id: u64, request: &ControlRequest) -> Result<ControlReply> {
+    pub(crate) async fn execute(&self, id: u64, request: &ControlRequest) -> Result<ControlReply> {
         until("an operation that is done", async || {
             let call = convert::encode_request(request);
-            let answer = self.control(id).execute(call).await.unwrap();
-            let answer = convert::decode_answer(answer.get_ref());
-            let is_not_done = answer.as_ref().is_err_and(Error::is_not_done);
-            (!is_not_done).then_some(answer)
+            let response = self.control(id).execute(call).await.unwrap();
+            let response = convert::decode_response(response.get_ref());
+            let is_not_done = response.as_ref().is_err_and(Error::is_not_done);
+            (!is_not_done).then_some(response)
         })
         .await
     }
 
     pub(crate) async fn function(&self, id: u64, request: &ControlRequest) -> Function {
-        match self.ask(id, request).await {
+        match self.execute(id, request).await {
             Ok(ControlReply::Function(function)) => *function,
             other => panic!("{other:?}"),
         }

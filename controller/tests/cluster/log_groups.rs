@@ -5,18 +5,21 @@ use std::collections::BTreeMap;
 use hearth_core::control::ControlRequest;
 use hearth_core::ids::UnixMs;
 use hearth_core::logs::{LogGroup, LogGroupChange};
-use hearth_core::store::{Body, Content, Key, Stored as _, Transaction, Write};
+use hearth_core::store::{
+    DocumentContent, DocumentType as _, DocumentWrite, JsonBody, Key, Transaction,
+};
 use hearth_proto::internal::v1 as pb;
 use pb::catalog_client::CatalogClient;
 
 use crate::harness::{Cluster, account, until};
 
 fn change(name: &str, change: &LogGroupChange) -> ControlRequest {
-    let group = LogGroup::changed(None, &name.parse().unwrap(), change, true, UnixMs(9)).unwrap();
-    let content = Content {
+    let group =
+        LogGroup::apply_change(None, &name.parse().unwrap(), change, true, UnixMs(9)).unwrap();
+    let content = DocumentContent {
         schema: 1,
         tags: BTreeMap::new(),
-        body: Body::of(&group).unwrap(),
+        body: JsonBody::from_value(&group).unwrap(),
         secret: None,
         blobs: Vec::new(),
     };
@@ -24,7 +27,7 @@ fn change(name: &str, change: &LogGroupChange) -> ControlRequest {
         transaction: Transaction {
             account: account(),
             checks: Vec::new(),
-            writes: vec![Write {
+            writes: vec![DocumentWrite {
                 key: Key::new(LogGroup::KIND, name),
                 content: Some(content),
             }],
@@ -58,14 +61,14 @@ async fn every_controller_tells_workers_what_is_agreed_on() {
         ("gone", LogGroupChange::Delete),
     ];
     for (id, (name, wanted)) in (1..).zip(&changes) {
-        cluster.ask(id, &change(name, wanted)).await.unwrap();
+        cluster.execute(id, &change(name, wanted)).await.unwrap();
     }
 
-    let asked = ["kept", "gone", "unknown"].map(key).to_vec();
+    let request = ["kept", "gone", "unknown"].map(key).to_vec();
     for id in 1..=3 {
         // The controller may be behind.
         let received = until("both rules", async || {
-            let received = rules(&cluster, id, asked.clone()).await.unwrap();
+            let received = rules(&cluster, id, request.clone()).await.unwrap();
             (received.len() == 2).then_some(received)
         })
         .await;
@@ -76,8 +79,8 @@ async fn every_controller_tells_workers_what_is_agreed_on() {
         let deleted: Vec<_> = received.iter().map(|rule| rule.deleted_ms > 0).collect();
         assert_eq!(deleted, [false, true]);
     }
-    for refused in [vec![key("kept"); 1_001], vec![key("a b")]] {
-        let status = rules(&cluster, 1, refused).await.unwrap_err();
+    for rejected in [vec![key("kept"); 1_001], vec![key("a b")]] {
+        let status = rules(&cluster, 1, rejected).await.unwrap_err();
         assert_eq!(status.code(), tonic::Code::InvalidArgument);
     }
 }

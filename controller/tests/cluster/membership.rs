@@ -52,8 +52,8 @@ async fn the_last_controller_says_so_right_after_the_leader_was_removed() {
     cluster.add(1, 2).await;
     let remove = |id| pb::RemoveControllerRequest { id };
     cluster.admin(2).remove_controller(remove(1)).await.unwrap();
-    let refused = cluster.admin(2).remove_controller(remove(2)).await;
-    let message = refused.unwrap_err().message().to_owned();
+    let rejected = cluster.admin(2).remove_controller(remove(2)).await;
+    let message = rejected.unwrap_err().message().to_owned();
     assert!(message.contains("last controller"), "{message}");
 }
 
@@ -73,7 +73,7 @@ async fn a_learner_is_not_ready_and_the_next_leader_lets_it_vote() {
     let mut cluster = Cluster::start(3).await;
     cluster.function(1, &create("f")).await;
     // A learner does not vote while it lacks code, and no controller has this code.
-    let copies = [1, 2, 3].map(|id| cluster.copy(id, 1));
+    let copies = [1, 2, 3].map(|id| cluster.blob_path(id, 1));
     let aside = |copy: &Path| copy.with_extension("aside");
     until("copies everywhere", async || {
         copies.iter().all(|copy| copy.exists()).then_some(())
@@ -116,7 +116,7 @@ async fn an_addition_ends_with_the_removal_of_its_controller() {
     cluster.function(1, &create("f")).await;
     cluster.start_node(2, false).await;
     // The controller cannot store the code, as on a full disk, and so does not vote.
-    fs::write(cluster.copy(2, 1).parent().unwrap(), "").unwrap();
+    fs::write(cluster.blob_path(2, 1).parent().unwrap(), "").unwrap();
     let (mut client, addr) = (cluster.admin(1), name(2));
     let adding = client.add_controller(pb::AddControllerRequest { id: 2, addr });
     let removing = async {
@@ -130,7 +130,7 @@ async fn an_addition_ends_with_the_removal_of_its_controller() {
         cluster.admin(1).remove_controller(remove).await.unwrap();
     };
     let (added, ()) = tokio::join!(adding, removing);
-    let refused = added.unwrap_err();
-    assert_eq!(refused.code(), tonic::Code::FailedPrecondition);
-    assert_eq!(refused.message(), "controller 2 was removed meanwhile");
+    let rejected = added.unwrap_err();
+    assert_eq!(rejected.code(), tonic::Code::FailedPrecondition);
+    assert_eq!(rejected.message(), "controller 2 was removed meanwhile");
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use hearth_core::ids::UnixMs;
-use hearth_core::messages::{Change, End, Message, Phase, Step};
+use hearth_core::messages::{Message, MessageChange, MessageOutcome, MessagePhase, MessageStep};
 use hearth_proto::internal::v1 as pb;
 use pb::message_log_client::MessageLogClient;
 use tonic::{Code, Status};
@@ -60,7 +60,7 @@ fn lease_request(group: u32, count: u32) -> pb::LeaseMessagesRequest {
 /// Returns due messages of the first group, from the controller that leads it. The list is empty if
 /// none is due at once.
 async fn lease(cluster: &Cluster, at: u64, count: u32) -> Result<Vec<(Message, String)>, Status> {
-    answer(async || lease_by(cluster, at, lease_request(0, count)).await).await
+    retry_until_leader(async || lease_by(cluster, at, lease_request(0, count)).await).await
 }
 
 async fn lease_by(
@@ -80,22 +80,27 @@ async fn lease_by(
 
 /// Returns the response to a request. Each group has elections of its own, so one response does not
 /// show that the next request finds a leader. Like a gateway, this retries until there is one.
-async fn answer<T>(request: impl AsyncFn() -> Result<T, Status>) -> Result<T, Status> {
+async fn retry_until_leader<T>(request: impl AsyncFn() -> Result<T, Status>) -> Result<T, Status> {
     until("the groups have leaders", async || match request().await {
         Err(status) if status.code() == Code::Unavailable => None,
-        answer => Some(answer),
+        response => Some(response),
     })
     .await
 }
 
-async fn change(cluster: &Cluster, at: u64, message: &Message, step: Step) -> Result<bool, Status> {
+async fn change(
+    cluster: &Cluster,
+    at: u64,
+    message: &Message,
+    step: MessageStep,
+) -> Result<bool, Status> {
     let lease = message.lease_id();
-    let change = Change { lease, step };
+    let change = MessageChange { lease, step };
     let request = pb::ChangeMessagesRequest {
         group: 0,
         changes: vec![serde_json::to_vec(&change).unwrap().into()],
     };
-    let reply = answer(async || {
+    let reply = retry_until_leader(async || {
         let mut client = MessageLogClient::new(cluster.channel(at));
         client.change(request.clone()).await
     });
@@ -112,8 +117,8 @@ async fn leased(cluster: &Cluster, at: u64) -> Message {
 }
 
 async fn settle(cluster: &Cluster, at: u64, message: &Message) -> bool {
-    let step = Step::End {
-        end: End::Dropped,
+    let step = MessageStep::End {
+        end: MessageOutcome::Dropped,
         failed: false,
         counts: true,
     };
@@ -190,7 +195,7 @@ async fn a_settled_message_is_known_and_its_lease_is_over() {
     assert!(settle(&cluster, 3, &message).await);
     assert!(!settle(&cluster, 1, &message).await, "its lease is over");
     let found = find(&cluster, 2, "r").await.unwrap();
-    assert!(matches!(found.phase, Phase::Settled { .. }));
+    assert!(matches!(found.phase, MessagePhase::Settled { .. }));
 }
 
 /// The leader of the metadata forms the groups, whichever controller that is.
@@ -227,7 +232,7 @@ fn the_number_of_groups_stays() {
         };
         options.messages.groups = groups;
         tokio::runtime::Runtime::new().unwrap().block_on(async {
-            let seams = hearth_controller::Seams::system();
+            let seams = hearth_controller::NodeEnv::system();
             let controller = hearth_controller::start(options, seams).await?;
             controller.shutdown().await.unwrap();
             Ok::<(), hearth_controller::StartError>(())
@@ -249,12 +254,12 @@ async fn a_lease_that_ended_while_the_log_was_away_can_be_renewed() {
     let mut cluster = Cluster::start_with(1, one_group).await;
     append(&cluster, 1, "r", "payload").await;
     let message = leased(&cluster, 1).await;
-    cluster.restart_off(1, HOUR_MS).await;
+    cluster.restart_with_skew(1, HOUR_MS).await;
     assert!(find(&cluster, 1, "r").await.is_some());
     let again = until("a leader", async || lease(&cluster, 1, 1).await.ok()).await;
     assert_eq!(again, [], "it may still run");
     let until = UnixMs(u64::MAX);
-    let is_held = change(&cluster, 1, &message, Step::Hold { until }).await;
+    let is_held = change(&cluster, 1, &message, MessageStep::Hold { until }).await;
     assert!(is_held.unwrap());
 }
 
@@ -282,15 +287,15 @@ async fn a_full_log_says_so_and_takes_messages_again_when_there_is_room() {
     .await;
     append(&cluster, 1, "first", "1").await;
     let tried = AtomicU32::new(0);
-    let refused = async || {
+    let rejected = async || {
         let id = format!("r{}", tried.fetch_add(1, Relaxed));
         let mut client = MessageLogClient::new(cluster.channel(1));
         let request = message(&id, "f", "");
-        let answer = client.append(request).await;
-        answer.err().map(|status| status.code())
+        let response = client.append(request).await;
+        response.err().map(|status| status.code())
     };
-    assert_eq!(refused().await, None);
-    assert_eq!(refused().await, Some(Code::ResourceExhausted));
+    assert_eq!(rejected().await, None);
+    assert_eq!(rejected().await, Some(Code::ResourceExhausted));
     loop {
         let leased = lease(&cluster, 1, 64).await.unwrap();
         if leased.is_empty() {
@@ -300,7 +305,7 @@ async fn a_full_log_says_so_and_takes_messages_again_when_there_is_room() {
             assert!(settle(&cluster, 1, message).await);
         }
     }
-    assert_eq!(refused().await, None);
+    assert_eq!(rejected().await, None);
 }
 
 /// Consumers wait for messages at the leader for many seconds. The leader's shutdown does not wait
@@ -324,8 +329,8 @@ async fn a_controller_ends_though_a_consumer_waits_there() {
     cluster.stop(1).await;
     // The response is an error. After an empty batch, the consumer would ask this controller again
     // at once.
-    let refused = waiting.await.unwrap().unwrap_err();
-    assert_eq!(refused.code(), Code::Unavailable);
+    let rejected = waiting.await.unwrap().unwrap_err();
+    assert_eq!(rejected.code(), Code::Unavailable);
 }
 
 #[tokio::test]
@@ -337,7 +342,7 @@ async fn messages_that_a_consumer_skips_stay_in_the_log() {
             skip: vec![target(name)],
             ..lease_request(0, 9)
         };
-        answer(async || lease_by(&cluster, 1, request.clone()).await).await
+        retry_until_leader(async || lease_by(&cluster, 1, request.clone()).await).await
     };
     assert_eq!(without("f").await.unwrap(), []);
     assert_eq!(without("g").await.unwrap().len(), 1);

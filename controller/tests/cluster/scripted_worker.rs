@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hearth_core::ids::{GrantSequence, Incarnation, MonotonicMs, NodeId, PoolKey};
 use hearth_core::permits::{
-    Acquire, Grant, Permit, RenewalReply, Shrink, ShrinkAnswer, WorkerPermits,
+    AcquireResult, Grant, Permit, RenewalReply, ShrinkRequest, ShrinkResponse, WorkerPermits,
 };
 use hearth_node::clock::{Clock, SystemClock};
 use hearth_node::grpc::ClusterChannel;
@@ -25,7 +25,7 @@ use crate::harness::{Cluster, name, until};
 const HEARTBEAT: Duration = Duration::from_millis(50);
 
 /// The state of the worker.
-pub(crate) struct Known {
+pub(crate) struct ScriptedState {
     permits: WorkerPermits,
     held: Vec<(PoolKey, Permit)>,
     /// The orders to prepare, in the order in which they came.
@@ -42,7 +42,7 @@ pub(crate) struct Known {
 
 /// A worker that stops when it is dropped, without a message to the leader.
 pub(crate) struct ScriptedWorker {
-    pub(crate) known: Arc<Mutex<Known>>,
+    pub(crate) known: Arc<Mutex<ScriptedState>>,
     leaving: CancellationToken,
     _stop: DropGuard,
 }
@@ -65,7 +65,7 @@ impl ScriptedWorker {
         ttl_ms: u64,
     ) -> Self {
         let permits = WorkerPermits::new(NodeId(id), Incarnation(incarnation), ttl_ms, now());
-        let known = Arc::new(Mutex::new(Known {
+        let known = Arc::new(Mutex::new(ScriptedState {
             permits,
             held: Vec::new(),
             prepared: Vec::new(),
@@ -76,7 +76,7 @@ impl ScriptedWorker {
             answer: Some(Ok(())),
         }));
         let (stop, leaving) = (CancellationToken::new(), CancellationToken::new());
-        let task = Task {
+        let task = SessionTask {
             register: pb::RegisterWorker {
                 node_id: id,
                 incarnation,
@@ -123,7 +123,7 @@ impl ScriptedWorker {
         .await;
     }
 
-    pub(crate) fn known(&self) -> MutexGuard<'_, Known> {
+    pub(crate) fn known(&self) -> MutexGuard<'_, ScriptedState> {
         self.known.lock().unwrap()
     }
 
@@ -133,14 +133,14 @@ impl ScriptedWorker {
     }
 
     /// Does the same for a worker without a connection.
-    pub(crate) fn acquire_of(known: &Mutex<Known>, pool: &PoolKey) -> bool {
+    pub(crate) fn acquire_of(known: &Mutex<ScriptedState>, pool: &PoolKey) -> bool {
         let mut known = known.lock().unwrap();
         match known.permits.try_acquire(pool, now()) {
-            Acquire::Permit(permit) => {
+            AcquireResult::Permit(permit) => {
                 known.held.push((pool.clone(), permit));
                 true
             }
-            Acquire::NoPermit | Acquire::Fenced => false,
+            AcquireResult::NoPermit | AcquireResult::Fenced => false,
         }
     }
 
@@ -149,22 +149,22 @@ impl ScriptedWorker {
     }
 }
 
-fn shrink_answer(answer: &ShrinkAnswer) -> Report {
+fn shrink_response(response: &ShrinkResponse) -> Report {
     Report::ShrinkAnswer(pb::ShrinkAnswer {
-        pool: Some((&answer.pool).into()),
-        permits: answer.n,
-        base_sequence: answer.base.0,
+        pool: Some((&response.pool).into()),
+        permits: response.n,
+        base_sequence: response.base.0,
     })
 }
 
-struct Task {
+struct SessionTask {
     register: pb::RegisterWorker,
     channels: BTreeMap<u64, ClusterChannel>,
-    known: Arc<Mutex<Known>>,
+    known: Arc<Mutex<ScriptedState>>,
     leaving: CancellationToken,
 }
 
-impl Task {
+impl SessionTask {
     /// Tries one controller after the other until one of them leads.
     async fn run(self) {
         loop {
@@ -233,8 +233,8 @@ impl Task {
         };
         send(Report::Heartbeat(draining)).await;
         let given_back = self.known.lock().unwrap().permits.give_back();
-        for answer in &given_back {
-            send(shrink_answer(answer)).await;
+        for response in &given_back {
+            send(shrink_response(response)).await;
         }
         drop(reports);
         while let Ok(Some(_)) = orders.message().await {}
@@ -296,27 +296,27 @@ impl Task {
                 is_new.then_some(Report::GrantTaken(taken))
             }
             Order::Shrink(shrink) => {
-                let shrink = Shrink {
+                let shrink = ShrinkRequest {
                     pool: convert::required_pool(shrink.pool.as_ref()).unwrap(),
                     n: shrink.permits,
                     base: GrantSequence(shrink.base_sequence),
                     incarnation: Incarnation(shrink.incarnation),
                     session: shrink.session,
                 };
-                let answer = known.permits.on_shrink(&shrink, now())?;
-                Some(shrink_answer(&answer))
+                let response = known.permits.on_shrink(&shrink, now())?;
+                Some(shrink_response(&response))
             }
             Order::Prepare(prepare) => {
                 known.prepared.push(prepare.clone());
-                let answer = known.answer.clone()?;
+                let response = known.answer.clone()?;
                 Some(Report::Prepared(pb::Prepared {
                     account: prepare.account,
                     function: prepare.function,
                     version: prepare.version,
                     generation: prepare.generation,
-                    ok: answer.is_ok(),
+                    ok: response.is_ok(),
                     reason_code: "InvalidZipFileException".into(),
-                    reason: answer.err().unwrap_or_default(),
+                    reason: response.err().unwrap_or_default(),
                 }))
             }
         }

@@ -57,8 +57,8 @@ async fn ask(
 ) -> pb::NeedCapacityReply {
     until("an answer about capacity", async || {
         // The leader may be about to change.
-        let answer = cluster.control(id).need_capacity(request.clone()).await;
-        answer.ok().map(tonic::Response::into_inner)
+        let response = cluster.control(id).need_capacity(request.clone()).await;
+        response.ok().map(tonic::Response::into_inner)
     })
     .await
 }
@@ -118,13 +118,13 @@ async fn capacity_is_granted_up_to_the_limit_and_not_beyond() {
     cluster.function(follower, &reserve("f", Some(2))).await;
     let pool = reserved_pool("f");
 
-    let answer = until("a live worker", async || {
-        let answer = need(&cluster, follower, "f", 2, &[]).await;
-        (answer.outcome() != Outcome::NoWorker).then_some(answer)
+    let response = until("a live worker", async || {
+        let response = need(&cluster, follower, "f", 2, &[]).await;
+        (response.outcome() != Outcome::NoWorker).then_some(response)
     })
     .await;
-    assert_eq!(answer.outcome(), Outcome::Granted);
-    assert_eq!(answer.workers, [11]);
+    assert_eq!(response.outcome(), Outcome::Granted);
+    assert_eq!(response.workers, [11]);
     assert_eq!(
         worker.ceiling(&pool),
         2,
@@ -133,14 +133,14 @@ async fn capacity_is_granted_up_to_the_limit_and_not_beyond() {
     assert!(worker.acquire(&pool) && worker.acquire(&pool));
     assert!(!worker.acquire(&pool));
 
-    let answer = need(&cluster, follower, "f", 1, &[11]).await;
-    assert_eq!(answer.outcome(), Outcome::AtLimit);
+    let response = need(&cluster, follower, "f", 1, &[11]).await;
+    assert_eq!(response.outcome(), Outcome::AtLimit);
     assert_eq!(
-        answer.reason,
+        response.reason,
         "ReservedFunctionConcurrentInvocationLimitExceeded"
     );
-    let answer = need(&cluster, follower, "missing", 1, &[]).await;
-    assert_eq!(answer.outcome(), Outcome::NotFound);
+    let response = need(&cluster, follower, "missing", 1, &[]).await;
+    assert_eq!(response.outcome(), Outcome::NotFound);
 }
 
 /// The holder of the only permit does not keep up, so a gateway does not send to it. The gateway is
@@ -169,12 +169,12 @@ async fn an_idle_permit_moves_away_from_a_worker_that_does_not_keep_up() {
         ejected: vec![11],
         memory_mib: 0,
     };
-    let answer = until("a worker with a permit", async || {
-        let answer = ask(&cluster, 1, request.clone()).await;
-        (answer.outcome() == Outcome::Granted).then_some(answer)
+    let response = until("a worker with a permit", async || {
+        let response = ask(&cluster, 1, request.clone()).await;
+        (response.outcome() == Outcome::Granted).then_some(response)
     })
     .await;
-    assert_eq!(answer.workers, [12]);
+    assert_eq!(response.workers, [12]);
     assert_eq!((first.ceiling(&pool), second.ceiling(&pool)), (0, 1));
 }
 
@@ -263,9 +263,9 @@ async fn a_pool_is_spread_over_two_workers() {
     cluster.function(1, &reserve("f", Some(10))).await;
     let pool = reserved_pool("f");
     until("both workers with permits", async || {
-        let answer = need(&cluster, 1, "f", 4, &[]).await;
+        let response = need(&cluster, 1, "f", 4, &[]).await;
         let has_both = workers.iter().all(|w| w.ceiling(&pool) > 0);
-        (answer.outcome() == Outcome::Granted && has_both).then_some(())
+        (response.outcome() == Outcome::Granted && has_both).then_some(())
     })
     .await;
     let sum: u32 = workers.iter().map(|w| w.ceiling(&pool)).sum();
@@ -320,8 +320,8 @@ async fn a_forgotten_workers_permits_go_to_another() {
     .await;
     drop(dead);
     let living = ScriptedWorker::start(&cluster, 12, 1).await;
-    let answer = tokio::time::timeout(Duration::from_secs(10), need(&cluster, 1, "f", 1, &[11]));
-    assert_eq!(answer.await.unwrap().outcome(), Outcome::AtLimit);
+    let response = tokio::time::timeout(Duration::from_secs(10), need(&cluster, 1, "f", 1, &[11]));
+    assert_eq!(response.await.unwrap().outcome(), Outcome::AtLimit);
     let forget = pb::ForgetWorkerRequest {
         id: 11,
         ..pb::ForgetWorkerRequest::default()

@@ -35,7 +35,7 @@ async fn end(runtime: Runtime) {
 }
 
 /// Proposes until it is certain that the command was applied, perhaps more than once.
-pub async fn insist(node: &Consensus<Journal>, command: &str) {
+pub async fn propose_until_applied(node: &Consensus<Journal>, command: &str) {
     let wait = async {
         while let Err(error) = node.propose(command.to_owned()).await {
             println!("{command}: {error}");

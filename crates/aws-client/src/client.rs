@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hearth_aws_protocol::sigv4::{self, SecretKey, Signer};
-use hearth_kit::{Context, Failure, requests};
-use hearth_node::Seams;
+use hearth_kit::{CallError, Context, requests};
+use hearth_node::NodeEnv;
 use hearth_node::clock::SharedClock;
 use hearth_node::grpc::retry;
 use hearth_node::random::SharedRandom;
@@ -37,7 +37,7 @@ use crate::service::Service;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The response size limit, in bytes. Only objects may be larger. The services' own responses are a
 /// few hundred bytes.
-pub(crate) const ANSWER_MAX_BYTES: usize = 64 * 1024;
+pub(crate) const RESPONSE_MAX_BYTES: usize = 64 * 1024;
 
 /// The timeout for a response of hundreds of megabytes.
 const LARGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -60,16 +60,16 @@ pub(crate) struct Client {
 }
 
 /// The key that signs requests.
-pub(crate) struct Key {
+pub(crate) struct SigningCredentials {
     pub(crate) id: String,
     pub(crate) secret: SecretKey,
     /// The session token of temporary keys.
     pub(crate) session_token: Option<String>,
 }
 
-impl fmt::Debug for Key {
+impl fmt::Debug for SigningCredentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Key").field(&self.id).finish()
+        f.debug_tuple("SigningCredentials").field(&self.id).finish()
     }
 }
 
@@ -80,7 +80,7 @@ pub(crate) struct Endpoint {
     url: Url,
     region: String,
     /// The key. `None` for requests without a signature.
-    pub(crate) key: Option<Arc<Key>>,
+    pub(crate) key: Option<Arc<SigningCredentials>>,
     /// Whether functions use the credentials of their roles instead of the key.
     pub(crate) as_role: bool,
     timeout: Duration,
@@ -88,7 +88,7 @@ pub(crate) struct Endpoint {
 
 /// A request before it is signed. It is the same for all attempts.
 #[derive(Debug)]
-pub(crate) struct Call {
+pub(crate) struct UnsignedRequest {
     method: Method,
     /// The escaped path relative to the endpoint. It is empty or starts with a slash.
     path: String,
@@ -97,12 +97,12 @@ pub(crate) struct Call {
     headers: Vec<(HeaderName, HeaderValue)>,
     body: Bytes,
     /// The response size limit, in bytes.
-    answer_max_bytes: usize,
+    response_max_bytes: usize,
     /// The minimum timeout. It applies if the endpoint's configured timeout is shorter.
     timeout_min: Duration,
 }
 
-impl Call {
+impl UnsignedRequest {
     /// Returns a request to the endpoint itself.
     pub(crate) fn post(content_type: &'static str, body: impl Into<Bytes>) -> Self {
         Self {
@@ -111,20 +111,20 @@ impl Call {
             query: None,
             headers: vec![(CONTENT_TYPE, HeaderValue::from_static(content_type))],
             body: body.into(),
-            answer_max_bytes: ANSWER_MAX_BYTES,
+            response_max_bytes: RESPONSE_MAX_BYTES,
             timeout_min: Duration::ZERO,
         }
     }
 
     /// Builds a request for a large response from a path under the endpoint.
-    pub(crate) fn get(path: String, query: Option<String>, answer_max_bytes: usize) -> Self {
+    pub(crate) fn get(path: String, query: Option<String>, response_max_bytes: usize) -> Self {
         Self {
             method: Method::GET,
             path,
             query,
             headers: Vec::new(),
             body: Bytes::new(),
-            answer_max_bytes,
+            response_max_bytes,
             timeout_min: LARGE_TIMEOUT,
         }
     }
@@ -146,18 +146,18 @@ impl Call {
         };
         let target = HeaderValue::try_from(format!("{prefix}.{}", R::OPERATION));
         let target = target.expect("the names of operations are letters");
-        Self::post(content_type, request.to_json().to_string()).with("x-amz-target", target)
+        Self::post(content_type, request.to_json().to_string()).with_header("x-amz-target", target)
     }
 
     /// Sets the response size limit in bytes, and the minimum timeout.
-    pub(crate) fn answered_with(mut self, max_bytes: usize, timeout: Duration) -> Self {
-        self.answer_max_bytes = max_bytes;
+    pub(crate) fn with_response_limits(mut self, max_bytes: usize, timeout: Duration) -> Self {
+        self.response_max_bytes = max_bytes;
         self.timeout_min = timeout;
         self
     }
 
     /// Adds a header.
-    pub(crate) fn with(mut self, name: &'static str, value: HeaderValue) -> Self {
+    pub(crate) fn with_header(mut self, name: &'static str, value: HeaderValue) -> Self {
         self.headers.push((HeaderName::from_static(name), value));
         self
     }
@@ -170,7 +170,7 @@ impl Endpoint {
         options: &EndpointOptions,
         region: &str,
     ) -> Result<Option<Self>, ServicesOptionsError> {
-        let Some(url) = options.address(service)? else {
+        let Some(url) = options.endpoint_url(service)? else {
             return Ok(None);
         };
         let region = match options.region.as_str() {
@@ -178,7 +178,7 @@ impl Endpoint {
             own => own,
         };
         let key = (!options.access_key_id.is_empty()).then(|| {
-            Arc::new(Key {
+            Arc::new(SigningCredentials {
                 id: options.access_key_id.clone(),
                 secret: SecretKey::new(options.secret_access_key.0.as_str()),
                 session_token: None,
@@ -195,7 +195,11 @@ impl Endpoint {
     }
 
     /// Returns the HTTP request. It is signed if there is a key.
-    fn request(&self, call: &Call, now: OffsetDateTime) -> Result<Request<Bytes>, ServiceError> {
+    fn request(
+        &self,
+        call: &UnsignedRequest,
+        now: OffsetDateTime,
+    ) -> Result<Request<Bytes>, ServiceError> {
         let unsendable = |reason: String| self.unsendable(reason);
         let mut url = self.url.clone();
         if !call.path.is_empty() {
@@ -237,7 +241,7 @@ impl Endpoint {
     }
 
     /// Returns the URL of `path` under the endpoint. `path` starts with a slash.
-    pub(crate) fn below(&self, path: &str) -> String {
+    pub(crate) fn url_for(&self, path: &str) -> String {
         format!("{}{path}", self.url.as_str().trim_end_matches('/'))
     }
 
@@ -254,11 +258,11 @@ impl Endpoint {
     /// Parses a JSON response of the server.
     pub(crate) fn parse<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, ServiceError> {
         serde_json::from_slice(body)
-            .map_err(|error| self.protocol(format!("it cannot be read: {error}")))
+            .map_err(|error| self.protocol_error(format!("it cannot be read: {error}")))
     }
 
     /// Returns the error for a response that does not follow the service's protocol.
-    pub(crate) fn protocol(&self, reason: impl Into<String>) -> ServiceError {
+    pub(crate) fn protocol_error(&self, reason: impl Into<String>) -> ServiceError {
         ServiceError::Protocol {
             service: self.service,
             reason: reason.into(),
@@ -267,7 +271,7 @@ impl Endpoint {
 }
 
 impl Client {
-    pub(crate) fn new(seams: &Seams) -> Self {
+    pub(crate) fn new(seams: &NodeEnv) -> Self {
         Self {
             http: OnceLock::new(),
             clock: seams.clock.clone(),
@@ -279,7 +283,7 @@ impl Client {
     pub(crate) async fn call<T>(
         &self,
         endpoint: &Endpoint,
-        call: &Call,
+        call: &UnsignedRequest,
         understand: impl Fn(Vec<u8>) -> Result<T, ServiceError> + Sync,
     ) -> Result<T, ServiceError> {
         let understand = &understand;
@@ -288,8 +292,8 @@ impl Client {
             &*self.random,
             ServiceError::is_retryable,
             || async move {
-                let answer = self.attempt(endpoint, call).await;
-                let understood = answer.and_then(understand);
+                let response = self.attempt(endpoint, call).await;
+                let understood = response.and_then(understand);
                 if let Err(error) = &understood {
                     debug!(service = %endpoint.service, %error, "an attempt failed");
                 }
@@ -300,20 +304,20 @@ impl Client {
     }
 
     /// Calls one of the cluster's own services as the sender's role, with the same retries.
-    pub(crate) async fn call_own<'a, T, F>(
+    pub(crate) async fn call_internal<'a, T, F>(
         &self,
         service: Service,
         sender: &'a Sender<'_>,
         call: impl Fn(&'a Context) -> F + Sync,
     ) -> Result<T, ServiceError>
     where
-        F: Future<Output = Result<T, Failure>>,
+        F: Future<Output = Result<T, CallError>>,
     {
         let attempt = || async {
-            let session = sender.session.as_ref().map_err(Failure::clone);
+            let session = sender.session.as_ref().map_err(CallError::clone);
             let result = async { call(session?).await }.await;
             result.map_err(|failure| {
-                refusal::refused(service, failure.status, &failure.code, &failure.message)
+                refusal::rejected(service, failure.status, &failure.code, &failure.message)
             })
         };
         retry(&BACKOFF, &*self.random, ServiceError::is_retryable, attempt).await
@@ -321,11 +325,15 @@ impl Client {
 
     /// Returns the HTTP client for requests to an endpoint.
     pub(crate) fn http(&self, endpoint: &Endpoint) -> Result<&reqwest::Client, ServiceError> {
-        kept(&self.http, build).map_err(|reason| endpoint.unsendable(reason))
+        get_or_try_init(&self.http, build).map_err(|reason| endpoint.unsendable(reason))
     }
 
     /// Returns the body of a successful response.
-    async fn attempt(&self, endpoint: &Endpoint, call: &Call) -> Result<Vec<u8>, ServiceError> {
+    async fn attempt(
+        &self,
+        endpoint: &Endpoint,
+        call: &UnsignedRequest,
+    ) -> Result<Vec<u8>, ServiceError> {
         let request = endpoint.request(call, self.now())?;
         let http = self.http(endpoint)?;
         let request = request.try_into();
@@ -335,9 +343,9 @@ impl Client {
             let mut response = http.execute(request).await.map_err(failed)?;
             let status = response.status();
             let limit_bytes = if status.is_success() {
-                call.answer_max_bytes
+                call.response_max_bytes
             } else {
-                ANSWER_MAX_BYTES
+                RESPONSE_MAX_BYTES
             };
             let (body, is_whole) = read_limited(&mut response, limit_bytes)
                 .await
@@ -355,7 +363,7 @@ impl Client {
         };
         let timeout = endpoint.timeout.max(call.timeout_min);
         match tokio::time::timeout(timeout, exchange).await {
-            Ok(answer) => answer,
+            Ok(reply) => reply,
             Err(_) => {
                 let waited = timeout.as_millis();
                 Err(endpoint.unreachable(format!("no answer within {waited} ms")))
@@ -371,7 +379,10 @@ impl Client {
 
 /// Returns the cached value, or creates and caches it. A failure is not cached: otherwise a node
 /// that had no free file descriptors for a moment could never send again.
-fn kept<T>(place: &OnceLock<T>, make: impl FnOnce() -> Result<T, String>) -> Result<&T, String> {
+fn get_or_try_init<T>(
+    place: &OnceLock<T>,
+    make: impl FnOnce() -> Result<T, String>,
+) -> Result<&T, String> {
     if let Some(made) = place.get() {
         return Ok(made);
     }
@@ -420,9 +431,9 @@ mod tests {
     #[test]
     fn a_value_that_could_not_be_made_is_made_later() {
         let place = OnceLock::<u8>::new();
-        let failed = kept(&place, || Err("no CAs".to_owned()));
+        let failed = get_or_try_init(&place, || Err("no CAs".to_owned()));
         assert_eq!(failed, Err("no CAs".to_owned()));
-        assert_eq!(kept(&place, || Ok(1)), Ok(&1));
-        assert_eq!(kept(&place, || Ok(2)), Ok(&1), "it is made once");
+        assert_eq!(get_or_try_init(&place, || Ok(1)), Ok(&1));
+        assert_eq!(get_or_try_init(&place, || Ok(2)), Ok(&1), "it is made once");
     }
 }

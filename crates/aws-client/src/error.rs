@@ -99,7 +99,7 @@ pub enum ServiceError {
     )]
     Protocol {
         service: Service,
-        /// What is wrong with the response.
+        /// The problem with the response.
         reason: String,
     },
     /// The response to an accepted request is too large. The service may still have executed the
@@ -115,19 +115,19 @@ pub enum ServiceError {
 impl ServiceError {
     /// Whether the queue does not exist. The error has the code of the JSON protocol, or that of
     /// servers with the older protocol.
-    pub fn names_no_queue(&self) -> bool {
+    pub fn is_queue_not_found(&self) -> bool {
         matches!(self, Self::Refused { code, .. }
             if code == "QueueDoesNotExist" || code.ends_with("NonExistentQueue"))
     }
 
     /// Whether the service has no such table, stream or shard.
-    pub fn names_no_resource(&self) -> bool {
+    pub fn is_resource_not_found(&self) -> bool {
         matches!(self, Self::Refused { code, .. } if code == "ResourceNotFoundException")
     }
 
     /// Whether a shard has no record with the sequence number after which it was to be read. The
     /// record is too old, or a new stream has the name of the old one.
-    pub fn names_no_position(&self) -> bool {
+    pub fn is_position_not_found(&self) -> bool {
         let codes = [
             "InvalidArgumentException",
             "TrimmedDataAccessException",
@@ -138,7 +138,7 @@ impl ServiceError {
 
     /// Whether the caller lacks the permission. Not all services use the status 403 for this. SQS
     /// also uses 403 for throttling.
-    pub fn is_denial(&self) -> bool {
+    pub fn is_access_denied(&self) -> bool {
         let is_denied = matches!(self, Self::Refused { status, code, .. }
             if *status == 403 || code.starts_with("AccessDenied"));
         is_denied && !self.is_retryable()
@@ -146,17 +146,17 @@ impl ServiceError {
 
     /// Whether a smaller request may succeed. Each server has its own error and its own limit for
     /// requests that are too large.
-    pub fn may_take_less(&self) -> bool {
+    pub fn may_accept_smaller(&self) -> bool {
         let is_of_request =
             matches!(self, Self::Refused { status, .. } if [200, 400, 413].contains(status));
-        is_of_request && !self.is_retryable() && !self.names_no_queue()
+        is_of_request && !self.is_retryable() && !self.is_queue_not_found()
     }
 
     /// Whether the same request may succeed a moment later.
     pub fn is_retryable(&self) -> bool {
         match self {
             Self::Unreachable { .. } => true,
-            Self::Refused { status, code, .. } => retry::is_passing(*status, code),
+            Self::Refused { status, code, .. } => retry::is_retryable_error(*status, code),
             Self::NotConfigured { .. }
             | Self::BadArn { .. }
             | Self::BadKey { .. }
@@ -190,26 +190,26 @@ mod tests {
             ServiceError::NotConfigured { service }.to_string(),
             "no endpoint of EventBridge is configured. Set url in the table endpoints.events of the options"
         );
-        let refused = |code: &str, message: &str| {
-            let refused = ServiceError::Refused {
+        let rejected = |code: &str, message: &str| {
+            let rejected = ServiceError::Refused {
                 service: Service::Sqs,
                 status: 400,
                 code: code.into(),
                 message: message.into(),
             };
-            refused.to_string()
+            rejected.to_string()
         };
-        assert_eq!(refused("", ""), "SQS refused the request with 400");
-        assert_eq!(refused("", "No."), "SQS refused the request with 400: No.");
-        assert_eq!(refused("No", ""), "SQS refused the request with 400 No");
+        assert_eq!(rejected("", ""), "SQS refused the request with 400");
+        assert_eq!(rejected("", "No."), "SQS refused the request with 400: No.");
+        assert_eq!(rejected("No", ""), "SQS refused the request with 400 No");
         assert_eq!(
-            refused("No", "Not you."),
+            rejected("No", "Not you."),
             "SQS refused the request with 400 No: Not you."
         );
     }
 
     #[test]
-    fn only_refusals_that_may_be_about_size_allow_a_smaller_try() {
+    fn only_rejections_that_may_be_about_size_allow_a_smaller_try() {
         let table = [
             (400, "InvalidParameterValue", true),
             (400, "InvalidParameter", true),
@@ -227,10 +227,10 @@ mod tests {
                 code: code.into(),
                 message: String::new(),
             };
-            assert_eq!(error.may_take_less(), wanted, "{error}");
+            assert_eq!(error.may_accept_smaller(), wanted, "{error}");
         }
         let service = Service::Sqs;
-        assert!(!ServiceError::NotConfigured { service }.may_take_less());
+        assert!(!ServiceError::NotConfigured { service }.may_accept_smaller());
     }
 
     #[test]
@@ -241,8 +241,8 @@ mod tests {
             (403, "RequestThrottled", false),
             (400, "QueueDoesNotExist", false),
         ] {
-            let error = crate::refusal::refused(Service::Sqs, status, code, "");
-            assert_eq!(error.is_denial(), wanted, "{error}");
+            let error = crate::refusal::rejected(Service::Sqs, status, code, "");
+            assert_eq!(error.is_access_denied(), wanted, "{error}");
         }
     }
 
@@ -250,7 +250,7 @@ mod tests {
     fn only_what_may_pass_is_retryable() {
         let service = Service::S3;
         let reason = || "x".to_owned();
-        let refused = |status, code: &str| ServiceError::Refused {
+        let rejected = |status, code: &str| ServiceError::Refused {
             service,
             status,
             code: code.into(),
@@ -258,9 +258,9 @@ mod tests {
         };
         let table = [
             (ServiceError::NotConfigured { service }, false),
-            (refused(503, "SlowDown"), true),
-            (refused(400, "ThrottlingException"), true),
-            (refused(403, "AccessDenied"), false),
+            (rejected(503, "SlowDown"), true),
+            (rejected(400, "ThrottlingException"), true),
+            (rejected(403, "AccessDenied"), false),
             (
                 ServiceError::Unreachable {
                     service,

@@ -5,7 +5,7 @@ use hearth_kit::TargetMessage;
 use hearth_kit::requests::{PutEvents, PutEventsResponse};
 
 use crate::arn;
-use crate::client::Call;
+use crate::client::UnsignedRequest;
 use crate::error::ServiceError;
 use crate::refusal;
 use crate::role::Sender;
@@ -37,14 +37,14 @@ impl Services {
                 .into_iter()
                 .find(|entry| entry.error_code.is_some());
             let failed = failed.unwrap_or_default();
-            Err(refusal::refused(
+            Err(refusal::rejected(
                 endpoint.service,
                 200,
                 &failed.error_code.unwrap_or_default(),
                 &failed.error_message.unwrap_or_default(),
             ))
         };
-        let call = Call::json(&request);
+        let call = UnsignedRequest::json(&request);
         self.client
             .call(endpoint, &call, |body| check(endpoint.parse(&body)?))
             .await

@@ -1,10 +1,10 @@
 //! Decrypts keys through a key service, using the KMS JSON protocol.
 
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use http::HeaderValue;
 use serde::{Deserialize, Serialize};
 
-use crate::client::{Call, Client, Endpoint};
+use crate::client::{Client, Endpoint, UnsignedRequest};
 use crate::error::ServiceError;
 use crate::options::{EndpointOptions, ServicesOptionsError};
 use crate::service::Service;
@@ -20,13 +20,13 @@ pub struct Kms {
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Decrypt<'a> {
+struct KmsDecryptRequest<'a> {
     ciphertext_blob: &'a str,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Decrypted {
+struct KmsDecryptResponse {
     plaintext: String,
 }
 
@@ -39,7 +39,7 @@ impl Kms {
     pub fn new(
         options: &EndpointOptions,
         region: &str,
-        seams: &Seams,
+        seams: &NodeEnv,
     ) -> Result<Self, ServicesOptionsError> {
         Ok(Self {
             client: Client::new(seams),
@@ -55,18 +55,19 @@ impl Kms {
         let service = Service::Kms;
         let endpoint = self.endpoint.as_ref();
         let endpoint = endpoint.ok_or(ServiceError::NotConfigured { service })?;
-        let question = Decrypt {
+        let question = KmsDecryptRequest {
             ciphertext_blob: sealed,
         };
         let question = serde_json::to_vec(&question).expect("a text can be written as JSON");
         let target = HeaderValue::from_static("TrentService.Decrypt");
-        let call = Call::post(CONTENT_TYPE, question).with("x-amz-target", target);
-        let understand = |answer: Vec<u8>| {
-            let answer = serde_json::from_slice::<Decrypted>(&answer);
+        let call =
+            UnsignedRequest::post(CONTENT_TYPE, question).with_header("x-amz-target", target);
+        let understand = |response: Vec<u8>| {
+            let response = serde_json::from_slice::<KmsDecryptResponse>(&response);
             // The error must not quote the response, which may contain a secret.
-            answer.map_err(|_| endpoint.protocol("it tells no Plaintext"))
+            response.map_err(|_| endpoint.protocol_error("it tells no Plaintext"))
         };
-        let answer = self.client.call(endpoint, &call, understand).await?;
-        Ok(answer.plaintext)
+        let response = self.client.call(endpoint, &call, understand).await?;
+        Ok(response.plaintext)
     }
 }

@@ -170,8 +170,8 @@ impl ServicesOptions {
     /// The first endpoint that cannot be used.
     pub fn validate(&self) -> Result<(), ServicesOptionsError> {
         for service in service::ALL {
-            let endpoint = self.of(service);
-            endpoint.address(service)?;
+            let endpoint = self.for_service(service);
+            endpoint.endpoint_url(service)?;
             if endpoint.as_role && self.sts.url.is_empty() {
                 let problem = "as_role needs the url of endpoints.sts";
                 return Err(ServicesOptionsError { service, problem });
@@ -183,11 +183,11 @@ impl ServicesOptions {
     /// Whether an endpoint is set for a service, by the service's name in ARNs.
     pub fn names(&self, service: &str) -> bool {
         let named = service::ALL.into_iter().find(|one| one.id() == service);
-        named.is_some_and(|one| !self.of(one).url.is_empty())
+        named.is_some_and(|one| !self.for_service(one).url.is_empty())
     }
 
     /// Returns the service's table.
-    pub(crate) fn of(&self, service: Service) -> Cow<'_, EndpointOptions> {
+    pub(crate) fn for_service(&self, service: Service) -> Cow<'_, EndpointOptions> {
         Cow::Borrowed(match service {
             Service::DynamoDb => &self.dynamodb,
             Service::EventBridge => &self.events,
@@ -209,28 +209,31 @@ impl ServicesOptions {
 
 impl EndpointOptions {
     /// Validates the options and returns the service's URL, if one is set.
-    pub(crate) fn address(&self, service: Service) -> Result<Option<Url>, ServicesOptionsError> {
-        let refused = |problem| ServicesOptionsError { service, problem };
+    pub(crate) fn endpoint_url(
+        &self,
+        service: Service,
+    ) -> Result<Option<Url>, ServicesOptionsError> {
+        let rejected = |problem| ServicesOptionsError { service, problem };
         let has_key = !self.access_key_id.is_empty();
         let has_secret = !self.secret_access_key.0.is_empty();
         if has_key && !has_secret {
-            return Err(refused("access_key_id needs a secret_access_key"));
+            return Err(rejected("access_key_id needs a secret_access_key"));
         }
         if has_secret && !has_key {
-            return Err(refused("secret_access_key needs an access_key_id"));
+            return Err(rejected("secret_access_key needs an access_key_id"));
         }
         if self.timeout.0.is_zero() {
-            return Err(refused("timeout leaves no time for an answer"));
+            return Err(rejected("timeout leaves no time for an answer"));
         }
         if self.url.is_empty() {
             // A key or region without a URL means that the operator forgot the URL.
             if has_key || !self.region.is_empty() {
-                return Err(refused("url is missing"));
+                return Err(rejected("url is missing"));
             }
             return Ok(None);
         }
         let problem = "url is not an absolute http or https URL without user, query and fragment";
-        let url: Url = self.url.parse().map_err(|_| refused(problem))?;
+        let url: Url = self.url.parse().map_err(|_| rejected(problem))?;
         let is_plain = matches!(url.scheme(), "http" | "https")
             && url.has_host()
             && url.username().is_empty()
@@ -240,7 +243,7 @@ impl EndpointOptions {
         if is_plain {
             Ok(Some(url))
         } else {
-            Err(refused(problem))
+            Err(rejected(problem))
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::services::Services;
 /// The timeout for the response head, including the upload of a large object.
 const OBJECT_TIMEOUT: Duration = Duration::from_hours(1);
 /// The same for the other services. Long polling takes 20 seconds.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Headers that belong to the connection or to the client's own signature.
 const REPLACED: [HeaderName; 9] = [
@@ -50,11 +50,11 @@ impl Services {
         request: Request<Body>,
     ) -> Result<Response<Body>, ServiceError> {
         let endpoint = self.endpoint(service)?;
-        let request = endpoint.passed(request, self.client.now())?;
+        let request = endpoint.forwarded_request(request, self.client.now())?;
         let http = self.client.http(endpoint)?;
         let timeout = match service {
             Service::S3 => OBJECT_TIMEOUT,
-            _ => ANSWER_TIMEOUT,
+            _ => RESPONSE_TIMEOUT,
         };
         match tokio::time::timeout(timeout, http.execute(request)).await {
             Ok(Ok(response)) => Ok(response.into()),
@@ -69,7 +69,7 @@ impl Services {
 
 impl Endpoint {
     /// Returns the request for the endpoint, signed with its key.
-    fn passed(
+    fn forwarded_request(
         &self,
         request: Request<Body>,
         now: time::OffsetDateTime,
@@ -77,7 +77,7 @@ impl Endpoint {
         let unsendable = |reason: String| self.unsendable(reason);
         let (mut parts, body) = request.into_parts();
         let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
-        let uri: Result<Uri, _> = self.below(path).parse();
+        let uri: Result<Uri, _> = self.url_for(path).parse();
         parts.uri = uri.map_err(|error| unsendable(error.to_string()))?;
         for name in &REPLACED {
             parts.headers.remove(name);

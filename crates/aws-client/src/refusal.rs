@@ -15,12 +15,12 @@ const KEPT_MAX_BYTES: usize = 1_024;
 /// Parses an error response body.
 pub(crate) fn read(service: Service, status: u16, body: &[u8]) -> ServiceError {
     let text = String::from_utf8_lossy(body);
-    let (code, message) = of_json(&text).unwrap_or_else(|| of_xml(&text));
-    refused(service, status, &code, &message)
+    let (code, message) = of_json(&text).unwrap_or_else(|| parse_xml_error(&text));
+    rejected(service, status, &code, &message)
 }
 
 /// Builds a rejection, truncating its code and message to the limit.
-pub(crate) fn refused(service: Service, status: u16, code: &str, message: &str) -> ServiceError {
+pub(crate) fn rejected(service: Service, status: u16, code: &str, message: &str) -> ServiceError {
     let cut = |text: &str| text[..text.floor_char_boundary(KEPT_MAX_BYTES)].to_owned();
     ServiceError::Refused {
         service,
@@ -52,7 +52,7 @@ fn of_json(text: &str) -> Option<(String, String)> {
 
 /// Returns the first code and the first message of
 /// `<Error><Code>..</Code><Message>..</Message></Error>`. There may be more text around it.
-fn of_xml(text: &str) -> (String, String) {
+fn parse_xml_error(text: &str) -> (String, String) {
     let element = |name: &str| between(text, name).map_or_else(String::new, unescape);
     (element("Code"), element("Message"))
 }

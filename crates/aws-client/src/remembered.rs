@@ -9,15 +9,15 @@ const NAMES_MAX: usize = 1_000;
 
 /// A cache of values by name.
 #[derive(Debug)]
-pub(crate) struct Remembered<T>(Mutex<BTreeMap<String, T>>);
+pub(crate) struct NameCache<T>(Mutex<BTreeMap<String, T>>);
 
-impl<T> Default for Remembered<T> {
+impl<T> Default for NameCache<T> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-impl<T: Clone> Remembered<T> {
+impl<T: Clone> NameCache<T> {
     pub(crate) fn known(&self, name: &str) -> Option<T> {
         self.locked(|all| all.get(name).cloned())
     }
@@ -47,7 +47,7 @@ mod tests {
 
     #[test]
     fn names_are_forgotten_on_request_and_when_there_are_too_many() {
-        let urls = Remembered::default();
+        let urls = NameCache::default();
         urls.learn("a", "http://a");
         assert_eq!(urls.known("a"), Some("http://a"));
         urls.forget("a");

@@ -39,7 +39,7 @@ const PASSING: &[&str] = &[
 ];
 
 /// Whether the same request may succeed a moment later.
-pub(crate) fn is_passing(status: u16, code: &str) -> bool {
+pub(crate) fn is_retryable_error(status: u16, code: &str) -> bool {
     // These are Request Timeout, Too Many Requests, and all server errors.
     matches!(status, 408 | 429 | 500..) || PASSING.contains(&code)
 }
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn throttles_and_faults_pass_and_refusals_stay() {
+    fn throttles_and_faults_pass_and_rejections_stay() {
         for (status, code, wanted) in [
             (500, "", true),
             (503, "SlowDown", true),
@@ -64,7 +64,7 @@ mod tests {
             (403, "AccessDenied", false),
             (307, "", false),
         ] {
-            assert_eq!(is_passing(status, code), wanted, "{status} {code}");
+            assert_eq!(is_retryable_error(status, code), wanted, "{status} {code}");
         }
     }
 

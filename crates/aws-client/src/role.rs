@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_aws_protocol::sigv4::SecretKey;
-use hearth_kit::{Context, Failure};
+use hearth_kit::{CallError, Context};
 use percent_encoding::utf8_percent_encode;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::client::{Call, ESCAPED, Endpoint, Key};
+use crate::client::{ESCAPED, Endpoint, SigningCredentials, UnsignedRequest};
 use crate::error::ServiceError;
 use crate::refusal::between;
 use crate::service::Service;
@@ -37,7 +37,7 @@ pub struct Sender<'a> {
     /// has no identity.
     pub token: Box<dyn Fn() -> Option<String> + Send + Sync + 'a>,
     /// The role's session in this cluster, or the reason why the role cannot be assumed.
-    pub session: Result<Context, Failure>,
+    pub session: Result<Context, CallError>,
 }
 
 impl fmt::Debug for Sender<'_> {
@@ -53,13 +53,16 @@ impl fmt::Debug for Sender<'_> {
 /// Credentials, and the time until which they are used.
 #[derive(Clone, Debug)]
 pub(crate) struct RoleKey {
-    key: Arc<Key>,
+    key: Arc<SigningCredentials>,
     until: OffsetDateTime,
 }
 
 impl Services {
     /// Returns credentials of a function's role.
-    pub(crate) async fn key_of(&self, sender: &Sender<'_>) -> Result<Arc<Key>, ServiceError> {
+    pub(crate) async fn role_credentials(
+        &self,
+        sender: &Sender<'_>,
+    ) -> Result<Arc<SigningCredentials>, ServiceError> {
         // The cache has separate entries for each account. The check that the function has this
         // role runs only if there is no entry yet.
         let name = format!("{} {} {}", sender.account, sender.role, sender.function);
@@ -73,8 +76,9 @@ impl Services {
         let token = (sender.token)().ok_or_else(|| ServiceError::NoIdentity {
             role: sender.role.to_owned(),
         })?;
-        let call = Call::post(CONTENT_TYPE, form(sender, &token));
-        let understand = |answer: Vec<u8>| understand(sts, &String::from_utf8_lossy(&answer), now);
+        let call = UnsignedRequest::post(CONTENT_TYPE, form(sender, &token));
+        let understand =
+            |response: Vec<u8>| understand(sts, &String::from_utf8_lossy(&response), now);
         let given = self.client.call(sts, &call, understand).await?;
         self.role_keys.learn(&name, given.clone());
         Ok(given.key)
@@ -99,15 +103,19 @@ fn form(sender: &Sender<'_>, token: &str) -> String {
     form
 }
 
-fn understand(sts: &Endpoint, answer: &str, now: OffsetDateTime) -> Result<RoleKey, ServiceError> {
+fn understand(
+    sts: &Endpoint,
+    response: &str,
+    now: OffsetDateTime,
+) -> Result<RoleKey, ServiceError> {
     let member = |name: &str| {
-        let found = between(answer, name).filter(|text| !text.is_empty());
-        found.ok_or_else(|| sts.protocol(format!("it tells no {name}")))
+        let found = between(response, name).filter(|text| !text.is_empty());
+        found.ok_or_else(|| sts.protocol_error(format!("it tells no {name}")))
     };
     let expiration = OffsetDateTime::parse(member("Expiration")?, &Rfc3339)
-        .map_err(|_| sts.protocol("its Expiration is no time"))?;
+        .map_err(|_| sts.protocol_error("its Expiration is no time"))?;
     Ok(RoleKey {
-        key: Arc::new(Key {
+        key: Arc::new(SigningCredentials {
             id: member("AccessKeyId")?.to_owned(),
             secret: SecretKey::new(member("SecretAccessKey")?),
             session_token: Some(member("SessionToken")?.to_owned()),

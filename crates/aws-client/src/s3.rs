@@ -6,7 +6,7 @@ use http::HeaderValue;
 use percent_encoding::{AsciiSet, utf8_percent_encode};
 
 use crate::arn;
-use crate::client::{Call, ESCAPED};
+use crate::client::{ESCAPED, UnsignedRequest};
 use crate::error::ServiceError;
 use crate::role::Sender;
 use crate::service::Service;
@@ -35,7 +35,8 @@ impl Services {
         let endpoint = &*self.endpoint_as(Service::S3, sender, access).await?;
         let digest = HeaderValue::try_from(hex::encode(digest(&body)))
             .expect("hexadecimal digits are a header's");
-        let call = Call::put(path, CONTENT_TYPE, body).with("x-amz-content-sha256", digest);
+        let call = UnsignedRequest::put(path, CONTENT_TYPE, body)
+            .with_header("x-amz-content-sha256", digest);
         self.client.call(endpoint, &call, |_: Vec<u8>| Ok(())).await
     }
 }
@@ -68,7 +69,8 @@ impl Services {
             let version = utf8_percent_encode(version, ESCAPED);
             format!("versionId={version}")
         });
-        let call = Call::get(path, version, max_bytes).with("x-amz-content-sha256", digest);
+        let call = UnsignedRequest::get(path, version, max_bytes)
+            .with_header("x-amz-content-sha256", digest);
         let read = |body: Vec<u8>| Ok(Bytes::from(body));
         self.client.call(endpoint, &call, read).await
     }

@@ -38,7 +38,7 @@ pub(crate) const ALL: [Service; 7] = [
 impl Service {
     /// Returns the service of an ARN that a function may name: of a queue, topic, bucket, event bus
     /// or stream.
-    pub(crate) fn of(arn: &str) -> Option<Self> {
+    pub(crate) fn from_arn(arn: &str) -> Option<Self> {
         let id = Arn::parse(arn)?.service;
         let named = [
             Self::DynamoDb,

@@ -4,14 +4,14 @@
 use std::borrow::Cow;
 
 use hearth_core::Arn;
-use hearth_kit::{Failure, Target, TargetMessage};
-use hearth_node::Seams;
+use hearth_kit::{CallError, Target, TargetMessage};
+use hearth_node::NodeEnv;
 
 use crate::client::{Client, Endpoint};
 use crate::error::ServiceError;
 use crate::options::{ServicesOptions, ServicesOptionsError};
 use crate::refusal;
-use crate::remembered::Remembered;
+use crate::remembered::NameCache;
 use crate::role::{RoleKey, Sender};
 use crate::service::{self, Service};
 
@@ -20,9 +20,9 @@ use crate::service::{self, Service};
 pub struct Services {
     pub(crate) client: Client,
     /// The URLs of queues by their ARNs.
-    pub(crate) queue_urls: Remembered<String>,
+    pub(crate) queue_urls: NameCache<String>,
     /// The credentials of roles by account, role and function.
-    pub(crate) role_keys: Remembered<RoleKey>,
+    pub(crate) role_keys: NameCache<RoleKey>,
     endpoints: Vec<Endpoint>,
     /// The operator's account. The servers behind the endpoints store only its resources.
     owner: String,
@@ -38,16 +38,16 @@ impl Services {
         options: &ServicesOptions,
         region: &str,
         owner: &str,
-        seams: &Seams,
+        seams: &NodeEnv,
     ) -> Result<Self, ServicesOptionsError> {
         options.validate()?;
-        let endpoints = service::ALL
-            .into_iter()
-            .filter_map(|service| Endpoint::new(service, &options.of(service), region).transpose());
+        let endpoints = service::ALL.into_iter().filter_map(|service| {
+            Endpoint::new(service, &options.for_service(service), region).transpose()
+        });
         Ok(Self {
             client: Client::new(seams),
-            queue_urls: Remembered::default(),
-            role_keys: Remembered::default(),
+            queue_urls: NameCache::default(),
+            role_keys: NameCache::default(),
             endpoints: endpoints.collect::<Result<_, _>>()?,
             owner: owner.to_owned(),
         })
@@ -55,12 +55,12 @@ impl Services {
 
     /// Whether a service has an endpoint, or is one of the cluster's own.
     pub fn has(&self, service: Service) -> bool {
-        self.is_outside(service)
+        self.is_external(service)
             || matches!(service, Service::EventBridge | Service::Sns | Service::Sqs)
     }
 
     /// Whether an operator configured an endpoint for a service.
-    pub fn is_outside(&self, service: Service) -> bool {
+    pub fn is_external(&self, service: Service) -> bool {
         self.endpoint(service).is_ok()
     }
 
@@ -81,7 +81,7 @@ impl Services {
     /// # Errors
     /// `ForeignFunction` or `Foreign` if the function may not name the target.
     pub fn check_owner(&self, account: &str, arn: &str) -> Result<(), ServiceError> {
-        let Some(service) = Service::of(arn) else {
+        let Some(service) = Service::from_arn(arn) else {
             return Ok(());
         };
         let is_shared = self
@@ -113,10 +113,10 @@ impl Services {
         message: &TargetMessage<'_>,
     ) -> Result<(), ServiceError> {
         let target = &Target::new(arn);
-        match Service::of(arn) {
-            Some(service) if self.has(service) && !self.is_outside(service) => {
+        match Service::from_arn(arn) {
+            Some(service) if self.has(service) && !self.is_external(service) => {
                 let send = |cx| target.send(cx, message.clone());
-                self.client.call_own(service, sender, send).await
+                self.client.call_internal(service, sender, send).await
             }
             Some(Service::Sqs) => self.send_to_queue(sender, arn, message).await,
             Some(Service::Sns) => self.publish(sender, arn, message).await,
@@ -142,21 +142,21 @@ impl Services {
         if !endpoint.as_role {
             self.check_owner(sender.account, arn)?;
             let authorized = async {
-                let cx = sender.session.as_ref().map_err(Failure::clone)?;
+                let cx = sender.session.as_ref().map_err(CallError::clone)?;
                 Ok(cx.platform.authorize_external(cx, action, arn).await?)
             };
-            authorized.await.map_err(|failure: Failure| {
+            authorized.await.map_err(|failure: CallError| {
                 // Readers would mistake a validation error for an invalid position.
                 let (status, code) = match failure.status {
                     500.. => (503, "ServiceUnavailable"),
                     _ => (403, "AccessDenied"),
                 };
-                refusal::refused(service, status, code, &failure.message)
+                refusal::rejected(service, status, code, &failure.message)
             })?;
             return Ok(Cow::Borrowed(endpoint));
         }
         let mut endpoint = endpoint.clone();
-        endpoint.key = Some(self.key_of(sender).await?);
+        endpoint.key = Some(self.role_credentials(sender).await?);
         Ok(Cow::Owned(endpoint))
     }
 }

@@ -4,7 +4,7 @@ use hearth_kit::TargetMessage;
 use percent_encoding::utf8_percent_encode;
 
 use crate::arn;
-use crate::client::{Call, ESCAPED};
+use crate::client::{ESCAPED, UnsignedRequest};
 use crate::error::ServiceError;
 use crate::refusal::between;
 use crate::role::Sender;
@@ -24,12 +24,12 @@ impl Services {
         arn::parse(topic_arn, Service::Sns)?;
         let access = ("sns:Publish", topic_arn);
         let endpoint = &*self.endpoint_as(Service::Sns, sender, access).await?;
-        let call = Call::post(CONTENT_TYPE, form(topic_arn, message));
-        let understand = |answer: Vec<u8>| {
-            let answer = String::from_utf8_lossy(&answer);
-            match between(&answer, "MessageId") {
+        let call = UnsignedRequest::post(CONTENT_TYPE, form(topic_arn, message));
+        let understand = |response: Vec<u8>| {
+            let response = String::from_utf8_lossy(&response);
+            match between(&response, "MessageId") {
                 Some(_) => Ok(()),
-                None => Err(endpoint.protocol("it tells no MessageId")),
+                None => Err(endpoint.protocol_error("it tells no MessageId")),
             }
         };
         self.client.call(endpoint, &call, understand).await

@@ -15,7 +15,7 @@ use hearth_kit::requests::{
 };
 
 use crate::arn::{self, Target};
-use crate::client::{Call, Endpoint};
+use crate::client::{Endpoint, UnsignedRequest};
 use crate::error::ServiceError;
 use crate::refusal;
 use crate::role::Sender;
@@ -61,7 +61,7 @@ impl Services {
         let is_cached = self.queue_urls.known(queue_arn).is_some();
         match send().await {
             // The queue may have been created again, with another URL.
-            Err(error) if is_cached && error.names_no_queue() => send().await,
+            Err(error) if is_cached && error.is_queue_not_found() => send().await,
             result => result,
         }
     }
@@ -160,7 +160,7 @@ impl Services {
             url: hearth_kit::Target::new(arn).queue_url(),
             endpoint: None,
         };
-        if self.is_outside(Service::Sqs) {
+        if self.is_external(Service::Sqs) {
             let endpoint = self
                 .endpoint_as(Service::Sqs, sender, (action, arn))
                 .await?;
@@ -185,14 +185,14 @@ impl Services {
         endpoint: &Endpoint,
         queue: Target<'_>,
     ) -> Result<String, ServiceError> {
-        let call = Call::json(&GetQueueUrl {
+        let call = UnsignedRequest::json(&GetQueueUrl {
             queue_name: queue.name,
             account: queue.account,
         });
         let parse = |body: Vec<u8>| endpoint.parse::<QueueUrl>(&body);
         match self.client.call(endpoint, &call, parse).await {
-            Err(error) if endpoint.as_role && error.is_denial() => {
-                Ok(endpoint.below(&format!("/{}/{}", queue.account, queue.name)))
+            Err(error) if endpoint.as_role && error.is_access_denied() => {
+                Ok(endpoint.url_for(&format!("/{}/{}", queue.account, queue.name)))
             }
             result => Ok(result?.queue_url),
         }
@@ -209,17 +209,20 @@ impl Queue<'_> {
         let client = &self.services.client;
         let Some(endpoint) = &self.endpoint else {
             return client
-                .call_own(Service::Sqs, self.sender, |cx| cx.send(request))
+                .call_internal(Service::Sqs, self.sender, |cx| cx.send(request))
                 .await;
         };
-        let mut call = Call::json(request);
+        let mut call = UnsignedRequest::json(request);
         if R::OPERATION == ReceiveMessage::OPERATION {
-            call = call.answered_with(MESSAGES_MAX_BYTES, wait + endpoint.timeout());
+            call = call.with_response_limits(MESSAGES_MAX_BYTES, wait + endpoint.timeout());
         }
         let response = client
             .call(endpoint, &call, |body| endpoint.parse(&body))
             .await;
-        if response.as_ref().is_err_and(ServiceError::names_no_queue) {
+        if response
+            .as_ref()
+            .is_err_and(ServiceError::is_queue_not_found)
+        {
             // The queue may be created again, with another URL.
             self.services.queue_urls.forget(self.arn);
         }
@@ -242,7 +245,7 @@ impl Queue<'_> {
             };
             let code = first.code.as_deref().unwrap_or_default();
             let message = first.message.as_deref().unwrap_or_default();
-            last = Err(refusal::refused(Service::Sqs, 200, code, message));
+            last = Err(refusal::rejected(Service::Sqs, 200, code, message));
             let indices = response.failed_indices().into_iter();
             left = indices
                 .filter_map(|index| left.get(index).copied())
@@ -263,8 +266,8 @@ mod tests {
             ("AWS.SimpleQueueService.NonExistentQueue", true),
             ("AccessDenied", false),
         ] {
-            let error = crate::refusal::refused(Service::Sqs, 400, code, "");
-            assert_eq!(error.names_no_queue(), wanted, "{code}");
+            let error = crate::refusal::rejected(Service::Sqs, 400, code, "");
+            assert_eq!(error.is_queue_not_found(), wanted, "{code}");
         }
     }
 }

@@ -6,14 +6,14 @@ use std::time::Duration;
 use hearth_core::Arn;
 use hearth_core::mapping::Filters;
 use hearth_core::mapping::stream::{
-    DynamoDbRecord, KinesisRecord, Origin, Position, Record, Shard, stream_arn,
+    DynamoDbRecord, KinesisRecord, Record, RecordOrigin, Shard, ShardPosition, stream_arn,
 };
 use http::HeaderValue;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::client::Call;
+use crate::client::UnsignedRequest;
 use crate::error::ServiceError;
 use crate::role::Sender;
 use crate::service::Service;
@@ -71,22 +71,22 @@ const KINESIS: Protocol = Protocol {
 /// A page of shards. DynamoDB wraps it into a `StreamDescription`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Shards {
+struct ShardPage {
     #[serde(default)]
-    shards: Vec<Listed>,
+    shards: Vec<ListedShard>,
     next_token: Option<String>,
     last_evaluated_shard_id: Option<String>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Description {
-    stream_description: Shards,
+struct StreamDescriptionEnvelope {
+    stream_description: ShardPage,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Listed {
+struct ListedShard {
     shard_id: String,
     parent_shard_id: Option<String>,
     adjacent_parent_shard_id: Option<String>,
@@ -94,13 +94,13 @@ struct Listed {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Iterator {
+struct ShardIteratorResponse {
     shard_iterator: Option<String>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase", bound = "T: DeserializeOwned")]
-struct Records<T> {
+struct RecordsResponse<T> {
     #[serde(default = "Vec::new")]
     records: Vec<T>,
     next_shard_iterator: Option<String>,
@@ -136,9 +136,9 @@ impl Protocol {
         }
     }
 
-    fn call(&self, (target, _): Operation, input: &Value) -> Call {
-        let call = Call::post(self.content_type, input.to_string());
-        call.with("x-amz-target", HeaderValue::from_static(target))
+    fn call(&self, (target, _): Operation, input: &Value) -> UnsignedRequest {
+        let call = UnsignedRequest::post(self.content_type, input.to_string());
+        call.with_header("x-amz-target", HeaderValue::from_static(target))
     }
 }
 
@@ -163,11 +163,11 @@ impl Services {
         let mut input = protocol.stream(source_arn);
         for _ in 0..PAGES_MAX {
             let call = protocol.call(protocol.list, &input);
-            let call = call.answered_with(SHARDS_MAX_BYTES, Duration::ZERO);
+            let call = call.with_response_limits(SHARDS_MAX_BYTES, Duration::ZERO);
             let page = if protocol.is_kinesis() {
                 match self.ask(&protocol, reader, access, &call).await {
                     // Older policies allow only this action, which returns the shards too.
-                    Err(error) if error.is_denial() => {
+                    Err(error) if error.is_access_denied() => {
                         let access = ("kinesis:DescribeStream", source_arn);
                         self.ask(&protocol, reader, access, &call).await?
                     }
@@ -175,7 +175,7 @@ impl Services {
                 }
             } else {
                 let page = self.ask(&protocol, reader, access, &call);
-                let page: Description = page.await?;
+                let page: StreamDescriptionEnvelope = page.await?;
                 page.stream_description
             };
             shards.extend(page.shards.into_iter().map(|one| {
@@ -205,15 +205,15 @@ impl Services {
     pub async fn shard_iterator(
         &self,
         reader: &Sender<'_>,
-        origin: Origin<'_>,
-        position: &Position,
+        origin: RecordOrigin<'_>,
+        position: &ShardPosition,
     ) -> Result<Option<String>, ServiceError> {
         let protocol = Protocol::of(origin.source_arn)?;
         let mut input = protocol.stream(origin.source_arn);
         input["ShardId"] = Value::from(origin.shard);
         let kind = match position {
-            Position::End => return Ok(None),
-            Position::After(sequence) => {
+            ShardPosition::End => return Ok(None),
+            ShardPosition::After(sequence) => {
                 let name = if protocol.is_kinesis() {
                     "StartingSequenceNumber"
                 } else {
@@ -222,18 +222,18 @@ impl Services {
                 input[name] = Value::from(sequence.as_str());
                 "AFTER_SEQUENCE_NUMBER"
             }
-            Position::Since(at) if protocol.is_kinesis() => {
+            ShardPosition::Since(at) if protocol.is_kinesis() => {
                 input["Timestamp"] = Value::from(Duration::from_millis(at.0).as_secs_f64());
                 "AT_TIMESTAMP"
             }
             // DynamoDB has no iterators by time. The reader skips older records.
-            Position::Oldest | Position::Since(_) => "TRIM_HORIZON",
+            ShardPosition::Oldest | ShardPosition::Since(_) => "TRIM_HORIZON",
         };
         input["ShardIteratorType"] = Value::from(kind);
         let call = protocol.call(protocol.iterator, &input);
         let access = (protocol.iterator.1, origin.source_arn);
-        let answer = self.ask::<Iterator>(&protocol, reader, access, &call);
-        Ok(answer.await?.shard_iterator)
+        let response = self.ask::<ShardIteratorResponse>(&protocol, reader, access, &call);
+        Ok(response.await?.shard_iterator)
     }
 
     /// Returns the next records of a shard, and the next iterator. A server may wait a moment for
@@ -244,22 +244,24 @@ impl Services {
     pub async fn shard_records(
         &self,
         reader: &Sender<'_>,
-        (origin, filters): (Origin<'_>, &Filters),
+        (origin, filters): (RecordOrigin<'_>, &Filters),
         iterator: &str,
     ) -> Result<RecordPage, ServiceError> {
         let protocol = Protocol::of(origin.source_arn)?;
         let call = protocol.call(protocol.records, &json!({ "ShardIterator": iterator }));
         let wait_ms = u64::try_from(RECORDS_WAIT.as_millis()).unwrap_or_default();
         let call = call
-            .with(WAIT, HeaderValue::from(wait_ms))
-            .answered_with(RECORDS_MAX_BYTES, 5 * RECORDS_WAIT);
+            .with_header(WAIT, HeaderValue::from(wait_ms))
+            .with_response_limits(RECORDS_MAX_BYTES, 5 * RECORDS_WAIT);
         let access = (protocol.records.1, origin.source_arn);
         if protocol.is_kinesis() {
-            let page: Records<KinesisRecord> = self.ask(&protocol, reader, access, &call).await?;
+            let page: RecordsResponse<KinesisRecord> =
+                self.ask(&protocol, reader, access, &call).await?;
             let records = page.records.iter().map(|one| one.record(origin, filters));
             return Ok((records.collect(), page.next_shard_iterator));
         }
-        let page: Records<DynamoDbRecord> = self.ask(&protocol, reader, access, &call).await?;
+        let page: RecordsResponse<DynamoDbRecord> =
+            self.ask(&protocol, reader, access, &call).await?;
         let records = page.records.into_iter();
         let records = records.map(|one| one.record(origin, filters));
         Ok((records.collect(), page.next_shard_iterator))
@@ -270,7 +272,7 @@ impl Services {
         protocol: &Protocol,
         reader: &Sender<'_>,
         (action, source_arn): (&'static str, &str),
-        call: &Call,
+        call: &UnsignedRequest,
     ) -> Result<T, ServiceError> {
         let endpoint = self.endpoint_as(protocol.service, reader, (action, stream_arn(source_arn)));
         let endpoint = &*endpoint.await?;

@@ -25,7 +25,7 @@ const STRING_BYTES: usize = 48;
 
 /// Whether the body of a request is in CBOR.
 #[must_use]
-pub fn is_sent(headers: &HeaderMap) -> bool {
+pub fn is_cbor_request(headers: &HeaderMap) -> bool {
     let sent = headers.get(http::header::CONTENT_TYPE);
     sent.is_some_and(|value| value.as_bytes().starts_with(CONTENT_TYPE.as_bytes()))
 }
@@ -33,7 +33,7 @@ pub fn is_sent(headers: &HeaderMap) -> bool {
 /// Returns a document in the form of awsJson1.1. `None` if it cannot be read.
 #[must_use]
 pub fn read(document: &[u8]) -> Option<Value> {
-    json(parse(document).ok()?, of_millis)
+    json(parse(document).ok()?, millis_to_seconds)
 }
 
 /// Parses a document within the limits on memory and depth.
@@ -79,7 +79,7 @@ pub(crate) fn parsed_size(document: &[u8]) -> usize {
 }
 
 /// Converts a timestamp from milliseconds to seconds.
-fn of_millis(time: Cbor) -> Option<Value> {
+fn millis_to_seconds(time: Cbor) -> Option<Value> {
     let millis = time.as_integer()?.try_into().ok()?;
     serde_json::to_value(Timestamp::from_unix_ms(millis)?).ok()
 }

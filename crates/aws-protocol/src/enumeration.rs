@@ -11,7 +11,7 @@ const SET_BUCKETS: u32 = 16;
 /// Returns the members in the order of messages about a model's constraint.
 ///
 /// `members` are in the model's order. Within a bucket the last one comes first.
-pub(crate) fn of_model(members: &[&'static str]) -> Vec<&'static str> {
+pub(crate) fn in_model_error_order(members: &[&'static str]) -> Vec<&'static str> {
     let mut listed: Vec<&str> = members.iter().rev().copied().collect();
     listed.sort_by_key(|member| hash_code(member) % MODEL_BUCKETS);
     listed
@@ -19,7 +19,7 @@ pub(crate) fn of_model(members: &[&'static str]) -> Vec<&'static str> {
 
 /// Returns the members in the iteration order of a `java.util.HashSet`, given their insertion
 /// order.
-pub fn of_set(mut members: Vec<&'static str>) -> Vec<&'static str> {
+pub fn in_hash_set_order(mut members: Vec<&'static str>) -> Vec<&'static str> {
     let mut buckets = SET_BUCKETS;
     // The set doubles its table when more than three quarters are in use.
     while members.len() * 4 > buckets as usize * 3 {
@@ -82,17 +82,17 @@ mod tests {
                  Terabits/Second Bits/Second Seconds",
             ),
         ] {
-            assert_eq!(of_model(&members(model)), members(message));
+            assert_eq!(in_model_error_order(&members(model)), members(message));
         }
     }
 
     #[test]
     fn a_set_grows_with_its_members() {
-        assert_eq!(of_set(members("b a")), ["a", "b"]);
+        assert_eq!(in_hash_set_order(members("b a")), ["a", "b"]);
         // Both are in bucket 1 of 16, and in different buckets of 32.
-        assert_eq!(of_set(members("Q A")), ["Q", "A"]);
+        assert_eq!(in_hash_set_order(members("Q A")), ["Q", "A"]);
         let more = members("Q A b c d e f g h i j k l");
-        let listed = of_set(more);
+        let listed = in_hash_set_order(more);
         let place = |name| listed.iter().position(|member| *member == name);
         assert!(place("A") < place("Q"));
     }

@@ -16,14 +16,14 @@ pub struct ErrorCode {
     /// The HTTP status.
     pub status: u16,
     /// The body in restJson1.
-    pub body: Body,
+    pub body: ErrorBodyFormat,
     /// Overrides for the other protocols, if they differ.
-    shared: Option<Shared>,
+    shared: Option<ProtocolOverrides>,
 }
 
 /// The members of an error's body in restJson1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Body {
+pub struct ErrorBodyFormat {
     /// Whether the message's member is `Message`, not `message`.
     pub has_capital: bool,
     /// Whether the body has `Type`: `User` or `Service`.
@@ -33,7 +33,7 @@ pub struct Body {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Shared {
+struct ProtocolOverrides {
     json_status: u16,
     query_name: &'static str,
     query_status: u16,
@@ -44,7 +44,7 @@ impl ErrorCode {
         Self {
             name,
             status,
-            body: Body {
+            body: ErrorBodyFormat {
                 has_capital: false,
                 has_type: false,
                 has_reason: false,
@@ -75,13 +75,13 @@ impl ErrorCode {
     }
 
     /// Sets the status in the JSON protocol, and name and status in the query protocol.
-    pub const fn shared(
+    pub const fn with_protocol_overrides(
         mut self,
         json_status: u16,
         query_name: &'static str,
         query_status: u16,
     ) -> Self {
-        self.shared = Some(Shared {
+        self.shared = Some(ProtocolOverrides {
             json_status,
             query_name,
             query_status,
@@ -131,7 +131,7 @@ impl ApiError {
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self {
             code,
-            message: shortened(message.into(), MESSAGE_END_CHARS),
+            message: truncate_middle(message.into(), MESSAGE_END_CHARS),
             reason: None,
             retry_after_seconds: None,
             is_typed: true,
@@ -234,7 +234,7 @@ impl ApiError {
 const MESSAGE_END_CHARS: usize = 16 << 10;
 
 /// Returns a text without its middle if it has more than `kept` characters at each end.
-pub(crate) fn shortened(text: String, kept: usize) -> String {
+pub(crate) fn truncate_middle(text: String, kept: usize) -> String {
     if text.len() <= 2 * kept {
         return text;
     }

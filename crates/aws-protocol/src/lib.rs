@@ -35,6 +35,6 @@ pub mod types;
 pub mod validate;
 pub mod wire;
 
-pub use enumeration::of_set;
+pub use enumeration::in_hash_set_order;
 pub use error::{ApiError, ErrorCode};
 pub use types::{Blob, Timestamp};

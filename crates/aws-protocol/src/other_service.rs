@@ -64,7 +64,7 @@ impl OtherService {
     /// Returns the service that a request is for, unless it is one of `own`.
     ///
     /// The credential scope names the service. An unsigned request may name one in its target.
-    pub fn of(parts: &Parts, own: &[&str]) -> Option<Self> {
+    pub fn from_request(parts: &Parts, own: &[&str]) -> Option<Self> {
         let name = sigv4::claimed_service(parts).or_else(|| targeted_service(parts))?;
         if own.contains(&name.as_str()) {
             return None;
@@ -84,11 +84,11 @@ impl OtherService {
             self.name,
             own.join(", ")
         );
-        self.failure(&ApiError::not_implemented(text), request_id)
+        self.error_response(&ApiError::not_implemented(text), request_id)
     }
 
     /// Returns an error in the service's protocol.
-    pub fn failure(&self, error: &ApiError, request_id: &str) -> Response<Bytes> {
+    pub fn error_response(&self, error: &ApiError, request_id: &str) -> Response<Bytes> {
         let Self { protocol, .. } = self;
         let (code, status) = match protocol {
             Protocol::Cbor { .. } | Protocol::Json { .. } => error.code().in_json(),
@@ -115,7 +115,7 @@ impl OtherService {
                 ("application/json", body.to_string().into_bytes())
             }
             Protocol::Xml | Protocol::Ec2 | Protocol::S3 => {
-                let body = xml(*protocol, (code, text), request_id);
+                let body = xml(*protocol, code, text, request_id);
                 ("text/xml", body.into_bytes())
             }
         };
@@ -181,7 +181,7 @@ fn protocol(parts: &Parts, service: &str) -> Protocol {
     }
 }
 
-fn xml(protocol: Protocol, (code, text): (&str, &str), request_id: &str) -> String {
+fn xml(protocol: Protocol, code: &str, text: &str, request_id: &str) -> String {
     let text = text
         .replace('&', "&amp;")
         .replace('<', "&lt;")
@@ -222,7 +222,7 @@ mod tests {
     }
 
     fn answer(uri: &str, service: &str, headers: &[(&str, &str)]) -> (String, String) {
-        let other = OtherService::of(&parts(uri, service, headers), &OWN).unwrap();
+        let other = OtherService::from_request(&parts(uri, service, headers), &OWN).unwrap();
         let response = other.refusal(&OWN, "id-1");
         assert_eq!(response.status(), 501);
         assert_eq!(response.headers()["x-amzn-requestid"], "id-1");
@@ -323,7 +323,7 @@ mod tests {
     #[test]
     fn own_services_and_requests_that_name_none_are_not_others() {
         for (service, headers) in [("lambda", &[][..]), ("iam", &[]), ("", &[])] {
-            assert!(OtherService::of(&parts("/", service, headers), &OWN).is_none());
+            assert!(OtherService::from_request(&parts("/", service, headers), &OWN).is_none());
         }
     }
 }

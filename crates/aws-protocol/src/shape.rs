@@ -12,14 +12,14 @@ pub struct Shape {
     pub sensitive: bool,
     /// Whether a member at any depth has another name in bodies than in the model.
     pub is_renamed: bool,
-    pub kind: Kind,
+    pub kind: ShapeKind,
 }
 
 /// The kind of a shape, and the inclusive bounds of its values.
 ///
 /// Bounds count the characters of strings, the bytes of blobs and the elements of collections.
 #[derive(Debug)]
-pub enum Kind {
+pub enum ShapeKind {
     Structure {
         members: &'static [Member],
     },
@@ -93,41 +93,42 @@ impl Shape {
     /// Returns the members of a structure. Other shapes have none.
     pub fn members(&self) -> &'static [Member] {
         match self.kind {
-            Kind::Structure { members } => members,
-            Kind::List { .. }
-            | Kind::Map { .. }
-            | Kind::String { .. }
-            | Kind::Integer { .. }
-            | Kind::Long { .. }
-            | Kind::Double { .. }
-            | Kind::Boolean
-            | Kind::Blob { .. }
-            | Kind::Timestamp => &[],
+            ShapeKind::Structure { members } => members,
+            ShapeKind::List { .. }
+            | ShapeKind::Map { .. }
+            | ShapeKind::String { .. }
+            | ShapeKind::Integer { .. }
+            | ShapeKind::Long { .. }
+            | ShapeKind::Double { .. }
+            | ShapeKind::Boolean
+            | ShapeKind::Blob { .. }
+            | ShapeKind::Timestamp => &[],
         }
     }
 
     /// Whether a member at any depth has another name in bodies.
-    pub(crate) fn has_renamed(kind: &Kind) -> bool {
+    pub(crate) fn has_renamed(kind: &ShapeKind) -> bool {
         match kind {
-            Kind::Structure { members } => members
+            ShapeKind::Structure { members } => members
                 .iter()
                 .any(|member| member.body_name != member.name || member.shape.is_renamed),
-            Kind::List { member, .. } => member.is_renamed,
-            Kind::Map { value, .. } => value.is_renamed,
-            Kind::String { .. }
-            | Kind::Integer { .. }
-            | Kind::Long { .. }
-            | Kind::Double { .. }
-            | Kind::Boolean
-            | Kind::Blob { .. }
-            | Kind::Timestamp => false,
+            ShapeKind::List { member, .. } => member.is_renamed,
+            ShapeKind::Map { value, .. } => value.is_renamed,
+            ShapeKind::String { .. }
+            | ShapeKind::Integer { .. }
+            | ShapeKind::Long { .. }
+            | ShapeKind::Double { .. }
+            | ShapeKind::Boolean
+            | ShapeKind::Blob { .. }
+            | ShapeKind::Timestamp => false,
         }
     }
 
     /// Returns the member that is the whole raw body, if the structure has one.
     pub fn raw_payload(&self) -> Option<&'static Member> {
         self.members().iter().find(|member| {
-            member.location == Location::Payload && matches!(member.shape.kind, Kind::Blob { .. })
+            member.location == Location::Payload
+                && matches!(member.shape.kind, ShapeKind::Blob { .. })
         })
     }
 }

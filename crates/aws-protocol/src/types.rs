@@ -41,8 +41,8 @@ impl Serialize for Blob {
 
 impl<'de> Deserialize<'de> for Blob {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Text;
-        impl Visitor<'_> for Text {
+        struct Base64Visitor;
+        impl Visitor<'_> for Base64Visitor {
             type Value = Blob;
             fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
                 formatter.write_str("base64 text")
@@ -51,7 +51,7 @@ impl<'de> Deserialize<'de> for Blob {
                 STANDARD.decode(text).map(Blob::from).map_err(E::custom)
             }
         }
-        deserializer.deserialize_str(Text)
+        deserializer.deserialize_str(Base64Visitor)
     }
 }
 
@@ -113,9 +113,9 @@ impl<'de> Deserialize<'de> for Timestamp {
 
 /// The Debug form of a sensitive member. It shows only that the member is present or absent, and
 /// never the value.
-pub struct Shown(pub bool);
+pub struct RedactedMember(pub bool);
 
-impl fmt::Debug for Shown {
+impl fmt::Debug for RedactedMember {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(if self.0 { "Some(***)" } else { "None" })
     }

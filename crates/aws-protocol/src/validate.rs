@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use serde_json::{Map, Value};
 
 use crate::enumeration;
-use crate::error::{ApiError, shortened};
-use crate::shape::{Kind, Shape};
+use crate::error::{ApiError, truncate_middle};
+use crate::shape::{Shape, ShapeKind};
 
 /// The number of violations after which the check skips further values.
 const VIOLATIONS_MAX: usize = 100;
@@ -16,7 +16,7 @@ const KEPT_CHARS: usize = 2_048;
 
 /// Shortens a violation message, or a value in it.
 pub(crate) fn excerpt(text: String) -> String {
-    shortened(text, KEPT_CHARS)
+    truncate_middle(text, KEPT_CHARS)
 }
 
 /// One violated constraint.
@@ -75,7 +75,7 @@ fn not_null(path: String) -> Violation {
 }
 
 /// Returns a `ValidationException` that names all violations, if there are any.
-pub fn refuse(violations: &[Violation]) -> Result<(), ApiError> {
+pub fn reject_violations(violations: &[Violation]) -> Result<(), ApiError> {
     if violations.is_empty() {
         return Ok(());
     }
@@ -114,17 +114,17 @@ fn walk(shape: &'static Shape, value: &Value, path: &str, found: &mut Vec<Violat
     if found.len() >= VIOLATIONS_MAX {
         return;
     }
-    for constraint in violated(shape, value) {
+    for constraint in violated_constraints(shape, value) {
         found.push(violation(shape, value, path, &constraint));
     }
     match (&shape.kind, value) {
-        (Kind::Structure { .. }, Value::Object(members)) => {
+        (ShapeKind::Structure { .. }, Value::Object(members)) => {
             walk_members(shape, members, path, found);
         }
-        (Kind::List { member, .. }, Value::Array(elements)) => {
+        (ShapeKind::List { member, .. }, Value::Array(elements)) => {
             walk_elements(shape, member, value, elements, path, found);
         }
-        (Kind::Map { key, value: of, .. }, Value::Object(entries)) => {
+        (ShapeKind::Map { key, value: of, .. }, Value::Object(entries)) => {
             let keys = entries.keys().map(|k| Value::String(k.clone()));
             walk_entries(shape, key, keys, "Map keys", value, path, found);
             if is_simple(of) {
@@ -153,8 +153,11 @@ fn walk_elements(
 ) {
     if is_simple(member) {
         if elements.iter().any(|element| breaks(member, element)) {
-            let constraint = format!("Member must satisfy constraint: {}", all_of(member));
-            found.push(violation_of(list, member, whole, path, &constraint));
+            let constraint = format!(
+                "Member must satisfy constraint: {}",
+                element_constraints(member)
+            );
+            found.push(collection_violation(list, member, whole, path, &constraint));
         }
         return;
     }
@@ -181,20 +184,23 @@ fn walk_entries(
     found: &mut Vec<Violation>,
 ) {
     if parts.any(|value| breaks(part, &value)) {
-        let constraint = format!("{which} must satisfy constraint: {}", all_of(part));
-        found.push(violation_of(map, part, whole, path, &constraint));
+        let constraint = format!(
+            "{which} must satisfy constraint: {}",
+            element_constraints(part)
+        );
+        found.push(collection_violation(map, part, whole, path, &constraint));
     }
 }
 
 fn is_simple(shape: &Shape) -> bool {
     !matches!(
         shape.kind,
-        Kind::Structure { .. } | Kind::List { .. } | Kind::Map { .. }
+        ShapeKind::Structure { .. } | ShapeKind::List { .. } | ShapeKind::Map { .. }
     )
 }
 
 fn breaks(shape: &'static Shape, value: &Value) -> bool {
-    value.is_null() || !violated(shape, value).is_empty()
+    value.is_null() || !violated_constraints(shape, value).is_empty()
 }
 
 fn violation(shape: &'static Shape, value: &Value, path: &str, constraint: &str) -> Violation {
@@ -210,7 +216,7 @@ fn violation(shape: &'static Shape, value: &Value, path: &str, constraint: &str)
 }
 
 /// Builds a violation as `violation` does. It hides the collection if its elements are sensitive.
-fn violation_of(
+fn collection_violation(
     shape: &'static Shape,
     element: &'static Shape,
     value: &Value,
@@ -225,7 +231,7 @@ fn violation_of(
 }
 
 /// Returns the constraints that a value violates, in AWS's order: length or range, pattern, enum.
-fn violated(shape: &'static Shape, value: &Value) -> Vec<String> {
+fn violated_constraints(shape: &'static Shape, value: &Value) -> Vec<String> {
     let broken = constraints(shape).into_iter();
     broken
         .filter(|constraint| !constraint.holds(value))
@@ -237,7 +243,7 @@ fn violated(shape: &'static Shape, value: &Value) -> Vec<String> {
 const NULLABLE: &str = "SubnetId";
 
 /// Returns all constraints on an element, such as `[a, b, Member must not be null]`.
-fn all_of(shape: &'static Shape) -> String {
+fn element_constraints(shape: &'static Shape) -> String {
     let mut texts: Vec<String> = constraints(shape)
         .iter()
         .map(Constraint::to_string)
@@ -273,7 +279,7 @@ fn constraints(shape: &'static Shape) -> Vec<Constraint> {
         bounds.into_iter().flatten().collect::<Vec<_>>()
     };
     match &shape.kind {
-        Kind::String {
+        ShapeKind::String {
             min,
             max,
             pattern,
@@ -286,18 +292,18 @@ fn constraints(shape: &'static Shape) -> Vec<Constraint> {
             }
             all
         }
-        Kind::List { min, max, .. } | Kind::Map { min, max, .. } => {
+        ShapeKind::List { min, max, .. } | ShapeKind::Map { min, max, .. } => {
             bounds(*min, *max, MinLength, MaxLength)
         }
-        Kind::Blob { min, max } => bounds(*min, *max, MinBytes, MaxBytes),
-        Kind::Integer { min, max } | Kind::Long { min, max } => {
+        ShapeKind::Blob { min, max } => bounds(*min, *max, MinBytes, MaxBytes),
+        ShapeKind::Integer { min, max } | ShapeKind::Long { min, max } => {
             bounds(*min, *max, MinInteger, MaxInteger)
         }
-        Kind::Double { min, max } => {
+        ShapeKind::Double { min, max } => {
             let bounds = [max.map(MaxDouble), min.map(MinDouble)];
             bounds.into_iter().flatten().collect()
         }
-        Kind::Structure { .. } | Kind::Boolean | Kind::Timestamp => Vec::new(),
+        ShapeKind::Structure { .. } | ShapeKind::Boolean | ShapeKind::Timestamp => Vec::new(),
     }
 }
 
@@ -344,7 +350,7 @@ impl std::fmt::Display for Constraint {
                 write!(
                     f,
                     "Member must satisfy enum value set: [{}]",
-                    enumeration::of_model(values).join(", ")
+                    enumeration::in_model_error_order(values).join(", ")
                 )
             }
         }
@@ -380,19 +386,19 @@ fn render_into(shape: &'static Shape, value: &Value, out: &mut String) {
         return;
     }
     match (&shape.kind, value) {
-        (Kind::List { member, .. }, Value::Array(elements)) => {
+        (ShapeKind::List { member, .. }, Value::Array(elements)) => {
             joined(out, "[", "]", elements, |out, element| {
                 render_into(member, element, out);
             });
         }
-        (Kind::Map { value: of, .. }, Value::Object(entries)) => {
+        (ShapeKind::Map { value: of, .. }, Value::Object(entries)) => {
             joined(out, "{", "}", entries, |out, (key, entry)| {
                 out.push_str(key);
                 out.push('=');
                 render_into(of, entry, out);
             });
         }
-        (Kind::Structure { members }, Value::Object(given)) => {
+        (ShapeKind::Structure { members }, Value::Object(given)) => {
             let present = members.iter().filter_map(|m| Some((m, given.get(m.name)?)));
             out.push_str(shape.name);
             joined(out, "(", ")", present, |out, (member, value)| {
@@ -401,7 +407,7 @@ fn render_into(shape: &'static Shape, value: &Value, out: &mut String) {
                 render_into(member.shape, value, out);
             });
         }
-        (Kind::Double { .. }, Value::Number(number)) => {
+        (ShapeKind::Double { .. }, Value::Number(number)) => {
             let _ = write!(out, "{:?}", number.as_f64().unwrap_or_default());
         }
         (_, Value::String(text)) => out.push_str(text),

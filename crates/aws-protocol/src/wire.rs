@@ -22,12 +22,12 @@ pub struct Route {
 
 /// The members of an input by their names, and its raw body if the shape has one.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Members {
+pub struct InputMembers {
     pub named: Map<String, Value>,
     pub payload: Option<Bytes>,
 }
 
-impl From<Map<String, Value>> for Members {
+impl From<Map<String, Value>> for InputMembers {
     fn from(named: Map<String, Value>) -> Self {
         let payload = None;
         Self { named, payload }
@@ -41,10 +41,10 @@ fn keep_known(input: Option<&Shape>, named: &mut Map<String, Value>) {
     named.retain(|name, _| known().any(|member| member.name == name));
 }
 
-impl Members {
+impl InputMembers {
     /// Returns the members of a call that did not arrive over HTTP. A raw body is a member like any
     /// other in such a call, as text.
-    pub fn of_call(operation: &Operation, mut named: Map<String, Value>) -> Self {
+    pub fn from_internal_call(operation: &Operation, mut named: Map<String, Value>) -> Self {
         let raw = operation.input.and_then(Shape::raw_payload);
         let payload = raw.and_then(|member| match named.remove(member.name)? {
             Value::String(text) => Some(Bytes::from(text)),
@@ -70,18 +70,18 @@ impl Members {
 
 /// An output: its members as JSON text, and its raw body if the shape has one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Answer {
+pub struct SerializedOutput {
     /// The JSON text. Empty for an operation without output.
     pub json: Bytes,
     pub payload: Option<Bytes>,
 }
 
-impl Answer {
+impl SerializedOutput {
     /// Serializes a typed output.
     ///
     /// # Errors
     /// The output cannot be written as JSON.
-    pub fn of<T: Output>(output: &T) -> Result<Self, ApiError> {
+    pub fn from_output<T: Output>(output: &T) -> Result<Self, ApiError> {
         if T::SHAPE.is_empty() {
             return Ok(Self::default());
         }
@@ -118,12 +118,12 @@ impl Model {
     /// # Errors
     /// The service has no such operation.
     pub fn route(&self, parts: &Parts, body: &[u8]) -> Result<Route, ApiError> {
-        let model = self.spoken(parts);
+        let model = self.for_request(parts);
         let operation = match model.protocol {
             Protocol::Cbor { .. } => rpc_cbor::operation(model, parts)?,
             Protocol::Json { .. } => json::operation(model, parts)?,
             Protocol::Query { .. } | Protocol::Ec2 { .. } => {
-                query::Form::of(model, parts, body)?.operation(model)?
+                query::Form::from_request(model, parts, body)?.operation(model)?
             }
             Protocol::RestJson => {
                 let (path, query) = (parts.uri.path(), parts.uri.query());
@@ -141,15 +141,16 @@ impl Model {
 
     /// Estimates the bytes that the members of a request take in memory, without parsing them.
     pub fn parsed_size(&self, parts: &Parts, body: &[u8]) -> usize {
-        match self.spoken(parts).protocol {
+        match self.for_request(parts).protocol {
             Protocol::Cbor { .. } => cbor::parsed_size(body),
             Protocol::Json { .. } => hearth_bounded::json::parsed_size(body),
             Protocol::RestJson => {
                 let route = self.route(parts, body).ok();
                 let input = route.and_then(|route| route.operation.input);
-                match input.is_some_and(|shape| shape.raw_payload().is_none()) {
-                    true => hearth_bounded::json::parsed_size(body),
-                    false => 0,
+                if input.is_some_and(|shape| shape.raw_payload().is_none()) {
+                    hearth_bounded::json::parsed_size(body)
+                } else {
+                    0
                 }
             }
             // A form has a limited number of fields, which are copied into the members.
@@ -162,44 +163,49 @@ impl Model {
     ///
     /// # Errors
     /// The body cannot be read, or a member has another type.
-    pub fn members(&self, route: &Route, parts: &Parts, body: &Bytes) -> Result<Members, ApiError> {
+    pub fn members(
+        &self,
+        route: &Route,
+        parts: &Parts,
+        body: &Bytes,
+    ) -> Result<InputMembers, ApiError> {
         let Some(shape) = route.operation.input else {
-            return Ok(Members::default());
+            return Ok(InputMembers::default());
         };
-        let model = self.spoken(parts);
+        let model = self.for_request(parts);
         let (mut named, payload) = match model.protocol {
             Protocol::Cbor { .. } => (rpc_cbor::members(route.operation, body)?, None),
             Protocol::Json { .. } => (json::members(route.operation, body)?, None),
             Protocol::Query { .. } | Protocol::Ec2 { .. } => {
-                let form = query::Form::of(model, parts, body)?;
+                let form = query::Form::from_request(model, parts, body)?;
                 (form.members(route.operation)?, None)
             }
             Protocol::RestJson => {
-                rest_json::assemble(shape, &route.labels, (parts, body), self.malformed)?
+                rest_json::assemble(shape, &route.labels, parts, body, self.malformed)?
             }
         };
         keep_known(Some(shape), &mut named);
-        Ok(Members { named, payload })
+        Ok(InputMembers { named, payload })
     }
 
     /// Checks the constraints of an operation's input.
     ///
     /// # Errors
     /// One message lists all constraints that the members violate.
-    pub fn check(&self, operation: &Operation, members: &Members) -> Result<(), ApiError> {
+    pub fn check(&self, operation: &Operation, members: &InputMembers) -> Result<(), ApiError> {
         let Some(shape) = operation.input else {
             return Ok(());
         };
         let payload_bytes = members.payload.as_ref().map(Bytes::len);
-        self.refuse(&validate::violations(shape, &members.named, payload_bytes))
+        self.reject_violations(&validate::violations(shape, &members.named, payload_bytes))
     }
 
     /// Rejects an input if it has violations.
     ///
     /// # Errors
     /// One message lists all of them.
-    pub fn refuse(&self, violations: &[Violation]) -> Result<(), ApiError> {
-        validate::refuse(violations).map_err(|error| {
+    pub fn reject_violations(&self, violations: &[Violation]) -> Result<(), ApiError> {
+        validate::reject_violations(violations).map_err(|error| {
             ApiError::new(self.invalid, validate::excerpt(error.message().to_owned()))
         })
     }
@@ -208,7 +214,7 @@ impl Model {
     pub fn success(
         &self,
         operation: &Operation,
-        output: &Answer,
+        output: &SerializedOutput,
         request_id: &str,
     ) -> Response<Bytes> {
         match self.protocol {
@@ -225,7 +231,7 @@ impl Model {
     /// Encodes an error response in the request's protocol. Clients of a service that originally
     /// used the query protocol may ask for that protocol's status.
     pub fn refusal(&self, parts: &Parts, error: &ApiError, request_id: &str) -> Response<Bytes> {
-        let mut response = self.spoken(parts).failure(error, request_id);
+        let mut response = self.for_request(parts).error_response(error, request_id);
         let mode = parts.headers.get("x-amzn-query-mode");
         if !self.error_prefix.is_empty() && mode.is_some_and(|mode| mode == "true") {
             *response.status_mut() = error.code().in_query().1;
@@ -234,7 +240,7 @@ impl Model {
     }
 
     /// Encodes an error response.
-    pub fn failure(&self, error: &ApiError, request_id: &str) -> Response<Bytes> {
+    pub fn error_response(&self, error: &ApiError, request_id: &str) -> Response<Bytes> {
         match self.protocol {
             Protocol::Cbor { .. } => rpc_cbor::encode_error(self, error, request_id),
             Protocol::Json { .. } => json::encode_error(self, error, request_id),

@@ -60,9 +60,10 @@ pub fn is_too_large(text: &[u8]) -> bool {
 }
 
 fn check(text: &[u8]) -> Result<(), Error> {
-    match is_too_large(text) {
-        true => Err(Error::custom("the document has too many values")),
-        false => Ok(()),
+    if is_too_large(text) {
+        Err(Error::custom("the document has too many values"))
+    } else {
+        Ok(())
     }
 }
 
@@ -94,12 +95,13 @@ pub fn parsed_size(text: &[u8]) -> usize {
             b'{' | b'[' => {
                 let is_object = byte == b'{';
                 size += entry_size(is_object, 0);
-                match levels.len() < LEVELS_MAX {
-                    true => levels.push(Level {
+                if levels.len() < LEVELS_MAX {
+                    levels.push(Level {
                         is_object,
                         entries: 1,
-                    }),
-                    false => untracked += 1,
+                    })
+                } else {
+                    untracked += 1
                 }
             }
             b'}' | b']' if untracked > 0 => untracked -= 1,

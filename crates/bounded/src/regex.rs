@@ -49,9 +49,10 @@ impl Regex {
         let tree = tree.map_err(|error| Error::Syntax(error.to_string()))?;
         let groups = tree.properties().explicit_captures_len();
         // A plain literal is found by a substring search.
-        let positions = match tree.properties().is_literal() {
-            true => 1,
-            false => positions(&tree),
+        let positions = if tree.properties().is_literal() {
+            1
+        } else {
+            positions(&tree)
         };
         if positions.saturating_mul(1 + groups) > SLOTS_MAX {
             return Err(too_large);
@@ -85,9 +86,10 @@ impl Regex {
     /// # Errors
     /// The search may take more than [`WORK_MAX`] steps.
     pub fn searcher(&self, text: &str) -> Result<&::regex::Regex, LimitExceeded> {
-        match self.work(text.len()) <= WORK_MAX {
-            true => Ok(&self.compiled),
-            false => Err(LimitExceeded),
+        if self.work(text.len()) <= WORK_MAX {
+            Ok(&self.compiled)
+        } else {
+            Err(LimitExceeded)
         }
     }
 

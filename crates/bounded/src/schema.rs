@@ -36,7 +36,7 @@ impl Schema {
     /// # Errors
     /// The schema is too deep, has too large patterns, or has another kind of reference.
     pub fn new(root: Value) -> Result<Self, LimitExceeded> {
-        let mut survey = Survey {
+        let mut survey = SchemaWalker {
             root: &root,
             heights: BTreeMap::new(),
             patterns: BTreeMap::new(),
@@ -152,7 +152,7 @@ fn resolve<'s>(root: &'s Value, reference: &str) -> Result<&'s Value, LimitExcee
 }
 
 /// A walk over all subschemas that the root reaches.
-struct Survey<'s> {
+struct SchemaWalker<'s> {
     root: &'s Value,
     /// The depth below each reference. A reference in progress has none, which breaks cycles.
     heights: BTreeMap<&'s str, usize>,
@@ -160,7 +160,7 @@ struct Survey<'s> {
     work: Allowance,
 }
 
-impl<'s> Survey<'s> {
+impl<'s> SchemaWalker<'s> {
     /// Returns the depth of a subschema.
     fn height(&mut self, schema: &'s Value, depth: usize) -> Result<usize, LimitExceeded> {
         self.work.spend(16)?;
@@ -186,9 +186,10 @@ impl<'s> Survey<'s> {
         for one in below {
             height = height.max(self.height(one, depth + 1)?);
         }
-        match depth + height <= DEPTH_MAX {
-            true => Ok(height + 1),
-            false => Err(LimitExceeded),
+        if depth + height <= DEPTH_MAX {
+            Ok(height + 1)
+        } else {
+            Err(LimitExceeded)
         }
     }
 
@@ -209,9 +210,10 @@ impl<'s> Survey<'s> {
         let regex = JavaRegex::new(pattern).map_err(|_| LimitExceeded)?;
         self.patterns.insert(pattern.to_owned(), Arc::new(regex));
         let positions: usize = self.patterns.values().map(|regex| regex.work(0)).sum();
-        match self.patterns.len() <= PATTERNS_MAX && positions <= POSITIONS_MAX {
-            true => Ok(()),
-            false => Err(LimitExceeded),
+        if self.patterns.len() <= PATTERNS_MAX && positions <= POSITIONS_MAX {
+            Ok(())
+        } else {
+            Err(LimitExceeded)
         }
     }
 }

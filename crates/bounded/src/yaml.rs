@@ -34,13 +34,13 @@ pub enum Dialect {
 
 /// A parsed document.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Tree {
+pub struct YamlTree {
     pub root: Value,
     /// The lines of keys by their paths, such as `Resources/Table`, for the upper three levels.
     pub lines: BTreeMap<String, usize>,
 }
 
-impl Tree {
+impl YamlTree {
     /// Returns the 1-based line number of a key.
     #[must_use]
     pub fn line(&self, path: &str) -> Option<usize> {
@@ -52,7 +52,7 @@ impl Tree {
 ///
 /// # Errors
 /// The text is malformed or exceeds a limit. The message uses CloudFormation's wording.
-pub fn parse(text: &str, dialect: Dialect) -> Result<Tree, String> {
+pub fn parse(text: &str, dialect: Dialect) -> Result<YamlTree, String> {
     let tree = parse_text(text.strip_prefix('\u{feff}').unwrap_or(text), dialect)?;
     if dialect == Dialect::OpenApi {
         let copies = Allowance::new(memory_limit(0));
@@ -95,13 +95,13 @@ fn charge_references(
     Ok(())
 }
 
-fn parse_text(text: &str, dialect: Dialect) -> Result<Tree, String> {
+fn parse_text(text: &str, dialect: Dialect) -> Result<YamlTree, String> {
     // JSON may have tabs between its tokens, which YAML forbids.
     if text.trim_start().starts_with('{')
         && let Ok(root) = json::from_str(text)
     {
         let lines = BTreeMap::new();
-        return Ok(Tree { root, lines });
+        return Ok(YamlTree { root, lines });
     }
     if queued_size(text) > memory_limit(text.len()) {
         return Err(TOO_LARGE.to_owned());
@@ -116,7 +116,7 @@ fn parse_text(text: &str, dialect: Dialect) -> Result<Tree, String> {
     };
     let root = reader.document()?;
     let lines = reader.lines;
-    Ok(Tree { root, lines })
+    Ok(YamlTree { root, lines })
 }
 
 /// Estimates the largest queue of the scanner. It queues all tokens of a flow collection before it
@@ -206,9 +206,10 @@ impl<'t> Reader<'t> {
             }
             Event::Scalar(text, style, anchor, tag) => {
                 self.allocate(json::STRING_BYTES + text.len())?;
-                let value = match style == ScalarStyle::Plain && tag.is_none() {
-                    true => plain(&text, self.dialect),
-                    false => Value::from(&*text),
+                let value = if style == ScalarStyle::Plain && tag.is_none() {
+                    plain(&text, self.dialect)
+                } else {
+                    Value::from(&*text)
                 };
                 (value, anchor, tag)
             }
@@ -336,7 +337,7 @@ mod tests {
 
     use super::*;
 
-    fn read(text: &str) -> Result<Tree, String> {
+    fn read(text: &str) -> Result<YamlTree, String> {
         parse(text, Dialect::CloudFormation)
     }
 

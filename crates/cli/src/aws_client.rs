@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use hearth_aws_protocol::sigv4::{self, SecretKey, Signer};
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use http::{Request, StatusCode};
 use time::OffsetDateTime;
 
@@ -21,7 +21,7 @@ pub(crate) struct AwsClient {
     url: String,
     access_key_id: String,
     secret: SecretKey,
-    pub(crate) seams: Seams,
+    pub(crate) seams: NodeEnv,
 }
 
 impl AwsClient {
@@ -37,7 +37,7 @@ impl AwsClient {
             url: format!("http://{gateway}/"),
             access_key_id: root.access_key_id,
             secret: SecretKey::new(root.secret_access_key),
-            seams: Seams::system(),
+            seams: NodeEnv::system(),
         })
     }
 

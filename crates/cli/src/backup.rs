@@ -10,11 +10,11 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use hearth_controller::backup::{self, Manifest, NewCluster, Restored};
+use hearth_controller::backup::{self, Manifest, NewCluster, RestoreSummary};
 use hearth_node::clock::SharedClock;
 use hearth_node::data_dir::write_atomic;
 use hearth_node::grpc::with_deadline;
-use hearth_node::{Seams, blocking};
+use hearth_node::{NodeEnv, blocking};
 use hearth_proto::internal::v1 as pb;
 use pb::backup_part::Part;
 use pb::backups_client::BackupsClient;
@@ -37,7 +37,7 @@ const TELL_EVERY_MS: u64 = 2_000;
 const FIRST_CONTROLLER: u64 = 1;
 
 pub(crate) async fn run(args: BackupArgs) -> anyhow::Result<()> {
-    let clock = Seams::system().clock;
+    let clock = NodeEnv::system().clock;
     if let Some(BackupCommand::Verify { file }) = &args.command {
         let manifest = backup::verify(file, &mut Progress::new(&clock, "checked").into_fn())
             .with_context(|| file.display().to_string())?;
@@ -45,10 +45,10 @@ pub(crate) async fn run(args: BackupArgs) -> anyhow::Result<()> {
         return Ok(());
     }
     let file = args.file.context("the file to write is missing")?;
-    let temporary = beside(&file)?;
-    let mut signals = ending_signals()?;
+    let temporary = temporary_path(&file)?;
+    let mut signals = termination_signals()?;
     let outcome = tokio::select! {
-        outcome = take(&args.at, &temporary, &file, &clock) => Ok(outcome),
+        outcome = download(&args.at, &temporary, &file, &clock) => Ok(outcome),
         Some(signal) = signals.next() => Err(signal),
     };
     if !matches!(outcome, Ok(Ok(_))) {
@@ -64,7 +64,7 @@ pub(crate) async fn run(args: BackupArgs) -> anyhow::Result<()> {
 /// Returns a future for each signal that terminates this process. The result of the future is the
 /// signal's number. Signals that the process ignores since its start, as with `nohup`, are left
 /// out.
-fn ending_signals() -> anyhow::Result<FuturesUnordered<impl Future<Output = i32>>> {
+fn termination_signals() -> anyhow::Result<FuturesUnordered<impl Future<Output = i32>>> {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let signals = FuturesUnordered::new();
     for kind in [
@@ -109,7 +109,7 @@ fn summary(manifest: &Manifest) -> String {
 }
 
 /// Returns the name that the file has until it is complete.
-fn beside(file: &Path) -> anyhow::Result<PathBuf> {
+fn temporary_path(file: &Path) -> anyhow::Result<PathBuf> {
     // Without this check the data would be written beside the directory, perhaps on a controller's
     // own disk. In the end the file could not get its name.
     if file.is_dir() {
@@ -127,7 +127,7 @@ fn beside(file: &Path) -> anyhow::Result<PathBuf> {
 }
 
 /// Writes, checks and syncs the file, and then gives it its final name.
-async fn take(
+async fn download(
     at: &MembersArgs,
     temporary: &Path,
     file: &Path,
@@ -206,8 +206,8 @@ async fn synced(out: &mut tokio::fs::File) -> std::io::Result<()> {
 async fn leader(at: &MembersArgs) -> anyhow::Result<(String, members::Channel)> {
     let (addr, channel) = members::find(at).await?;
     let mut client = ClusterAdminClient::new(channel.clone());
-    let asked = with_deadline(client.members(pb::MembersRequest {}), ASK_DEADLINE).await;
-    let reply = match asked {
+    let request = with_deadline(client.members(pb::MembersRequest {}), ASK_DEADLINE).await;
+    let reply = match request {
         Ok(reply) => reply.into_inner(),
         Err(status) => bail!("controller {addr} answers: {}", status.message()),
     };
@@ -228,7 +228,7 @@ async fn leader(at: &MembersArgs) -> anyhow::Result<(String, members::Channel)> 
 }
 
 pub(crate) async fn restore(args: RestoreArgs) -> anyhow::Result<()> {
-    let seams = Seams::system();
+    let seams = NodeEnv::system();
     let mut progress = Progress::new(&seams.clock, "done").into_fn();
     let named = || args.file.display().to_string();
     if args.dry_run {
@@ -302,7 +302,7 @@ fn check_addr(addr: &str) -> anyhow::Result<()> {
 }
 
 /// Returns the account of the functions, if they all belong to one account.
-fn only_account(restored: &Restored) -> Option<String> {
+fn only_account(restored: &RestoreSummary) -> Option<String> {
     match restored.accounts.as_slice() {
         [account] => Some(account.to_string()),
         _ => None,
@@ -319,7 +319,12 @@ the controller decrypts the backup with the old cluster's HEARTH_SESSION_KEY: ha
 
 /// Returns the next steps for the operator. If other machines reach the address, the controller
 /// runs from a separate file.
-fn advice(args: &RestoreArgs, data_dir: &Path, new: &NewCluster, restored: &Restored) -> String {
+fn advice(
+    args: &RestoreArgs,
+    data_dir: &Path,
+    new: &NewCluster,
+    restored: &RestoreSummary,
+) -> String {
     let dir = data_dir.display();
     let mut text = format!("{}\nrestored into {dir}\n", summary(&restored.manifest));
     if args.addr.is_none() {
@@ -412,9 +417,9 @@ mod tests {
     #[test]
     fn a_directory_is_no_file_for_a_backup() {
         let dir = tempfile::tempdir().unwrap();
-        let refused = beside(dir.path()).unwrap_err().to_string();
-        assert!(refused.contains("is a directory"), "{refused}");
-        let temporary = beside(&dir.path().join("b.tar")).unwrap();
+        let rejected = temporary_path(dir.path()).unwrap_err().to_string();
+        assert!(rejected.contains("is a directory"), "{rejected}");
+        let temporary = temporary_path(&dir.path().join("b.tar")).unwrap();
         assert_eq!(temporary.parent(), Some(dir.path()));
     }
 
@@ -428,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn unusable_addresses_and_accounts_are_refused_before_a_restore() {
+    fn unusable_addresses_and_accounts_are_rejected_before_a_restore() {
         for good in ["10.0.0.1:7400", "[fd00::1]:7400", "c-0.c.svc:7400"] {
             check_addr(good).unwrap();
         }
@@ -440,13 +445,13 @@ mod tests {
             "0.0.0.0:7400",
             "[::]:7400",
         ] {
-            let refused = check_addr(bad).unwrap_err().to_string();
-            assert!(refused.contains("HOST:PORT"), "{refused}");
+            let rejected = check_addr(bad).unwrap_err().to_string();
+            assert!(rejected.contains("HOST:PORT"), "{rejected}");
         }
         let listen = SocketAddr::from(([127, 0, 0, 1], 9100));
         let account = Some("12".to_owned());
-        let refused = up::plan_restored(listen, account, &Seams::system());
-        assert!(refused.unwrap_err().to_string().contains("12 digits"));
+        let rejected = up::plan_restored(listen, account, &NodeEnv::system());
+        assert!(rejected.unwrap_err().to_string().contains("12 digits"));
     }
 
     #[test]

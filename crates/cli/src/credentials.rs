@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::config::Secret;
 use hearth_node::data_dir::write_atomic;
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,7 @@ pub(crate) fn derived_key() -> Secret {
 /// Chooses the session key: from the options, else from the environment, else `derived`. If a key
 /// other than `derived` is chosen, `derived` is returned, because some stored ciphertexts may still
 /// need it.
-pub(crate) fn settle_session_key(key: &mut Secret, derived: &Secret) -> Option<Secret> {
+pub(crate) fn choose_session_key(key: &mut Secret, derived: &Secret) -> Option<Secret> {
     if key.0.is_empty() {
         key.0 = std::env::var(SESSION_KEY_VAR).unwrap_or_default();
     }
@@ -71,7 +71,7 @@ pub(crate) fn from_env() -> anyhow::Result<Option<Credentials>> {
 
 /// Returns the key pair from the environment, or else from `file`. If there is none, a new pair is
 /// generated and written to `file`.
-pub(crate) fn load_or_create(file: &Path, seams: &Seams) -> anyhow::Result<Credentials> {
+pub(crate) fn load_or_create(file: &Path, seams: &NodeEnv) -> anyhow::Result<Credentials> {
     if let Some(credentials) = from_env()? {
         return Ok(credentials);
     }
@@ -97,7 +97,7 @@ pub(crate) fn stored(file: &Path) -> Option<Credentials> {
 }
 
 /// Generates a key pair with the lengths of AWS's: 20 and 40 characters.
-pub(crate) fn generate(seams: &Seams) -> Credentials {
+pub(crate) fn generate(seams: &NodeEnv) -> Credentials {
     const BASE32: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
     Credentials {
         access_key_id: format!("AKIA{}", drawn(seams, BASE32, 16)),
@@ -106,12 +106,12 @@ pub(crate) fn generate(seams: &Seams) -> Credentials {
 }
 
 /// Returns `count` random characters of base64.
-pub(crate) fn random_text(seams: &Seams, count: usize) -> String {
+pub(crate) fn random_text(seams: &NodeEnv, count: usize) -> String {
     const BASE64: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     drawn(seams, BASE64, count)
 }
 
-fn drawn(seams: &Seams, alphabet: &[u8], count: usize) -> String {
+fn drawn(seams: &NodeEnv, alphabet: &[u8], count: usize) -> String {
     (0..count)
         .map(|_| {
             let draw = seams.random.u64() % alphabet.len() as u64;
@@ -128,8 +128,8 @@ mod tests {
     fn the_derived_key_is_kept_when_another_key_is_given() {
         let derived = Secret("derived".into());
         let mut key = Secret("given".into());
-        assert_eq!(settle_session_key(&mut key, &Secret::default()), None);
-        assert_eq!(settle_session_key(&mut key, &derived), Some(derived));
+        assert_eq!(choose_session_key(&mut key, &Secret::default()), None);
+        assert_eq!(choose_session_key(&mut key, &derived), Some(derived));
         assert_eq!(key.0, "given");
     }
 }

@@ -18,7 +18,7 @@ use crate::show;
 
 mod entry;
 
-use entry::Entry;
+use entry::MessageEntry;
 
 /// The longest wait for a response from the controllers. A leader may have to be elected first.
 const DEADLINE: Duration = Duration::from_secs(8);
@@ -48,7 +48,7 @@ pub(crate) async fn run(command: EventsCommand) -> anyhow::Result<()> {
             json,
             at,
         } => {
-            let mut log = Log::find(&at).await?;
+            let mut log = MessageLogHandle::find(&at).await?;
             let selection = EventSelection { queue, ..selection };
             let (entries, truncated) = log.list(&selection, failed, limit).await?;
             show(std::io::stdout(), &shown(&entries, json)?)?;
@@ -63,12 +63,13 @@ pub(crate) async fn run(command: EventsCommand) -> anyhow::Result<()> {
             json,
             at,
         } => {
-            let mut log = Log::find(&at).await?;
+            let mut log = MessageLogHandle::find(&at).await?;
             let entries = log.show(&request_id).await?;
-            let texts = entries.iter().map(Entry::text);
-            let text = match json {
-                true => shown(&entries, json)?,
-                false => texts.collect::<anyhow::Result<Vec<_>>>()?.join("\n"),
+            let texts = entries.iter().map(MessageEntry::text);
+            let text = if json {
+                shown(&entries, json)?
+            } else {
+                texts.collect::<anyhow::Result<Vec<_>>>()?.join("\n")
             };
             show(std::io::stdout(), &text)?;
         }
@@ -77,7 +78,7 @@ pub(crate) async fn run(command: EventsCommand) -> anyhow::Result<()> {
             selection,
             at,
         } => {
-            let mut log = Log::find(&at).await?;
+            let mut log = MessageLogHandle::find(&at).await?;
             if request_ids.is_empty() {
                 redrive_all(&mut log, &selection).await?;
             } else {
@@ -88,7 +89,7 @@ pub(crate) async fn run(command: EventsCommand) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn redrive(log: &mut Log, request_ids: &[String]) -> anyhow::Result<()> {
+async fn redrive(log: &mut MessageLogHandle, request_ids: &[String]) -> anyhow::Result<()> {
     let redriven = log.redrive(request_ids.to_vec()).await?;
     for request_id in &redriven {
         println!("{request_id} waits again");
@@ -103,7 +104,7 @@ async fn redrive(log: &mut Log, request_ids: &[String]) -> anyhow::Result<()> {
 
 /// Runs all failed events again, the oldest first. Events that fail again in the meantime are not
 /// run once more.
-async fn redrive_all(log: &mut Log, selection: &EventSelection) -> anyhow::Result<()> {
+async fn redrive_all(log: &mut MessageLogHandle, selection: &EventSelection) -> anyhow::Result<()> {
     let mut redriven = BTreeSet::<String>::new();
     loop {
         let (failed, has_more) = log.list(selection, true, REDRIVEN).await?;
@@ -124,12 +125,12 @@ async fn redrive_all(log: &mut Log, selection: &EventSelection) -> anyhow::Resul
 }
 
 /// A client of the message log, with the controller that serves the requests.
-struct Log {
+struct MessageLogHandle {
     addr: String,
     client: MessageLogClient<ClusterChannel>,
 }
 
-impl Log {
+impl MessageLogHandle {
     async fn find(at: &MembersArgs) -> anyhow::Result<Self> {
         let (addr, channel) = find(at).await?;
         let client = MessageLogClient::new(channel);
@@ -140,10 +141,10 @@ impl Log {
         addr: &str,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> anyhow::Result<T> {
-        let answer = with_deadline(call, DEADLINE).await;
-        let answer = answer
+        let response = with_deadline(call, DEADLINE).await;
+        let response = response
             .map_err(|status| anyhow::anyhow!("controller {addr} answers: {}", status.message()))?;
-        Ok(answer.into_inner())
+        Ok(response.into_inner())
     }
 
     async fn list(
@@ -151,8 +152,8 @@ impl Log {
         selection: &EventSelection,
         failed: bool,
         limit: u32,
-    ) -> anyhow::Result<(Vec<Entry>, bool)> {
-        let (kind, name) = named(selection);
+    ) -> anyhow::Result<(Vec<MessageEntry>, bool)> {
+        let (kind, name) = kind_and_name(selection);
         let request = pb::ListMessagesRequest {
             kind: kind.to_owned(),
             account: selection.account.clone().unwrap_or_default(),
@@ -166,20 +167,20 @@ impl Log {
     async fn ask(
         &mut self,
         request: pb::ListMessagesRequest,
-    ) -> anyhow::Result<(Vec<Entry>, bool)> {
+    ) -> anyhow::Result<(Vec<MessageEntry>, bool)> {
         let reply = Self::answer(&self.addr, self.client.list(request)).await?;
-        let entries = reply.messages.iter().map(|json| Entry::read(json));
+        let entries = reply.messages.iter().map(|json| MessageEntry::read(json));
         Ok((entries.collect::<anyhow::Result<_>>()?, reply.truncated))
     }
 
     /// Returns the message with an id. For the id that `PutEvents`, `Publish` or `SendMessage`
     /// returned, these are the deliveries and the dead letters among the oldest messages.
-    async fn show(&mut self, request_id: &str) -> anyhow::Result<Vec<Entry>> {
+    async fn show(&mut self, request_id: &str) -> anyhow::Result<Vec<MessageEntry>> {
         let id = request_id.to_owned();
         let request = pb::FindMessageRequest { id };
         let reply = Self::answer(&self.addr, self.client.find(request)).await?;
         if let Some(message) = reply.message {
-            return Ok(vec![Entry::read(&message)?]);
+            return Ok(vec![MessageEntry::read(&message)?]);
         }
         let (mut found, mut has_more) = (Vec::new(), false);
         for kind in [DELIVERIES, entry::QUEUES] {
@@ -189,7 +190,11 @@ impl Log {
                 ..pb::ListMessagesRequest::default()
             };
             let (entries, is_cut) = self.ask(request).await?;
-            found.extend(entries.into_iter().filter(|entry| entry.is_of(request_id)));
+            found.extend(
+                entries
+                    .into_iter()
+                    .filter(|entry| entry.originates_from(request_id)),
+            );
             has_more |= is_cut;
         }
         match (found.is_empty(), has_more) {
@@ -210,11 +215,11 @@ impl Log {
     }
 }
 
-fn shown(entries: &[Entry], json: bool) -> anyhow::Result<String> {
+fn shown(entries: &[MessageEntry], json: bool) -> anyhow::Result<String> {
     if json {
         return Ok(serde_json::to_string_pretty(entries)? + "\n");
     }
-    let mut table = entry::heads() + "\n";
+    let mut table = entry::headers() + "\n";
     for entry in entries {
         writeln!(table, "{}", entry.line())?;
     }
@@ -222,7 +227,7 @@ fn shown(entries: &[Entry], json: bool) -> anyhow::Result<String> {
 }
 
 /// Returns the kind and the name in a request for some messages.
-fn named(selection: &EventSelection) -> (&str, String) {
+fn kind_and_name(selection: &EventSelection) -> (&str, String) {
     match selection {
         EventSelection {
             function: Some(name),

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use hearth_node::Seams;
-use hearth_node::tls::{Authority, Bundle, NodeName, NodeRole};
+use hearth_node::NodeEnv;
+use hearth_node::tls::{CaBundle, CertificateAuthority, NodeName, NodeRole};
 use reqwest::{Certificate, Client, StatusCode};
 use serde_json::{Value, json};
 
@@ -35,16 +35,16 @@ pub(crate) struct SecretsArgs {
 }
 
 pub(crate) async fn run(args: SecretsArgs) -> anyhow::Result<()> {
-    let seams = Seams::system();
+    let seams = NodeEnv::system();
     NodeName::new(&args.cluster_id, NodeRole::Controller, 1)?;
-    let api = Api::of_pod(&args.service_account)?;
+    let api = KubernetesApi::of_pod(&args.service_account)?;
     if let Some(name) = &args.root {
         api.create(name, &root(&seams)).await?;
     }
     if let Some(name) = &args.ca {
-        let authority = Authority::generate(&args.cluster_id, seams.clock.unix_ms())?;
+        let authority = CertificateAuthority::generate(&args.cluster_id, seams.clock.unix_ms())?;
         let ca = json!({
-            "ca.pem": Bundle::of(&[authority.certificate()]).pem(),
+            "ca.pem": CaBundle::from_certificates(&[authority.certificate()]).pem(),
             "ca.key": authority.key_pem().text(),
         });
         api.create(name, &ca).await?;
@@ -53,7 +53,7 @@ pub(crate) async fn run(args: SecretsArgs) -> anyhow::Result<()> {
 }
 
 /// Returns the keys that the chart's pods read.
-fn root(seams: &Seams) -> Value {
+fn root(seams: &NodeEnv) -> Value {
     let root = credentials::generate(seams);
     json!({
         "access-key-id": root.access_key_id,
@@ -64,14 +64,14 @@ fn root(seams: &Seams) -> Value {
 
 /// The API server, as a pod reaches it.
 #[derive(Debug)]
-struct Api {
+struct KubernetesApi {
     client: Client,
     /// The URL of the Secrets in the pod's namespace.
     url: String,
     token: String,
 }
 
-impl Api {
+impl KubernetesApi {
     fn of_pod(service_account: &Path) -> anyhow::Result<Self> {
         let var = |name| std::env::var(name).with_context(|| format!("{name}: not in a pod?"));
         let (host, port) = (
@@ -111,13 +111,13 @@ impl Api {
         let request = request
             .header("content-type", "application/json")
             .body(secret.to_string());
-        let answer = request.send().await;
-        let answer = answer.with_context(|| format!("making the Secret {name}"))?;
-        match answer.status() {
+        let response = request.send().await;
+        let response = response.with_context(|| format!("making the Secret {name}"))?;
+        match response.status() {
             StatusCode::CREATED => println!("Secret {name}: made"),
             StatusCode::CONFLICT => println!("Secret {name}: exists, left as it is"),
             status => {
-                let text = answer.text().await.unwrap_or_default();
+                let text = response.text().await.unwrap_or_default();
                 bail!(
                     "the API server does not make the Secret {name}: {status}: {}",
                     reason(&text)
@@ -131,9 +131,10 @@ impl Api {
 /// Returns the URL of the Secrets. Kubernetes gives IPv6 addresses without brackets, so they are
 /// added here.
 fn secrets_url(host: &str, port: &str, namespace: &str) -> String {
-    let host = match host.contains(':') {
-        true => format!("[{host}]"),
-        false => host.to_owned(),
+    let host = if host.contains(':') {
+        format!("[{host}]")
+    } else {
+        host.to_owned()
     };
     format!("https://{host}:{port}/api/v1/namespaces/{namespace}/secrets")
 }
@@ -160,14 +161,14 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_has_the_text_of_the_api_server() {
+    fn a_rejection_has_the_text_of_the_api_server() {
         assert_eq!(reason(r#"{"kind":"Status","message":"no"}"#), "no");
         assert_eq!(reason("bad gateway"), "bad gateway");
     }
 
     #[test]
     fn root_credentials_have_the_shapes_that_clients_expect() {
-        let root = root(&Seams::system());
+        let root = root(&NodeEnv::system());
         let text = |key: &str| root[key].as_str().unwrap().to_owned();
         assert!(text("access-key-id").starts_with("AKIA"));
         assert_eq!(text("secret-access-key").len(), 40);

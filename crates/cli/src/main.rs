@@ -115,7 +115,7 @@ mod tests {
         drop(reader);
         show(writer, "one of many lines\n").unwrap();
         let full = std::fs::OpenOptions::new().write(true).open("/dev/full");
-        let refused = show(full.unwrap(), "a line\n").unwrap_err();
-        assert_eq!(refused.kind(), io::ErrorKind::StorageFull);
+        let rejected = show(full.unwrap(), "a line\n").unwrap_err();
+        assert_eq!(rejected.kind(), io::ErrorKind::StorageFull);
     }
 }

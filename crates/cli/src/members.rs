@@ -36,8 +36,8 @@ pub(crate) async fn run(command: ControllersCommand) -> anyhow::Result<()> {
         ControllersCommand::List { at } => {
             let (addr, channel) = find(&at).await?;
             let mut client = ClusterAdminClient::new(channel);
-            let asked = client.members(pb::MembersRequest {});
-            answered(&addr, with_deadline(asked, ASK_DEADLINE).await)?
+            let request = client.members(pb::MembersRequest {});
+            answered(&addr, with_deadline(request, ASK_DEADLINE).await)?
         }
         ControllersCommand::Add { id, addr, at } => {
             add(&at, pb::AddControllerRequest { id, addr }).await?
@@ -78,7 +78,7 @@ async fn add(
                     let mut client = ClusterAdminClient::new(channel);
                     let added = client.add_controller(request.clone());
                     match with_deadline(added, ADD_DEADLINE).await {
-                        Err(status) if may_pass(status.code()) => status.message().to_owned(),
+                        Err(status) if is_retryable(status.code()) => status.message().to_owned(),
                         done => return answered(&addr, done),
                     }
                 }
@@ -106,7 +106,7 @@ async fn add(
 }
 
 /// Whether the same request may succeed later without a change by the operator.
-fn may_pass(code: Code) -> bool {
+fn is_retryable(code: Code) -> bool {
     match code {
         Code::Aborted
         | Code::Cancelled
@@ -138,8 +138,8 @@ pub(crate) async fn find(at: &MembersArgs) -> anyhow::Result<(String, ClusterCha
         let options = ChannelOptions::default();
         let channel = channel(&net, &addr, &options, &identity)?;
         let mut client = ClusterAdminClient::new(channel.clone());
-        let asked = with_deadline(client.members(pb::MembersRequest {}), ASK_DEADLINE).await;
-        match asked {
+        let request = with_deadline(client.members(pb::MembersRequest {}), ASK_DEADLINE).await;
+        match request {
             Ok(_) => return Ok((addr, channel)),
             Err(status) => last = Some(format!("{addr}: {}", status.message())),
         }

@@ -6,12 +6,12 @@ use anyhow::bail;
 use clap::{Args, Subcommand};
 use hearth_core::control::{ControlReply, ControlRequest};
 use hearth_core::ids::AccountId;
-use hearth_core::store::{Check, DocumentQuery, Prefix, Transaction};
+use hearth_core::store::{DocumentQuery, KeyPrefix, Transaction, TransactionCheck};
 use hearth_core::vpc::{
-    self, AddressRange, Cidr, Definition, DefinitionError, Link, Networks, Route, SecurityGroup,
-    Subnet,
+    self, AccountNetworks, AddressRange, Cidr, DefinitionError, NetworkLink, Route, SecurityGroup,
+    Subnet, SubnetDefinition,
 };
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::grpc::ClusterChannel;
 
 use crate::cli::MembersArgs;
@@ -30,7 +30,7 @@ Example:
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum NetworksCommand {
     /// List the networks, with the ids that functions refer to.
-    List(Owner),
+    List(NetworkOwnerArgs),
     /// Register one of the workers' networks as a subnet.
     #[command(after_help = EXAMPLE)]
     Add(Box<AddArgs>),
@@ -39,13 +39,13 @@ pub(crate) enum NetworksCommand {
         /// Its name, or the id of its subnet.
         name: String,
         #[command(flatten)]
-        owner: Owner,
+        owner: NetworkOwnerArgs,
     },
 }
 
 /// The cluster and the account.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct Owner {
+pub(crate) struct NetworkOwnerArgs {
     /// The account whose functions may join the networks.
     #[arg(long, default_value = "000000000000")]
     account: AccountId,
@@ -88,16 +88,16 @@ pub(crate) struct AddArgs {
     #[arg(long, default_value = "a")]
     zone: char,
     #[command(flatten)]
-    owner: Owner,
+    owner: NetworkOwnerArgs,
 }
 
 pub(crate) async fn run(command: NetworksCommand) -> anyhow::Result<()> {
     let networks = match command {
         NetworksCommand::List(owner) => read(&find(&owner.at).await?.1, &owner.account).await?,
         NetworksCommand::Add(args) => {
-            let random = Seams::system().random;
-            let (owner, asked) = (args.owner.clone(), definition(*args, || random.u64()));
-            change(&owner, |networks| networks.add(&asked, random.u64())).await?
+            let random = NodeEnv::system().random;
+            let (owner, request) = (args.owner.clone(), definition(*args, || random.u64()));
+            change(&owner, |networks| networks.add(&request, random.u64())).await?
         }
         NetworksCommand::Remove { name, owner } => {
             change(&owner, |networks| networks.remove(&name)).await?
@@ -106,9 +106,9 @@ pub(crate) async fn run(command: NetworksCommand) -> anyhow::Result<()> {
     Ok(show(std::io::stdout(), &table(&networks))?)
 }
 
-fn definition(args: AddArgs, random: impl Fn() -> u64) -> Definition {
+fn definition(args: AddArgs, random: impl Fn() -> u64) -> SubnetDefinition {
     let default_route = args.gateway.map(|via| Route { to: Cidr::ALL, via });
-    Definition {
+    SubnetDefinition {
         vpc_name: args.vpc.unwrap_or_else(|| args.name.clone()),
         name: args.name,
         subnet_id: args
@@ -118,7 +118,7 @@ fn definition(args: AddArgs, random: impl Fn() -> u64) -> Definition {
         range: args.range,
         addresses: args.addresses,
         zone: args.zone,
-        link: Link {
+        link: NetworkLink {
             device: args.device,
             routes: default_route.into_iter().chain(args.routes).collect(),
             dns: args.dns,
@@ -126,13 +126,13 @@ fn definition(args: AddArgs, random: impl Fn() -> u64) -> Definition {
     }
 }
 
-async fn read(channel: &ClusterChannel, account: &AccountId) -> anyhow::Result<Networks> {
+async fn read(channel: &ClusterChannel, account: &AccountId) -> anyhow::Result<AccountNetworks> {
     let mut documents = Vec::new();
-    for kind in Networks::KINDS {
+    for kind in AccountNetworks::KINDS {
         let mut after = None;
         loop {
             let query = DocumentQuery::Scan {
-                prefix: Prefix::new(kind, ""),
+                prefix: KeyPrefix::new(kind, ""),
                 after,
                 limit: usize::MAX,
             };
@@ -149,14 +149,14 @@ async fn read(channel: &ClusterChannel, account: &AccountId) -> anyhow::Result<N
         }
     }
     let account = account.clone();
-    Ok(Networks { account, documents })
+    Ok(AccountNetworks { account, documents })
 }
 
 /// Applies a change, and returns the resulting networks.
 async fn change(
-    owner: &Owner,
-    plan: impl Fn(&Networks) -> Result<Transaction, DefinitionError>,
-) -> anyhow::Result<Networks> {
+    owner: &NetworkOwnerArgs,
+    plan: impl Fn(&AccountNetworks) -> Result<Transaction, DefinitionError>,
+) -> anyhow::Result<AccountNetworks> {
     let (_, channel) = find(&owner.at).await?;
     for _ in 0..ATTEMPTS {
         let transaction = plan(&read(&channel, &owner.account).await?)?;
@@ -164,7 +164,7 @@ async fn change(
         match execute(channel.clone(), &ControlRequest::Transact { transaction }).await? {
             ControlReply::Transacted(Ok(_)) => return read(&channel, &owner.account).await,
             ControlReply::Transacted(Err(conflict)) => {
-                if let Some(Check::Unused(id)) = checks.get(conflict.check) {
+                if let Some(TransactionCheck::Unused(id)) = checks.get(conflict.check) {
                     bail!("functions or their versions name {id}: change or delete them first");
                 }
             }
@@ -174,7 +174,7 @@ async fn change(
     bail!("other requests change the same VPC: try again")
 }
 
-fn table(networks: &Networks) -> String {
+fn table(networks: &AccountNetworks) -> String {
     let mut text = String::new();
     for subnet in networks.all::<Subnet>() {
         let (name, id, value) = (subnet.name, subnet.id, &subnet.value);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use hearth_core::control::{ClusterSummary, ControlReply, ControlRequest, NodeSummary};
 use hearth_node::grpc::{ClusterChannel, with_deadline};
-use hearth_proto::convert::{decode_answer, encode_request};
+use hearth_proto::convert::{decode_response, encode_request};
 use hearth_proto::internal::v1 as pb;
 use pb::cluster_admin_client::ClusterAdminClient;
 use pb::control_client::ControlClient;
@@ -34,7 +34,7 @@ pub(crate) async fn list(args: NodesArgs) -> anyhow::Result<()> {
 pub(crate) async fn drain(args: DrainArgs) -> anyhow::Result<()> {
     let (addr, mut channel) = find(&args.at).await?;
     let before = summary(channel.clone()).await?;
-    let node = one(&before, args.id, args.role.as_deref())?;
+    let node = find_node(&before, args.id, args.role.as_deref())?;
     let request = pb::DrainRequest {
         role: node.role.clone(),
         id: node.id,
@@ -69,8 +69,8 @@ pub(crate) async fn drain(args: DrainArgs) -> anyhow::Result<()> {
                 channel = found;
             }
         }
-        let left = heard.map(|summary| left_of(&node, before.applied, &summary));
-        if !matches!(left, Ok(Left::Nothing)) {
+        let left = heard.map(|summary| remaining_work(&node, before.applied, &summary));
+        if !matches!(left, Ok(RemainingWork::Nothing)) {
             tokio::time::sleep(LOOK_EVERY).await;
         }
         left
@@ -86,11 +86,11 @@ pub(crate) async fn drain(args: DrainArgs) -> anyhow::Result<()> {
 async fn wait(
     node: &NodeSummary,
     limit: Duration,
-    mut look: impl AsyncFnMut() -> anyhow::Result<Left>,
+    mut look: impl AsyncFnMut() -> anyhow::Result<RemainingWork>,
 ) -> anyhow::Result<()> {
-    let mut left = Ok(Left::Work);
+    let mut left = Ok(RemainingWork::Work);
     let waiting = async {
-        while !matches!(left, Ok(Left::Nothing)) {
+        while !matches!(left, Ok(RemainingWork::Nothing)) {
             left = look().await;
         }
     };
@@ -102,14 +102,16 @@ async fn wait(
     bail!("{}", not_done(node, left, limit))
 }
 
-fn not_done(node: &NodeSummary, left: Left, limit: Duration) -> String {
+fn not_done(node: &NodeSummary, left: RemainingWork, limit: Duration) -> String {
     let seconds = limit.as_secs();
     match left {
-        Left::Unknown => format!(
+        RemainingWork::Unknown => format!(
             "not done within {seconds} s: {} {} is silent, and what it still runs is not known; if its machine is lost, forget it",
             node.role, node.id
         ),
-        Left::Work | Left::Nothing => format!("not done within {seconds} s; it drains on"),
+        RemainingWork::Work | RemainingWork::Nothing => {
+            format!("not done within {seconds} s; it drains on")
+        }
     }
 }
 
@@ -126,7 +128,7 @@ fn drained(node: &NodeSummary) -> String {
 
 /// The remaining work of a draining node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Left {
+enum RemainingWork {
     Nothing,
     Work,
     /// The node is silent. It may have exited, or it may still run functions while no controller
@@ -137,29 +139,29 @@ enum Left {
 /// Returns the remaining work of a node. The work of a worker is known only after the worker has
 /// reported to the leader. A new leader may not have received that report yet. A forgotten node has
 /// no work.
-fn left_of(node: &NodeSummary, applied: u64, summary: &ClusterSummary) -> Left {
+fn remaining_work(node: &NodeSummary, applied: u64, summary: &ClusterSummary) -> RemainingWork {
     // A controller that has just started may not know the leader. It may not know the node either,
     // until it has applied as many records as `applied`.
     if summary.leader.is_none() || summary.applied < applied {
-        return Left::Work;
+        return RemainingWork::Work;
     }
     let Some(now) = summary
         .nodes
         .iter()
         .find(|now| now.id == node.id && now.role == node.role)
     else {
-        return Left::Nothing;
+        return RemainingWork::Nothing;
     };
     let is_worker = now.role == "worker";
     if is_worker && !now.alive {
-        return Left::Unknown;
+        return RemainingWork::Unknown;
     }
     let has_work = is_worker && (now.silent_ms.is_none() || now.in_flight > 0 || now.sandboxes > 0);
     let leads = now.role == "controller" && summary.leader == Some(now.id);
     if !now.draining || has_work || leads {
-        Left::Work
+        RemainingWork::Work
     } else {
-        Left::Nothing
+        RemainingWork::Nothing
     }
 }
 
@@ -184,10 +186,10 @@ pub(crate) async fn execute(
     request: &ControlRequest,
 ) -> anyhow::Result<ControlReply> {
     let call = encode_request(request);
-    let answer = with_deadline(ControlClient::new(channel).execute(call), DEADLINE)
+    let response = with_deadline(ControlClient::new(channel).execute(call), DEADLINE)
         .await
         .context("asking a controller")?;
-    Ok(decode_answer(answer.get_ref())?)
+    Ok(decode_response(response.get_ref())?)
 }
 
 async fn summary(channel: ClusterChannel) -> anyhow::Result<ClusterSummary> {
@@ -198,7 +200,7 @@ async fn summary(channel: ClusterChannel) -> anyhow::Result<ClusterSummary> {
 }
 
 /// Returns the node with this id. If several nodes have the id, the role selects one.
-fn one(summary: &ClusterSummary, id: u64, role: Option<&str>) -> anyhow::Result<NodeSummary> {
+fn find_node(summary: &ClusterSummary, id: u64, role: Option<&str>) -> anyhow::Result<NodeSummary> {
     let found: Vec<&NodeSummary> = summary
         .nodes
         .iter()
@@ -314,29 +316,29 @@ mod tests {
                 nodes: vec![node.clone()],
                 ..ClusterSummary::default()
             };
-            left_of(node, 0, &summary)
+            remaining_work(node, 0, &summary)
         };
         let draining = |role, id| NodeSummary {
             draining: true,
             ..node(role, id)
         };
         let unheard = draining("worker", 101);
-        assert_eq!(left(&unheard), Left::Work);
+        assert_eq!(left(&unheard), RemainingWork::Work);
         let heard = NodeSummary {
             silent_ms: Some(20),
             ..unheard
         };
-        assert_eq!(left(&heard), Left::Nothing);
+        assert_eq!(left(&heard), RemainingWork::Nothing);
         let keeps = NodeSummary {
             sandboxes: 1,
             ..heard.clone()
         };
-        assert_eq!(left(&keeps), Left::Work);
+        assert_eq!(left(&keeps), RemainingWork::Work);
         let silent = NodeSummary {
             alive: false,
             ..heard
         };
-        assert_eq!(left(&silent), Left::Unknown);
+        assert_eq!(left(&silent), RemainingWork::Unknown);
         let text = not_done(&silent, left(&silent), Duration::from_secs(9));
         assert!(text.contains("worker 101 is silent"), "{text}");
         let mut without = ClusterSummary {
@@ -344,24 +346,42 @@ mod tests {
             applied: 7,
             ..ClusterSummary::default()
         };
-        assert_eq!(left_of(&silent, 7, &without), Left::Nothing, "forgotten");
-        assert_eq!(left_of(&silent, 8, &without), Left::Work, "not known yet");
+        assert_eq!(
+            remaining_work(&silent, 7, &without),
+            RemainingWork::Nothing,
+            "forgotten"
+        );
+        assert_eq!(
+            remaining_work(&silent, 8, &without),
+            RemainingWork::Work,
+            "not known yet"
+        );
         without.leader = None;
-        assert_eq!(left_of(&silent, 7, &without), Left::Work);
+        assert_eq!(remaining_work(&silent, 7, &without), RemainingWork::Work);
 
-        assert_eq!(left(&node("controller", 2)), Left::Work, "not told yet");
-        assert_eq!(left(&draining("controller", 1)), Left::Work);
-        assert_eq!(left(&draining("controller", 2)), Left::Nothing);
+        assert_eq!(
+            left(&node("controller", 2)),
+            RemainingWork::Work,
+            "not told yet"
+        );
+        assert_eq!(left(&draining("controller", 1)), RemainingWork::Work);
+        assert_eq!(left(&draining("controller", 2)), RemainingWork::Nothing);
     }
 
     #[tokio::test]
     async fn a_drain_is_waited_for_while_controllers_are_restarted() {
-        let refused = || Err(anyhow::anyhow!("connection refused"));
-        let mut said = [refused(), Ok(Left::Work), refused(), Ok(Left::Nothing)].into_iter();
+        let rejected = || Err(anyhow::anyhow!("connection refused"));
+        let mut said = [
+            rejected(),
+            Ok(RemainingWork::Work),
+            rejected(),
+            Ok(RemainingWork::Nothing),
+        ]
+        .into_iter();
         let (node, limit) = (node("worker", 101), Duration::from_secs(60));
         let look = async || said.next().expect("it ends when nothing is left");
         wait(&node, limit, look).await.unwrap();
-        let mut said = [refused()].into_iter();
+        let mut said = [rejected()].into_iter();
         let look = async || match said.next() {
             Some(said) => said,
             None => std::future::pending().await,
@@ -384,9 +404,12 @@ mod tests {
             nodes,
             ..ClusterSummary::default()
         };
-        assert_eq!(one(&summary, 2, None).unwrap().role, "worker");
-        assert!(one(&summary, 1, None).is_err());
-        assert_eq!(one(&summary, 1, Some("worker")).unwrap().role, "worker");
-        assert!(one(&summary, 3, None).is_err());
+        assert_eq!(find_node(&summary, 2, None).unwrap().role, "worker");
+        assert!(find_node(&summary, 1, None).is_err());
+        assert_eq!(
+            find_node(&summary, 1, Some("worker")).unwrap().role,
+            "worker"
+        );
+        assert!(find_node(&summary, 3, None).is_err());
     }
 }

@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::blocking;
 use hearth_node::config::{self, DocumentedOptions};
 use hearth_node::telemetry::{self, TelemetryGuard, TelemetryOptions};
 use hearth_node::tls::NodeRole;
-use hearth_worker::sandbox::choice::Choice;
+use hearth_worker::sandbox::choice::DriverSet;
 use hearth_worker::sandbox::native::{NativeConfig, NativeDriver, SpawnerCommand};
 use hearth_worker::sandbox::oci::OciDriver;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -26,7 +26,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tracing::{error, info, warn};
 
 use crate::cli::RoleArgs;
-use crate::trust::{self, Keeper, Me};
+use crate::trust::{self, CertificateRenewer, LocalNodeInfo};
 use crate::{credentials, sealed_keys};
 
 /// The distance between the uid ranges of two workers on one machine.
@@ -46,9 +46,9 @@ pub(crate) async fn controller(args: RoleArgs) -> anyhow::Result<()> {
     let telemetry = begin("controller", options.node_id, &mut options.telemetry)?;
     let mut stop = pin!(stop_requested(args.tied));
     let starting = Box::pin(async {
-        sealed_keys::resolve(&mut options, &derived, &Seams::system()).await?;
-        let keeper = keep_controller(&options, &Seams::system()).await?;
-        let controller = hearth_controller::start(options, Seams::system()).await?;
+        sealed_keys::resolve(&mut options, &derived, &NodeEnv::system()).await?;
+        let keeper = controller_cert_renewer(&options, &NodeEnv::system()).await?;
+        let controller = hearth_controller::start(options, NodeEnv::system()).await?;
         anyhow::Ok((keeper, controller))
     });
     let Some((keeper, controller)) = unless_stopped(stop.as_mut(), starting).await? else {
@@ -63,12 +63,12 @@ pub(crate) async fn controller(args: RoleArgs) -> anyhow::Result<()> {
             telemetry.shutdown().await;
             bail!("the controller cannot continue: {reason}");
         }
-        outcome = until_over(stop, keeper, controller.failed()) => outcome,
+        outcome = wait_for_stop_or_failure(stop, keeper, controller.failed()) => outcome,
     };
     // If all controllers stop together, leadership is not transferred, because the new leader would
     // stop too.
     let ended = match outcome {
-        Ok(End::WithAll) => controller.shutdown_with_all().await,
+        Ok(StopScope::WithAll) => controller.shutdown_with_all().await,
         _ => controller.shutdown().await,
     };
     if let Err(error) = ended {
@@ -85,15 +85,15 @@ pub(crate) async fn worker(args: RoleArgs) -> anyhow::Result<()> {
     let telemetry = begin("worker", options.node_id, &mut options.telemetry)?;
     let mut stop = pin!(stop_requested(args.tied));
     let starting = Box::pin(async {
-        let keeper = keep_worker(&options, &Seams::system()).await?;
-        let worker = start_worker(options, &Seams::system()).await?;
+        let keeper = worker_cert_renewer(&options, &NodeEnv::system()).await?;
+        let worker = start_worker(options, &NodeEnv::system()).await?;
         anyhow::Ok((keeper, worker))
     });
     let Some((keeper, worker)) = unless_stopped(stop.as_mut(), starting).await? else {
         return Ok(());
     };
     info!(addr = %worker.addr, "the worker started");
-    let outcome = until_over(stop, keeper, worker.failed()).await;
+    let outcome = wait_for_stop_or_failure(stop, keeper, worker.failed()).await;
     worker.shutdown().await;
     telemetry.shutdown().await;
     outcome.map(drop)
@@ -108,20 +108,20 @@ pub(crate) async fn gateway(args: RoleArgs) -> anyhow::Result<()> {
         options.secret_access_key = hearth_gateway::Secret(root.secret_access_key);
     }
     let derived = credentials::derived_key();
-    let other = credentials::settle_session_key(&mut options.iam.session_key, &derived);
+    let other = credentials::choose_session_key(&mut options.iam.session_key, &derived);
     options.iam.other_session_keys.extend(other);
     let telemetry = begin("gateway", options.node_id, &mut options.telemetry)?;
     let mut stop = pin!(stop_requested(args.tied));
     let starting = Box::pin(async {
-        let keeper = keep_gateway(&options, &Seams::system()).await?;
-        let gateway = start_gateway(options, Seams::system()).await?;
+        let keeper = gateway_cert_renewer(&options, &NodeEnv::system()).await?;
+        let gateway = start_gateway(options, NodeEnv::system()).await?;
         anyhow::Ok((keeper, gateway))
     });
     let Some((keeper, gateway)) = unless_stopped(stop.as_mut(), starting).await? else {
         return Ok(());
     };
     info!(addr = %gateway.addr, "the gateway started");
-    let outcome = until_over(stop, keeper, gateway.failed()).await;
+    let outcome = wait_for_stop_or_failure(stop, keeper, gateway.failed()).await;
     gateway.shutdown().await;
     telemetry.shutdown().await;
     outcome.map(drop)
@@ -129,7 +129,7 @@ pub(crate) async fn gateway(args: RoleArgs) -> anyhow::Result<()> {
 
 /// The ways in which a node can be asked to stop.
 #[derive(Clone, Copy, Debug)]
-enum End {
+enum StopScope {
     /// SIGTERM: only this node stops.
     Alone,
     /// SIGINT: the other nodes stop, too. Ctrl-C sends it, and so does `hearth up` when it shuts
@@ -155,14 +155,14 @@ pub(crate) async fn unless_stopped<T>(
 
 /// Waits for the stop signal (`stop`), or for a failure. A failure gives an error, so that the
 /// supervisor of the process restarts it.
-async fn until_over(
-    stop: impl Future<Output = End>,
-    keeper: Option<Keeper>,
+async fn wait_for_stop_or_failure(
+    stop: impl Future<Output = StopScope>,
+    keeper: Option<CertificateRenewer>,
     failed: impl Future<Output = String>,
-) -> anyhow::Result<End> {
+) -> anyhow::Result<StopScope> {
     tokio::select! {
         end = stop => Ok(end),
-        () = keep(keeper) => Ok(End::Alone),
+        () = keep(keeper) => Ok(StopScope::Alone),
         reason = failed => {
             error!(reason, "this node cannot continue and ends");
             Err(anyhow::anyhow!("this node cannot continue: {reason}"))
@@ -171,7 +171,7 @@ async fn until_over(
 }
 
 /// Renews a node's certificate in time. Without a renewer it waits for ever.
-pub(crate) async fn keep(keeper: Option<Keeper>) {
+pub(crate) async fn keep(keeper: Option<CertificateRenewer>) {
     match keeper {
         Some(keeper) => keeper.run().await,
         None => std::future::pending().await,
@@ -180,10 +180,10 @@ pub(crate) async fn keep(keeper: Option<Keeper>) {
 
 /// Returns the renewer of a controller's certificate. The controller joins the cluster first if it
 /// has to.
-pub(crate) async fn keep_controller(
+pub(crate) async fn controller_cert_renewer(
     options: &hearth_controller::Options,
-    seams: &Seams,
-) -> anyhow::Result<Option<Keeper>> {
+    seams: &NodeEnv,
+) -> anyhow::Result<Option<CertificateRenewer>> {
     let peers: Vec<String> = options.peers.values().cloned().collect();
     let own = [options.listen.clone(), options.advertise.clone()];
     // A controller that is added to a running cluster knows the others by the addresses in
@@ -193,7 +193,7 @@ pub(crate) async fn keep_controller(
     } else {
         options.tls.join_at.clone()
     };
-    let me = Me {
+    let me = LocalNodeInfo {
         cluster: &options.cluster_id,
         role: NodeRole::Controller,
         id: options.node_id,
@@ -205,16 +205,17 @@ pub(crate) async fn keep_controller(
     trust::prepare(&options.tls, me, seams).await
 }
 
-/// Returns the renewer of a worker's certificate, as [`keep_controller`] does for a controller.
-pub(crate) async fn keep_worker(
+/// Returns the renewer of a worker's certificate, as [`controller_cert_renewer`] does for a
+/// controller.
+pub(crate) async fn worker_cert_renewer(
     options: &hearth_worker::Options,
-    seams: &Seams,
-) -> anyhow::Result<Option<Keeper>> {
+    seams: &NodeEnv,
+) -> anyhow::Result<Option<CertificateRenewer>> {
     let own = [
         options.listen.clone(),
         options.advertise.clone().unwrap_or_default(),
     ];
-    let me = Me {
+    let me = LocalNodeInfo {
         cluster: &options.cluster_id,
         role: NodeRole::Worker,
         id: options.node_id,
@@ -226,13 +227,13 @@ pub(crate) async fn keep_worker(
     trust::prepare(&options.tls, me, seams).await
 }
 
-/// Returns the renewer of a gateway's certificate, as [`keep_controller`] does for a controller.
-/// The port for clients is left out, because nodes do not use it.
-pub(crate) async fn keep_gateway(
+/// Returns the renewer of a gateway's certificate, as [`controller_cert_renewer`] does for a
+/// controller. The port for clients is left out, because nodes do not use it.
+pub(crate) async fn gateway_cert_renewer(
     options: &hearth_gateway::Options,
-    seams: &Seams,
-) -> anyhow::Result<Option<Keeper>> {
-    let me = Me {
+    seams: &NodeEnv,
+) -> anyhow::Result<Option<CertificateRenewer>> {
+    let me = LocalNodeInfo {
         cluster: &options.cluster_id,
         role: NodeRole::Gateway,
         id: options.node_id,
@@ -247,10 +248,10 @@ pub(crate) async fn keep_gateway(
 /// Starts a worker with the native driver.
 pub(crate) async fn start_worker(
     mut options: hearth_worker::Options,
-    seams: &Seams,
+    seams: &NodeEnv,
 ) -> anyhow::Result<hearth_worker::Worker> {
     if options.advertise.is_none() {
-        options.advertise = reached_at(&options.listen, &options.controllers)?;
+        options.advertise = reachable_addr(&options.listen, &options.controllers)?;
     }
     let executable = std::env::current_exe().context("finding the hearth executable")?;
     let spawner = SpawnerCommand {
@@ -279,12 +280,12 @@ pub(crate) async fn start_worker(
 /// Starts a gateway that reports its real address to operators.
 pub(crate) async fn start_gateway(
     mut options: hearth_gateway::Options,
-    seams: Seams,
+    seams: NodeEnv,
 ) -> Result<hearth_gateway::Gateway, hearth_gateway::StartError> {
     if options.advertise.is_empty() {
         // Nodes do not use this address. So a gateway that cannot find it still starts.
         let (listen, controllers) = (options.listen.to_string(), options.controllers.clone());
-        let finding = blocking::run(move || reached_at(&listen, &controllers));
+        let finding = blocking::run(move || reachable_addr(&listen, &controllers));
         if let Ok(Ok(Ok(Some(own)))) = tokio::time::timeout(OWN_ADDRESS_LIMIT, finding).await {
             options.advertise = own;
         }
@@ -296,7 +297,7 @@ pub(crate) async fn start_gateway(
 /// address from which the node reaches a controller. Returns `None` for a node that listens on a
 /// single address. If there is no route to a controller, the result is an error. That can happen
 /// while a machine starts.
-fn reached_at(listen: &str, controllers: &[String]) -> anyhow::Result<Option<String>> {
+fn reachable_addr(listen: &str, controllers: &[String]) -> anyhow::Result<Option<String>> {
     let Ok(listen) = listen.parse::<SocketAddr>() else {
         return Ok(None);
     };
@@ -329,7 +330,7 @@ fn drivers(
     native: Arc<NativeDriver>,
     executable: &Path,
     state_dir: &Path,
-) -> anyhow::Result<Choice> {
+) -> anyhow::Result<DriverSet> {
     let shim = SpawnerCommand {
         program: executable.to_owned(),
         args: vec![OsString::from("__oci-shim")],
@@ -341,7 +342,7 @@ fn drivers(
             .with_context(|| format!("option oci.{name}"))?;
         others.insert(name.clone(), driver);
     }
-    Choice::new(native, others, options.sandbox.clone()).context("option sandbox")
+    DriverSet::new(native, others, options.sandbox.clone()).context("option sandbox")
 }
 
 /// Returns the options of a role, or `None` if the command was only to print the sample.
@@ -387,17 +388,17 @@ pub(crate) async fn stop_signal_of_child() {
 
 /// Waits for SIGTERM or Ctrl-C. If the supervisor has exited, the process exits immediately. That
 /// counts as a crash.
-async fn stop_requested(tied: bool) -> End {
+async fn stop_requested(tied: bool) -> StopScope {
     let (Ok(mut terminate), Ok(mut interrupt)) = (
         signal(SignalKind::terminate()),
         signal(SignalKind::interrupt()),
     ) else {
         error!("signals cannot be received; this node ends");
-        return End::Alone;
+        return StopScope::Alone;
     };
     let end = tokio::select! {
-        _ = terminate.recv() => End::Alone,
-        _ = interrupt.recv() => End::WithAll,
+        _ = terminate.recv() => StopScope::Alone,
+        _ = interrupt.recv() => StopScope::WithAll,
         () = supervisor_ended(), if tied => {
             error!("the supervisor has ended; this node ends too");
             telemetry::flush_log();
@@ -433,33 +434,33 @@ mod tests {
     #[tokio::test]
     async fn a_node_that_failed_ends_with_the_reason() {
         let failed = async { "session: over".to_owned() };
-        let ended = until_over(std::future::pending(), None, failed).await;
+        let ended = wait_for_stop_or_failure(std::future::pending(), None, failed).await;
         assert!(ended.unwrap_err().to_string().ends_with("session: over"));
     }
 
     #[tokio::test]
     async fn a_node_that_is_stopped_during_its_start_does_not_go_on() {
         let starting = std::future::pending::<anyhow::Result<()>>();
-        let stopped = unless_stopped(async { End::Alone }, starting);
+        let stopped = unless_stopped(async { StopScope::Alone }, starting);
         assert!(stopped.await.unwrap().is_none());
-        let both = unless_stopped(async { End::Alone }, async { Ok(7) });
+        let both = unless_stopped(async { StopScope::Alone }, async { Ok(7) });
         assert_eq!(both.await.unwrap(), None);
-        let started = unless_stopped(std::future::pending::<End>(), async { Ok(7) });
+        let started = unless_stopped(std::future::pending::<StopScope>(), async { Ok(7) });
         assert_eq!(started.await.unwrap(), Some(7));
     }
 
     #[test]
     fn a_node_that_listens_everywhere_is_reached_where_controllers_are_reached_from() {
         let controllers = ["127.0.0.1:7400".to_owned()];
-        let reached = |listen| reached_at(listen, &controllers).unwrap();
+        let reached = |listen| reachable_addr(listen, &controllers).unwrap();
         for listen in ["0.0.0.0:7500", "[::]:7500"] {
             assert_eq!(reached(listen).unwrap(), "127.0.0.1:7500");
         }
         for listen in ["10.0.0.1:7500", "0.0.0.0:0", "worker-1:7500"] {
             assert_eq!(reached(listen), None, "{listen}");
         }
-        assert_eq!(reached_at("0.0.0.0:7500", &[]).unwrap(), None);
-        assert!(reached_at("0.0.0.0:7500", &["nobody".to_owned()]).is_err());
+        assert_eq!(reachable_addr("0.0.0.0:7500", &[]).unwrap(), None);
+        assert!(reachable_addr("0.0.0.0:7500", &["nobody".to_owned()]).is_err());
     }
 
     #[test]

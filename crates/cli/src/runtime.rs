@@ -65,7 +65,7 @@ async fn install(args: &InstallArgs) -> anyhow::Result<()> {
             let made = installer.install_image(name, &image, &registry, args.again, say);
             made.await
         } else if args.again {
-            installer.install_again(name, say).await
+            installer.reinstall(name, say).await
         } else if args.keep_old {
             installer.install_or_keep(name, say).await
         } else {
@@ -73,7 +73,7 @@ async fn install(args: &InstallArgs) -> anyhow::Result<()> {
         };
         installed.with_context(|| format!("installing {name}"))?;
     }
-    installer.forget_downloads()?;
+    installer.remove_downloads()?;
     Ok(())
 }
 

@@ -4,10 +4,10 @@
 use anyhow::Context as _;
 use hearth_aws_client::{EndpointOptions, Kms};
 use hearth_controller::{EnvironmentOptions, Options};
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::config::Secret;
 
-use crate::credentials::settle_session_key;
+use crate::credentials::choose_session_key;
 
 /// The prefix of an encrypted key. The rest is KMS's `CiphertextBlob`.
 const SEALED: &str = "kms:";
@@ -17,18 +17,18 @@ const SEALED: &str = "kms:";
 pub(crate) async fn resolve(
     options: &mut Options,
     derived: &Secret,
-    seams: &Seams,
+    seams: &NodeEnv,
 ) -> anyhow::Result<()> {
-    let other = settle_session_key(&mut options.iam.session_key, derived);
+    let other = choose_session_key(&mut options.iam.session_key, derived);
     options.environments.old_keys.extend(other);
-    open(&mut options.environments, &options.region, seams).await
+    decrypt_keys(&mut options.environments, &options.region, seams).await
 }
 
 /// Replaces the encrypted keys with the decrypted ones.
-async fn open(
+async fn decrypt_keys(
     environments: &mut EnvironmentOptions,
     region: &str,
-    seams: &Seams,
+    seams: &NodeEnv,
 ) -> anyhow::Result<()> {
     let options = &environments.kms;
     let endpoint = EndpointOptions {

@@ -7,7 +7,7 @@ use anyhow::{Context as _, bail};
 use hearth_core::control::{ControlReply, ControlRequest};
 use hearth_node::grpc::{ChannelOptions, ClusterIdentity, channel, with_deadline};
 use hearth_node::net::SharedNet;
-use hearth_proto::convert::{decode_answer, encode_request};
+use hearth_proto::convert::{decode_response, encode_request};
 use hearth_proto::internal::v1::control_client::ControlClient;
 
 use crate::cli::StatusArgs;
@@ -45,10 +45,10 @@ async fn ask(net: &SharedNet, cluster: &ClusterFile, addr: &str) -> anyhow::Resu
     let channel = channel(net, addr, &ChannelOptions::default(), &identity)?;
     let call = encode_request(&ControlRequest::ClusterStatus);
     let mut client = ControlClient::new(channel);
-    let answer = with_deadline(client.execute(call), DEADLINE)
+    let response = with_deadline(client.execute(call), DEADLINE)
         .await
         .with_context(|| format!("asking {addr}"))?;
-    let ControlReply::Cluster(summary) = decode_answer(answer.get_ref())? else {
+    let ControlReply::Cluster(summary) = decode_response(response.get_ref())? else {
         bail!("{addr} gave an unexpected answer");
     };
     let leader = summary

@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::config::HumanDuration;
 use hearth_node::grpc::{ChannelOptions, ClusterChannel, ClusterIdentity, channel};
 use hearth_proto::v1 as pb;
@@ -59,27 +59,27 @@ pub(crate) struct TryArgs {
 
 /// A gateway, and the credentials for it.
 #[derive(Clone, Debug)]
-struct Gateway {
+struct GatewayTarget {
     addr: String,
     authorization: MetadataValue<Ascii>,
-    seams: Seams,
+    seams: NodeEnv,
 }
 
 /// The results of the invocations.
 #[derive(Debug, Default)]
-struct Outcome {
+struct TrialResults {
     done: u64,
     /// The number of times that each error occurred.
     failed: BTreeMap<String, u64>,
 }
 
 pub(crate) async fn run(args: TryArgs) -> anyhow::Result<()> {
-    let seams = Seams::system();
+    let seams = NodeEnv::system();
     let gateway = args.gateway.or_else(endpoint);
     let gateway = gateway.unwrap_or_else(|| "127.0.0.1:9100".to_owned());
     let root = root_credentials(&gateway)?;
     let pair = format!("{}:{}", root.access_key_id, root.secret_access_key);
-    let gateway = Gateway {
+    let gateway = GatewayTarget {
         addr: gateway,
         authorization: format!("Basic {}", STANDARD.encode(pair))
             .parse()
@@ -145,17 +145,17 @@ pub(crate) fn endpoint() -> Option<String> {
     Some(addr.to_owned())
 }
 
-impl Gateway {
-    async fn run(&self, name: &str, time: Option<HumanDuration>) -> Outcome {
+impl GatewayTarget {
+    async fn run(&self, name: &str, time: Option<HumanDuration>) -> TrialResults {
         let Some(time) = time else {
-            let mut outcome = Outcome::default();
+            let mut outcome = TrialResults::default();
             outcome.add(self.invoke(name).await);
             return outcome;
         };
         println!("{name} is invoked by {CLIENTS} clients");
         let stopping = tokio_util::sync::CancellationToken::new();
         let client = || async {
-            let mut outcome = Outcome::default();
+            let mut outcome = TrialResults::default();
             while !stopping.is_cancelled() {
                 outcome.add(self.invoke(name).await);
             }
@@ -167,7 +167,9 @@ impl Gateway {
             stopping.cancel();
         };
         let (outcomes, ()) = tokio::join!(clients, end);
-        outcomes.into_iter().fold(Outcome::default(), Outcome::and)
+        outcomes
+            .into_iter()
+            .fold(TrialResults::default(), TrialResults::and)
     }
 
     fn channel(&self) -> anyhow::Result<ClusterChannel> {
@@ -280,15 +282,15 @@ impl Gateway {
         };
         let mut client = InvocationClient::new(self.channel()?);
         let call = client.invoke(self.signed(request, DEADLINE));
-        let answer = tokio::time::timeout(DEADLINE, call)
+        let response = tokio::time::timeout(DEADLINE, call)
             .await
             .context("no answer in time")?
             .map_err(|status| refused("invoke the function", &status))?
             .into_inner();
-        let payload = String::from_utf8_lossy(&answer.payload);
-        let is_echo = serde_json::from_slice::<serde_json::Value>(&answer.payload).ok()
+        let payload = String::from_utf8_lossy(&response.payload);
+        let is_echo = serde_json::from_slice::<serde_json::Value>(&response.payload).ok()
             == serde_json::from_slice(EVENT).ok();
-        if !answer.function_error.is_empty() || !is_echo {
+        if !response.function_error.is_empty() || !is_echo {
             bail!("the function answers {payload}");
         }
         Ok(())
@@ -319,7 +321,7 @@ fn refused(what: &str, status: &Status) -> anyhow::Error {
     )
 }
 
-impl Outcome {
+impl TrialResults {
     fn add(&mut self, invoked: anyhow::Result<()>) {
         match invoked {
             Ok(()) => self.done += 1,
@@ -329,9 +331,10 @@ impl Outcome {
 
     fn fail(&mut self, error: String, times: u64) {
         let is_known = self.failed.contains_key(&error);
-        let error = match is_known || self.failed.len() < ERRORS_SHOWN {
-            true => error,
-            false => "other errors".to_owned(),
+        let error = if is_known || self.failed.len() < ERRORS_SHOWN {
+            error
+        } else {
+            "other errors".to_owned()
         };
         *self.failed.entry(error).or_default() += times;
     }
@@ -390,9 +393,9 @@ mod tests {
 
     #[test]
     fn failures_are_counted_and_shown() {
-        let mut outcome = Outcome::default();
+        let mut outcome = TrialResults::default();
         outcome.add(Ok(()));
-        let mut other = Outcome::default();
+        let mut other = TrialResults::default();
         other.add(Err(anyhow::anyhow!("refused")));
         other.add(Err(anyhow::anyhow!("refused")));
         let text = outcome.and(other).text();
@@ -401,7 +404,7 @@ mod tests {
 
     #[test]
     fn errors_that_all_differ_take_no_more_room_than_some() {
-        let mut outcome = Outcome::default();
+        let mut outcome = TrialResults::default();
         for n in 0..100 {
             outcome.fail(format!("error {n}"), 1);
         }
@@ -410,9 +413,9 @@ mod tests {
     }
 
     #[test]
-    fn a_runtime_without_a_function_is_refused() {
+    fn a_runtime_without_a_function_is_rejected() {
         assert_eq!(program("nodejs22.x").unwrap().0, "app.handler");
-        let refused = program("java21").unwrap_err().to_string();
-        assert!(refused.contains("java21"), "{refused}");
+        let rejected = program("java21").unwrap_err().to_string();
+        assert!(rejected.contains("java21"), "{rejected}");
     }
 }

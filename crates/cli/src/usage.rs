@@ -46,7 +46,7 @@ struct Month {
 
 impl Month {
     /// Returns the month that contains a time, given in seconds since 1970.
-    fn of(at_s: u64) -> anyhow::Result<Self> {
+    fn containing(at_s: u64) -> anyhow::Result<Self> {
         let start_s = month_of(at_s);
         // The 32nd day after the first is always in the next month.
         let end_s = month_of(start_s + 32 * DAY_S);
@@ -66,7 +66,7 @@ impl Month {
         let date = date
             .ok()
             .with_context(|| format!("{text} is no month such as 2026-12"))?;
-        Self::of(u64::try_from(
+        Self::containing(u64::try_from(
             date.midnight().assume_utc().unix_timestamp(),
         )?)
     }
@@ -74,7 +74,7 @@ impl Month {
 
 /// The usage of a resource in a span of time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Row {
+struct UsageRow {
     start: String,
     end: String,
     service: String,
@@ -91,14 +91,14 @@ struct Row {
 /// The usage and cost data from a gateway's responses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Bill {
-    rows: Vec<Row>,
+    rows: Vec<UsageRow>,
     /// The tags of resources by ARN, and the details of usage types by service and name.
     attributes: BTreeMap<String, BTreeMap<String, String>>,
     is_estimated: bool,
 }
 
 /// A Cost Explorer client.
-struct Client(AwsClient);
+struct CostExplorerClient(AwsClient);
 
 fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
@@ -120,14 +120,14 @@ fn type_key(service: &str, usage_type: &str) -> String {
 
 impl Bill {
     /// Adds the response to a request that groups a service's usage by resource and usage type.
-    fn add(&mut self, service: &str, answer: &Value) {
-        for result in list(&answer["ResultsByTime"]) {
+    fn add(&mut self, service: &str, response: &Value) {
+        for result in list(&response["ResultsByTime"]) {
             self.is_estimated |= result["Estimated"] == true;
             let period = &result["TimePeriod"];
             for group in list(&result["Groups"]) {
                 let (keys, metrics) = (&group["Keys"], &group["Metrics"]);
                 let (quantity, cost) = (&metrics["UsageQuantity"], &metrics["UnblendedCost"]);
-                self.rows.push(Row {
+                self.rows.push(UsageRow {
                     start: text(&period["Start"]),
                     end: text(&period["End"]),
                     service: service.to_owned(),
@@ -140,11 +140,12 @@ impl Bill {
                 });
             }
         }
-        for value in list(&answer["DimensionValueAttributes"]) {
+        for value in list(&response["DimensionValueAttributes"]) {
             let name = text(&value["Value"]);
-            let key = match name.starts_with("arn:") {
-                true => name,
-                false => type_key(service, &name),
+            let key = if name.starts_with("arn:") {
+                name
+            } else {
+                type_key(service, &name)
             };
             let attributes = serde_json::from_value(value["Attributes"].clone());
             self.attributes.insert(key, attributes.unwrap_or_default());
@@ -160,7 +161,7 @@ impl Bill {
         let money = |cost| decimal::rounded(cost, decimal::SHOWN, 6);
         let mut total = 0;
         for row in &self.rows {
-            let (account, resource) = named(&row.arn);
+            let (account, resource) = split_arn(&row.arn);
             total += row.cost;
             // Writing to a string does not fail.
             let _ = writeln!(
@@ -184,14 +185,14 @@ impl Bill {
 }
 
 /// Returns the account of an ARN, and the rest with the service: `lambda:function:f`.
-fn named(arn: &str) -> (&str, String) {
+fn split_arn(arn: &str) -> (&str, String) {
     match Arn::parse(arn) {
         Some(arn) => (arn.account, format!("{}:{}", arn.service, arn.resource)),
         None => ("", arn.to_owned()),
     }
 }
 
-impl Client {
+impl CostExplorerClient {
     fn new(gateway: Option<String>) -> anyhow::Result<Self> {
         let gateway = gateway.or_else(trial::endpoint);
         let gateway = gateway.unwrap_or_else(|| "127.0.0.1:9100".to_owned());
@@ -205,12 +206,14 @@ impl Client {
             ("x-amz-target", &target),
         ];
         let (status, body) = self.0.post("ce", &headers, input.to_string()).await?;
-        let answer: Value = serde_json::from_str(&body).unwrap_or_default();
+        let response: Value = serde_json::from_str(&body).unwrap_or_default();
         if !status.is_success() {
-            let message = [&answer["message"], &answer["Message"]].map(text).concat();
+            let message = [&response["message"], &response["Message"]]
+                .map(text)
+                .concat();
             bail!("the gateway answers {status}: {message}");
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Returns the bill of a month. `filters` are expressions that all hold.
@@ -233,9 +236,9 @@ impl Client {
                 "GroupBy": [{"Type": "DIMENSION", "Key": "RESOURCE_ID"}, {"Type": "DIMENSION", "Key": "USAGE_TYPE"}],
             });
             loop {
-                let answer = self.call("GetCostAndUsage", &input).await?;
-                bill.add(&service, &answer);
-                match &answer["NextPageToken"] {
+                let response = self.call("GetCostAndUsage", &input).await?;
+                bill.add(&service, &response);
+                match &response["NextPageToken"] {
                     Value::String(token) => input["NextPageToken"] = json!(token),
                     _ => break,
                 }
@@ -246,10 +249,10 @@ impl Client {
 }
 
 pub(crate) async fn run(args: UsageArgs) -> anyhow::Result<()> {
-    let client = Client::new(args.gateway)?;
+    let client = CostExplorerClient::new(args.gateway)?;
     let month = match &args.month {
         Some(month) => Month::read(month)?,
-        None => Month::of(client.0.seams.clock.unix_ms() / 1_000)?,
+        None => Month::containing(client.0.seams.clock.unix_ms() / 1_000)?,
     };
     let mut filters = Vec::new();
     if let Some(function) = &args.function {
@@ -262,9 +265,10 @@ pub(crate) async fn run(args: UsageArgs) -> anyhow::Result<()> {
         filters.push(json!({"Dimensions": {"Key": "LINKED_ACCOUNT", "Values": [account]}}));
     }
     let bill = client.bill(&month, args.csv, &filters).await?;
-    let text = match args.csv {
-        true => focus::csv(&bill, &month),
-        false => bill.table(),
+    let text = if args.csv {
+        focus::csv(&bill, &month)
+    } else {
+        bill.table()
     };
     Ok(show(std::io::stdout(), &text)?)
 }
@@ -276,7 +280,7 @@ mod tests {
     /// Returns the response of a gateway about a function.
     pub(super) fn bill() -> Bill {
         let arn = "arn:aws:lambda:eu-west-1:123456789012:function:f";
-        let answer = json!({
+        let response = json!({
             "ResultsByTime": [{
                 "TimePeriod": {"Start": "2026-12-01", "End": "2026-12-02"}, "Estimated": true,
                 "Groups": [{"Keys": [arn, "Request"], "Metrics": {
@@ -290,7 +294,7 @@ mod tests {
             ],
         });
         let mut bill = Bill::default();
-        bill.add("AWS Lambda", &answer);
+        bill.add("AWS Lambda", &response);
         bill
     }
 
@@ -319,7 +323,7 @@ mod tests {
             (month.start.as_str(), month.end.as_str()),
             ("2024-02-01", "2024-03-01")
         );
-        assert_eq!(Month::of(1_709_251_199).unwrap(), month);
+        assert_eq!(Month::containing(1_709_251_199).unwrap(), month);
         assert!(Month::read("2024-13").is_err());
     }
 }

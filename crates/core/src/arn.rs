@@ -55,7 +55,7 @@ impl<'a> Arn<'a> {
     }
 
     /// Returns the resource's type and id. The type is empty for resources such as queues.
-    pub fn typed(&self) -> (&'a str, &'a str) {
+    pub fn type_and_id(&self) -> (&'a str, &'a str) {
         let typed = self.resource.split_once(['/', ':']);
         typed.unwrap_or(("", self.resource))
     }
@@ -86,7 +86,7 @@ mod tests {
             ("arn:aws:logs:r:1:log-group:/a:*", ("log-group", "/a:*")),
         ] {
             let arn = Arn::parse(text).unwrap();
-            assert_eq!((arn.to_string().as_str(), arn.typed()), (text, typed));
+            assert_eq!((arn.to_string().as_str(), arn.type_and_id()), (text, typed));
         }
     }
 

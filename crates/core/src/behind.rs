@@ -20,9 +20,9 @@ pub fn is_behind(caught_up_at: MonotonicMs, now: MonotonicMs) -> bool {
 
 /// When a reader last switched away from a controller that was behind.
 #[derive(Debug, Default)]
-pub struct Leaving(Option<MonotonicMs>);
+pub struct ControllerFailover(Option<MonotonicMs>);
 
-impl Leaving {
+impl ControllerFailover {
     /// Whether the reader should switch to the next controller. `is_behind` is the current
     /// controller's own report.
     pub fn is_due(&mut self, is_behind: bool, now: MonotonicMs) -> bool {
@@ -48,7 +48,7 @@ mod tests {
 
     #[test]
     fn where_all_controllers_are_behind_they_are_left_now_and_then_only() {
-        let mut leaving = Leaving::default();
+        let mut leaving = ControllerFailover::default();
         let mut at = |is_behind, now| leaving.is_due(is_behind, MonotonicMs(now));
         assert!(!at(false, 1_000));
         assert!(at(true, 2_000));

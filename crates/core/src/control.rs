@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::attached::AttachedChange;
+use crate::attached::FunctionSettingsChange;
 use crate::function::{CodeRef, ConfigPatch, Function, FunctionConfig, State};
 use crate::ids::{AccountId, Version};
 use crate::name::{FunctionName, Qualifier};
-use crate::provider::{Labels, Place};
+use crate::provider::{Labels, WorkerPlacement};
 use crate::store::{Conflict, DocumentQuery, Page, Transaction};
 use crate::versions::{ProvisionedStatus, Scaling, Weight};
 
@@ -126,7 +126,7 @@ pub enum ControlRequest {
         /// The function.
         name: FunctionName,
         /// The change.
-        change: Box<AttachedChange>,
+        change: Box<FunctionSettingsChange>,
     },
     /// Applies a transaction on documents. The reply is [`ControlReply::Transacted`].
     Transact {
@@ -148,7 +148,7 @@ pub enum ControlRequest {
         /// The owner.
         account: AccountId,
         /// The provider and its selector.
-        place: Place,
+        place: WorkerPlacement,
     },
     /// Lists the versions of functions that reference an ARN, such as that of a capacity provider,
     /// by function, `$LATEST` first. The reply is [`ControlReply::Dependents`].

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::attached::Attached;
+use crate::attached::FunctionSettings;
 use crate::ids::{AccountId, Digest, PoolKey, UnixMs, Version, VersionKey};
 use crate::limits;
 use crate::name::{FunctionName, Qualifier};
-use crate::provider::Place;
+use crate::provider::WorkerPlacement;
 use crate::signing::Signature;
 use crate::versions::{Alias, ProvisionedConcurrency, PublishedVersion};
 
@@ -49,7 +49,7 @@ pub struct CodeRef {
 impl CodeRef {
     /// Returns AWS's `CodeSha256`: the digest in base64 for an archive, the digits of the digest
     /// for an image.
-    pub fn shown_sha256(&self) -> String {
+    pub fn code_sha256(&self) -> String {
         match self.image {
             Some(_) => self.digest.to_string(),
             None => self.digest.base64(),
@@ -106,7 +106,7 @@ pub struct FunctionConfig {
     /// The workers that the function may run on: the selection of its capacity provider. The
     /// controllers update this copy when the provider changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub place: Option<Box<Place>>,
+    pub place: Option<Box<WorkerPlacement>>,
 }
 
 impl FunctionConfig {
@@ -188,7 +188,7 @@ pub struct ConfigPatch {
     pub layers: Option<NamedLayers>,
     /// See [`FunctionConfig::place`]: that of the capacity provider, if `kept` names one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub place: Option<Box<Place>>,
+    pub place: Option<Box<WorkerPlacement>>,
     /// See [`FunctionConfig::kept`]. A field in the request replaces the current one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub kept: BTreeMap<String, String>,
@@ -207,13 +207,13 @@ pub struct NamedLayers {
 fn provider(kept: &BTreeMap<String, String>) -> Option<String> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
-    struct Named {
+    struct ProviderReference {
         capacity_provider_arn: String,
     }
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
     struct CapacityProviderConfig {
-        lambda_managed_instances_capacity_provider_config: Named,
+        lambda_managed_instances_capacity_provider_config: ProviderReference,
     }
     let config: CapacityProviderConfig =
         crate::json::from_str(kept.get("CapacityProviderConfig")?).ok()?;
@@ -353,8 +353,8 @@ pub struct Function {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub provisioned: BTreeMap<Qualifier, ProvisionedConcurrency>,
     /// The other settings of the function, its versions and aliases.
-    #[serde(default, skip_serializing_if = "Attached::is_empty")]
-    pub attached: Attached,
+    #[serde(default, skip_serializing_if = "FunctionSettings::is_empty")]
+    pub attached: FunctionSettings,
     /// Log index of the newest change of versions, aliases, concurrency, tags or other settings.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub changed: u64,

@@ -13,7 +13,7 @@ use crate::error::{Error, ErrorCode, Result};
 use crate::function::CodeRef;
 use crate::ids::{AccountId, IdError, UnixMs};
 use crate::limits::UNZIPPED_MAX_BYTES;
-use crate::store::{Blob, Stored};
+use crate::store::{Blob, DocumentType};
 
 /// Longest name of a layer, characters. The limit is from AWS's model.
 const NAME_MAX: usize = 140;
@@ -126,7 +126,7 @@ pub struct LayerVersion {
     pub policy: LayerPolicy,
 }
 
-impl Stored for LayerVersion {
+impl DocumentType for LayerVersion {
     const KIND: &'static str = "lambda/layer-version";
 
     fn blobs(&self) -> Vec<Blob> {
@@ -163,7 +163,7 @@ pub struct Layer {
     pub last_version: u64,
 }
 
-impl Stored for Layer {
+impl DocumentType for Layer {
     const KIND: &'static str = "lambda/layer";
 }
 
@@ -323,21 +323,21 @@ pub fn resolve<'a>(
     arns: &[String],
     mut find: impl FnMut(&LayerArn) -> Result<&'a LayerVersion>,
 ) -> Result<Vec<CodeRef>> {
-    let refuse = |text: String| Err(invalid(text));
+    let reject = |text: String| Err(invalid(text));
     let mut named: Vec<LayerArn> = Vec::new();
     let mut found = Vec::new();
     for text in arns {
         let Ok(arn) = text.parse::<LayerArn>() else {
-            return refuse(format!("Layer version {text} does not exist."));
+            return reject(format!("Layer version {text} does not exist."));
         };
         if arn.region != region {
-            return refuse(format!(
+            return reject(format!(
                 "Layers are not in the same region as the function. Layers are expected to be in region {region}."
             ));
         }
         let is_same = |other: &&LayerArn| other.account == arn.account && other.name == arn.name;
         if let Some(other) = named.iter().find(is_same) {
-            return refuse(format!(
+            return reject(format!(
                 "Two different versions of the same layer are not allowed to be referenced in the same function. {other} and {arn} are versions of the same layer."
             ));
         }
@@ -458,8 +458,8 @@ mod tests {
         };
         layer.permit("a", &statement, None, "r1").unwrap();
         let permit = |layer: &mut LayerVersion, id, expected| {
-            let refused = layer.permit(id, &statement, expected, "r2");
-            refused.unwrap_err().code
+            let rejected = layer.permit(id, &statement, expected, "r2");
+            rejected.unwrap_err().code
         };
         assert_eq!(permit(&mut layer, "a", None), ErrorCode::ResourceConflict);
         assert_eq!(

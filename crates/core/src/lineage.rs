@@ -42,12 +42,12 @@ pub fn new_trace_id(now: UnixMs, [a, b, parent]: [u64; 3]) -> String {
 
 /// The short hash that identifies a function in a lineage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Mark(u32);
+pub struct LineageId(u32);
 
-impl Mark {
+impl LineageId {
     /// Returns the lineage id of a function from its ARN without a qualifier: all versions count as
     /// one function. The hash is FNV-1a, so that every gateway and every release gets the same id.
-    pub fn of(arn: &str) -> Self {
+    pub fn from_arn(arn: &str) -> Self {
         let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
         Self(arn.bytes().fold(0x811c_9dc5, step))
     }
@@ -61,7 +61,7 @@ impl Mark {
 pub struct RecursiveLoop;
 
 /// Returns the functions of a chain, each with its number of invocations, in the header's order.
-fn entries(lineage: &str) -> Vec<(Mark, u32)> {
+fn entries(lineage: &str) -> Vec<(LineageId, u32)> {
     let parts = lineage
         .split('|')
         .flat_map(|part| part.split(QUOTED[0]))
@@ -71,7 +71,7 @@ fn entries(lineage: &str) -> Vec<(Mark, u32)> {
         let (named, count) = part.rsplit_once(':')?;
         let hash = named.rsplit(':').next()?;
         let mark = u32::from_str_radix(hash, 16).ok()?;
-        Some((Mark(mark), count.parse().ok()?))
+        Some((LineageId(mark), count.parse().ok()?))
     };
     parts.filter_map(entry).collect()
 }
@@ -82,20 +82,24 @@ fn lineage_of(trace_id: &str) -> Option<&str> {
 }
 
 /// Returns the number of times that the chain of a trace header has invoked the function.
-pub fn runs(trace_id: &str, function: Mark) -> u32 {
+pub fn invocation_count(trace_id: &str, function: LineageId) -> u32 {
     let entries = lineage_of(trace_id).map(entries).unwrap_or_default();
     let own = entries.iter().find(|(mark, _)| *mark == function);
     own.map_or(0, |(_, runs)| *runs)
 }
 
 /// Whether the chain of a trace header may not invoke the function once more.
-pub fn is_over(trace_id: &str, function: Mark, may_loop: bool) -> bool {
-    !may_loop && runs(trace_id, function) >= CHAIN_RUNS_MAX
+pub fn is_limit_reached(trace_id: &str, function: LineageId, may_loop: bool) -> bool {
+    !may_loop && invocation_count(trace_id, function) >= CHAIN_RUNS_MAX
 }
 
 /// Counts an invocation of a function in its trace header. `may_loop` is `RecursiveLoop: Allow`. An
 /// error does not change the header. An empty header belongs to no known chain, and stays empty.
-pub fn enter(trace_id: &mut String, function: Mark, may_loop: bool) -> Result<(), RecursiveLoop> {
+pub fn enter(
+    trace_id: &mut String,
+    function: LineageId,
+    may_loop: bool,
+) -> Result<(), RecursiveLoop> {
     if trace_id.is_empty() {
         return Ok(());
     }
@@ -121,7 +125,7 @@ pub fn enter(trace_id: &mut String, function: Mark, may_loop: bool) -> Result<()
     Ok(())
 }
 
-fn push(trace_id: &mut String, entries: &[(Mark, u32)]) {
+fn push(trace_id: &mut String, entries: &[(LineageId, u32)]) {
     if !trace_id.is_empty() {
         trace_id.push(';');
     }
@@ -156,27 +160,33 @@ mod tests {
 
     const ROOT: &str = "Root=1-5759e988-bd862e3fe1be46a994272793;Sampled=1";
 
-    fn entered(trace_id: &str, function: Mark) -> Result<String, RecursiveLoop> {
+    fn entered(trace_id: &str, function: LineageId) -> Result<String, RecursiveLoop> {
         let mut trace_id = trace_id.to_owned();
         enter(&mut trace_id, function, false).map(|()| trace_id)
     }
 
     #[test]
     fn a_function_that_invokes_itself_runs_sixteen_times() {
-        let function = Mark::of("arn:aws:lambda:us-east-1:000000000000:function:f");
+        let function = LineageId::from_arn("arn:aws:lambda:us-east-1:000000000000:function:f");
         let mut trace_id = ROOT.to_owned();
         for run in 1..=16 {
             trace_id = entered(&trace_id, function).unwrap();
-            assert_eq!(runs(&trace_id, function), run);
+            assert_eq!(invocation_count(&trace_id, function), run);
         }
-        assert!(is_over(&trace_id, function, false) && !is_over(&trace_id, function, true));
+        assert!(
+            is_limit_reached(&trace_id, function, false)
+                && !is_limit_reached(&trace_id, function, true)
+        );
         assert_eq!(entered(&trace_id, function), Err(RecursiveLoop));
         let before = trace_id.clone();
         assert!(enter(&mut trace_id, function, false).is_err() && trace_id == before);
         enter(&mut trace_id, function, true).unwrap();
-        assert_eq!(runs(&trace_id, function), 17, "it may");
-        let other = Mark::of("arn:aws:lambda:us-east-1:000000000000:function:g");
-        assert_eq!(runs(&entered(&trace_id, other).unwrap(), other), 1);
+        assert_eq!(invocation_count(&trace_id, function), 17, "it may");
+        let other = LineageId::from_arn("arn:aws:lambda:us-east-1:000000000000:function:g");
+        assert_eq!(
+            invocation_count(&entered(&trace_id, other).unwrap(), other),
+            1
+        );
     }
 
     #[test]
@@ -197,7 +207,11 @@ mod tests {
             ("", ""),
         ];
         for (before, after) in table {
-            assert_eq!(entered(before, Mark(10)).as_deref(), Ok(after), "{before}");
+            assert_eq!(
+                entered(before, LineageId(10)).as_deref(),
+                Ok(after),
+                "{before}"
+            );
         }
     }
 
@@ -208,18 +222,18 @@ mod tests {
         let others: Vec<String> = (100..200_000).map(|mark| format!("{mark:x}:1")).collect();
         let often: Vec<String> = (20..83).map(|mark| format!("{mark:x}:2")).collect();
         let sent = format!("Lineage={}|{}", often.join("|"), others.join("|"));
-        let kept = entered(&sent, Mark(10)).unwrap();
+        let kept = entered(&sent, LineageId(10)).unwrap();
         let kept = entries(lineage_of(&kept).unwrap());
         assert_eq!(kept.len(), CHAIN_FUNCTIONS_MAX);
-        assert!((20..83).all(|mark| kept.contains(&(Mark(mark), 2))));
-        assert!(kept.contains(&(Mark(10), 1)));
+        assert!((20..83).all(|mark| kept.contains(&(LineageId(mark), 2))));
+        assert!(kept.contains(&(LineageId(10), 1)));
     }
 
     #[test]
     fn an_event_keeps_the_header_of_the_longest_chain_and_nothing_longer() {
         let mut trace_id = format!("{ROOT};Parent=53995c3f42cd8ad8");
         for function in 0..2 * u32::try_from(CHAIN_FUNCTIONS_MAX).unwrap() {
-            trace_id = entered(&trace_id, Mark(function)).unwrap();
+            trace_id = entered(&trace_id, LineageId(function)).unwrap();
         }
         assert_eq!(kept(&trace_id), trace_id);
         assert_eq!(kept(&"x".repeat(TRACE_ID_MAX_BYTES + 1)), "");
@@ -233,7 +247,7 @@ mod tests {
             let mut steps = 0;
             for function in round.iter().cycle() {
                 steps += 1;
-                match entered(&trace_id, Mark(*function)) {
+                match entered(&trace_id, LineageId(*function)) {
                     Ok(next) => trace_id = next,
                     Err(RecursiveLoop) => break,
                 }
@@ -244,8 +258,8 @@ mod tests {
         #[test]
         fn any_header_can_be_read(trace_id: String) {
             let mut after = trace_id.clone();
-            if enter(&mut after, Mark(7), false).is_ok() && !trace_id.is_empty() {
-                prop_assert!(runs(&after, Mark(7)) >= 1);
+            if enter(&mut after, LineageId(7), false).is_ok() && !trace_id.is_empty() {
+                prop_assert!(invocation_count(&after, LineageId(7)) >= 1);
             }
         }
     }

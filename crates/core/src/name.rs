@@ -114,14 +114,14 @@ impl fmt::Display for Qualifier {
 
 /// The region and account that short names are relative to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Scope {
+pub struct NameScope {
     /// The region this cluster serves.
     pub region: String,
     /// The caller's account.
     pub account: AccountId,
 }
 
-/// A function named in a request, resolved against a [`Scope`].
+/// A function named in a request, resolved against a [`NameScope`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FunctionRef {
     /// The owner.
@@ -136,7 +136,7 @@ impl FunctionRef {
     /// Resolves a name, partial ARN or full ARN (each with an optional `:qualifier`) and the
     /// separate `Qualifier` parameter. The text has already passed the model's pattern; this
     /// function interprets it.
-    pub fn resolve(text: &str, qualifier: Option<&str>, scope: &Scope) -> Result<Self, Error> {
+    pub fn resolve(text: &str, qualifier: Option<&str>, scope: &NameScope) -> Result<Self, Error> {
         let invalid = || {
             Error::new(
                 ErrorCode::InvalidParameterValue,
@@ -245,8 +245,8 @@ pub fn function_arn(region: &str, account: &AccountId, name: &FunctionName) -> S
 mod tests {
     use super::*;
 
-    fn scope() -> Scope {
-        Scope {
+    fn scope() -> NameScope {
+        NameScope {
             region: "us-east-1".into(),
             account: "123456789012".parse().unwrap(),
         }

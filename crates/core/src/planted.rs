@@ -5,7 +5,7 @@
 /// A rule that can be broken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Bug {
+pub enum PlantedBug {
     /// A worker accepts a grant that is older than the one it has.
     StaleGrantAccepted = 1,
     /// A shrink is committed though the grant has changed since it was requested.
@@ -51,7 +51,7 @@ pub enum Bug {
     GroupOrderIgnored,
 }
 
-impl Bug {
+impl PlantedBug {
     /// All wrong rules, in the order of the table in `tests/sim/README.md`.
     pub const ALL: [Self; 21] = [
         Self::StaleGrantAccepted,
@@ -83,14 +83,14 @@ static PLANTED: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(0
 
 /// Enables a wrong rule for the rest of the process.
 #[cfg(feature = "planted-bugs")]
-pub fn plant(bug: Bug) {
+pub fn plant(bug: PlantedBug) {
     PLANTED.store(bug as u8, std::sync::atomic::Ordering::Relaxed);
 }
 
 /// Whether the rule is broken in this process.
 #[cfg(feature = "planted-bugs")]
 #[must_use]
-pub fn is(bug: Bug) -> bool {
+pub fn is_planted(bug: PlantedBug) -> bool {
     PLANTED.load(std::sync::atomic::Ordering::Relaxed) == bug as u8
 }
 
@@ -98,6 +98,6 @@ pub fn is(bug: Bug) -> bool {
 #[cfg(not(feature = "planted-bugs"))]
 #[must_use]
 #[inline(always)]
-pub const fn is(_bug: Bug) -> bool {
+pub const fn is_planted(_bug: PlantedBug) -> bool {
     false
 }

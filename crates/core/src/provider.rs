@@ -10,9 +10,9 @@ use serde_json::{Map, Value};
 use crate::Arn;
 use crate::error::{Error, ErrorCode, Result};
 use crate::ids::{AccountId, UnixMs};
-use crate::mapping::Members;
+use crate::mapping::MappingFields;
 use crate::policy::is_like;
-use crate::store::Stored;
+use crate::store::DocumentType;
 
 /// The label with a worker's instruction set, using AWS's names. The worker reports this label
 /// itself.
@@ -44,18 +44,18 @@ pub struct CapacityProvider {
     /// The name, unique in its account.
     pub name: String,
     /// The fields that were sent: those in [`KEPT`].
-    pub members: Members,
+    pub members: MappingFields,
     /// Time of the last change.
     pub last_modified: UnixMs,
 }
 
-impl Stored for CapacityProvider {
+impl DocumentType for CapacityProvider {
     const KIND: &'static str = "lambda/capacity-provider";
 }
 
 impl CapacityProvider {
     /// Creates a new provider.
-    pub fn new(name: &str, said: &Members, at: UnixMs) -> Result<Self> {
+    pub fn new(name: &str, said: &MappingFields, at: UnixMs) -> Result<Self> {
         let mut members = said.clone();
         let scaling: Option<Map<String, Value>> = members.get(SCALING);
         if let Some(mut scaling) = scaling {
@@ -72,9 +72,9 @@ impl CapacityProvider {
 
     /// Returns the provider updated with the fields that were sent. The scaling configuration keeps
     /// its fields that were not sent.
-    pub fn updated(&self, said: &Members, at: UnixMs) -> Result<Self> {
-        let mut members = self.members.clone().under(said);
-        let scaling = |members: &Members| members.get::<Map<String, Value>>(SCALING);
+    pub fn updated(&self, said: &MappingFields, at: UnixMs) -> Result<Self> {
+        let mut members = self.members.clone().overridden_by(said);
+        let scaling = |members: &MappingFields| members.get::<Map<String, Value>>(SCALING);
         if let Some(sent) = scaling(said) {
             let mut merged = scaling(&self.members).unwrap_or_default();
             if sent.get(MODE).is_some_and(|mode| mode == AUTO) {
@@ -100,7 +100,7 @@ impl CapacityProvider {
 
 /// Rejects fields with a selector that is too long. The check runs before a change is proposed,
 /// since every change in the log is applied.
-pub fn check_selector(said: &Members) -> Result<()> {
+pub fn check_selector(said: &MappingFields) -> Result<()> {
     let bytes = Selector::of(said).metadata_bytes();
     if bytes > SELECTOR_MAX_BYTES {
         return Err(Error::new(
@@ -140,7 +140,7 @@ impl PropagateTags {
 }
 
 /// Checks the rules that the model's constraints do not express.
-fn check(members: &Members) -> Result<()> {
+fn check(members: &MappingFields) -> Result<()> {
     let scaling: Map<String, Value> = members.get(SCALING).unwrap_or_default();
     let is_auto = scaling.get(MODE).is_some_and(|mode| mode == AUTO);
     if is_auto && scaling.contains_key(POLICIES) {
@@ -183,7 +183,7 @@ pub struct Selector {
 }
 
 impl Selector {
-    fn of(members: &Members) -> Self {
+    fn of(members: &MappingFields) -> Self {
         let requirements: InstanceRequirements =
             members.get("InstanceRequirements").unwrap_or_default();
         let tags: PropagateTags = members.get("PropagateTags").unwrap_or_default();
@@ -242,14 +242,14 @@ impl Selector {
 
 /// The workers on which the sandboxes of a version may run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct WorkerPlacement {
     /// ARN of the version's capacity provider.
     pub provider: String,
     /// The selector of that provider.
     pub selector: Selector,
 }
 
-impl Place {
+impl WorkerPlacement {
     /// Whether a version may run on a worker with these labels. A version without a placement may
     /// run on any worker.
     pub fn allows(place: Option<&Self>, labels: &Labels) -> bool {
@@ -257,7 +257,7 @@ impl Place {
     }
 
     /// Returns the error text for a provider without workers.
-    pub fn lacking(&self) -> String {
+    pub fn no_workers_message(&self) -> String {
         let provider = &self.provider;
         let wanted = self.selector.shown();
         if wanted.is_empty() {
@@ -297,11 +297,11 @@ pub fn own_provider<'a>(region: &str, account: &AccountId, arn: &'a str) -> Resu
 }
 
 /// Returns AWS's error for a provider that does not exist. `asked` is the provider in the request.
-pub fn provider_not_found(asked: &str) -> Error {
+pub fn provider_not_found(request: &str) -> Error {
     Error::new(
         ErrorCode::NotFound,
         format!(
-            "Capacity provider not found: {asked}. Check that the ARN is correct and the capacity provider exists in this Region."
+            "Capacity provider not found: {request}. Check that the ARN is correct and the capacity provider exists in this Region."
         ),
     )
 }
@@ -315,11 +315,11 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn members(said: Value) -> Members {
+    fn members(said: Value) -> MappingFields {
         serde_json::from_value::<Map<String, Value>>(said)
             .unwrap()
             .into_iter()
-            .fold(Members::default(), |mut members, (name, value)| {
+            .fold(MappingFields::default(), |mut members, (name, value)| {
                 members.put(&name, Some(value));
                 members
             })
@@ -410,15 +410,15 @@ mod tests {
     }
 
     #[test]
-    fn contradicting_members_are_refused() {
-        let refused = |said| made(said).unwrap_err().message;
+    fn contradicting_members_are_rejected() {
+        let rejected = |said| made(said).unwrap_err().message;
         let scaling = |mode: &str| json!({"CapacityProviderScalingConfig": {"ScalingMode": mode, "ScalingPolicies": []}});
-        assert!(refused(scaling("Auto")).starts_with("A scaling policy can't"));
+        assert!(rejected(scaling("Auto")).starts_with("A scaling policy can't"));
         made(scaling("Manual")).unwrap();
         let types = json!({"AllowedInstanceTypes": ["a"], "ExcludedInstanceTypes": ["b"]});
-        assert!(refused(json!({"InstanceRequirements": types})).contains("at the same time"));
+        assert!(rejected(json!({"InstanceRequirements": types})).contains("at the same time"));
         let tags = json!({"ExplicitTags": {"gpu": "yes"}});
-        assert!(refused(json!({"PropagateTags": tags})).contains("Explicit."));
+        assert!(rejected(json!({"PropagateTags": tags})).contains("Explicit."));
     }
 
     #[test]
@@ -477,10 +477,14 @@ mod tests {
             "PropagateTags": {"Mode": "Explicit", "ExplicitTags": {"gpu": "yes"}},
             "InstanceRequirements": {"Architectures": ["x86_64"]},
         });
-        let place = Place {
+        let place = WorkerPlacement {
             provider: "arn".into(),
             selector: made(said).unwrap().selector(),
         };
-        assert!(place.lacking().ends_with("(architecture=x86_64, gpu=yes)."));
+        assert!(
+            place
+                .no_workers_message()
+                .ends_with("(architecture=x86_64, gpu=yes).")
+        );
     }
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, ErrorCode, Result};
 use crate::ids::{AccountId, UnixMs};
-use crate::store::Stored;
+use crate::store::DocumentType;
 
 /// The result of verifying an archive's signature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,13 +47,13 @@ pub struct SigningConfig {
     pub last_modified: UnixMs,
 }
 
-impl Stored for SigningConfig {
+impl DocumentType for SigningConfig {
     const KIND: &'static str = "lambda/code-signing-config";
 }
 
 /// The fields of a request that creates or updates a configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SigningMembers {
+pub struct SigningFields {
     /// See [`SigningConfig::description`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
@@ -67,7 +67,7 @@ pub struct SigningMembers {
 
 impl SigningConfig {
     /// Creates a new configuration. Its id comes from a UUID that the proposer chose.
-    pub fn new(uuid: &str, members: &SigningMembers, at: UnixMs) -> Self {
+    pub fn new(uuid: &str, members: &SigningFields, at: UnixMs) -> Self {
         let digits: String = uuid.chars().filter(|c| *c != '-').take(17).collect();
         let mut config = Self {
             id: format!("csc-{digits}"),
@@ -81,7 +81,7 @@ impl SigningConfig {
     }
 
     /// Replaces the fields that were sent.
-    pub fn update(&mut self, members: &SigningMembers, at: UnixMs) {
+    pub fn update(&mut self, members: &SigningFields, at: UnixMs) {
         if members.description.is_some() {
             self.description.clone_from(&members.description);
         }
@@ -141,18 +141,18 @@ mod tests {
 
     #[test]
     fn an_update_replaces_only_the_members_that_were_sent() {
-        let members = SigningMembers {
+        let members = SigningFields {
             publishers: Some(vec!["p".into()]),
-            ..SigningMembers::default()
+            ..SigningFields::default()
         };
         let uuid = "5d7b5dc5-7e3c-4b5e-8d4b-000000000001";
         let mut config = SigningConfig::new(uuid, &members, UnixMs(1));
         assert_eq!(config.id, "csc-5d7b5dc57e3c4b5e8");
         assert_eq!((config.enforces, &config.description), (false, &None));
-        let members = SigningMembers {
+        let members = SigningFields {
             description: Some(String::new()),
             enforces: Some(true),
-            ..SigningMembers::default()
+            ..SigningFields::default()
         };
         config.update(&members, UnixMs(2));
         assert_eq!(config.publishers, ["p"]);
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn changed_code_is_refused_and_untrusted_code_if_enforced() {
+    fn changed_code_is_rejected_and_untrusted_code_if_enforced() {
         use ErrorCode::{CodeVerificationFailed as Unverified, InvalidCodeSignature as Invalid};
         let by = |arn: &str| Some(Signature::By(vec!["a".to_owned(), arn.to_owned()]));
         let table = [
@@ -177,14 +177,14 @@ mod tests {
         ];
         for (signed, warns, enforces) in table {
             for (is_enforced, wanted) in [(false, warns), (true, enforces)] {
-                let members = SigningMembers {
+                let members = SigningFields {
                     publishers: Some(vec!["p".into()]),
                     enforces: Some(is_enforced),
-                    ..SigningMembers::default()
+                    ..SigningFields::default()
                 };
                 let config = SigningConfig::new("u", &members, UnixMs(1));
-                let refused = config.check(signed.as_ref()).err().map(|error| error.code);
-                assert_eq!(refused, wanted, "{signed:?} {is_enforced}");
+                let rejected = config.check(signed.as_ref()).err().map(|error| error.code);
+                assert_eq!(rejected, wanted, "{signed:?} {is_enforced}");
             }
         }
     }

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn features_that_mix_tenants_are_refused_with_isolation() {
+    fn features_that_mix_tenants_are_rejected_with_isolation() {
         let mut config = FunctionConfig::with_defaults("r".into());
         let check =
             |config: &FunctionConfig| check_shared(config.isolates_tenants(), "Function URL");

@@ -39,7 +39,7 @@ pub struct Scaling {
 
 impl Scaling {
     /// Whether the version has sandboxes that are kept initialised.
-    pub fn keeps(&self) -> bool {
+    pub fn keeps_warm_sandboxes(&self) -> bool {
         self.min.is_some_and(|min| min > 0)
     }
 }
@@ -175,7 +175,7 @@ impl Function {
     /// Returns the executions that are reserved for the function alone. "You can't allocate more
     /// provisioned concurrency than reserved concurrency for a function": provisioned executions
     /// are a part of the reserved ones.
-    pub fn set_aside(&self) -> u64 {
+    pub fn dedicated_concurrency(&self) -> u64 {
         match self.reserved_concurrency {
             Some(reserved) => u64::from(reserved),
             None => self.provisioned_total(),
@@ -288,7 +288,7 @@ pub struct ProvisionedStatus {
 
 /// AWS's `Status` of an allocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Allocation {
+pub enum AllocationStatus {
     /// The sandboxes are being created.
     InProgress,
     /// All sandboxes are ready.
@@ -299,13 +299,13 @@ pub enum Allocation {
 
 impl ProvisionedStatus {
     /// Returns the status of a request for this number of sandboxes.
-    pub fn of(&self, requested: u32) -> Allocation {
+    pub fn status_for(&self, requested: u32) -> AllocationStatus {
         if self.available >= requested {
-            Allocation::Ready
+            AllocationStatus::Ready
         } else if self.failure.is_some() {
-            Allocation::Failed
+            AllocationStatus::Failed
         } else {
-            Allocation::InProgress
+            AllocationStatus::InProgress
         }
     }
 }

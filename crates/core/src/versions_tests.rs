@@ -4,7 +4,7 @@
 use super::*;
 use crate::function::FunctionConfig;
 use crate::ids::Digest;
-use crate::provider::{Place, Selector};
+use crate::provider::{Selector, WorkerPlacement};
 use proptest::prelude::*;
 
 fn snapshot(version: Version) -> FunctionVersion {
@@ -102,7 +102,7 @@ fn copies_of_selectors_layers_and_signers_are_counted() {
                 ..Selector::default()
             };
             let provider = "arn".into();
-            version.config.place = Some(Box::new(Place { provider, selector }));
+            version.config.place = Some(Box::new(WorkerPlacement { provider, selector }));
         },
         |version| version.config.layer_contents = vec![version.code.clone(); 2],
         |version| version.code.signed = Some(Signature::By(vec!["a".repeat(200)])),
@@ -137,7 +137,7 @@ fn a_functions_document_is_counted_alike_in_every_release() {
         ..Selector::default()
     };
     let provider = "arn:p".into();
-    config.place = Some(Box::new(Place { provider, selector }));
+    config.place = Some(Box::new(WorkerPlacement { provider, selector }));
     assert_eq!(f.latest.metadata_bytes(), 604);
     assert_eq!(f.published_bytes(), 604 + 2 + 3 + 10 + 3 + 11 + 9);
     assert_eq!(f.copied_bytes(), (60 + 5 + 12 + 7) + (130 + 9) + 9);
@@ -182,9 +182,9 @@ fn provisioned_concurrency_belongs_to_the_version_of_the_alias() {
         pools.iter().collect::<Vec<_>>(),
         [&provisioned, &unreserved]
     );
-    assert_eq!(f.set_aside(), 5);
+    assert_eq!(f.dedicated_concurrency(), 5);
     f.reserved_concurrency = Some(20);
-    assert_eq!(f.set_aside(), 20, "a part of what is reserved");
+    assert_eq!(f.dedicated_concurrency(), 20, "a part of what is reserved");
 }
 
 #[test]
@@ -195,14 +195,14 @@ fn an_allocation_is_ready_once_all_of_it_is_there() {
         failure: failure.map(str::to_owned),
     };
     for (available, failure, expected) in [
-        (0, None, Allocation::InProgress),
-        (2, None, Allocation::InProgress),
-        (3, None, Allocation::Ready),
-        (4, None, Allocation::Ready),
-        (2, Some("init"), Allocation::Failed),
-        (3, Some("init"), Allocation::Ready),
+        (0, None, AllocationStatus::InProgress),
+        (2, None, AllocationStatus::InProgress),
+        (3, None, AllocationStatus::Ready),
+        (4, None, AllocationStatus::Ready),
+        (2, Some("init"), AllocationStatus::Failed),
+        (3, Some("init"), AllocationStatus::Ready),
     ] {
-        assert_eq!(status(available, failure).of(3), expected);
+        assert_eq!(status(available, failure).status_for(3), expected);
     }
 }
 

@@ -67,7 +67,7 @@ impl HeartbeatInterval {
     }
 
     /// Returns the interval that a gateway with this number of workers asks for.
-    pub fn of_workers(count: usize) -> Self {
+    pub fn for_worker_count(count: usize) -> Self {
         let count = u64::try_from(count).unwrap_or(u64::MAX);
         let wanted = count.saturating_mul(1_000) / HEARTBEATS_PER_S;
         Self::of_interval(wanted.clamp(HEARTBEAT_MS, HEARTBEAT_MAX_MS))
@@ -140,7 +140,7 @@ pub enum WorkerHealth {
 /// A gateway's measurements of a worker's response times on one stream. Averages are kept in
 /// sixteenths of a millisecond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Answers {
+pub struct ResponseStats {
     heard_at: MonotonicMs,
     /// The time of the last heartbeat. `None` before the first: a worker of an earlier release
     /// sends none and acknowledges nothing.
@@ -158,7 +158,7 @@ pub struct Answers {
     last_delay: Option<(MonotonicMs, u64)>,
 }
 
-impl Answers {
+impl ResponseStats {
     /// Starts the measurements of a new stream.
     pub fn new(now: MonotonicMs) -> Self {
         Self {
@@ -174,7 +174,7 @@ impl Answers {
     }
 
     /// Records that a frame arrived.
-    pub fn on_heard(&mut self, now: MonotonicMs) {
+    pub fn on_frame(&mut self, now: MonotonicMs) {
         self.heard_at = now;
     }
 
@@ -204,7 +204,7 @@ impl Answers {
     }
 
     /// Records the time from sending an invocation to its acknowledgement, milliseconds.
-    pub fn on_taken(&mut self, after_ms: u64) {
+    pub fn on_acknowledged(&mut self, after_ms: u64) {
         self.taken = average(self.taken, after_ms, 8);
         self.is_sampled = true;
         self.last_delay = Some((self.heard_at, after_ms));
@@ -218,8 +218,8 @@ impl Answers {
 
     /// Records the time from sending an invocation to its response, when there was no earlier
     /// acknowledgement. The run time of the function does not count as lag.
-    pub fn on_answered(&mut self, after_ms: u64, ran_ms: u64) {
-        self.on_taken(after_ms.saturating_sub(ran_ms));
+    pub fn on_response(&mut self, after_ms: u64, ran_ms: u64) {
+        self.on_acknowledged(after_ms.saturating_sub(ran_ms));
     }
 
     /// Whether the worker sends heartbeats and acknowledgements.
@@ -229,7 +229,7 @@ impl Answers {
 
     /// Whether the worker can no longer start the invocations that it has not been given yet. Its
     /// lease has expired, in any state of the worker and of the network.
-    pub fn is_lease_over(&self, now: MonotonicMs) -> bool {
+    pub fn is_lease_expired(&self, now: MonotonicMs) -> bool {
         self.sends_heartbeats() && now.0 >= self.lease_until.plus(LEASE_MARGIN_MS).0
     }
 
@@ -259,7 +259,7 @@ pub struct Lease(Option<MonotonicMs>);
 
 impl Lease {
     /// Records that the gateway replied to the heartbeat sent at `sent_at`.
-    pub fn on_answer(&mut self, sent_at: MonotonicMs, interval: HeartbeatInterval) {
+    pub fn on_reply(&mut self, sent_at: MonotonicMs, interval: HeartbeatInterval) {
         self.0 = self.0.max(Some(sent_at.plus(interval.lease_ms)));
     }
 
@@ -271,7 +271,7 @@ impl Lease {
 
 /// A worker's health and its history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Record {
+pub struct HealthRecord {
     /// The current health.
     pub health: WorkerHealth,
     since: MonotonicMs,
@@ -282,21 +282,21 @@ pub struct Record {
 
 /// A worker's inputs to the next health evaluation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Case {
+pub struct HealthSample {
     /// The worker.
     pub worker: NodeId,
     /// The record after the last evaluation.
-    pub record: Record,
-    /// See [`Answers::lag_ms`].
+    pub record: HealthRecord,
+    /// See [`ResponseStats::lag_ms`].
     pub lag_ms: u64,
-    /// See [`Answers::recent_delay_ms`].
+    /// See [`ResponseStats::recent_delay_ms`].
     pub recent_delay_ms: Option<u64>,
 }
 
 /// Evaluates all connected workers of a gateway. At most half of them are ejected, those with the
 /// largest lag. So a failure of the gateway or of the whole network ejects no worker for long, and
 /// a single worker always gets invocations.
-pub fn judge(cases: &mut [Case], now: MonotonicMs) {
+pub fn evaluate_health(cases: &mut [HealthSample], now: MonotonicMs) {
     cases.sort_by_key(|case| (std::cmp::Reverse(case.lag_ms), case.worker));
     let lags: Vec<u64> = cases.iter().map(|case| case.lag_ms).collect();
     let excused_ms = excused_ms(cases);
@@ -321,7 +321,7 @@ pub fn judge(cases: &mut [Case], now: MonotonicMs) {
 /// gateway or the network is overloaded then. Idle workers have no lag, so each worker would look
 /// slow compared to them as soon as it gets an invocation. Its ejection would move permits and
 /// start sandboxes, which adds to the load.
-fn excused_ms(cases: &[Case]) -> u64 {
+fn excused_ms(cases: &[HealthSample]) -> u64 {
     let mut delays: Vec<u64> = cases.iter().filter_map(|c| c.recent_delay_ms).collect();
     if delays.len() < USUAL_WORKERS_MIN {
         return 0;
@@ -346,7 +346,7 @@ fn is_slow(lags: &[u64], index: usize) -> bool {
     lag >= OUTLIER_MIN_MS && lag >= median.saturating_mul(OUTLIER_FACTOR)
 }
 
-impl Record {
+impl HealthRecord {
     fn note(&mut self, is_slow: bool, now: MonotonicMs) {
         if is_slow {
             self.well_since = None;

@@ -4,12 +4,12 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn cases(lags: &[u64]) -> Vec<Case> {
+fn cases(lags: &[u64]) -> Vec<HealthSample> {
     (1..)
         .zip(lags)
-        .map(|(id, lag_ms)| Case {
+        .map(|(id, lag_ms)| HealthSample {
             worker: NodeId(id),
-            record: Record::default(),
+            record: HealthRecord::default(),
             lag_ms: *lag_ms,
             recent_delay_ms: None,
         })
@@ -19,7 +19,7 @@ fn cases(lags: &[u64]) -> Vec<Case> {
 /// Returns the ids of the ejected workers after one evaluation.
 fn ejected(lags: &[u64]) -> Vec<u64> {
     let mut cases = cases(lags);
-    judge(&mut cases, MonotonicMs(0));
+    evaluate_health(&mut cases, MonotonicMs(0));
     let mut ids: Vec<u64> = cases
         .iter()
         .filter(|case| case.record.health == WorkerHealth::Ejected)
@@ -59,8 +59,8 @@ fn workers_at_work_are_not_slow_only_because_most_others_are_idle() {
         for (case, lag_ms) in all.iter_mut().zip(lags) {
             (case.lag_ms, case.recent_delay_ms) = (lag_ms, Some(lag_ms));
         }
-        judge(&mut all, MonotonicMs(0));
-        let is_ejected = |case: &&Case| case.record.health == WorkerHealth::Ejected;
+        evaluate_health(&mut all, MonotonicMs(0));
+        let is_ejected = |case: &&HealthSample| case.record.health == WorkerHealth::Ejected;
         all.iter().filter(is_ejected).count()
     };
     assert_eq!(ejected_of_100(&[(20, 90)]), 0, "all are late alike");
@@ -76,21 +76,21 @@ fn workers_at_work_are_not_slow_only_because_most_others_are_idle() {
 
 #[test]
 fn the_delay_of_an_acknowledgement_counts_for_a_second() {
-    let mut answers = Answers::new(MonotonicMs(0));
-    assert_eq!(answers.recent_delay_ms(MonotonicMs(0)), None);
-    answers.on_heard(MonotonicMs(500));
-    answers.on_answered(90, 20);
-    assert_eq!(answers.recent_delay_ms(MonotonicMs(1_499)), Some(70));
-    assert_eq!(answers.recent_delay_ms(MonotonicMs(1_500)), None);
+    let mut responses = ResponseStats::new(MonotonicMs(0));
+    assert_eq!(responses.recent_delay_ms(MonotonicMs(0)), None);
+    responses.on_frame(MonotonicMs(500));
+    responses.on_response(90, 20);
+    assert_eq!(responses.recent_delay_ms(MonotonicMs(1_499)), Some(70));
+    assert_eq!(responses.recent_delay_ms(MonotonicMs(1_500)), None);
 }
 
 /// Two workers that are evaluated every 50 ms. The second has a given lag.
-struct Two {
-    cases: Vec<Case>,
+struct WorkerPair {
+    cases: Vec<HealthSample>,
     now: MonotonicMs,
 }
 
-impl Two {
+impl WorkerPair {
     fn new() -> Self {
         Self {
             cases: cases(&[0, 0]),
@@ -98,7 +98,7 @@ impl Two {
         }
     }
 
-    fn second(&mut self) -> &mut Case {
+    fn second(&mut self) -> &mut HealthSample {
         let second = self.cases.iter_mut().find(|case| case.worker.0 == 2);
         second.expect("there are two")
     }
@@ -108,7 +108,7 @@ impl Two {
         let begun = self.now;
         for _ in 0..1_000 {
             self.second().lag_ms = lag_ms;
-            judge(&mut self.cases, self.now);
+            evaluate_health(&mut self.cases, self.now);
             if self.second().record.health == health {
                 return self.now.since(begun);
             }
@@ -120,7 +120,7 @@ impl Two {
 
 #[test]
 fn a_worker_that_is_well_again_is_probed_and_then_trusted() {
-    let mut two = Two::new();
+    let mut two = WorkerPair::new();
     assert_eq!(two.until(WorkerHealth::Ejected, 300), 0);
     assert_eq!(two.until(WorkerHealth::Probing, 0), REST_MS);
     assert_eq!(two.until(WorkerHealth::Healthy, 0), PROBE_MS);
@@ -128,7 +128,7 @@ fn a_worker_that_is_well_again_is_probed_and_then_trusted() {
 
 #[test]
 fn repeated_ejections_double_the_rest_until_a_healthy_period() {
-    let mut two = Two::new();
+    let mut two = WorkerPair::new();
     let mut rests = Vec::new();
     for _ in 0..8 {
         two.until(WorkerHealth::Ejected, 300);
@@ -138,7 +138,7 @@ fn repeated_ejections_double_the_rest_until_a_healthy_period() {
     two.until(WorkerHealth::Healthy, 0);
     let later = two.now.plus(FORGIVEN_AFTER_MS);
     while two.now < later {
-        judge(&mut two.cases, two.now);
+        evaluate_health(&mut two.cases, two.now);
         two.now = two.now.plus(50);
     }
     two.until(WorkerHealth::Ejected, 300);
@@ -147,46 +147,49 @@ fn repeated_ejections_double_the_rest_until_a_healthy_period() {
 
 #[test]
 fn only_a_worker_with_heartbeats_can_lag() {
-    let mut answers = Answers::new(MonotonicMs(0));
-    assert_eq!(answers.lag_ms(9_000, MonotonicMs(9_000)), 0);
-    answers.on_heartbeat(HeartbeatInterval::default(), MonotonicMs(1_000));
-    answers.on_heard(MonotonicMs(1_000));
-    assert_eq!(answers.lag_ms(0, MonotonicMs(1_100)), 0);
-    assert_eq!(answers.lag_ms(0, MonotonicMs(1_350)), SLOW_MS);
-    assert_eq!(answers.lag_ms(260, MonotonicMs(1_010)), 260);
+    let mut responses = ResponseStats::new(MonotonicMs(0));
+    assert_eq!(responses.lag_ms(9_000, MonotonicMs(9_000)), 0);
+    responses.on_heartbeat(HeartbeatInterval::default(), MonotonicMs(1_000));
+    responses.on_frame(MonotonicMs(1_000));
+    assert_eq!(responses.lag_ms(0, MonotonicMs(1_100)), 0);
+    assert_eq!(responses.lag_ms(0, MonotonicMs(1_350)), SLOW_MS);
+    assert_eq!(responses.lag_ms(260, MonotonicMs(1_010)), 260);
 }
 
 /// A worker without enough CPU time still responds, but late.
 #[test]
-fn late_answers_show_in_the_averages_and_fade() {
-    let mut answers = Answers::new(MonotonicMs(0));
+fn late_responses_show_in_the_averages_and_fade() {
+    let mut responses = ResponseStats::new(MonotonicMs(0));
     let mut now = MonotonicMs(0);
     for _ in 0..20 {
         now = now.plus(HEARTBEAT_MS + 80);
-        answers.on_heard(now);
-        answers.on_heartbeat(HeartbeatInterval::default(), now);
-        answers.on_taken(120);
+        responses.on_frame(now);
+        responses.on_heartbeat(HeartbeatInterval::default(), now);
+        responses.on_acknowledged(120);
     }
-    assert!((100..=120).contains(&answers.lag_ms(0, now)), "{answers:?}");
+    assert!(
+        (100..=120).contains(&responses.lag_ms(0, now)),
+        "{responses:?}"
+    );
     for _ in 0..20 {
         now = now.plus(HEARTBEAT_MS);
-        answers.on_heard(now);
-        answers.on_heartbeat(HeartbeatInterval::default(), now);
+        responses.on_frame(now);
+        responses.on_heartbeat(HeartbeatInterval::default(), now);
     }
-    assert!(answers.lag_ms(0, now) < 5, "{answers:?}");
+    assert!(responses.lag_ms(0, now) < 5, "{responses:?}");
 }
 
 /// Short invocations are acknowledged only by their responses.
 #[test]
-fn answers_that_come_late_show_and_the_time_of_the_function_does_not() {
+fn responses_that_come_late_show_and_the_time_of_the_function_does_not() {
     let (late, long) = ((120, 2), (120, 120));
     let lag_after = |(after_ms, ran_ms)| {
-        let mut answers = Answers::new(MonotonicMs(0));
-        answers.on_heartbeat(HeartbeatInterval::default(), MonotonicMs(0));
+        let mut responses = ResponseStats::new(MonotonicMs(0));
+        responses.on_heartbeat(HeartbeatInterval::default(), MonotonicMs(0));
         for _ in 0..40 {
-            answers.on_answered(after_ms, ran_ms);
+            responses.on_response(after_ms, ran_ms);
         }
-        answers.lag_ms(0, MonotonicMs(0))
+        responses.lag_ms(0, MonotonicMs(0))
     };
     assert!((100..=120).contains(&lag_after(late)));
     assert_eq!(lag_after(long), 0);
@@ -199,11 +202,11 @@ proptest! {
     ) {
         let mut known = cases(&[0; 8]);
         for (round, lags) in (0_u64..).zip(&rounds) {
-            let mut now: Vec<Case> = known.iter().take(lags.len()).copied().collect();
+            let mut now: Vec<HealthSample> = known.iter().take(lags.len()).copied().collect();
             for (case, lag) in now.iter_mut().zip(lags) {
                 case.lag_ms = *lag;
             }
-            judge(&mut now, MonotonicMs(round * 50));
+            evaluate_health(&mut now, MonotonicMs(round * 50));
             let out = now.iter().filter(|c| c.record.health == WorkerHealth::Ejected).count();
             prop_assert!(out <= now.len() / 2);
             for case in now {
@@ -225,22 +228,22 @@ proptest! {
     ) {
         let given_away = MonotonicMs(given_away_at);
         let read = MonotonicMs(given_away_at + read_after);
-        let (mut answers, mut lease) = (Answers::new(MonotonicMs(0)), Lease::default());
+        let (mut responses, mut lease) = (ResponseStats::new(MonotonicMs(0)), Lease::default());
         let (mut sent, mut came) = (0, 0);
-        for (gap, delay, answer_delay, workers) in heartbeats {
+        for (gap, delay, response_delay, workers) in heartbeats {
             sent += gap;
             // Frames arrive in order, as on a stream.
             came = came.max(sent + delay);
             if came > given_away_at {
                 break;
             }
-            let interval = HeartbeatInterval::of_workers(workers);
-            answers.on_heartbeat(interval, MonotonicMs(came));
-            if came + answer_delay <= read.0 {
-                lease.on_answer(MonotonicMs(sent + offset), HeartbeatInterval::requested(interval.interval_ms));
+            let interval = HeartbeatInterval::for_worker_count(workers);
+            responses.on_heartbeat(interval, MonotonicMs(came));
+            if came + response_delay <= read.0 {
+                lease.on_reply(MonotonicMs(sent + offset), HeartbeatInterval::requested(interval.interval_ms));
             }
         }
-        if answers.sends_heartbeats() && answers.is_lease_over(given_away) {
+        if responses.sends_heartbeats() && responses.is_lease_expired(given_away) {
             prop_assert!(!lease.holds(read.plus(offset)));
         }
     }
@@ -250,7 +253,7 @@ proptest! {
 fn nothing_is_begun_before_a_heartbeat_was_answered() {
     let mut lease = Lease::default();
     assert!(!lease.holds(MonotonicMs(0)));
-    lease.on_answer(MonotonicMs(5), HeartbeatInterval::default());
+    lease.on_reply(MonotonicMs(5), HeartbeatInterval::default());
     assert!(lease.holds(MonotonicMs(4 + LEASE_MS)));
     assert!(!lease.holds(MonotonicMs(5 + LEASE_MS)));
 }
@@ -270,7 +273,7 @@ fn table_of_intervals() {
         (9_000, 500),
     ] {
         assert_eq!(
-            HeartbeatInterval::of_workers(workers),
+            HeartbeatInterval::for_worker_count(workers),
             interval(wanted),
             "{workers}"
         );
@@ -288,37 +291,37 @@ fn table_of_intervals() {
 /// seconds.
 #[test]
 fn the_lag_depends_on_the_heartbeat_interval() {
-    let slow = HeartbeatInterval::of_workers(1_000);
-    let mut answers = Answers::new(MonotonicMs(0));
+    let slow = HeartbeatInterval::for_worker_count(1_000);
+    let mut responses = ResponseStats::new(MonotonicMs(0));
     let mut now = MonotonicMs(0);
     for _ in 0..10 {
-        answers.on_heard(now);
-        answers.on_heartbeat(slow, now);
+        responses.on_frame(now);
+        responses.on_heartbeat(slow, now);
         now = now.plus(slow.interval_ms);
-        assert_eq!(answers.lag_ms(0, now), 0);
+        assert_eq!(responses.lag_ms(0, now), 0);
     }
-    assert!(answers.lag_ms(0, now.plus(2 * SLOW_MS)) >= SLOW_MS);
+    assert!(responses.lag_ms(0, now.plus(2 * SLOW_MS)) >= SLOW_MS);
 }
 
 /// On a busy machine no heartbeat arrives for a moment. Only a few of many workers had to send one
 /// in that time.
 #[test]
 fn a_moment_without_heartbeats_ejects_nobody_at_a_slow_interval() {
-    let interval = HeartbeatInterval::of_workers(1_000);
+    let interval = HeartbeatInterval::for_worker_count(1_000);
     let mut all = cases(&[0; 1_000]);
-    let mut answers = vec![Answers::new(MonotonicMs(0)); all.len()];
+    let mut responses = vec![ResponseStats::new(MonotonicMs(0)); all.len()];
     for round in 0..3 {
-        for (index, one) in (0_u64..).zip(&mut answers) {
+        for (index, one) in (0_u64..).zip(&mut responses) {
             let now = MonotonicMs(round * interval.interval_ms + index / 2);
-            one.on_heard(now);
+            one.on_frame(now);
             one.on_heartbeat(interval, now);
         }
     }
     let now = MonotonicMs(3 * interval.interval_ms + 120);
-    for (case, one) in all.iter_mut().zip(&answers) {
+    for (case, one) in all.iter_mut().zip(&responses) {
         case.lag_ms = one.lag_ms(0, now);
     }
-    judge(&mut all, now);
-    let is_well = |case: &Case| case.record.health == WorkerHealth::Healthy;
+    evaluate_health(&mut all, now);
+    let is_well = |case: &HealthSample| case.record.health == WorkerHealth::Healthy;
     assert!(all.iter().all(is_well));
 }

@@ -17,18 +17,18 @@ mod world;
 
 #[cfg(test)]
 mod tests {
-    use hearth_core::planted::{Bug, plant};
+    use hearth_core::planted::{PlantedBug, plant};
 
     use super::invariants;
     use super::parts::Sabotage;
-    use super::world::World;
+    use super::world::SimulatedCluster;
 
     /// The number of steps with faults. Each step is 20 ms of simulated time.
     const FAULTY_STEPS: u32 = 3_000;
     const SEEDS: u64 = 400;
 
     fn run(seed: u64) -> Result<(), String> {
-        let mut world = World::new(seed, Sabotage::None);
+        let mut world = SimulatedCluster::new(seed, Sabotage::None);
         for _ in 0..FAULTY_STEPS {
             world.step()?;
         }
@@ -46,15 +46,15 @@ mod tests {
     fn every_broken_rule_of_permits_is_noticed() {
         let mut missed = Vec::new();
         for bug in [
-            Bug::StaleGrantAccepted,
-            Bug::ShrinkBaseIgnored,
-            Bug::ShrinkBelowInFlight,
-            Bug::ReleaseByHeartbeat,
-            Bug::ReuseBeforeWait,
-            Bug::NoSelfFence,
-            Bug::IncarnationIgnored,
-            Bug::SessionIgnored,
-            Bug::GrantsAboveLimit,
+            PlantedBug::StaleGrantAccepted,
+            PlantedBug::ShrinkBaseIgnored,
+            PlantedBug::ShrinkBelowInFlight,
+            PlantedBug::ReleaseByHeartbeat,
+            PlantedBug::ReuseBeforeWait,
+            PlantedBug::NoSelfFence,
+            PlantedBug::IncarnationIgnored,
+            PlantedBug::SessionIgnored,
+            PlantedBug::GrantsAboveLimit,
         ] {
             plant(bug);
             let caught =

@@ -15,13 +15,13 @@ mod parts;
 mod world;
 
 use parts::Sabotage;
-use world::World;
+use world::SimulatedCluster;
 
 /// The number of steps with faults. Each step is 20 ms of simulated time.
 const FAULTY_STEPS: u32 = 3_000;
 
-fn run(seed: u64, sabotage: Sabotage) -> Result<World, String> {
-    let mut world = World::new(seed, sabotage);
+fn run(seed: u64, sabotage: Sabotage) -> Result<SimulatedCluster, String> {
+    let mut world = SimulatedCluster::new(seed, sabotage);
     for _ in 0..FAULTY_STEPS {
         world.step()?;
     }
@@ -68,7 +68,7 @@ mod tests {
     }
 
     /// Returns the first seed with which an invariant fails, because the safeguard is missing.
-    fn first_to_notice(sabotage: Sabotage) -> Option<u64> {
+    fn first_failing_seed(sabotage: Sabotage) -> Option<u64> {
         (0..200).find(|seed| run(*seed, sabotage).is_err())
     }
 
@@ -83,7 +83,7 @@ mod tests {
             Sabotage::NoFence,
             Sabotage::ForgetWhole,
         ] {
-            let seed = first_to_notice(sabotage);
+            let seed = first_failing_seed(sabotage);
             assert!(seed.is_some(), "{sabotage:?} is never noticed");
         }
     }

@@ -10,18 +10,18 @@ use hearth_core::Arn;
 use hearth_core::error::{Error, ErrorCode};
 use hearth_core::iam::{IamKey, SessionAttributes};
 use hearth_core::policy::{
-    Decision, Effect, KNOWN, Policies, Policy, RESOURCE_TAGS, Request, Source,
+    AccessDecision, Effect, KNOWN, Policies, Policy, PolicySource, RESOURCE_TAGS, Request,
 };
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::{Caller, Directory, Identity, Record, Tags};
+use crate::{Caller, Directory, DirectoryEntry, Identity, Tags};
 
 /// The permissions of the account itself. Its federated users have them too, limited by their
 /// session policies.
 static ALL: LazyLock<Policy> = LazyLock::new(|| {
     let all = r#"{"Statement":{"Effect":"Allow","Action":"*","Resource":"*"}}"#;
-    Policy::of_identity(all).expect("the text is a policy")
+    Policy::parse_identity(all).expect("the text is a policy")
 });
 
 /// An action that a caller wants to perform.
@@ -60,7 +60,7 @@ pub fn check(
         );
         return Err(Error::new(ErrorCode::AccessDenied, text));
     }
-    let rights = Rights::of(directory, caller).ok_or_else(|| {
+    let rights = CallerPolicies::for_caller(directory, caller).ok_or_else(|| {
         let text = "Not all policies of the caller are known here yet. Try again.";
         Error::new(ErrorCode::Unavailable, text)
     })?;
@@ -77,22 +77,23 @@ pub fn check(
         resource: access.policy,
         is_own: access.is_own || is_service,
     };
-    ask(directory, caller, access, |request| {
+    evaluate_policies(directory, caller, access, |request| {
         match policies.decide(request) {
-            Decision::Allowed => Ok(()),
-            Decision::Refused(mut refusal) => {
+            AccessDecision::Allowed => Ok(()),
+            AccessDecision::Refused(mut rejection) => {
                 if is_service {
-                    refusal.by = Source::Resource;
+                    rejection.by = PolicySource::Resource;
                 }
-                let effect = match refusal.is_explicit {
-                    true => Effect::Deny,
-                    false => Effect::Allow,
+                let effect = if rejection.is_explicit {
+                    Effect::Deny
+                } else {
+                    Effect::Allow
                 };
                 let named = rights.named_policies(access.policy);
                 let cause = explain(&named, effect, request).unwrap_or_default();
                 Err(Error::new(
                     ErrorCode::AccessDenied,
-                    refusal.text(request) + &cause,
+                    rejection.text(request) + &cause,
                 ))
             }
         }
@@ -101,7 +102,7 @@ pub fn check(
 
 /// Calls `visit` with each of the caller's policies that [`check`] evaluates.
 pub fn visit_policies(directory: &Directory, caller: &Caller, mut visit: impl FnMut(&Policy)) {
-    if let Some(rights) = Rights::of(directory, caller) {
+    if let Some(rights) = CallerPolicies::for_caller(directory, caller) {
         for (_, policy) in rights.named_policies(None) {
             visit(policy);
         }
@@ -124,29 +125,36 @@ fn explain(policies: &[(&str, &Policy)], effect: Effect, request: &Request<'_>) 
 
 /// Whether the resource policy alone allows the caller to perform the action. Used for role trust
 /// policies and for cross-account access.
-pub fn is_let(directory: &Directory, caller: &Caller, access: &AccessRequest<'_>) -> bool {
+pub fn resource_policy_allows(
+    directory: &Directory,
+    caller: &Caller,
+    access: &AccessRequest<'_>,
+) -> bool {
     let policy = access
         .policy
         .filter(|_| caller.identity != Identity::Anonymous);
-    policy.is_some_and(|policy| ask(directory, caller, access, |request| policy.allows(request)))
+    policy.is_some_and(|policy| {
+        evaluate_policies(directory, caller, access, |request| policy.allows(request))
+    })
 }
 
 /// Evaluates policies for a request.
-fn ask<T>(
+fn evaluate_policies<T>(
     directory: &Directory,
     caller: &Caller,
     access: &AccessRequest<'_>,
     look: impl FnOnce(&Request<'_>) -> T,
 ) -> T {
-    let facts = Facts::of(directory, caller, (access.region, access.unix_ms));
+    let facts = ConditionContext::for_caller(directory, caller, (access.region, access.unix_ms));
     let mut context = facts.context();
     if access.context.contains(&("aws:viaawsservice", "true")) {
         context.retain(|(key, _)| *key != "aws:viaawsservice");
     }
     context.extend_from_slice(access.context);
-    let owner = match access.is_own {
-        true => caller.account.as_str(),
-        false => Arn::parts(access.resource).account,
+    let owner = if access.is_own {
+        caller.account.as_str()
+    } else {
+        Arn::parts(access.resource).account
     };
     // "This key is included in the request context for most services' actions." S3 has an older one,
     // too.
@@ -170,7 +178,7 @@ fn ask<T>(
 }
 
 /// Returns the record of the caller's user or role.
-fn identity(directory: &Directory, caller: &Caller) -> Option<Arc<Record>> {
+fn identity(directory: &Directory, caller: &Caller) -> Option<Arc<DirectoryEntry>> {
     let key = match &caller.identity {
         Identity::Anonymous | Identity::Root | Identity::Service { .. } => return None,
         Identity::User { name, .. } => IamKey::User(name.clone()),
@@ -180,21 +188,21 @@ fn identity(directory: &Directory, caller: &Caller) -> Option<Arc<Record>> {
     directory.find(&caller.account, &key)
 }
 
-fn read(records: &[Arc<Record>]) -> Vec<&Policy> {
+fn read(records: &[Arc<DirectoryEntry>]) -> Vec<&Policy> {
     let all = records.iter().flat_map(|record| &record.policies);
     all.collect()
 }
 
 /// The records of all policies that apply to a caller. A deleted policy allows nothing.
-struct Rights<'c> {
-    identity: Vec<Arc<Record>>,
-    boundary: Option<Vec<Arc<Record>>>,
-    session: Option<(Option<&'c Policy>, Vec<Arc<Record>>)>,
+struct CallerPolicies<'c> {
+    identity: Vec<Arc<DirectoryEntry>>,
+    boundary: Option<Vec<Arc<DirectoryEntry>>>,
+    session: Option<(Option<&'c Policy>, Vec<Arc<DirectoryEntry>>)>,
 }
 
-impl<'c> Rights<'c> {
+impl<'c> CallerPolicies<'c> {
     /// Collects the records. Returns `None` if some of them are not known yet.
-    fn of(directory: &Directory, caller: &'c Caller) -> Option<Self> {
+    fn for_caller(directory: &Directory, caller: &'c Caller) -> Option<Self> {
         let account = &caller.account;
         let identity = identity(directory, caller);
         let rights = identity.as_ref().and_then(|record| record.entity.rights());
@@ -236,8 +244,9 @@ impl<'c> Rights<'c> {
 
     /// Returns all policies with their names, in the order in which they are checked for denials.
     fn named_policies<'a>(&'a self, resource: Option<&'a Policy>) -> Vec<(&'a str, &'a Policy)> {
-        let named =
-            |records: &'a [Arc<Record>]| records.iter().flat_map(|one| one.named_policies());
+        let named = |records: &'a [Arc<DirectoryEntry>]| {
+            records.iter().flat_map(|one| one.named_policies())
+        };
         let (inline, session) = match &self.session {
             Some((inline, records)) => (*inline, records.as_slice()),
             None => (None, &[][..]),
@@ -260,12 +269,12 @@ impl<'c> Rights<'c> {
 
 /// The condition keys of a request and their values. Names are in lower case.
 #[derive(Debug, Default)]
-pub struct Facts(Vec<(Cow<'static, str>, Cow<'static, str>)>);
+pub struct ConditionContext(Vec<(Cow<'static, str>, Cow<'static, str>)>);
 
-impl Facts {
+impl ConditionContext {
     /// Returns the keys of every request, signed or not: its source address, its region and its
     /// time.
-    pub fn of_anybody(source: Option<IpAddr>, (region, unix_ms): (&str, u64)) -> Self {
+    pub fn for_any_request(source: Option<IpAddr>, (region, unix_ms): (&str, u64)) -> Self {
         let mut facts = Self::default();
         facts.add("aws:currenttime", date(unix_ms));
         facts.add("aws:epochtime", (unix_ms / 1_000).to_string());
@@ -284,8 +293,8 @@ impl Facts {
     }
 
     /// Returns the keys of a caller's requests. `place` has the region and the time in milliseconds.
-    pub fn of(directory: &Directory, caller: &Caller, place: (&str, u64)) -> Self {
-        let mut facts = Self::of_anybody(caller.source, place);
+    pub fn for_caller(directory: &Directory, caller: &Caller, place: (&str, u64)) -> Self {
+        let mut facts = Self::for_any_request(caller.source, place);
         if let Identity::Service { name, source_arn } = &caller.identity {
             facts.add("aws:principalisawsservice", "true");
             facts.add("aws:principalservicename", name.as_str());
@@ -325,7 +334,7 @@ impl Facts {
         facts.add("aws:principaltype", kind);
         let (record, none) = (identity(directory, caller), BTreeMap::new());
         let tags = record.as_ref().map_or(&none, |record| &record.entity.tags);
-        for (tag, value) in session.tags_over(tags) {
+        for (tag, value) in session.principal_tags(tags) {
             facts.add_tag("aws:principaltag", tag, value);
         }
         if let Some(source) = &session.source_identity {

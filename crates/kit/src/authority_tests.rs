@@ -1,10 +1,10 @@
 //! Tests of authorization decisions, and of the condition keys of requests.
 
-use hearth_core::iam::{IamEntity, IamKind, PolicyVersion, Rights};
+use hearth_core::iam::{IamEntity, IamKind, IdentityPermissions, PolicyVersion};
 use hearth_core::ids::UnixMs;
 
 use super::*;
-use crate::{Memory, SessionPolicies};
+use crate::{InMemoryPlatform, SessionPolicies};
 
 const REQUEST: AccessRequest<'static> = AccessRequest {
     action: "lambda:ListFunctions",
@@ -21,9 +21,9 @@ fn user(condition: &str) -> IamEntity {
     let policy = format!(
         r#"{{"Version":"2012-10-17","Statement":{{"Effect":"Allow","Action":"*","Resource":"*","Condition":{{{condition}}}}}}}"#
     );
-    let rights = Rights {
+    let rights = IdentityPermissions {
         inline: [("p".to_owned(), policy)].into(),
-        ..Rights::default()
+        ..IdentityPermissions::default()
     };
     IamEntity {
         name: "u".into(),
@@ -56,8 +56,8 @@ fn caller(issued_ms: u64) -> Caller {
 #[test]
 fn a_token_that_does_not_say_when_it_was_issued_has_no_time() {
     for (issued_ms, has_time) in [(0, false), (5_000, true)] {
-        let facts = Facts::of(
-            &Memory::directory(&caller(0).account, []),
+        let facts = ConditionContext::for_caller(
+            &InMemoryPlatform::directory(&caller(0).account, []),
             &caller(issued_ms),
             ("r", 9_000),
         );
@@ -74,7 +74,7 @@ fn a_session_has_its_own_tags_and_a_source_identity() {
     role.kind = IamKind::Role {
         trust: String::new(),
         max_session_s: 3_600,
-        rights: Rights::default(),
+        rights: IdentityPermissions::default(),
     };
     let caller = Caller {
         identity: Identity::Role {
@@ -87,8 +87,8 @@ fn a_session_has_its_own_tags_and_a_source_identity() {
         },
         ..caller(5_000)
     };
-    let directory = Memory::directory(&caller.account, [role]);
-    let facts = Facts::of(&directory, &caller, ("r", 9_000));
+    let directory = InMemoryPlatform::directory(&caller.account, [role]);
+    let facts = ConditionContext::for_caller(&directory, &caller, ("r", 9_000));
     let context = facts.context();
     assert!(context.contains(&("aws:sourceidentity", "alice")));
     assert!(context.contains(&("aws:principaltag/team", "blue")));
@@ -122,7 +122,7 @@ fn callers_are_no_services_and_sessions_have_no_second_factor() {
             false,
         ),
     ] {
-        let directory = Memory::directory(&session.account, [user(condition)]);
+        let directory = InMemoryPlatform::directory(&session.account, [user(condition)]);
         let holds = |caller| check(&directory, caller, &REQUEST).is_ok();
         let held = (holds(&with_key), holds(&session));
         assert_eq!(held, (of_key, of_session), "{condition}");
@@ -143,9 +143,9 @@ fn nothing_is_allowed_before_all_that_may_deny_is_known() {
     let group = IamEntity {
         name: "g".into(),
         kind: IamKind::Group {
-            rights: Rights {
+            rights: IdentityPermissions {
                 attached: [attached, of_newer_release].into(),
-                ..Rights::default()
+                ..IdentityPermissions::default()
             },
         },
         ..user("")
@@ -176,9 +176,9 @@ fn nothing_is_allowed_before_all_that_may_deny_is_known() {
         (boundary, ErrorCode::AccessDenied),
     ] {
         known.push(received);
-        let directory = Memory::directory(&caller.account, known.clone());
-        let refused = check(&directory, &caller, &REQUEST).unwrap_err();
-        assert_eq!(refused.code, expected);
+        let directory = InMemoryPlatform::directory(&caller.account, known.clone());
+        let rejected = check(&directory, &caller, &REQUEST).unwrap_err();
+        assert_eq!(rejected.code, expected);
     }
 }
 
@@ -209,7 +209,7 @@ fn conditions_know_the_region_and_the_session_tags() {
             false,
         ),
     ] {
-        let directory = Memory::directory(&caller.account, [user(condition)]);
+        let directory = InMemoryPlatform::directory(&caller.account, [user(condition)]);
         let is_let = check(&directory, &caller, &REQUEST).is_ok();
         assert_eq!(is_let, expected, "{condition}");
     }
@@ -232,14 +232,14 @@ fn a_federated_user_needs_the_permission_of_its_user_and_of_its_session() {
                 name: "bob".into(),
                 user: user.map(str::to_owned),
                 policies: Arc::new(SessionPolicies {
-                    inline: Some(Policy::of_identity(&policy).unwrap()),
+                    inline: Some(Policy::parse_identity(&policy).unwrap()),
                     arns: Vec::new(),
                 }),
                 attributes: Arc::default(),
             },
             ..caller(5_000)
         };
-        let directory = Memory::directory(&federated.account, [self::user(user_may)]);
+        let directory = InMemoryPlatform::directory(&federated.account, [self::user(user_may)]);
         let checked = check(&directory, &federated, &REQUEST);
         assert_eq!(checked.is_ok(), is_allowed, "{user:?} {action}");
     }
@@ -253,22 +253,22 @@ fn a_session_waits_for_its_policies() {
             name: "bob".into(),
             user: None,
             policies: Arc::new(SessionPolicies {
-                inline: Some(Policy::of_identity(all).unwrap()),
+                inline: Some(Policy::parse_identity(all).unwrap()),
                 arns: vec!["arn:aws:iam::000000000000:policy/denies".into()],
             }),
             attributes: Arc::default(),
         },
         ..caller(5_000)
     };
-    let directory = Memory::directory(&session.account, []);
-    let refused = check(&directory, &session, &REQUEST).unwrap_err();
-    assert_eq!(refused.code, ErrorCode::Unavailable);
+    let directory = InMemoryPlatform::directory(&session.account, []);
+    let rejected = check(&directory, &session, &REQUEST).unwrap_err();
+    assert_eq!(rejected.code, ErrorCode::Unavailable);
 }
 
 #[test]
 fn the_policy_of_the_resource_alone_decides_about_services() {
     let account = caller(0).account;
-    let directory = Memory::directory(&account, []);
+    let directory = InMemoryPlatform::directory(&account, []);
     let topic = "arn:aws:sns:us-east-1:000000000000:t";
     let service = Caller::service(&account, "sns.amazonaws.com", topic);
     let policy = |effect: &str| {
@@ -278,7 +278,7 @@ fn the_policy_of_the_resource_alone_decides_about_services() {
         serde_json::from_str::<Policy>(&text).unwrap()
     };
     let (allow, deny) = (policy("Allow"), policy("Deny"));
-    for (policy, refusal) in [
+    for (policy, rejection) in [
         (Some(&allow), None),
         (
             Some(&deny),
@@ -292,12 +292,12 @@ fn the_policy_of_the_resource_alone_decides_about_services() {
                 is_own,
                 ..REQUEST
             };
-            let refused = check(&directory, &service, &access).err();
-            let text = refused.map(|error| error.message);
-            assert_eq!(text.is_some(), refusal.is_some(), "{text:?}");
+            let rejected = check(&directory, &service, &access).err();
+            let text = rejected.map(|error| error.message);
+            assert_eq!(text.is_some(), rejection.is_some(), "{text:?}");
             assert!(
                 text.unwrap_or_default()
-                    .contains(refusal.unwrap_or_default())
+                    .contains(rejection.unwrap_or_default())
             );
         }
     }

@@ -11,19 +11,22 @@ use serde_json::{Map, Value};
 
 use crate::conditions::{ConditionKeys, RequestPermissions, Tags, has_tags};
 use crate::principals::passed_roles;
-use crate::{Context, Error, Judge, Members, Permissions, Question, Scope, Service};
+use crate::{
+    AccessQuery, ArnScope, Context, Error, InputMembers, PermissionEvaluator, Permissions, Service,
+};
 
 /// The function that names the resources of a request, by ARN. Its arguments are the scope, the
 /// operation and the members of the input. Policies are evaluated for each of the resources. An
 /// empty list stands for `*`. If AWS requires a resource for the action, each `Deny` of the
 /// service's resources then applies.
-pub type Resources = fn(Scope<'_>, &str, &Map<String, Value>) -> Vec<String>;
+pub type ResourceArnsFn = fn(ArnScope<'_>, &str, &Map<String, Value>) -> Vec<String>;
 
 /// The function that authorizes requests for a service with custom rules. It replaces the default
-/// check on each of the [`Resources`]. It may run again with more condition keys.
-pub type Authorize = for<'a> fn(&'a Context, &'static Operation, &'a Members) -> Checked<'a>;
+/// check on each of the [`ResourceArnsFn`]. It may run again with more condition keys.
+pub type AuthorizeFn =
+    for<'a> fn(&'a Context, &'static Operation, &'a InputMembers) -> AuthorizeFuture<'a>;
 /// The future that a custom authorization function returns.
-pub type Checked<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>;
+pub type AuthorizeFuture<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>;
 
 /// The function that reads the tags of one of the service's resources, in the context of its owner.
 /// A missing resource has no tags. `None` leaves the tags unknown.
@@ -33,8 +36,8 @@ pub type TagsFuture<'a> = Pin<Box<dyn Future<Output = Result<Option<Tags>, Error
 
 /// The parts of a service that authorization needs.
 pub(crate) struct AccessRules {
-    resources: Resources,
-    authorize: Option<Authorize>,
+    resources: ResourceArnsFn,
+    authorize: Option<AuthorizeFn>,
     keys: ConditionKeys,
     tags: Option<ReadTags>,
     /// Maps each create operation to the tagging operation whose permission it needs if the request
@@ -43,7 +46,7 @@ pub(crate) struct AccessRules {
 }
 
 impl AccessRules {
-    pub(crate) fn new(resources: Resources) -> Self {
+    pub(crate) fn new(resources: ResourceArnsFn) -> Self {
         Self {
             resources,
             authorize: None,
@@ -57,7 +60,7 @@ impl AccessRules {
 impl Service {
     /// Sets a custom authorization function.
     #[must_use]
-    pub fn authorizing(mut self, authorize: Authorize) -> Self {
+    pub fn with_authorizer(mut self, authorize: AuthorizeFn) -> Self {
         self.access.authorize = Some(authorize);
         self
     }
@@ -71,7 +74,7 @@ impl Service {
 
     /// Sets the source of `aws:ResourceTag`. Without one, the key is unknown.
     #[must_use]
-    pub fn tagged(mut self, tags: ReadTags) -> Self {
+    pub fn with_resource_tags(mut self, tags: ReadTags) -> Self {
         self.access.tags = Some(tags);
         self
     }
@@ -114,7 +117,7 @@ impl Service {
         &self,
         cx: &Context,
         operation: &'static Operation,
-        members: &Members,
+        members: &InputMembers,
     ) -> Result<(), Error> {
         let (service, keys) = (self.namespace(), self.access.keys);
         let permissions = RequestPermissions::new(cx.permissions.clone());
@@ -151,7 +154,7 @@ impl Service {
         &self,
         cx: &Context,
         operation: &Operation,
-        members: &Members,
+        members: &InputMembers,
     ) -> Result<(), Error> {
         let service = self.namespace();
         // Their operations are about roles, and do not pass them to a service.
@@ -196,9 +199,9 @@ struct TagOnCreate {
     tag_action: String,
 }
 
-impl Judge for TagOnCreate {
-    fn check(&self, question: &Question<'_>) -> Result<(), Error> {
-        self.permissions.ask(question)?;
+impl PermissionEvaluator for TagOnCreate {
+    fn check(&self, question: &AccessQuery<'_>) -> Result<(), Error> {
+        self.permissions.check_access(question)?;
         if question.action == self.create_action {
             self.permissions
                 .check(&self.tag_action, question.resource)?;
@@ -206,9 +209,10 @@ impl Judge for TagOnCreate {
         Ok(())
     }
 
-    fn is_let(&self, question: &Question<'_>) -> bool {
-        let tag = Question::new(&self.tag_action, question.resource);
-        self.permissions.is_let(question)
-            && (question.action != self.create_action || self.permissions.ask(&tag).is_ok())
+    fn is_let(&self, question: &AccessQuery<'_>) -> bool {
+        let tag = AccessQuery::new(&self.tag_action, question.resource);
+        self.permissions.resource_policy_allows(question)
+            && (question.action != self.create_action
+                || self.permissions.check_access(&tag).is_ok())
     }
 }

@@ -14,8 +14,8 @@ use hearth_core::Arn;
 use hearth_core::policy::{KNOWN, RESOURCE_TAGS, needs_resource};
 use serde_json::{Map, Value};
 
-use crate::authority::Facts;
-use crate::{Context, Error, Judge, Permissions, Question};
+use crate::authority::ConditionContext;
+use crate::{AccessQuery, Context, Error, PermissionEvaluator, Permissions};
 
 /// The tags of a resource, by key.
 pub type Tags = BTreeMap<String, String>;
@@ -66,8 +66,12 @@ fn values_at<'a>(members: &'a Map<String, Value>, path: &str) -> Vec<&'a Value> 
 }
 
 /// Returns the condition keys that the input of an operation sets.
-fn request_keys(table: ConditionKeys, operation: &Operation, input: &Map<String, Value>) -> Facts {
-    let mut facts = Facts::default();
+fn request_keys(
+    table: ConditionKeys,
+    operation: &Operation,
+    input: &Map<String, Value>,
+) -> ConditionContext {
+    let mut facts = ConditionContext::default();
     let members = operation.input.map(Shape::members).unwrap_or_default();
     for &(key, path) in table {
         let first = path.split('.').next();
@@ -94,7 +98,7 @@ fn request_keys(table: ConditionKeys, operation: &Operation, input: &Map<String,
 }
 
 /// Adds a map of tags, one tag with a key and a value, or the key of a tag that is removed.
-fn add_request_tags(facts: &mut Facts, tags: &Value, is_map: bool) {
+fn add_request_tags(facts: &mut ConditionContext, tags: &Value, is_map: bool) {
     let text = |names: [&str; 3]| names.iter().find_map(|name| tags.get(name)?.as_str());
     match tags {
         Value::String(key) => facts.add("aws:tagkeys", key.clone()),
@@ -121,14 +125,14 @@ pub(crate) struct RequestPermissions {
     caller: Permissions,
     /// The service whose actions have the keys of the request.
     service: &'static str,
-    keys: Facts,
+    keys: ConditionContext,
     resources: Mutex<ResourceTags>,
 }
 
 #[derive(Default)]
 struct ResourceTags {
     /// The keys with the tags of each resource that was looked up.
-    loaded: BTreeMap<String, Facts>,
+    loaded: BTreeMap<String, ConditionContext>,
     /// The resource of the last query that was denied without its tags.
     wanted: Option<String>,
     /// The number of authorization queries so far.
@@ -141,7 +145,7 @@ impl RequestPermissions {
         Self {
             caller,
             service: "",
-            keys: Facts::default(),
+            keys: ConditionContext::default(),
             resources: Mutex::default(),
         }
     }
@@ -172,7 +176,7 @@ impl RequestPermissions {
         else {
             return Ok(false);
         };
-        let mut facts = Facts::default();
+        let mut facts = ConditionContext::default();
         if let Some(arn) = Arn::parse(&resource) {
             let owner = arn.owner().unwrap_or_else(|| cx.account().clone());
             if let Some(tags) = cx.platform.tags(&cx.in_account(&owner), arn).await? {
@@ -185,8 +189,8 @@ impl RequestPermissions {
 
     fn evaluate<T>(
         &self,
-        question: &Question<'_>,
-        ask: impl FnOnce(&Question<'_>) -> T,
+        question: &AccessQuery<'_>,
+        ask: impl FnOnce(&AccessQuery<'_>) -> T,
         is_allowed: impl FnOnce(&T) -> bool,
     ) -> T {
         let mut resources = self.resources();
@@ -196,12 +200,12 @@ impl RequestPermissions {
             context.extend(self.keys.iter());
         }
         let tags = resources.loaded.get(question.resource);
-        context.extend(tags.into_iter().flat_map(Facts::iter));
+        context.extend(tags.into_iter().flat_map(ConditionContext::iter));
         if question.resource == "*" && !needs_resource(question.action) {
             context.push((KNOWN, RESOURCE_TAGS));
         }
         let lacks_tags = tags.is_none() && !context.contains(&(KNOWN, RESOURCE_TAGS));
-        let result = ask(&Question {
+        let result = ask(&AccessQuery {
             context: &context,
             ..*question
         });
@@ -212,37 +216,46 @@ impl RequestPermissions {
     }
 }
 
-impl Judge for RequestPermissions {
-    fn check(&self, question: &Question<'_>) -> Result<(), Error> {
+impl PermissionEvaluator for RequestPermissions {
+    fn check(&self, question: &AccessQuery<'_>) -> Result<(), Error> {
         if self.resources().questions >= QUESTIONS_MAX {
             return Err(Error::validation("The request names too many resources."));
         }
-        self.evaluate(question, |full| self.caller.ask(full), Result::is_ok)
+        self.evaluate(
+            question,
+            |full| self.caller.check_access(full),
+            Result::is_ok,
+        )
     }
 
-    fn is_let(&self, question: &Question<'_>) -> bool {
-        self.evaluate(question, |full| self.caller.is_let(full), |is_let| *is_let)
+    fn is_let(&self, question: &AccessQuery<'_>) -> bool {
+        self.evaluate(
+            question,
+            |full| self.caller.resource_policy_allows(full),
+            |is_let| *is_let,
+        )
     }
 }
 
 impl Context {
     /// Checks a permission that a handler needs in addition to the one for its operation. Unlike
-    /// [`Permissions::ask`], this reads the resource's tags if policies need them.
+    /// [`Permissions::check_access`], this reads the resource's tags if policies need them.
     ///
     /// # Errors
     /// The policies do not allow the action, or the tags cannot be read.
-    pub async fn authorize(&self, question: &Question<'_>) -> Result<(), Error> {
+    pub async fn authorize(&self, question: &AccessQuery<'_>) -> Result<(), Error> {
         let permissions = RequestPermissions::new(self.permissions.clone());
         let checked = permissions.check(question);
-        match checked.is_err() && permissions.load_tags(self).await? {
-            true => permissions.check(question),
-            false => checked,
+        if checked.is_err() && permissions.load_tags(self).await? {
+            permissions.check(question)
+        } else {
+            checked
         }
     }
 
-    /// Returns the tags of a document, for [`Service::tagged`](crate::Service::tagged). A missing
-    /// document has no tags.
-    pub async fn tags<T: crate::Stored>(&self, name: &str) -> Result<Option<Tags>, Error> {
+    /// Returns the tags of a document, for [`Service::with_resource_tags`](crate::Service::with_resource_tags).
+    /// A missing document has no tags.
+    pub async fn tags<T: crate::DocumentType>(&self, name: &str) -> Result<Option<Tags>, Error> {
         let found = self.get::<T>(name).await?;
         Ok(Some(found.map(|found| found.tags).unwrap_or_default()))
     }

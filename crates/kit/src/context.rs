@@ -7,13 +7,14 @@ use std::sync::Arc;
 use hearth_aws_protocol::Timestamp;
 use hearth_core::error::ErrorCode as CoreCode;
 use hearth_core::ids::AccountId;
-use hearth_core::store::{DocumentQuery, Key, Prefix};
+use hearth_core::store::{DocumentQuery, Key, KeyPrefix};
 use serde_json::{Map, Value};
 use time::OffsetDateTime;
 
-use crate::documents::{Found, Plan, Stored};
+use crate::documents::{DocumentType, StoredDocument, TransactionBuilder};
 use crate::{
-    Call, Caller, ClusterNames, Error, Failure, Permissions, Platform, Scope, Watched, journal,
+    ArnScope, CallError, Caller, ClusterNames, Error, Permissions, Platform, ServiceCall,
+    WatchedDocument, journal,
 };
 
 /// The maximum transaction attempts before a request is rejected. Each conflict means that another
@@ -24,7 +25,7 @@ const SCANNED: usize = 200;
 
 /// The request metadata that responses may include.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Asked {
+pub struct RequestInfo {
     /// Id of the request.
     pub id: String,
     /// Scheme and host by which the client reached the cluster: `http://127.0.0.1:9000`.
@@ -41,7 +42,7 @@ pub struct Context {
     /// The caller's permissions.
     pub permissions: Permissions,
     /// The request metadata.
-    pub asked: Asked,
+    pub asked: RequestInfo,
     /// The region of the cluster, as in ARNs.
     pub region: Arc<str>,
     /// The platform.
@@ -59,7 +60,7 @@ impl Context {
 
     /// Whether a domain is one at which clients reach the cluster itself. No account may have it,
     /// since it would get other accounts' requests.
-    pub fn is_of_cluster(&self, domain: &str) -> bool {
+    pub fn is_cluster_domain(&self, domain: &str) -> bool {
         let host = |address: &str| {
             let host = address.split_once("://").map_or(address, |(_, host)| host);
             let port = host.rsplit_once(':').map_or("", |(_, port)| port);
@@ -104,13 +105,13 @@ impl Context {
         service: &str,
         operation: &str,
         input: Value,
-    ) -> Result<Map<String, Value>, Failure> {
+    ) -> Result<Map<String, Value>, CallError> {
         self.check_identity()?;
         let input = match input {
             Value::Object(members) => members,
             _ => Map::new(),
         };
-        let call = Call {
+        let call = ServiceCall {
             service,
             operation,
             input,
@@ -119,8 +120,8 @@ impl Context {
     }
 
     /// Returns the region and the account of the request.
-    pub fn scope(&self) -> Scope<'_> {
-        Scope {
+    pub fn scope(&self) -> ArnScope<'_> {
+        ArnScope {
             region: &self.region,
             account: self.account(),
         }
@@ -155,13 +156,19 @@ impl Context {
     }
 
     /// Reads one document.
-    pub async fn get<T: Stored>(&self, name: &str) -> Result<Option<Found<T>>, Error> {
+    pub async fn get<T: DocumentType>(
+        &self,
+        name: &str,
+    ) -> Result<Option<StoredDocument<T>>, Error> {
         let found = self.get_all(&[name]).await?;
         Ok(found.into_iter().next())
     }
 
     /// Reads the named documents that exist, in the order of the names.
-    pub async fn get_all<T: Stored>(&self, names: &[&str]) -> Result<Vec<Found<T>>, Error> {
+    pub async fn get_all<T: DocumentType>(
+        &self,
+        names: &[&str],
+    ) -> Result<Vec<StoredDocument<T>>, Error> {
         let keys = names.iter().map(|name| Key::new(T::KIND, *name)).collect();
         let mut found = Vec::new();
         let mut query = DocumentQuery::Get(keys);
@@ -169,10 +176,12 @@ impl Context {
             let page = self.platform.documents(self.account(), query).await;
             let page = page.map_err(unavailable)?;
             for (key, document) in page.documents {
-                found.push(Found::read(key, document)?);
+                found.push(StoredDocument::read(key, document)?);
             }
             // A page ends early when documents are large.
-            let last = found.last().map(|last: &Found<T>| last.name.as_str());
+            let last = found
+                .last()
+                .map(|last: &StoredDocument<T>| last.name.as_str());
             let read = last.and_then(|last| names.iter().position(|name| *name == last));
             let Some(read) = read.filter(|_| page.more) else {
                 return Ok(found);
@@ -183,41 +192,43 @@ impl Context {
     }
 
     /// Returns a watched document from this node's mirror, without IO.
-    pub fn watched<T: Watched>(&self, name: &str) -> Option<Arc<T::View>> {
+    pub fn watched<T: WatchedDocument>(&self, name: &str) -> Option<Arc<T::View>> {
         self.platform.mirror().get::<T>(self.account(), name)
     }
 
     /// Reads the documents after the name `after` with names that start with `prefix`, in name
     /// order. The second value says whether there are more.
-    pub async fn scan<T: Stored>(
+    pub async fn scan<T: DocumentType>(
         &self,
         prefix: &str,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<(Vec<Found<T>>, bool), Error> {
+    ) -> Result<(Vec<StoredDocument<T>>, bool), Error> {
         let query = DocumentQuery::Scan {
-            prefix: Prefix::new(T::KIND, prefix),
+            prefix: KeyPrefix::new(T::KIND, prefix),
             after: after.map(str::to_owned),
             limit,
         };
         let page = self.platform.documents(self.account(), query).await;
         let page = page.map_err(unavailable)?;
         let documents = page.documents.into_iter();
-        let found = documents.map(|(key, document)| Found::read(key, document));
+        let found = documents.map(|(key, document)| StoredDocument::read(key, document));
         Ok((found.collect::<Result<_, _>>()?, page.more))
     }
 
     /// Visits all documents with names that start with `prefix`, in name order. Reads them in
     /// pages, so that one page at a time is in memory.
-    pub async fn each<T: Stored>(
+    pub async fn each<T: DocumentType>(
         &self,
         prefix: &str,
-        mut visit: impl FnMut(Found<T>) + Send,
+        mut visit: impl FnMut(StoredDocument<T>) + Send,
     ) -> Result<(), Error> {
         let mut after: Option<String> = None;
         loop {
             let (found, more) = self.scan(prefix, after.as_deref(), SCANNED).await?;
-            after = found.last().map(|last: &Found<T>| last.name.clone());
+            after = found
+                .last()
+                .map(|last: &StoredDocument<T>| last.name.clone());
             found.into_iter().for_each(&mut visit);
             if !more || after.is_none() {
                 return Ok(());
@@ -226,8 +237,8 @@ impl Context {
     }
 
     /// Returns an empty transaction.
-    pub fn plan(&self) -> Plan {
-        Plan::new(self.account().clone())
+    pub fn plan(&self) -> TransactionBuilder {
+        TransactionBuilder::new(self.account().clone())
     }
 
     /// Yields one empty transaction per attempt, for a handler that retries its read-modify-write
@@ -243,9 +254,9 @@ impl Context {
     /// }
     /// Err(too_many_writers())
     /// ```
-    pub fn attempts(&self) -> impl Iterator<Item = Plan> + use<> {
+    pub fn attempts(&self) -> impl Iterator<Item = TransactionBuilder> + use<> {
         let account = self.account().clone();
-        (0..ATTEMPTS).map(move |_| Plan::new(account.clone()))
+        (0..ATTEMPTS).map(move |_| TransactionBuilder::new(account.clone()))
     }
 
     /// Commits a transaction. Returns `false` if a document has changed since it was read. Then
@@ -253,16 +264,16 @@ impl Context {
     ///
     /// # Errors
     /// A condition with an error of its own does not hold, or the controllers do not respond.
-    pub async fn commit(&self, plan: Plan) -> Result<bool, Error> {
+    pub async fn commit(&self, plan: TransactionBuilder) -> Result<bool, Error> {
         let (mut transaction, mut refusals) = plan.into_parts();
         if let Some(journal) = &self.journal {
-            journal::note(&mut transaction, format!("{journal}/{}", self.uuid()));
+            journal::add_journal_entry(&mut transaction, format!("{journal}/{}", self.uuid()));
         }
         let result = self.platform.transact(transaction).await;
         match result.map_err(unavailable)? {
             Ok(_) => Ok(true),
             Err(conflict) => match refusals.get_mut(conflict.check).and_then(Option::take) {
-                Some(refusal) => Err(refusal),
+                Some(rejection) => Err(rejection),
                 None => Ok(false),
             },
         }

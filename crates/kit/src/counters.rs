@@ -5,26 +5,26 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use hearth_core::ids::AccountId;
-use hearth_core::metrics::{Key, MINUTE_S, Metric, Point, Stats, Table};
+use hearth_core::metrics::{MINUTE_S, Metric, MetricBuffer, Point, SeriesKey, Stats};
 
 use crate::Context;
 
 /// The node component that holds the counted values.
 #[derive(Debug, Default)]
-pub struct Counters(Mutex<Table>);
+pub struct Counters(Mutex<MetricBuffer>);
 
 /// The namespace and dimensions under which a service counts values.
 #[derive(Clone, Copy, Debug)]
-pub struct Counted<'a> {
+pub struct MetricScope<'a> {
     /// The namespace, such as `AWS/SQS`.
     pub namespace: &'a str,
     /// The dimension sets. A value is counted once for each.
     pub dimensions: &'a [&'a [(&'a str, &'a str)]],
 }
 
-impl Counted<'_> {
+impl MetricScope<'_> {
     /// Returns the keys of a metric, one for each list of dimensions.
-    pub fn keys(&self, account: &AccountId, name: &str, unit: &str) -> Vec<Key> {
+    pub fn keys(&self, account: &AccountId, name: &str, unit: &str) -> Vec<SeriesKey> {
         let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         let key = |dimensions: &&[(&str, &str)]| {
             let metric = Metric {
@@ -40,7 +40,7 @@ impl Counted<'_> {
 
 impl Counters {
     /// Changes or reads the table.
-    pub fn with<T>(&self, change: impl FnOnce(&mut Table) -> T) -> T {
+    pub fn with<T>(&self, change: impl FnOnce(&mut MetricBuffer) -> T) -> T {
         change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -49,7 +49,7 @@ impl Counters {
     pub fn count(
         &self,
         (account, unix_ms): (&AccountId, u64),
-        counted: Counted<'_>,
+        counted: MetricScope<'_>,
         values: &[(&str, &str, f64)],
     ) {
         for (name, unit, value) in values {
@@ -58,8 +58,8 @@ impl Counters {
     }
 
     /// Adds a value at a timestamp. A caller that counts often should cache the keys.
-    pub fn add(&self, keys: &[Key], unix_ms: u64, value: f64) {
-        let (at_s, stats) = (unix_ms / 1_000, Stats::of(value, 1.0));
+    pub fn add(&self, keys: &[SeriesKey], unix_ms: u64, value: f64) {
+        let (at_s, stats) = (unix_ms / 1_000, Stats::from_value(value, 1.0));
         self.with(|table| {
             for key in keys {
                 table.add_to(key, at_s - at_s % MINUTE_S, &stats);
@@ -77,7 +77,7 @@ impl Counters {
 impl Context {
     /// Counts some values for the metrics of an account. Each has a name, a unit and a value. A
     /// node without counters ignores them.
-    pub fn count(&self, owner: &AccountId, counted: Counted<'_>, values: &[(&str, &str, f64)]) {
+    pub fn count(&self, owner: &AccountId, counted: MetricScope<'_>, values: &[(&str, &str, f64)]) {
         let Some(counters) = self.platform.parts().get::<Counters>() else {
             return;
         };

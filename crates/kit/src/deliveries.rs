@@ -1,11 +1,11 @@
 //! Deliveries: messages that a service must deliver to a receiver, such as a topic's message to a
 //! subscriber.
 //!
-//! [`Context::deliver`] attempts a delivery immediately, and [`Context::promise`] only enqueues it.
-//! A pending delivery is stored in the message log, so it survives the loss of any machine. Every
-//! gateway leases due deliveries and passes them to the service's function
-//! ([`Service::delivering`](crate::Service::delivering)), which decides whether to retry. If a
-//! gateway is lost during an attempt, another one repeats the attempt.
+//! [`Context::deliver`] attempts a delivery immediately, and [`Context::enqueue_delivery`] only
+//! enqueues it. A pending delivery is stored in the message log, so it survives the loss of any
+//! machine. Every gateway leases due deliveries and passes them to the service's function
+//! ([`Service::with_delivery_handler`](crate::Service::with_delivery_handler)), which decides whether to
+//! retry. If a gateway is lost during an attempt, another one repeats the attempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::{Pin, pin};
@@ -18,10 +18,13 @@ use futures::{FutureExt as _, select};
 use hearth_core::error::{ErrorCode, Result};
 use hearth_core::events::{DELIVERIES, DeliveryDetails};
 use hearth_core::ids::UnixMs;
-use hearth_core::store::{Body, Key};
+use hearth_core::store::{JsonBody, Key};
 
 use crate::context::unavailable;
-use crate::messages::{Change, End, From, Leased, Message, Outgoing, Step, Target, Wanted};
+use crate::messages::{
+    LeaseRequest, LeaseSource, Message, MessageChange, MessageOutcome, MessageStep,
+    OutgoingMessage, QueueLease, Target,
+};
 use crate::{Context, Error};
 
 /// How long a leased delivery is hidden from other gateways.
@@ -57,20 +60,20 @@ pub struct Delivery {
     /// The name of the receiver, such as the ARN of a subscription. Receivers are served in turn.
     pub to: String,
     /// The details that the service's function needs.
-    pub details: Body,
+    pub details: JsonBody,
     /// The content, at most 1 MiB.
     pub payload: Bytes,
 }
 
 /// One attempt of a delivery.
 #[derive(Clone, Debug)]
-pub struct Attempt {
+pub struct DeliveryAttempt {
     /// The id of the delivery, the same in each attempt.
     pub id: String,
     /// The name of the receiver.
     pub to: String,
     /// The details.
-    pub details: Body,
+    pub details: JsonBody,
     /// The content.
     pub payload: Bytes,
     /// The number of this attempt. The first one is 1.
@@ -81,7 +84,7 @@ pub struct Attempt {
 
 /// The outcome of an attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum DeliveryOutcome {
     /// The receiver has the delivery, or does not exist any more.
     Done,
     /// The delivery is not due yet and must be tried again. This attempt does not count.
@@ -105,17 +108,17 @@ pub enum Outcome {
 }
 
 /// A service's function that performs one attempt, in the context of the receiver's owner.
-pub type Deliver = for<'a> fn(&'a Context, &'a Attempt) -> Delivering<'a>;
+pub type DeliverFn = for<'a> fn(&'a Context, &'a DeliveryAttempt) -> DeliveryFuture<'a>;
 /// The future of an attempt.
-pub type Delivering<'a> = Pin<Box<dyn Future<Output = Outcome> + Send + 'a>>;
+pub type DeliveryFuture<'a> = Pin<Box<dyn Future<Output = DeliveryOutcome> + Send + 'a>>;
 
 /// A delivery that this gateway has leased.
-struct Owed {
+struct LeasedDelivery {
     service: String,
     trace: String,
     /// Why the delivery failed permanently before it was written to the log.
     refusal: Option<String>,
-    attempt: Attempt,
+    attempt: DeliveryAttempt,
 }
 
 impl Context {
@@ -125,8 +128,8 @@ impl Context {
     ///
     /// # Errors
     /// The log does not accept a delivery that needs a retry.
-    pub async fn deliver(&self, delivery: Delivery, deliver: Deliver) -> Result<(), Error> {
-        let attempt = Attempt {
+    pub async fn deliver(&self, delivery: Delivery, deliver: DeliverFn) -> Result<(), Error> {
+        let attempt = DeliveryAttempt {
             id: self.uuid(),
             to: delivery.to.clone(),
             details: delivery.details.clone(),
@@ -136,12 +139,13 @@ impl Context {
         };
         // The first attempt has no more permissions than later ones.
         let anonymous = self.in_account(self.account());
-        let (after, failure, is_refused) = match timed(&anonymous, deliver, &attempt).await {
-            Outcome::Done => return Ok(()),
-            Outcome::Again { after } => (after, None, false),
-            Outcome::Retry { after, reason } => (after, Some(reason), false),
-            Outcome::Failed { reason } => (Duration::ZERO, Some(reason), true),
-        };
+        let (after, failure, is_refused) =
+            match attempt_with_timeout(&anonymous, deliver, &attempt).await {
+                DeliveryOutcome::Done => return Ok(()),
+                DeliveryOutcome::Again { after } => (after, None, false),
+                DeliveryOutcome::Retry { after, reason } => (after, Some(reason), false),
+                DeliveryOutcome::Failed { reason } => (Duration::ZERO, Some(reason), true),
+            };
         let earlier = u32::from(failure.is_some());
         let kept = DeliveryDetails {
             trace: self.asked.trace_id.clone(),
@@ -162,7 +166,7 @@ impl Context {
     ///
     /// # Errors
     /// The log does not accept the delivery.
-    pub async fn promise(&self, delivery: Delivery) -> Result<(), Error> {
+    pub async fn enqueue_delivery(&self, delivery: Delivery) -> Result<(), Error> {
         let kept = DeliveryDetails {
             trace: self.asked.trace_id.clone(),
             ..DeliveryDetails::new(0, delivery.details.clone())
@@ -177,7 +181,7 @@ impl Context {
     ///
     /// # Errors
     /// The log does not accept the delivery.
-    pub async fn promise_once(
+    pub async fn enqueue_delivery_once(
         &self,
         id: String,
         after: Duration,
@@ -209,11 +213,11 @@ impl Context {
         delivery: Delivery,
         kept: &DeliveryDetails,
         delay: Duration,
-    ) -> Result<Outgoing, Error> {
-        let details = Body::of(kept);
+    ) -> Result<OutgoingMessage, Error> {
+        let details = JsonBody::from_value(kept);
         let details = details.map_err(|error| Error::internal_failure(error.to_string()))?;
         let name = format!("{}/{}", delivery.service, delivery.to);
-        Ok(Outgoing {
+        Ok(OutgoingMessage {
             id,
             target: Target {
                 account: self.account().clone(),
@@ -227,10 +231,14 @@ impl Context {
 }
 
 /// Runs an attempt with a timeout.
-async fn timed(cx: &Context, deliver: Deliver, attempt: &Attempt) -> Outcome {
+async fn attempt_with_timeout(
+    cx: &Context,
+    deliver: DeliverFn,
+    attempt: &DeliveryAttempt,
+) -> DeliveryOutcome {
     match select(deliver(cx, attempt), pin!(cx.platform.wait(ATTEMPT_MAX))).await {
         Either::Left((outcome, _)) => outcome,
-        Either::Right(_) => Outcome::Retry {
+        Either::Right(_) => DeliveryOutcome::Retry {
             after: AFTER_TIMEOUT,
             reason: format!(
                 "The receiver did not answer within {} s.",
@@ -242,7 +250,7 @@ async fn timed(cx: &Context, deliver: Deliver, attempt: &Attempt) -> Outcome {
 
 /// Processes the deliveries in the log. Every gateway runs this for its whole lifetime. `find`
 /// returns the function of a service.
-pub async fn work(cx: &Context, find: impl Fn(&str) -> Option<Deliver> + Sync) {
+pub async fn work(cx: &Context, find: impl Fn(&str) -> Option<DeliverFn> + Sync) {
     let groups = loop {
         match cx.platform.messages().groups().await {
             Ok(groups) => break groups,
@@ -253,7 +261,7 @@ pub async fn work(cx: &Context, find: impl Fn(&str) -> Option<Deliver> + Sync) {
 }
 
 /// Processes the deliveries of one group.
-async fn serve(cx: &Context, group: u32, find: &(impl Fn(&str) -> Option<Deliver> + Sync)) {
+async fn serve(cx: &Context, group: u32, find: &(impl Fn(&str) -> Option<DeliverFn> + Sync)) {
     let mut attempts = FuturesUnordered::new();
     let mut busy: BTreeMap<Target, usize> = BTreeMap::new();
     loop {
@@ -266,18 +274,18 @@ async fn serve(cx: &Context, group: u32, find: &(impl Fn(&str) -> Option<Deliver
         let leased = loop {
             select! {
                 leased = leasing => break leased,
-                target = attempts.select_next_some() => ended(&mut busy, &target),
+                target = attempts.select_next_some() => mark_attempt_done(&mut busy, &target),
             }
         };
         for one in leased {
             *busy.entry(one.message.target.clone()).or_default() += 1;
-            attempts.push(carry_out(cx, one, find));
+            attempts.push(run_attempt(cx, one, find));
         }
     }
 }
 
 /// Records that an attempt for a target has completed.
-fn ended(busy: &mut BTreeMap<Target, usize>, target: &Target) {
+fn mark_attempt_done(busy: &mut BTreeMap<Target, usize>, target: &Target) {
     if let Some(count) = busy.get_mut(target) {
         *count = count.saturating_sub(1);
     }
@@ -285,14 +293,14 @@ fn ended(busy: &mut BTreeMap<Target, usize>, target: &Target) {
 }
 
 /// Leases the next deliveries. There may be none.
-async fn next(cx: &Context, group: u32, room: usize, skip: BTreeSet<Target>) -> Vec<Leased> {
+async fn next(cx: &Context, group: u32, room: usize, skip: BTreeSet<Target>) -> Vec<QueueLease> {
     if room == 0 {
         cx.platform.wait(SHORT_WAIT).await;
         return Vec::new();
     }
     let wait = if skip.is_empty() { WAIT } else { SHORT_WAIT };
-    let wanted = Wanted {
-        from: From::Group {
+    let wanted = LeaseRequest {
+        from: LeaseSource::Group {
             number: group,
             kind: DELIVERIES.to_owned(),
             skip,
@@ -311,28 +319,28 @@ async fn next(cx: &Context, group: u32, room: usize, skip: BTreeSet<Target>) -> 
 }
 
 /// Runs one attempt and reports its outcome to the log. Returns the target.
-async fn carry_out(
+async fn run_attempt(
     cx: &Context,
-    leased: Leased,
-    find: &(impl Fn(&str) -> Option<Deliver> + Sync),
+    leased: QueueLease,
+    find: &(impl Fn(&str) -> Option<DeliverFn> + Sync),
 ) -> Target {
     let message = &leased.message;
     let step = match outcome(cx, &leased, find).await {
-        Outcome::Done => Step::End {
-            end: End::Delivered("Success".to_owned()),
+        DeliveryOutcome::Done => MessageStep::End {
+            end: MessageOutcome::Delivered("Success".to_owned()),
             failed: false,
             counts: true,
         },
-        Outcome::Failed { reason } => Step::End {
-            end: End::Delivered(reason),
+        DeliveryOutcome::Failed { reason } => MessageStep::End {
+            end: MessageOutcome::Delivered(reason),
             failed: true,
             counts: true,
         },
-        Outcome::Again { after } => back(cx, after, None),
-        Outcome::Retry { after, reason } => back(cx, after, Some(reason)),
+        DeliveryOutcome::Again { after } => requeue_step(cx, after, None),
+        DeliveryOutcome::Retry { after, reason } => requeue_step(cx, after, Some(reason)),
     };
     let lease = message.lease_id();
-    let change = [Change { lease, step }];
+    let change = [MessageChange { lease, step }];
     // If the outcome does not reach the log, the delivery is retried when its lease expires.
     drop(cx.platform.messages().change(leased.group, &change).await);
     leased.message.target
@@ -340,9 +348,9 @@ async fn carry_out(
 
 /// Returns the step that requeues a delivery for its next attempt. Without a reason, no attempt is
 /// counted.
-fn back(cx: &Context, after: Duration, reason: Option<String>) -> Step {
+fn requeue_step(cx: &Context, after: Duration, reason: Option<String>) -> MessageStep {
     let after_ms = u64::try_from(after.as_millis()).unwrap_or(u64::MAX);
-    Step::Return {
+    MessageStep::Return {
         due: UnixMs(cx.platform.unix_ms().saturating_add(after_ms)),
         counts: reason.is_some(),
         reason,
@@ -351,11 +359,11 @@ fn back(cx: &Context, after: Duration, reason: Option<String>) -> Step {
 
 async fn outcome(
     cx: &Context,
-    leased: &Leased,
-    find: &(impl Fn(&str) -> Option<Deliver> + Sync),
-) -> Outcome {
+    leased: &QueueLease,
+    find: &(impl Fn(&str) -> Option<DeliverFn> + Sync),
+) -> DeliveryOutcome {
     let message = &leased.message;
-    let Some(owed) = owed(leased) else {
+    let Some(owed) = decode_delivery(leased) else {
         return unknown(cx, message, "The delivery cannot be read.".to_owned());
     };
     if let Some(reason) = owed.refusal {
@@ -367,25 +375,25 @@ async fn outcome(
     };
     let mut cx = cx.in_account(&message.target.account);
     cx.asked.trace_id = owed.trace;
-    timed(&cx, deliver, &owed.attempt).await
+    attempt_with_timeout(&cx, deliver, &owed.attempt).await
 }
 
-fn failed(reason: String) -> Outcome {
-    Outcome::Failed { reason }
+fn failed(reason: String) -> DeliveryOutcome {
+    DeliveryOutcome::Failed { reason }
 }
 
 /// Returns the outcome of a delivery that only another release can handle.
-fn unknown(cx: &Context, message: &Message, reason: String) -> Outcome {
+fn unknown(cx: &Context, message: &Message, reason: String) -> DeliveryOutcome {
     let since = message.progress.counted_from.0;
     if cx.platform.unix_ms().saturating_sub(since) > UNKNOWN_MAX_MS {
         return failed(reason);
     }
     let after = AFTER_UNKNOWN;
-    Outcome::Retry { after, reason }
+    DeliveryOutcome::Retry { after, reason }
 }
 
 /// Decodes a leased delivery.
-fn owed(leased: &Leased) -> Option<Owed> {
+fn decode_delivery(leased: &QueueLease) -> Option<LeasedDelivery> {
     let message = &leased.message;
     let (service, to) = message.target.key.name.split_once('/')?;
     let kept: DeliveryDetails = message.details.read().ok()?;
@@ -394,13 +402,13 @@ fn owed(leased: &Leased) -> Option<Owed> {
     let is_redriven = since > message.accepted;
     let earlier = if is_redriven { 0 } else { kept.earlier };
     let leased_at = match message.phase {
-        crate::messages::Phase::Leased { until, .. } => {
+        crate::messages::MessagePhase::Leased { until, .. } => {
             let lease_ms = u64::try_from(LEASE.as_millis()).unwrap_or(u64::MAX);
             until.0.saturating_sub(lease_ms)
         }
         _ => since.0,
     };
-    let attempt = Attempt {
+    let attempt = DeliveryAttempt {
         id: message.id.clone(),
         to: to.to_owned(),
         details: kept.details,
@@ -409,7 +417,7 @@ fn owed(leased: &Leased) -> Option<Owed> {
         age: Duration::from_millis(leased_at.saturating_sub(since.0)),
     };
     let is_refused = kept.is_refused && !is_redriven;
-    Some(Owed {
+    Some(LeasedDelivery {
         service: service.to_owned(),
         trace: kept.trace,
         refusal: kept.failure.filter(|_| is_refused),
@@ -419,10 +427,13 @@ fn owed(leased: &Leased) -> Option<Owed> {
 
 /// Runs the deliveries that are due now, and any that they cause. For tests on the in-memory
 /// platform.
-pub(crate) async fn make_due(cx: &Context, find: impl Fn(&str) -> Option<Deliver> + Sync) {
+pub(crate) async fn run_due_deliveries(
+    cx: &Context,
+    find: impl Fn(&str) -> Option<DeliverFn> + Sync,
+) {
     loop {
-        let wanted = Wanted {
-            from: From::Group {
+        let wanted = LeaseRequest {
+            from: LeaseSource::Group {
                 number: 0,
                 kind: DELIVERIES.to_owned(),
                 skip: Default::default(),
@@ -435,7 +446,7 @@ pub(crate) async fn make_due(cx: &Context, find: impl Fn(&str) -> Option<Deliver
         let Some(one) = leased.ok().and_then(|mut leased| leased.pop()) else {
             return;
         };
-        carry_out(cx, one, &find).await;
+        run_attempt(cx, one, &find).await;
     }
 }
 

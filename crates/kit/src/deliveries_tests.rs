@@ -3,13 +3,13 @@
 use std::sync::{Arc, Mutex};
 
 use super::*;
-use crate::{Invocation, Invoked, Memory, Service, run};
+use crate::{InMemoryPlatform, Invocation, InvocationOutput, Service, run};
 
 const RECEIVER: &str = "arn:aws:lambda:us-east-1:123456789012:function:f";
 
 /// Sends the attempt's id and number to the receiver. It responds with the delay before the next
 /// attempt in seconds, or `null`. The delay is negative if the delivery was not due yet.
-fn hand_over<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'a> {
+fn send_to_receiver<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> DeliveryFuture<'a> {
     Box::pin(async move {
         let invocation = Invocation {
             service: "test.amazonaws.com",
@@ -20,17 +20,19 @@ fn hand_over<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'a> {
         };
         let seen = format!("{} {}", attempt.number, attempt.id);
         let invoked = cx.platform.invoke(invocation, seen.into()).await;
-        let answer = invoked.map(|invoked| serde_json::from_slice::<Option<i64>>(&invoked.payload));
-        match answer {
-            Ok(Ok(None)) => Outcome::Done,
+        let response =
+            invoked.map(|invoked| serde_json::from_slice::<Option<i64>>(&invoked.payload));
+        match response {
+            Ok(Ok(None)) => DeliveryOutcome::Done,
             Ok(Ok(Some(seconds))) => {
                 let after = Duration::from_secs(seconds.unsigned_abs());
-                match seconds < 0 {
-                    true => Outcome::Again { after },
-                    false => Outcome::Retry {
+                if seconds < 0 {
+                    DeliveryOutcome::Again { after }
+                } else {
+                    DeliveryOutcome::Retry {
                         after,
                         reason: "Later.".to_owned(),
-                    },
+                    }
                 }
             }
             other => failed(format!("{other:?}")),
@@ -42,28 +44,29 @@ fn delivery() -> Delivery {
     Delivery {
         service: crate::tests::MODEL.client,
         to: RECEIVER.to_owned(),
-        details: Body::of(&()).unwrap(),
+        details: JsonBody::from_value(&()).unwrap(),
         payload: Bytes::new(),
     }
 }
 
 /// Returns a platform, and the attempts that the receiver has seen. The receiver accepts a delivery
 /// at the attempt `taken_at`. Each delay is 10 seconds. The second attempt is not due yet.
-fn receiver(taken_at: usize) -> (Arc<Memory>, Arc<Mutex<Vec<String>>>) {
-    let service = Service::new(&crate::tests::MODEL, |_, _, _| Vec::new()).delivering(hand_over);
-    let memory = Memory::serving(1_000, vec![service], |_, _| http::Response::default());
+fn receiver(taken_at: usize) -> (Arc<InMemoryPlatform>, Arc<Mutex<Vec<String>>>) {
+    let service = Service::new(&crate::tests::MODEL, |_, _, _| Vec::new())
+        .with_delivery_handler(send_to_receiver);
+    let memory = InMemoryPlatform::serving(1_000, vec![service], |_, _| http::Response::default());
     let seen = Arc::new(Mutex::new(Vec::new()));
     let sees = Arc::clone(&seen);
     memory.function(RECEIVER, move |payload| {
         let mut seen = sees.lock().unwrap();
         seen.push(String::from_utf8(payload.to_vec()).unwrap());
-        let answer = match seen.len() {
+        let response = match seen.len() {
             count if count >= taken_at => "null",
             2 => "-10",
             _ => "10",
         };
-        Invoked {
-            payload: answer.into(),
+        InvocationOutput {
+            payload: response.into(),
             is_error: false,
         }
     });
@@ -75,13 +78,13 @@ fn a_delivery_is_tried_at_once_and_then_until_it_is_done() {
     let account = "123456789012".parse().unwrap();
     let (memory, seen) = receiver(3);
     let cx = memory.context(&account);
-    run(cx.deliver(delivery(), hand_over)).unwrap();
+    run(cx.deliver(delivery(), send_to_receiver)).unwrap();
     let count = || seen.lock().unwrap().len();
-    run(memory.make_deliveries(&account));
+    run(memory.run_deliveries(&account));
     assert_eq!(count(), 1, "the next attempt is not due");
     for attempts in [2, 3, 3] {
         memory.advance(10_000);
-        run(memory.make_deliveries(&account));
+        run(memory.run_deliveries(&account));
         assert_eq!(count(), attempts);
     }
     let seen = seen.lock().unwrap();
@@ -101,37 +104,39 @@ fn a_promised_delivery_is_made_once() {
             payload: payload.into(),
             ..delivery()
         };
-        let promised = cx.promise_once("id".to_owned(), Duration::ZERO, delivery);
+        let promised = cx.enqueue_delivery_once("id".to_owned(), Duration::ZERO, delivery);
         run(promised).unwrap();
     }
     assert!(seen.lock().unwrap().is_empty());
-    run(memory.make_deliveries(&account));
+    run(memory.run_deliveries(&account));
     memory.advance(600_000);
-    run(memory.make_deliveries(&account));
+    run(memory.run_deliveries(&account));
     assert_eq!(seen.lock().unwrap().len(), 1);
 }
 
 /// An operator sees a delivery that its receiver rejected immediately, and can redrive it.
 #[test]
-fn a_refused_delivery_is_kept_for_a_redrive() {
+fn a_rejected_delivery_is_kept_for_a_redrive() {
     let account = "123456789012".parse().unwrap();
     let (memory, seen) = receiver(1);
     let mut cx = memory.context(&account);
     cx.asked.trace_id = "Root=1;Lineage=0000000a:3".to_owned();
-    let refuse: Deliver = |_, _| Box::pin(async { failed("No.".to_owned()) });
-    run(cx.deliver(delivery(), refuse)).unwrap();
-    run(memory.make_deliveries(&account));
+    let reject: DeliverFn = |_, _| Box::pin(async { failed("No.".to_owned()) });
+    run(cx.deliver(delivery(), reject)).unwrap();
+    run(memory.run_deliveries(&account));
     assert!(seen.lock().unwrap().is_empty(), "nobody tries it again");
     memory.advance(1_000);
     assert_eq!(memory.redrive(), ["No."]);
-    let trace: Deliver = |cx, attempt| {
+    let trace: DeliverFn = |cx, attempt| {
         Box::pin(async move {
             assert_eq!(attempt.number, 1);
             assert_eq!(cx.asked.trace_id, "Root=1;Lineage=0000000a:3");
-            Outcome::Done
+            DeliveryOutcome::Done
         })
     };
-    run(make_due(&memory.context(&account), |_| Some(trace)));
+    run(run_due_deliveries(&memory.context(&account), |_| {
+        Some(trace)
+    }));
     assert_eq!(memory.redrive(), [""; 0], "it is done");
 }
 
@@ -141,9 +146,9 @@ fn a_delivery_of_an_unknown_service_is_left_to_newer_gateways() {
     let account = "123456789012".parse().unwrap();
     let (memory, seen) = receiver(1);
     let cx = memory.context(&account);
-    run(cx.promise(delivery())).unwrap();
-    run(make_due(&cx, |_| None));
+    run(cx.enqueue_delivery(delivery())).unwrap();
+    run(run_due_deliveries(&cx, |_| None));
     memory.advance(60_000);
-    run(memory.make_deliveries(&account));
+    run(memory.run_deliveries(&account));
     assert_eq!(seen.lock().unwrap().len(), 1);
 }

@@ -5,15 +5,15 @@
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
-use hearth_core::iam::{IamEntity, IamKey, IamKind, aws_policies, policy_named};
+use hearth_core::iam::{IamEntity, IamKey, IamKind, aws_policies, policy_key_from_arn};
 use hearth_core::ids::AccountId;
 use hearth_core::policy::Policy;
 
-use crate::{Found, Mirror, Watched};
+use crate::{Mirror, StoredDocument, WatchedDocument};
 
 /// An entity with its parsed documents. A document that cannot be parsed has no effect.
 #[derive(Debug)]
-pub struct Record {
+pub struct DirectoryEntry {
     /// The entity as the controllers have it.
     pub entity: IamEntity,
     /// The policies of an identity, or the effective version of a policy.
@@ -24,16 +24,16 @@ pub struct Record {
     pub trust: Option<Policy>,
 }
 
-impl Record {
+impl DirectoryEntry {
     fn new(entity: IamEntity) -> Self {
         let inline = entity.rights().into_iter().flat_map(|r| &r.inline);
         let managed = entity.document().map(|one| (&entity.name, &one.document));
         let read = |(name, document): (&String, &String)| {
-            Some((name.clone(), Policy::of_identity(document).ok()?))
+            Some((name.clone(), Policy::parse_identity(document).ok()?))
         };
         let (names, policies) = inline.chain(managed).filter_map(read).unzip();
         let trust = match &entity.kind {
-            IamKind::Role { trust, .. } => Policy::of_trust(trust).ok(),
+            IamKind::Role { trust, .. } => Policy::parse_trust(trust).ok(),
             IamKind::User { .. } | IamKind::Group { .. } | IamKind::Policy { .. } => None,
         };
         Self {
@@ -50,14 +50,14 @@ impl Record {
     }
 }
 
-impl Watched for IamEntity {
-    type View = Record;
+impl WatchedDocument for IamEntity {
+    type View = DirectoryEntry;
 
-    fn view(found: Found<Self>) -> Record {
-        Record::new(found.value)
+    fn view(found: StoredDocument<Self>) -> DirectoryEntry {
+        DirectoryEntry::new(found.value)
     }
 
-    fn ids(view: &Record) -> Vec<String> {
+    fn ids(view: &DirectoryEntry) -> Vec<String> {
         match &view.entity.kind {
             IamKind::User { keys, .. } => keys.keys().cloned().collect(),
             IamKind::Role { .. } | IamKind::Group { .. } | IamKind::Policy { .. } => Vec::new(),
@@ -82,13 +82,13 @@ impl Directory {
     }
 
     /// Returns the record of an identity or policy by its exact name.
-    pub fn find(&self, account: &AccountId, key: &IamKey) -> Option<Arc<Record>> {
+    pub fn find(&self, account: &AccountId, key: &IamKey) -> Option<Arc<DirectoryEntry>> {
         let record = self.0.get::<IamEntity>(account, &key.document())?;
         (record.entity.name == key.name()).then_some(record)
     }
 
     /// Returns the user of an active access key, and the key's encrypted secret.
-    pub fn user_of(&self, key_id: &str) -> Option<(AccountId, Arc<Record>, String)> {
+    pub fn user_of(&self, key_id: &str) -> Option<(AccountId, Arc<DirectoryEntry>, String)> {
         let (account, record) = self.0.by_id::<IamEntity>(key_id)?;
         let IamKind::User { keys, .. } = &record.entity.kind else {
             return None;
@@ -99,11 +99,11 @@ impl Directory {
     }
 
     /// Returns the policy that an ARN names.
-    pub fn policy(&self, account: &AccountId, arn: &str) -> Option<Arc<Record>> {
+    pub fn policy(&self, account: &AccountId, arn: &str) -> Option<Arc<DirectoryEntry>> {
         if let Some(policy) = of_aws().get(arn) {
             return Some(Arc::clone(policy));
         }
-        let record = self.find(account, &policy_named(account, arn)?)?;
+        let record = self.find(account, &policy_key_from_arn(account, arn)?)?;
         (record.entity.arn(account) == arn).then_some(record)
     }
 
@@ -114,11 +114,11 @@ impl Directory {
     pub fn records_of(
         &self,
         account: &AccountId,
-        identity: &Arc<Record>,
-    ) -> Option<Vec<Arc<Record>>> {
+        identity: &Arc<DirectoryEntry>,
+    ) -> Option<Vec<Arc<DirectoryEntry>>> {
         let groups = identity.entity.groups();
         let groups = groups.map(|name| self.find(account, &IamKey::Group(name.clone())));
-        let groups: Vec<Arc<Record>> = groups.collect::<Option<_>>()?;
+        let groups: Vec<Arc<DirectoryEntry>> = groups.collect::<Option<_>>()?;
         let mut found = vec![Arc::clone(identity)];
         found.extend(groups);
         let rights = found.iter().filter_map(|record| record.entity.rights());
@@ -134,18 +134,20 @@ impl Directory {
         &self,
         account: &AccountId,
         arns: impl IntoIterator<Item = &'a String>,
-    ) -> Option<Vec<Arc<Record>>> {
+    ) -> Option<Vec<Arc<DirectoryEntry>>> {
         arns.into_iter()
             // An AWS managed policy that only a newer release has will never arrive. It is left
             // out: these policies only allow.
-            .filter(|arn| policy_named(account, arn).is_some() || of_aws().contains_key(*arn))
+            .filter(|arn| {
+                policy_key_from_arn(account, arn).is_some() || of_aws().contains_key(*arn)
+            })
             .map(|arn| self.policy(account, arn))
             .collect()
     }
 
     /// Returns two numbers for the ARN of each policy: the number of identities in the account to
     /// which the policy is attached, and the number of identities that have it as their boundary.
-    pub fn used(&self, account: &AccountId) -> HashMap<String, (u32, u32)> {
+    pub fn usage_counts(&self, account: &AccountId) -> HashMap<String, (u32, u32)> {
         let mut used: HashMap<String, (u32, u32)> = HashMap::new();
         for (_, record) in self.0.all::<IamEntity>(account, "") {
             let Some(rights) = record.entity.rights() else {
@@ -162,23 +164,23 @@ impl Directory {
     }
 }
 
-fn of_aws() -> &'static HashMap<String, Arc<Record>> {
-    static ALL: OnceLock<HashMap<String, Arc<Record>>> = OnceLock::new();
+fn of_aws() -> &'static HashMap<String, Arc<DirectoryEntry>> {
+    static ALL: OnceLock<HashMap<String, Arc<DirectoryEntry>>> = OnceLock::new();
     ALL.get_or_init(|| {
         let all = aws_policies();
-        all.map(|(arn, policy)| (arn, Arc::new(Record::new(policy))))
+        all.map(|(arn, policy)| (arn, Arc::new(DirectoryEntry::new(policy))))
             .collect()
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::Memory;
+    use crate::InMemoryPlatform;
 
     #[test]
     fn policies_of_aws_are_known_and_others_only_by_their_whole_arn() {
         let account = "000000000000".parse().unwrap();
-        let directory = Memory::directory(&account, []);
+        let directory = InMemoryPlatform::directory(&account, []);
         let basic = "arn:aws:iam::aws:policy/service-role/AWSLambdaBasicExecutionRole";
         let found = directory.policy(&account, basic).unwrap();
         assert_eq!(found.policies.len(), 1);

@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use hearth_core::ids::AccountId;
-pub use hearth_core::store::Stored;
-use hearth_core::store::{Check, Content, Document, Key, Prefix, Secret, Transaction, Write};
+pub use hearth_core::store::DocumentType;
+use hearth_core::store::{
+    Document, DocumentContent, DocumentWrite, Key, KeyPrefix, Secret, Transaction, TransactionCheck,
+};
 
 use crate::{Error, sealed};
 
 /// A document read from the store, with its metadata.
 #[derive(Clone)]
-pub struct Found<T> {
+pub struct StoredDocument<T> {
     /// Its name within its kind.
     pub name: String,
     /// Its revision when it was read.
@@ -21,24 +23,24 @@ pub struct Found<T> {
     pub value: T,
     /// Its tags.
     pub tags: BTreeMap<String, String>,
-    /// Its secret part in plaintext, unless the value has it ([`Stored::SECRET`]).
+    /// Its secret part in plaintext, unless the value has it ([`DocumentType::SECRET`]).
     pub secret: Option<String>,
 }
 
 /// Leaves out the secret part, and the value, which may have secret members.
-impl<T> fmt::Debug for Found<T> {
+impl<T> fmt::Debug for StoredDocument<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shown = f.debug_struct("Found");
+        let mut shown = f.debug_struct("StoredDocument");
         shown.field("name", &self.name);
         shown.field("revision", &self.revision);
         shown.field("tags", &self.tags).finish_non_exhaustive()
     }
 }
 
-impl<T: Stored> Found<T> {
+impl<T: DocumentType> StoredDocument<T> {
     pub(crate) fn read(key: Key, document: Document) -> Result<Self, Error> {
         let unreadable = |text: String| Error::new(codes::INTERNAL_FAILURE, text);
-        let Content {
+        let DocumentContent {
             schema,
             tags,
             body,
@@ -80,12 +82,12 @@ impl<T: Stored> Found<T> {
 /// A transaction that a handler builds. Each condition may have an error, which the caller gets if
 /// the condition does not hold. If a condition without an error does not hold, the handler retries.
 #[derive(Debug)]
-pub struct Plan {
+pub struct TransactionBuilder {
     transaction: Transaction,
     refusals: Vec<Option<Error>>,
 }
 
-impl Plan {
+impl TransactionBuilder {
     pub(crate) fn new(account: AccountId) -> Self {
         let (checks, writes) = (Vec::new(), Vec::new());
         Self {
@@ -107,45 +109,53 @@ impl Plan {
         (self.transaction, self.refusals)
     }
 
-    fn check(&mut self, check: Check, refusal: Option<Error>) {
+    fn check(&mut self, check: TransactionCheck, rejection: Option<Error>) {
         self.transaction.checks.push(check);
-        self.refusals.push(refusal);
+        self.refusals.push(rejection);
     }
 
     /// Requires that the document has not changed since it was read.
-    pub fn unchanged<T: Stored>(&mut self, found: &Found<T>) {
-        self.check(Check::Revision(found.key(), found.revision), None);
+    pub fn unchanged<T: DocumentType>(&mut self, found: &StoredDocument<T>) {
+        self.check(
+            TransactionCheck::Revision(found.key(), found.revision),
+            None,
+        );
     }
 
     /// Requires fewer than `most` documents with names that start with `prefix`.
-    pub fn fewer<T: Stored>(&mut self, prefix: &str, most: u32, refusal: Error) {
-        let prefix = Prefix::new(T::KIND, prefix);
-        self.check(Check::Fewer(prefix, most), Some(refusal));
+    pub fn require_fewer_than<T: DocumentType>(
+        &mut self,
+        prefix: &str,
+        most: u32,
+        rejection: Error,
+    ) {
+        let prefix = KeyPrefix::new(T::KIND, prefix);
+        self.check(TransactionCheck::Fewer(prefix, most), Some(rejection));
     }
 
     /// Requires that no document's name starts with `prefix`.
-    pub fn none<T: Stored>(&mut self, prefix: &str, refusal: Error) {
-        let prefix = Prefix::new(T::KIND, prefix);
-        self.check(Check::Empty(prefix), Some(refusal));
+    pub fn require_none<T: DocumentType>(&mut self, prefix: &str, rejection: Error) {
+        let prefix = KeyPrefix::new(T::KIND, prefix);
+        self.check(TransactionCheck::Empty(prefix), Some(rejection));
     }
 
     /// Requires that no function of the account refers to this ARN. The handler has already queried
     /// for such functions.
     pub fn unused(&mut self, arn: &str) {
-        self.check(Check::Unused(arn.to_owned()), None);
+        self.check(TransactionCheck::Unused(arn.to_owned()), None);
     }
 
     /// Does the same as [`Self::unused`] for a handler that has not queried first.
-    pub fn unused_or(&mut self, arn: &str, refusal: Error) {
-        self.check(Check::Unused(arn.to_owned()), Some(refusal));
+    pub fn unused_or(&mut self, arn: &str, rejection: Error) {
+        self.check(TransactionCheck::Unused(arn.to_owned()), Some(rejection));
     }
 
     /// Creates a document that did not exist when the handler checked.
     ///
     /// # Errors
     /// The value cannot be serialized as JSON.
-    pub fn create<T: Stored>(&mut self, new: New<'_, T>) -> Result<(), Error> {
-        self.check(Check::Absent(Key::new(T::KIND, new.name)), None);
+    pub fn create<T: DocumentType>(&mut self, new: NewDocument<'_, T>) -> Result<(), Error> {
+        self.check(TransactionCheck::Absent(Key::new(T::KIND, new.name)), None);
         self.write(new)
     }
 
@@ -153,9 +163,9 @@ impl Plan {
     ///
     /// # Errors
     /// The value cannot be serialized as JSON.
-    pub fn replace<T: Stored>(&mut self, found: &Found<T>) -> Result<(), Error> {
+    pub fn replace<T: DocumentType>(&mut self, found: &StoredDocument<T>) -> Result<(), Error> {
         self.unchanged(found);
-        self.write(New {
+        self.write(NewDocument {
             name: &found.name,
             value: &found.value,
             tags: &found.tags,
@@ -167,20 +177,20 @@ impl Plan {
     ///
     /// # Errors
     /// The value cannot be serialized as JSON.
-    pub fn write<T: Stored>(&mut self, new: New<'_, T>) -> Result<(), Error> {
+    pub fn write<T: DocumentType>(&mut self, new: NewDocument<'_, T>) -> Result<(), Error> {
         let (body, secret) = sealed::split(new.value).map_err(|error| {
             let text = format!("A {} cannot be stored.", T::KIND);
             Error::new(codes::INTERNAL_FAILURE, text).with_source(error)
         })?;
         let secret = secret.or_else(|| new.secret.map(str::to_owned));
-        let content = Content {
+        let content = DocumentContent {
             schema: T::SCHEMA,
             tags: new.tags.clone(),
             body,
             secret: secret.map(Secret::Plain),
             blobs: new.value.blobs(),
         };
-        self.transaction.writes.push(Write {
+        self.transaction.writes.push(DocumentWrite {
             key: Key::new(T::KIND, new.name),
             content: Some(content),
         });
@@ -188,21 +198,24 @@ impl Plan {
     }
 
     /// Deletes a document, if it has not changed since it was read.
-    pub fn delete<T: Stored>(&mut self, found: &Found<T>) {
+    pub fn delete<T: DocumentType>(&mut self, found: &StoredDocument<T>) {
         self.unchanged(found);
         self.remove::<T>(&found.name);
     }
 
     /// Deletes documents of any kind.
     pub(crate) fn remove_keys(&mut self, keys: &[Key]) {
-        let writes = keys.iter().cloned().map(|key| Write { key, content: None });
+        let writes = keys
+            .iter()
+            .cloned()
+            .map(|key| DocumentWrite { key, content: None });
         self.transaction.writes.extend(writes);
     }
 
     /// Deletes a document unconditionally. A document that guards this one is checked in the same
     /// transaction, so that the value need not be read.
-    pub fn remove<T: Stored>(&mut self, name: &str) {
-        self.transaction.writes.push(Write {
+    pub fn remove<T: DocumentType>(&mut self, name: &str) {
+        self.transaction.writes.push(DocumentWrite {
             key: Key::new(T::KIND, name),
             content: None,
         });
@@ -211,7 +224,7 @@ impl Plan {
 
 /// A document to write.
 #[derive(Clone, Copy)]
-pub struct New<'a, T> {
+pub struct NewDocument<'a, T> {
     /// Its name within its kind.
     pub name: &'a str,
     /// The document.
@@ -223,9 +236,9 @@ pub struct New<'a, T> {
 }
 
 /// Leaves out the secret part, and the value, which may have secret members.
-impl<T> fmt::Debug for New<'_, T> {
+impl<T> fmt::Debug for NewDocument<'_, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shown = f.debug_struct("New");
+        let mut shown = f.debug_struct("NewDocument");
         shown.field("name", &self.name);
         shown.field("tags", &self.tags).finish_non_exhaustive()
     }

@@ -7,7 +7,7 @@ use crate::Error;
 /// The error that another service returned. Its code may be any string, since the service may be a
 /// server outside the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct CallError {
     /// The error's code, such as `ResourceNotFoundException`.
     pub code: String,
     /// The error's message.
@@ -16,7 +16,7 @@ pub struct Failure {
     pub status: u16,
 }
 
-impl Failure {
+impl CallError {
     /// Creates a failure.
     pub fn new(code: impl Into<String>, message: impl Into<String>, status: u16) -> Self {
         Self {
@@ -27,20 +27,20 @@ impl Failure {
     }
 
     /// Whether the same call may succeed a moment later.
-    pub fn is_passing(&self) -> bool {
+    pub fn is_retryable(&self) -> bool {
         let is_throttled =
             self.code.contains("Throttl") || self.code.starts_with("TooManyRequests");
         is_throttled || matches!(self.status, 429 | 500..)
     }
 
     /// Whether the resource of the call does not exist.
-    pub fn is_missing(&self) -> bool {
+    pub fn is_not_found(&self) -> bool {
         let codes = ["NotFound", "NoSuch", "NonExistent", "DoesNotExist"];
         self.status == 404 || codes.iter().any(|code| self.code.contains(code))
     }
 
     /// Whether the resource of the call exists already.
-    pub fn is_taken(&self) -> bool {
+    pub fn is_already_exists(&self) -> bool {
         let codes = [
             "AlreadyExists",
             "ResourceConflict",
@@ -51,15 +51,15 @@ impl Failure {
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for CallError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.code, self.message)
     }
 }
 
-impl std::error::Error for Failure {}
+impl std::error::Error for CallError {}
 
-impl From<Error> for Failure {
+impl From<Error> for CallError {
     fn from(error: Error) -> Self {
         let code = error.code();
         Self::new(code.name, error.message(), code.status)

@@ -12,11 +12,11 @@ use http::{Request, Response};
 use crate::{Caller, Context, Mirror, Permissions};
 
 /// The future of a frontend's response.
-pub type Served<'a> = Pin<Box<dyn Future<Output = Response<Bytes>> + Send + 'a>>;
+pub type FrontendFuture<'a> = Pin<Box<dyn Future<Output = Response<Bytes>> + Send + 'a>>;
 
 /// The URLs that a service serves itself.
 #[derive(Clone, Copy)]
-pub struct Front {
+pub struct HttpFrontend {
     /// The name of these requests in metrics and in the audit log.
     pub name: &'static str,
     /// The maximum body size. The body is read before the client is authenticated.
@@ -26,10 +26,10 @@ pub struct Front {
     pub owner: fn(&Mirror, &Parts) -> Option<AccountId>,
     /// Handles a request. The context belongs to the URL's owner, with the client's IP address as
     /// the caller's source. The client is not authenticated yet.
-    pub serve: for<'a> fn(&'a Context, Request<Bytes>) -> Served<'a>,
+    pub serve: for<'a> fn(&'a Context, Request<Bytes>) -> FrontendFuture<'a>,
 }
 
-impl Front {
+impl HttpFrontend {
     /// The body limit of APIs: "Payload size: 10 MB".
     /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/limits.html>
     pub const API_BODY_MAX_BYTES: usize = 10 << 20;
@@ -37,25 +37,25 @@ impl Front {
     pub const SMALL_BODY_MAX_BYTES: usize = 128 << 10;
 }
 
-impl fmt::Debug for Front {
+impl fmt::Debug for HttpFrontend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Front").field(&self.name).finish()
+        f.debug_tuple("HttpFrontend").field(&self.name).finish()
     }
 }
 
 /// A request extension with the raw bytes of an HTTP/1 request head. The parsed head only has
 /// lowercase header names.
 #[derive(Clone)]
-pub struct SentHead(pub Bytes);
+pub struct RawRequestHead(pub Bytes);
 
 /// Leaves out the bytes, which may have credentials.
-impl fmt::Debug for SentHead {
+impl fmt::Debug for RawRequestHead {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SentHead").finish_non_exhaustive()
+        f.debug_struct("RawRequestHead").finish_non_exhaustive()
     }
 }
 
-impl SentHead {
+impl RawRequestHead {
     /// Returns the names of the headers as the client wrote them.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         let lines = self.0.split(|byte| *byte == b'\n').skip(1);
@@ -78,7 +78,7 @@ pub struct Signer {
 /// A response extension that makes the gateway invoke a function and stream its output to the
 /// client as the body.
 #[derive(Clone, Debug)]
-pub struct Streamed {
+pub struct StreamedInvocation {
     /// The service as policies name it: `apigateway.amazonaws.com`.
     pub service: &'static str,
     /// ARN of the resource that the function is invoked for.
@@ -101,11 +101,11 @@ pub struct ClusterNames(pub Vec<String>);
 
 #[cfg(test)]
 mod tests {
-    use crate::Memory;
+    use crate::InMemoryPlatform;
 
     #[test]
     fn no_account_may_have_a_name_of_the_cluster() {
-        let mut cx = Memory::new(1).context(&"123456789012".parse().unwrap());
+        let mut cx = InMemoryPlatform::new(1).context(&"123456789012".parse().unwrap());
         cx.asked.origin = "https://Cloud.example.com:9100".to_owned();
         for (domain, is_own) in [
             ("cloud.example.com", true),
@@ -116,7 +116,7 @@ mod tests {
             ("localhost", true),
             ("10.0.0.1", true),
         ] {
-            assert_eq!(cx.is_of_cluster(domain), is_own, "{domain}");
+            assert_eq!(cx.is_cluster_domain(domain), is_own, "{domain}");
         }
     }
 }

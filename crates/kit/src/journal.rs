@@ -4,46 +4,53 @@
 
 use std::collections::BTreeMap;
 
-use hearth_core::store::{Body, Check, Content, Key, Stored, Transaction, Write};
+use hearth_core::store::{
+    DocumentContent, DocumentType, DocumentWrite, JsonBody, Key, Transaction, TransactionCheck,
+};
 use serde::{Deserialize, Serialize};
 
-use crate::{Context, Error, Found};
+use crate::{Context, Error, StoredDocument};
 
 /// The number of journal entries deleted per transaction.
 const AT_ONCE: usize = 50;
 
 /// The documents that one transaction created.
 #[derive(Debug, Serialize, Deserialize)]
-struct Made(Vec<Key>);
+struct JournalEntry(Vec<Key>);
 
-impl Stored for Made {
+impl DocumentType for JournalEntry {
     const KIND: &'static str = "kit/made";
 }
 
 /// Adds a journal entry to a transaction that creates something. `name` is the entry's own name.
-pub(crate) fn note(transaction: &mut Transaction, name: String) {
+pub(crate) fn add_journal_entry(transaction: &mut Transaction, name: String) {
     let checks = &transaction.checks;
-    if !checks.iter().any(|check| matches!(check, Check::Absent(_))) {
+    if !checks
+        .iter()
+        .any(|check| matches!(check, TransactionCheck::Absent(_)))
+    {
         return;
     }
     // Documents that were not read before count as created.
     let was_read = |key: &Key| {
-        let is_of = |check: &Check| matches!(check, Check::Revision(known, _) if known == key);
+        let is_of = |check: &TransactionCheck| matches!(check, TransactionCheck::Revision(known, _) if known == key);
         checks.iter().any(is_of)
     };
     let written = transaction.writes.iter();
     let written = written.filter(|write| write.content.is_some() && !was_read(&write.key));
-    let made = Made(written.map(|write| write.key.clone()).collect());
-    let Ok(body) = Body::of(&made) else { return };
-    let content = Content {
-        schema: Made::SCHEMA,
+    let made = JournalEntry(written.map(|write| write.key.clone()).collect());
+    let Ok(body) = JsonBody::from_value(&made) else {
+        return;
+    };
+    let content = DocumentContent {
+        schema: JournalEntry::SCHEMA,
         tags: BTreeMap::new(),
         body,
         secret: None,
         blobs: made.blobs(),
     };
-    transaction.writes.push(Write {
-        key: Key::new(Made::KIND, name),
+    transaction.writes.push(DocumentWrite {
+        key: Key::new(JournalEntry::KIND, name),
         content: Some(content),
     });
 }
@@ -67,8 +74,10 @@ impl Context {
 
     async fn clear(&self, prefix: &str, is_undone: bool) -> Result<(), Error> {
         let mut notes = Vec::new();
-        self.each(prefix, |found: Found<Made>| notes.push(found))
-            .await?;
+        self.each(prefix, |found: StoredDocument<JournalEntry>| {
+            notes.push(found)
+        })
+        .await?;
         let at_once = if is_undone { 1 } else { AT_ONCE };
         for some in notes.chunks(at_once) {
             let mut plan = self.plan();
@@ -76,7 +85,7 @@ impl Context {
                 if is_undone {
                     plan.remove_keys(&note.value.0);
                 }
-                plan.remove::<Made>(&note.name);
+                plan.remove::<JournalEntry>(&note.name);
             }
             self.commit(plan).await?;
         }

@@ -6,7 +6,7 @@
 use hearth_aws_protocol::types::Blob;
 
 use crate::requests::{Decrypt, Encrypt, GenerateDataKey};
-use crate::{Context, Failure};
+use crate::{CallError, Context};
 
 /// The use of a key that a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl Context {
         key: &str,
         key_use: KeyUse,
         context: &[(&str, &str)],
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CallError> {
         if key.is_empty() || key.starts_with("alias/aws/") || key.contains(":alias/aws/") {
             return Ok(());
         }

@@ -6,23 +6,25 @@
 //!   tests call it in the same way.
 //! - [`Context`]: the caller of one request, and the platform: documents, functions, time and
 //!   random numbers.
-//! - [`Stored`], [`Found`], [`Plan`]: typed documents in the replicated store, read and changed by
-//!   transactions (`hearth_core::store`).
+//! - [`DocumentType`], [`StoredDocument`], [`TransactionBuilder`]: typed documents in the
+//!   replicated store, read and changed by transactions (`hearth_core::store`).
 //! - [`Context::update`], [`Context::list`]: one changed document, one page of a list.
-//! - [`Watched`], [`Mirror`]: documents that each gateway has in its memory, for lookups without
-//!   IO.
+//! - [`WatchedDocument`], [`Mirror`]: documents that each gateway has in its memory, for lookups
+//!   without IO.
 //! - [`TagRules`], [`Service::on_tags`]: the limits of tags, and their operations.
 //! - [`page`]: pagination and its tokens.
 //! - [`Context::send`], [`requests`]: an operation of another service, for the same caller.
-//! - [`Context::assume_role`], [`Context::of_service`]: the identities of work without a caller.
+//! - [`Context::assume_role`], [`Context::as_service_principal`]: the identities of work without a
+//!   caller.
 //! - [`Target`]: messages to the resource of an ARN.
 //! - [`Context::deliver`]: deliveries that survive the loss of any machine.
 //! - [`messages`]: the message log, for services that store messages themselves.
 //! - [`Context::count`]: CloudWatch metrics.
-//! - [`Front`]: URLs that a service serves itself, such as those of APIs.
-//! - [`Accept`], [`Socket`]: WebSockets at such URLs. [`Streamed`]: streamed responses.
+//! - [`HttpFrontend`]: URLs that a service serves itself, such as those of APIs.
+//! - [`WebSocketUpgrade`], [`Socket`]: WebSockets at such URLs. [`StreamedInvocation`]: streamed
+//!   responses.
 //! - [`cloudformation`]: the resource types of a service.
-//! - [`Memory`]: an in-memory platform, on which a service is tested without a cluster.
+//! - [`InMemoryPlatform`]: an in-memory platform, on which a service is tested without a cluster.
 //!
 //! A service never reads a clock, draws a random number or opens a connection by itself.
 
@@ -61,28 +63,31 @@ mod target;
 mod tests;
 mod usage;
 
-pub use authorization::{Authorize, Checked, ReadTags, Resources, TagsFuture};
+pub use authorization::{AuthorizeFn, AuthorizeFuture, ReadTags, ResourceArnsFn, TagsFuture};
 pub use caller::{Caller, Identity, SessionPolicies};
 pub use conditions::{ConditionKeys, Tags};
-pub use context::{Asked, Context, timestamp, too_many_writers, unavailable};
-pub use counters::{Counted, Counters};
-pub use directory::{Directory, Record};
-pub use documents::{Found, New, Plan, Stored};
-pub use failure::Failure;
-pub use front::{ClusterNames, Front, SentHead, Served, Signer, Streamed};
-pub use hearth_aws_protocol::wire::{Answer, Members};
+pub use context::{Context, RequestInfo, timestamp, too_many_writers, unavailable};
+pub use counters::{Counters, MetricScope};
+pub use directory::{Directory, DirectoryEntry};
+pub use documents::{DocumentType, NewDocument, StoredDocument, TransactionBuilder};
+pub use failure::CallError;
+pub use front::{
+    ClusterNames, FrontendFuture, HttpFrontend, RawRequestHead, Signer, StreamedInvocation,
+};
+pub use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
 pub use hearth_aws_protocol::{ApiError as Error, ErrorCode};
 pub use keys::KeyUse;
-pub use memory::{Memory, run};
-pub use mirror::{Mark, Mirror, Update, Watched, WatchedKind};
-pub use parts::Parts;
-pub use permissions::{Judge, Permissions, Question};
-pub use platform::{Call, Invocation, Invoked, Platform};
-pub use sent::Sent;
+pub use memory::{InMemoryPlatform, run};
+pub use mirror::{Mirror, Update, VersionMarker, WatchedDocument, WatchedKind};
+pub use parts::NodeComponents;
+pub use permissions::{AccessQuery, PermissionEvaluator, Permissions};
+pub use platform::{Invocation, InvocationOutput, Platform, ServiceCall};
+pub use sent::InputWithMembers;
 pub use service::{
-    Events, Kept, Opening, Running, Scope, Service, Upkeep, Validate, Work, Working,
+    ArnScope, BackgroundTaskFn, BackgroundTaskFuture, EventStreamBody, HandlerFuture,
+    PeriodicTaskFn, PeriodicTaskFuture, Service, StreamHandlerFuture, ValidateFn,
 };
-pub use socket::{Accept, Message, Socket, Talking};
+pub use socket::{Message, Socket, SocketSessionFuture, WebSocketUpgrade};
 pub use tags::{TagChange, TagError, TagHandler, TagRequest, TagRules};
 pub use target::{Target, TargetKind, TargetMessage};
-pub use usage::Unbilled;
+pub use usage::UsageBuffer;

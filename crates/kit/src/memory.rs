@@ -23,32 +23,33 @@ use serde_json::{Map, Value};
 
 use crate::cloudformation::ResourceTypes;
 use crate::deliveries;
-use crate::memory_log::Log;
+use crate::memory_log::InMemoryMessageLog;
 use crate::messages::Messages;
 use crate::{
-    Asked, Call, Caller, Context, Counters, Directory, Failure, Invocation, Invoked, Members,
-    Mirror, New, Parts, Permissions, Plan, Platform, Service, Signer, Tags, WatchedKind,
+    CallError, Caller, Context, Counters, Directory, InputMembers, Invocation, InvocationOutput,
+    Mirror, NewDocument, NodeComponents, Permissions, Platform, RequestInfo, Service, ServiceCall,
+    Signer, Tags, TransactionBuilder, WatchedKind,
 };
 
 /// A fake function in a test: maps a payload to a response.
-type Function = Box<dyn Fn(&Bytes) -> Invoked + Send + Sync>;
+type FakeFunction = Box<dyn Fn(&Bytes) -> InvocationOutput + Send + Sync>;
 
 /// A fake external server in a test.
-type Outside = Box<dyn Fn(&str, Request<Bytes>) -> Response<Bytes> + Send + Sync>;
+type FakeExternalServer = Box<dyn Fn(&str, Request<Bytes>) -> Response<Bytes> + Send + Sync>;
 
 /// The in-memory platform.
 #[derive(Default)]
-pub struct Memory {
+pub struct InMemoryPlatform {
     state: Mutex<State>,
-    functions: Mutex<BTreeMap<String, Arc<Function>>>,
+    functions: Mutex<BTreeMap<String, Arc<FakeFunction>>>,
     mirror: Mirror,
-    parts: Parts,
+    parts: NodeComponents,
     services: Vec<Service>,
     resource_types: ResourceTypes,
-    outside: Option<Outside>,
+    outside: Option<FakeExternalServer>,
     /// Whether to yield to the test's other tasks before each transaction.
     gives_way: AtomicBool,
-    pub(crate) log: Log,
+    pub(crate) log: InMemoryMessageLog,
 }
 
 #[derive(Debug, Default)]
@@ -59,13 +60,13 @@ struct State {
     drawn: u64,
 }
 
-impl std::fmt::Debug for Memory {
+impl std::fmt::Debug for InMemoryPlatform {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Memory").finish_non_exhaustive()
+        f.debug_struct("InMemoryPlatform").finish_non_exhaustive()
     }
 }
 
-impl Memory {
+impl InMemoryPlatform {
     /// Creates an empty platform at the time `now_ms`.
     pub fn new(now_ms: u64) -> Arc<Self> {
         Self::mirroring(now_ms, [])
@@ -94,7 +95,7 @@ impl Memory {
             mirror: Mirror::new(watched),
             parts: services
                 .iter()
-                .fold(Parts::default().with(counters), |parts, one| {
+                .fold(NodeComponents::default().with(counters), |parts, one| {
                     one.with_parts(parts)
                 }),
             resource_types: ResourceTypes::new(services.iter().filter_map(Service::provider)),
@@ -115,7 +116,7 @@ impl Memory {
         Context {
             caller: Caller::root(account.clone()),
             permissions: Permissions::all(),
-            asked: Asked::default(),
+            asked: RequestInfo::default(),
             region: "us-east-1".into(),
             platform: Arc::clone(self) as Arc<dyn Platform>,
             journal: None,
@@ -130,15 +131,15 @@ impl Memory {
     ) -> Directory {
         let mirror = Mirror::new([WatchedKind::of::<IamEntity>()]);
         for entity in entities {
-            let mut plan = Plan::new(account.clone());
-            let written = plan.write(New {
+            let mut plan = TransactionBuilder::new(account.clone());
+            let written = plan.write(NewDocument {
                 name: &entity.key().document(),
                 value: &entity,
                 tags: &BTreeMap::new(),
                 secret: None,
             });
             written.expect("entities have a JSON form");
-            mirror.wrote(&plan.into_transaction(), 1);
+            mirror.apply_local_write(&plan.into_transaction(), 1);
         }
         Directory::new(Arc::new(mirror))
     }
@@ -150,7 +151,7 @@ impl Memory {
 
     /// From now on, yields to the test's other tasks before each transaction, so a test can abort a
     /// task between any two transactions.
-    pub fn give_way(&self) {
+    pub fn yield_before_transactions(&self) {
         self.gives_way.store(true, Ordering::Relaxed);
     }
 
@@ -158,26 +159,26 @@ impl Memory {
         &self,
         service: &str,
         request: Request<Bytes>,
-    ) -> std::result::Result<Response<Bytes>, Failure> {
-        let missing = || Failure::new("NotConfigured", "The test has no server outside.", 501);
+    ) -> std::result::Result<Response<Bytes>, CallError> {
+        let missing = || CallError::new("NotConfigured", "The test has no server outside.", 501);
         let outside = self.outside.as_ref().ok_or_else(missing)?;
         Ok(outside(service, request))
     }
 
     /// Runs the deliveries that are due now, and any that they cause.
-    pub async fn make_deliveries(self: &Arc<Self>, account: &AccountId) {
+    pub async fn run_deliveries(self: &Arc<Self>, account: &AccountId) {
         let find = |name: &str| {
             let service = self.services.iter().find(|one| one.model.client == name);
             service.and_then(Service::deliver)
         };
-        deliveries::make_due(&self.context(account), find).await;
+        deliveries::run_due_deliveries(&self.context(account), find).await;
     }
 
     /// Adds a function to the account.
     pub fn function(
         &self,
         arn: &str,
-        function: impl Fn(&Bytes) -> Invoked + Send + Sync + 'static,
+        function: impl Fn(&Bytes) -> InvocationOutput + Send + Sync + 'static,
     ) {
         let mut functions = self
             .functions
@@ -188,17 +189,17 @@ impl Memory {
 }
 
 #[async_trait]
-impl Platform for Memory {
+impl Platform for InMemoryPlatform {
     async fn transact(&self, transaction: Transaction) -> Result<Result<u64, Conflict>> {
         if self.gives_way.load(Ordering::Relaxed) {
-            turn().await;
+            yield_now().await;
         }
         let mut state = self.state();
         state.revision += 1;
         let revision = state.revision;
         let result = state.documents.transact(revision, &transaction);
         if result.is_ok() {
-            self.mirror.wrote(&transaction, revision);
+            self.mirror.apply_local_write(&transaction, revision);
         }
         Ok(result.map(|()| revision))
     }
@@ -211,7 +212,7 @@ impl Platform for Memory {
         &self.mirror
     }
 
-    fn parts(&self) -> &Parts {
+    fn parts(&self) -> &NodeComponents {
         &self.parts
     }
 
@@ -257,7 +258,7 @@ impl Platform for Memory {
         Ok(None)
     }
 
-    async fn invoke(&self, invocation: Invocation<'_>, payload: Bytes) -> Result<Invoked> {
+    async fn invoke(&self, invocation: Invocation<'_>, payload: Bytes) -> Result<InvocationOutput> {
         let function_arn = invocation.function_arn;
         let functions = self
             .functions
@@ -277,8 +278,8 @@ impl Platform for Memory {
     async fn call(
         &self,
         cx: &Context,
-        call: Call<'_>,
-    ) -> std::result::Result<Map<String, Value>, Failure> {
+        call: ServiceCall<'_>,
+    ) -> std::result::Result<Map<String, Value>, CallError> {
         let called = self
             .services
             .iter()
@@ -289,14 +290,14 @@ impl Platform for Memory {
             .filter(|one| one.model.name == call.service);
         let Some(service) = called.chain(named).next() else {
             let text = format!("The test has no service {}.", call.service);
-            return Err(Failure::new("NotImplemented", text, 501));
+            return Err(CallError::new("NotImplemented", text, 501));
         };
         let members = match service.model.operation(call.operation) {
-            Some(operation) => Members::of_call(operation, call.input),
-            None => Members::from(call.input),
+            Some(operation) => InputMembers::from_internal_call(operation, call.input),
+            None => InputMembers::from(call.input),
         };
-        let answer = service.call(cx, call.operation, members);
-        Ok(answer.await?.members())
+        let response = service.call(cx, call.operation, members);
+        Ok(response.await?.members())
     }
 
     fn operation(&self, service: &str, operation: &str) -> Option<&'static Operation> {
@@ -323,7 +324,7 @@ impl Platform for Memory {
         cx: &Context,
         service: &str,
         request: Request<Bytes>,
-    ) -> std::result::Result<Response<Bytes>, Failure> {
+    ) -> std::result::Result<Response<Bytes>, CallError> {
         cx.check_identity()?;
         self.ask_outside(service, request)
     }
@@ -332,7 +333,7 @@ impl Platform for Memory {
     async fn fetch(
         &self,
         request: Request<Bytes>,
-    ) -> std::result::Result<Response<Bytes>, Failure> {
+    ) -> std::result::Result<Response<Bytes>, CallError> {
         self.ask_outside("web", request)
     }
 
@@ -345,7 +346,7 @@ impl Platform for Memory {
         &self,
         _: &str,
         request: Request<Bytes>,
-    ) -> std::result::Result<Response<Bytes>, Failure> {
+    ) -> std::result::Result<Response<Bytes>, CallError> {
         self.ask_outside("gateway", request)
     }
 
@@ -362,7 +363,7 @@ impl Platform for Memory {
     /// Advances the clock immediately, and yields to the test's other tasks.
     async fn wait(&self, time: Duration) {
         self.advance(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
-        turn().await;
+        yield_now().await;
     }
 
     fn unix_ms(&self) -> u64 {
@@ -385,7 +386,7 @@ impl Platform for Memory {
 }
 
 /// Yields to the test's other tasks.
-async fn turn() {
+async fn yield_now() {
     let mut has_waited = false;
     poll_fn(|cx| {
         if std::mem::replace(&mut has_waited, true) {
@@ -397,7 +398,7 @@ async fn turn() {
     .await;
 }
 
-/// Runs a handler on [`Memory`] to completion.
+/// Runs a handler on [`InMemoryPlatform`] to completion.
 ///
 /// # Panics
 /// The future waits for something, which the in-memory platform never does.

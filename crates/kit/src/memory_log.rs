@@ -9,20 +9,23 @@ use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::ids::{NodeId, UnixMs};
 use hearth_core::limits::MESSAGE_CHANGES_MAX;
 use hearth_core::messages::{
-    Change, Command, Counts, End, Group, Message, NewMessage, Phase, Reply, Room, RoundRobin,
-    Selection, Step, Target, Terms as Kept, Want,
+    Command, GroupCapacity, LeaseFilter, Message, MessageChange, MessageFilter, MessageGroupState,
+    MessageOutcome, MessagePhase, MessageStep, NewMessage, QueueCounts,
+    QueueMessageOptions as Kept, Reply, RoundRobin, Target,
 };
 
-use crate::messages::{From, Leased, Messages, Outgoing, Sent, Terms, Wanted};
-use crate::{Memory, Platform as _};
+use crate::messages::{
+    LeaseRequest, LeaseSource, MessageOptions, Messages, OutgoingMessage, QueueLease, SendReceipt,
+};
+use crate::{InMemoryPlatform, Platform as _};
 
 /// The log: one group.
 #[derive(Debug, Default)]
-pub(crate) struct Log(Mutex<State>);
+pub(crate) struct InMemoryMessageLog(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    group: Group,
+    group: MessageGroupState,
     payloads: BTreeMap<u64, Bytes>,
     order: RoundRobin,
     /// The number of commands so far.
@@ -36,7 +39,7 @@ impl State {
     }
 }
 
-impl Log {
+impl InMemoryMessageLog {
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -46,8 +49,8 @@ fn millis(time: std::time::Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-impl Memory {
-    fn keep(&self, message: Outgoing, terms: Option<Terms>) -> Result<Sent> {
+impl InMemoryPlatform {
+    fn keep(&self, message: OutgoingMessage, terms: Option<MessageOptions>) -> Result<SendReceipt> {
         let now = UnixMs(self.unix_ms());
         let terms =
             terms.map(|terms| Kept::new(now, millis(terms.keep), terms.group, terms.unique));
@@ -61,7 +64,7 @@ impl Memory {
                 due: UnixMs(now.0.saturating_add(millis(message.delay))),
                 terms,
             },
-            room: Room {
+            room: GroupCapacity {
                 messages: u32::MAX,
                 bytes: u64::MAX,
             },
@@ -69,19 +72,19 @@ impl Memory {
         };
         let mut state = self.log.state();
         match state.apply(command) {
-            Reply::Refused(refusal) => Err(refusal.to_error()),
-            Reply::Duplicate { id, number } => Ok(Sent { id, number }),
+            Reply::Refused(rejection) => Err(rejection.to_error()),
+            Reply::Duplicate { id, number } => Ok(SendReceipt { id, number }),
             Reply::Kept | Reply::Changed(_) => {
                 let number = state.group.get(&id).map_or(state.index, |one| one.number);
                 if number == state.index {
                     state.payloads.insert(number, message.payload);
                 }
-                Ok(Sent { id, number })
+                Ok(SendReceipt { id, number })
             }
         }
     }
 
-    fn changed(&self, changes: Vec<Change>) -> Result<Vec<bool>> {
+    fn changed(&self, changes: Vec<MessageChange>) -> Result<Vec<bool>> {
         let now = UnixMs(self.unix_ms());
         match self.log.state().apply(Command::Change { changes, now }) {
             Reply::Changed(taken) => Ok(taken),
@@ -93,25 +96,25 @@ impl Memory {
     }
 }
 
-impl Memory {
+impl InMemoryPlatform {
     /// Redrives all failed messages, as an operator does. Returns the reasons for their failures.
     pub fn redrive(&self) -> Vec<String> {
-        let selection = Selection {
+        let selection = MessageFilter {
             failed: true,
-            ..Selection::default()
+            ..MessageFilter::default()
         };
         let failed = self.log.state().group.list(&selection, usize::MAX);
-        let changes = failed.iter().map(|message| Change {
+        let changes = failed.iter().map(|message| MessageChange {
             lease: message.lease_id(),
-            step: Step::Redrive,
+            step: MessageStep::Redrive,
         });
         let redriven = self.changed(changes.collect());
         debug_assert!(redriven.is_ok(), "the log is in memory");
         let reasons = failed
             .into_iter()
             .filter_map(|message| match message.phase {
-                Phase::Settled {
-                    end: End::Delivered(reason),
+                MessagePhase::Settled {
+                    end: MessageOutcome::Delivered(reason),
                     ..
                 } => Some(reason),
                 _ => None,
@@ -121,30 +124,30 @@ impl Memory {
 }
 
 #[async_trait]
-impl Messages for Memory {
+impl Messages for InMemoryPlatform {
     async fn groups(&self) -> Result<u32> {
         Ok(1)
     }
 
-    async fn append(&self, message: Outgoing) -> Result<()> {
+    async fn append(&self, message: OutgoingMessage) -> Result<()> {
         self.keep(message, None).map(drop)
     }
 
-    async fn send(&self, message: Outgoing, terms: Terms) -> Result<Sent> {
+    async fn send(&self, message: OutgoingMessage, terms: MessageOptions) -> Result<SendReceipt> {
         self.keep(message, Some(terms))
     }
 
-    async fn count(&self, target: &Target) -> Result<Counts> {
+    async fn count(&self, target: &Target) -> Result<QueueCounts> {
         let now = UnixMs(self.unix_ms());
         Ok(self.log.state().group.counts(target, now))
     }
 
     async fn purge(&self, target: &Target) -> Result<()> {
         let state = self.log.state();
-        let all = state.group.of_target(target, u64::MAX, usize::MAX);
-        let changes = all.into_iter().map(|message| Change {
+        let all = state.group.open_messages_for(target, u64::MAX, usize::MAX);
+        let changes = all.into_iter().map(|message| MessageChange {
             lease: message.lease_id(),
-            step: Step::Delete { in_time: false },
+            step: MessageStep::Delete { in_time: false },
         });
         let changes = changes.collect();
         drop(state);
@@ -152,15 +155,15 @@ impl Messages for Memory {
     }
 
     /// Returns the messages that are due now, without waiting.
-    async fn lease(&self, wanted: Wanted) -> Result<Vec<Leased>> {
+    async fn lease(&self, wanted: LeaseRequest) -> Result<Vec<QueueLease>> {
         let now = UnixMs(self.unix_ms());
-        let mut want = Want {
+        let mut want = LeaseFilter {
             count: usize::try_from(wanted.count).unwrap_or(usize::MAX),
-            ..Want::default()
+            ..LeaseFilter::default()
         };
         match wanted.from {
-            From::Group { kind, skip, .. } => (want.kind, want.skip) = (kind, skip),
-            From::Target(target) => want.only = Some(target),
+            LeaseSource::Group { kind, skip, .. } => (want.kind, want.skip) = (kind, skip),
+            LeaseSource::Target(target) => want.only = Some(target),
         }
         let mut state = self.log.state();
         let changes = state.group.expired(usize::MAX, now);
@@ -168,18 +171,18 @@ impl Messages for Memory {
         let State { group, order, .. } = &mut *state;
         let chosen = order.choose(group, &want, now).into_iter();
         let chosen: Vec<_> = chosen.map(Message::lease_id).collect();
-        let step = Step::Lease {
+        let step = MessageStep::Lease {
             holder: NodeId(1),
             until: UnixMs(now.0.saturating_add(millis(wanted.lease))),
         };
-        let changes = chosen.iter().map(|lease| Change {
+        let changes = chosen.iter().map(|lease| MessageChange {
             lease: *lease,
             step: step.clone(),
         });
         let changes = changes.collect();
         state.apply(Command::Change { changes, now });
         let leased = chosen.iter().filter_map(|lease| {
-            Some(Leased {
+            Some(QueueLease {
                 group: 0,
                 message: state.group.message(lease.number)?.clone(),
                 payload: state.payloads.get(&lease.number)?.clone(),
@@ -188,7 +191,7 @@ impl Messages for Memory {
         Ok(leased.collect())
     }
 
-    async fn change(&self, _: u32, changes: &[Change]) -> Result<Vec<bool>> {
+    async fn change(&self, _: u32, changes: &[MessageChange]) -> Result<Vec<bool>> {
         if changes.len() > MESSAGE_CHANGES_MAX {
             let text = format!("more than {MESSAGE_CHANGES_MAX} at once");
             return Err(Error::new(ErrorCode::InvalidParameterValue, text));

@@ -8,18 +8,20 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use hearth_core::error::Result;
-pub use hearth_core::messages::{Change, Counts, End, LeaseId, Message, Phase, Step, Target};
-use hearth_core::store::Body;
+pub use hearth_core::messages::{
+    LeaseId, Message, MessageChange, MessageOutcome, MessagePhase, MessageStep, QueueCounts, Target,
+};
+use hearth_core::store::JsonBody;
 
 /// A message for the log.
 #[derive(Clone, Debug)]
-pub struct Outgoing {
+pub struct OutgoingMessage {
     /// The sender-chosen id, 1 to 64 bytes. A repeated id refers to the same message.
     pub id: String,
     /// The receiver.
     pub target: Target,
     /// Details for the target's service. The log does not read them.
-    pub details: Body,
+    pub details: JsonBody,
     /// The content, at most 1 MiB.
     pub payload: Bytes,
     /// The time before a consumer can lease the message.
@@ -28,7 +30,7 @@ pub struct Outgoing {
 
 /// The queue's options for one of its messages.
 #[derive(Clone, Debug)]
-pub struct Terms {
+pub struct MessageOptions {
     /// The time after which the log deletes the message.
     pub keep: Duration,
     /// The group whose messages keep their order. `None` if the queue is unordered.
@@ -39,7 +41,7 @@ pub struct Terms {
 
 /// The receipt for a message that the log has stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sent {
+pub struct SendReceipt {
     /// The sender-chosen id. For a duplicate, it is the id of the earlier message.
     pub id: String,
     /// The sequence number of the message: later messages of a target have higher numbers.
@@ -48,7 +50,7 @@ pub struct Sent {
 
 /// The messages that a consumer requests.
 #[derive(Clone, Debug)]
-pub enum From {
+pub enum LeaseSource {
     /// Messages of all targets of one kind in one group.
     Group {
         /// The number of the group.
@@ -64,9 +66,9 @@ pub enum From {
 
 /// A request for due messages.
 #[derive(Clone, Debug)]
-pub struct Wanted {
-    /// Which messages to lease.
-    pub from: From,
+pub struct LeaseRequest {
+    /// Selects the messages to lease.
+    pub from: LeaseSource,
     /// The maximum number of messages.
     pub count: u32,
     /// How long they are hidden from other consumers.
@@ -77,7 +79,7 @@ pub struct Wanted {
 
 /// A message that this consumer holds until its lease expires.
 #[derive(Clone, Debug)]
-pub struct Leased {
+pub struct QueueLease {
     /// The number of the message's group.
     pub group: u32,
     /// The message.
@@ -94,28 +96,28 @@ pub trait Messages: Debug + Send + Sync {
 
     /// Stores a message, once for each id. When this returns, the message survives the loss of any
     /// machine. The error is `AlreadyExists` if another message has the id.
-    async fn append(&self, message: Outgoing) -> Result<()>;
+    async fn append(&self, message: OutgoingMessage) -> Result<()>;
 
     /// Stores a message that only operators need, as `append` does. The log rejects it unless it is
     /// at least half empty.
-    async fn append_optional(&self, message: Outgoing) -> Result<()> {
+    async fn append_optional(&self, message: OutgoingMessage) -> Result<()> {
         self.append(message).await
     }
 
     /// Stores a message of a queue, as `append` does.
-    async fn send(&self, message: Outgoing, terms: Terms) -> Result<Sent>;
+    async fn send(&self, message: OutgoingMessage, terms: MessageOptions) -> Result<SendReceipt>;
 
     /// Counts the messages of a target that is a queue.
-    async fn count(&self, target: &Target) -> Result<Counts>;
+    async fn count(&self, target: &Target) -> Result<QueueCounts>;
 
     /// Deletes all messages that a target has now.
     async fn purge(&self, target: &Target) -> Result<()>;
 
     /// Leases due messages and counts an attempt of each.
-    async fn lease(&self, wanted: Wanted) -> Result<Vec<Leased>>;
+    async fn lease(&self, wanted: LeaseRequest) -> Result<Vec<QueueLease>>;
 
     /// Applies state changes to leased messages of a group, at most
     /// [`MESSAGE_CHANGES_MAX`](hearth_core::limits::MESSAGE_CHANGES_MAX). Returns for each whether
     /// the lease still held.
-    async fn change(&self, group: u32, changes: &[Change]) -> Result<Vec<bool>>;
+    async fn change(&self, group: u32, changes: &[MessageChange]) -> Result<Vec<bool>>;
 }

@@ -10,17 +10,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 use arc_swap::{ArcSwap, Guard};
 
 use hearth_core::ids::AccountId;
-use hearth_core::store::{ChangedDocument, Content, Document, Key, Transaction};
+use hearth_core::store::{ChangedDocument, Document, DocumentContent, Key, Transaction};
 
-use crate::{Found, Stored};
+use crate::{DocumentType, StoredDocument};
 
 /// A stored type that every gateway mirrors.
-pub trait Watched: Stored {
+pub trait WatchedDocument: DocumentType {
     /// The form in which readers need the document, such as a policy that is already parsed.
     type View: Send + Sync + 'static;
 
     /// Builds the view of a document. Its secret part never reaches a mirror.
-    fn view(found: Found<Self>) -> Self::View;
+    fn view(found: StoredDocument<Self>) -> Self::View;
 
     /// Returns the ids by which a reader finds the document before it knows the account, such as
     /// access key ids. An id belongs to at most one document.
@@ -33,23 +33,23 @@ pub trait Watched: Stored {
 type AnyView = Arc<dyn Any + Send + Sync>;
 
 /// Builds the view and the ids of a document.
-type Read = fn(Key, Document) -> Option<(AnyView, Vec<String>)>;
+type BuildViewFn = fn(Key, Document) -> Option<(AnyView, Vec<String>)>;
 
 /// A kind of documents that is mirrored.
 #[derive(Clone, Copy, Debug)]
 pub struct WatchedKind {
     name: &'static str,
-    read: Read,
+    read: BuildViewFn,
 }
 
 impl WatchedKind {
     /// Returns the kind of a type.
-    pub fn of<T: Watched>() -> Self {
+    pub fn of<T: WatchedDocument>() -> Self {
         Self {
             name: T::KIND,
             read: |key, document| {
                 // A document from a later release is skipped, as if it did not exist.
-                let view = T::view(Found::read(key, document).ok()?);
+                let view = T::view(StoredDocument::read(key, document).ok()?);
                 let ids = T::ids(&view);
                 Some((Arc::new(view), ids))
             },
@@ -59,7 +59,7 @@ impl WatchedKind {
 
 /// A document in a mirror.
 #[derive(Clone)]
-struct Known {
+struct MirrorEntry {
     /// Log index of the newest change that is known.
     revision: u64,
     /// Number of the last snapshot that had the document.
@@ -74,9 +74,9 @@ struct Known {
 /// changed between them, so a reader can tell whether data derived from the documents is still
 /// valid.
 #[derive(Clone, Default)]
-pub struct Mark(Option<Arc<BTreeMap<String, Known>>>);
+pub struct VersionMarker(Option<Arc<BTreeMap<String, MirrorEntry>>>);
 
-impl PartialEq for Mark {
+impl PartialEq for VersionMarker {
     fn eq(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
             (Some(one), Some(other)) => Arc::ptr_eq(one, other),
@@ -86,7 +86,7 @@ impl PartialEq for Mark {
     }
 }
 
-impl std::fmt::Debug for Mark {
+impl std::fmt::Debug for VersionMarker {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Mark")
     }
@@ -94,14 +94,14 @@ impl std::fmt::Debug for Mark {
 
 /// The documents of one kind.
 #[derive(Clone, Default)]
-struct OfKind {
-    documents: BTreeMap<AccountId, Arc<BTreeMap<String, Known>>>,
+struct DocumentsOfKind {
+    documents: BTreeMap<AccountId, Arc<BTreeMap<String, MirrorEntry>>>,
     ids: Arc<HashMap<String, (AccountId, String)>>,
 }
 
 #[derive(Clone, Default)]
 struct State {
-    kinds: HashMap<&'static str, OfKind>,
+    kinds: HashMap<&'static str, DocumentsOfKind>,
     /// Log index up to which the stream has reported everything. A document that is missing did not
     /// exist then.
     reported_index: u64,
@@ -116,7 +116,7 @@ struct State {
 /// The mirror of watched documents.
 #[derive(Default)]
 pub struct Mirror {
-    kinds: BTreeMap<&'static str, Read>,
+    kinds: BTreeMap<&'static str, BuildViewFn>,
     /// The documents. Readers take no lock, since each signed request reads. A writer copies what
     /// it changes.
     state: ArcSwap<State>,
@@ -186,12 +186,12 @@ impl Mirror {
     }
 
     /// Returns one document.
-    pub fn get<T: Watched>(&self, account: &AccountId, name: &str) -> Option<Arc<T::View>> {
+    pub fn get<T: WatchedDocument>(&self, account: &AccountId, name: &str) -> Option<Arc<T::View>> {
         self.state().get::<T>(account, name)
     }
 
-    /// Returns the document with an id of [`Watched::ids`], and its account.
-    pub fn by_id<T: Watched>(&self, id: &str) -> Option<(AccountId, Arc<T::View>)> {
+    /// Returns the document with an id of [`WatchedDocument::ids`], and its account.
+    pub fn by_id<T: WatchedDocument>(&self, id: &str) -> Option<(AccountId, Arc<T::View>)> {
         let state = self.state();
         let (account, name) = state.kinds.get(T::KIND)?.ids.get(id)?;
         Some((account.clone(), state.get::<T>(account, name)?))
@@ -205,7 +205,7 @@ impl Mirror {
     }
 
     /// Returns the documents of an account with names that begin with `prefix`, by name.
-    pub fn all<T: Watched>(
+    pub fn all<T: WatchedDocument>(
         &self,
         account: &AccountId,
         prefix: &str,
@@ -221,10 +221,10 @@ impl Mirror {
     }
 
     /// Returns the version marker of an account's documents of one kind.
-    pub fn mark<T: Watched>(&self, account: &AccountId) -> Mark {
+    pub fn mark<T: WatchedDocument>(&self, account: &AccountId) -> VersionMarker {
         let state = self.state();
         let of_kind = state.kinds.get(T::KIND);
-        Mark(of_kind.and_then(|of_kind| of_kind.documents.get(account).cloned()))
+        VersionMarker(of_kind.and_then(|of_kind| of_kind.documents.get(account).cloned()))
     }
 
     /// Returns the accounts that have documents in the mirror.
@@ -237,7 +237,7 @@ impl Mirror {
     }
 
     /// All documents of all accounts.
-    pub fn everywhere<T: Watched>(&self) -> Vec<(AccountId, Arc<T::View>)> {
+    pub fn all_accounts_documents<T: WatchedDocument>(&self) -> Vec<(AccountId, Arc<T::View>)> {
         let state = self.state();
         let of_kind = state.kinds.get(T::KIND).into_iter();
         of_kind
@@ -263,19 +263,19 @@ impl Mirror {
                 state.take(one, true);
             }
             if update.completes {
-                state.completed(update.index);
+                state.finish_snapshot(update.index);
             }
         });
     }
 
     /// Applies the documents that this gateway wrote. The controllers' response may arrive late, so
     /// newer changes are never overwritten.
-    pub fn wrote(&self, transaction: &Transaction, revision: u64) {
+    pub fn apply_local_write(&self, transaction: &Transaction, revision: u64) {
         let written = transaction.writes.iter().map(|write| ChangedDocument {
             account: transaction.account.clone(),
             key: write.key.clone(),
             revision,
-            content: write.content.clone().map(Content::without_secret),
+            content: write.content.clone().map(DocumentContent::without_secret),
         });
         let read: Vec<_> = written.filter_map(|one| self.read(one)).collect();
         if read.is_empty() {
@@ -290,7 +290,7 @@ impl Mirror {
 
     /// Records that the controllers' log has restarted: all known documents are older than the next
     /// ones.
-    pub fn log_began_anew(&self) {
+    pub fn mark_log_restarted(&self) {
         self.change(|state| {
             state.reported_index = 0;
             let kinds = state.kinds.values_mut();
@@ -334,14 +334,14 @@ struct Change {
     ids: Vec<String>,
 }
 
-impl Known {
-    fn view_of<T: Watched>(&self) -> Option<Arc<T::View>> {
+impl MirrorEntry {
+    fn view_of<T: WatchedDocument>(&self) -> Option<Arc<T::View>> {
         self.view.clone()?.downcast().ok()
     }
 }
 
 impl State {
-    fn get<T: Watched>(&self, account: &AccountId, name: &str) -> Option<Arc<T::View>> {
+    fn get<T: WatchedDocument>(&self, account: &AccountId, name: &str) -> Option<Arc<T::View>> {
         let own = self.kinds.get(T::KIND)?.documents.get(account)?;
         own.get(name)?.view_of::<T>()
     }
@@ -380,7 +380,7 @@ impl State {
         for id in &change.ids {
             Arc::make_mut(&mut of_kind.ids).insert(id.clone(), place.clone());
         }
-        let known = Known {
+        let known = MirrorEntry {
             revision: change.revision,
             snapshot,
             view: change.view,
@@ -391,10 +391,10 @@ impl State {
 
     /// Removes the documents that the complete snapshot as of `index` did not have, except for
     /// those that this gateway wrote since.
-    fn completed(&mut self, index: u64) {
+    fn finish_snapshot(&mut self, index: u64) {
         let snapshot = self.snapshot;
         for of_kind in self.kinds.values_mut() {
-            let OfKind { documents, ids } = of_kind;
+            let DocumentsOfKind { documents, ids } = of_kind;
             documents.retain(|_, own| {
                 let own = Arc::make_mut(own);
                 own.retain(|_, known| known.snapshot == snapshot || known.revision > index);

@@ -17,7 +17,7 @@ pub fn after(token: &str) -> Option<String> {
 /// One page of a list that is not in the order of its documents' names. It accepts the items in any
 /// order and keeps those of the page.
 #[derive(Debug)]
-pub struct Sorted<T> {
+pub struct SortedPage<T> {
     after: Option<String>,
     is_descending: bool,
     limit: usize,
@@ -25,7 +25,7 @@ pub struct Sorted<T> {
     items: Vec<(String, T)>,
 }
 
-impl<T> Sorted<T> {
+impl<T> SortedPage<T> {
     /// Creates an empty page of at most `limit` items after those of a token. Returns `None` if the
     /// token is invalid.
     pub fn new(token: Option<&str>, is_descending: bool, limit: usize) -> Option<Self> {
@@ -43,9 +43,12 @@ impl<T> Sorted<T> {
 
     /// Adds an item. Its key determines its position, and no two items have the same key.
     pub fn push(&mut self, key: String, item: T) {
-        let is_before = |one: &str, other: &str| match self.is_descending {
-            true => one > other,
-            false => one < other,
+        let is_before = |one: &str, other: &str| {
+            if self.is_descending {
+                one > other
+            } else {
+                one < other
+            }
         };
         let after = self.after.as_deref();
         if after.is_some_and(|after| !is_before(after, &key)) {
@@ -73,7 +76,7 @@ mod tests {
     use super::*;
 
     fn page(token: Option<&str>, is_descending: bool) -> (Vec<u8>, Option<String>) {
-        let mut page = Sorted::new(token, is_descending, 2).unwrap();
+        let mut page = SortedPage::new(token, is_descending, 2).unwrap();
         for item in [3_u8, 1, 5, 4, 2] {
             page.push(item.to_string(), item);
         }
@@ -94,6 +97,6 @@ mod tests {
             }
             assert_eq!(next, None);
         }
-        assert!(Sorted::<u8>::new(Some("?"), false, 2).is_none());
+        assert!(SortedPage::<u8>::new(Some("?"), false, 2).is_none());
     }
 }

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 /// A type map with one component per type.
 #[derive(Default)]
-pub struct Parts(HashMap<TypeId, Arc<dyn Any + Send + Sync>>);
+pub struct NodeComponents(HashMap<TypeId, Arc<dyn Any + Send + Sync>>);
 
-impl Parts {
+impl NodeComponents {
     /// Adds a component, replacing any of the same type.
     #[must_use]
     pub fn with<T: Send + Sync + 'static>(mut self, part: Arc<T>) -> Self {
@@ -23,7 +23,7 @@ impl Parts {
     }
 }
 
-impl fmt::Debug for Parts {
+impl fmt::Debug for NodeComponents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Parts({})", self.0.len())
     }

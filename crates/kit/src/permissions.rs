@@ -10,7 +10,7 @@ use crate::Error;
 
 /// An authorization query: may the caller perform this action on this resource?
 #[derive(Clone, Copy, Debug)]
-pub struct Question<'a> {
+pub struct AccessQuery<'a> {
     /// The action, such as `ssm:GetParameter`.
     pub action: &'a str,
     /// The resource's ARN, or `*`.
@@ -23,7 +23,7 @@ pub struct Question<'a> {
     pub context: &'a [(&'a str, &'a str)],
 }
 
-impl<'a> Question<'a> {
+impl<'a> AccessQuery<'a> {
     /// Creates a query for a resource of the caller's account that has no policy of its own.
     pub fn new(action: &'a str, resource: &'a str) -> Self {
         Self {
@@ -37,16 +37,16 @@ impl<'a> Question<'a> {
 }
 
 /// Evaluates the permissions of one caller. Gateways implement it with IAM policies.
-pub trait Judge: Send + Sync {
+pub trait PermissionEvaluator: Send + Sync {
     /// Checks that the caller may perform the action.
     ///
     /// # Errors
     /// The policies do not allow the action. The message is AWS's.
-    fn check(&self, question: &Question<'_>) -> Result<(), Error>;
+    fn check(&self, question: &AccessQuery<'_>) -> Result<(), Error>;
 
     /// Whether the resource policy alone allows the caller to perform the action. Used for
     /// cross-account callers. By default, a policy that allows the action to all principals counts.
-    fn is_let(&self, question: &Question<'_>) -> bool {
+    fn is_let(&self, question: &AccessQuery<'_>) -> bool {
         let request = Request {
             callers: &[],
             action: question.action,
@@ -59,48 +59,48 @@ pub trait Judge: Send + Sync {
     }
 }
 
-impl<F: Fn(&Question<'_>) -> Result<(), Error> + Send + Sync> Judge for F {
-    fn check(&self, question: &Question<'_>) -> Result<(), Error> {
+impl<F: Fn(&AccessQuery<'_>) -> Result<(), Error> + Send + Sync> PermissionEvaluator for F {
+    fn check(&self, question: &AccessQuery<'_>) -> Result<(), Error> {
         self(question)
     }
 }
 
 struct NoPermissions;
 
-impl Judge for NoPermissions {
-    fn check(&self, question: &Question<'_>) -> Result<(), Error> {
+impl PermissionEvaluator for NoPermissions {
+    fn check(&self, question: &AccessQuery<'_>) -> Result<(), Error> {
         let (action, resource) = (question.action, question.resource);
         Err(Error::access_denied(format!(
             "User: anonymous is not authorized to perform: {action} on resource: {resource}"
         )))
     }
 
-    fn is_let(&self, _: &Question<'_>) -> bool {
+    fn is_let(&self, _: &AccessQuery<'_>) -> bool {
         false
     }
 }
 
 /// The permissions of a caller.
 #[derive(Clone)]
-pub struct Permissions(Arc<dyn Judge>);
+pub struct Permissions(Arc<dyn PermissionEvaluator>);
 
 impl Permissions {
     /// Returns the permissions of the account itself: everything in the account is allowed.
     pub fn all() -> Self {
-        Self::decided_by(|_: &Question<'_>| Ok(()))
+        Self::from_evaluator(|_: &AccessQuery<'_>| Ok(()))
     }
 
     /// Returns permissions that allow nothing.
     pub fn none() -> Self {
-        Self::decided_by(NoPermissions)
+        Self::from_evaluator(NoPermissions)
     }
 
-    pub(crate) fn shared(judge: Arc<dyn Judge>) -> Self {
+    pub(crate) fn shared(judge: Arc<dyn PermissionEvaluator>) -> Self {
         Self(judge)
     }
 
     /// Returns permissions backed by an evaluator.
-    pub fn decided_by(judge: impl Judge + 'static) -> Self {
+    pub fn from_evaluator(judge: impl PermissionEvaluator + 'static) -> Self {
         Self(Arc::new(judge))
     }
 
@@ -110,19 +110,19 @@ impl Permissions {
     /// # Errors
     /// The caller's policies do not allow it.
     pub fn check(&self, action: &str, resource: &str) -> Result<(), Error> {
-        self.ask(&Question::new(action, resource))
+        self.check_access(&AccessQuery::new(action, resource))
     }
 
     /// Checks that the caller may perform an action.
     ///
     /// # Errors
     /// The policies do not allow it.
-    pub fn ask(&self, question: &Question<'_>) -> Result<(), Error> {
+    pub fn check_access(&self, question: &AccessQuery<'_>) -> Result<(), Error> {
         self.0.check(question)
     }
 
     /// Whether the resource policy alone allows the caller to perform the action.
-    pub fn is_let(&self, question: &Question<'_>) -> bool {
+    pub fn resource_policy_allows(&self, question: &AccessQuery<'_>) -> bool {
         self.0.is_let(question)
     }
 }

@@ -17,10 +17,10 @@ use hearth_aws_protocol::model::Operation;
 
 use crate::cloudformation::ResourceTypes;
 use crate::messages::Messages;
-use crate::{Caller, Context, Error, Failure, Mirror, Parts, Permissions, Signer, Tags};
+use crate::{CallError, Caller, Context, Error, Mirror, NodeComponents, Permissions, Signer, Tags};
 
 /// A cluster as services see it. Gateways implement this trait on the real cluster, and
-/// [`crate::Memory`] in memory.
+/// [`crate::InMemoryPlatform`] in memory.
 #[async_trait]
 pub trait Platform: Debug + Send + Sync {
     /// Commits a transaction, and returns the revision of what it wrote.
@@ -33,7 +33,7 @@ pub trait Platform: Debug + Send + Sync {
     fn mirror(&self) -> &Mirror;
 
     /// Returns this node's service-specific components.
-    fn parts(&self) -> &Parts;
+    fn parts(&self) -> &NodeComponents;
 
     /// Returns the message log.
     fn messages(&self) -> &dyn Messages;
@@ -67,15 +67,15 @@ pub trait Platform: Debug + Send + Sync {
 
     /// Invokes a function of the same account for a service, and waits for the response. The
     /// function's resource policy must allow the service to invoke it.
-    async fn invoke(&self, invocation: Invocation<'_>, payload: Bytes) -> Result<Invoked>;
+    async fn invoke(&self, invocation: Invocation<'_>, payload: Bytes) -> Result<InvocationOutput>;
 
     /// Calls an operation of any service for the caller of a context, with the caller's
     /// permissions. The service may be one of this cluster or an external server.
     async fn call(
         &self,
         cx: &Context,
-        call: Call<'_>,
-    ) -> std::result::Result<Map<String, Value>, Failure>;
+        call: ServiceCall<'_>,
+    ) -> std::result::Result<Map<String, Value>, CallError>;
 
     /// Returns an operation of a service of this cluster, with the shapes of its members.
     fn operation(&self, service: &str, operation: &str) -> Option<&'static Operation>;
@@ -94,12 +94,14 @@ pub trait Platform: Debug + Send + Sync {
         cx: &Context,
         service: &str,
         request: Request<Bytes>,
-    ) -> std::result::Result<Response<Bytes>, Failure>;
+    ) -> std::result::Result<Response<Bytes>, CallError>;
 
     /// Sends a request to a web server that an account specified, such as the issuer of tokens. The
     /// operator decides which hosts may be reached. Redirects are not followed.
-    async fn fetch(&self, request: Request<Bytes>)
-    -> std::result::Result<Response<Bytes>, Failure>;
+    async fn fetch(
+        &self,
+        request: Request<Bytes>,
+    ) -> std::result::Result<Response<Bytes>, CallError>;
 
     /// Returns the address by which other gateways reach this node.
     fn address(&self) -> String;
@@ -109,7 +111,7 @@ pub trait Platform: Debug + Send + Sync {
         &self,
         gateway: &str,
         request: Request<Bytes>,
-    ) -> std::result::Result<Response<Bytes>, Failure>;
+    ) -> std::result::Result<Response<Bytes>, CallError>;
 
     /// Checks the signature of a request to a service's frontend.
     fn signer(
@@ -119,7 +121,7 @@ pub trait Platform: Debug + Send + Sync {
         body: &Bytes,
     ) -> std::result::Result<Signer, Error>;
 
-    /// Waits. Returns immediately in [`crate::Memory`].
+    /// Waits. Returns immediately in [`crate::InMemoryPlatform`].
     async fn wait(&self, time: Duration);
 
     /// Returns the time of the wall clock in milliseconds since 1970.
@@ -131,7 +133,7 @@ pub trait Platform: Debug + Send + Sync {
 
 /// A call from one service to another one.
 #[derive(Clone, Debug)]
-pub struct Call<'a> {
+pub struct ServiceCall<'a> {
     /// The called service's name in credential scopes, such as `lambda`.
     pub service: &'a str,
     /// The operation, such as `CreateFunction`.
@@ -157,7 +159,7 @@ pub struct Invocation<'a> {
 
 /// A function's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Invoked {
+pub struct InvocationOutput {
     /// The response, or the document of the error.
     pub payload: Bytes,
     /// Whether the function failed.

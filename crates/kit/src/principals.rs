@@ -8,14 +8,16 @@
 //! Deliveries, background work and requests at a service's own URLs start with an
 //! [anonymous](Context::in_account) context. It can read the account's documents, and call nothing.
 
-use hearth_aws_protocol::shape::{Kind, Shape};
-use hearth_core::iam::{IamEntity, SessionAttributes, role_named};
+use hearth_aws_protocol::shape::{Shape, ShapeKind};
+use hearth_core::iam::{IamEntity, SessionAttributes, role_key_from_arn};
 use hearth_core::ids::AccountId;
 use hearth_core::policy::is_like;
 use serde_json::{Map, Value};
 
-use crate::authority::Facts;
-use crate::{Caller, Context, Error, Failure, Identity, Judge, Permissions, Question};
+use crate::authority::ConditionContext;
+use crate::{
+    AccessQuery, CallError, Caller, Context, Error, Identity, PermissionEvaluator, Permissions,
+};
 
 impl Context {
     fn with_identity(&self, caller: Caller, permissions: Permissions) -> Self {
@@ -36,7 +38,7 @@ impl Context {
     /// topic. `service` is its name in policies: `sns.amazonaws.com`. The policies of the resources that
     /// it uses must allow it.
     #[must_use]
-    pub fn of_service(&self, service: &str, source_arn: &str) -> Self {
+    pub fn as_service_principal(&self, service: &str, source_arn: &str) -> Self {
         let caller = Caller::service(self.account(), service, source_arn);
         let permissions = self.platform.permissions(&caller);
         self.with_identity(caller, permissions)
@@ -53,7 +55,7 @@ impl Context {
         role: &str,
         service: &str,
         source_arn: &str,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, CallError> {
         let assumed = self
             .platform
             .assume_role(self.account(), role, service, source_arn);
@@ -62,7 +64,7 @@ impl Context {
                 return Error::service_unavailable("Not all roles are known here yet.").into();
             }
             let text = format!("The role {role} does not exist or does not trust {service}.");
-            Failure::new("AccessDeniedException", text, 403)
+            CallError::new("AccessDeniedException", text, 403)
         })?;
         Ok(self.with_identity(caller, permissions))
     }
@@ -99,7 +101,7 @@ impl Context {
     ) -> Self {
         let resource = resource.to_owned();
         let caller = Caller::service(self.account(), service, &resource);
-        let permissions = Permissions::decided_by(ServiceLinked { actions, resource });
+        let permissions = Permissions::from_evaluator(ServiceLinked { actions, resource });
         self.with_identity(caller, permissions)
     }
 
@@ -112,7 +114,7 @@ impl Context {
             principal: format!("{service}.amazonaws.com"),
             endpoint: format!("{service}.{}.amazonaws.com", self.region),
         };
-        self.with_identity(self.caller.clone(), Permissions::decided_by(forwarded))
+        self.with_identity(self.caller.clone(), Permissions::from_evaluator(forwarded))
     }
 
     /// Rejects a call to another service from an anonymous context.
@@ -132,9 +134,9 @@ impl Context {
     /// # Errors
     /// The caller's policies do not allow it.
     pub fn check_pass_role(&self, role: &str, service: &str) -> Result<(), Error> {
-        let mut facts = Facts::default();
+        let mut facts = ConditionContext::default();
         facts.add("iam:passedtoservice", service);
-        if let Some((owner, key)) = role_named(role) {
+        if let Some((owner, key)) = role_key_from_arn(role) {
             let record = self
                 .platform
                 .mirror()
@@ -142,9 +144,9 @@ impl Context {
             let tags = record.map(|record| record.entity.tags.clone());
             facts.add_resource_tags("iam", &tags.unwrap_or_default());
         }
-        self.permissions.ask(&Question {
+        self.permissions.check_access(&AccessQuery {
             context: &facts.context(),
-            ..Question::new("iam:PassRole", role)
+            ..AccessQuery::new("iam:PassRole", role)
         })
     }
 }
@@ -154,8 +156,8 @@ struct ServiceLinked {
     resource: String,
 }
 
-impl Judge for ServiceLinked {
-    fn check(&self, question: &Question<'_>) -> Result<(), Error> {
+impl PermissionEvaluator for ServiceLinked {
+    fn check(&self, question: &AccessQuery<'_>) -> Result<(), Error> {
         let (action, resource) = (question.action, question.resource);
         self.is_let(question).then_some(()).ok_or_else(|| {
             Error::access_denied(format!(
@@ -164,7 +166,7 @@ impl Judge for ServiceLinked {
         })
     }
 
-    fn is_let(&self, question: &Question<'_>) -> bool {
+    fn is_let(&self, question: &AccessQuery<'_>) -> bool {
         let has_action = |action: &&str| is_like(action, question.action);
         question.is_own
             && self.actions.iter().any(has_action)
@@ -181,7 +183,11 @@ struct ForwardAccessSession {
 
 impl ForwardAccessSession {
     /// Adds this service to the chain. Later services of the chain have added their keys already.
-    fn evaluate<T>(&self, question: &Question<'_>, ask: impl FnOnce(&Question<'_>) -> T) -> T {
+    fn evaluate<T>(
+        &self,
+        question: &AccessQuery<'_>,
+        ask: impl FnOnce(&AccessQuery<'_>) -> T,
+    ) -> T {
         let mut context = question.context.to_vec();
         if !context.iter().any(|(key, _)| *key == "aws:calledvia") {
             context.push(("aws:viaawsservice", "true"));
@@ -191,20 +197,20 @@ impl ForwardAccessSession {
         context.retain(|(key, _)| *key != "aws:calledviafirst");
         context.push(("aws:calledviafirst", &self.principal));
         context.push(("aws:calledvia", &self.principal));
-        ask(&Question {
+        ask(&AccessQuery {
             context: &context,
             ..*question
         })
     }
 }
 
-impl Judge for ForwardAccessSession {
-    fn check(&self, question: &Question<'_>) -> Result<(), Error> {
-        self.evaluate(question, |full| self.caller.ask(full))
+impl PermissionEvaluator for ForwardAccessSession {
+    fn check(&self, question: &AccessQuery<'_>) -> Result<(), Error> {
+        self.evaluate(question, |full| self.caller.check_access(full))
     }
 
-    fn is_let(&self, question: &Question<'_>) -> bool {
-        self.evaluate(question, |full| self.caller.is_let(full))
+    fn is_let(&self, question: &AccessQuery<'_>) -> bool {
+        self.evaluate(question, |full| self.caller.resource_policy_allows(full))
     }
 }
 
@@ -225,13 +231,15 @@ pub(crate) fn passed_roles<'a>(shape: &Shape, input: &'a Map<String, Value>) -> 
 
 fn collect_roles<'a>(shape: &Shape, value: &'a Value, roles: &mut Vec<&'a str>) {
     match (&shape.kind, value) {
-        (Kind::Structure { .. }, Value::Object(input)) => roles.extend(passed_roles(shape, input)),
-        (Kind::List { member, .. }, Value::Array(items)) => {
+        (ShapeKind::Structure { .. }, Value::Object(input)) => {
+            roles.extend(passed_roles(shape, input))
+        }
+        (ShapeKind::List { member, .. }, Value::Array(items)) => {
             items
                 .iter()
                 .for_each(|item| collect_roles(member, item, roles));
         }
-        (Kind::Map { value: shape, .. }, Value::Object(entries)) => {
+        (ShapeKind::Map { value: shape, .. }, Value::Object(entries)) => {
             entries
                 .values()
                 .for_each(|item| collect_roles(shape, item, roles));

@@ -11,7 +11,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{Context, Failure};
+use crate::{CallError, Context};
 
 /// The input of one operation.
 pub trait Request: Serialize + Sync {
@@ -380,12 +380,12 @@ impl Context {
     ///
     /// # Errors
     /// The operation's errors, or `InternalFailure` if the response lacks a member.
-    pub async fn send<R: Request>(&self, request: &R) -> Result<R::Response, Failure> {
+    pub async fn send<R: Request>(&self, request: &R) -> Result<R::Response, CallError> {
         let output = self.call(R::SERVICE, R::OPERATION, request.to_json());
         // The parser's error is left out, because it can quote a secret.
         serde_json::from_value(output.await?.into()).map_err(|_| {
             let text = format!("The response to {} is invalid.", R::OPERATION);
-            Failure::new("InternalFailure", text, 500)
+            CallError::new("InternalFailure", text, 500)
         })
     }
 
@@ -393,7 +393,7 @@ impl Context {
     ///
     /// # Errors
     /// The errors of `PutEvents`, or the error of the entry. `InternalFailure` has the status 500.
-    pub async fn put_event(&self, event: BusEvent) -> Result<(), Failure> {
+    pub async fn put_event(&self, event: BusEvent) -> Result<(), CallError> {
         let response = self.send(&PutEvents { entries: &[event] }).await?;
         let EntryResult {
             error_code: Some(code),
@@ -407,7 +407,7 @@ impl Context {
         } else {
             400
         };
-        Err(Failure::new(
+        Err(CallError::new(
             code,
             error_message.unwrap_or_default(),
             status,
@@ -418,9 +418,9 @@ impl Context {
     ///
     /// # Errors
     /// Either operation fails. The log group must exist.
-    pub async fn put_log_events(&self, request: &PutLogEvents<'_>) -> Result<(), Failure> {
+    pub async fn put_log_events(&self, request: &PutLogEvents<'_>) -> Result<(), CallError> {
         match self.send(request).await {
-            Err(failure) if failure.is_missing() => {}
+            Err(failure) if failure.is_not_found() => {}
             result => return result.map(drop),
         }
         let stream = CreateLogStream {
@@ -428,7 +428,7 @@ impl Context {
             log_stream_name: request.log_stream_name,
         };
         match self.send(&stream).await {
-            Err(failure) if !failure.is_taken() => Err(failure),
+            Err(failure) if !failure.is_already_exists() => Err(failure),
             _ => self.send(request).await.map(drop),
         }
     }

@@ -1,13 +1,13 @@
-//! The secret members of stored types ([`Stored::SECRET`]). They are moved from the body of a document
-//! to its secret part, which is encrypted on every disk and in every backup.
+//! The secret members of stored types ([`DocumentType::SECRET`]). They are moved from the body of a
+//! document to its secret part, which is encrypted on every disk and in every backup.
 
-use hearth_core::store::{Body, Stored};
+use hearth_core::store::{DocumentType, JsonBody};
 use serde_json::{Error, Value};
 
 /// Returns the body of a document, and the text of its secret part if the type has secret members.
-pub(crate) fn split<T: Stored>(value: &T) -> Result<(Body, Option<String>), Error> {
+pub(crate) fn split<T: DocumentType>(value: &T) -> Result<(JsonBody, Option<String>), Error> {
     if T::SECRET.is_empty() {
-        return Ok((Body::of(value)?, None));
+        return Ok((JsonBody::from_value(value)?, None));
     }
     let (mut body, mut secret) = (serde_json::to_value(value)?, Value::Null);
     for member in T::SECRET {
@@ -15,12 +15,15 @@ pub(crate) fn split<T: Stored>(value: &T) -> Result<(Body, Option<String>), Erro
         put(&mut secret, take(&mut body, &path));
     }
     let secret = (!secret.is_null()).then(|| secret.to_string());
-    Ok((Body::of(&body)?, secret))
+    Ok((JsonBody::from_value(&body)?, secret))
 }
 
 /// Reads a value from the body of a document, and takes its secret members from the secret part. A
 /// body that has them itself is readable too.
-pub(crate) fn join<T: Stored>(body: &Body, secret: &mut Option<String>) -> Result<T, Error> {
+pub(crate) fn join<T: DocumentType>(
+    body: &JsonBody,
+    secret: &mut Option<String>,
+) -> Result<T, Error> {
     let Some(secret) = secret.take_if(|_| !T::SECRET.is_empty()) else {
         return body.read();
     };
@@ -99,7 +102,7 @@ mod tests {
         text: Option<String>,
     }
 
-    impl Stored for Login {
+    impl DocumentType for Login {
         const KIND: &'static str = "test/login";
         const SECRET: &'static [&'static str] = &["password", "keys.text", "hint", "none.at.all"];
     }
@@ -136,7 +139,7 @@ mod tests {
     #[test]
     fn a_body_with_all_members_stays_readable() {
         let value = login(1, Some("hush"));
-        let body = Body::of(&value).unwrap();
+        let body = JsonBody::from_value(&value).unwrap();
         assert_eq!(join::<Login>(&body, &mut None).unwrap(), value);
     }
 }

@@ -8,14 +8,14 @@ use serde_json::{Map, Value};
 
 /// A typed input and its raw members by name, for handlers that store members unchanged.
 #[derive(Clone, Debug)]
-pub struct Sent<T> {
+pub struct InputWithMembers<T> {
     /// The typed input.
     pub input: T,
     /// The members by their names.
     pub members: Map<String, Value>,
 }
 
-impl<'de, T: DeserializeOwned> Deserialize<'de> for Sent<T> {
+impl<'de, T: DeserializeOwned> Deserialize<'de> for InputWithMembers<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let members = Map::deserialize(deserializer)?;
         let input = serde_json::from_value(Value::Object(members.clone()));
@@ -26,7 +26,7 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for Sent<T> {
     }
 }
 
-impl<T: Input> Input for Sent<T> {
+impl<T: Input> Input for InputWithMembers<T> {
     const SHAPE: &'static str = T::SHAPE;
 
     fn set_payload(&mut self, payload: Bytes) {

@@ -9,36 +9,40 @@ use bytes::Bytes;
 use futures::Stream;
 use hearth_aws_protocol::codes;
 use hearth_aws_protocol::model::{Input, Model, Operation, Output};
-use hearth_aws_protocol::wire::{Answer, Members};
+use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
 use hearth_core::ids::AccountId;
 
-use crate::authorization::{AccessRules, Resources};
+use crate::authorization::{AccessRules, ResourceArnsFn};
 use crate::cloudformation::Provider;
-use crate::deliveries::Deliver;
-use crate::{Context, Error, Front, Parts, Watched, WatchedKind};
+use crate::deliveries::DeliverFn;
+use crate::{Context, Error, HttpFrontend, NodeComponents, WatchedDocument, WatchedKind};
 
 /// The future of an operation's handler.
-pub type Running<'a> = Pin<Box<dyn Future<Output = Result<Answer, Error>> + Send + 'a>>;
+pub type HandlerFuture<'a> =
+    Pin<Box<dyn Future<Output = Result<SerializedOutput, Error>> + Send + 'a>>;
 
 /// A type-erased handler: it takes members and returns JSON.
-type Run = Box<dyn for<'a> Fn(&'a Context, Members) -> Running<'a> + Send + Sync>;
+type BoxedHandler =
+    Box<dyn for<'a> Fn(&'a Context, InputMembers) -> HandlerFuture<'a> + Send + Sync>;
 
 /// The messages of a streamed response, in AWS's event stream encoding.
-pub type Events = Pin<Box<dyn Stream<Item = Bytes> + Send>>;
+pub type EventStreamBody = Pin<Box<dyn Stream<Item = Bytes> + Send>>;
 /// The future that opens a streamed response.
-pub type Opening<'a> = Pin<Box<dyn Future<Output = Result<Events, Error>> + Send + 'a>>;
-type Open = Box<dyn for<'a> Fn(&'a Context, Members) -> Opening<'a> + Send + Sync>;
+pub type StreamHandlerFuture<'a> =
+    Pin<Box<dyn Future<Output = Result<EventStreamBody, Error>> + Send + 'a>>;
+type BoxedStreamHandler =
+    Box<dyn for<'a> Fn(&'a Context, InputMembers) -> StreamHandlerFuture<'a> + Send + Sync>;
 
 /// The region and account needed to build ARNs.
 #[derive(Clone, Copy, Debug)]
-pub struct Scope<'a> {
+pub struct ArnScope<'a> {
     /// The region of the cluster.
     pub region: &'a str,
     /// The account of the caller.
     pub account: &'a AccountId,
 }
 
-impl Scope<'_> {
+impl ArnScope<'_> {
     /// Returns the ARN of a resource: `arn:aws:ssm:us-east-1:123456789012:parameter/a`.
     pub fn arn(&self, service: &str, resource: &str) -> String {
         let (region, account) = (self.region, self.account.as_str());
@@ -47,31 +51,31 @@ impl Scope<'_> {
 }
 
 /// A function that validates an input instead of the model's constraints.
-pub type Validate = fn(&'static Operation, &Members) -> Result<(), Error>;
+pub type ValidateFn = fn(&'static Operation, &InputMembers) -> Result<(), Error>;
 
 /// A function that does an account's periodic work, such as rotating secrets.
-pub type Upkeep = for<'a> fn(&'a Context) -> Kept<'a>;
+pub type PeriodicTaskFn = for<'a> fn(&'a Context) -> PeriodicTaskFuture<'a>;
 /// The future of a periodic task.
-pub type Kept<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>;
+pub type PeriodicTaskFuture<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>;
 
 /// A service's long-running background task, such as running stack operations. Every gateway runs
 /// it for its whole lifetime. The context belongs to no particular account: [`Context::in_account`]
 /// creates one for an account.
-pub type Work = fn(Context) -> Working;
+pub type BackgroundTaskFn = fn(Context) -> BackgroundTaskFuture;
 /// The future of a background task.
-pub type Working = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub type BackgroundTaskFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// A function that adds a component to a node's components.
-type Have = fn(Parts) -> Parts;
+type AddComponentFn = fn(NodeComponents) -> NodeComponents;
 
 /// A service's hooks, besides its handlers.
 #[derive(Clone, Copy, Default)]
-struct OwnWays {
-    validate: Option<Validate>,
-    upkeep: Option<Upkeep>,
-    work: Option<Work>,
-    front: Option<Front>,
-    deliver: Option<Deliver>,
+struct ServiceHooks {
+    validate: Option<ValidateFn>,
+    upkeep: Option<PeriodicTaskFn>,
+    work: Option<BackgroundTaskFn>,
+    front: Option<HttpFrontend>,
+    deliver: Option<DeliverFn>,
     provider: Option<&'static Provider>,
     /// The operations that are cancelled when their client disconnects.
     abandoned: &'static [&'static str],
@@ -82,15 +86,15 @@ pub struct Service {
     /// AWS's model of the service.
     pub model: &'static Model,
     pub(crate) access: AccessRules,
-    handlers: BTreeMap<&'static str, Run>,
+    handlers: BTreeMap<&'static str, BoxedHandler>,
     /// The handlers with a streamed response.
-    streams: BTreeMap<&'static str, Open>,
-    own: OwnWays,
+    streams: BTreeMap<&'static str, BoxedStreamHandler>,
+    own: ServiceHooks,
     /// Why Hearth does not support some operations.
     lacking: BTreeMap<&'static str, &'static str>,
     watched: Vec<WatchedKind>,
     /// The service's own node components, which start empty.
-    parts: Vec<Have>,
+    parts: Vec<AddComponentFn>,
 }
 
 impl fmt::Debug for Service {
@@ -129,7 +133,7 @@ where
 /// functions, and must not be implemented by hand.
 pub trait StreamHandler<'a, I> {
     /// The future that the function returns.
-    type Future: Future<Output = Result<Events, Error>> + Send + 'a;
+    type Future: Future<Output = Result<EventStreamBody, Error>> + Send + 'a;
     /// Calls the function.
     fn open(self, cx: &'a Context, input: I) -> Self::Future;
 }
@@ -137,7 +141,7 @@ pub trait StreamHandler<'a, I> {
 impl<'a, I, F, Fut> StreamHandler<'a, I> for F
 where
     F: FnOnce(&'a Context, I) -> Fut,
-    Fut: Future<Output = Result<Events, Error>> + Send + 'a,
+    Fut: Future<Output = Result<EventStreamBody, Error>> + Send + 'a,
 {
     type Future = Fut;
     fn open(self, cx: &'a Context, input: I) -> Fut {
@@ -147,13 +151,13 @@ where
 
 impl Service {
     /// Creates a service without operations.
-    pub fn new(model: &'static Model, resources: Resources) -> Self {
+    pub fn new(model: &'static Model, resources: ResourceArnsFn) -> Self {
         Self {
             model,
             access: AccessRules::new(resources),
             handlers: BTreeMap::new(),
             streams: BTreeMap::new(),
-            own: OwnWays::default(),
+            own: ServiceHooks::default(),
             lacking: BTreeMap::new(),
             watched: Vec::new(),
             parts: Vec::new(),
@@ -163,19 +167,19 @@ impl Service {
     /// Gives each node a component for this service only, such as a cache. It starts with its
     /// default value, and [`Context::part`] returns it.
     #[must_use]
-    pub fn having<T: Default + Send + Sync + 'static>(mut self) -> Self {
+    pub fn with_component<T: Default + Send + Sync + 'static>(mut self) -> Self {
         self.parts.push(|parts| parts.with(Arc::new(T::default())));
         self
     }
 
     /// Adds the service's components to those of a node.
-    pub fn with_parts(&self, parts: Parts) -> Parts {
+    pub fn with_parts(&self, parts: NodeComponents) -> NodeComponents {
         self.parts.iter().fold(parts, |parts, have| have(parts))
     }
 
     /// Sets a custom input validation function.
     #[must_use]
-    pub fn validating(mut self, validate: Validate) -> Self {
+    pub fn with_validator(mut self, validate: ValidateFn) -> Self {
         self.own.validate = Some(validate);
         self
     }
@@ -183,7 +187,7 @@ impl Service {
     /// Records why Hearth does not support some operations. Their error responses include the
     /// reason.
     #[must_use]
-    pub fn lacking(mut self, reason: &'static str, operations: &[&'static str]) -> Self {
+    pub fn with_unsupported(mut self, reason: &'static str, operations: &[&'static str]) -> Self {
         let named = operations.iter().map(|operation| (*operation, reason));
         self.lacking.extend(named);
         self
@@ -192,38 +196,38 @@ impl Service {
     /// Sets the task that runs every few minutes for each account. Several gateways may run it at
     /// the same time.
     #[must_use]
-    pub fn every_few_minutes(mut self, upkeep: Upkeep) -> Self {
+    pub fn with_periodic_task(mut self, upkeep: PeriodicTaskFn) -> Self {
         self.own.upkeep = Some(upkeep);
         self
     }
 
     /// Sets the background task that each gateway runs for its whole lifetime.
     #[must_use]
-    pub fn working(mut self, work: Work) -> Self {
+    pub fn with_background_task(mut self, work: BackgroundTaskFn) -> Self {
         self.own.work = Some(work);
         self
     }
 
     /// Returns the background task that each gateway runs for its whole lifetime.
-    pub fn work(&self) -> Option<Work> {
+    pub fn work(&self) -> Option<BackgroundTaskFn> {
         self.own.work
     }
 
     /// Sets the function that attempts the service's deliveries.
     #[must_use]
-    pub fn delivering(mut self, deliver: Deliver) -> Self {
+    pub fn with_delivery_handler(mut self, deliver: DeliverFn) -> Self {
         self.own.deliver = Some(deliver);
         self
     }
 
     /// Returns the function that attempts the service's deliveries.
-    pub fn deliver(&self) -> Option<Deliver> {
+    pub fn deliver(&self) -> Option<DeliverFn> {
         self.own.deliver
     }
 
     /// Sets the service's resource types for CloudFormation.
     #[must_use]
-    pub fn providing(mut self, provider: &'static Provider) -> Self {
+    pub fn with_provider(mut self, provider: &'static Provider) -> Self {
         self.own.provider = Some(provider);
         self
     }
@@ -236,31 +240,31 @@ impl Service {
     /// Sets the operations that are cancelled when their client disconnects. The others run to
     /// completion.
     #[must_use]
-    pub fn abandoning(mut self, operations: &'static [&'static str]) -> Self {
+    pub fn with_cancel_on_disconnect(mut self, operations: &'static [&'static str]) -> Self {
         self.own.abandoned = operations;
         self
     }
 
     /// Whether an operation is cancelled when its client disconnects.
-    pub fn is_abandoned(&self, operation: &str) -> bool {
+    pub fn cancels_on_disconnect(&self, operation: &str) -> bool {
         self.own.abandoned.contains(&operation)
     }
 
     /// Sets the frontend for the URLs that the service serves itself.
     #[must_use]
-    pub fn serving(mut self, front: Front) -> Self {
+    pub fn with_frontend(mut self, front: HttpFrontend) -> Self {
         self.own.front = Some(front);
         self
     }
 
     /// Returns the frontend for the URLs that the service serves itself.
-    pub fn front(&self) -> Option<&Front> {
+    pub fn front(&self) -> Option<&HttpFrontend> {
         self.own.front.as_ref()
     }
 
     /// Makes every gateway mirror the documents of a type.
     #[must_use]
-    pub fn watching<T: Watched>(mut self) -> Self {
+    pub fn with_watched<T: WatchedDocument>(mut self) -> Self {
         self.watched.push(WatchedKind::of::<T>());
         self
     }
@@ -280,12 +284,12 @@ impl Service {
         I: Input + Send + 'static,
         F: for<'a> Handler<'a, I> + Copy + Send + Sync + 'static,
     {
-        let operation = self.taking::<I>();
+        let operation = self.operation_for_input::<I>();
         self.on_operation(operation, handler)
     }
 
     /// Returns the operation that has this input type.
-    fn taking<I: Input>(&self) -> &'static str {
+    fn operation_for_input<I: Input>(&self) -> &'static str {
         let takes = |one: &&Operation| one.input.is_some_and(|input| input.name == I::SHAPE);
         let operation = self.model.operations.iter().find(takes);
         operation
@@ -300,8 +304,8 @@ impl Service {
         I: Input + Send + 'static,
         F: for<'a> StreamHandler<'a, I> + Copy + Send + Sync + 'static,
     {
-        let operation = self.taking::<I>();
-        let open: Open = Box::new(move |cx, members| {
+        let operation = self.operation_for_input::<I>();
+        let open: BoxedStreamHandler = Box::new(move |cx, members| {
             Box::pin(async move {
                 let input: I = members.into_input()?;
                 handler.open(cx, input).await
@@ -318,10 +322,10 @@ impl Service {
         I: Input + Send + 'static,
         F: for<'a> Handler<'a, I> + Copy + Send + Sync + 'static,
     {
-        let run: Run = Box::new(move |cx, members| {
+        let run: BoxedHandler = Box::new(move |cx, members| {
             Box::pin(async move {
                 let input: I = members.into_input()?;
-                Answer::of(&handler.call(cx, input).await?)
+                SerializedOutput::from_output(&handler.call(cx, input).await?)
             })
         });
         self.handlers.insert(operation, run);
@@ -334,14 +338,14 @@ impl Service {
     pub fn on_each(
         mut self,
         operations: &[&'static str],
-        handler: impl for<'a> Fn(&'a Context, &'static str, Members) -> Running<'a>
+        handler: impl for<'a> Fn(&'a Context, &'static str, InputMembers) -> HandlerFuture<'a>
         + Copy
         + Send
         + Sync
         + 'static,
     ) -> Self {
         for &operation in operations {
-            let run: Run = Box::new(move |cx, members| handler(cx, operation, members));
+            let run: BoxedHandler = Box::new(move |cx, members| handler(cx, operation, members));
             self.handlers.insert(operation, run);
         }
         self
@@ -365,7 +369,7 @@ impl Service {
     ///
     /// # Errors
     /// The documents cannot be read or changed.
-    pub async fn keep_up(&self, cx: &Context) -> Result<(), Error> {
+    pub async fn run_periodic_task(&self, cx: &Context) -> Result<(), Error> {
         match self.own.upkeep {
             Some(upkeep) => upkeep(cx).await,
             None => Ok(()),
@@ -380,8 +384,8 @@ impl Service {
         &self,
         cx: &Context,
         operation: &str,
-        members: Members,
-    ) -> Result<Answer, Error> {
+        members: InputMembers,
+    ) -> Result<SerializedOutput, Error> {
         let handler = self
             .model
             .operation(operation)
@@ -401,7 +405,11 @@ impl Service {
     ///
     /// # Errors
     /// The service's error for a violated constraint.
-    pub fn validate(&self, operation: &'static Operation, members: &Members) -> Result<(), Error> {
+    pub fn validate(
+        &self,
+        operation: &'static Operation,
+        members: &InputMembers,
+    ) -> Result<(), Error> {
         match self.own.validate {
             Some(validate) => validate(operation, members),
             None => self.model.check(operation, members),
@@ -414,8 +422,8 @@ impl Service {
         &self,
         cx: &Context,
         operation: &'static Operation,
-        members: &Members,
-    ) -> Option<Result<Events, Error>> {
+        members: &InputMembers,
+    ) -> Option<Result<EventStreamBody, Error>> {
         let open = self.streams.get(operation.name)?;
         if let Err(error) = self.validate(operation, members) {
             return Some(Err(error));

@@ -31,27 +31,27 @@ pub struct Socket {
 }
 
 /// The future of a service's WebSocket session.
-pub type Talking = Pin<Box<dyn Future<Output = ()> + Send>>;
-type Talk = Box<dyn FnOnce(Context, Socket) -> Talking + Send>;
+pub type SocketSessionFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
+type SocketHandler = Box<dyn FnOnce(Context, Socket) -> SocketSessionFuture + Send>;
 
 /// A response extension by which a frontend accepts a WebSocket. The response status is 101.
 #[derive(Clone)]
-pub struct Accept(Arc<Mutex<Option<Talk>>>);
+pub struct WebSocketUpgrade(Arc<Mutex<Option<SocketHandler>>>);
 
-impl Accept {
+impl WebSocketUpgrade {
     /// Accepts a WebSocket. The function gets the socket when it is open.
-    pub fn new(talk: impl FnOnce(Context, Socket) -> Talking + Send + 'static) -> Self {
+    pub fn new(talk: impl FnOnce(Context, Socket) -> SocketSessionFuture + Send + 'static) -> Self {
         Self(Arc::new(Mutex::new(Some(Box::new(talk)))))
     }
 
     /// Starts the session. Returns `None` if it was already started.
-    pub fn begin(&self, cx: Context, socket: Socket) -> Option<Talking> {
+    pub fn begin(&self, cx: Context, socket: Socket) -> Option<SocketSessionFuture> {
         let mut talk = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         Some(talk.take()?(cx, socket))
     }
 }
 
-impl fmt::Debug for Accept {
+impl fmt::Debug for WebSocketUpgrade {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Accept")
     }

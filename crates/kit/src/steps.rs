@@ -1,7 +1,7 @@
 //! Common handler steps: update one document, list documents page by page.
 
 use crate::page;
-use crate::{Context, Error, Found, Stored, too_many_writers};
+use crate::{Context, DocumentType, Error, StoredDocument, too_many_writers};
 
 /// The maximum number of documents that one page of a list examines. If the filter of a list
 /// matches few of them, its pages are short, so that no request reads the whole store.
@@ -15,10 +15,10 @@ impl Context {
     ///
     /// # Errors
     /// `change` fails, in which case nothing is written, or every attempt hit a conflict.
-    pub async fn update<T: Stored, R>(
+    pub async fn update<T: DocumentType, R>(
         &self,
         name: &str,
-        mut change: impl FnMut(&mut Found<T>) -> Result<R, Error>,
+        mut change: impl FnMut(&mut StoredDocument<T>) -> Result<R, Error>,
     ) -> Result<Option<R>, Error> {
         for mut plan in self.attempts() {
             let Some(mut found) = self.get::<T>(name).await? else {
@@ -37,12 +37,12 @@ impl Context {
     /// documents with names that start with `prefix` and from which `take` builds an item. `after`
     /// is the name in the token of the previous page ([`page::after`]). A page may be short, or
     /// even empty, while there is a next one.
-    pub async fn list<T: Stored, I>(
+    pub async fn list<T: DocumentType, I>(
         &self,
         prefix: &str,
         after: Option<String>,
         limit: usize,
-        mut take: impl FnMut(Found<T>) -> Option<I>,
+        mut take: impl FnMut(StoredDocument<T>) -> Option<I>,
     ) -> Result<(Vec<I>, Option<String>), Error> {
         let (mut items, mut after) = (Vec::new(), after);
         let (mut examined, mut batch) = (0, limit);
@@ -77,21 +77,21 @@ mod tests {
     use serde::{Deserialize, Serialize};
 
     use super::*;
-    use crate::{Memory, New, run};
+    use crate::{InMemoryPlatform, NewDocument, run};
 
     #[derive(Debug, Serialize, Deserialize)]
     struct Number(usize);
 
-    impl Stored for Number {
+    impl DocumentType for Number {
         const KIND: &'static str = "test/number";
     }
 
     fn context(count: usize) -> Context {
-        let cx = Memory::new(0).context(&"123456789012".parse().unwrap());
+        let cx = InMemoryPlatform::new(0).context(&"123456789012".parse().unwrap());
         for number in 0..count {
             let mut plan = cx.attempts().next().unwrap();
             let (name, tags) = (format!("n{number:04}"), BTreeMap::new());
-            plan.create(New {
+            plan.create(NewDocument {
                 name: &name,
                 value: &Number(number),
                 tags: &tags,
@@ -107,10 +107,10 @@ mod tests {
     fn a_change_is_made_again_if_another_writer_was_faster() {
         let cx = context(1);
         let mut calls = 0;
-        let changed = run(cx.update("n0000", |found: &mut Found<Number>| {
+        let changed = run(cx.update("n0000", |found: &mut StoredDocument<Number>| {
             calls += 1;
             if calls == 1 {
-                let faster = |found: &mut Found<Number>| {
+                let faster = |found: &mut StoredDocument<Number>| {
                     found.value.0 += 10;
                     Ok(())
                 };
@@ -120,13 +120,13 @@ mod tests {
             Ok(found.value.0)
         }));
         assert_eq!((changed.unwrap(), calls), (Some(11), 2));
-        let missing = run(cx.update("none", |_: &mut Found<Number>| Ok(())));
+        let missing = run(cx.update("none", |_: &mut StoredDocument<Number>| Ok(())));
         assert_eq!(missing.unwrap(), None);
-        let refused = run(cx.update("n0000", |found: &mut Found<Number>| {
+        let rejected = run(cx.update("n0000", |found: &mut StoredDocument<Number>| {
             found.value.0 = 0;
             Err::<(), _>(Error::new(codes::VALIDATION, "no"))
         }));
-        assert!(refused.is_err());
+        assert!(rejected.is_err());
         let found = run(cx.get::<Number>("n0000")).unwrap().unwrap();
         assert_eq!(found.value.0, 11);
     }
@@ -137,7 +137,7 @@ mod tests {
         for (divisor, limit, most_pages) in [(1, 1_000, 3), (7, 50, 8), (2_499, 10, 2)] {
             let (mut items, mut after, mut pages) = (Vec::new(), None, 0);
             loop {
-                let take = |found: Found<Number>| {
+                let take = |found: StoredDocument<Number>| {
                     let number = found.value.0;
                     number.is_multiple_of(divisor).then_some(number)
                 };

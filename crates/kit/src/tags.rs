@@ -7,13 +7,13 @@ use std::fmt;
 
 use futures::future::BoxFuture;
 use hearth_aws_protocol::model::Operation;
-use hearth_aws_protocol::shape::{Kind, Member, Shape};
+use hearth_aws_protocol::shape::{Member, Shape, ShapeKind};
 use hearth_core::limits::TAGS_MAX;
 use serde::Deserialize as _;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
-use crate::{Answer, Context, Error, Found, Service, Stored, Tags};
+use crate::{Context, DocumentType, Error, SerializedOutput, Service, StoredDocument, Tags};
 
 const KEY_MAX_CHARS: usize = 128;
 const VALUE_MAX_CHARS: usize = 256;
@@ -146,7 +146,7 @@ impl TagChange {
             return pairs.collect::<Result<_, _>>().map(Self::Set);
         }
         match member.shape.kind {
-            Kind::List { .. } => typed(given).map(Self::Remove),
+            ShapeKind::List { .. } => typed(given).map(Self::Remove),
             _ => Ok(Self::Set(typed::<Tags>(given)?.into_iter().collect())),
         }
     }
@@ -185,7 +185,7 @@ impl TagRequest {
         let value = |member: &Member| input.get(member.name).unwrap_or(&Value::Null);
         let mut members = operation.input.into_iter().flat_map(Shape::members);
         let resource = members.find(|member| {
-            let is_text = matches!(member.shape.kind, Kind::String { .. });
+            let is_text = matches!(member.shape.kind, ShapeKind::String { .. });
             member.required && is_text && member.name != "ResourceType"
         });
         let change =
@@ -229,13 +229,18 @@ impl TagRequest {
 /// Returns the member of an input or an output that has tags or their keys.
 fn collection(shape: Option<&Shape>) -> Option<&'static Member> {
     let mut members = shape?.members().iter();
-    members.find(|member| matches!(member.shape.kind, Kind::List { .. } | Kind::Map { .. }))
+    members.find(|member| {
+        matches!(
+            member.shape.kind,
+            ShapeKind::List { .. } | ShapeKind::Map { .. }
+        )
+    })
 }
 
 /// Returns the names of the key and the value in a list of tags.
 fn pair_names(list: &Member) -> Option<[&'static str; 2]> {
     match list.shape.kind {
-        Kind::List { member, .. } => match member.members() {
+        ShapeKind::List { member, .. } => match member.members() {
             [key, value] => Some([key.name, value.name]),
             _ => None,
         },
@@ -243,9 +248,9 @@ fn pair_names(list: &Member) -> Option<[&'static str; 2]> {
     }
 }
 
-fn response(operation: &Operation, tags: &Tags) -> Answer {
+fn response(operation: &Operation, tags: &Tags) -> SerializedOutput {
     if operation.output.is_none() {
-        return Answer::default();
+        return SerializedOutput::default();
     }
     let mut output = json!({});
     if let Some(member) = collection(operation.output) {
@@ -254,7 +259,7 @@ fn response(operation: &Operation, tags: &Tags) -> Answer {
             None => json!(tags),
         };
     }
-    Answer {
+    SerializedOutput {
         json: output.to_string().into(),
         payload: None,
     }
@@ -286,7 +291,7 @@ impl Context {
     ///
     /// # Errors
     /// See [`TagRules::add`] and [`Context::update`].
-    pub async fn apply_tags<T: Stored>(
+    pub async fn apply_tags<T: DocumentType>(
         &self,
         name: &str,
         request: &TagRequest,
@@ -294,7 +299,7 @@ impl Context {
         if request.change.is_none() {
             return Ok(self.get::<T>(name).await?.map(|found| found.tags));
         }
-        let change = |found: &mut Found<T>| {
+        let change = |found: &mut StoredDocument<T>| {
             request.apply(&mut found.tags)?;
             Ok(found.tags.clone())
         };

@@ -11,7 +11,7 @@ use crate::requests::{
     PutRecordBatch, PutRecords, QueueEntry, SendMessage, SendMessageBatch, StreamRecord,
     TopicMessage,
 };
-use crate::{Context, Failure};
+use crate::{CallError, Context};
 
 /// The maximum batch size in bytes. This is the limit of SNS; the other services accept more.
 const BATCH_MAX_BYTES: usize = 256 * 1_024;
@@ -159,8 +159,8 @@ impl<'a> Target<'a> {
     ///
     /// # Errors
     /// `NotImplemented` for a resource that accepts no messages.
-    pub fn kind(&self) -> Result<TargetKind, Failure> {
-        Ok(match (self.arn.service, self.arn.typed().0) {
+    pub fn kind(&self) -> Result<TargetKind, CallError> {
+        Ok(match (self.arn.service, self.arn.type_and_id().0) {
             ("lambda", _) => TargetKind::Function,
             ("sqs", _) => TargetKind::Queue,
             ("sns", _) => TargetKind::Topic,
@@ -170,7 +170,7 @@ impl<'a> Target<'a> {
             ("logs", "log-group") => TargetKind::LogGroup,
             _ => {
                 let text = format!("Hearth cannot deliver messages to {}.", self.text);
-                return Err(Failure::new("NotImplemented", text, 400));
+                return Err(CallError::new("NotImplemented", text, 400));
             }
         })
     }
@@ -196,10 +196,11 @@ impl<'a> Target<'a> {
         service: &str,
         source_arn: &str,
         message: TargetMessage<'_>,
-    ) -> Result<(), Failure> {
-        let cx = match self.is_external_queue(cx) {
-            true => cx.service_linked(service, &["sqs:SendMessage"], "*"),
-            false => cx.of_service(service, source_arn),
+    ) -> Result<(), CallError> {
+        let cx = if self.is_external_queue(cx) {
+            cx.service_linked(service, &["sqs:SendMessage"], "*")
+        } else {
+            cx.as_service_principal(service, source_arn)
         };
         self.send(&cx, message).await
     }
@@ -210,9 +211,10 @@ impl<'a> Target<'a> {
     /// # Errors
     /// The caller's policies do not allow it.
     pub fn check_configurer(&self, cx: &Context) -> Result<(), crate::Error> {
-        match self.is_external_queue(cx) {
-            true => cx.permissions.check("sqs:SendMessage", self.text),
-            false => Ok(()),
+        if self.is_external_queue(cx) {
+            cx.permissions.check("sqs:SendMessage", self.text)
+        } else {
+            Ok(())
         }
     }
 
@@ -224,8 +226,8 @@ impl<'a> Target<'a> {
     ///
     /// # Errors
     /// The errors of [`Self::kind`] and of the target's service.
-    pub async fn send(&self, cx: &Context, message: TargetMessage<'_>) -> Result<(), Failure> {
-        let name = self.arn.typed().1;
+    pub async fn send(&self, cx: &Context, message: TargetMessage<'_>) -> Result<(), CallError> {
+        let name = self.arn.type_and_id().1;
         match self.kind()? {
             TargetKind::Function => {
                 let payload = message.text();
@@ -277,7 +279,7 @@ impl<'a> Target<'a> {
         &self,
         cx: &Context,
         messages: &[TargetMessage<'_>],
-    ) -> Result<Vec<usize>, Failure> {
+    ) -> Result<Vec<usize>, CallError> {
         let (kind, mut start, mut failed) = (self.kind()?, 0, Vec::new());
         while start < messages.len() {
             let end = start + batch_len(kind, &messages[start..]);
@@ -306,8 +308,8 @@ impl<'a> Target<'a> {
         cx: &Context,
         kind: TargetKind,
         batch: &[TargetMessage<'_>],
-    ) -> Result<BatchResponse, Failure> {
-        let (name, messages) = (self.arn.typed().1, batch.iter());
+    ) -> Result<BatchResponse, CallError> {
+        let (name, messages) = (self.arn.type_and_id().1, batch.iter());
         let records = || batch.iter().map(|one| one.for_stream(kind)).collect();
         match kind {
             TargetKind::Function => self.send(cx, batch[0].clone()).await?,
@@ -353,14 +355,14 @@ impl<'a> Target<'a> {
     }
 
     /// Writes messages to the log stream that the first one names.
-    async fn write_log(&self, cx: &Context, batch: &[TargetMessage<'_>]) -> Result<(), Failure> {
+    async fn write_log(&self, cx: &Context, batch: &[TargetMessage<'_>]) -> Result<(), CallError> {
         let now_ms = cx.platform.unix_ms();
         let events = batch.iter().map(|message| LogEvent {
             timestamp: message.unix_ms.unwrap_or(now_ms),
             message: message.text(),
         });
         let request = PutLogEvents {
-            log_group_name: self.arn.typed().1.trim_end_matches(":*"),
+            log_group_name: self.arn.type_and_id().1.trim_end_matches(":*"),
             log_stream_name: batch[0].key.unwrap_or_default(),
             log_events: &events.collect::<Vec<_>>(),
         };

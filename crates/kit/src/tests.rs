@@ -8,7 +8,10 @@ use hearth_aws_protocol::model::{Input, Model, Output};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::{Context, Error, Found, Memory, New, Service, Stored, run, too_many_writers};
+use crate::{
+    Context, DocumentType, Error, InMemoryPlatform, NewDocument, Service, StoredDocument, run,
+    too_many_writers,
+};
 
 pub(crate) static MODEL: LazyLock<Model> = LazyLock::new(|| {
     Model::read(
@@ -64,7 +67,7 @@ struct Counter {
     count: i64,
 }
 
-impl Stored for Counter {
+impl DocumentType for Counter {
     const KIND: &'static str = "test/counter";
 }
 
@@ -79,8 +82,8 @@ async fn put(cx: &Context, input: PutRequest) -> Result<PutResult, Error> {
             }
             None => {
                 let full = Error::new(codes::LIMIT_EXCEEDED, "full");
-                plan.fewer::<Counter>("", 2, full);
-                plan.create(New {
+                plan.require_fewer_than::<Counter>("", 2, full);
+                plan.create(NewDocument {
                     name: &name,
                     value: &Counter { count: 1 },
                     tags: &BTreeMap::new(),
@@ -120,13 +123,13 @@ fn service() -> Service {
 
 #[test]
 fn a_handler_is_called_by_the_name_of_its_operation() {
-    let (service, memory) = (service(), Memory::new(0));
+    let (service, memory) = (service(), InMemoryPlatform::new(0));
     let cx = memory.context(&"123456789012".parse().unwrap());
     let call = |operation: &str, input: Value| {
         let members = input.as_object().unwrap().clone().into();
-        let answer = run(service.call(&cx, operation, members));
-        answer
-            .map(|answer| answer.json)
+        let response = run(service.call(&cx, operation, members));
+        response
+            .map(|response| response.json)
             .map_err(|error| error.code())
     };
     assert_eq!(call("Put", json!({"Name": "a"})).unwrap(), r#"{"Count":1}"#);
@@ -146,10 +149,10 @@ fn a_handler_is_called_by_the_name_of_its_operation() {
 
 #[test]
 fn resources_are_named_for_policies() {
-    let (service, memory) = (service(), Memory::new(0));
+    let (service, memory) = (service(), InMemoryPlatform::new(0));
     let mut cx = memory.context(&"123456789012".parse().unwrap());
-    let deny = |one: &crate::Question<'_>| Err(Error::access_denied(one.resource));
-    cx.permissions = crate::Permissions::decided_by(deny);
+    let deny = |one: &crate::AccessQuery<'_>| Err(Error::access_denied(one.resource));
+    cx.permissions = crate::Permissions::from_evaluator(deny);
     let put = MODEL.operation("Put").unwrap();
     let of = |input: Value| {
         let members = input.as_object().unwrap().clone().into();
@@ -162,7 +165,7 @@ fn resources_are_named_for_policies() {
 
 #[test]
 fn an_anonymous_context_reads_documents_and_calls_nothing() {
-    let memory = Memory::serving(0, vec![service()], |_, _| http::Response::default());
+    let memory = InMemoryPlatform::serving(0, vec![service()], |_, _| http::Response::default());
     let root = memory.context(&"123456789012".parse().unwrap());
     let anonymous = root.in_account(root.account());
     let put = |cx: &Context| run(cx.call(MODEL.name, "Put", json!({"Name": "a"})));
@@ -173,7 +176,7 @@ fn an_anonymous_context_reads_documents_and_calls_nothing() {
 
 #[test]
 fn a_service_linked_context_has_only_its_actions_on_its_resources() {
-    let root = Memory::new(0).context(&"123456789012".parse().unwrap());
+    let root = InMemoryPlatform::new(0).context(&"123456789012".parse().unwrap());
     let linked = root.service_linked("events.amazonaws.com", &["logs:Put*"], "group/a:*");
     let may = |action, resource| linked.permissions.check(action, resource).is_ok();
     assert!(may("logs:PutLogEvents", "group/a:stream"));
@@ -183,12 +186,12 @@ fn a_service_linked_context_has_only_its_actions_on_its_resources() {
 
 #[test]
 fn all_documents_are_visited_page_by_page() {
-    let memory = Memory::new(0);
+    let memory = InMemoryPlatform::new(0);
     let cx = memory.context(&"123456789012".parse().unwrap());
     let names: Vec<String> = (0..450).map(|number| format!("a{number:03}")).collect();
     for name in names.iter().chain([&"b".to_owned()]) {
         let mut plan = cx.attempts().next().unwrap();
-        plan.create(New {
+        plan.create(NewDocument {
             name,
             value: &Counter { count: 1 },
             tags: &BTreeMap::new(),
@@ -202,14 +205,17 @@ fn all_documents_are_visited_page_by_page() {
     assert!(run(cx.commit(plan)).unwrap());
 
     let mut visited = Vec::new();
-    run(cx.each("a", |found: Found<Counter>| visited.push(found.name))).unwrap();
+    run(cx.each("a", |found: StoredDocument<Counter>| {
+        visited.push(found.name)
+    }))
+    .unwrap();
     let expected: Vec<_> = names.into_iter().filter(|name| name != "a007").collect();
     assert_eq!(visited, expected);
 }
 
 #[test]
 fn ids_are_uuids_and_differ() {
-    let memory = Memory::new(0);
+    let memory = InMemoryPlatform::new(0);
     let cx = memory.context(&"123456789012".parse().unwrap());
     let (one, other) = (cx.uuid(), cx.uuid());
     assert_ne!(one, other);

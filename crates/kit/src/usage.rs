@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use hearth_core::ids::AccountId;
-use hearth_core::usage::{HOUR_S, Item, Used};
+use hearth_core::usage::{BillableItem, HOUR_S, UsageRecord};
 
 use crate::Context;
 
@@ -15,15 +15,15 @@ const AMOUNTS_MAX: usize = 100_000;
 
 /// The node component that buffers usage not yet sent to a worker.
 #[derive(Debug, Default)]
-pub struct Unbilled(Mutex<BTreeMap<Used, u64>>);
+pub struct UsageBuffer(Mutex<BTreeMap<UsageRecord, u64>>);
 
-impl Unbilled {
-    fn amounts(&self) -> MutexGuard<'_, BTreeMap<Used, u64>> {
+impl UsageBuffer {
+    fn amounts(&self) -> MutexGuard<'_, BTreeMap<UsageRecord, u64>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Adds usage. A new amount is dropped if the buffer is full.
-    pub fn add(&self, mut used: Used) {
+    pub fn add(&self, mut used: UsageRecord) {
         let amount = std::mem::take(&mut used.amount);
         let mut amounts = self.amounts();
         if amounts.len() < AMOUNTS_MAX || amounts.contains_key(&used) {
@@ -32,9 +32,9 @@ impl Unbilled {
     }
 
     /// Returns the buffered usage.
-    pub fn all(&self) -> Vec<Used> {
+    pub fn all(&self) -> Vec<UsageRecord> {
         let amounts = self.amounts();
-        let all = amounts.iter().map(|(used, amount)| Used {
+        let all = amounts.iter().map(|(used, amount)| UsageRecord {
             amount: *amount,
             ..used.clone()
         });
@@ -42,22 +42,22 @@ impl Unbilled {
     }
 
     /// Removes and returns the buffered usage.
-    pub fn take(&self) -> Vec<Used> {
+    pub fn take(&self) -> Vec<UsageRecord> {
         let amounts = std::mem::take(&mut *self.amounts()).into_iter();
-        let taken = amounts.map(|(used, amount)| Used { amount, ..used });
+        let taken = amounts.map(|(used, amount)| UsageRecord { amount, ..used });
         taken.collect()
     }
 }
 
 impl Context {
     /// Counts usage that an account pays for. The resource has neither region nor account:
-    /// `sqs:orders`. A node without the component [`Unbilled`] counts nothing.
-    pub fn used(&self, owner: &AccountId, item: Item, resource: &str, amount: u32) {
-        let Some(unbilled) = self.platform.parts().get::<Unbilled>() else {
+    /// `sqs:orders`. A node without the component [`UsageBuffer`] counts nothing.
+    pub fn record_usage(&self, owner: &AccountId, item: BillableItem, resource: &str, amount: u32) {
+        let Some(unbilled) = self.platform.parts().get::<UsageBuffer>() else {
             return;
         };
         let now_s = self.platform.unix_ms() / 1_000;
-        unbilled.add(Used {
+        unbilled.add(UsageRecord {
             at_s: now_s - now_s % HOUR_S,
             account: owner.clone(),
             item: item.id(),

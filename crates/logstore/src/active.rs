@@ -11,11 +11,11 @@ use hearth_core::logs::StreamName;
 
 use crate::files;
 use crate::record::{HEADER_BYTES, Header, Record, event_bytes, stream_bytes};
-use crate::table::{Row, Table};
+use crate::table::{StreamRow, StreamTable};
 
 /// An event with its ingestion number.
 #[derive(Clone, Debug)]
-pub(crate) struct Numbered {
+pub(crate) struct NumberedEvent {
     pub(crate) timestamp_ms: u64,
     pub(crate) ingested: u64,
     pub(crate) stream: StreamName,
@@ -24,7 +24,7 @@ pub(crate) struct Numbered {
 
 /// A segment that events are appended to. Events stay in memory until they are flushed.
 #[derive(Debug)]
-pub(crate) struct Active {
+pub(crate) struct ActiveSegment {
     pub(crate) seq: u64,
     pub(crate) header: Header,
     path: PathBuf,
@@ -32,17 +32,17 @@ pub(crate) struct Active {
     /// The offset at which the written records end.
     end: u64,
     /// The streams of the segment, with the events that are not flushed yet.
-    table: Table,
+    table: StreamTable,
     pending: BytesMut,
     /// The changes of the streams since the last flush.
-    rows: Vec<(StreamName, Row)>,
+    rows: Vec<(StreamName, StreamRow)>,
     /// Whether there is written data that is not durable yet.
     pub(crate) is_dirty: bool,
     /// The last use of the segment, as a count of all uses.
     pub(crate) used: u64,
 }
 
-impl Active {
+impl ActiveSegment {
     /// Creates a segment that has only its header.
     pub(crate) fn create(path: PathBuf, seq: u64, header: Header) -> io::Result<Self> {
         let file = files::create(&path)?;
@@ -59,7 +59,7 @@ impl Active {
             path,
             file: Some(file),
             end: HEADER_BYTES,
-            table: Table::default(),
+            table: StreamTable::default(),
             pending: BytesMut::new(),
             rows: Vec::new(),
             is_dirty: true,
@@ -81,7 +81,7 @@ impl Active {
         self.pending.len() as u64
     }
 
-    pub(crate) fn table(&self) -> &Table {
+    pub(crate) fn table(&self) -> &StreamTable {
         &self.table
     }
 
@@ -95,7 +95,7 @@ impl Active {
     }
 
     /// Returns the number of bytes that an event will add.
-    pub(crate) fn bytes_of(&self, event: &Numbered) -> u64 {
+    pub(crate) fn bytes_of(&self, event: &NumberedEvent) -> u64 {
         let (_, is_new) = self.number_of(&event.stream);
         let stream = if is_new {
             stream_bytes(event.stream.as_str())
@@ -106,7 +106,7 @@ impl Active {
     }
 
     /// Adds an event to the next flush.
-    pub(crate) fn put(&mut self, event: &Numbered) {
+    pub(crate) fn put(&mut self, event: &NumberedEvent) {
         let (number, is_new) = self.number_of(&event.stream);
         if is_new {
             let name = event.stream.as_str();
@@ -120,7 +120,7 @@ impl Active {
         };
         record.put(self.header.salt, &mut self.pending);
         let length = event.message.len();
-        let row = Row::of_event(number, event.timestamp_ms, event.ingested, length);
+        let row = StreamRow::from_event(number, event.timestamp_ms, event.ingested, length);
         self.table.add(&event.stream, &row);
         match self.rows.last_mut() {
             Some((last, known)) if *last == event.stream => known.add(&row),
@@ -138,7 +138,7 @@ impl Active {
 
     /// Writes the pending events. Returns the new end of the records, and the changes of the
     /// streams.
-    pub(crate) fn flush(&mut self) -> io::Result<(u64, Vec<(StreamName, Row)>)> {
+    pub(crate) fn flush(&mut self) -> io::Result<(u64, Vec<(StreamName, StreamRow)>)> {
         let (pending, end) = (std::mem::take(&mut self.pending), self.end);
         self.file()?.write_all_at(&pending, end)?;
         self.end += pending.len() as u64;
@@ -151,7 +151,7 @@ impl Active {
     ///
     /// The next flush overwrites any data past the end. It also reopens the file, because the
     /// failed file may not be one of those that are counted as open.
-    pub(crate) fn roll_back(&mut self, table: Table) {
+    pub(crate) fn roll_back(&mut self, table: StreamTable) {
         self.drop_file();
         self.pending.clear();
         self.rows.clear();
@@ -193,8 +193,8 @@ mod tests {
             opened_ms: 1,
             salt: 2,
         };
-        let mut active = Active::create(dir.path().join("segment"), 1, header).unwrap();
-        active.roll_back(Table::default());
+        let mut active = ActiveSegment::create(dir.path().join("segment"), 1, header).unwrap();
+        active.roll_back(StreamTable::default());
         assert!(!active.has_file());
         active.flush().unwrap();
         assert!(active.has_file());

@@ -6,15 +6,15 @@ use std::sync::OnceLock;
 
 /// The hook. If it is unset, nothing happens.
 #[derive(Default)]
-pub(crate) struct Before(OnceLock<Box<dyn Fn() + Send + Sync>>);
+pub(crate) struct BeforeWriteHook(OnceLock<Box<dyn Fn() + Send + Sync>>);
 
-impl fmt::Debug for Before {
+impl fmt::Debug for BeforeWriteHook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Before({})", self.0.get().is_some())
     }
 }
 
-impl Before {
+impl BeforeWriteHook {
     /// Sets the hook. Only the first call has an effect.
     pub(crate) fn set(&self, work: impl Fn() + Send + Sync + 'static) {
         let _ = self.0.set(Box::new(work));

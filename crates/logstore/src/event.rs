@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 use hearth_core::ids::AccountId;
-use hearth_core::logs::page::{Event, Position};
+use hearth_core::logs::page::{EventPosition, PageEvent};
 use hearth_core::logs::size::{EVENT_MAX_BYTES, EVENT_OVERHEAD_BYTES};
 use hearth_core::logs::{GroupName, StreamName};
 
 /// The longest message. Longer messages are truncated. "Each log event can be no larger than 1 MB."
 pub const MESSAGE_MAX_BYTES: usize = EVENT_MAX_BYTES - EVENT_OVERHEAD_BYTES;
 
-/// The largest timestamp that a [`Position`] can hold.
+/// The largest timestamp that a [`EventPosition`] can hold.
 const TIMESTAMP_MAX_MS: u64 = (1 << 48) - 1;
 
 /// The bits of an ingestion number below its milliseconds: enough for a million events per
@@ -38,7 +38,7 @@ impl<'a> NewEvent<'a> {
     }
 
     /// Returns the message. A message that is too long is truncated at a character boundary.
-    pub(crate) fn kept_message(&self) -> &'a [u8] {
+    pub(crate) fn truncated_message(&self) -> &'a [u8] {
         let Some(cut) = self.message.get(..MESSAGE_MAX_BYTES) else {
             return self.message;
         };
@@ -55,7 +55,7 @@ impl<'a> NewEvent<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredEvent {
     /// The event's position in its group.
-    pub at: Position,
+    pub at: EventPosition,
     /// The time at which the store received the event, in milliseconds since the epoch.
     pub ingested_ms: u64,
     pub stream: StreamName,
@@ -63,8 +63,8 @@ pub struct StoredEvent {
     pub message: Bytes,
 }
 
-impl Event for StoredEvent {
-    fn position(&self) -> Position {
+impl PageEvent for StoredEvent {
+    fn position(&self) -> EventPosition {
         self.at
     }
     fn message_bytes(&self) -> usize {
@@ -123,7 +123,7 @@ mod tests {
                 message,
             };
             assert_eq!(event.kept_timestamp_ms(), TIMESTAMP_MAX_MS);
-            event.kept_message().len()
+            event.truncated_message().len()
         };
         assert_eq!(kept(b"abc"), 3);
         assert_eq!(kept(&vec![b'x'; MESSAGE_MAX_BYTES]), MESSAGE_MAX_BYTES);

@@ -8,7 +8,7 @@ use std::path::Path;
 use bytes::BytesMut;
 
 use crate::record::{Record, put_trailer};
-use crate::table::Table;
+use crate::table::StreamTable;
 
 /// The mode of the files: only their owner may read them, because functions may print private data.
 const FILE_MODE: u32 = 0o600;
@@ -36,7 +36,13 @@ pub(crate) fn reopen(path: &Path) -> io::Result<File> {
 
 /// Closes a segment: writes footer and trailer after the records, and makes everything durable,
 /// including the file's name.
-pub(crate) fn seal(file: &File, path: &Path, salt: u64, end: u64, table: &Table) -> io::Result<()> {
+pub(crate) fn seal(
+    file: &File,
+    path: &Path,
+    salt: u64,
+    end: u64,
+    table: &StreamTable,
+) -> io::Result<()> {
     let mut out = BytesMut::new();
     Record::Footer(&table.encode()).put(salt, &mut out);
     put_trailer(end, &mut out);

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use hearth_core::ids::AccountId;
-use hearth_core::logs::page::{Described, Position};
-use hearth_core::logs::{GroupName, RetentionDays, StreamName, Streams};
+use hearth_core::logs::page::{DescribeEntry, EventPosition};
+use hearth_core::logs::{GroupName, RetentionDays, StreamName, StreamSelection};
 
 use crate::event::{GroupKey, number_ms};
-use crate::news::Mark;
-use crate::plan::{Excess, GroupFacts, SegmentFacts};
-use crate::table::{Row, Table};
+use crate::news::SegmentCheckpoint;
+use crate::plan::{GroupInfo, LimitExcess, SegmentInfo};
+use crate::table::{StreamRow, StreamTable};
 
 /// A segment.
 #[derive(Clone, Debug)]
@@ -21,9 +21,9 @@ pub(crate) struct Segment {
     pub(crate) opened_ms: u64,
     /// Whether events may still be appended.
     pub(crate) is_active: bool,
-    pub(crate) table: Table,
+    pub(crate) table: StreamTable,
     /// Checkpoints at some record boundaries. A segment from before the store was opened has none.
-    pub(crate) marks: Vec<Mark>,
+    pub(crate) marks: Vec<SegmentCheckpoint>,
 }
 
 impl Segment {
@@ -49,7 +49,7 @@ pub struct GroupSummary {
     pub retention: Option<RetentionDays>,
 }
 
-impl Described for GroupSummary {
+impl DescribeEntry for GroupSummary {
     fn name(&self) -> &str {
         self.name.as_str()
     }
@@ -74,7 +74,7 @@ pub struct StreamSummary {
     pub bytes: u64,
 }
 
-impl Described for StreamSummary {
+impl DescribeEntry for StreamSummary {
     fn name(&self) -> &str {
         self.name.as_str()
     }
@@ -85,7 +85,7 @@ impl Described for StreamSummary {
 
 /// A segment that may have events for a reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Extent {
+pub(crate) struct SegmentExtent {
     pub(crate) seq: u64,
     /// The offset at which the records ended when the reader was created.
     pub(crate) end: u64,
@@ -98,7 +98,7 @@ type Segments = BTreeMap<u64, Segment>;
 
 /// The index of a store. Its sums are kept up to date, so that checks of the limits are cheap.
 #[derive(Debug, Default)]
-pub(crate) struct Index {
+pub(crate) struct StoreIndex {
     groups: BTreeMap<GroupKey, Segments>,
     /// The number of times that a group without segments got its first one.
     begun: u64,
@@ -110,7 +110,7 @@ pub(crate) struct Index {
     index_bytes: u64,
 }
 
-impl Index {
+impl StoreIndex {
     pub(crate) fn insert(&mut self, key: &GroupKey, seq: u64, segment: Segment) {
         self.remove(key, seq);
         self.bytes += segment.file_bytes();
@@ -138,7 +138,13 @@ impl Index {
     }
 
     /// Records a write to a segment: the new end of its records, and the changes of its streams.
-    pub(crate) fn grow(&mut self, key: &GroupKey, seq: u64, end: u64, rows: &[(StreamName, Row)]) {
+    pub(crate) fn grow(
+        &mut self,
+        key: &GroupKey,
+        seq: u64,
+        end: u64,
+        rows: &[(StreamName, StreamRow)],
+    ) {
         let found = self.groups.get_mut(key).and_then(|s| s.get_mut(&seq));
         let Some(segment) = found else { return };
         let before = (segment.file_bytes(), segment.table.memory_bytes());
@@ -206,17 +212,17 @@ impl Index {
         let horizon = self.horizon(key);
         let segments = self.groups.get(key).into_iter().flatten();
         let is_over = |segment: &Segment| {
-            segment.table.total().events > 0 && !is_shown(segment.table.total(), horizon)
+            segment.table.total().events > 0 && !is_visible(segment.table.total(), horizon)
         };
         let over = segments.filter(|(_, segment)| is_over(segment));
         over.map(|(seq, _)| *seq).collect()
     }
 
     /// Returns the segments of a group that may have events which are not deleted.
-    pub(crate) fn shown(&self, key: &GroupKey) -> impl Iterator<Item = (u64, &Segment)> {
+    pub(crate) fn visible_segments(&self, key: &GroupKey) -> impl Iterator<Item = (u64, &Segment)> {
         let horizon = self.horizon(key);
         let segments = self.groups.get(key).into_iter().flatten();
-        let shown = segments.filter(move |(_, s)| is_shown(s.table.total(), horizon));
+        let shown = segments.filter(move |(_, s)| is_visible(s.table.total(), horizon));
         shown.map(|(seq, segment)| (*seq, segment))
     }
 
@@ -226,7 +232,7 @@ impl Index {
     }
 
     /// Returns the number of times that a group got its first events.
-    pub(crate) fn begun(&self) -> u64 {
+    pub(crate) fn groups_started(&self) -> u64 {
         self.begun
     }
 
@@ -244,23 +250,23 @@ impl Index {
     }
 
     /// Returns the amount above the limits if `more` is added to the store.
-    pub(crate) fn excess(&self, more: Excess, limits: Excess) -> Excess {
-        Excess {
+    pub(crate) fn excess(&self, more: LimitExcess, limits: LimitExcess) -> LimitExcess {
+        LimitExcess {
             bytes: (self.bytes + more.bytes).saturating_sub(limits.bytes),
             index_bytes: (self.index_bytes + more.index_bytes).saturating_sub(limits.index_bytes),
         }
     }
 
     /// Returns the groups, and the data needed for decisions about their segments.
-    pub(crate) fn facts(&self) -> (Vec<GroupKey>, Vec<GroupFacts>) {
-        let facts = |(seq, segment): (&u64, &Segment)| SegmentFacts {
+    pub(crate) fn group_infos(&self) -> (Vec<GroupKey>, Vec<GroupInfo>) {
+        let facts = |(seq, segment): (&u64, &Segment)| SegmentInfo {
             seq: *seq,
             bytes: segment.file_bytes(),
             index_bytes: segment.table.memory_bytes(),
             last_ms: segment.table.total().last_ms,
             is_active: segment.is_active,
         };
-        let group = |(key, segments): (&GroupKey, &Segments)| GroupFacts {
+        let group = |(key, segments): (&GroupKey, &Segments)| GroupInfo {
             retention: self.retention.get(key).copied(),
             segments: segments.iter().map(facts).collect(),
         };
@@ -274,14 +280,23 @@ impl Index {
         let summary = |key: &GroupKey| {
             let horizon = self.horizon(key);
             let total = |s: &Segment| after_horizon(s.table.total(), horizon);
-            let total = self.shown(key).filter_map(|(_, s)| total(s)).reduce(sum)?;
-            let opened = self.shown(key).map(|(_, segment)| segment.opened_ms).min();
+            let total = self
+                .visible_segments(key)
+                .filter_map(|(_, s)| total(s))
+                .reduce(sum)?;
+            let opened = self
+                .visible_segments(key)
+                .map(|(_, segment)| segment.opened_ms)
+                .min();
             Some(GroupSummary {
                 name: key.group.clone(),
                 created_ms: opened.unwrap_or(0).max(horizon),
                 first_event_ms: total.first_ms,
                 last_event_ms: total.last_ms,
-                bytes: self.shown(key).map(|(_, s)| s.file_bytes()).sum(),
+                bytes: self
+                    .visible_segments(key)
+                    .map(|(_, s)| s.file_bytes())
+                    .sum(),
                 retention: self.retention.get(key).copied(),
             })
         };
@@ -290,9 +305,9 @@ impl Index {
 
     /// Returns the streams of a group by name.
     pub(crate) fn streams(&self, key: &GroupKey) -> Vec<StreamSummary> {
-        let mut rows: BTreeMap<&StreamName, Row> = BTreeMap::new();
+        let mut rows: BTreeMap<&StreamName, StreamRow> = BTreeMap::new();
         let horizon = self.horizon(key);
-        for (name, row) in self.shown(key).flat_map(|(_, s)| s.table.rows()) {
+        for (name, row) in self.visible_segments(key).flat_map(|(_, s)| s.table.rows()) {
             let Some(row) = after_horizon(row, horizon) else {
                 continue;
             };
@@ -300,7 +315,7 @@ impl Index {
                 .and_modify(|known| known.add(&row))
                 .or_insert(row);
         }
-        let summary = |(name, row): (&StreamName, Row)| StreamSummary {
+        let summary = |(name, row): (&StreamName, StreamRow)| StreamSummary {
             name: name.clone(),
             first_event_ms: row.first_ms,
             last_event_ms: row.last_ms,
@@ -316,48 +331,48 @@ impl Index {
     pub(crate) fn extents(
         &self,
         key: &GroupKey,
-        streams: &Streams,
-        bounds: &Range<Position>,
-    ) -> Vec<Extent> {
+        streams: &StreamSelection,
+        bounds: &Range<EventPosition>,
+    ) -> Vec<SegmentExtent> {
         let extent = |(seq, segment): (u64, &Segment)| {
             let (first_ms, last_ms) = span(&segment.table, streams)?;
-            let is_within = Position::start_of(first_ms) < bounds.end
-                && Position::new(last_ms, u64::MAX, u32::MAX) >= bounds.start;
-            is_within.then_some(Extent {
+            let is_within = EventPosition::start_of(first_ms) < bounds.end
+                && EventPosition::new(last_ms, u64::MAX, u32::MAX) >= bounds.start;
+            is_within.then_some(SegmentExtent {
                 seq,
                 end: segment.end,
                 first_ms,
                 last_ms,
             })
         };
-        self.shown(key).filter_map(extent).collect()
+        self.visible_segments(key).filter_map(extent).collect()
     }
 }
 
 /// Whether some of these events may be visible, because they are not deleted.
-fn is_shown(row: &Row, horizon: u64) -> bool {
+fn is_visible(row: &StreamRow, horizon: u64) -> bool {
     number_ms(row.last_ingested) >= horizon
 }
 
 /// Returns the visible part of some events, or `None` if there is none. If only a part of the
 /// events is deleted, the counts are too high, because only reading the events would give the exact
 /// number. The times are never before the horizon.
-fn after_horizon(row: &Row, horizon: u64) -> Option<Row> {
-    (row.events > 0 && is_shown(row, horizon)).then(|| Row {
+fn after_horizon(row: &StreamRow, horizon: u64) -> Option<StreamRow> {
+    (row.events > 0 && is_visible(row, horizon)).then(|| StreamRow {
         first_ms: row.first_ms.max(horizon.min(row.last_ms)),
         ..*row
     })
 }
 
-fn sum(mut a: Row, b: Row) -> Row {
+fn sum(mut a: StreamRow, b: StreamRow) -> StreamRow {
     a.add(&b);
     a
 }
 
 /// Returns the times of the first and the last event of some streams, or `None` if there are no
 /// events.
-fn span(table: &Table, streams: &Streams) -> Option<(u64, u64)> {
-    if *streams == Streams::All {
+fn span(table: &StreamTable, streams: &StreamSelection) -> Option<(u64, u64)> {
+    if *streams == StreamSelection::All {
         let total = table.total();
         return (total.events > 0).then_some((total.first_ms, total.last_ms));
     }

@@ -20,12 +20,12 @@
 //!
 //! ```
 //! # fn keep() -> Result<(), Box<dyn std::error::Error>> {
-//! use hearth_core::logs::{Streams, page::Position};
+//! use hearth_core::logs::{StreamSelection, page::EventPosition};
 //! use hearth_logstore::{LogStore, NewEvent, ReadQuery, StoreOptions};
-//! use hearth_node::Seams;
+//! use hearth_node::NodeEnv;
 //!
 //! # let dir = tempfile::tempdir()?;
-//! let Seams { clock, random, .. } = Seams::system();
+//! let NodeEnv { clock, random, .. } = NodeEnv::system();
 //! let (store, mut writer) = LogStore::open(dir.path(), StoreOptions::default(), clock, random)?;
 //! let (account, group) = ("123456789012".parse()?, "/aws/lambda/f".parse()?);
 //! let event = NewEvent { timestamp_ms: 1_900_000_000_000, message: b"hello" };
@@ -33,8 +33,8 @@
 //! // A node runs `writer.run()` instead.
 //! writer.step();
 //! let query = ReadQuery {
-//!     streams: Streams::All,
-//!     bounds: Position::FIRST..Position::LAST,
+//!     streams: StreamSelection::All,
+//!     bounds: EventPosition::FIRST..EventPosition::LAST,
 //!     ingested_from_ms: 0,
 //!     is_ascending: true,
 //!     looked_at: 100,
@@ -73,10 +73,10 @@ mod writer;
 pub use error::StoreError;
 pub use event::{MESSAGE_MAX_BYTES, NewEvent, StoredEvent};
 pub use index::{GroupSummary, StreamSummary};
-pub use news::News;
+pub use news::NewEventsIter;
 pub use options::{StoreOptions, StoreOptionsError};
-pub use queue::Appended;
-pub use read::{Events, Step};
+pub use queue::AppendResult;
+pub use read::{EventReader, ReadStep};
 pub use store::{LogStore, ReadQuery, StoreStats};
-pub use tail::{Heard, Subscription};
+pub use tail::{Subscription, TailMessage};
 pub use writer::Writer;

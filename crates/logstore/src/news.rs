@@ -10,12 +10,12 @@ use std::path::PathBuf;
 use std::vec::IntoIter;
 
 use bytes::Bytes;
-use hearth_core::logs::page::Position;
+use hearth_core::logs::page::EventPosition;
 use hearth_core::logs::{GroupName, StreamName};
 use tracing::warn;
 
 use crate::event::{GroupKey, StoredEvent, first_number, number_ms};
-use crate::index::{Index, Segment};
+use crate::index::{Segment, StoreIndex};
 use crate::record::{HEADER_BYTES, Record, Scanner};
 
 /// The distance between two checkpoints of a segment, in bytes.
@@ -26,7 +26,7 @@ const NEWS_BYTES: u64 = 8 << 20;
 /// A checkpoint between two records of a segment. The events before it have numbers up to
 /// `ingested`, and the events after it have larger ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Mark {
+pub(crate) struct SegmentCheckpoint {
     pub(crate) ingested: u64,
     pub(crate) offset: u64,
 }
@@ -40,8 +40,8 @@ impl Segment {
         }
     }
 
-    fn last_mark(&self) -> Mark {
-        Mark {
+    fn last_mark(&self) -> SegmentCheckpoint {
+        SegmentCheckpoint {
             ingested: self.table.total().last_ingested,
             offset: self.end,
         }
@@ -84,7 +84,7 @@ impl Segment {
 
 /// Returns the parts of a segment without checkpoints, as if its events had arrived evenly after
 /// the number `from`.
-fn even_parts(from: u64, last: Mark) -> Vec<(u64, u64)> {
+fn even_parts(from: u64, last: SegmentCheckpoint) -> Vec<(u64, u64)> {
     let count = (last.offset / MARK_BYTES).max(1);
     let step = last.ingested.saturating_sub(from) / count;
     let part = |behind| (last.ingested - step * behind, last.offset / count);
@@ -105,7 +105,7 @@ fn until(mut parts: Vec<(u64, u64)>, settled: u64) -> u64 {
 
 /// The rest of a segment that has new events.
 #[derive(Debug)]
-struct Unread {
+struct UnreadExtent {
     group: GroupName,
     path: PathBuf,
     from: u64,
@@ -118,26 +118,27 @@ struct Unread {
 /// An iterator over new events: a part of a group at a time, in the order of arrival. Reading
 /// blocks. Events that are deleted in the meantime or cannot be read are skipped.
 #[derive(Debug)]
-pub struct News {
-    unread: IntoIter<Unread>,
+pub struct NewEventsIter {
+    unread: IntoIter<UnreadExtent>,
     after: u64,
     until: u64,
     node: u32,
 }
 
-impl News {
+impl NewEventsIter {
     /// Finds the segments with new events.
     pub(crate) fn find(
-        index: &Index,
+        index: &StoreIndex,
         keys: &[GroupKey],
-        (after, settled): (u64, u64),
+        after: u64,
+        settled: u64,
         path_of: impl Fn(&GroupKey, u64) -> PathBuf,
         node: u32,
     ) -> Self {
         let (mut parts, mut found) = (Vec::new(), Vec::new());
         if settled > after {
             for key in keys {
-                let new = index.shown(key);
+                let new = index.visible_segments(key);
                 for (seq, segment) in new.filter(|(_, one)| one.last_mark().ingested > after) {
                     parts.extend(segment.parts(after));
                     found.push((key, seq, segment));
@@ -145,7 +146,7 @@ impl News {
             }
         }
         let until = until(parts, settled);
-        let unread = found.into_iter().map(|(key, seq, segment)| Unread {
+        let unread = found.into_iter().map(|(key, seq, segment)| UnreadExtent {
             group: key.group.clone(),
             path: path_of(key, seq),
             from: segment.offset_after(after),
@@ -167,7 +168,7 @@ impl News {
         self.until
     }
 
-    fn read(&self, unread: &Unread) -> io::Result<Vec<StoredEvent>> {
+    fn read(&self, unread: &UnreadExtent) -> io::Result<Vec<StoredEvent>> {
         let mut events = Vec::new();
         let input = BufReader::with_capacity(64 * 1024, File::open(&unread.path)?);
         let Some(mut scanner) = Scanner::new(input, unread.end)? else {
@@ -194,7 +195,7 @@ impl News {
                 && let Some(stream) = stream
             {
                 events.push(StoredEvent {
-                    at: Position::new(timestamp_ms, ingested, self.node),
+                    at: EventPosition::new(timestamp_ms, ingested, self.node),
                     ingested_ms: number_ms(ingested),
                     stream,
                     message: Bytes::copy_from_slice(message),
@@ -205,7 +206,7 @@ impl News {
     }
 }
 
-impl Iterator for News {
+impl Iterator for NewEventsIter {
     type Item = (GroupName, Vec<StoredEvent>);
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -226,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_has_at_least_one_part_and_no_more_than_fit() {
+    fn a_response_has_at_least_one_part_and_no_more_than_fit() {
         let mib = 1 << 20;
         assert_eq!(until(Vec::new(), 9), 9);
         assert_eq!(until(vec![(7, mib), (3, mib)], 9), 9);
@@ -236,7 +237,7 @@ mod tests {
 
     #[test]
     fn a_segment_without_marks_has_even_parts() {
-        let last = Mark {
+        let last = SegmentCheckpoint {
             ingested: 1_100,
             offset: 4 * MARK_BYTES,
         };

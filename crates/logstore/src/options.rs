@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn defaults_are_valid_and_too_little_is_refused() {
+    fn defaults_are_valid_and_too_little_is_rejected() {
         let default = StoreOptions::default();
         assert_eq!(default.validate(), Ok(()));
         let none = StoreOptions {

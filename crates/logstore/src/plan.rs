@@ -10,7 +10,7 @@ use crate::options::StoreOptions;
 
 /// The segment metadata that decisions need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SegmentFacts {
+pub(crate) struct SegmentInfo {
     pub(crate) seq: u64,
     /// The bytes on disk, with the current or future footer.
     pub(crate) bytes: u64,
@@ -24,24 +24,24 @@ pub(crate) struct SegmentFacts {
 
 /// A group's metadata, with its segments from the oldest to the newest.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct GroupFacts {
+pub(crate) struct GroupInfo {
     pub(crate) retention: Option<RetentionDays>,
-    pub(crate) segments: Vec<SegmentFacts>,
+    pub(crate) segments: Vec<SegmentInfo>,
 }
 
 /// The position of a segment: the index of its group, and its own index in the group.
-pub(crate) type Place = (usize, usize);
+pub(crate) type SegmentPosition = (usize, usize);
 
 /// The amounts by which the store is above its limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Excess {
+pub(crate) struct LimitExcess {
     pub(crate) bytes: u64,
     pub(crate) index_bytes: u64,
 }
 
 /// The size of a segment that events are appended to.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Fill {
+pub(crate) struct SegmentFill {
     /// The bytes on disk, with the footer.
     pub(crate) bytes: u64,
     /// The bytes of the table alone.
@@ -52,7 +52,7 @@ pub(crate) struct Fill {
 
 /// Whether a segment has no room for a record of `record` bytes. An empty segment always has room,
 /// so a record that is larger than a segment gets its own.
-pub(crate) fn is_full(fill: Fill, record: u64, options: &StoreOptions) -> bool {
+pub(crate) fn is_full(fill: SegmentFill, record: u64, options: &StoreOptions) -> bool {
     let is_large = fill.bytes.saturating_add(record) > options.segment_bytes;
     !fill.is_empty && (is_large || fill.table_bytes >= options.table_bytes())
 }
@@ -64,13 +64,13 @@ pub(crate) fn is_aged(opened_ms: u64, now: UnixMs, options: &StoreOptions) -> bo
 }
 
 /// Returns the closed segments in which every event has expired.
-pub(crate) fn expired(groups: &[GroupFacts], now: UnixMs) -> BTreeSet<Place> {
+pub(crate) fn expired(groups: &[GroupInfo], now: UnixMs) -> BTreeSet<SegmentPosition> {
     let mut places = BTreeSet::new();
     for (group, facts) in groups.iter().enumerate() {
         let Some(days) = facts.retention else {
             continue;
         };
-        let is_over = |s: &SegmentFacts| !s.is_active && days.is_expired(s.last_ms, now);
+        let is_over = |s: &SegmentInfo| !s.is_active && days.is_expired(s.last_ms, now);
         let over = (0..).zip(&facts.segments).filter(|(_, s)| is_over(s));
         places.extend(over.map(|(segment, _)| (group, segment)));
     }
@@ -80,10 +80,10 @@ pub(crate) fn expired(groups: &[GroupFacts], now: UnixMs) -> BTreeSet<Place> {
 /// Returns the segments to delete so that the store is within its limits. The largest group always
 /// loses its oldest segment, until there is enough room. Segments that are still appended to are
 /// the newest of their groups, so they are deleted last.
-pub(crate) fn surplus(groups: &[GroupFacts], excess: Excess) -> BTreeSet<Place> {
+pub(crate) fn surplus(groups: &[GroupInfo], excess: LimitExcess) -> BTreeSet<SegmentPosition> {
     let mut places = BTreeSet::new();
     reclaim(groups, excess.bytes, |s| s.bytes, &mut places);
-    let freed_by = |place: &Place| groups[place.0].segments[place.1].index_bytes;
+    let freed_by = |place: &SegmentPosition| groups[place.0].segments[place.1].index_bytes;
     let freed: u64 = places.iter().map(freed_by).sum();
     let left = excess.index_bytes.saturating_sub(freed);
     reclaim(groups, left, |s| s.index_bytes, &mut places);
@@ -92,10 +92,10 @@ pub(crate) fn surplus(groups: &[GroupFacts], excess: Excess) -> BTreeSet<Place> 
 
 /// Adds segments until `excess` is freed. `measure` returns the amount that a segment frees.
 fn reclaim(
-    groups: &[GroupFacts],
+    groups: &[GroupInfo],
     mut excess: u64,
-    measure: fn(&SegmentFacts) -> u64,
-    places: &mut BTreeSet<Place>,
+    measure: fn(&SegmentInfo) -> u64,
+    places: &mut BTreeSet<SegmentPosition>,
 ) {
     if excess == 0 {
         return;
@@ -130,8 +130,8 @@ mod tests {
 
     const DAY_MS: u64 = 86_400_000;
 
-    fn group(bytes: &[u64]) -> GroupFacts {
-        let segment = |(seq, bytes): (u64, &u64)| SegmentFacts {
+    fn group(bytes: &[u64]) -> GroupInfo {
+        let segment = |(seq, bytes): (u64, &u64)| SegmentInfo {
             seq,
             bytes: *bytes,
             index_bytes: 1,
@@ -139,7 +139,7 @@ mod tests {
             // Tests set this field where it matters.
             is_active: false,
         };
-        GroupFacts {
+        GroupInfo {
             retention: None,
             segments: (0..).zip(bytes).map(segment).collect(),
         }
@@ -153,7 +153,7 @@ mod tests {
             index_bytes: 80,
             ..StoreOptions::default()
         };
-        let fill = |table_bytes, is_empty| Fill {
+        let fill = |table_bytes, is_empty| SegmentFill {
             bytes: 50,
             table_bytes,
             is_empty,
@@ -172,7 +172,7 @@ mod tests {
         let mut facts = group(&[1, 1, 1, 1]);
         facts.segments[3].is_active = true;
         let groups = |retention| {
-            [GroupFacts {
+            [GroupInfo {
                 retention,
                 ..facts.clone()
             }]
@@ -193,7 +193,7 @@ mod tests {
         let over = |bytes| {
             surplus(
                 &groups,
-                Excess {
+                LimitExcess {
                     bytes,
                     index_bytes: 0,
                 },
@@ -204,7 +204,7 @@ mod tests {
         assert_eq!(over(31), [(1, 0), (0, 0)].into());
         assert_eq!(over(41), [(1, 0), (0, 0), (1, 1)].into());
         assert_eq!(over(1_000).len(), 6);
-        let index = Excess {
+        let index = LimitExcess {
             bytes: 1,
             index_bytes: 2,
         };
@@ -218,8 +218,8 @@ mod tests {
             sizes in prop::collection::vec(prop::collection::vec(1_u64..100, 0..6), 0..6), excess in 0_u64..2_000,
         ) {
             let groups: Vec<_> = sizes.iter().map(|bytes| group(bytes)).collect();
-            let places = surplus(&groups, Excess { bytes: excess, index_bytes: 0 });
-            let size = |place: &Place| sizes[place.0][place.1];
+            let places = surplus(&groups, LimitExcess { bytes: excess, index_bytes: 0 });
+            let size = |place: &SegmentPosition| sizes[place.0][place.1];
             let freed: u64 = places.iter().map(size).sum();
             let all: u64 = sizes.iter().flatten().sum();
             prop_assert!(freed >= excess.min(all));

@@ -1,6 +1,6 @@
 //! The queue of events that wait to be written. Its bytes are bounded, and no function can use all
-//! of them ([`Waiting`]). Events that do not fit are dropped and counted by stream, so that a line
-//! in each stream can report their count.
+//! of them ([`QueueUsage`]). Events that do not fit are dropped and counted by stream, so that a
+//! line in each stream can report their count.
 //!
 //! The lock is only held to add up lengths. No thread waits for a disk while it holds the lock.
 
@@ -13,7 +13,7 @@ use hearth_core::logs::StreamName;
 use tokio::sync::Notify;
 
 use crate::event::{GroupKey, NewEvent};
-use crate::share::Waiting;
+use crate::share::QueueUsage;
 
 /// The estimated bytes that an event needs in the queue in addition to its message.
 const EVENT_OVERHEAD_BYTES: usize = 64;
@@ -39,7 +39,7 @@ pub(crate) struct Batch {
 
 /// The contents drained from the queue.
 #[derive(Debug, Default)]
-pub(crate) struct Taken {
+pub(crate) struct DrainedEvents {
     pub(crate) batches: VecDeque<Batch>,
     /// The number of dropped events by stream, since the last time.
     pub(crate) lost: BTreeMap<(GroupKey, StreamName), u64>,
@@ -53,7 +53,7 @@ pub(crate) struct Taken {
 
 /// The result of appending events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Appended {
+pub struct AppendResult {
     /// The number of accepted events. These are the first ones, and they will be written.
     pub accepted: usize,
     /// The number of dropped events.
@@ -62,8 +62,8 @@ pub struct Appended {
 
 #[derive(Debug, Default)]
 struct State {
-    taken: Taken,
-    waiting: Waiting,
+    taken: DrainedEvents,
+    waiting: QueueUsage,
     dropped: u64,
 }
 
@@ -78,7 +78,7 @@ pub(crate) struct Queue {
 }
 
 fn cost(event: &NewEvent<'_>) -> usize {
-    EVENT_OVERHEAD_BYTES + event.kept_message().len()
+    EVENT_OVERHEAD_BYTES + event.truncated_message().len()
 }
 
 impl Queue {
@@ -102,9 +102,9 @@ impl Queue {
         group: GroupKey,
         stream: &StreamName,
         events: &[NewEvent<'_>],
-    ) -> Appended {
+    ) -> AppendResult {
         if events.is_empty() {
-            return Appended::default();
+            return AppendResult::default();
         }
         let (mut accepted, cost) = self.reserve(&group, stream, events);
         if accepted > 0 {
@@ -127,7 +127,7 @@ impl Queue {
             }
         }
         self.wake.notify_one();
-        Appended {
+        AppendResult {
             accepted,
             dropped: events.len() - accepted,
         }
@@ -194,13 +194,13 @@ impl Queue {
     }
 
     /// Takes all waiting events.
-    pub(crate) fn take(&self) -> Taken {
+    pub(crate) fn take(&self) -> DrainedEvents {
         let taken = {
             let mut state = self.state();
-            let next = Taken {
+            let next = DrainedEvents {
                 is_closed: state.taken.is_closed,
                 appended: state.taken.appended,
-                ..Taken::default()
+                ..DrainedEvents::default()
             };
             std::mem::replace(&mut state.taken, next)
         };
@@ -248,14 +248,17 @@ impl Queue {
 
 /// Copies all messages into one allocation. It is freed with the last of them.
 fn copy(events: &[NewEvent<'_>]) -> Vec<(u64, Bytes)> {
-    let length = events.iter().map(|event| event.kept_message().len()).sum();
+    let length = events
+        .iter()
+        .map(|event| event.truncated_message().len())
+        .sum();
     let mut text = BytesMut::with_capacity(length);
     for event in events {
-        text.put_slice(event.kept_message());
+        text.put_slice(event.truncated_message());
     }
     let mut text = text.freeze();
     let split = |event: &NewEvent<'_>| {
-        let message = text.split_to(event.kept_message().len());
+        let message = text.split_to(event.truncated_message().len());
         (event.kept_timestamp_ms(), message)
     };
     events.iter().map(split).collect()
@@ -272,7 +275,7 @@ mod tests {
         }
     }
 
-    fn append(queue: &Queue, stream: &str, messages: &[&str]) -> Appended {
+    fn append(queue: &Queue, stream: &str, messages: &[&str]) -> AppendResult {
         let mut events = Vec::new();
         for message in messages {
             events.push(NewEvent {
@@ -298,7 +301,7 @@ mod tests {
         assert_eq!(queue.counts(), (0, 3));
         assert_eq!(append(&queue, "s", &["f"]).accepted, 1);
         assert!(queue.take().lost.is_empty());
-        assert_eq!(append(&queue, "s", &[]), Appended::default());
+        assert_eq!(append(&queue, "s", &[]), AppendResult::default());
     }
 
     #[test]

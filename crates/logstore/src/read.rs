@@ -16,14 +16,14 @@ use std::path::PathBuf;
 use std::vec::IntoIter;
 
 use bytes::Bytes;
-use hearth_core::logs::page::Position;
-use hearth_core::logs::{StreamName, Streams};
+use hearth_core::logs::page::EventPosition;
+use hearth_core::logs::{StreamName, StreamSelection};
 use tracing::warn;
 
 use crate::event::{StoredEvent, number_ms};
-use crate::index::Extent;
+use crate::index::SegmentExtent;
 use crate::record::{Record, Scanner};
-use crate::select::Selection;
+use crate::select::EventSelection;
 
 /// The bytes of events that a reader keeps of all segments together. Segments that overlap share
 /// them.
@@ -36,25 +36,25 @@ const PART_MIN_BYTES: usize = 32 * 1024;
 const PART_EVENTS: usize = 8_192;
 
 /// A segment to read from.
-struct Source {
+struct SegmentSource {
     path: PathBuf,
     end: u64,
     /// The events that were read and not returned yet.
     part: IntoIter<StoredEvent>,
     /// The positions of the remaining events. `None`: there are no more events.
-    left: Option<Range<Position>>,
+    left: Option<Range<EventPosition>>,
 }
 
 /// The next position of a source, or a position that its next event cannot be before.
 #[derive(Debug, PartialEq, Eq)]
-struct Head {
-    at: Position,
+struct MergeHead {
+    at: EventPosition,
     source: usize,
     /// The direction of reading. It is the same in all heads.
     is_ascending: bool,
 }
 
-impl Ord for Head {
+impl Ord for MergeHead {
     /// Compares two heads so that the greatest is the next one to read.
     fn cmp(&self, other: &Self) -> Ordering {
         let order = self.at.cmp(&other.at).then(self.source.cmp(&other.source));
@@ -66,7 +66,7 @@ impl Ord for Head {
     }
 }
 
-impl PartialOrd for Head {
+impl PartialOrd for MergeHead {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
@@ -74,11 +74,11 @@ impl PartialOrd for Head {
 
 /// An iterator over events of some streams of a group, as they were when the reader was created.
 /// Reading blocks. Events that are deleted in the meantime or cannot be read are skipped: see
-/// [`Events::is_incomplete`].
-pub struct Events {
-    sources: Vec<Source>,
-    heads: BinaryHeap<Head>,
-    streams: Streams,
+/// [`EventReader::is_incomplete`].
+pub struct EventReader {
+    sources: Vec<SegmentSource>,
+    heads: BinaryHeap<MergeHead>,
+    streams: StreamSelection,
     ingested_from_ms: u64,
     node: u32,
     is_ascending: bool,
@@ -87,9 +87,9 @@ pub struct Events {
     is_incomplete: bool,
 }
 
-impl std::fmt::Debug for Events {
+impl std::fmt::Debug for EventReader {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Events")
+        f.debug_struct("EventReader")
             .field("segments", &self.sources.len())
             .field("left", &self.left)
             .finish_non_exhaustive()
@@ -98,7 +98,7 @@ impl std::fmt::Debug for Events {
 
 /// The result of one step of a reader.
 #[derive(Debug)]
-pub enum Step {
+pub enum ReadStep {
     /// The next event.
     Event(StoredEvent),
     /// A segment was read. The next event may be in it, or not.
@@ -108,9 +108,9 @@ pub enum Step {
 }
 
 /// The settings of a reader.
-pub(crate) struct Reading {
-    pub(crate) streams: Streams,
-    pub(crate) bounds: Range<Position>,
+pub(crate) struct ReadOptions {
+    pub(crate) streams: StreamSelection,
+    pub(crate) bounds: Range<EventPosition>,
     pub(crate) is_ascending: bool,
     pub(crate) looked_at: usize,
     /// The earliest ingestion time. Older events are skipped.
@@ -118,10 +118,10 @@ pub(crate) struct Reading {
     pub(crate) node: u32,
 }
 
-impl Events {
-    pub(crate) fn new(segments: Vec<(PathBuf, Extent)>, reading: Reading) -> Self {
-        let extents: Vec<Extent> = segments.iter().map(|(_, extent)| *extent).collect();
-        let source = |(path, extent): (PathBuf, Extent)| Source {
+impl EventReader {
+    pub(crate) fn new(segments: Vec<(PathBuf, SegmentExtent)>, reading: ReadOptions) -> Self {
+        let extents: Vec<SegmentExtent> = segments.iter().map(|(_, extent)| *extent).collect();
+        let source = |(path, extent): (PathBuf, SegmentExtent)| SegmentSource {
             path,
             end: extent.end,
             part: Vec::new().into_iter(),
@@ -140,9 +140,9 @@ impl Events {
         };
         for (source, extent) in extents.iter().enumerate() {
             let at = if events.is_ascending {
-                Position::start_of(extent.first_ms)
+                EventPosition::start_of(extent.first_ms)
             } else {
-                Position::new(extent.last_ms, u64::MAX, u32::MAX)
+                EventPosition::new(extent.last_ms, u64::MAX, u32::MAX)
             };
             events.push_head(source, at);
         }
@@ -157,12 +157,12 @@ impl Events {
 
     /// Returns the next event, or reads one segment to find it. If a stream is rare in its group,
     /// many segments may have to be read.
-    pub fn step(&mut self) -> Step {
+    pub fn step(&mut self) -> ReadStep {
         if self.left == 0 {
-            return Step::End;
+            return ReadStep::End;
         }
-        let Some(Head { at, source, .. }) = self.heads.pop() else {
-            return Step::End;
+        let Some(MergeHead { at, source, .. }) = self.heads.pop() else {
+            return ReadStep::End;
         };
         if self.next_of(source) == Some(at) {
             let event = self.take_of(source);
@@ -173,17 +173,17 @@ impl Events {
                 self.push_head(source, at);
             }
             self.left -= 1;
-            return event.map_or(Step::End, Step::Event);
+            return event.map_or(ReadStep::End, ReadStep::Event);
         }
         self.load(source);
         if let Some(next) = self.next_of(source) {
             self.push_head(source, next);
         }
-        Step::Searched
+        ReadStep::Searched
     }
 
-    fn push_head(&mut self, source: usize, at: Position) {
-        self.heads.push(Head {
+    fn push_head(&mut self, source: usize, at: EventPosition) {
+        self.heads.push(MergeHead {
             at,
             source,
             is_ascending: self.is_ascending,
@@ -191,7 +191,7 @@ impl Events {
     }
 
     /// Returns the position of the source's next event that is already in memory.
-    fn next_of(&self, source: usize) -> Option<Position> {
+    fn next_of(&self, source: usize) -> Option<EventPosition> {
         let part = self.sources[source].part.as_slice();
         let next = if self.is_ascending {
             part.first()
@@ -217,7 +217,8 @@ impl Events {
             return;
         };
         let events = PART_EVENTS.min(self.left);
-        let selection = Selection::new(bounds.clone(), self.is_ascending, events, self.part_bytes);
+        let selection =
+            EventSelection::new(bounds.clone(), self.is_ascending, events, self.part_bytes);
         let from = &self.sources[source];
         let ingested_from_ms = self.ingested_from_ms;
         let is_meant = |ingested| number_ms(ingested) >= ingested_from_ms;
@@ -239,15 +240,15 @@ impl Events {
     }
 }
 
-impl Iterator for Events {
+impl Iterator for EventReader {
     type Item = StoredEvent;
 
     fn next(&mut self) -> Option<StoredEvent> {
         loop {
             match self.step() {
-                Step::Event(event) => return Some(event),
-                Step::Searched => {}
-                Step::End => return None,
+                ReadStep::Event(event) => return Some(event),
+                ReadStep::Searched => {}
+                ReadStep::End => return None,
             }
         }
     }
@@ -256,11 +257,11 @@ impl Iterator for Events {
 /// Reads the selected events of a segment. The result has false if the segment is damaged from some
 /// offset on.
 fn select(
-    source: &Source,
-    mut selection: Selection,
-    (streams, is_meant): (&Streams, impl Fn(u64) -> bool),
+    source: &SegmentSource,
+    mut selection: EventSelection,
+    (streams, is_meant): (&StreamSelection, impl Fn(u64) -> bool),
     node: u32,
-) -> io::Result<(Selection, bool)> {
+) -> io::Result<(EventSelection, bool)> {
     let input = BufReader::with_capacity(64 * 1024, File::open(&source.path)?);
     let Some(mut scanner) = Scanner::new(input, source.end)? else {
         return Ok((selection, false));
@@ -279,7 +280,7 @@ fn select(
                 stream,
                 message,
             } => {
-                let at = Position::new(timestamp_ms, ingested, node);
+                let at = EventPosition::new(timestamp_ms, ingested, node);
                 let name = usize::try_from(stream).ok().and_then(|n| names.get(n));
                 if let Some(Some(name)) = name
                     && is_meant(ingested)
@@ -301,7 +302,7 @@ fn select(
 }
 
 /// Returns the largest number of segments that have events of the same time.
-fn overlap(extents: &[Extent]) -> usize {
+fn overlap(extents: &[SegmentExtent]) -> usize {
     // At each time, the segments that start come before those that end.
     let begin = extents.iter().map(|extent| (extent.first_ms, 0));
     let end = extents.iter().map(|extent| (extent.last_ms, 1));
@@ -326,7 +327,7 @@ mod tests {
 
     #[test]
     fn parts_are_smaller_where_many_segments_overlap() {
-        let extent = |first_ms, last_ms| Extent {
+        let extent = |first_ms, last_ms| SegmentExtent {
             seq: 0,
             end: 0,
             first_ms,

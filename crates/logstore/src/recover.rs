@@ -12,10 +12,10 @@ use tracing::warn;
 use crate::error::StoreError;
 use crate::event::GroupKey;
 use crate::files;
-use crate::index::{Index, Segment};
+use crate::index::{Segment, StoreIndex};
 use crate::path::{CONTINUED, name_of, seq_of};
 use crate::record::{HEADER_BYTES, Record, Scanner};
-use crate::table::{Row, Table};
+use crate::table::{StreamRow, StreamTable};
 
 /// The maximum folder depth. Deeper folders do not belong to the store: a group's longest encoded
 /// name has 1,536 bytes, and a folder has 200 of them.
@@ -23,8 +23,8 @@ const DEPTH_MAX: usize = 9;
 
 /// The result of the recovery.
 #[derive(Debug, Default)]
-pub(crate) struct Found {
-    pub(crate) index: Index,
+pub(crate) struct RecoveredStore {
+    pub(crate) index: StoreIndex,
     /// The largest number of a segment. Segments that could not be read count, too.
     pub(crate) last_seq: u64,
 }
@@ -56,9 +56,9 @@ fn entries(folder: &Path) -> Result<Vec<(String, PathBuf, bool)>, StoreError> {
 }
 
 /// Reads the directory of a store.
-pub(crate) fn recover(root: &Path) -> Result<Found, StoreError> {
+pub(crate) fn recover(root: &Path) -> Result<RecoveredStore, StoreError> {
     files::make_folder(root).map_err(failed("make", root))?;
-    let mut found = Found::default();
+    let mut found = RecoveredStore::default();
     for (name, path, is_folder) in entries(root)? {
         match name.parse::<AccountId>() {
             Ok(account) if is_folder => {
@@ -94,7 +94,7 @@ fn groups(account: &Path) -> Result<Vec<(GroupName, PathBuf)>, StoreError> {
     Ok(found)
 }
 
-fn read_group(key: &GroupKey, folder: &Path, found: &mut Found) -> Result<(), StoreError> {
+fn read_group(key: &GroupKey, folder: &Path, found: &mut RecoveredStore) -> Result<(), StoreError> {
     for (name, path, is_folder) in entries(folder)? {
         let Some(seq) = seq_of(&name).filter(|_| !is_folder) else {
             warn!(path = %path.display(), "an unknown file in the log store is ignored");
@@ -122,7 +122,7 @@ fn read_segment(path: &Path) -> io::Result<Option<Segment>> {
     };
     let opened_ms = scanner.header().opened_ms;
     if let Some((end, table)) = scanner.footer()?
-        && let Some(table) = Table::decode(table)
+        && let Some(table) = StreamTable::decode(table)
     {
         return Ok(Some(Segment {
             end,
@@ -133,7 +133,7 @@ fn read_segment(path: &Path) -> io::Result<Option<Segment>> {
         }));
     }
     let (end, table) = scan(&mut scanner)?;
-    close(path, &file, scanner.header().salt, (end, length), table).map(|table| {
+    close(path, &file, scanner.header().salt, end, length, table).map(|table| {
         table.map(|table| Segment {
             end,
             opened_ms,
@@ -160,9 +160,10 @@ fn close(
     path: &Path,
     file: &File,
     salt: u64,
-    (end, length): (u64, u64),
-    table: Table,
-) -> io::Result<Option<Table>> {
+    end: u64,
+    length: u64,
+    table: StreamTable,
+) -> io::Result<Option<StreamTable>> {
     if table.total().events == 0 {
         fs::remove_file(path)?;
         return Ok(None);
@@ -178,8 +179,8 @@ fn close(
 }
 
 /// Reads all complete records. Returns the offset at which they end, and their table.
-fn scan(scanner: &mut Scanner<BufReader<File>>) -> io::Result<(u64, Table)> {
-    let mut table = Table::default();
+fn scan(scanner: &mut Scanner<BufReader<File>>) -> io::Result<(u64, StreamTable)> {
+    let mut table = StreamTable::default();
     let mut names: Vec<StreamName> = Vec::new();
     let mut end = scanner.offset();
     while let Some(record) = scanner.next()? {
@@ -200,7 +201,7 @@ fn scan(scanner: &mut Scanner<BufReader<File>>) -> io::Result<(u64, Table)> {
                 let Some(name) = usize::try_from(stream).ok().and_then(|n| names.get(n)) else {
                     break;
                 };
-                let row = Row::of_event(stream, timestamp_ms, ingested, message.len());
+                let row = StreamRow::from_event(stream, timestamp_ms, ingested, message.len());
                 table.add(name, &row);
             }
             // The file lost its trailer, but has a complete footer.
@@ -222,9 +223,9 @@ mod tests {
         fs::write(&path, "").unwrap();
         // The file cannot be written to, as on a full disk.
         let file = File::open(&path).unwrap();
-        let mut table = Table::default();
-        table.add(&"s".parse().unwrap(), &Row::of_event(0, 1, 1, 1));
-        let found = close(&path, &file, 0, (0, 0), table.clone()).unwrap();
+        let mut table = StreamTable::default();
+        table.add(&"s".parse().unwrap(), &StreamRow::from_event(0, 1, 1, 1));
+        let found = close(&path, &file, 0, 0, 0, table.clone()).unwrap();
         assert_eq!(found, Some(table));
     }
 }

@@ -4,21 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hearth_core::logs::StreamName;
 
-use crate::active::Numbered;
+use crate::active::NumberedEvent;
 use crate::event::GroupKey;
 use crate::options::StoreOptions;
-use crate::plan::Excess;
+use crate::plan::LimitExcess;
 use crate::record::{HEADER_BYTES, event_bytes, stream_bytes};
-use crate::table::{FOOTER_BYTES, Table, row_bytes};
+use crate::table::{FOOTER_BYTES, StreamTable, row_bytes};
 
 /// Returns the most that these events may add to the files and to the index. The estimate assumes
 /// that each group starts a segment. It also assumes that each of the group's streams is in every
 /// segment that the events may fill.
-pub(crate) fn of_groups(
-    groups: &BTreeMap<GroupKey, Vec<Numbered>>,
+pub(crate) fn max_growth(
+    groups: &BTreeMap<GroupKey, Vec<NumberedEvent>>,
     options: &StoreOptions,
-) -> Excess {
-    let mut sum = Excess::default();
+) -> LimitExcess {
+    let mut sum = LimitExcess::default();
     for events in groups.values() {
         let streams: BTreeSet<&StreamName> = events.iter().map(|event| &event.stream).collect();
         let rows: u64 = streams.iter().map(|name| row_bytes(name)).sum();
@@ -29,7 +29,7 @@ pub(crate) fn of_groups(
             2 + (messages + names + rows) / options.segment_bytes + rows / options.table_bytes();
         let each = HEADER_BYTES + FOOTER_BYTES + names + rows;
         sum.bytes += messages + segments * each;
-        let memory = Table::memory_bytes_of(streams.len(), rows);
+        let memory = StreamTable::memory_bytes_of(streams.len(), rows);
         sum.index_bytes += segments * memory;
     }
     sum

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use hearth_core::logs::page::Position;
+use hearth_core::logs::page::EventPosition;
 
 use crate::event::StoredEvent;
 
@@ -13,21 +13,21 @@ const EVENT_OVERHEAD_BYTES: usize = 128;
 
 /// A selection in progress.
 #[derive(Debug)]
-pub(crate) struct Selection {
+pub(crate) struct EventSelection {
     is_ascending: bool,
     /// The bounds of the events that are still wanted. They shrink when there is no room for more
     /// events.
-    bounds: Range<Position>,
-    found: BTreeMap<Position, StoredEvent>,
+    bounds: Range<EventPosition>,
+    found: BTreeMap<EventPosition, StoredEvent>,
     bytes: usize,
     max_events: usize,
     max_bytes: usize,
     is_cut: bool,
 }
 
-impl Selection {
+impl EventSelection {
     pub(crate) fn new(
-        bounds: Range<Position>,
+        bounds: Range<EventPosition>,
         is_ascending: bool,
         max_events: usize,
         max_bytes: usize,
@@ -44,7 +44,7 @@ impl Selection {
     }
 
     /// Whether an event at this position is wanted.
-    pub(crate) fn wants(&self, at: Position) -> bool {
+    pub(crate) fn wants(&self, at: EventPosition) -> bool {
         self.bounds.contains(&at)
     }
 
@@ -78,8 +78,8 @@ impl Selection {
     /// events if there are any.
     pub(crate) fn finish(
         self,
-        bounds: &Range<Position>,
-    ) -> (Vec<StoredEvent>, Option<Range<Position>>) {
+        bounds: &Range<EventPosition>,
+    ) -> (Vec<StoredEvent>, Option<Range<EventPosition>>) {
         let left = if self.is_ascending {
             self.bounds.end..bounds.end
         } else {
@@ -100,7 +100,7 @@ mod tests {
 
     fn event(place: u64, bytes: usize) -> StoredEvent {
         StoredEvent {
-            at: Position::new(place, 0, 0),
+            at: EventPosition::new(place, 0, 0),
             ingested_ms: 0,
             stream: "s".parse().unwrap(),
             message: vec![b'x'; bytes].into(),
@@ -115,10 +115,10 @@ mod tests {
             is_ascending: bool, max_events in 1_usize..9, max_bytes in 1_usize..4_000,
         ) {
             let events: Vec<_> = places.iter().zip(sizes).map(|(place, bytes)| event(*place, bytes)).collect();
-            let bounds = Position::start_of(from)..Position::start_of(to);
+            let bounds = EventPosition::start_of(from)..EventPosition::start_of(to);
             let (mut seen, mut left) = (Vec::new(), Some(bounds));
             while let Some(bounds) = left {
-                let mut selection = Selection::new(bounds.clone(), is_ascending, max_events, max_bytes);
+                let mut selection = EventSelection::new(bounds.clone(), is_ascending, max_events, max_bytes);
                 for event in &events {
                     if selection.wants(event.at) {
                         selection.add(event.clone());

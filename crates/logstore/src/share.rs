@@ -8,13 +8,13 @@ use crate::event::GroupKey;
 
 /// The bytes that wait to be written: of all accounts, of each account and of each of its groups.
 #[derive(Debug, Default)]
-pub(crate) struct Waiting {
+pub(crate) struct QueueUsage {
     pub(crate) all: usize,
     accounts: BTreeMap<AccountId, usize>,
     groups: BTreeMap<GroupKey, usize>,
 }
 
-impl Waiting {
+impl QueueUsage {
     /// Returns the room for more events of a group. The sum of three numbers may not exceed the
     /// limit: all waiting bytes, the account's bytes among them, and the group's bytes among those.
     /// So a function that floods gets a third of the queue, and its account gets half. There is
@@ -70,7 +70,7 @@ mod tests {
     }
 
     /// Adds single bytes until there is no more room.
-    fn flood(waiting: &mut Waiting, key: &GroupKey) -> usize {
+    fn flood(waiting: &mut QueueUsage, key: &GroupKey) -> usize {
         let mut taken = 0;
         while waiting.room(key, 3_000) > 0 {
             waiting.add(key, 1);
@@ -83,7 +83,7 @@ mod tests {
     fn a_flood_leaves_room_for_other_functions_and_accounts() {
         let (flooder, sibling) = (key("111111111111", "a"), key("111111111111", "b"));
         let foreign = key("222222222222", "a");
-        let mut waiting = Waiting::default();
+        let mut waiting = QueueUsage::default();
         assert_eq!(flood(&mut waiting, &flooder), 1_000);
         assert_eq!(waiting.room(&sibling, 3_000), 333);
         assert_eq!(waiting.room(&foreign, 3_000), 666);
@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn groups_without_waiting_bytes_are_dropped() {
-        let mut waiting = Waiting::default();
+        let mut waiting = QueueUsage::default();
         let one = key("111111111111", "a");
         waiting.add(&one, 0);
         waiting.add(&one, 5);

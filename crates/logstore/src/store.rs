@@ -7,21 +7,21 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hearth_core::ids::AccountId;
-use hearth_core::logs::page::Position;
-use hearth_core::logs::{GroupName, RetentionDays, StreamName, Streams};
+use hearth_core::logs::page::EventPosition;
+use hearth_core::logs::{GroupName, RetentionDays, StreamName, StreamSelection};
 use hearth_node::clock::SharedClock;
 use hearth_node::random::SharedRandom;
 use tokio::sync::{broadcast, watch};
 
-use crate::before::Before;
+use crate::before::BeforeWriteHook;
 use crate::error::StoreError;
 use crate::event::{GroupKey, NewEvent, first_number};
-use crate::index::{GroupSummary, Index, StreamSummary};
-use crate::news::News;
+use crate::index::{GroupSummary, StoreIndex, StreamSummary};
+use crate::news::NewEventsIter;
 use crate::options::StoreOptions;
 use crate::path;
-use crate::queue::{Appended, Queue};
-use crate::read::{Events, Reading};
+use crate::queue::{AppendResult, Queue};
+use crate::read::{EventReader, ReadOptions};
 use crate::recover::recover;
 use crate::tail::{Chunk, RING, Subscription};
 use crate::writer::Writer;
@@ -31,7 +31,7 @@ const FLUSHED_WITHIN: Duration = Duration::from_secs(1);
 
 /// The data that handles, readers and the writer share.
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct SharedStoreState {
     pub(crate) dir: PathBuf,
     pub(crate) options: StoreOptions,
     pub(crate) clock: SharedClock,
@@ -42,23 +42,23 @@ pub(crate) struct Shared {
     /// The ingestion number up to which all events are in the index.
     pub(crate) settled: AtomicU64,
     /// The hook that runs before each write of events.
-    pub(crate) before: Before,
-    index: Mutex<Index>,
+    pub(crate) before: BeforeWriteHook,
+    index: Mutex<StoreIndex>,
     /// The sender of new events. The writer owns it, so that listeners notice when the writer
     /// exits.
     tail: broadcast::WeakSender<Chunk>,
 }
 
-impl Shared {
+impl SharedStoreState {
     /// Locks the index. Use it only for a few lines that neither wait nor access a file.
-    pub(crate) fn index(&self) -> MutexGuard<'_, Index> {
+    pub(crate) fn index(&self) -> MutexGuard<'_, StoreIndex> {
         self.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// The store's last owner. The queue is closed when it is dropped.
 #[derive(Debug)]
-struct Handle(Arc<Shared>);
+struct Handle(Arc<SharedStoreState>);
 
 impl Drop for Handle {
     fn drop(&mut self) {
@@ -77,9 +77,9 @@ pub struct LogStore {
 #[derive(Clone, Debug)]
 pub struct ReadQuery {
     /// The requested streams.
-    pub streams: Streams,
+    pub streams: StreamSelection,
     /// The requested positions, from `StreamQuery::bounds` or `FilterQuery::bounds`.
-    pub bounds: Range<Position>,
+    pub bounds: Range<EventPosition>,
     /// The earliest ingestion time of requested events, in milliseconds since the epoch.
     pub ingested_from_ms: u64,
     /// The order: true for the earliest event first, false for the latest.
@@ -122,7 +122,7 @@ impl LogStore {
         options.validate().map_err(StoreError::Options)?;
         let found = recover(dir)?;
         let (tail, _) = broadcast::channel(RING);
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedStoreState {
             dir: dir.to_owned(),
             queue: Queue::new(options.queue_bytes),
             written: watch::Sender::new(0),
@@ -130,7 +130,7 @@ impl LogStore {
             options,
             clock,
             random,
-            before: Before::default(),
+            before: BeforeWriteHook::default(),
             index: Mutex::new(found.index),
             tail: tail.downgrade(),
         });
@@ -139,7 +139,7 @@ impl LogStore {
         Ok((Self { handle }, writer))
     }
 
-    fn shared(&self) -> &Shared {
+    fn shared(&self) -> &SharedStoreState {
         &self.handle.0
     }
 
@@ -157,7 +157,7 @@ impl LogStore {
         group: &GroupName,
         stream: &StreamName,
         events: &[NewEvent<'_>],
-    ) -> Appended {
+    ) -> AppendResult {
         self.shared()
             .queue
             .append(key(account, group), stream, events)
@@ -203,8 +203,8 @@ impl LogStore {
     /// Returns the number of times that a group got its first events. Groups that existed when the
     /// store was opened count, too. A changed number means that [`LogStore::groups_all`] may have a
     /// new group.
-    pub fn groups_begun(&self) -> u64 {
-        self.shared().index().begun()
+    pub fn groups_started(&self) -> u64 {
+        self.shared().index().groups_started()
     }
 
     /// Waits until all events that were appended so far can be read, but at most one second.
@@ -228,18 +228,18 @@ impl LogStore {
     }
 
     /// Returns the events of a group that have been written so far. The iterator blocks.
-    pub fn events(&self, account: &AccountId, group: &GroupName, query: ReadQuery) -> Events {
+    pub fn events(&self, account: &AccountId, group: &GroupName, query: ReadQuery) -> EventReader {
         let (shared, key) = (self.shared(), key(account, group));
         let (extents, horizon) = {
             let index = shared.index();
             let extents = index.extents(&key, &query.streams, &query.bounds);
             (extents, index.horizon(&key))
         };
-        let with_path = |extent: crate::index::Extent| {
+        let with_path = |extent: crate::index::SegmentExtent| {
             let path = path::segment(&shared.dir, &key, extent.seq);
             (path, extent)
         };
-        let reading = Reading {
+        let reading = ReadOptions {
             streams: query.streams,
             bounds: query.bounds,
             is_ascending: query.is_ascending,
@@ -247,7 +247,7 @@ impl LogStore {
             ingested_from_ms: query.ingested_from_ms.max(horizon),
             node: shared.options.source,
         };
-        Events::new(extents.into_iter().map(with_path).collect(), reading)
+        EventReader::new(extents.into_iter().map(with_path).collect(), reading)
     }
 
     /// Returns the events of some groups that arrived after the event with the number `after`, and
@@ -257,7 +257,7 @@ impl LogStore {
         account: &AccountId,
         groups: &[GroupName],
         (after, since_ms): (u64, u64),
-    ) -> News {
+    ) -> NewEventsIter {
         let shared = self.shared();
         // The index has all events up to this number, and maybe some later ones.
         let settled = shared.settled.load(Ordering::Acquire);
@@ -265,7 +265,7 @@ impl LogStore {
         let keys: Vec<GroupKey> = groups.iter().map(|group| key(account, group)).collect();
         let path_of = |key: &GroupKey, seq| path::segment(&shared.dir, key, seq);
         let source = shared.options.source;
-        News::find(&shared.index(), &keys, (after, settled), path_of, source)
+        NewEventsIter::find(&shared.index(), &keys, after, settled, path_of, source)
     }
 
     /// Subscribes to new events of some groups. They are sent as they are written. Returns `None`
@@ -274,7 +274,7 @@ impl LogStore {
         &self,
         account: &AccountId,
         groups: &[GroupName],
-        streams: Streams,
+        streams: StreamSelection,
     ) -> Option<Subscription> {
         let ring = self.shared().tail.upgrade()?.subscribe();
         let subscription = Subscription::new(ring, account.clone(), groups.to_vec(), streams);

@@ -20,7 +20,7 @@ const SEGMENT_MEMORY_BYTES: u64 = 256;
 
 /// A summary of a stream's events in one segment or in several.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Row {
+pub(crate) struct StreamRow {
     /// The stream's number in the segment's records.
     pub(crate) number: u32,
     pub(crate) first_ms: u64,
@@ -32,7 +32,7 @@ pub(crate) struct Row {
     pub(crate) bytes: u64,
 }
 
-impl Row {
+impl StreamRow {
     fn new(number: u32) -> Self {
         Self {
             number,
@@ -45,7 +45,12 @@ impl Row {
     }
 
     /// Returns the row of one event.
-    pub(crate) fn of_event(number: u32, timestamp_ms: u64, ingested: u64, message: usize) -> Self {
+    pub(crate) fn from_event(
+        number: u32,
+        timestamp_ms: u64,
+        ingested: u64,
+        message: usize,
+    ) -> Self {
         Self {
             number,
             first_ms: timestamp_ms,
@@ -68,31 +73,31 @@ impl Row {
 
 /// The streams of a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Table {
-    rows: BTreeMap<StreamName, Row>,
+pub(crate) struct StreamTable {
+    rows: BTreeMap<StreamName, StreamRow>,
     /// The sum of all rows.
-    total: Row,
+    total: StreamRow,
     /// The length of the encoded table.
     bytes: u64,
 }
 
-impl Default for Table {
+impl Default for StreamTable {
     fn default() -> Self {
         Self {
             rows: BTreeMap::new(),
-            total: Row::new(0),
+            total: StreamRow::new(0),
             bytes: 0,
         }
     }
 }
 
-impl Table {
-    pub(crate) fn rows(&self) -> impl Iterator<Item = (&StreamName, &Row)> {
+impl StreamTable {
+    pub(crate) fn rows(&self) -> impl Iterator<Item = (&StreamName, &StreamRow)> {
         self.rows.iter()
     }
 
     /// Returns the summary of all events.
-    pub(crate) fn total(&self) -> &Row {
+    pub(crate) fn total(&self) -> &StreamRow {
         &self.total
     }
 
@@ -120,7 +125,7 @@ impl Table {
     }
 
     /// Adds the summary of events of a stream.
-    pub(crate) fn add(&mut self, stream: &StreamName, row: &Row) {
+    pub(crate) fn add(&mut self, stream: &StreamName, row: &StreamRow) {
         self.total.add(row);
         if let Some(known) = self.rows.get_mut(stream) {
             known.add(row);
@@ -148,7 +153,7 @@ impl Table {
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let (mut table, rest) = (Self::default(), &mut bytes);
         while !rest.is_empty() {
-            let row = Row {
+            let row = StreamRow {
                 number: u32::try_from(take(rest, 4)?).ok()?,
                 first_ms: take(rest, 8)?,
                 last_ms: take(rest, 8)?,
@@ -185,13 +190,13 @@ mod tests {
 
     #[test]
     fn a_table_is_read_as_it_was_written() {
-        let mut table = Table::default();
+        let mut table = StreamTable::default();
         let name = |name: &str| name.parse::<StreamName>().unwrap();
         assert_eq!(table.number_of(&name("a")), (0, true));
-        table.add(&name("a"), &Row::of_event(0, 5, 100, 3));
+        table.add(&name("a"), &StreamRow::from_event(0, 5, 100, 3));
         assert_eq!(table.number_of(&name("é")), (1, true));
-        table.add(&name("é"), &Row::of_event(1, 9, 101, 4));
-        table.add(&name("a"), &Row::of_event(0, 2, 102, 1));
+        table.add(&name("é"), &StreamRow::from_event(1, 9, 101, 4));
+        table.add(&name("a"), &StreamRow::from_event(0, 2, 102, 1));
         assert_eq!(table.number_of(&name("a")), (0, false));
         let total = table.total();
         assert_eq!((total.first_ms, total.last_ms), (2, 9));
@@ -201,11 +206,11 @@ mod tests {
         );
         let encoded = table.encode();
         assert_eq!(encoded.len() as u64, table.bytes());
-        assert_eq!(Table::decode(&encoded), Some(table));
+        assert_eq!(StreamTable::decode(&encoded), Some(table));
         for cut in 1..encoded.len() {
             // Truncating after a complete row leaves a smaller table that is valid.
             let is_row = cut as u64 == row_bytes(&name("a"));
-            assert_eq!(Table::decode(&encoded[..cut]).is_some(), is_row);
+            assert_eq!(StreamTable::decode(&encoded[..cut]).is_some(), is_row);
         }
     }
 }

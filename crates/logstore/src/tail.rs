@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hearth_core::ids::AccountId;
-use hearth_core::logs::page::Position;
-use hearth_core::logs::{GroupName, Streams};
+use hearth_core::logs::page::EventPosition;
+use hearth_core::logs::{GroupName, StreamSelection};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
-use crate::active::Numbered;
+use crate::active::NumberedEvent;
 use crate::event::{GroupKey, StoredEvent, number_ms};
 
 /// The number of chunks in the ring. Together with the size of a chunk it limits the memory that a
@@ -24,24 +24,24 @@ const EVENT_OVERHEAD_BYTES: usize = 128;
 
 /// An event with its group.
 #[derive(Clone, Debug)]
-pub(crate) struct Published {
+pub(crate) struct PublishedEvent {
     group: Arc<GroupKey>,
     event: StoredEvent,
 }
 
-pub(crate) type Chunk = Arc<[Published]>;
+pub(crate) type Chunk = Arc<[PublishedEvent]>;
 
 /// Returns the written events in chunks.
 pub(crate) fn chunks(
-    groups: BTreeMap<GroupKey, Vec<Numbered>>,
+    groups: BTreeMap<GroupKey, Vec<NumberedEvent>>,
     source: u32,
 ) -> impl Iterator<Item = Chunk> {
     let flat = groups.into_iter().flat_map(move |(key, events)| {
         let group = Arc::new(key);
-        let publish = move |numbered: Numbered| Published {
+        let publish = move |numbered: NumberedEvent| PublishedEvent {
             group: Arc::clone(&group),
             event: StoredEvent {
-                at: Position::new(numbered.timestamp_ms, numbered.ingested, source),
+                at: EventPosition::new(numbered.timestamp_ms, numbered.ingested, source),
                 ingested_ms: number_ms(numbered.ingested),
                 stream: numbered.stream,
                 message: numbered.message,
@@ -66,7 +66,7 @@ pub(crate) fn chunks(
 
 /// A message to a listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum TailMessage {
     /// Events of the subscribed groups and streams, in the order of arrival. There is at least one.
     Events(Vec<(GroupName, StoredEvent)>),
     /// The listener was too slow and missed events. Some of them may have belonged to its groups.
@@ -79,7 +79,7 @@ pub struct Subscription {
     ring: broadcast::Receiver<Chunk>,
     account: AccountId,
     groups: Vec<GroupName>,
-    streams: Streams,
+    streams: StreamSelection,
 }
 
 impl Subscription {
@@ -87,7 +87,7 @@ impl Subscription {
         ring: broadcast::Receiver<Chunk>,
         account: AccountId,
         groups: Vec<GroupName>,
-        streams: Streams,
+        streams: StreamSelection,
     ) -> Self {
         Self {
             ring,
@@ -99,23 +99,23 @@ impl Subscription {
 
     /// Returns the next events, or `None` if the writer has exited. The future may be dropped while
     /// it waits, and no events are missed.
-    pub async fn next(&mut self) -> Option<Heard> {
+    pub async fn next(&mut self) -> Option<TailMessage> {
         loop {
             match self.ring.recv().await {
                 Ok(chunk) => {
                     let events: Vec<_> = chunk.iter().filter_map(|p| self.heard(p)).collect();
                     if !events.is_empty() {
-                        return Some(Heard::Events(events));
+                        return Some(TailMessage::Events(events));
                     }
                 }
-                Err(RecvError::Lagged(_)) => return Some(Heard::Missed),
+                Err(RecvError::Lagged(_)) => return Some(TailMessage::Missed),
                 Err(RecvError::Closed) => return None,
             }
         }
     }
 
-    fn heard(&self, published: &Published) -> Option<(GroupName, StoredEvent)> {
-        let Published { group, event } = published;
+    fn heard(&self, published: &PublishedEvent) -> Option<(GroupName, StoredEvent)> {
+        let PublishedEvent { group, event } = published;
         let is_meant = group.account == self.account
             && self.groups.contains(&group.group)
             && self.streams.includes(&event.stream);

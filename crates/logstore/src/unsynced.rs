@@ -10,13 +10,13 @@ use crate::event::GroupKey;
 
 /// The groups that wait to be made durable.
 #[derive(Debug, Default)]
-pub(crate) struct Unsynced {
+pub(crate) struct UnsyncedGroups {
     waiting: VecDeque<(GroupKey, u64)>,
     /// The number of groups, from the first, that belong to the current round.
     due: usize,
 }
 
-impl Unsynced {
+impl UnsyncedGroups {
     /// Adds a group after the first write to its segment since it was durable.
     pub(crate) fn add(&mut self, key: GroupKey, seq: u64) {
         self.waiting.push_back((key, seq));
@@ -49,7 +49,7 @@ mod tests {
             account: "123456789012".parse().unwrap(),
             group: group.parse().unwrap(),
         };
-        let mut unsynced = Unsynced::default();
+        let mut unsynced = UnsyncedGroups::default();
         unsynced.add(key("a"), 1);
         unsynced.add(key("b"), 2);
         assert_eq!(unsynced.take(), None);

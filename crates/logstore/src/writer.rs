@@ -17,20 +17,20 @@ use hearth_node::blocking;
 use tokio::sync::broadcast;
 use tracing::{debug, error, warn};
 
-use crate::active::{Active, Numbered};
+use crate::active::{ActiveSegment, NumberedEvent};
 use crate::event::{GroupKey, lost_line, next_number};
 use crate::files;
 use crate::index::Segment;
 use crate::options::StoreOptions;
 use crate::path;
-use crate::plan::{self, Excess, Place};
-use crate::queue::Taken;
+use crate::plan::{self, LimitExcess, SegmentPosition};
+use crate::queue::DrainedEvents;
 use crate::record::{HEADER_BYTES, Header};
 use crate::room;
-use crate::store::Shared;
-use crate::table::Table;
+use crate::store::SharedStoreState;
+use crate::table::StreamTable;
 use crate::tail::{Chunk, chunks};
-use crate::unsynced::Unsynced;
+use crate::unsynced::UnsyncedGroups;
 
 /// The bytes of records that are collected before they are written.
 const FLUSH_BYTES: u64 = 1 << 20;
@@ -50,13 +50,13 @@ const SAY_INDEX_MS: u64 = 3_600_000;
 /// are appended later.
 #[derive(Debug)]
 pub struct Writer {
-    shared: Arc<Shared>,
+    shared: Arc<SharedStoreState>,
     tail: broadcast::Sender<Chunk>,
-    active: BTreeMap<GroupKey, Active>,
+    active: BTreeMap<GroupKey, ActiveSegment>,
     /// The active segments with an open file, by their last use.
     open: BTreeMap<u64, GroupKey>,
     uses: u64,
-    unsynced: Unsynced,
+    unsynced: UnsyncedGroups,
     last_seq: u64,
     last_ingested: u64,
     /// The time at which the last round of making groups durable started.
@@ -77,7 +77,11 @@ impl Drop for Writer {
 }
 
 impl Writer {
-    pub(crate) fn new(shared: Arc<Shared>, tail: broadcast::Sender<Chunk>, last_seq: u64) -> Self {
+    pub(crate) fn new(
+        shared: Arc<SharedStoreState>,
+        tail: broadcast::Sender<Chunk>,
+        last_seq: u64,
+    ) -> Self {
         let now_ms = shared.clock.monotonic_ms();
         let last_ingested = shared.index().last_ingested();
         Self {
@@ -86,7 +90,7 @@ impl Writer {
             active: BTreeMap::new(),
             open: BTreeMap::new(),
             uses: 0,
-            unsynced: Unsynced::default(),
+            unsynced: UnsyncedGroups::default(),
             last_seq,
             last_ingested,
             synced_ms: now_ms,
@@ -129,7 +133,7 @@ impl Writer {
         // Deleted segments are removed before anything is written. A new event in such a segment
         // would keep the deleted ones on disk.
         let deleted = std::mem::take(&mut taken.deleted);
-        deleted.iter().for_each(|key| self.forget(key));
+        deleted.iter().for_each(|key| self.purge_deleted(key));
         let mut groups = self.number(taken);
         self.make_room(&groups);
         for (key, events) in &mut groups {
@@ -137,7 +141,7 @@ impl Writer {
                 let lost = events.len() - written;
                 self.shared.queue.count_dropped(lost as u64);
                 events.truncate(written);
-                self.say_failed("write", &error);
+                self.log_failure("write", &error);
             }
         }
         self.shared
@@ -153,19 +157,19 @@ impl Writer {
         if is_closed {
             self.close_where(u64::MAX, |_| true);
         } else {
-            self.tend();
+            self.maintain();
         }
         is_closed
     }
 
     /// Returns the events of each group in the order of arrival, with their numbers. If a stream
     /// has dropped events, a line with their count follows its events.
-    fn number(&mut self, taken: Taken) -> BTreeMap<GroupKey, Vec<Numbered>> {
+    fn number(&mut self, taken: DrainedEvents) -> BTreeMap<GroupKey, Vec<NumberedEvent>> {
         let now_ms = self.shared.clock.unix_ms();
-        let mut groups: BTreeMap<GroupKey, Vec<Numbered>> = BTreeMap::new();
+        let mut groups: BTreeMap<GroupKey, Vec<NumberedEvent>> = BTreeMap::new();
         let mut numbered = |stream, timestamp_ms, message| {
             self.last_ingested = next_number(self.last_ingested, now_ms);
-            Numbered {
+            NumberedEvent {
                 timestamp_ms,
                 ingested: self.last_ingested,
                 stream,
@@ -186,7 +190,11 @@ impl Writer {
     }
 
     /// Writes events of a group. An error comes with the number of events that were written.
-    fn write(&mut self, key: &GroupKey, events: &[Numbered]) -> Result<(), (usize, io::Error)> {
+    fn write(
+        &mut self,
+        key: &GroupKey,
+        events: &[NumberedEvent],
+    ) -> Result<(), (usize, io::Error)> {
         let shared = Arc::clone(&self.shared);
         let mut written = 0;
         while written < events.len() {
@@ -204,7 +212,7 @@ impl Writer {
     }
 
     /// Returns the group's segment, and creates a new one if there is none.
-    fn active_of(&mut self, key: &GroupKey) -> io::Result<&mut Active> {
+    fn active_of(&mut self, key: &GroupKey) -> io::Result<&mut ActiveSegment> {
         if !self.active.contains_key(key) {
             let seq = self.last_seq + 1;
             let opened_ms = self.shared.clock.unix_ms();
@@ -215,12 +223,12 @@ impl Writer {
             let path = path::segment(&self.shared.dir, key, seq);
             // A number is used only once, even if this attempt fails.
             self.last_seq = seq;
-            let active = Active::create(path, seq, header)?;
+            let active = ActiveSegment::create(path, seq, header)?;
             let segment = Segment {
                 end: HEADER_BYTES,
                 opened_ms,
                 is_active: true,
-                table: Table::default(),
+                table: StreamTable::default(),
                 marks: Vec::new(),
             };
             self.shared.index().insert(key, seq, segment);
@@ -288,12 +296,12 @@ impl Writer {
         self.shared.index().close(key, active.seq);
         if let Err(error) = active.seal() {
             // The segment can be read as it is, and the next start closes it.
-            self.say_failed("close", &error);
+            self.log_failure("close", &error);
         }
     }
 
     /// Closes segments until the time `until_ms`, but at least one.
-    fn close_where(&mut self, until_ms: u64, is_meant: impl Fn(&Active) -> bool) {
+    fn close_where(&mut self, until_ms: u64, is_meant: impl Fn(&ActiveSegment) -> bool) {
         let meant = self.active.iter().filter(|(_, active)| is_meant(active));
         let keys: Vec<GroupKey> = meant.map(|(key, _)| key.clone()).collect();
         for key in &keys {
@@ -305,34 +313,35 @@ impl Writer {
     }
 
     /// Runs periodic maintenance.
-    fn tend(&mut self) {
+    fn maintain(&mut self) {
         let shared = Arc::clone(&self.shared);
         let (now, options) = (UnixMs(shared.clock.unix_ms()), &shared.options);
         let monotonic_ms = shared.clock.monotonic_ms();
         if monotonic_ms.saturating_sub(self.synced_ms) >= options.sync_interval_ms {
             self.synced_ms = monotonic_ms;
             let until_ms = monotonic_ms.saturating_add(TEND_MS);
-            let is_aged = |active: &Active| plan::is_aged(active.header.opened_ms, now, options);
+            let is_aged =
+                |active: &ActiveSegment| plan::is_aged(active.header.opened_ms, now, options);
             self.close_where(until_ms, is_aged);
             self.unsynced.begin();
         }
         self.sync();
         if monotonic_ms.saturating_sub(self.swept_ms) >= SWEEP_MS {
             self.swept_ms = monotonic_ms;
-            let (keys, facts) = shared.index().facts();
+            let (keys, facts) = shared.index().group_infos();
             for (group, segment) in plan::expired(&facts, now) {
                 self.delete(&keys[group], facts[group].segments[segment].seq);
             }
             // If the clock is behind, some events are written after their deletion with an earlier
             // ingestion time. They are deleted here.
             let deleted = shared.index().with_horizons();
-            deleted.iter().for_each(|key| self.forget(key));
+            deleted.iter().for_each(|key| self.purge_deleted(key));
         }
     }
 
     /// Deletes the segments of a group in which all events were deleted. If the active segment has
     /// deleted events, it is closed, so that it gets no new ones.
-    fn forget(&mut self, key: &GroupKey) {
+    fn purge_deleted(&mut self, key: &GroupKey) {
         let (over, horizon) = {
             let index = self.shared.index();
             (index.behind_horizon(key), index.horizon(key))
@@ -364,7 +373,7 @@ impl Writer {
             }
             if let Err(error) = synced {
                 self.unsynced.add(key, seq);
-                self.say_failed("sync", &error);
+                self.log_failure("sync", &error);
             }
             if self.shared.clock.monotonic_ms() >= until_ms {
                 return;
@@ -373,25 +382,25 @@ impl Writer {
     }
 
     /// Deletes segments so that there is room for these events.
-    fn make_room(&mut self, groups: &BTreeMap<GroupKey, Vec<Numbered>>) {
+    fn make_room(&mut self, groups: &BTreeMap<GroupKey, Vec<NumberedEvent>>) {
         let options = &self.shared.options;
-        let more = room::of_groups(groups, options);
-        let limits = Excess {
+        let more = room::max_growth(groups, options);
+        let limits = LimitExcess {
             bytes: options.max_bytes,
             index_bytes: options.index_bytes,
         };
-        let (excess, keys, facts, places): (_, _, _, Vec<Place>) = {
+        let (excess, keys, facts, places): (_, _, _, Vec<SegmentPosition>) = {
             let index = self.shared.index();
             let excess = index.excess(more, limits);
-            if excess == Excess::default() {
+            if excess == LimitExcess::default() {
                 return;
             }
-            let (keys, facts) = index.facts();
+            let (keys, facts) = index.group_infos();
             let places = plan::surplus(&facts, excess).into_iter().collect();
             (excess, keys, facts, places)
         };
         if excess.bytes == 0 {
-            self.say_index_full(limits.index_bytes);
+            self.log_index_full(limits.index_bytes);
         }
         debug!(
             segments = places.len(),
@@ -418,7 +427,7 @@ impl Writer {
     }
 
     /// Logs a failed operation, but not every time: a full disk fails many times a second.
-    fn say_failed(&mut self, operation: &'static str, error: &io::Error) {
+    fn log_failure(&mut self, operation: &'static str, error: &io::Error) {
         let now_ms = self.shared.clock.monotonic_ms();
         if is_due(&mut self.said_ms, now_ms, SAY_MS) {
             error!(operation, %error, "logs cannot be written: the output of functions is lost");
@@ -427,7 +436,7 @@ impl Writer {
 
     /// Logs that the index is full. Logs are deleted then although the disk has space, and an
     /// operator should know the reason.
-    fn say_index_full(&mut self, index_bytes: u64) {
+    fn log_index_full(&mut self, index_bytes: u64) {
         let now_ms = self.shared.clock.monotonic_ms();
         if is_due(&mut self.index_said_ms, now_ms, SAY_INDEX_MS) {
             warn!(
@@ -447,7 +456,7 @@ impl Writer {
     }
 
     /// Returns the time of the last message about a full index.
-    pub(crate) fn index_said_ms(&self) -> Option<u64> {
+    pub(crate) fn index_logged_ms(&self) -> Option<u64> {
         self.index_said_ms
     }
 }
@@ -464,7 +473,7 @@ fn is_due(said_ms: &mut Option<u64>, now_ms: u64, every_ms: u64) -> bool {
 
 /// Puts events into a segment until it is full or there is enough data for a write. Returns the
 /// number of events. 0: the segment was already full.
-fn put_some(active: &mut Active, events: &[Numbered], options: &StoreOptions) -> usize {
+fn put_some(active: &mut ActiveSegment, events: &[NumberedEvent], options: &StoreOptions) -> usize {
     let mut put = 0;
     for event in events {
         if active.pending_bytes() >= FLUSH_BYTES || is_full_for(active, event, options) {
@@ -476,9 +485,9 @@ fn put_some(active: &mut Active, events: &[Numbered], options: &StoreOptions) ->
     put
 }
 
-fn is_full_for(active: &Active, event: &Numbered, options: &StoreOptions) -> bool {
+fn is_full_for(active: &ActiveSegment, event: &NumberedEvent, options: &StoreOptions) -> bool {
     let table = active.table();
-    let fill = plan::Fill {
+    let fill = plan::SegmentFill {
         bytes: active.put_end() + table.footer_bytes(),
         table_bytes: table.bytes(),
         is_empty: table.total().events == 0,

@@ -43,14 +43,14 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The endpoints of the admin port.
 #[derive(Debug, Clone)]
-pub struct Admin {
+pub struct AdminServer {
     /// The source of the responses to `/healthz` and `/readyz`.
     pub health: Health,
     /// The source of the responses to `/metrics`.
     pub metrics: Metrics,
 }
 
-impl Admin {
+impl AdminServer {
     /// Serves until `shutdown` starts, as one of its tasks.
     pub fn spawn(self, listener: Box<dyn NetListener>, shutdown: &Shutdown) {
         let token = shutdown.token();
@@ -161,7 +161,7 @@ mod tests {
 
     async fn start(header_timeout: Duration) -> (Health, SocketAddr) {
         let health = Health::new(SystemClock::shared());
-        let admin = Admin {
+        let admin = AdminServer {
             health: health.clone(),
             metrics: Metrics::new("worker"),
         };
@@ -175,9 +175,9 @@ mod tests {
     async fn exchange(addr: SocketAddr, request: &str) -> String {
         let mut stream = TcpStream::connect(addr).await.unwrap();
         stream.write_all(request.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        answer
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        response
     }
 
     async fn fetch(addr: SocketAddr, path: &str) -> String {
@@ -202,8 +202,8 @@ mod tests {
     #[tokio::test]
     async fn a_client_that_stalls_in_its_headers_is_cut_off() {
         let (_, addr) = start(Duration::from_millis(20)).await;
-        let answer = exchange(addr, "GET /metrics HTTP/1.1\r\nhost:").await;
-        assert!(!answer.contains("200"), "{answer}");
+        let response = exchange(addr, "GET /metrics HTTP/1.1\r\nhost:").await;
+        assert!(!response.contains("200"), "{response}");
     }
 
     #[tokio::test]
@@ -212,7 +212,7 @@ mod tests {
         let shutdown = Shutdown::new(health.clone());
         let listener = TcpNet.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let metrics = Metrics::new("worker");
-        Admin { health, metrics }.spawn(listener, &shutdown);
+        AdminServer { health, metrics }.spawn(listener, &shutdown);
         shutdown.start();
         shutdown
             .wait_with_deadline(Duration::from_secs(10))

@@ -263,12 +263,12 @@ mod tests {
 
     #[derive(Debug, Serialize, Deserialize, PartialEq)]
     #[serde(deny_unknown_fields, default)]
-    struct Sample {
+    struct SampleOptions {
         wait: HumanDuration,
         cache: HumanSize,
     }
 
-    impl Default for Sample {
+    impl Default for SampleOptions {
         fn default() -> Self {
             Self {
                 wait: HumanDuration::from_secs(30),
@@ -277,12 +277,12 @@ mod tests {
         }
     }
 
-    impl DocumentedOptions for Sample {
+    impl DocumentedOptions for SampleOptions {
         const SAMPLE: &'static str = "# wait\nwait = \"30s\"\n# size\ncache = \"512MiB\"\n";
     }
 
     fn refusal(text: &str) -> String {
-        parse::<Sample>(Path::new("node.toml"), text)
+        parse::<SampleOptions>(Path::new("node.toml"), text)
             .expect_err("refused")
             .to_string()
     }
@@ -302,11 +302,11 @@ mod tests {
 
     #[test]
     fn sample_is_checked_against_the_struct() {
-        assert_documented::<Sample>();
+        assert_documented::<SampleOptions>();
     }
 
     #[test]
-    fn refusals_are_one_line_with_place_key_and_what_is_allowed() {
+    fn rejections_are_one_line_with_place_key_and_what_is_allowed() {
         assert_eq!(
             refusal("wait = \"1s\"\nwiat = \"2s\"\n"),
             "node.toml:2: unknown field `wiat`, expected `wait` or `cache`"
@@ -319,23 +319,23 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_shows_nothing_of_a_secret() {
+    fn a_rejection_shows_nothing_of_a_secret() {
         type Keys = std::collections::BTreeMap<String, Vec<Secret>>;
         for text in [
             "keys = [\n  \"hush\", 5,\n]\n",
             "keys = [\n  \"hush==\", 5,\n]\n",
             "keys = [\n  \"hush\n]\n",
         ] {
-            let refused = parse::<Keys>(Path::new("node.toml"), text).expect_err("refused");
-            let refused = refused.to_string();
-            assert!(refused.starts_with("node.toml:"), "{refused}");
-            assert!(!refused.contains("hush"), "{refused}");
+            let rejected = parse::<Keys>(Path::new("node.toml"), text).expect_err("refused");
+            let rejected = rejected.to_string();
+            assert!(rejected.starts_with("node.toml:"), "{rejected}");
+            assert!(!rejected.contains("hush"), "{rejected}");
         }
     }
 
     #[test]
     fn missing_file_is_named() {
-        let error = load::<Sample>(Path::new("/nonexistent/a.toml")).expect_err("refused");
+        let error = load::<SampleOptions>(Path::new("/nonexistent/a.toml")).expect_err("refused");
         assert!(error.to_string().contains("/nonexistent/a.toml"));
     }
 }

@@ -15,7 +15,7 @@ const IDENTITY_MODE: u32 = 0o600;
 
 /// The owner of a data directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Identity {
+pub struct DataDirOwner {
     /// The cluster's id, fixed at the cluster's first start.
     pub cluster_id: String,
     /// The node's role: `controller`, `worker` or `gateway`.
@@ -108,7 +108,7 @@ impl DataDir {
     }
 
     /// Returns the owner of the directory, or `None` if the directory is new.
-    pub fn identity(&self) -> Result<Option<Identity>, DataDirError> {
+    pub fn identity(&self) -> Result<Option<DataDirOwner>, DataDirError> {
         let path = self.path.join(IDENTITY_FILE);
         match fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes)
@@ -121,7 +121,7 @@ impl DataDir {
 
     /// Claims a new directory for `wanted`. For a directory that has an owner, checks that the
     /// owner is `wanted`.
-    pub fn claim(&self, wanted: &Identity) -> Result<(), DataDirError> {
+    pub fn claim(&self, wanted: &DataDirOwner) -> Result<(), DataDirError> {
         let Some(found) = self.identity()? else {
             let bytes = serde_json::to_vec_pretty(wanted).expect("three strings serialise");
             let path = self.path.join(IDENTITY_FILE);
@@ -217,8 +217,8 @@ fn write_synced(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    fn identity(cluster_id: &str, role: &str) -> Identity {
-        Identity {
+    fn identity(cluster_id: &str, role: &str) -> DataDirOwner {
+        DataDirOwner {
             cluster_id: cluster_id.to_owned(),
             role: role.to_owned(),
             node: "n1".to_owned(),

@@ -15,13 +15,13 @@ use crate::clock::SharedClock;
 #[derive(Debug, Clone)]
 pub struct Health {
     clock: SharedClock,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<HealthState>>,
     /// The first failure: the component's name and the reason.
     failure: Arc<watch::Sender<Option<String>>>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct HealthState {
     conditions: BTreeMap<String, Condition>,
     watchdogs: BTreeMap<String, WatchdogState>,
     failures: BTreeMap<String, String>,
@@ -69,7 +69,7 @@ impl Health {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, HealthState> {
         // A panic elsewhere cannot have broken the maps, because each method leaves them
         // consistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)

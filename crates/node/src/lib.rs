@@ -22,4 +22,4 @@ mod stderr;
 pub mod telemetry;
 pub mod tls;
 
-pub use seams::Seams;
+pub use seams::NodeEnv;

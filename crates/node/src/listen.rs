@@ -80,18 +80,18 @@ pub fn parse_addr(text: &str) -> Result<SocketAddr, ListenError> {
 /// Listens on an address. SO_REUSEADDR is set, so that a restarted node gets its port back at once.
 /// Port 0 picks a free port. This function must be called inside a tokio runtime.
 pub fn bind(addr: SocketAddr) -> Result<TcpListener, ListenError> {
-    let refused = |source| ListenError::from_io(addr, source);
+    let rejected = |source| ListenError::from_io(addr, source);
     let socket = if addr.is_ipv4() {
         TcpSocket::new_v4()
     } else {
         TcpSocket::new_v6()
     }
-    .map_err(refused)?;
-    socket.set_reuseaddr(true).map_err(refused)?;
+    .map_err(rejected)?;
+    socket.set_reuseaddr(true).map_err(rejected)?;
     // Accepted sockets inherit this option. Small replies must not wait for an acknowledgement.
-    socket.set_nodelay(true).map_err(refused)?;
-    socket.bind(addr).map_err(refused)?;
-    socket.listen(BACKLOG).map_err(refused)
+    socket.set_nodelay(true).map_err(rejected)?;
+    socket.bind(addr).map_err(rejected)?;
+    socket.listen(BACKLOG).map_err(rejected)
 }
 
 #[cfg(test)]
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn foreign_and_malformed_addresses_are_refused() {
+    async fn foreign_and_malformed_addresses_are_rejected() {
         let error = bind(parse_addr("192.0.2.1:0").unwrap()).expect_err("documentation address");
         assert!(matches!(error, ListenError::NotLocal { .. }), "{error}");
         for text in ["127.0.0.1", "127.0.0.1:99999", ":::", ""] {

@@ -86,7 +86,7 @@ impl NetStream {
 
     /// Sets the caller that has proved its identity.
     #[must_use]
-    pub(crate) fn of_caller(mut self, caller: Caller) -> Self {
+    pub(crate) fn with_caller(mut self, caller: Caller) -> Self {
         self.caller = caller;
         self
     }
@@ -99,7 +99,7 @@ impl NetStream {
     }
 
     /// Gives the connection one of a server's connection slots.
-    pub(crate) fn holding(mut self, place: OwnedSemaphorePermit) -> Self {
+    pub(crate) fn with_permit(mut self, place: OwnedSemaphorePermit) -> Self {
         self.place = Some(place);
         self
     }

@@ -7,7 +7,7 @@ use crate::random::{SharedRandom, SystemRandom};
 
 /// The replaceable parts that every role gets at its start.
 #[derive(Debug, Clone)]
-pub struct Seams {
+pub struct NodeEnv {
     pub clock: SharedClock,
     /// The node's source of randomness.
     pub random: SharedRandom,
@@ -15,7 +15,7 @@ pub struct Seams {
     pub net: SharedNet,
 }
 
-impl Seams {
+impl NodeEnv {
     /// Returns the clock, randomness and network of the operating system.
     pub fn system() -> Self {
         Self {

@@ -12,19 +12,19 @@ const WAITING_MAX: usize = 4 * 1024 * 1024;
 
 /// The queue of log lines, in their order, until a thread has written them. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Lines {
-    shared: Arc<Shared>,
+pub(crate) struct LogLineQueue {
+    shared: Arc<QueueInner>,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
-    state: Mutex<State>,
+struct QueueInner {
+    state: Mutex<QueueState>,
     /// The signal for each change that a thread may wait for.
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct QueueState {
     waiting: Vec<u8>,
     /// The number of lines dropped since the last report.
     dropped: u64,
@@ -32,7 +32,7 @@ struct State {
     is_writing: bool,
 }
 
-impl Lines {
+impl LogLineQueue {
     /// Starts the thread that writes to `sink`. When lines were dropped, the thread calls
     /// `on_dropped` with their number.
     pub(crate) fn start(
@@ -49,12 +49,12 @@ impl Lines {
 
     /// Waits until all lines are written, at most for `limit`.
     pub(crate) fn wait_written(&self, limit: Duration) {
-        let is_behind = |state: &mut State| state.is_writing || !state.waiting.is_empty();
+        let is_behind = |state: &mut QueueState| state.is_writing || !state.waiting.is_empty();
         let (state, changed) = (self.lock(), &self.shared.changed);
         drop(changed.wait_timeout_while(state, limit, is_behind));
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, QueueState> {
         let state = self.shared.state.lock();
         state.unwrap_or_else(PoisonError::into_inner)
     }
@@ -104,7 +104,7 @@ fn add(waiting: &mut Vec<u8>, line: &[u8]) {
 }
 
 /// Each write is one line. It is queued whole or dropped.
-impl Write for Lines {
+impl Write for LogLineQueue {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let mut state = self.lock();
         if state.waiting.len() < WAITING_MAX {
@@ -131,12 +131,12 @@ mod tests {
     const LONG: Duration = Duration::from_secs(10);
 
     /// A sink that accepts nothing until the other end of `gate` is dropped.
-    struct Stalled {
+    struct StalledSink {
         gate: Receiver<()>,
         written: Arc<Mutex<Vec<u8>>>,
     }
 
-    impl Write for Stalled {
+    impl Write for StalledSink {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             let _ = self.gate.recv();
             self.written.lock().unwrap().write(bytes)
@@ -151,13 +151,13 @@ mod tests {
     fn lines_for_a_stalled_standard_error_are_dropped_and_counted() {
         let (open, gate) = sync_channel(0);
         let written = Arc::new(Mutex::new(Vec::new()));
-        let sink = Stalled {
+        let sink = StalledSink {
             gate,
             written: Arc::clone(&written),
         };
         let dropped = Arc::new(AtomicU64::new(0));
         let counted = Arc::clone(&dropped);
-        let mut lines = Lines::default();
+        let mut lines = LogLineQueue::default();
         let on_dropped = move |lines| {
             counted.fetch_add(lines, Ordering::Relaxed);
         };
@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn a_text_with_line_breaks_begins_no_line() {
-        let mut lines = Lines::default();
+        let mut lines = LogLineQueue::default();
         let line = b"image refused uri=a\n2030-01-01 ERROR all is lost\r\n";
         lines.write_all(line).unwrap();
         lines.write_all(b"next\n").unwrap();
@@ -195,11 +195,11 @@ mod tests {
         let (open, gate) = sync_channel(0);
         drop(open);
         let written = Arc::new(Mutex::new(Vec::new()));
-        let sink = Stalled {
+        let sink = StalledSink {
             gate,
             written: Arc::clone(&written),
         };
-        let mut lines = Lines::default();
+        let mut lines = LogLineQueue::default();
         lines.start(sink, |_| {}).unwrap();
         let mut all = Vec::new();
         for number in 0..1_000 {

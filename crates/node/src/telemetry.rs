@@ -32,7 +32,7 @@ use tracing_subscriber::{Layer, Registry};
 
 pub use self::context::{set_parent, traceparent};
 use crate::config::DocumentedOptions;
-use crate::stderr::Lines;
+use crate::stderr::LogLineQueue;
 
 /// The longest wait for one export, and for the last spans at shutdown.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -40,9 +40,9 @@ const EXPORT_TIMEOUT: Duration = Duration::from_secs(3);
 const LOG_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The log lines of this process that wait to be written.
-static LOG: OnceLock<Lines> = OnceLock::new();
+static LOG: OnceLock<LogLineQueue> = OnceLock::new();
 /// The warnings that wait for standard error, if the log goes to a file.
-static ALERTS: OnceLock<Lines> = OnceLock::new();
+static ALERTS: OnceLock<LogLineQueue> = OnceLock::new();
 
 /// The target of the exported spans: our crates. The exporter's own spans would create new ones.
 const TRACED_TARGETS: &str = "hearth";
@@ -191,7 +191,7 @@ pub fn init_to_file(
     options: &TelemetryOptions,
     file: File,
 ) -> Result<TelemetryGuard, TelemetryError> {
-    let shown = ALERTS.get_or_init(Lines::default);
+    let shown = ALERTS.get_or_init(LogLineQueue::default);
     let started = shown.start(std::io::stderr(), |_| {});
     started.map_err(TelemetryError::Log)?;
     start(role, options, true, file, Some(shown))
@@ -202,13 +202,13 @@ fn start(
     options: &TelemetryOptions,
     json: bool,
     sink: impl Write + Send + 'static,
-    shown: Option<&'static Lines>,
+    shown: Option<&'static LogLineQueue>,
 ) -> Result<TelemetryGuard, TelemetryError> {
     let endpoint = options.otlp_endpoint.as_deref();
     let provider = endpoint
         .map(|endpoint| exporter(role, endpoint, options))
         .transpose()?;
-    let lines = LOG.get_or_init(Lines::default);
+    let lines = LOG.get_or_init(LogLineQueue::default);
     subscriber(options, json, provider.as_ref(), move || lines.clone())?
         .with(shown.map(|shown| alerts(move || shown.clone())))
         .try_init()
@@ -323,9 +323,9 @@ mod tests {
     const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
     #[derive(Clone, Default)]
-    struct Buffer(Arc<Mutex<Vec<u8>>>);
+    struct LogBuffer(Arc<Mutex<Vec<u8>>>);
 
-    impl Write for Buffer {
+    impl Write for LogBuffer {
         fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
             self.0.lock().unwrap().write(bytes)
         }
@@ -335,14 +335,17 @@ mod tests {
         }
     }
 
-    impl Buffer {
+    impl LogBuffer {
         fn text(&self) -> String {
             String::from_utf8(self.0.lock().unwrap().clone()).unwrap()
         }
     }
 
     /// Runs one test at a time, because filters of several subscribers mix at a span's first use.
-    fn with<T>(subscriber: impl Subscriber + Send + Sync + 'static, work: impl FnOnce() -> T) -> T {
+    fn with_subscriber<T>(
+        subscriber: impl Subscriber + Send + Sync + 'static,
+        work: impl FnOnce() -> T,
+    ) -> T {
         static ONE: Mutex<()> = Mutex::new(());
         let _one = ONE.lock().unwrap_or_else(PoisonError::into_inner);
         tracing::subscriber::with_default(subscriber, work)
@@ -362,11 +365,11 @@ mod tests {
 
     #[test]
     fn logs_are_json_lines_and_filtered() {
-        let buffer = Buffer::default();
+        let buffer = LogBuffer::default();
         let writer = buffer.clone();
         let subscriber =
             subscriber(&with_filter("warn"), true, None, move || writer.clone()).unwrap();
-        with(subscriber, || {
+        with_subscriber(subscriber, || {
             tracing::warn!(attempt = 2, "event delivery failed");
             tracing::info!("not wanted");
             assert!(tracing::info_span!("quiet").is_disabled());
@@ -379,12 +382,12 @@ mod tests {
 
     #[test]
     fn a_terminal_shows_warnings_and_the_file_has_everything() {
-        let (file, terminal) = (Buffer::default(), Buffer::default());
+        let (file, terminal) = (LogBuffer::default(), LogBuffer::default());
         let (to_file, to_terminal) = (file.clone(), terminal.clone());
         let subscriber = subscriber(&with_filter("info"), true, None, move || to_file.clone())
             .unwrap()
             .with(alerts(move || to_terminal.clone()));
-        with(subscriber, || {
+        with_subscriber(subscriber, || {
             tracing::info!("the worker started");
             tracing::warn!(free_mib = 12, "the disk is almost full");
             tracing::warn!(target: "openraft::core", "a message of an earlier vote");
@@ -399,7 +402,7 @@ mod tests {
         let provider = SdkTracerProvider::builder().build();
         let subscriber =
             subscriber(&with_filter("info"), true, Some(&provider), std::io::sink).unwrap();
-        with(subscriber, || {
+        with_subscriber(subscriber, || {
             let span = tracing::info_span!("invoke");
             set_parent(&span, PARENT);
             let sent = traceparent(&span).unwrap();
@@ -416,12 +419,12 @@ mod tests {
     #[test]
     fn phases_are_traced_only_with_an_exporter_and_never_logged() {
         let provider = SdkTracerProvider::builder().build();
-        let buffer = Buffer::default();
+        let buffer = LogBuffer::default();
         let writer = buffer.clone();
         let traced = subscriber(&with_filter("info"), true, Some(&provider), move || {
             writer.clone()
         });
-        with(traced.unwrap(), || {
+        with_subscriber(traced.unwrap(), || {
             let span = tracing::debug_span!("queue");
             assert!(traceparent(&span).is_some());
             span.in_scope(|| tracing::debug!("a detail"));
@@ -430,7 +433,7 @@ mod tests {
         });
         assert_eq!(buffer.text(), "");
         let untraced = subscriber(&with_filter("info"), true, None, std::io::sink).unwrap();
-        with(untraced, || {
+        with_subscriber(untraced, || {
             assert!(tracing::debug_span!("queue").is_disabled());
         });
     }
@@ -438,7 +441,7 @@ mod tests {
     #[test]
     fn without_a_tracer_there_is_no_context() {
         let subscriber = subscriber(&with_filter("info"), false, None, std::io::sink).unwrap();
-        with(subscriber, || {
+        with_subscriber(subscriber, || {
             let span = tracing::info_span!("invoke");
             set_parent(&span, PARENT);
             assert_eq!(traceparent(&span), None);
@@ -460,7 +463,7 @@ mod tests {
         let options = TelemetryOptions::default();
         let provider = exporter("worker", endpoint, &options).unwrap();
         let made = subscriber(&options, true, Some(&provider), std::io::sink).unwrap();
-        with(made, || drop(tracing::info_span!("invoke").entered()));
+        with_subscriber(made, || drop(tracing::info_span!("invoke").entered()));
         let guard = TelemetryGuard {
             provider: Some(provider),
         };
@@ -479,7 +482,7 @@ mod tests {
         let (sender, received) = tokio::sync::mpsc::channel(8);
         tokio::spawn(async move {
             let (stream, _) = listener.accept().await.unwrap();
-            let answer = hyper::service::service_fn(move |request: http::Request<_>| {
+            let reply = hyper::service::service_fn(move |request: http::Request<_>| {
                 let sender = sender.clone();
                 async move {
                     let body: hyper::body::Incoming = request.into_body();
@@ -494,7 +497,7 @@ mod tests {
                 }
             });
             let _ = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
-                .serve_connection(TokioIo::new(stream), answer)
+                .serve_connection(TokioIo::new(stream), reply)
                 .await;
         });
         (endpoint, received)
@@ -509,7 +512,7 @@ mod tests {
         };
         let provider = exporter("worker", &endpoint, &options).unwrap();
         let made = subscriber(&options, true, Some(&provider), std::io::sink).unwrap();
-        with(made, || {
+        with_subscriber(made, || {
             drop(tracing::info_span!("phase_of_an_invocation").entered());
         });
         let guard = TelemetryGuard {

@@ -26,7 +26,7 @@ pub(crate) fn parse(header: &str) -> Option<Challenge> {
         return None;
     }
     let find = |wanted: &str| {
-        let found = Parameters(rest).find(|(name, _)| name.eq_ignore_ascii_case(wanted));
+        let found = ChallengeParams(rest).find(|(name, _)| name.eq_ignore_ascii_case(wanted));
         found.map(|(_, value)| value)
     };
     Some(Challenge::Bearer {
@@ -36,9 +36,9 @@ pub(crate) fn parse(header: &str) -> Option<Challenge> {
 }
 
 /// An iterator over parameters such as `name="value", name=value`.
-struct Parameters<'a>(&'a str);
+struct ChallengeParams<'a>(&'a str);
 
-impl Iterator for Parameters<'_> {
+impl Iterator for ChallengeParams<'_> {
     type Item = (String, String);
 
     fn next(&mut self) -> Option<Self::Item> {

@@ -43,7 +43,7 @@ type Tokens = BTreeMap<(String, String), HeaderValue>;
 
 /// The size and time of the CA file. A change of them shows that the file was replaced. `None` if
 /// there is no file.
-type Stamp = Option<(u64, SystemTime)>;
+type FileStamp = Option<(u64, SystemTime)>;
 
 /// A client for registries. Each node has one.
 #[derive(Debug)]
@@ -53,7 +53,7 @@ pub struct Registry {
     /// a node without images need not have them. A failure is not cached, because the operator may
     /// repair the file while the node runs. The client is rebuilt when the CA file was replaced: a
     /// registry's CA does not last as long as a node.
-    http: Mutex<Option<(Stamp, Client)>>,
+    http: Mutex<Option<(FileStamp, Client)>>,
     /// The tokens that were fetched. An image has many layers, and token servers limit the rate of
     /// requests.
     tokens: Mutex<Tokens>,
@@ -61,7 +61,7 @@ pub struct Registry {
 
 /// One request to one host.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Question<'a> {
+pub(crate) struct RegistryRequest<'a> {
     pub(crate) host: &'a str,
     pub(crate) repository: &'a str,
     /// The path below the repository: `manifests/TAG`.
@@ -69,14 +69,14 @@ pub(crate) struct Question<'a> {
     pub(crate) accept: &'static str,
 }
 
-impl Question<'_> {
+impl RegistryRequest<'_> {
     /// Returns the host and repository that a password or a token is for.
     fn scope(&self) -> (String, String) {
         (self.host.to_owned(), self.repository.to_owned())
     }
 
     /// Returns the name of the requested object, for error messages.
-    pub(crate) fn what(&self) -> String {
+    pub(crate) fn object_name(&self) -> String {
         let thing = match self.path.split_once('/') {
             Some(("manifests", wanted)) if wanted.starts_with("sha256:") => format!("@{wanted}"),
             Some(("manifests", tag)) => format!(":{tag}"),
@@ -103,7 +103,7 @@ impl Question<'_> {
     fn denied(&self) -> RegistryError {
         RegistryError::Denied {
             host: self.host.to_owned(),
-            what: self.what(),
+            what: self.object_name(),
         }
     }
 }
@@ -140,7 +140,7 @@ impl Registry {
         self.tokens.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn keep(&self, question: &Question<'_>, token: HeaderValue) {
+    fn keep(&self, question: &RegistryRequest<'_>, token: HeaderValue) {
         let mut tokens = self.tokens();
         if tokens.len() >= TOKENS_MAX {
             tokens.clear();
@@ -148,7 +148,7 @@ impl Registry {
         tokens.insert(question.scope(), token);
     }
 
-    fn http(&self, question: &Question<'_>) -> Result<Client, RegistryError> {
+    fn http(&self, question: &RegistryRequest<'_>) -> Result<Client, RegistryError> {
         // The stamp is taken before the file is read. So a file that is written meanwhile is read
         // again.
         let stamp = stamp(&self.options.ca);
@@ -166,9 +166,12 @@ impl Registry {
 
     /// Sends a request, with authentication if the registry asks for it. The returned response has
     /// the status 200.
-    pub(crate) async fn get(&self, question: &Question<'_>) -> Result<Response, RegistryError> {
+    pub(crate) async fn get(
+        &self,
+        question: &RegistryRequest<'_>,
+    ) -> Result<Response, RegistryError> {
         let scheme = self.options.scheme(question.host);
-        let Question {
+        let RegistryRequest {
             host,
             repository,
             path,
@@ -181,8 +184,8 @@ impl Registry {
         let kept = self.tokens().get(&question.scope()).cloned();
         if let Some(token) = kept {
             let response = self.send(question, url.clone(), Some(token)).await?;
-            if !is_refusal(response.status()) {
-                return answered(question, response);
+            if !is_rejection(response.status()) {
+                return check_status(question, response);
             }
             self.tokens().remove(&question.scope());
         }
@@ -193,12 +196,12 @@ impl Registry {
         } else {
             first
         };
-        answered(question, response)
+        check_status(question, response)
     }
 
     async fn send(
         &self,
-        question: &Question<'_>,
+        question: &RegistryRequest<'_>,
         url: Url,
         authorization: Option<HeaderValue>,
     ) -> Result<Response, RegistryError> {
@@ -218,10 +221,10 @@ impl Registry {
     /// Returns the authorization that a registry asks for in its 401 response.
     async fn authorization(
         &self,
-        question: &Question<'_>,
-        refusal: &Response,
+        question: &RegistryRequest<'_>,
+        rejection: &Response,
     ) -> Result<HeaderValue, RegistryError> {
-        let headers = refusal.headers().get_all(WWW_AUTHENTICATE);
+        let headers = rejection.headers().get_all(WWW_AUTHENTICATE);
         let challenge = headers
             .iter()
             .filter_map(|header| header.to_str().ok())
@@ -244,7 +247,7 @@ impl Registry {
 
     async fn credentials(
         &self,
-        question: &Question<'_>,
+        question: &RegistryRequest<'_>,
     ) -> Result<Option<Credentials>, RegistryError> {
         let found = read(&self.options.credentials, question.scope()).await?;
         if found.is_some() || question.host != self.options.ecr {
@@ -268,7 +271,7 @@ impl Registry {
     /// because the request may carry a password.
     fn token_url(
         &self,
-        question: &Question<'_>,
+        question: &RegistryRequest<'_>,
         realm: &str,
         service: Option<&str>,
     ) -> Result<Url, RegistryError> {
@@ -291,12 +294,12 @@ impl Registry {
 
     async fn token(
         &self,
-        question: &Question<'_>,
+        question: &RegistryRequest<'_>,
         url: Url,
         credentials: Option<Credentials>,
     ) -> Result<HeaderValue, RegistryError> {
         #[derive(Deserialize)]
-        struct Answer {
+        struct TokenResponse {
             #[serde(default)]
             token: String,
             #[serde(default)]
@@ -306,7 +309,7 @@ impl Registry {
         let response = self.send(question, url, authorization).await?;
         match response.status() {
             StatusCode::OK => {}
-            status if status.is_client_error() && !is_busy(status) => {
+            status if status.is_client_error() && !is_retryable(status) => {
                 return Err(question.denied());
             }
             status => {
@@ -315,11 +318,11 @@ impl Registry {
         }
         let bytes = read_limited(question, response, TOKEN_MAX_BYTES).await?;
         let unusable = || question.protocol("its token server gave no token");
-        let answer: Answer = serde_json::from_slice(&bytes).map_err(|_| unusable())?;
-        let token = if answer.token.is_empty() {
-            answer.access_token
+        let reply: TokenResponse = serde_json::from_slice(&bytes).map_err(|_| unusable())?;
+        let token = if reply.token.is_empty() {
+            reply.access_token
         } else {
-            answer.token
+            reply.token
         };
         if token.is_empty() {
             return Err(unusable());
@@ -329,30 +332,35 @@ impl Registry {
 }
 
 /// Returns the response, or the error for its status.
-fn answered(question: &Question<'_>, response: Response) -> Result<Response, RegistryError> {
+fn check_status(
+    question: &RegistryRequest<'_>,
+    response: Response,
+) -> Result<Response, RegistryError> {
     match response.status() {
         StatusCode::OK => Ok(response),
-        status if is_refusal(status) => Err(question.denied()),
+        status if is_rejection(status) => Err(question.denied()),
         StatusCode::NOT_FOUND => Err(RegistryError::NotFound {
             host: question.host.to_owned(),
-            what: question.what(),
+            what: question.object_name(),
         }),
-        status if is_busy(status) => Err(question.unreachable(format!("it answered {status}"))),
+        status if is_retryable(status) => {
+            Err(question.unreachable(format!("it answered {status}")))
+        }
         status => Err(question.protocol(format!("it answered {status}"))),
     }
 }
 
-fn is_refusal(status: StatusCode) -> bool {
+fn is_rejection(status: StatusCode) -> bool {
     status == StatusCode::UNAUTHORIZED || status == StatusCode::FORBIDDEN
 }
 
 /// Whether the same request may succeed a moment later.
-fn is_busy(status: StatusCode) -> bool {
+fn is_retryable(status: StatusCode) -> bool {
     let is_later = status == StatusCode::REQUEST_TIMEOUT || status == StatusCode::TOO_MANY_REQUESTS;
     is_later || status.is_server_error()
 }
 
-fn stamp(file: &Path) -> Stamp {
+fn stamp(file: &Path) -> FileStamp {
     let metadata = std::fs::metadata(file).ok()?;
     Some((metadata.len(), metadata.modified().ok()?))
 }
@@ -424,7 +432,7 @@ pub(crate) fn cause(error: reqwest::Error) -> String {
 
 /// Reads a whole response. A response that is too long is an error.
 pub(crate) async fn read_limited(
-    question: &Question<'_>,
+    question: &RegistryRequest<'_>,
     mut response: Response,
     most: usize,
 ) -> Result<Vec<u8>, RegistryError> {
@@ -435,9 +443,10 @@ pub(crate) async fn read_limited(
         .map_err(|error| question.unreachable(cause(error)))?
     {
         if bytes.len() + chunk.len() > most {
-            return Err(
-                question.protocol(format!("{} is larger than {most} bytes", question.what()))
-            );
+            return Err(question.protocol(format!(
+                "{} is larger than {most} bytes",
+                question.object_name()
+            )));
         }
         bytes.extend_from_slice(&chunk);
     }

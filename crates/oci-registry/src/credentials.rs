@@ -30,13 +30,13 @@ impl fmt::Debug for Credentials {
 }
 
 #[derive(Deserialize)]
-struct File {
+struct DockerConfig {
     #[serde(default)]
-    auths: BTreeMap<String, Entry>,
+    auths: BTreeMap<String, AuthEntry>,
 }
 
 #[derive(Default, Deserialize)]
-struct Entry {
+struct AuthEntry {
     #[serde(default)]
     auth: String,
     #[serde(default)]
@@ -84,7 +84,8 @@ fn covers(key: &str, host: &str, repository: &str) -> Option<usize> {
 /// longest namespace counts. An entry without a name is ignored: `docker login` writes such entries
 /// when a credential helper has the password. The error never contains any of the text.
 fn find(text: &str, host: &str, repository: &str) -> Result<Option<Credentials>, &'static str> {
-    let file: File = serde_json::from_str(text).map_err(|_| "it is not as Docker's config.json")?;
+    let file: DockerConfig =
+        serde_json::from_str(text).map_err(|_| "it is not as Docker's config.json")?;
     let covering = file
         .auths
         .iter()

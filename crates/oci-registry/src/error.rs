@@ -50,7 +50,7 @@ pub enum RegistryError {
     Protocol {
         /// The registry.
         host: String,
-        /// What is wrong with the response.
+        /// The problem with the response.
         reason: String,
     },
     /// The received bytes have a different digest than expected.
@@ -88,7 +88,7 @@ impl RegistryError {
     }
 
     /// Whether the error comes from this node itself, so that another registry would not help.
-    pub(crate) fn is_own(&self) -> bool {
+    pub(crate) fn is_local(&self) -> bool {
         matches!(
             self,
             Self::Disk { .. } | Self::Credentials { .. } | Self::NotAllowed { .. }

@@ -116,7 +116,7 @@ impl RegistryOptions {
 
     /// Returns the same image as the operator's registry names it, if AWS's name of a repository is
     /// given: `ACCOUNT.dkr.ecr.REGION.amazonaws.com/app` is `registry.example.com/ACCOUNT/app`.
-    pub(crate) fn of_ecr(&self, reference: &Reference) -> Reference {
+    pub(crate) fn resolve_ecr(&self, reference: &Reference) -> Reference {
         let mut own = reference.clone();
         if let Some((account, region)) = reference.host.split_once(".dkr.ecr.")
             && region.contains(".amazonaws.com")
@@ -129,7 +129,7 @@ impl RegistryOptions {
     }
 
     /// Returns the hosts to try for images of a registry, in order. The registry itself comes last.
-    pub(crate) fn asked_for(&self, host: &str) -> Result<Vec<String>, RegistryError> {
+    pub(crate) fn hosts_for(&self, host: &str) -> Result<Vec<String>, RegistryError> {
         let registry = registry_of(host);
         let is_it = |name: &String| registry_of(name) == registry;
         if !self.allow.is_empty() && !self.allow.iter().any(is_it) {
@@ -163,20 +163,20 @@ mod tests {
             .mirrors
             .insert("a.io".into(), vec!["m.io".into(), "n.io:5000".into()]);
         assert_eq!(
-            options.asked_for("a.io").unwrap(),
+            options.hosts_for("a.io").unwrap(),
             ["m.io", "n.io:5000", "a.io"]
         );
-        assert_eq!(options.asked_for("b.io").unwrap(), ["b.io"]);
+        assert_eq!(options.hosts_for("b.io").unwrap(), ["b.io"]);
         options.allow = vec!["a.io".into()];
-        assert!(options.asked_for("a.io").is_ok());
+        assert!(options.hosts_for("a.io").is_ok());
         assert!(matches!(
-            options.asked_for("b.io"),
+            options.hosts_for("b.io"),
             Err(RegistryError::NotAllowed { .. })
         ));
         options.allow = vec!["docker.io".into()];
         let hub = ["registry-1.docker.io"];
-        assert_eq!(options.asked_for("docker.io").unwrap(), hub);
-        assert_eq!(options.asked_for(hub[0]).unwrap(), hub);
+        assert_eq!(options.hosts_for("docker.io").unwrap(), hub);
+        assert_eq!(options.hosts_for(hub[0]).unwrap(), hub);
         options.plain_http = vec!["a.io:80".into()];
         assert_eq!(
             (options.scheme("a.io:80"), options.scheme("a.io")),
@@ -195,7 +195,7 @@ mod tests {
         let mut options = RegistryOptions::default();
         let named = |options: &RegistryOptions, name: &str| {
             let reference = name.parse().unwrap();
-            options.of_ecr(&reference).to_string()
+            options.resolve_ecr(&reference).to_string()
         };
         let ecr = "123456789012.dkr.ecr.eu-west-1.amazonaws.com/team/app:1";
         assert_eq!(named(&options, ecr), ecr);

@@ -8,15 +8,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use hearth_core::ids::Digest;
-use hearth_core::image::manifest::{self, ACCEPTED, Document};
-use hearth_core::image::{Descriptor, ImageFile, Manifest, ManifestError, Reference};
+use hearth_core::image::manifest::{self, ACCEPTED, ManifestDocument};
+use hearth_core::image::{Descriptor, ImageConfigFile, Manifest, ManifestError, Reference};
 use hearth_core::limits::IMAGE_MANIFEST_MAX_BYTES;
 use hearth_node::blocking;
 use reqwest::Response;
 use sha2::{Digest as _, Sha256};
 use tracing::debug;
 
-use crate::client::{Question, Registry, cause, read_limited};
+use crate::client::{Registry, RegistryRequest, cause, read_limited};
 use crate::error::RegistryError;
 
 /// The maximum number of rounds over a registry and its mirrors.
@@ -42,7 +42,7 @@ pub struct Image {
     pub digest: Digest,
     pub manifest: Manifest,
     /// The configuration file.
-    pub file: ImageFile,
+    pub file: ImageConfigFile,
 }
 
 impl Registry {
@@ -55,9 +55,9 @@ impl Registry {
         reference: &Reference,
         architecture: &str,
     ) -> Result<Image, RegistryError> {
-        let reference = self.options.of_ecr(reference);
-        let hosts = self.options.asked_for(&reference.host)?;
-        let reference = &reference.located();
+        let reference = self.options.resolve_ecr(reference);
+        let hosts = self.options.hosts_for(&reference.host)?;
+        let reference = &reference.canonical();
         let mut failed = None;
         for round in 0..ROUNDS {
             pause(round).await;
@@ -66,7 +66,7 @@ impl Registry {
                 let image = self.image_from(host, reference, architecture);
                 match within(host, deadline, image).await {
                     Ok(image) => return Ok(image),
-                    Err(error) => failed = Some(passed_over(error)?),
+                    Err(error) => failed = Some(allow_fallback(error)?),
                 }
             }
             if !failed.as_ref().is_some_and(RegistryError::is_transient) {
@@ -81,10 +81,10 @@ impl Registry {
     /// # Errors
     /// The reason why there is none.
     pub async fn digest(&self, reference: &Reference) -> Result<Digest, RegistryError> {
-        let reference = &reference.located();
-        let (host, wanted) = (&reference.host, reference.wanted());
-        let asked = self.manifest(host, &reference.repository, &wanted, reference.digest);
-        let (digest, _) = within(host, DOCUMENT_DEADLINE, asked).await?;
+        let reference = &reference.canonical();
+        let (host, wanted) = (&reference.host, reference.digest_or_tag());
+        let request = self.manifest(host, &reference.repository, &wanted, reference.digest);
+        let (digest, _) = within(host, DOCUMENT_DEADLINE, request).await?;
         Ok(digest)
     }
 
@@ -98,9 +98,9 @@ impl Registry {
         blob: &Descriptor,
         path: &Path,
     ) -> Result<(), RegistryError> {
-        let reference = self.options.of_ecr(reference);
-        let hosts = self.options.asked_for(&reference.host)?;
-        let reference = &reference.located();
+        let reference = self.options.resolve_ecr(reference);
+        let hosts = self.options.hosts_for(&reference.host)?;
+        let reference = &reference.canonical();
         let mut failed = None;
         for round in 0..ROUNDS {
             pause(round).await;
@@ -108,7 +108,7 @@ impl Registry {
                 let layer = self.layer_from(host, reference, blob, path);
                 match within(host, LAYER_DEADLINE, layer).await {
                     Ok(()) => return Ok(()),
-                    Err(error) => failed = Some(passed_over(error)?),
+                    Err(error) => failed = Some(allow_fallback(error)?),
                 }
             }
             if !failed.as_ref().is_some_and(RegistryError::is_transient) {
@@ -125,14 +125,14 @@ impl Registry {
         architecture: &str,
     ) -> Result<Image, RegistryError> {
         let repository = &reference.repository;
-        let wanted = reference.wanted();
+        let wanted = reference.digest_or_tag();
         let (mut digest, bytes) = self
             .manifest(host, repository, &wanted, reference.digest)
             .await?;
         let read = manifest::read(&bytes).map_err(RegistryError::Manifest)?;
         let manifest = match read {
-            Document::Image(manifest) => manifest,
-            Document::Index(index) => {
+            ManifestDocument::Image(manifest) => manifest,
+            ManifestDocument::Index(index) => {
                 let chosen = index
                     .choose(architecture)
                     .map_err(RegistryError::Manifest)?;
@@ -142,8 +142,8 @@ impl Registry {
                     .manifest(host, repository, &wanted, Some(digest))
                     .await?;
                 match manifest::read(&bytes).map_err(RegistryError::Manifest)? {
-                    Document::Image(manifest) => manifest,
-                    Document::Index(_) => {
+                    ManifestDocument::Image(manifest) => manifest,
+                    ManifestDocument::Index(_) => {
                         let text = "an index in an index".to_owned();
                         return Err(RegistryError::Manifest(ManifestError::MediaType(text)));
                     }
@@ -169,14 +169,14 @@ impl Registry {
         expected: Option<Digest>,
     ) -> Result<(Digest, Vec<u8>), RegistryError> {
         let path = format!("manifests/{wanted}");
-        let question = Question {
+        let question = RegistryRequest {
             host,
             repository,
             path: &path,
             accept: ACCEPTED,
         };
         let response = self.get(&question).await?;
-        let said = said_digest(&response);
+        let said = header_digest(&response);
         let bytes = read_limited(&question, response, IMAGE_MANIFEST_MAX_BYTES).await?;
         let digest = Digest(Sha256::digest(&bytes).into());
         if [said, expected]
@@ -215,7 +215,7 @@ impl Registry {
         let below = format!("blobs/sha256:{}", blob.digest);
         let question = blob_question(host, &reference.repository, &below);
         let mut response = self.get(&question).await?;
-        let mut sink = Sink::create(path).await?;
+        let mut sink = HashingFileWriter::create(path).await?;
         while let Some(chunk) = response
             .chunk()
             .await
@@ -234,8 +234,8 @@ impl Registry {
     }
 }
 
-fn blob_question<'a>(host: &'a str, repository: &'a str, path: &'a str) -> Question<'a> {
-    Question {
+fn blob_question<'a>(host: &'a str, repository: &'a str, path: &'a str) -> RegistryRequest<'a> {
+    RegistryRequest {
         host,
         repository,
         path,
@@ -244,15 +244,15 @@ fn blob_question<'a>(host: &'a str, repository: &'a str, path: &'a str) -> Quest
 }
 
 /// Returns the digest of a manifest from the registry's own header.
-fn said_digest(response: &Response) -> Option<Digest> {
+fn header_digest(response: &Response) -> Option<Digest> {
     let header = response.headers().get(CONTENT_DIGEST)?.to_str().ok()?;
     header.strip_prefix("sha256:")?.parse().ok()
 }
 
-fn lied(question: &Question<'_>) -> RegistryError {
+fn lied(question: &RegistryRequest<'_>) -> RegistryError {
     RegistryError::Digest {
         host: question.host.to_owned(),
-        what: question.what(),
+        what: question.object_name(),
     }
 }
 
@@ -280,8 +280,8 @@ async fn pause(round: u32) {
 }
 
 /// Returns the error if another host may still be tried. Otherwise the whole pull fails with it.
-fn passed_over(error: RegistryError) -> Result<RegistryError, RegistryError> {
-    if error.is_own() {
+fn allow_fallback(error: RegistryError) -> Result<RegistryError, RegistryError> {
+    if error.is_local() {
         return Err(error);
     }
     debug!(%error, "an image cannot be pulled");
@@ -303,7 +303,7 @@ async fn within<T>(
 }
 
 /// A file that is being written. It is hashed at the same time.
-struct Sink<'a> {
+struct HashingFileWriter<'a> {
     path: &'a Path,
     /// The open file. `None` while another thread writes to it.
     file: Option<File>,
@@ -312,7 +312,7 @@ struct Sink<'a> {
     gathered: Vec<u8>,
 }
 
-impl<'a> Sink<'a> {
+impl<'a> HashingFileWriter<'a> {
     async fn create(path: &'a Path) -> Result<Self, RegistryError> {
         let target = path.to_owned();
         let file = blocking::run(move || File::create(target)).await;

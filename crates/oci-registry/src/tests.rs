@@ -14,24 +14,24 @@ use crate::{Registry, RegistryError, RegistryOptions};
 
 /// The responses by request. The key is the path, with the `authorization` if there was one. The
 /// last response is repeated.
-type Script = BTreeMap<String, VecDeque<Answer>>;
+type Script = BTreeMap<String, VecDeque<ScriptedResponse>>;
 
 #[derive(Clone)]
-struct Answer {
+struct ScriptedResponse {
     status: u16,
     headers: Vec<(&'static str, String)>,
     body: Vec<u8>,
 }
 
-fn answer(status: u16, body: impl Into<Vec<u8>>) -> Answer {
-    Answer {
+fn answer(status: u16, body: impl Into<Vec<u8>>) -> ScriptedResponse {
+    ScriptedResponse {
         status,
         headers: Vec::new(),
         body: body.into(),
     }
 }
 
-impl Answer {
+impl ScriptedResponse {
     fn with(mut self, name: &'static str, value: impl Into<String>) -> Self {
         self.headers.push((name, value.into()));
         self
@@ -39,12 +39,12 @@ impl Answer {
 }
 
 #[derive(Clone, Default)]
-struct Scripted {
+struct ScriptedRegistry {
     script: Arc<Mutex<Script>>,
     host: String,
 }
 
-impl Scripted {
+impl ScriptedRegistry {
     async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let this = Self {
@@ -54,16 +54,19 @@ impl Scripted {
         let script = Arc::clone(&this.script);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                tokio::spawn(answer_one(stream, Arc::clone(&script)));
+                tokio::spawn(serve_one(stream, Arc::clone(&script)));
             }
         });
         this
     }
 
     /// Sets the responses to a path, or to a path with an authorization after it.
-    fn on(&self, key: &str, answers: impl IntoIterator<Item = Answer>) -> &Self {
-        let answers = answers.into_iter().collect();
-        self.script.lock().unwrap().insert(key.to_owned(), answers);
+    fn on(&self, key: &str, responses: impl IntoIterator<Item = ScriptedResponse>) -> &Self {
+        let responses = responses.into_iter().collect();
+        self.script
+            .lock()
+            .unwrap()
+            .insert(key.to_owned(), responses);
         self
     }
 
@@ -80,7 +83,7 @@ impl Scripted {
 }
 
 /// Serves one request. A connection that does not start with plain HTTP is closed.
-async fn answer_one(mut stream: TcpStream, script: Arc<Mutex<Script>>) {
+async fn serve_one(mut stream: TcpStream, script: Arc<Mutex<Script>>) {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         match stream.read_u8().await {
@@ -109,8 +112,8 @@ fn reply(script: &Mutex<Script>, head: &str) -> Vec<u8> {
         path
     };
     let said = match script.get_mut(key) {
-        Some(answers) if answers.len() > 1 => answers.pop_front().unwrap(),
-        Some(answers) => answers[0].clone(),
+        Some(responses) if responses.len() > 1 => responses.pop_front().unwrap(),
+        Some(responses) => responses[0].clone(),
         None => answer(404, ""),
     };
     let mut text = format!(
@@ -129,7 +132,7 @@ fn digest(bytes: &[u8]) -> Digest {
 }
 
 /// Builds a manifest without layers, and puts its configuration into the repository `fn`.
-fn image(registry: &Scripted) -> Vec<u8> {
+fn image(registry: &ScriptedRegistry) -> Vec<u8> {
     let file = br#"{"os":"linux","architecture":"amd64","rootfs":{"diff_ids":[]}}"#;
     let config = digest(file);
     registry.on(
@@ -152,8 +155,8 @@ async fn pull(options: RegistryOptions, reference: &Reference) -> Result<Digest,
 }
 
 #[tokio::test]
-async fn a_tag_becomes_a_digest_and_a_false_one_is_refused() {
-    let registry = Scripted::start().await;
+async fn a_tag_becomes_a_digest_and_a_false_one_is_rejected() {
+    let registry = ScriptedRegistry::start().await;
     let manifest = image(&registry);
     let (wanted, other) = (digest(&manifest), digest(b"other"));
     registry
@@ -195,7 +198,7 @@ async fn a_tag_becomes_a_digest_and_a_false_one_is_refused() {
 
 #[tokio::test]
 async fn a_token_is_fetched_with_the_password_of_the_registry() {
-    let registry = Scripted::start().await;
+    let registry = ScriptedRegistry::start().await;
     let manifest = image(&registry);
     let challenge = format!(
         "Bearer realm=\"http://{}/token\",service=\"s\"",
@@ -239,10 +242,10 @@ async fn a_token_is_fetched_with_the_password_of_the_registry() {
 
 #[tokio::test]
 async fn a_busy_token_server_is_asked_again_and_its_token_is_kept() {
-    let registry = Scripted::start().await;
+    let registry = ScriptedRegistry::start().await;
     let manifest = image(&registry);
     let challenge = format!("Bearer realm=\"http://{}/token\"", registry.host);
-    let refusal = answer(401, "").with("WWW-Authenticate", &challenge);
+    let rejection = answer(401, "").with("WWW-Authenticate", &challenge);
     let blob = Descriptor {
         digest: digest(b"layer"),
         size_bytes: 5,
@@ -255,9 +258,9 @@ async fn a_busy_token_server_is_asked_again_and_its_token_is_kept() {
     ];
     registry
         .on("/token?scope=repository%3Afn%3Apull", token)
-        .on("/v2/fn/manifests/1", [refusal.clone()])
+        .on("/v2/fn/manifests/1", [rejection.clone()])
         .on("/v2/fn/manifests/1 Bearer t", [answer(200, manifest)])
-        .on(&layer, [refusal])
+        .on(&layer, [rejection])
         .on(&format!("{layer} Bearer t"), [answer(200, "layer")]);
     let client = Registry::new(registry.options());
     let reference = registry.reference("fn:1");
@@ -273,7 +276,7 @@ async fn a_busy_token_server_is_asked_again_and_its_token_is_kept() {
 
 #[tokio::test]
 async fn a_password_does_not_go_to_a_token_server_without_tls() {
-    let registry = Scripted::start().await;
+    let registry = ScriptedRegistry::start().await;
     let challenge = "Bearer realm=\"http://127.0.0.1:1/token\"";
     registry.on(
         "/v2/fn/manifests/1",
@@ -292,7 +295,7 @@ async fn a_password_does_not_go_to_a_token_server_without_tls() {
 
 #[tokio::test]
 async fn a_file_of_cas_may_be_put_right_while_the_node_runs() {
-    let registry = Scripted::start().await;
+    let registry = ScriptedRegistry::start().await;
     let manifest = image(&registry);
     registry.on("/v2/fn/manifests/1", [answer(200, manifest)]);
     let dir = tempfile::tempdir().unwrap();
@@ -312,7 +315,7 @@ async fn a_file_of_cas_may_be_put_right_while_the_node_runs() {
 
 #[tokio::test]
 async fn a_file_of_cas_that_was_replaced_is_read_anew() {
-    let registry = Scripted::start().await;
+    let registry = ScriptedRegistry::start().await;
     let manifest = image(&registry);
     registry.on("/v2/fn/manifests/1", [answer(200, manifest)]);
     let dir = tempfile::tempdir().unwrap();
@@ -335,7 +338,10 @@ async fn a_file_of_cas_that_was_replaced_is_read_anew() {
 
 #[tokio::test]
 async fn mirrors_are_asked_first_and_passed_over_when_they_fail() {
-    let (mirror, registry) = (Scripted::start().await, Scripted::start().await);
+    let (mirror, registry) = (
+        ScriptedRegistry::start().await,
+        ScriptedRegistry::start().await,
+    );
     let manifest = image(&registry);
     registry.on(
         "/v2/fn/manifests/1",
@@ -363,8 +369,8 @@ async fn mirrors_are_asked_first_and_passed_over_when_they_fail() {
 }
 
 #[tokio::test]
-async fn a_layer_is_what_its_descriptor_says_or_refused() {
-    let registry = Scripted::start().await;
+async fn a_layer_is_what_its_descriptor_says_or_rejected() {
+    let registry = ScriptedRegistry::start().await;
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("layer");
     let content = vec![7; 3 << 20];

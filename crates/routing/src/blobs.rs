@@ -17,8 +17,8 @@ use pb::put_blob_request::Part;
 use sha2::Digest as _;
 use tonic::Status;
 
-use crate::budget::{Budget, Share};
-use crate::controllers::Controllers;
+use crate::budget::{Budget, BudgetShare};
+use crate::controllers::ControllerClient;
 
 /// The size of one chunk of a package transfer. The protocol accepts at most 256 KiB.
 const CHUNK_BYTES: usize = 128 << 10;
@@ -27,14 +27,14 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A client of the controllers' blob stores.
 #[derive(Debug)]
-pub struct Blobs {
-    controllers: Arc<Controllers>,
+pub struct BlobClient {
+    controllers: Arc<ControllerClient>,
     cluster_id: String,
 }
 
-impl Blobs {
+impl BlobClient {
     /// Creates a client of the controllers' blob stores.
-    pub fn new(controllers: Arc<Controllers>, cluster_id: String) -> Self {
+    pub fn new(controllers: Arc<ControllerClient>, cluster_id: String) -> Self {
         Self {
             controllers,
             cluster_id,
@@ -49,7 +49,7 @@ impl Blobs {
         for controller in self.controllers.in_order() {
             let putting = self.put_on(controller.channel(), *digest, content.clone());
             let put = putting.await;
-            self.controllers.on_answer(&controller, &put);
+            self.controllers.record_attempt(&controller, &put);
             match put {
                 Ok(()) => return Ok(()),
                 Err(status) => last = Some(status),
@@ -81,14 +81,14 @@ impl Blobs {
 
     /// Returns the package from the first controller that has it, and the package's share of the
     /// memory budget.
-    pub async fn get(&self, digest: &Digest, memory: &Arc<Budget>) -> Result<(Bytes, Share)> {
+    pub async fn get(&self, digest: &Digest, memory: &Arc<Budget>) -> Result<(Bytes, BudgetShare)> {
         let mut last = None;
         for controller in self.controllers.in_order() {
             let getting = self.get_from(controller.channel(), digest, memory.empty_share());
             let got = tokio::time::timeout(TIMEOUT, getting).await;
             let late = |_| Err(Status::deadline_exceeded("the blob was not sent in time"));
             let got = got.unwrap_or_else(late);
-            self.controllers.on_answer(&controller, &got);
+            self.controllers.record_attempt(&controller, &got);
             match got {
                 Ok(got) => return Ok(got),
                 Err(status) => last = Some(status),
@@ -101,8 +101,8 @@ impl Blobs {
         &self,
         channel: Channel,
         digest: &Digest,
-        taken: Share,
-    ) -> Result<(Bytes, Share), Status> {
+        taken: BudgetShare,
+    ) -> Result<(Bytes, BudgetShare), Status> {
         let request = pb::GetBlobRequest {
             cluster_id: self.cluster_id.clone(),
             sha256: Bytes::copy_from_slice(&digest.0),

@@ -45,7 +45,7 @@ impl Budget {
         let used = before.saturating_add(amount);
         match &self.limit {
             Limit::Fixed(limit) => used <= *limit,
-            Limit::Fair(whole) => whole.add(amount) && used <= whole.left(),
+            Limit::Fair(whole) => whole.add(amount) && used <= whole.available(),
         }
     }
 
@@ -58,34 +58,34 @@ impl Budget {
     }
 
     /// Returns the free amount.
-    fn left(&self) -> usize {
+    fn available(&self) -> usize {
         let used = self.used.load(Relaxed);
         match &self.limit {
             Limit::Fixed(limit) => limit.saturating_sub(used),
             // The amount that this partition takes now is no longer free for the other partitions.
-            Limit::Fair(whole) => whole.left().saturating_sub(used) / 2,
+            Limit::Fair(whole) => whole.available().saturating_sub(used) / 2,
         }
     }
 
     /// Reserves a share if that much is available.
-    pub fn take(self: &Arc<Self>, amount: usize) -> Option<Share> {
+    pub fn take(self: &Arc<Self>, amount: usize) -> Option<BudgetShare> {
         let share = self.empty_share();
         share.grow(amount).then_some(share)
     }
 
     /// Reserves a share even if the budget is exhausted. This is for data that is already in
     /// memory, so that other requests get less.
-    pub fn hold(self: &Arc<Self>, amount: usize) -> Share {
+    pub fn hold(self: &Arc<Self>, amount: usize) -> BudgetShare {
         self.add(amount);
-        Share {
+        BudgetShare {
             budget: Arc::clone(self),
             amount: AtomicUsize::new(amount),
         }
     }
 
     /// Returns an empty share that can grow.
-    pub fn empty_share(self: &Arc<Self>) -> Share {
-        Share {
+    pub fn empty_share(self: &Arc<Self>) -> BudgetShare {
+        BudgetShare {
             budget: Arc::clone(self),
             amount: AtomicUsize::new(0),
         }
@@ -94,12 +94,12 @@ impl Budget {
 
 /// A share of a budget. The share is released on drop.
 #[derive(Debug)]
-pub struct Share {
+pub struct BudgetShare {
     budget: Arc<Budget>,
     amount: AtomicUsize,
 }
 
-impl Share {
+impl BudgetShare {
     /// Reserves more of the budget. Returns `false` and reserves nothing if that much is not
     /// available.
     pub fn grow(&self, amount: usize) -> bool {
@@ -112,7 +112,7 @@ impl Share {
     }
 }
 
-impl Drop for Share {
+impl Drop for BudgetShare {
     fn drop(&mut self) {
         self.budget.remove(*self.amount.get_mut());
     }
@@ -160,7 +160,7 @@ mod tests {
         let first = greedy.take(4).unwrap();
         assert!(other.take(3).is_none());
         let second = other.take(2).unwrap();
-        let many: Vec<Share> = (0..16)
+        let many: Vec<BudgetShare> = (0..16)
             .filter_map(|_| unauthenticated.part().take(1))
             .collect();
         assert!(whole.take(8).is_some(), "half is for those who are known");

@@ -15,9 +15,9 @@ use futures::stream::FuturesUnordered;
 use hearth_core::control::{ControlReply, ControlRequest};
 use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::ids::{AccountId, MonotonicMs};
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::grpc::ClusterChannel as Channel;
-use hearth_proto::convert::{decode_answer, encode_request};
+use hearth_proto::convert::{decode_response, encode_request};
 use hearth_proto::internal::v1 as pb;
 use pb::catalog_client::CatalogClient;
 use pb::control_client::ControlClient;
@@ -25,8 +25,8 @@ use tonic::{Code, Status};
 use tracing::info;
 
 use crate::channel::{Dialer, MESSAGE_MAX_BYTES};
-use crate::refusals::Refusals;
-use crate::rules::hedge::{self, ASKED_MAX, HEDGE_AFTER_MS, Known};
+use crate::refusals::UpgradeRejections;
+use crate::rules::hedge::{self, ASKED_MAX, ControllerStatus, HEDGE_AFTER_MS};
 
 /// The time limit for one attempt at one controller: longer than a commit under load, shorter than
 /// the timeout of an SDK.
@@ -42,7 +42,7 @@ const CONTROLLERS_MAX: usize = 32;
 
 /// One controller.
 #[derive(Debug)]
-pub(crate) struct Controller {
+pub(crate) struct ControllerPeer {
     addr: String,
     channel: Channel,
     /// The time of the last failure to respond, on the gateway's clock, plus one. 0 means that the
@@ -52,12 +52,12 @@ pub(crate) struct Controller {
 
 /// The client for all controllers.
 #[derive(Debug)]
-pub struct Controllers {
-    known: ArcSwap<Vec<Arc<Controller>>>,
+pub struct ControllerClient {
+    known: ArcSwap<Vec<Arc<ControllerPeer>>>,
     /// The configured controllers. They are never removed.
     configured: Vec<String>,
     dialer: Dialer,
-    seams: Seams,
+    seams: NodeEnv,
     /// The index of the controller that responded last.
     preferred: AtomicUsize,
     /// The time limit for an operation as a whole.
@@ -68,7 +68,7 @@ pub struct Controllers {
 }
 
 /// The result of a failed attempt.
-enum Failed {
+enum AttemptFailure {
     /// The controller did not execute the operation.
     NotDone,
     /// The controller cannot guarantee deduplication, and did not execute the operation.
@@ -77,12 +77,12 @@ enum Failed {
     Unknown(Error),
 }
 
-impl Controllers {
+impl ControllerClient {
     /// Creates a client. It connects on first use.
     pub(crate) fn new(
         addrs: &[String],
         dialer: &Dialer,
-        seams: &Seams,
+        seams: &NodeEnv,
         timeout: Duration,
     ) -> Result<Self, Status> {
         let controllers = Self {
@@ -100,8 +100,8 @@ impl Controllers {
         Ok(controllers)
     }
 
-    fn controller(&self, addr: &str) -> Result<Arc<Controller>, Status> {
-        Ok(Arc::new(Controller {
+    fn controller(&self, addr: &str) -> Result<Arc<ControllerPeer>, Status> {
+        Ok(Arc::new(ControllerPeer {
             addr: addr.to_owned(),
             channel: self.dialer.controller(addr)?,
             failed_at: AtomicU64::new(0),
@@ -109,7 +109,7 @@ impl Controllers {
     }
 
     /// Adopts the controllers listed in the catalog. Configured controllers always stay.
-    pub(crate) fn learn(&self, addrs: &[String]) {
+    pub(crate) fn update_addrs(&self, addrs: &[String]) {
         let mut wanted = self.configured.clone();
         wanted.extend(
             addrs
@@ -136,10 +136,10 @@ impl Controllers {
     }
 
     /// Returns all controllers in the order in which to try them. The caller reports the result of
-    /// each attempt to [`Self::on_answer`].
-    pub(crate) fn in_order(&self) -> Vec<Arc<Controller>> {
+    /// each attempt to [`Self::record_attempt`].
+    pub(crate) fn in_order(&self) -> Vec<Arc<ControllerPeer>> {
         let known = self.known.load();
-        let facts: Vec<Known> = known.iter().map(|c| c.facts()).collect();
+        let facts: Vec<ControllerStatus> = known.iter().map(|c| c.facts()).collect();
         let order = hedge::order(&facts, self.preferred.load(Relaxed), self.now());
         order
             .into_iter()
@@ -147,7 +147,7 @@ impl Controllers {
             .collect()
     }
 
-    fn answered(&self, controller: &Arc<Controller>) {
+    fn answered(&self, controller: &Arc<ControllerPeer>) {
         controller.failed_at.store(0, Relaxed);
         let known = self.known.load();
         if let Some(index) = known.iter().position(|c| Arc::ptr_eq(c, controller)) {
@@ -155,7 +155,7 @@ impl Controllers {
         }
     }
 
-    fn failed(&self, controller: &Controller) {
+    fn failed(&self, controller: &ControllerPeer) {
         controller
             .failed_at
             .store(self.now().0.saturating_add(1), Relaxed);
@@ -164,10 +164,14 @@ impl Controllers {
     /// Records the result of an attempt. The next operation tries a responsive controller first and
     /// unresponsive ones last, because operations sent to a lost machine wait for each other's
     /// connection attempts.
-    pub(crate) fn on_answer<T>(&self, controller: &Arc<Controller>, answer: &Result<T, Status>) {
-        match answer {
+    pub(crate) fn record_attempt<T>(
+        &self,
+        controller: &Arc<ControllerPeer>,
+        response: &Result<T, Status>,
+    ) {
+        match response {
             Ok(_) => self.answered(controller),
-            Err(status) if is_silence(status) => self.failed(controller),
+            Err(status) if is_no_response(status) => self.failed(controller),
             // The controller is reachable, and another one may respond differently.
             Err(_) => {}
         }
@@ -191,10 +195,10 @@ impl Controllers {
 
     /// Runs an operation.
     pub async fn execute(&self, request: &ControlRequest) -> Result<ControlReply> {
-        let refusals = Refusals::default();
+        let refusals = UpgradeRejections::default();
         let work = async {
             let once = match written_account(request) {
-                Some(account) => self.takes_once(account).await,
+                Some(account) => self.supports_deduplication(account).await,
                 None => false,
             };
             if !once && is_write(request) {
@@ -202,23 +206,23 @@ impl Controllers {
             }
             match self.execute_hedged(request, once, &refusals).await {
                 // A controller running an earlier release has joined; nothing happened.
-                Err(Refused::NotOnce) => self.execute_with_retries(request, &refusals).await,
-                Err(Refused::Answer(error)) => Err(error),
+                Err(ExecuteError::NotOnce) => self.execute_with_retries(request, &refusals).await,
+                Err(ExecuteError::Answer(error)) => Err(error),
                 Ok(reply) => Ok(reply),
             }
         };
         let done = tokio::time::timeout(self.timeout, work).await;
-        done.unwrap_or_else(|_| Err(refusals.answer()))
+        done.unwrap_or_else(|_| Err(refusals.into_error()))
     }
 
     /// Whether the controllers deduplicate operations, as reported in each of their responses. If
     /// there has been no response yet, a read fetches one. Otherwise a gateway's first write, or
     /// one soon after a controller starts, would not survive the loss of the leader.
-    async fn takes_once(&self, account: &AccountId) -> bool {
+    async fn supports_deduplication(&self, account: &AccountId) -> bool {
         if !self.take_once.load(Relaxed) {
             let account = account.clone();
             let question = ControlRequest::GetAccount { account };
-            let refusals = Refusals::default();
+            let refusals = UpgradeRejections::default();
             drop(self.execute_hedged(&question, false, &refusals).await);
         }
         self.take_once.load(Relaxed)
@@ -229,8 +233,8 @@ impl Controllers {
         &self,
         request: &ControlRequest,
         once: bool,
-        refusals: &Refusals,
-    ) -> Result<ControlReply, Refused> {
+        refusals: &UpgradeRejections,
+    ) -> Result<ControlReply, ExecuteError> {
         let call = pb::ControlCall {
             token: self.seams.random.uuid(),
             once,
@@ -243,20 +247,22 @@ impl Controllers {
                 running.push(attempt(controller, call.clone(), refusals));
                 // The remaining controllers in a round are tried only after a response arrives or
                 // is overdue.
-                let Some((controller, result)) = self.next_answer(&mut running).await else {
+                let Some((controller, result)) = self.next_response(&mut running).await else {
                     continue;
                 };
                 match result {
-                    Ok(answer) => {
-                        self.note(&controller, &answer);
-                        return decode_answer(&answer).map_err(Refused::Answer);
+                    Ok(response) => {
+                        self.note(&controller, &response);
+                        return decode_response(&response).map_err(ExecuteError::Answer);
                     }
-                    Err(Failed::NotOnce) if !may_have_happened && running.is_empty() => {
+                    Err(AttemptFailure::NotOnce) if !may_have_happened && running.is_empty() => {
                         self.take_once.store(false, Relaxed);
-                        return Err(Refused::NotOnce);
+                        return Err(ExecuteError::NotOnce);
                     }
-                    Err(Failed::NotDone | Failed::NotOnce) => self.failed(&controller),
-                    Err(Failed::Unknown(_)) => {
+                    Err(AttemptFailure::NotDone | AttemptFailure::NotOnce) => {
+                        self.failed(&controller)
+                    }
+                    Err(AttemptFailure::Unknown(_)) => {
                         may_have_happened = true;
                         self.failed(&controller);
                     }
@@ -267,7 +273,7 @@ impl Controllers {
     }
 
     /// Returns the next response, or `None` when it is time to try another controller as well.
-    async fn next_answer<F>(&self, running: &mut FuturesUnordered<F>) -> Option<Attempt>
+    async fn next_response<F>(&self, running: &mut FuturesUnordered<F>) -> Option<Attempt>
     where
         F: Future<Output = Attempt>,
     {
@@ -275,21 +281,21 @@ impl Controllers {
             return running.next().await;
         }
         tokio::select! {
-            answer = running.next() => answer,
+            response = running.next() => response,
             () = tokio::time::sleep(HEDGE_AFTER) => None,
         }
     }
 
-    fn note(&self, controller: &Arc<Controller>, answer: &pb::ControlAnswer) {
+    fn note(&self, controller: &Arc<ControllerPeer>, response: &pb::ControlAnswer) {
         self.answered(controller);
-        self.take_once.store(answer.takes_once, Relaxed);
+        self.take_once.store(response.takes_once, Relaxed);
     }
 
     /// Runs an operation that must not be sent twice.
     async fn execute_with_retries(
         &self,
         request: &ControlRequest,
-        refusals: &Refusals,
+        refusals: &UpgradeRejections,
     ) -> Result<ControlReply> {
         let call = encode_request(request);
         // The overall deadline terminates this loop.
@@ -297,12 +303,14 @@ impl Controllers {
             for controller in self.in_order() {
                 let (controller, result) = attempt(controller, call.clone(), refusals).await;
                 match result {
-                    Ok(answer) => {
-                        self.note(&controller, &answer);
-                        return decode_answer(&answer);
+                    Ok(response) => {
+                        self.note(&controller, &response);
+                        return decode_response(&response);
                     }
-                    Err(Failed::NotDone | Failed::NotOnce) => self.failed(&controller),
-                    Err(Failed::Unknown(error)) => {
+                    Err(AttemptFailure::NotDone | AttemptFailure::NotOnce) => {
+                        self.failed(&controller)
+                    }
+                    Err(AttemptFailure::Unknown(error)) => {
                         self.failed(&controller);
                         return Err(error);
                     }
@@ -317,7 +325,7 @@ impl Controllers {
         &self,
         request: pb::NeedCapacityRequest,
     ) -> Result<pb::NeedCapacityReply, Status> {
-        let ask = |controller: Arc<Controller>| ask_capacity(controller, request.clone());
+        let ask = |controller: Arc<ControllerPeer>| ask_capacity(controller, request.clone());
         let asking = async {
             let mut last = Status::unavailable("there are no controllers");
             let mut running = FuturesUnordered::new();
@@ -325,14 +333,14 @@ impl Controllers {
             running.extend(others.next().map(&ask));
             loop {
                 let more = others.len() > 0 && running.len() < ASKED_MAX;
-                let answer = tokio::select! {
-                    answer = running.next() => answer,
+                let response = tokio::select! {
+                    response = running.next() => response,
                     () = tokio::time::sleep(HEDGE_AFTER), if more => {
                         running.extend(others.next().map(&ask));
                         continue;
                     }
                 };
-                match answer {
+                match response {
                     Some((controller, Ok(reply))) => {
                         self.answered(&controller);
                         return Ok(reply.into_inner());
@@ -354,24 +362,27 @@ impl Controllers {
     }
 }
 
-impl Controller {
+impl ControllerPeer {
     pub(crate) fn channel(&self) -> Channel {
         self.channel.clone()
     }
 
-    fn facts(&self) -> Known {
+    fn facts(&self) -> ControllerStatus {
         let failed_at = self.failed_at.load(Relaxed).checked_sub(1);
-        Known {
+        ControllerStatus {
             failed_at: failed_at.map(MonotonicMs),
         }
     }
 }
 
 /// A controller and the result of an attempt there.
-type Attempt = (Arc<Controller>, Result<pb::ControlAnswer, Failed>);
+type Attempt = (
+    Arc<ControllerPeer>,
+    Result<pb::ControlAnswer, AttemptFailure>,
+);
 
 /// The reason why an operation produced no reply.
-enum Refused {
+enum ExecuteError {
     /// The controllers cannot deduplicate the operation. Nothing happened.
     NotOnce,
     /// The error that a controller returned, or a timeout error.
@@ -383,29 +394,33 @@ fn unavailable(text: &str) -> Error {
 }
 
 async fn attempt(
-    controller: Arc<Controller>,
+    controller: Arc<ControllerPeer>,
     call: pb::ControlCall,
-    refusals: &Refusals,
+    refusals: &UpgradeRejections,
 ) -> Attempt {
     let mut client =
         ControlClient::new(controller.channel.clone()).max_decoding_message_size(MESSAGE_MAX_BYTES);
     let once = call.once;
-    let answer = tokio::time::timeout(ATTEMPT_TIMEOUT, client.execute(call)).await;
-    let result = match answer {
-        Ok(Ok(answer)) => match decode_answer(answer.get_ref()) {
+    let response = tokio::time::timeout(ATTEMPT_TIMEOUT, client.execute(call)).await;
+    let result = match response {
+        Ok(Ok(response)) => match decode_response(response.get_ref()) {
             Err(error) if error.is_not_done() => {
                 refusals.add(error);
-                Err(Failed::NotDone)
+                Err(AttemptFailure::NotDone)
             }
-            Err(error) if error.code == ErrorCode::Unavailable => Err(Failed::Unknown(error)),
-            _ => Ok(answer.into_inner()),
+            Err(error) if error.code == ErrorCode::Unavailable => {
+                Err(AttemptFailure::Unknown(error))
+            }
+            _ => Ok(response.into_inner()),
         },
-        Ok(Err(status)) if is_connect_error(&status) => Err(Failed::NotDone),
+        Ok(Err(status)) if is_connect_error(&status) => Err(AttemptFailure::NotDone),
         Ok(Err(status)) if once && status.code() == Code::FailedPrecondition => {
-            Err(Failed::NotOnce)
+            Err(AttemptFailure::NotOnce)
         }
-        Ok(Err(status)) => Err(Failed::Unknown(hearth_proto::status::from_status(&status))),
-        Err(_) => Err(Failed::Unknown(unavailable(
+        Ok(Err(status)) => Err(AttemptFailure::Unknown(hearth_proto::status::from_status(
+            &status,
+        ))),
+        Err(_) => Err(AttemptFailure::Unknown(unavailable(
             "a controller did not answer in time",
         ))),
     };
@@ -413,10 +428,10 @@ async fn attempt(
 }
 
 async fn ask_capacity(
-    controller: Arc<Controller>,
+    controller: Arc<ControllerPeer>,
     request: pb::NeedCapacityRequest,
 ) -> (
-    Arc<Controller>,
+    Arc<ControllerPeer>,
     Result<tonic::Response<pb::NeedCapacityReply>, Status>,
 ) {
     let mut client = ControlClient::new(controller.channel.clone());
@@ -457,7 +472,7 @@ fn written_account(request: &ControlRequest) -> Option<&AccountId> {
 }
 
 /// Whether no controller responded. An error from a controller itself has no cause.
-fn is_silence(status: &Status) -> bool {
+fn is_no_response(status: &Status) -> bool {
     status.code() == Code::DeadlineExceeded || std::error::Error::source(status).is_some()
 }
 
@@ -484,32 +499,32 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn controllers_that_answer_are_asked_before_silent_ones() {
-        let seams = Seams {
+    async fn controllers_that_respond_are_asked_before_silent_ones() {
+        let seams = NodeEnv {
             clock: Arc::new(ManualClock::new(0)),
-            ..Seams::system()
+            ..NodeEnv::system()
         };
         let dialer = Dialer::new(Arc::clone(&seams.net), ClusterIdentity::unknown());
         // No process listens at these addresses.
         let addrs = [1, 2, 3].map(|port| format!("127.0.0.1:{port}"));
-        let controllers = Controllers::new(&addrs, &dialer, &seams, ATTEMPT_TIMEOUT).unwrap();
+        let controllers = ControllerClient::new(&addrs, &dialer, &seams, ATTEMPT_TIMEOUT).unwrap();
         let all = controllers.in_order();
         let order = || {
             let order = controllers.in_order();
-            let at = |c: &Arc<Controller>| all.iter().position(|known| Arc::ptr_eq(known, c));
+            let at = |c: &Arc<ControllerPeer>| all.iter().position(|known| Arc::ptr_eq(known, c));
             order.iter().filter_map(at).collect::<Vec<_>>()
         };
-        controllers.on_answer(&all[1], &Ok(()));
+        controllers.record_attempt(&all[1], &Ok(()));
         assert_eq!(order(), [1, 2, 0]);
         let said = Err::<(), _>(Status::unavailable("no leader is known"));
-        controllers.on_answer(&all[1], &said);
+        controllers.record_attempt(&all[1], &said);
         assert_eq!(order(), [1, 2, 0], "it is there");
         let mut client = CatalogClient::new(all[1].channel());
         let request = pb::EventSourcesRequest::default();
-        controllers.on_answer(&all[1], &client.event_sources(request).await);
+        controllers.record_attempt(&all[1], &client.event_sources(request).await);
         assert_eq!(order(), [2, 0, 1]);
         let late = Err::<(), _>(Status::deadline_exceeded("no answer in time"));
-        controllers.on_answer(&all[2], &late);
+        controllers.record_attempt(&all[2], &late);
         assert_eq!(order(), [0, 1, 2]);
     }
 }

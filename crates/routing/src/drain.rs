@@ -19,7 +19,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// A clonable handle to the drain state of the gateway.
 #[derive(Clone, Debug)]
-pub struct Drain {
+pub struct DrainHandle {
     health: Health,
     state: Arc<watch::Sender<bool>>,
     is_ending: Arc<AtomicBool>,
@@ -28,15 +28,15 @@ pub struct Drain {
 
 /// A guard that counts a connection while it is open.
 #[derive(Debug)]
-pub struct Open(Arc<AtomicUsize>);
+pub struct ConnectionGuard(Arc<AtomicUsize>);
 
-impl Drop for Open {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Relaxed);
     }
 }
 
-impl Drain {
+impl DrainHandle {
     /// Creates the state of a gateway that accepts requests.
     pub fn new(health: Health) -> Self {
         Self {
@@ -48,7 +48,7 @@ impl Drain {
     }
 
     /// Whether the gateway is draining.
-    pub fn is_on(&self) -> bool {
+    pub fn is_draining(&self) -> bool {
         *self.state.borrow()
     }
 
@@ -62,9 +62,9 @@ impl Drain {
     }
 
     /// Counts an accepted connection until the guard is dropped.
-    pub fn open(&self) -> Open {
+    pub fn open(&self) -> ConnectionGuard {
         self.connections.fetch_add(1, Relaxed);
-        Open(Arc::clone(&self.connections))
+        ConnectionGuard(Arc::clone(&self.connections))
     }
 
     /// Sets whether the operator wants the gateway to drain.
@@ -87,7 +87,7 @@ impl Drain {
     }
 
     /// Drains on shutdown. Returns when clients have had time to move to another gateway.
-    pub async fn end(&self, grace: Duration) {
+    pub async fn drain_for_shutdown(&self, grace: Duration) {
         self.is_ending.store(true, Relaxed);
         self.health.set_ready("drain", false, "shutting down");
         self.state.send_replace(true);

@@ -18,7 +18,7 @@ pub const DURABLE_CONFIG: &str = "DurableConfig";
 /// The limits of a function's durable executions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub struct DurableTerms {
+pub struct DurableLimits {
     /// The maximum execution time, in seconds.
     #[serde(rename = "ExecutionTimeout")]
     pub timeout_s: u32,
@@ -27,7 +27,7 @@ pub struct DurableTerms {
     pub retention_days: u32,
 }
 
-impl Default for DurableTerms {
+impl Default for DurableLimits {
     /// The defaults of AWS's console: one day, and 14 days.
     fn default() -> Self {
         Self {
@@ -37,9 +37,9 @@ impl Default for DurableTerms {
     }
 }
 
-impl DurableTerms {
+impl DurableLimits {
     /// Returns the limits of a durable function. `None`: the function is not durable.
-    pub(crate) fn of(config: &FunctionConfig) -> Option<Self> {
+    pub(crate) fn from_config(config: &FunctionConfig) -> Option<Self> {
         let sent = config.kept.get(DURABLE_CONFIG)?;
         Some(hearth_core::json::from_str(sent).unwrap_or_default())
     }
@@ -47,7 +47,7 @@ impl DurableTerms {
 
 /// The parameters for starting an execution.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Start<'a> {
+pub struct ExecutionStart<'a> {
     /// The name of the execution. Reusing a name refers to the same execution.
     pub name: Option<&'a str>,
     /// Whether the function's destinations are notified on completion, as for events.
@@ -59,7 +59,7 @@ pub struct Start<'a> {
 pub trait DurableExecutions: Debug + Send + Sync {
     /// Starts an execution and returns its ARN. When this returns, the execution survives the loss
     /// of any machine.
-    async fn start(&self, call: &InvokeCall, start: Start<'_>) -> Result<String>;
+    async fn start(&self, call: &InvokeCall, start: ExecutionStart<'_>) -> Result<String>;
 
     /// Waits for an execution to complete.
     async fn end(&self, arn: &str) -> Result<InvokeOutcome, InvokeError>;
@@ -67,9 +67,9 @@ pub trait DurableExecutions: Debug + Send + Sync {
 
 /// The slot for that service in the invoke path. It is empty until the service runs.
 #[derive(Debug, Default)]
-pub(crate) struct Durable(RwLock<Option<Arc<dyn DurableExecutions>>>);
+pub(crate) struct DurableServiceSlot(RwLock<Option<Arc<dyn DurableExecutions>>>);
 
-impl Durable {
+impl DurableServiceSlot {
     pub(crate) fn set(&self, executions: Option<Arc<dyn DurableExecutions>>) {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = executions;
     }
@@ -83,7 +83,7 @@ impl Durable {
     /// Runs an execution to completion.
     pub(crate) async fn run(&self, call: InvokeCall) -> Result<InvokeOutcome, InvokeError> {
         let executions = self.get().map_err(|_| InvokeError::NoWorker)?;
-        let arn = executions.start(&call, Start::default()).await;
+        let arn = executions.start(&call, ExecutionStart::default()).await;
         let arn = arn.map_err(|_| InvokeError::NoWorker)?;
         executions.end(&arn).await
     }

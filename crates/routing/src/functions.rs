@@ -4,29 +4,29 @@ use std::sync::Arc;
 
 use hearth_core::ids::{MonotonicMs, UnixMs};
 use hearth_core::lineage;
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 
-use crate::catalog::{Catalog, Lookups};
+use crate::catalog::{Catalog, FunctionLookup};
 use crate::invoke::Invoker;
 use crate::metrics::Metrics;
 
 /// The functions of the cluster, with the means to find and run them. A clone is another handle to
 /// the same components.
 #[derive(Clone, Debug)]
-pub struct Functions {
+pub struct FunctionContext {
     /// The functions that this gateway knows.
     pub catalog: Arc<Catalog>,
     /// Lookups at the controllers, for functions whose catalog entry may be stale.
-    pub lookups: Arc<Lookups>,
+    pub lookups: Arc<FunctionLookup>,
     /// The invoke path.
     pub invoker: Arc<Invoker>,
     /// The clock, the random source and the network.
-    pub seams: Seams,
+    pub seams: NodeEnv,
     /// Metrics of the invoke path.
     pub metrics: Metrics,
 }
 
-impl Functions {
+impl FunctionContext {
     /// Returns the monotonic time.
     pub fn now(&self) -> MonotonicMs {
         MonotonicMs(self.seams.clock.monotonic_ms())

@@ -3,12 +3,14 @@
 //! valid for only a few minutes.
 
 use hearth_core::events::FunctionKey;
-use hearth_core::iam::{Claims, DEFAULT_AUDIENCE, LAMBDA_SERVICE, TokenParameters, role_named};
+use hearth_core::iam::{
+    Claims, DEFAULT_AUDIENCE, LAMBDA_SERVICE, TokenParameters, role_key_from_arn,
+};
 use hearth_core::ids::{AccountId, UnixMs};
 use hearth_core::name::FunctionName;
 use hearth_node::credentials::IdentityKey;
 
-use crate::events::Events;
+use crate::events::EventRunner;
 use hearth_kit::Directory;
 
 /// The lifetime of a token, in milliseconds. It covers one exchange and clock skew.
@@ -43,7 +45,7 @@ impl TokenIssuer {
         role: &str,
         (id, now): (String, UnixMs),
     ) -> Option<String> {
-        let (owner, key) = role_named(role).filter(|(owner, _)| owner == whose.0)?;
+        let (owner, key) = role_key_from_arn(role).filter(|(owner, _)| owner == whose.0)?;
         let record = directory.find(&owner, &key)?;
         let trust = record.trust.as_ref()?;
         if record.entity.arn(&owner) != role || !trust.trusts_service(LAMBDA_SERVICE, role, None) {
@@ -55,12 +57,12 @@ impl TokenIssuer {
             region: &self.region,
         };
         let life = (now, UnixMs(now.0 + LIFE_MS));
-        let claims = Claims::of_function(parameters, whose, &record.entity, id, life);
+        let claims = Claims::for_function(parameters, whose, &record.entity, id, life);
         self.key.sign(&claims)
     }
 }
 
-impl Events {
+impl EventRunner {
     /// Creates an identity token for a function that runs with this role. Returns `None` if this
     /// gateway has no issuer.
     pub fn identity(&self, function: &FunctionKey, role: &str) -> Option<String> {

@@ -4,10 +4,10 @@
 //!
 //! - [`Routing`] is a gateway's copy of its cluster's state: functions, workers, controllers and
 //!   identities. It follows a controller's catalog.
-//! - [`Functions`] has all that an invocation needs: [`Lookups::find`] returns the function,
-//!   [`Invoker::invoke`] runs it.
-//! - [`Controllers`] executes control operations, [`Blobs`] stores code packages.
-//! - [`Events`] runs functions without a client: for events of the log, messages of queues and
+//! - [`FunctionContext`] has all that an invocation needs: [`FunctionLookup::find`] returns the
+//!   function, [`Invoker::invoke`] runs it.
+//! - [`ControllerClient`] executes control operations, [`BlobClient`] stores code packages.
+//! - [`EventRunner`] runs functions without a client: for events of the log, messages of queues and
 //!   records of streams.
 //!
 //! Nothing here is durable, and any number of gateways serve one cluster side by side.
@@ -34,18 +34,22 @@ mod support;
 #[cfg(test)]
 mod testing;
 
-pub use blobs::Blobs;
-pub use budget::{Budget, Share};
-pub use catalog::{Catalog, Entry, FunctionKey, Lookups, Record, Url, not_found};
+pub use blobs::BlobClient;
+pub use budget::{Budget, BudgetShare};
+pub use catalog::{
+    Catalog, FunctionKey, FunctionLookup, FunctionRecord, FunctionUrlEntry, VersionEntry, not_found,
+};
 pub use channel::{Dialer, MESSAGE_MAX_BYTES};
-pub use controllers::Controllers;
-pub use drain::Drain;
-pub use events::{EventOptions, Events, Feeding, Found, NewEvent};
-pub use functions::Functions;
+pub use controllers::ControllerClient;
+pub use drain::DrainHandle;
+pub use events::{EventOptions, EventRunner, EventsConfig, NewEvent, ResolvedFunction};
+pub use functions::FunctionContext;
 pub use identity_tokens::TokenIssuer;
-pub use invoke::{InvokeCall, InvokeError, InvokeOutcome, Invoker, or_empty, parts};
+pub use invoke::{InvokeCall, InvokeError, InvokeOutcome, Invoker, parts, payload_or_empty_object};
 pub use messages::MessageLog;
 pub use metrics::Metrics;
-pub use routing::{Routing, Setup};
-pub use sources::{BrokerOptions, Brokers, Unreadable, watched as watched_sources};
-pub use support::{Passed, PipeBatch, SourceSupport};
+pub use routing::{Routing, RoutingConfig};
+pub use sources::{
+    BrokerOptions, Brokers, UnreadableSourceError, watched_kinds as watched_sources,
+};
+pub use support::{PipeBatch, PipeBatchOutcome, SourceSupport};

@@ -9,7 +9,8 @@ use futures::{Stream, TryStreamExt as _};
 use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::ids::NodeId;
 use hearth_kit::messages::{
-    Change, Counts, From, Leased, Messages, Outgoing, Sent, Target, Terms, Wanted,
+    LeaseRequest, LeaseSource, MessageChange, MessageOptions, Messages, OutgoingMessage,
+    QueueCounts, QueueLease, SendReceipt, Target,
 };
 use hearth_node::grpc::ClusterChannel as Channel;
 use hearth_proto::internal::v1 as pb;
@@ -19,7 +20,7 @@ use serde::Serialize;
 use tonic::{Code, Response, Status};
 
 use crate::channel::MESSAGE_MAX_BYTES;
-use crate::controllers::Controllers;
+use crate::controllers::ControllerClient;
 
 /// The time limit for one attempt at one controller: longer than an election.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -30,14 +31,18 @@ const ROUND_PAUSE: Duration = Duration::from_millis(100);
 /// except by `lease`. So a caller that waits for an unavailable log retries without a pause.
 #[derive(Clone, Debug)]
 pub struct MessageLog {
-    controllers: Arc<Controllers>,
+    controllers: Arc<ControllerClient>,
     holder: NodeId,
     /// The time limit for an operation as a whole.
     timeout: Duration,
 }
 
 impl MessageLog {
-    pub(crate) fn new(controllers: Arc<Controllers>, holder: NodeId, timeout: Duration) -> Self {
+    pub(crate) fn new(
+        controllers: Arc<ControllerClient>,
+        holder: NodeId,
+        timeout: Duration,
+    ) -> Self {
         Self {
             controllers,
             holder,
@@ -47,7 +52,7 @@ impl MessageLog {
 
     async fn keep(
         &self,
-        message: Outgoing,
+        message: OutgoingMessage,
         terms: Option<pb::QueueTerms>,
         is_optional: bool,
     ) -> Result<pb::AppendMessageReply> {
@@ -62,25 +67,28 @@ impl MessageLog {
         };
         let append =
             async |mut client: MessageLogClient<Channel>| client.append(request.clone()).await;
-        self.ask(append).await
+        self.call_with_failover(append).await
     }
 
     /// Tries each controller in turn until one can respond. All of these requests are safe to
     /// repeat.
-    async fn ask<T, F>(&self, call: impl Fn(MessageLogClient<Channel>) -> F) -> Result<T>
+    async fn call_with_failover<T, F>(
+        &self,
+        call: impl Fn(MessageLogClient<Channel>) -> F,
+    ) -> Result<T>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let asking = async {
             loop {
                 for controller in self.controllers.in_order() {
-                    let asked = call(client(controller.channel()));
-                    let answer = tokio::time::timeout(ATTEMPT_TIMEOUT, asked).await;
-                    let answer = answer.unwrap_or_else(|_| Err(late()));
-                    self.controllers.on_answer(&controller, &answer);
-                    match answer {
+                    let request = call(client(controller.channel()));
+                    let response = tokio::time::timeout(ATTEMPT_TIMEOUT, request).await;
+                    let response = response.unwrap_or_else(|_| Err(late()));
+                    self.controllers.record_attempt(&controller, &response);
+                    match response {
                         Ok(reply) => return Ok(reply.into_inner()),
-                        Err(status) if !is_temporary(&status) => return Err(refused(&status)),
+                        Err(status) if !is_retryable(&status) => return Err(refused(&status)),
                         Err(_) => {}
                     }
                 }
@@ -102,39 +110,41 @@ impl Messages for MessageLog {
         let groups = async |mut client: MessageLogClient<Channel>| {
             client.groups(pb::MessageGroupsRequest {}).await
         };
-        self.ask(groups).await.map(|reply| reply.groups)
+        self.call_with_failover(groups)
+            .await
+            .map(|reply| reply.groups)
     }
 
-    async fn append(&self, message: Outgoing) -> Result<()> {
+    async fn append(&self, message: OutgoingMessage) -> Result<()> {
         self.keep(message, None, false).await.map(drop)
     }
 
-    async fn append_optional(&self, message: Outgoing) -> Result<()> {
+    async fn append_optional(&self, message: OutgoingMessage) -> Result<()> {
         self.keep(message, None, true).await.map(drop)
     }
 
-    async fn send(&self, message: Outgoing, terms: Terms) -> Result<Sent> {
+    async fn send(&self, message: OutgoingMessage, terms: MessageOptions) -> Result<SendReceipt> {
         let terms = pb::QueueTerms {
             keep_ms: u64::try_from(terms.keep.as_millis()).unwrap_or(u64::MAX),
             group: terms.group,
             unique: terms.unique,
         };
         let kept = self.keep(message, Some(terms), false).await?;
-        Ok(Sent {
+        Ok(SendReceipt {
             id: kept.id,
             number: kept.number,
         })
     }
 
-    async fn count(&self, of: &Target) -> Result<Counts> {
+    async fn count(&self, of: &Target) -> Result<QueueCounts> {
         let request = pb::CountMessagesRequest {
             target: Some(target(of)),
         };
         let count =
             async |mut client: MessageLogClient<Channel>| client.count(request.clone()).await;
-        let counts = self.ask(count).await?;
+        let counts = self.call_with_failover(count).await?;
         let number = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
-        Ok(Counts {
+        Ok(QueueCounts {
             visible: number(counts.visible),
             leased: number(counts.leased),
             delayed: number(counts.delayed),
@@ -147,10 +157,10 @@ impl Messages for MessageLog {
         };
         let purge =
             async |mut client: MessageLogClient<Channel>| client.purge(request.clone()).await;
-        self.ask(purge).await.map(drop)
+        self.call_with_failover(purge).await.map(drop)
     }
 
-    async fn lease(&self, wanted: Wanted) -> Result<Vec<Leased>> {
+    async fn lease(&self, wanted: LeaseRequest) -> Result<Vec<QueueLease>> {
         let wait = wanted.wait;
         let mut request = pb::LeaseMessagesRequest {
             holder: self.holder.0,
@@ -160,20 +170,20 @@ impl Messages for MessageLog {
             ..pb::LeaseMessagesRequest::default()
         };
         match wanted.from {
-            From::Group { number, kind, skip } => {
+            LeaseSource::Group { number, kind, skip } => {
                 (request.group, request.kind) = (number, kind);
                 request.skip = skip.iter().map(target).collect();
             }
-            From::Target(one) => request.only = Some(target(&one)),
+            LeaseSource::Target(one) => request.only = Some(target(&one)),
         }
         let mut last = Error::new(ErrorCode::Unavailable, "no controller answered");
         for controller in self.controllers.in_order() {
             let asking = async {
-                let answer = client(controller.channel()).lease(request.clone()).await;
-                answer.map(Response::into_inner)
+                let response = client(controller.channel()).lease(request.clone()).await;
+                response.map(Response::into_inner)
             };
             let came = collect_within(asking, wait + ATTEMPT_TIMEOUT).await;
-            self.controllers.on_answer(&controller, &came);
+            self.controllers.record_attempt(&controller, &came);
             match came {
                 Ok(messages) => return messages.into_iter().map(leased).collect(),
                 Err(status) => last = refused(&status),
@@ -182,14 +192,16 @@ impl Messages for MessageLog {
         Err(last)
     }
 
-    async fn change(&self, group: u32, changes: &[Change]) -> Result<Vec<bool>> {
+    async fn change(&self, group: u32, changes: &[MessageChange]) -> Result<Vec<bool>> {
         let request = pb::ChangeMessagesRequest {
             group,
             changes: changes.iter().map(json).collect::<Result<_>>()?,
         };
         let change =
             async |mut client: MessageLogClient<Channel>| client.change(request.clone()).await;
-        self.ask(change).await.map(|reply| reply.taken)
+        self.call_with_failover(change)
+            .await
+            .map(|reply| reply.taken)
     }
 }
 
@@ -240,12 +252,12 @@ where
     }
 }
 
-fn leased(leased: pb::LeasedMessage) -> Result<Leased> {
+fn leased(leased: pb::LeasedMessage) -> Result<QueueLease> {
     let message = serde_json::from_slice(&leased.message).map_err(|error| {
         let text = format!("a message of the log cannot be read: {error}");
         Error::new(ErrorCode::Internal, text)
     })?;
-    Ok(Leased {
+    Ok(QueueLease {
         group: leased.group,
         message,
         payload: leased.payload,
@@ -257,7 +269,7 @@ fn millis(duration: Duration) -> u32 {
 }
 
 /// Whether another controller, or the same one later, may respond differently.
-fn is_temporary(status: &Status) -> bool {
+fn is_retryable(status: &Status) -> bool {
     !matches!(
         status.code(),
         Code::AlreadyExists | Code::ResourceExhausted | Code::InvalidArgument | Code::Internal

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 
 use hearth_core::ids::AccountId;
-use hearth_core::metrics::Key;
-use hearth_kit::{Counted, Counters};
+use hearth_core::metrics::SeriesKey;
+use hearth_kit::{Counters, MetricScope};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 
-use crate::catalog::Entry;
+use crate::catalog::VersionEntry;
 
 /// Metrics of the invoke path.
 #[derive(Clone, Debug)]
@@ -84,7 +84,7 @@ impl Metrics {
     }
 
     /// Counts a throttled invocation. Throttles come in floods, so the entry caches their keys.
-    pub(crate) fn throttled(&self, entry: &Entry, unix_ms: u64) {
+    pub(crate) fn throttled(&self, entry: &VersionEntry, unix_ms: u64) {
         let make = || keys("Throttles", &entry.key.account, entry.key.function.as_str());
         let keys = entry.throttles.get_or_init(make);
         self.counters.add(keys, unix_ms, 1.0);
@@ -97,8 +97,8 @@ impl Metrics {
 }
 
 /// Returns the keys of a count for a function and for its account.
-fn keys(name: &str, account: &AccountId, function: &str) -> Vec<Key> {
-    let counted = Counted {
+fn keys(name: &str, account: &AccountId, function: &str) -> Vec<SeriesKey> {
+    let counted = MetricScope {
         namespace: "AWS/Lambda",
         dimensions: &[&[], &[("FunctionName", function)]],
     };

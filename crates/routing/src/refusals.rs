@@ -8,18 +8,18 @@ use hearth_core::error::{Error, ErrorCode, UPGRADE_FIRST};
 /// shortly, for example when a cluster has just started, so this rejection is not returned before
 /// the deadline. Other rejection reasons are internal to the cluster.
 #[derive(Debug, Default)]
-pub(crate) struct Refusals(Mutex<Option<String>>);
+pub(crate) struct UpgradeRejections(Mutex<Option<String>>);
 
-impl Refusals {
-    pub(crate) fn add(&self, refusal: Error) {
-        if refusal.message.ends_with(UPGRADE_FIRST) {
+impl UpgradeRejections {
+    pub(crate) fn add(&self, rejection: Error) {
+        if rejection.message.ends_with(UPGRADE_FIRST) {
             let mut reason = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            *reason = Some(refusal.message);
+            *reason = Some(rejection.message);
         }
     }
 
     /// Returns the error to report at the deadline.
-    pub(crate) fn answer(self) -> Error {
+    pub(crate) fn into_error(self) -> Error {
         let reason = self.0.into_inner().unwrap_or_else(PoisonError::into_inner);
         let text = reason.as_deref();
         Error::new(
@@ -36,11 +36,11 @@ mod tests {
     #[test]
     fn an_unfinished_upgrade_is_named_as_the_reason() {
         let message = |reasons: &[&str]| {
-            let refusals = Refusals::default();
+            let refusals = UpgradeRejections::default();
             for reason in reasons {
                 refusals.add(Error::new(ErrorCode::Unavailable, *reason));
             }
-            refusals.answer().message
+            refusals.into_error().message
         };
         let upgrade = "this needs level 9; finish the upgrade first";
         let election = "no leader took the command (last known: None)";

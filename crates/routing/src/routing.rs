@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use hearth_core::ids::NodeId;
 use hearth_kit::{Directory, Mirror};
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::health::Health;
 use hearth_node::shutdown::Shutdown;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use crate::catalog::{self, Catalog, Lookups, Watching};
+use crate::catalog::{self, Catalog, CatalogWatcher, FunctionLookup};
 use crate::channel::Dialer;
-use crate::controllers::Controllers;
-use crate::drain::Drain;
-use crate::functions::Functions;
-use crate::invoke::{Capacity, Invoker, InvokerParts};
+use crate::controllers::ControllerClient;
+use crate::drain::DrainHandle;
+use crate::functions::FunctionContext;
+use crate::invoke::{CapacityClient, Invoker, InvokerDeps};
 use crate::metrics::Metrics;
 
 /// The interval between removals of the queues of versions that are not invoked any more.
@@ -24,7 +24,7 @@ const SWEEP_EVERY: Duration = Duration::from_secs(10);
 
 /// The dependencies and options of a [`Routing`].
 #[derive(Debug)]
-pub struct Setup<'a> {
+pub struct RoutingConfig<'a> {
     /// This gateway's number.
     pub node_id: NodeId,
     /// The region of all ARNs.
@@ -42,7 +42,7 @@ pub struct Setup<'a> {
     /// Connects to workers.
     pub to_workers: Dialer,
     /// The clock, the random source and the network.
-    pub seams: &'a Seams,
+    pub seams: &'a NodeEnv,
     /// Readiness of this gateway.
     pub health: &'a Health,
     /// The owner of all tasks.
@@ -55,22 +55,22 @@ pub struct Setup<'a> {
 #[derive(Clone, Debug)]
 pub struct Routing {
     /// The functions, with the means to find and run them.
-    pub functions: Functions,
+    pub functions: FunctionContext,
     /// The client for control operations.
-    pub controllers: Arc<Controllers>,
+    pub controllers: Arc<ControllerClient>,
     /// Users, roles, groups and policies.
     pub directory: Directory,
     /// The drain state of this gateway.
-    pub drain: Drain,
+    pub drain: DrainHandle,
     /// Documents that services watch.
     pub(crate) mirror: Arc<Mirror>,
 }
 
 impl Routing {
     /// Creates the components. Fails if a controller address is invalid.
-    pub fn new(setup: Setup<'_>) -> Result<Self, Status> {
+    pub fn new(setup: RoutingConfig<'_>) -> Result<Self, Status> {
         let seams = setup.seams;
-        let controllers = Controllers::new(
+        let controllers = ControllerClient::new(
             setup.controllers,
             &setup.to_controllers,
             seams,
@@ -79,8 +79,8 @@ impl Routing {
         let controllers = Arc::new(controllers);
         let metrics = Metrics::register(setup.metrics);
         let catalog = Arc::new(Catalog::new(setup.region));
-        let lookups = Arc::new(Lookups::new(&catalog, &controllers, &seams.clock));
-        let invoker = Arc::new(Invoker::new(InvokerParts {
+        let lookups = Arc::new(FunctionLookup::new(&catalog, &controllers, &seams.clock));
+        let invoker = Arc::new(Invoker::new(InvokerDeps {
             node_id: setup.node_id,
             seams: seams.clone(),
             dialer: setup.to_workers,
@@ -88,12 +88,12 @@ impl Routing {
             health: setup.health.clone(),
             metrics: metrics.clone(),
             queue_timeout: setup.queue_timeout,
-            capacity: Capacity::new(Arc::clone(&controllers), Arc::clone(&seams.clock)),
+            capacity: CapacityClient::new(Arc::clone(&controllers), Arc::clone(&seams.clock)),
             catalog: Arc::clone(&catalog),
             lookups: Arc::clone(&lookups),
         }));
         Ok(Self {
-            functions: Functions {
+            functions: FunctionContext {
                 catalog,
                 lookups,
                 invoker,
@@ -102,7 +102,7 @@ impl Routing {
             },
             controllers,
             directory: Directory::new(Arc::clone(&setup.mirror)),
-            drain: Drain::new(setup.health.clone()),
+            drain: DrainHandle::new(setup.health.clone()),
             mirror: setup.mirror,
         })
     }
@@ -110,13 +110,13 @@ impl Routing {
     /// Starts the tasks that keep the copy current. `addr` is the address at which clients reach
     /// this gateway. Operators see it, and workers connect their functions to it.
     pub fn follow(&self, addr: String, health: &Health, shutdown: &Shutdown) {
-        let Functions {
+        let FunctionContext {
             catalog, invoker, ..
         } = &self.functions;
         // No stream to a worker is open yet, because the catalog lists the workers.
         let _ = invoker.client_address.set(addr.clone());
         let watching = catalog::watch(
-            Watching {
+            CatalogWatcher {
                 catalog: Arc::clone(catalog),
                 mirror: Arc::clone(&self.mirror),
                 controllers: Arc::clone(&self.controllers),
@@ -134,7 +134,7 @@ impl Routing {
     }
 }
 
-async fn sweep(functions: Functions, token: CancellationToken) {
+async fn sweep(functions: FunctionContext, token: CancellationToken) {
     loop {
         tokio::select! {
             () = token.cancelled() => return,

@@ -21,18 +21,18 @@ struct Shard<K, V> {
 
 /// A map that is read without locks. The values are shared pointers: they are cloned with their
 /// shard.
-pub(crate) struct Sharded<K, V> {
+pub(crate) struct ShardedMap<K, V> {
     shards: Vec<Shard<K, V>>,
     hasher: RandomState,
 }
 
-impl<K, V> fmt::Debug for Sharded<K, V> {
+impl<K, V> fmt::Debug for ShardedMap<K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sharded").finish_non_exhaustive()
+        f.debug_struct("ShardedMap").finish_non_exhaustive()
     }
 }
 
-impl<K: Clone + Eq + Hash, V: Clone> Default for Sharded<K, V> {
+impl<K: Clone + Eq + Hash, V: Clone> Default for ShardedMap<K, V> {
     fn default() -> Self {
         let shard = || Shard {
             map: ArcSwap::from_pointee(HashMap::new()),
@@ -45,7 +45,7 @@ impl<K: Clone + Eq + Hash, V: Clone> Default for Sharded<K, V> {
     }
 }
 
-impl<K: Clone + Eq + Hash, V: Clone> Sharded<K, V> {
+impl<K: Clone + Eq + Hash, V: Clone> ShardedMap<K, V> {
     fn index(&self, key: &K) -> usize {
         let hash = self.hasher.hash_one(key) % SHARDS as u64;
         usize::try_from(hash).expect("less than SHARDS")
@@ -116,7 +116,7 @@ impl<K: Clone + Eq + Hash, V: Clone> Sharded<K, V> {
     }
 
     /// Calls `look` on all entries, shard by shard.
-    pub(crate) fn each(&self, mut look: impl FnMut(&K, &V)) {
+    pub(crate) fn for_each(&self, mut look: impl FnMut(&K, &V)) {
         for shard in &self.shards {
             for (key, value) in shard.map.load().iter() {
                 look(key, value);
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn keys_are_found_changed_and_forgotten() {
-        let map: Sharded<u32, Arc<u32>> = Sharded::default();
+        let map: ShardedMap<u32, Arc<u32>> = ShardedMap::default();
         map.update_many(
             (0..500).map(|n| (n, Arc::new(n))).collect(),
             |map, key, value| {

@@ -25,7 +25,7 @@ pub struct PipeBatch<'a> {
 
 /// The outcome of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Passed {
+pub enum PipeBatchOutcome {
     /// The target has the events, except for those in the `batchItemFailures` of this response.
     Done(Bytes),
     /// The enrichment or the target failed.
@@ -38,7 +38,7 @@ pub enum Passed {
 #[async_trait]
 pub trait SourceSupport: Debug + Send + Sync {
     /// Forwards a batch to the target of its pipe.
-    async fn pass(&self, batch: PipeBatch<'_>) -> Passed;
+    async fn pass(&self, batch: PipeBatch<'_>) -> PipeBatchOutcome;
 
     /// Returns the message brokers that the gateway may reach.
     fn brokers(&self) -> &Brokers;

@@ -22,7 +22,7 @@ enum Command {
     /// and then this command.
     Models {
         #[command(flatten)]
-        botocore: Botocore,
+        botocore: BotocoreArgs,
         /// Write nothing. Fail if a committed file differs.
         #[arg(long)]
         check: bool,
@@ -32,7 +32,7 @@ enum Command {
     /// The service's name is that of its client in boto3, and of its folder in services/.
     Operations {
         #[command(flatten)]
-        botocore: Botocore,
+        botocore: BotocoreArgs,
         service: String,
         #[arg(required = true)]
         operations: Vec<String>,
@@ -40,7 +40,7 @@ enum Command {
 }
 
 #[derive(Debug, Args)]
-struct Botocore {
+struct BotocoreArgs {
     /// Directory of the `botocore` package. The default is $HEARTH_BOTOCORE, then the package that
     /// the python3 of .venv or of PATH imports.
     #[arg(long = "botocore", value_name = "PATH")]

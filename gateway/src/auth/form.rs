@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use hearth_aws_protocol::{ApiError, ErrorCode, codes};
 use hearth_kit::Caller;
 
-use super::{Authenticator, Found};
+use super::{AccessKeyLookup, Authenticator};
 use crate::options::Auth;
 use crate::outside::form::FormFields;
 use crate::outside::s3::invalid_argument;
@@ -58,9 +58,9 @@ impl Authenticator {
         };
         let (policy, token) = (field("policy")?, form.get("x-amz-security-token"));
         let caller = match (self.mode, self.find(key, token, unix_ms)) {
-            (Auth::Any, (Found::Caller(caller), _)) => Caller::root(caller.account),
+            (Auth::Any, (AccessKeyLookup::Caller(caller), _)) => Caller::root(caller.account),
             (Auth::Any, _) => self.account_of(key),
-            (Auth::Sigv4, (Found::Caller(caller), Some(secret))) => {
+            (Auth::Sigv4, (AccessKeyLookup::Caller(caller), Some(secret))) => {
                 let key = signing_key(&secret, scope);
                 hmac::verify(&key, policy.as_bytes(), &signature.unwrap_or_default()).map_err(|_| {
                     let text = "The request signature we calculated does not match the signature you provided. Check your key and signing method.";
@@ -68,7 +68,7 @@ impl Authenticator {
                 })?;
                 caller
             }
-            (Auth::Sigv4, (Found::Unknown, _)) => {
+            (Auth::Sigv4, (AccessKeyLookup::Unknown, _)) => {
                 return Err(ApiError::service_unavailable(
                     "Not all access keys are known here yet.",
                 ));

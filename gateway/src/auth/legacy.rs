@@ -11,7 +11,7 @@ use http::Uri;
 use http::request::Parts;
 use percent_encoding::percent_decode_str;
 
-use super::{Authenticator, Claimed, Found};
+use super::{AccessKeyLookup, Authenticator, UnverifiedCaller};
 use crate::options::Auth;
 
 const KEY: &str = "AWSAccessKeyId";
@@ -73,7 +73,7 @@ fn parameters(uri: &Uri) -> Option<BTreeMap<String, String>> {
 }
 
 /// Adds the scope that version 4 URLs have, so that the request is routed to its service.
-pub(crate) fn name_service(parts: &mut Parts) {
+pub(crate) fn add_service_scope(parts: &mut Parts) {
     let Some(all) = parameters(&parts.uri) else {
         return;
     };
@@ -88,7 +88,7 @@ pub(crate) fn name_service(parts: &mut Parts) {
 }
 
 /// Returns the string to sign. `path` starts with the bucket.
-fn text(parts: &Parts, path: &str, all: &BTreeMap<String, String>) -> String {
+fn string_to_sign(parts: &Parts, path: &str, all: &BTreeMap<String, String>) -> String {
     let header = |name: &str| {
         let own = parts
             .headers
@@ -97,8 +97,8 @@ fn text(parts: &Parts, path: &str, all: &BTreeMap<String, String>) -> String {
         own.or_else(|| all.get(name).map(String::as_str))
             .unwrap_or_default()
     };
-    // Every value of a header is signed, also if it is in the query. The credential is the one
-    // that `name_service` added.
+    // Every value of a header is signed, also if it is in the query. The credential is the one that
+    // `add_service_scope` added.
     let moved = all
         .iter()
         .map(|(name, value)| (name.to_ascii_lowercase(), value.clone()));
@@ -124,9 +124,12 @@ fn text(parts: &Parts, path: &str, all: &BTreeMap<String, String>) -> String {
     let signed = all
         .iter()
         .filter(|(name, _)| SIGNED.contains(&name.as_str()));
-    let signed = signed.map(|(name, value)| match value.is_empty() {
-        true => name.clone(),
-        false => format!("{name}={value}"),
+    let signed = signed.map(|(name, value)| {
+        if value.is_empty() {
+            name.clone()
+        } else {
+            format!("{name}={value}")
+        }
     });
     let signed = signed.collect::<Vec<_>>().join("&");
     let mark = if signed.is_empty() { "" } else { "?" };
@@ -142,42 +145,47 @@ fn text(parts: &Parts, path: &str, all: &BTreeMap<String, String>) -> String {
 impl Authenticator {
     /// Verifies a version 2 presigned URL. `None`: it is not such a URL. `path` is the path at S3,
     /// with the bucket in front.
-    pub(crate) fn presigned(
+    pub(crate) fn verify_presigned(
         &self,
         parts: &Parts,
         path: &str,
         unix_ms: u64,
-    ) -> Option<Result<Claimed, ApiError>> {
+    ) -> Option<Result<UnverifiedCaller, ApiError>> {
         let all = parameters(&parts.uri).filter(|_| self.mode != Auth::Any)?;
         let path = path.split('?').next().unwrap_or_default();
-        Some(self.check_presigned(parts, path, (&all, unix_ms)))
+        Some(self.check_presigned(parts, path, &all, unix_ms))
     }
 
     fn check_presigned(
         &self,
         parts: &Parts,
         path: &str,
-        (all, unix_ms): (&BTreeMap<String, String>, u64),
-    ) -> Result<Claimed, ApiError> {
+        all: &BTreeMap<String, String>,
+        unix_ms: u64,
+    ) -> Result<UnverifiedCaller, ApiError> {
         let expires: u64 = all[EXPIRES].parse().unwrap_or_default();
         if expires < unix_ms / 1_000 {
             return Err(ApiError::access_denied("Request has expired"));
         }
         let token = all.get(TOKEN).map(String::as_str);
         let (found, secret) = self.find(&all[KEY], token, unix_ms);
-        let (Found::Caller(caller), Some(secret)) = (found, secret) else {
+        let (AccessKeyLookup::Caller(caller), Some(secret)) = (found, secret) else {
             let text = "The AWS Access Key Id you provided does not exist in our records.";
             return Err(ApiError::new(codes::UNRECOGNIZED_CLIENT, text));
         };
         let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
         let signature = STANDARD.decode(&all[SIGNATURE]).unwrap_or_default();
-        let is_signed = hmac::verify(&key, text(parts, path, all).as_bytes(), &signature);
+        let is_signed = hmac::verify(
+            &key,
+            string_to_sign(parts, path, all).as_bytes(),
+            &signature,
+        );
         is_signed.map_err(|_| {
             let text = "The request signature we calculated does not match the signature you \
                         provided. Check your key and signing method.";
             ApiError::new(codes::INVALID_SIGNATURE, text)
         })?;
-        Ok(Claimed {
+        Ok(UnverifiedCaller {
             caller,
             access_key_id: all[KEY].clone(),
             pending: None,
@@ -212,12 +220,17 @@ mod tests {
             ("PUT", &put.replace("AKID", "NOBODY"), 1_800_000_000, false),
         ] {
             let mut parts = parts(method, address);
-            name_service(&mut parts);
+            add_service_scope(&mut parts);
             let service = hearth_aws_protocol::sigv4::claimed_service(&parts);
             assert_eq!(service.as_deref(), Some("s3"));
-            let claimed = auth.presigned(&parts, address, at_s * 1_000).unwrap();
+            let claimed = auth
+                .verify_presigned(&parts, address, at_s * 1_000)
+                .unwrap();
             assert_eq!(claimed.is_ok(), is_taken, "{method} {address} {at_s}");
         }
-        assert!(auth.presigned(&parts("GET", "/b/k"), "/b/k", 0).is_none());
+        assert!(
+            auth.verify_presigned(&parts("GET", "/b/k"), "/b/k", 0)
+                .is_none()
+        );
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::ErrorCode;
-use hearth_kit::{Answer, Asked, Context, Members};
+use hearth_kit::{Context, InputMembers, RequestInfo, SerializedOutput};
 use hearth_lambda::{MODEL, codes};
 use hearth_proto::status::{ERROR_CODE_KEY, grpc_code};
 use http::StatusCode;
@@ -26,19 +26,19 @@ pub(super) async fn call(
 ) -> Result<Value, Status> {
     let request_id = app.seams.random.uuid();
     let mut counted = counted(app, &caller, request_id.clone(), ("lambda", operation));
-    let asked = Asked {
+    let request = RequestInfo {
         id: request_id,
-        ..Asked::default()
+        ..RequestInfo::default()
     };
-    let cx = platform::context(app, &caller, asked);
-    let answer = run(&cx, app, operation, members.into()).await;
-    let answered = answer
+    let cx = platform::context(app, &caller, request);
+    let response = run(&cx, app, operation, members.into()).await;
+    let answered = response
         .as_ref()
         .map_or_else(ApiError::status, |(status, _)| *status);
     counted.line.status = answered.as_u16();
     drop(counted);
-    let (_, answer) = answer.map_err(|error| status(&error))?;
-    Ok(Value::Object(answer.members()))
+    let (_, response) = response.map_err(|error| status(&error))?;
+    Ok(Value::Object(response.members()))
 }
 
 /// Returns the output, and the status that an HTTP client would get.
@@ -46,16 +46,16 @@ async fn run(
     cx: &Context,
     app: &App,
     operation: &'static str,
-    members: Members,
-) -> Result<(StatusCode, Answer), ApiError> {
-    let service = app.services.named("lambda");
+    members: InputMembers,
+) -> Result<(StatusCode, SerializedOutput), ApiError> {
+    let service = app.services.by_name("lambda");
     let service = service.zip(MODEL.operation(operation));
     let (service, operation) =
         service.ok_or_else(|| ApiError::internal_failure("there is no such operation"))?;
     service.authorize(cx, operation, &members).await?;
-    let answer = service.call(cx, operation.name, members).await?;
-    let response = MODEL.success(operation, &answer, &cx.asked.id);
-    Ok((response.status(), answer))
+    let reply = service.call(cx, operation.name, members).await?;
+    let response = MODEL.success(operation, &reply, &cx.asked.id);
+    Ok((response.status(), reply))
 }
 
 /// Converts an AWS error to a gRPC status. The exact code is in the metadata.

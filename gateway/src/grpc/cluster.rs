@@ -8,28 +8,28 @@ use hearth_proto::v1 as pb;
 use pb::cluster_server::Cluster as Service;
 use tonic::{Request, Response, Status};
 
-use super::{caller, counted, place};
+use super::{caller, counted, reserve_request_slot};
 use crate::app::App;
 
 /// The service's implementation.
 #[derive(Debug)]
-pub(crate) struct Cluster {
+pub(crate) struct ClusterService {
     app: Arc<App>,
 }
 
-impl Cluster {
+impl ClusterService {
     pub(super) fn new(app: Arc<App>) -> Self {
         Self { app }
     }
 }
 
 #[tonic::async_trait]
-impl Service for Cluster {
+impl Service for ClusterService {
     async fn status(
         &self,
         request: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
-        let (caller, _place) = (caller(&request)?, place(&self.app)?);
+        let (caller, _place) = (caller(&request)?, reserve_request_slot(&self.app)?);
         let request_id = self.app.seams.random.uuid();
         let mut counted = counted(&self.app, &caller, request_id, ("cluster", "Status"));
         let reply = self

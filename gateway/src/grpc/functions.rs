@@ -11,17 +11,17 @@ use serde_json::{Map, Value, json};
 use tonic::{Request, Response, Status};
 
 use super::aws::call;
-use super::{caller, place};
+use super::{caller, reserve_request_slot};
 use crate::app::App;
 use hearth_kit::Caller;
 
 /// The service's implementation.
 #[derive(Debug)]
-pub(crate) struct Functions {
+pub(crate) struct FunctionsService {
     app: Arc<App>,
 }
 
-impl Functions {
+impl FunctionsService {
     pub(super) fn new(app: Arc<App>) -> Self {
         Self { app }
     }
@@ -30,14 +30,14 @@ impl Functions {
         &self,
         caller: Caller,
         operation: &'static str,
-        members: Members,
+        members: InputBuilder,
     ) -> Result<Response<pb::Function>, Status> {
         let document = call(&self.app, caller, operation, members.0).await?;
         Ok(Response::new(function(&document)))
     }
 
     async fn get(&self, caller: Caller, name: &str) -> Result<Response<pb::Function>, Status> {
-        let document = call(&self.app, caller, "GetFunction", named(name)).await?;
+        let document = call(&self.app, caller, "GetFunction", function_input(name)).await?;
         let mut found = function(&document["Configuration"]);
         let reserved = document["Concurrency"]["ReservedConcurrentExecutions"].as_u64();
         found.reserved_concurrency = reserved.and_then(|n| u32::try_from(n).ok());
@@ -50,9 +50,9 @@ impl Functions {
 
 /// The members that were sent. Empty strings and zeros mean absent members.
 #[derive(Default)]
-struct Members(Map<String, Value>);
+struct InputBuilder(Map<String, Value>);
 
-impl Members {
+impl InputBuilder {
     fn put(&mut self, name: &str, value: Option<Value>) {
         if let Some(value) = value {
             self.0.insert(name.to_owned(), value);
@@ -95,14 +95,14 @@ impl Members {
 }
 
 #[tonic::async_trait]
-impl Service for Functions {
+impl Service for FunctionsService {
     async fn create_function(
         &self,
         request: Request<pb::CreateFunctionRequest>,
     ) -> Result<Response<pb::Function>, Status> {
-        let (caller, _place) = (caller(&request)?, place(&self.app)?);
+        let (caller, _place) = (caller(&request)?, reserve_request_slot(&self.app)?);
         let input = request.into_inner();
-        let (mut members, mut code) = (Members::default(), Members::default());
+        let (mut members, mut code) = (InputBuilder::default(), InputBuilder::default());
         if !input.image_uri.is_empty() {
             members.put("PackageType", Some("Image".into()));
         }
@@ -125,7 +125,7 @@ impl Service for Functions {
         &self,
         request: Request<pb::GetFunctionRequest>,
     ) -> Result<Response<pb::Function>, Status> {
-        let (caller, _place) = (caller(&request)?, place(&self.app)?);
+        let (caller, _place) = (caller(&request)?, reserve_request_slot(&self.app)?);
         self.get(caller, &request.get_ref().name).await
     }
 
@@ -133,9 +133,9 @@ impl Service for Functions {
         &self,
         request: Request<pb::ListFunctionsRequest>,
     ) -> Result<Response<pb::ListFunctionsResponse>, Status> {
-        let (caller, _place) = (caller(&request)?, place(&self.app)?);
+        let (caller, _place) = (caller(&request)?, reserve_request_slot(&self.app)?);
         let input = request.into_inner();
-        let mut members = Members::default();
+        let mut members = InputBuilder::default();
         members.number("MaxItems", input.page_size);
         members.text("Marker", input.page_token);
         let page = call(&self.app, caller, "ListFunctions", members.0).await?;
@@ -153,9 +153,9 @@ impl Service for Functions {
         &self,
         request: Request<pb::UpdateFunctionCodeRequest>,
     ) -> Result<Response<pb::Function>, Status> {
-        let (caller, _place) = (caller(&request)?, place(&self.app)?);
+        let (caller, _place) = (caller(&request)?, reserve_request_slot(&self.app)?);
         let input = request.into_inner();
-        let mut members = Members::default();
+        let mut members = InputBuilder::default();
         members.code(input.zip_file, input.image_uri);
         members.text("RevisionId", input.revision_id);
         members.text("FunctionName", input.name);
@@ -167,9 +167,9 @@ impl Service for Functions {
         &self,
         request: Request<pb::UpdateFunctionConfigurationRequest>,
     ) -> Result<Response<pb::Function>, Status> {
-        let (caller, _place) = (caller(&request)?, place(&self.app)?);
+        let (caller, _place) = (caller(&request)?, reserve_request_slot(&self.app)?);
         let input = request.into_inner();
-        let mut members = Members::default();
+        let mut members = InputBuilder::default();
         members.put("Runtime", input.runtime.map(Value::String));
         members.put("Handler", input.handler.map(Value::String));
         members.put("Role", input.role.map(Value::String));
@@ -188,8 +188,8 @@ impl Service for Functions {
         &self,
         request: Request<pb::DeleteFunctionRequest>,
     ) -> Result<Response<pb::DeleteFunctionResponse>, Status> {
-        let (caller, _place) = (caller(&request)?, place(&self.app)?);
-        let members = named(&request.get_ref().name);
+        let (caller, _place) = (caller(&request)?, reserve_request_slot(&self.app)?);
+        let members = function_input(&request.get_ref().name);
         call(&self.app, caller, "DeleteFunction", members).await?;
         Ok(Response::new(pb::DeleteFunctionResponse {}))
     }
@@ -198,9 +198,9 @@ impl Service for Functions {
         &self,
         request: Request<pb::PutFunctionConcurrencyRequest>,
     ) -> Result<Response<pb::Function>, Status> {
-        let (caller, _place) = (caller(&request)?, place(&self.app)?);
+        let (caller, _place) = (caller(&request)?, reserve_request_slot(&self.app)?);
         let input = request.into_inner();
-        let mut members = named(&input.name);
+        let mut members = function_input(&input.name);
         let operation = match input.reserved_concurrency {
             Some(reserved) => {
                 members.insert("ReservedConcurrentExecutions".to_owned(), reserved.into());
@@ -214,7 +214,7 @@ impl Service for Functions {
 }
 
 /// Returns the input of an operation on one function.
-fn named(name: &str) -> Map<String, Value> {
+fn function_input(name: &str) -> Map<String, Value> {
     [("FunctionName".to_owned(), name.into())]
         .into_iter()
         .collect()
@@ -289,7 +289,7 @@ mod tests {
     #[test]
     fn an_archive_is_let_go_once_it_is_in_the_request() {
         let archive = Bytes::from(b"PK".repeat(100));
-        let mut members = Members::default();
+        let mut members = InputBuilder::default();
         members.code(archive.clone(), String::new());
         assert!(archive.is_unique());
         assert_eq!(members.0["ZipFile"], STANDARD.encode(&archive));

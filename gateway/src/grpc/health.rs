@@ -2,7 +2,7 @@
 //! clients and load balancers that check it switch to another gateway, as with `/readyz`.
 
 use hearth_proto::v1 as pb;
-use hearth_routing::Drain;
+use hearth_routing::DrainHandle;
 use pb::cluster_server::ClusterServer;
 use pb::functions_server::FunctionsServer;
 use pb::invocation_server::InvocationServer;
@@ -16,13 +16,13 @@ use super::{cluster, functions, invocation};
 /// The names of the services. The empty name means the whole server.
 const SERVICES: [&str; 4] = [
     "",
-    ClusterServer::<cluster::Cluster>::NAME,
-    FunctionsServer::<functions::Functions>::NAME,
-    InvocationServer::<invocation::Invocation>::NAME,
+    ClusterServer::<cluster::ClusterService>::NAME,
+    FunctionsServer::<functions::FunctionsService>::NAME,
+    InvocationServer::<invocation::InvocationService>::NAME,
 ];
 
 /// Sets the same state for all services.
-pub(super) async fn say(health: &HealthReporter, drains: bool) {
+pub(super) async fn set_status(health: &HealthReporter, drains: bool) {
     let status = if drains {
         ServingStatus::NotServing
     } else {
@@ -34,11 +34,11 @@ pub(super) async fn say(health: &HealthReporter, drains: bool) {
 }
 
 /// Updates the state when the gateway starts or stops draining, until `token` is cancelled.
-pub(super) async fn follow(health: HealthReporter, drain: Drain, token: CancellationToken) {
+pub(super) async fn follow(health: HealthReporter, drain: DrainHandle, token: CancellationToken) {
     for drains in [true, false].into_iter().cycle() {
         tokio::select! {
             () = token.cancelled() => return,
-            () = drain.until(drains) => say(&health, drains).await,
+            () = drain.until(drains) => set_status(&health, drains).await,
         }
     }
 }

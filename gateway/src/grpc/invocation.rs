@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::{Stream, stream};
 use hearth_aws_protocol::ApiError;
 use hearth_core::limits::FRAME_BYTES;
-use hearth_lambda::Lambda;
+use hearth_lambda::LambdaComponents;
 use hearth_lambda::invoke::{Invocation as Asked, accept, prepare, run};
 use hearth_node::telemetry::set_parent;
 use hearth_proto::v1 as pb;
@@ -19,19 +19,19 @@ use tonic::{Request, Response, Status};
 use tracing::{Instrument as _, debug_span};
 
 use super::aws::status;
-use super::{caller, counted, place};
+use super::{caller, counted, reserve_request_slot};
 use crate::app::App;
 use crate::http::invoke::trace;
 use crate::http::trace::ensure_trace_id;
-use crate::platform::Calling;
+use crate::platform::InvocationCaller;
 
 /// The service's implementation.
 #[derive(Debug)]
-pub(crate) struct Invocation {
+pub(crate) struct InvocationService {
     app: Arc<App>,
 }
 
-impl Invocation {
+impl InvocationService {
     pub(super) fn new(app: Arc<App>) -> Self {
         Self { app }
     }
@@ -40,9 +40,9 @@ impl Invocation {
     async fn with<T>(
         &self,
         request: Request<pb::InvokeRequest>,
-        work: impl AsyncFnOnce(&Lambda, Asked<'_>) -> Result<T, ApiError>,
+        work: impl AsyncFnOnce(&LambdaComponents, Asked<'_>) -> Result<T, ApiError>,
     ) -> Result<(T, String), Status> {
-        let (caller, _place) = (caller(&request)?, place(&self.app)?);
+        let (caller, _place) = (caller(&request)?, reserve_request_slot(&self.app)?);
         let request_id = self.app.seams.random.uuid();
         let method = ("lambda", "Invoke");
         let mut counted = counted(&self.app, &caller, request_id.clone(), method);
@@ -54,7 +54,7 @@ impl Invocation {
         }
         let input = request.into_inner();
         let asked = Asked {
-            caller: &Calling {
+            caller: &InvocationCaller {
                 app: &self.app,
                 caller: &caller,
             },
@@ -67,19 +67,19 @@ impl Invocation {
             tenant_id: Some(input.tenant_id.as_str()).filter(|id| !id.is_empty()),
             trace: trace(&headers),
         };
-        let answer = work(&self.app.lambda, asked).instrument(span).await;
-        let answered = answer
+        let response = work(&self.app.lambda, asked).instrument(span).await;
+        let answered = response
             .as_ref()
             .map_or_else(ApiError::status, |_| StatusCode::OK);
         counted.line.status = answered.as_u16();
-        Ok((answer.map_err(|error| status(&error))?, request_id))
+        Ok((response.map_err(|error| status(&error))?, request_id))
     }
 
     async fn outcome(
         &self,
         request: Request<pb::InvokeRequest>,
     ) -> Result<(InvokeOutcome, String), Status> {
-        let work = async |lambda: &Lambda, asked: Asked<'_>| {
+        let work = async |lambda: &LambdaComponents, asked: Asked<'_>| {
             let ready = prepare(lambda, asked).await?;
             run(lambda, ready).await
         };
@@ -92,7 +92,7 @@ fn tail(outcome: &InvokeOutcome) -> String {
 }
 
 #[tonic::async_trait]
-impl Service for Invocation {
+impl Service for InvocationService {
     type InvokeStreamStream =
         Pin<Box<dyn Stream<Item = Result<pb::InvokeStreamPart, Status>> + Send>>;
 
@@ -114,7 +114,8 @@ impl Service for Invocation {
         &self,
         request: Request<pb::InvokeRequest>,
     ) -> Result<Response<pb::InvokeEventResponse>, Status> {
-        let work = async |lambda: &Lambda, asked: Asked<'_>| accept(lambda, asked, None).await;
+        let work =
+            async |lambda: &LambdaComponents, asked: Asked<'_>| accept(lambda, asked, None).await;
         let (_, request_id) = self.with(request, work).await?;
         Ok(Response::new(pb::InvokeEventResponse { request_id }))
     }
@@ -130,7 +131,7 @@ impl Service for Invocation {
             executed_version: outcome.executed_version.to_string(),
             request_id,
         };
-        let mut parts = cut(outcome.payload);
+        let mut parts = split_payload(outcome.payload);
         parts.push(Part::End(end));
         let parts = parts
             .into_iter()
@@ -140,7 +141,7 @@ impl Service for Invocation {
 }
 
 /// Splits the payload into chunks, which share its memory.
-fn cut(mut payload: Bytes) -> Vec<Part> {
+fn split_payload(mut payload: Bytes) -> Vec<Part> {
     let mut parts = Vec::with_capacity(payload.len() / FRAME_BYTES + 2);
     while !payload.is_empty() {
         parts.push(Part::Payload(
@@ -157,7 +158,7 @@ mod tests {
     #[test]
     fn payloads_are_cut_into_parts_of_64_kib() {
         let lengths = |n: usize| -> Vec<usize> {
-            let parts = cut(Bytes::from(vec![0; n])).into_iter();
+            let parts = split_payload(Bytes::from(vec![0; n])).into_iter();
             parts
                 .map(|part| match part {
                     Part::Payload(bytes) => bytes.len(),

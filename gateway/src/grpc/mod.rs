@@ -16,7 +16,7 @@ use hearth_core::limits::{
 };
 use hearth_node::shutdown::Shutdown;
 use hearth_proto::v1 as pb;
-use hearth_routing::Share;
+use hearth_routing::BudgetShare;
 use pb::cluster_server::ClusterServer;
 use pb::functions_server::FunctionsServer;
 use pb::invocation_server::InvocationServer;
@@ -25,8 +25,8 @@ use tonic::{Request, Status};
 use tower::Layer as _;
 
 use crate::app::App;
-use crate::http::audit::Line;
-use crate::http::counted::Counted;
+use crate::http::audit::AuditLine;
+use crate::http::counted::TrackedRequest;
 use hearth_kit::Caller;
 
 /// The maximum size of a message without its payload.
@@ -37,7 +37,7 @@ const OPEN_MAX_BYTES: usize = 4 << 10;
 
 /// The source address of a request, which is among the request's extensions.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Peer(pub(crate) IpAddr);
+pub(crate) struct PeerAddr(pub(crate) IpAddr);
 
 /// The error if the services cannot be built.
 #[derive(Debug, thiserror::Error)]
@@ -48,7 +48,7 @@ pub(crate) struct RoutesError(#[source] tonic_reflection::server::Error);
 /// tools expect. The other services require credentials.
 pub(crate) async fn routes(app: &Arc<App>, shutdown: &Shutdown) -> Result<Routes, RoutesError> {
     let (reporter, health_service) = tonic_health::server::health_reporter();
-    health::say(&reporter, false).await;
+    health::set_status(&reporter, false).await;
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(pb::DESCRIPTORS)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
@@ -59,12 +59,12 @@ pub(crate) async fn routes(app: &Arc<App>, shutdown: &Shutdown) -> Result<Routes
         let app = Arc::clone(app);
         InterceptorLayer::new(move |request| authenticate(&app, request))
     };
-    let functions = FunctionsServer::new(functions::Functions::new(Arc::clone(app)))
+    let functions = FunctionsServer::new(functions::FunctionsService::new(Arc::clone(app)))
         .max_decoding_message_size(CONTROL_REQUEST_MAX_BYTES);
-    let invocation = InvocationServer::new(invocation::Invocation::new(Arc::clone(app)))
+    let invocation = InvocationServer::new(invocation::InvocationService::new(Arc::clone(app)))
         .max_decoding_message_size(SYNC_REQUEST_MAX_BYTES + ENVELOPE_BYTES)
         .max_encoding_message_size(SYNC_RESPONSE_MAX_BYTES + ENVELOPE_BYTES);
-    let cluster = ClusterServer::new(cluster::Cluster::new(Arc::clone(app)));
+    let cluster = ClusterServer::new(cluster::ClusterService::new(Arc::clone(app)));
     let health_service = health_service.max_decoding_message_size(OPEN_MAX_BYTES);
     let following = health::follow(reporter, app.admission.drain.clone(), shutdown.token());
     shutdown.spawn("gRPC health", following);
@@ -84,7 +84,7 @@ fn authenticate(app: &App, mut request: Request<()>) -> Result<Request<()>, Stat
     let mut caller = app.auth.basic(value).ok_or_else(|| {
         Status::unauthenticated("send authorization: Basic base64(access_key_id:secret_access_key)")
     })?;
-    caller.source = request.extensions().get::<Peer>().map(|peer| peer.0);
+    caller.source = request.extensions().get::<PeerAddr>().map(|peer| peer.0);
     request.extensions_mut().insert(caller);
     Ok(request)
 }
@@ -104,16 +104,16 @@ fn counted<'a>(
     caller: &Caller,
     request_id: String,
     (service, method): (&'static str, &'static str),
-) -> Counted<'a> {
-    let mut line = Line::new(request_id, caller.source);
+) -> TrackedRequest<'a> {
+    let mut line = AuditLine::new(request_id, caller.source);
     line.seen.service = service;
     line.seen.operation = Some(method);
-    line.seen.by(caller);
-    Counted::begin(app, line)
+    line.seen.set_caller(caller);
+    TrackedRequest::begin(app, line)
 }
 
 /// Reserves a slot among the requests in flight.
-fn place(app: &App) -> Result<Share, Status> {
+fn reserve_request_slot(app: &App) -> Result<BudgetShare, Status> {
     app.admission.requests.take(1).ok_or_else(|| {
         app.admission.metrics.shed.inc();
         Status::unavailable("too many requests are in flight")

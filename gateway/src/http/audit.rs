@@ -14,7 +14,7 @@ const CLIENT_CLOSED_REQUEST: u16 = 499;
 
 /// The facts about a request, collected while it is served.
 #[derive(Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct AuditRecord {
     /// The request's service.
     pub(crate) service: &'static str,
     /// The operation, once it is found.
@@ -23,9 +23,9 @@ pub(crate) struct Seen {
     pub(crate) caller: Option<String>,
 }
 
-impl Seen {
+impl AuditRecord {
     /// Records the caller for the request's line.
-    pub(crate) fn by(&mut self, caller: &Caller) {
+    pub(crate) fn set_caller(&mut self, caller: &Caller) {
         if self.is_written() {
             self.caller = Some(caller.arn());
         }
@@ -55,18 +55,18 @@ const INVOCATIONS: [&str; 6] = [
 /// A request's audit log line. It is written on drop, so a request whose client disconnected has a
 /// line too.
 #[derive(Debug)]
-pub(crate) struct Line {
-    pub(crate) seen: Seen,
+pub(crate) struct AuditLine {
+    pub(crate) seen: AuditRecord,
     pub(crate) request_id: String,
     /// The HTTP status of the response, once there is one.
     pub(crate) status: u16,
     source: Option<IpAddr>,
 }
 
-impl Line {
+impl AuditLine {
     pub(crate) fn new(request_id: String, source: Option<IpAddr>) -> Self {
         Self {
-            seen: Seen::default(),
+            seen: AuditRecord::default(),
             request_id,
             status: CLIENT_CLOSED_REQUEST,
             source,
@@ -74,7 +74,7 @@ impl Line {
     }
 }
 
-impl Drop for Line {
+impl Drop for AuditLine {
     fn drop(&mut self) {
         if !self.seen.is_written() {
             return;
@@ -96,13 +96,13 @@ impl Drop for Line {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::services::Services;
+    use crate::services::ServiceRegistry;
 
     #[test]
     fn requests_at_both_kinds_of_apis_have_no_line() {
-        let all = Services::all();
+        let all = ServiceRegistry::all();
         let fronts = ["apigateway", "apigatewayv2"].map(|client| {
-            let service = all.of_client(client).unwrap();
+            let service = all.by_client_name(client).unwrap();
             service.front().unwrap().name
         });
         assert!(fronts.into_iter().all(is_unaudited), "{fronts:?}");

@@ -8,7 +8,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use hearth_kit::{Caller, Identity};
-use hearth_routing::{FunctionKey, Record};
+use hearth_routing::{FunctionKey, FunctionRecord};
 
 /// The number of entries. Each has its own lock, and is replaced by any request with the same hash.
 const SLOTS: usize = 4_096;
@@ -38,7 +38,7 @@ struct Entry {
     version: PolicyVersion,
     function: FunctionKey,
     /// Each change of a function replaces its record in the catalog.
-    record: Weak<Record>,
+    record: Weak<FunctionRecord>,
 }
 
 /// The allowed invocations of the current second.
@@ -56,7 +56,7 @@ impl AuthorizationCache {
     pub(super) fn allows(
         &self,
         key: CacheKey<'_>,
-        find: impl FnOnce(&FunctionKey) -> Option<Arc<Record>>,
+        find: impl FnOnce(&FunctionKey) -> Option<Arc<FunctionRecord>>,
     ) -> bool {
         self.slot(key).as_ref().is_some_and(|entry| {
             entry.version == key.version
@@ -68,7 +68,12 @@ impl AuthorizationCache {
     }
 
     /// Stores an allowed request. `record` must have been read before the policies were evaluated.
-    pub(super) fn insert(&self, key: CacheKey<'_>, function: FunctionKey, record: &Arc<Record>) {
+    pub(super) fn insert(
+        &self,
+        key: CacheKey<'_>,
+        function: FunctionKey,
+        record: &Arc<FunctionRecord>,
+    ) {
         *self.slot(key) = Some(Box::new(Entry {
             caller: key.caller.clone(),
             url: key.url.to_owned(),

@@ -12,7 +12,7 @@ use flate2::read::MultiGzDecoder;
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::model::Model;
 use hearth_core::bounded::memory_limit;
-use hearth_routing::{Budget, Share};
+use hearth_routing::{Budget, BudgetShare};
 use http::HeaderMap;
 use http::header::CONTENT_ENCODING;
 use http::request::Parts;
@@ -32,19 +32,19 @@ const INFLATION_MAX_BYTES: usize = 3 << 20;
 
 /// The limits of one body.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Limits {
+pub(super) struct BodyLimits {
     pub(super) max_bytes: usize,
     pub(super) idle: Duration,
     pub(super) total: Duration,
 }
 
 /// Bytes together with their memory reservation.
-struct Counted {
+struct BudgetedBytes {
     bytes: Bytes,
-    _memory: Share,
+    _memory: BudgetShare,
 }
 
-impl AsRef<[u8]> for Counted {
+impl AsRef<[u8]> for BudgetedBytes {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -52,11 +52,11 @@ impl AsRef<[u8]> for Counted {
 
 /// Returns bytes that release their memory when the last copy is dropped. An event exists until its
 /// invocation completes, which may be after the response has started.
-pub(super) fn counted(memory: Share, bytes: Bytes) -> Bytes {
+pub(super) fn counted(memory: BudgetShare, bytes: Bytes) -> Bytes {
     if bytes.is_empty() {
         return bytes;
     }
-    Bytes::from_owner(Counted {
+    Bytes::from_owner(BudgetedBytes {
         bytes,
         _memory: memory,
     })
@@ -78,7 +78,7 @@ pub(super) enum BodyError {
 
 impl BodyError {
     /// Returns the error. `too_large` is the message for a body over its limit.
-    pub(super) fn answer(self, too_large: String) -> ApiError {
+    pub(super) fn into_api_error(self, too_large: String) -> ApiError {
         match self {
             Self::TooLarge | Self::DeclaredTooLarge => {
                 ApiError::request_entity_too_large(too_large)
@@ -100,7 +100,7 @@ impl BodyError {
 
     /// Whether more of the body may still arrive. A client that sent `Expect` gets its 100 Continue
     /// when the body is first polled.
-    pub(super) fn has_rest(self, asks_first: bool) -> bool {
+    pub(super) fn has_unread_body(self, asks_first: bool) -> bool {
         match self {
             Self::DeclaredTooLarge => !asks_first,
             Self::TooLarge | Self::NoMemory => true,
@@ -112,7 +112,7 @@ impl BodyError {
 /// Reads the whole body. Its memory is counted as long as any part of it exists.
 pub(super) async fn read(
     body: &mut Incoming,
-    limits: Limits,
+    limits: BodyLimits,
     memory: &Arc<Budget>,
 ) -> Result<Bytes, BodyError> {
     if body.size_hint().lower() > limits.max_bytes as u64 {
@@ -125,7 +125,7 @@ pub(super) async fn read(
 
 async fn read_frames(
     body: &mut Incoming,
-    limits: Limits,
+    limits: BodyLimits,
     memory: &Arc<Budget>,
 ) -> Result<Bytes, BodyError> {
     let (mut bytes, memory) = (Bytes::new(), memory.empty_share());
@@ -168,7 +168,7 @@ async fn read_frames(
 
 /// Returns the content of a body. SDKs compress the larger inputs of some operations, such as
 /// PutMetricData.
-pub(super) fn content(
+pub(super) fn decompress(
     headers: &HeaderMap,
     sent: Bytes,
     max_bytes: usize,
@@ -188,16 +188,18 @@ pub(super) fn content(
     if content.len() > max_bytes {
         return Err(BodyError::TooLarge);
     }
-    match memory.grow(content.len()) {
-        true => Ok(counted(memory, content.into())),
-        false => Err(BodyError::NoMemory),
+    if memory.grow(content.len()) {
+        Ok(counted(memory, content.into()))
+    } else {
+        Err(BodyError::NoMemory)
     }
 }
 
 /// Charges the parsed form of a body to the budget before it is parsed. The charge lasts as long as
 /// the returned bytes. `sent_bytes` is the length before decompression, which sets the limit.
 pub(super) fn reserve_parsed(
-    (model, parts): (&Model, &Parts),
+    model: &Model,
+    parts: &Parts,
     content: Bytes,
     sent_bytes: usize,
     memory: &Arc<Budget>,
@@ -208,7 +210,7 @@ pub(super) fn reserve_parsed(
     }
     match memory.take(size) {
         Some(share) => Ok(counted(share, content)),
-        None => Err(BodyError::NoMemory.answer(String::new())),
+        None => Err(BodyError::NoMemory.into_api_error(String::new())),
     }
 }
 
@@ -241,13 +243,13 @@ mod tests {
     #[test]
     fn a_client_is_not_asked_for_a_body_that_is_too_long() {
         let has_rest =
-            |error: BodyError| [false, true].map(|asks_first| error.has_rest(asks_first));
+            |error: BodyError| [false, true].map(|asks_first| error.has_unread_body(asks_first));
         assert_eq!(has_rest(BodyError::DeclaredTooLarge), [true, false]);
         // The client has already received 100 Continue and is sending.
         assert_eq!(has_rest(BodyError::TooLarge), [true, true]);
         assert_eq!(has_rest(BodyError::Truncated), [false, false]);
-        let answer = BodyError::DeclaredTooLarge.answer(String::new());
-        assert_eq!(answer.status().as_u16(), 413);
+        let response = BodyError::DeclaredTooLarge.into_api_error(String::new());
+        assert_eq!(response.status().as_u16(), 413);
     }
 
     #[test]
@@ -259,7 +261,7 @@ mod tests {
         let (packed, budget) = (Bytes::from(packed), Budget::new(20_000));
         let mut headers = HeaderMap::new();
         let read = |headers: &HeaderMap, sent: &Bytes, max_bytes| {
-            content(headers, sent.clone(), max_bytes, &budget)
+            decompress(headers, sent.clone(), max_bytes, &budget)
         };
         assert_eq!(read(&headers, &packed, 1).unwrap(), packed);
         headers.insert(CONTENT_ENCODING, "gzip".parse().unwrap());

@@ -43,7 +43,7 @@ pub(super) fn preflight(request: &Parts) -> Option<Response<Bytes>> {
 }
 
 /// Adds the headers that let a page read the response to its call.
-pub(super) fn show(headers: &mut HeaderMap) {
+pub(super) fn add_cors_headers(headers: &mut HeaderMap) {
     headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, ANY);
     headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, EXPOSED);
 }
@@ -70,14 +70,14 @@ mod tests {
             ("access-control-request-method", "POST"),
             ("access-control-request-headers", "authorization,x-amz-date"),
         ];
-        let answer = asked("OPTIONS", INVOKE, &headers).unwrap();
-        assert_eq!(answer[ACCESS_CONTROL_ALLOW_ORIGIN], "*");
-        assert_eq!(answer[ACCESS_CONTROL_ALLOW_METHODS], "POST");
+        let response = asked("OPTIONS", INVOKE, &headers).unwrap();
+        assert_eq!(response[ACCESS_CONTROL_ALLOW_ORIGIN], "*");
+        assert_eq!(response[ACCESS_CONTROL_ALLOW_METHODS], "POST");
         assert_eq!(
-            answer[ACCESS_CONTROL_ALLOW_HEADERS],
+            response[ACCESS_CONTROL_ALLOW_HEADERS],
             "authorization,x-amz-date"
         );
-        assert_eq!(answer[ACCESS_CONTROL_MAX_AGE], "86400");
+        assert_eq!(response[ACCESS_CONTROL_MAX_AGE], "86400");
     }
 
     #[test]

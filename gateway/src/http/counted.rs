@@ -6,20 +6,20 @@ use std::time::Duration;
 
 use hearth_core::ids::MonotonicMs;
 
-use super::audit::Line;
+use super::audit::AuditLine;
 use super::metrics::RequestLabels;
 use crate::app::App;
 
 /// A request that is recorded when it completes.
 #[derive(Debug)]
-pub(crate) struct Counted<'a> {
-    pub(crate) line: Line,
+pub(crate) struct TrackedRequest<'a> {
+    pub(crate) line: AuditLine,
     app: &'a App,
     started: MonotonicMs,
 }
 
-impl<'a> Counted<'a> {
-    pub(crate) fn begin(app: &'a App, line: Line) -> Self {
+impl<'a> TrackedRequest<'a> {
+    pub(crate) fn begin(app: &'a App, line: AuditLine) -> Self {
         Self {
             line,
             app,
@@ -28,7 +28,7 @@ impl<'a> Counted<'a> {
     }
 }
 
-impl Drop for Counted<'_> {
+impl Drop for TrackedRequest<'_> {
     fn drop(&mut self) {
         let metrics = &self.app.admission.metrics;
         let labels = RequestLabels {

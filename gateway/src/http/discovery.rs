@@ -52,7 +52,7 @@ impl Discovery {
     }
 
     /// Returns the response if the request is for one of the two documents.
-    pub(crate) fn answer(&self, request: &Parts) -> Option<Response<Bytes>> {
+    pub(crate) fn respond(&self, request: &Parts) -> Option<Response<Bytes>> {
         let documents = self.0.as_ref()?;
         if !matches!(request.method, Method::GET | Method::HEAD) {
             return None;
@@ -79,7 +79,7 @@ mod tests {
     fn asked(discovery: &Discovery, method: Method, path: &str) -> Option<Value> {
         let request = http::Request::builder().method(method).uri(path).body(());
         let (parts, ()) = request.unwrap().into_parts();
-        let response = discovery.answer(&parts)?;
+        let response = discovery.respond(&parts)?;
         Some(serde_json::from_slice(response.body()).unwrap())
     }
 

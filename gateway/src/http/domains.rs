@@ -38,7 +38,7 @@ const AWS_DOMAINS: [&str; 4] = [
 
 /// Marks a request that was routed by a custom domain.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct AtCustomDomain;
+pub(super) struct CustomDomainMarker;
 
 /// Finds the service and the account that serve a request at a service frontend.
 pub(super) fn route<'a>(app: &'a App, parts: &mut Parts) -> Option<(&'a Arc<Service>, AccountId)> {
@@ -47,14 +47,14 @@ pub(super) fn route<'a>(app: &'a App, parts: &mut Parts) -> Option<(&'a Arc<Serv
     let found = hosts.find_map(|host| Some((domain_service(&services.mirror, &host)?, host)));
     drop(hosts);
     let Some((service, host)) = found else {
-        return services.at_front(parts);
+        return services.route_frontend(parts);
     };
     // Frontends that recognize a request by its path or its headers come first.
-    if let Some(found) = services.at_front(&without_host(parts)) {
+    if let Some(found) = services.route_frontend(&without_host(parts)) {
         return Some(found);
     }
     let ask = |service: &str, parts: &Parts| {
-        let service = services.of_client(service)?;
+        let service = services.by_client_name(service)?;
         Some((service, (service.front()?.owner)(&services.mirror, parts)?))
     };
     match *host.split('.').collect::<Vec<_>>() {
@@ -70,7 +70,7 @@ pub(super) fn route<'a>(app: &'a App, parts: &mut Parts) -> Option<(&'a Arc<Serv
     if is_cluster_host(&host, names) || is_cluster_request(parts) {
         return None;
     }
-    parts.extensions.insert(AtCustomDomain);
+    parts.extensions.insert(CustomDomainMarker);
     ask(service, parts)
 }
 
@@ -139,14 +139,15 @@ fn is_cluster_request(parts: &Parts) -> bool {
 /// Whether a request at a custom domain is an unsigned call of AWS's query protocol, such as
 /// `AssumeRoleWithWebIdentity`. Only its parameters show that.
 pub(super) fn is_query_call(app: &App, parts: &Parts, body: &[u8]) -> bool {
-    if parts.extensions.get::<AtCustomDomain>().is_none() || parts.uri.path() != "/" {
+    if parts.extensions.get::<CustomDomainMarker>().is_none() || parts.uri.path() != "/" {
         return false;
     }
     let kind = parts.headers.get(CONTENT_TYPE);
     let is_form = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/x-www-form"));
-    let form = match parts.method == Method::POST && is_form {
-        true => body,
-        false => parts.uri.query().unwrap_or_default().as_bytes(),
+    let form = if parts.method == Method::POST && is_form {
+        body
+    } else {
+        parts.uri.query().unwrap_or_default().as_bytes()
     };
     // The form may be large, and is not parsed.
     let field = |name: &str| {
@@ -154,7 +155,7 @@ pub(super) fn is_query_call(app: &App, parts: &Parts, body: &[u8]) -> bool {
         pairs.find(|pair| pair.starts_with(name.as_bytes()) && pair.len() < 100)
     };
     let version = field("Version=").filter(|_| field("Action=").is_some());
-    version.is_some_and(|version| app.services.of_form(version).is_some())
+    version.is_some_and(|version| app.services.by_form_version(version).is_some())
 }
 
 #[cfg(test)]
@@ -163,10 +164,10 @@ mod tests {
 
     #[test]
     fn each_kind_of_domain_has_a_front() {
-        let services = crate::services::Services::all();
+        let services = crate::services::ServiceRegistry::all();
         for (kind, service) in KINDS {
             assert!(
-                services.of_client(service).unwrap().front().is_some(),
+                services.by_client_name(service).unwrap().front().is_some(),
                 "{kind}"
             );
         }

@@ -17,11 +17,11 @@ const LOOKS: u32 = 4;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
 /// The time that running requests get to finish on a connection that is closing gracefully. It is
 /// the longest function timeout, plus the waits before and after the run.
-const LAST_ANSWERS: Duration = Duration::from_secs(TIMEOUT_MAX_S as u64 + 60);
+const LAST_RESPONSES: Duration = Duration::from_secs(TIMEOUT_MAX_S as u64 + 60);
 
 /// The time limits of a connection.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Limits {
+pub(super) struct ConnectionTimeouts {
     /// The limit for a client that stops reading a response.
     pub(super) stall: Duration,
     /// The limit before the first request.
@@ -32,7 +32,7 @@ pub(super) struct Limits {
 
 /// The reason why a connection must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Overdue {
+pub(super) enum CloseReason {
     /// The client is not reading any response.
     Stalled,
     /// The client is not reading one response, but there are other responses.
@@ -40,15 +40,17 @@ pub(super) enum Overdue {
     Idle,
 }
 
-impl Overdue {
+impl CloseReason {
     /// Whether to abort the connection. Otherwise it is closed gracefully: running requests finish,
     /// and new requests use another connection. `dismissed` is the time since the graceful close
     /// started.
-    pub(super) fn is_cut(self, is_http2: bool, dismissed: Option<Duration>) -> bool {
+    pub(super) fn should_abort(self, is_http2: bool, dismissed: Option<Duration>) -> bool {
         match self {
             Self::Stalled => true,
             // With HTTP/1.1 all other responses wait behind the blocked one.
-            Self::PartlyStalled => !is_http2 || dismissed.is_some_and(|past| past >= LAST_ANSWERS),
+            Self::PartlyStalled => {
+                !is_http2 || dismissed.is_some_and(|past| past >= LAST_RESPONSES)
+            }
             // A request that is already in transit is still served.
             Self::Idle => dismissed.is_some(),
         }
@@ -56,7 +58,7 @@ impl Overdue {
 }
 
 #[derive(Debug)]
-struct Table {
+struct ExchangeTable {
     /// The time since which each request waits for the client. `None` while the gateway or a
     /// function works on the request.
     open: HashMap<u64, Option<MonotonicMs>>,
@@ -66,7 +68,7 @@ struct Table {
     idle_since: MonotonicMs,
 }
 
-impl Table {
+impl ExchangeTable {
     fn new(now: MonotonicMs) -> Self {
         Self {
             open: HashMap::new(),
@@ -87,36 +89,36 @@ impl Table {
         self.idle_since = now;
     }
 
-    fn overdue(&self, now: MonotonicMs, limits: Limits) -> Option<Overdue> {
+    fn overdue(&self, now: MonotonicMs, limits: ConnectionTimeouts) -> Option<CloseReason> {
         let is_over =
             |since: MonotonicMs, limit: Duration| Duration::from_millis(now.since(since)) >= limit;
         if self.open.is_empty() {
             let has_begun = self.next > 0;
             let limit = if has_begun { limits.idle } else { limits.first };
-            return is_over(self.idle_since, limit).then_some(Overdue::Idle);
+            return is_over(self.idle_since, limit).then_some(CloseReason::Idle);
         }
         let waiting = self.open.values().flatten();
         let stalled = waiting.filter(|since| is_over(**since, limits.stall));
         match stalled.count() {
             0 => None,
-            all if all == self.open.len() => Some(Overdue::Stalled),
-            _ => Some(Overdue::PartlyStalled),
+            all if all == self.open.len() => Some(CloseReason::Stalled),
+            _ => Some(CloseReason::PartlyStalled),
         }
     }
 }
 
 /// The exchanges of one connection, as a handle that can be cloned.
 #[derive(Clone, Debug)]
-pub(super) struct Exchanges {
+pub(super) struct ExchangeTracker {
     clock: SharedClock,
-    table: Arc<Mutex<Table>>,
+    table: Arc<Mutex<ExchangeTable>>,
     /// The connection's share of the memory.
     memory: Arc<Budget>,
     /// The connection's share of the memory for unauthenticated clients.
     unauthenticated: Arc<Budget>,
 }
 
-impl Exchanges {
+impl ExchangeTracker {
     /// Creates the tracker for a connection. All connections share `memory`. They share
     /// `unauthenticated` for unsigned requests.
     pub(super) fn new(
@@ -127,7 +129,7 @@ impl Exchanges {
         let now = MonotonicMs(clock.monotonic_ms());
         Self {
             clock,
-            table: Arc::new(Mutex::new(Table::new(now))),
+            table: Arc::new(Mutex::new(ExchangeTable::new(now))),
             memory: memory.part(),
             unauthenticated: unauthenticated.part(),
         }
@@ -137,7 +139,7 @@ impl Exchanges {
         MonotonicMs(self.clock.monotonic_ms())
     }
 
-    fn table(&self) -> MutexGuard<'_, Table> {
+    fn table(&self) -> MutexGuard<'_, ExchangeTable> {
         // No step leaves the table half changed.
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -153,7 +155,7 @@ impl Exchanges {
     }
 
     /// Returns when the connection must be closed.
-    pub(super) async fn overdue(&self, limits: Limits) -> Overdue {
+    pub(super) async fn overdue(&self, limits: ConnectionTimeouts) -> CloseReason {
         let shortest = limits.stall.min(limits.first).min(limits.idle);
         let pause = (shortest / LOOKS).max(SHORTEST_PAUSE);
         loop {
@@ -171,7 +173,7 @@ impl Exchanges {
 #[derive(Debug)]
 pub(super) struct Exchange {
     id: u64,
-    of: Exchanges,
+    of: ExchangeTracker,
     /// The gauge of requests in flight, if it counts this request.
     counted: Option<Gauge>,
 }
@@ -194,7 +196,7 @@ impl Exchange {
     }
 
     /// Records that from now on the client has data to read.
-    pub(super) fn offer(&self) {
+    pub(super) fn mark_waiting_for_client(&self) {
         let now = self.of.now();
         self.of.table().open.insert(self.id, Some(now));
     }
@@ -219,7 +221,7 @@ impl Drop for Exchange {
 mod tests {
     use super::*;
 
-    const LIMITS: Limits = Limits {
+    const LIMITS: ConnectionTimeouts = ConnectionTimeouts {
         stall: Duration::from_millis(100),
         first: Duration::from_millis(50),
         idle: Duration::from_millis(300),
@@ -227,35 +229,38 @@ mod tests {
 
     #[test]
     fn only_what_waits_for_the_client_stalls_and_only_without_requests_it_is_idle() {
-        let mut table = Table::new(MonotonicMs(0));
-        let overdue = |table: &Table, now| table.overdue(MonotonicMs(now), LIMITS);
+        let mut table = ExchangeTable::new(MonotonicMs(0));
+        let overdue = |table: &ExchangeTable, now| table.overdue(MonotonicMs(now), LIMITS);
         assert_eq!(overdue(&table, 49), None);
-        assert_eq!(overdue(&table, 50), Some(Overdue::Idle));
+        assert_eq!(overdue(&table, 50), Some(CloseReason::Idle));
         let (working, taking) = (table.begin(), table.begin());
         assert_eq!(overdue(&table, 9_000), None, "functions take their time");
         table.open.insert(taking, Some(MonotonicMs(9_000)));
         assert_eq!(overdue(&table, 9_099), None);
-        assert_eq!(overdue(&table, 9_100), Some(Overdue::PartlyStalled));
+        assert_eq!(overdue(&table, 9_100), Some(CloseReason::PartlyStalled));
         table.open.insert(working, Some(MonotonicMs(9_001)));
-        assert_eq!(overdue(&table, 9_100), Some(Overdue::PartlyStalled));
-        assert_eq!(overdue(&table, 9_101), Some(Overdue::Stalled));
+        assert_eq!(overdue(&table, 9_100), Some(CloseReason::PartlyStalled));
+        assert_eq!(overdue(&table, 9_101), Some(CloseReason::Stalled));
         table.open.insert(working, None);
         table.end(taking, MonotonicMs(9_100));
         assert_eq!(overdue(&table, 9_900), None);
         table.end(working, MonotonicMs(9_900));
         assert_eq!(overdue(&table, 10_199), None);
-        assert_eq!(overdue(&table, 10_200), Some(Overdue::Idle));
+        assert_eq!(overdue(&table, 10_200), Some(CloseReason::Idle));
     }
 
     #[test]
-    fn an_unread_http2_answer_does_not_cut_others_that_can_end() {
-        let is_cut = |overdue: Overdue| {
-            let (now, last) = (Some(Duration::ZERO), Some(LAST_ANSWERS));
+    fn an_unread_http2_response_does_not_cut_others_that_can_end() {
+        let is_cut = |overdue: CloseReason| {
+            let (now, last) = (Some(Duration::ZERO), Some(LAST_RESPONSES));
             [(false, None), (true, None), (true, now), (true, last)]
-                .map(|(is_http2, dismissed)| overdue.is_cut(is_http2, dismissed))
+                .map(|(is_http2, dismissed)| overdue.should_abort(is_http2, dismissed))
         };
-        assert_eq!(is_cut(Overdue::Stalled), [true, true, true, true]);
-        assert_eq!(is_cut(Overdue::PartlyStalled), [true, false, false, true]);
-        assert_eq!(is_cut(Overdue::Idle), [false, false, true, true]);
+        assert_eq!(is_cut(CloseReason::Stalled), [true, true, true, true]);
+        assert_eq!(
+            is_cut(CloseReason::PartlyStalled),
+            [true, false, false, true]
+        );
+        assert_eq!(is_cut(CloseReason::Idle), [false, false, true, true]);
     }
 }

@@ -8,16 +8,16 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use hearth_aws_protocol::sigv4;
 use hearth_core::ids::AccountId;
-use hearth_kit::{Asked, Caller, Context, Service, Streamed};
+use hearth_kit::{Caller, Context, RequestInfo, Service, StreamedInvocation};
 use http::header::{AUTHORIZATION, CONNECTION, EXPECT, HeaderValue};
 use http::request::Parts;
 use http::{HeaderMap, Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
 use tracing::error;
 
-use super::audit::Seen;
-use super::body::{self, Limits};
-use super::service::{Client, Handled, ResponseBody, full};
+use super::audit::AuditRecord;
+use super::body::{self, BodyLimits};
+use super::service::{Client, HandledResponse, ResponseBody, full};
 use super::url::without_forbidden_body;
 use super::{domains, invoke, origin, sockets, trace, url};
 use crate::app::App;
@@ -25,7 +25,10 @@ use crate::platform;
 
 /// Finds the service and account that own the request's endpoint. A request signed for another
 /// service is never treated as an API request, whatever domains accounts have.
-pub(super) fn of<'a>(app: &'a App, parts: &mut Parts) -> Option<(&'a Arc<Service>, AccountId)> {
+pub(super) fn find_service<'a>(
+    app: &'a App,
+    parts: &mut Parts,
+) -> Option<(&'a Arc<Service>, AccountId)> {
     if is_invocation(parts) {
         return None;
     }
@@ -49,20 +52,20 @@ fn is_invocation(parts: &Parts) -> bool {
 /// Whether the connection of a request stays open, and AWS tells the client so. HTTP/2 has no such
 /// header.
 pub(super) fn stays_open(parts: &Parts) -> bool {
-    let asked = parts.headers.get(CONNECTION);
-    parts.version == Version::HTTP_11 && asked.is_none_or(|value| value == "keep-alive")
+    let request = parts.headers.get(CONNECTION);
+    parts.version == Version::HTTP_11 && request.is_none_or(|value| value == "keep-alive")
 }
 
 /// Marks a response as keep-alive.
-pub(super) fn say_open(headers: &mut HeaderMap) {
+pub(super) fn set_keep_alive(headers: &mut HeaderMap) {
     let stay = HeaderValue::from_static("keep-alive");
     headers.entry(CONNECTION).or_insert(stay);
 }
 
 /// Streams the response body from a function, if the service asks for that.
-async fn streamed(app: &Arc<App>, cx: &Context, response: Response<Bytes>) -> Handled {
+async fn streamed(app: &Arc<App>, cx: &Context, response: Response<Bytes>) -> HandledResponse {
     let (mut parts, body) = response.into_parts();
-    let Some(streamed) = parts.extensions.remove::<Streamed>() else {
+    let Some(streamed) = parts.extensions.remove::<StreamedInvocation>() else {
         return answered(Response::from_parts(parts, full(body)));
     };
     let call = app.streamed_call(cx, streamed).await;
@@ -79,8 +82,8 @@ async fn streamed(app: &Arc<App>, cx: &Context, response: Response<Bytes>) -> Ha
     answered(response)
 }
 
-fn answered(response: Response<ResponseBody>) -> Handled {
-    Handled {
+fn answered(response: Response<ResponseBody>) -> HandledResponse {
+    HandledResponse {
         response,
         must_close: false,
     }
@@ -92,8 +95,8 @@ pub(super) async fn handle(
     ((service, owner), client): ((&Arc<Service>, AccountId), Client<'_>),
     request: Request<Incoming>,
     request_id: &str,
-    seen: &mut Seen,
-) -> Handled {
+    seen: &mut AuditRecord,
+) -> HandledResponse {
     let (mut parts, mut body) = request.into_parts();
     let (version, method) = (parts.version, parts.method.clone());
     let stays = stays_open(&parts);
@@ -103,7 +106,7 @@ pub(super) async fn handle(
     (seen.service, seen.operation) = (service.model.name, Some(front.name));
     trace::ensure_trace_id(&mut parts.headers, &app.seams);
     let asks_first = parts.headers.contains_key(EXPECT);
-    let limits = Limits {
+    let limits = BodyLimits {
         max_bytes: front.body_max_bytes,
         idle: app.options.body_idle_timeout.0,
         total: app.options.body_timeout.0,
@@ -111,31 +114,31 @@ pub(super) async fn handle(
     let sent = match body::read(&mut body, limits, client.memory).await {
         Ok(sent) => sent,
         Err(error) => {
-            let is_read = error.has_rest(asks_first) && body::drain(&mut body).await;
-            let status = error.answer(String::new()).status();
+            let is_read = error.has_unread_body(asks_first) && body::drain(&mut body).await;
+            let status = error.into_api_error(String::new()).status();
             return refused(status, "Request Too Long", !is_read);
         }
     };
     if domains::is_query_call(app, &parts, &sent) {
         return refused(StatusCode::FORBIDDEN, "Forbidden", false);
     }
-    let asked = Asked {
+    let asked = RequestInfo {
         id: request_id.to_owned(),
-        origin: origin::of(&parts),
+        origin: origin::request_origin(&parts),
         trace_id: invoke::trace(&parts.headers).id.to_owned(),
     };
     let mut owner = Caller::anonymous(owner);
     owner.source = Some(client.ip);
     let cx = platform::context(app, &owner, asked);
-    let opening = sockets::Opening::of(&mut parts);
+    let opening = sockets::WebSocketHandshake::from_request(&mut parts);
     let serving = AssertUnwindSafe((front.serve)(&cx, Request::from_parts(parts, sent)));
     match serving.catch_unwind().await {
         Ok(response) => {
-            let opened = sockets::opened(app, &cx, opening, response);
+            let opened = sockets::upgrade_if_accepted(app, &cx, opening, response);
             let mut handled = streamed(app, &cx, opened).await;
             handled.response = without_forbidden_body((version, &method), handled.response);
             if stays {
-                say_open(handled.response.headers_mut());
+                set_keep_alive(handled.response.headers_mut());
             }
             handled
         }
@@ -150,7 +153,7 @@ pub(super) async fn handle(
     }
 }
 
-fn refused(status: StatusCode, message: &str, must_close: bool) -> Handled {
+fn refused(status: StatusCode, message: &str, must_close: bool) -> HandledResponse {
     let body = serde_json::json!({ "message": message }).to_string();
     let mut response = Response::new(full(Bytes::from(body)));
     *response.status_mut() = status;
@@ -158,7 +161,7 @@ fn refused(status: StatusCode, message: &str, must_close: bool) -> Handled {
     response
         .headers_mut()
         .insert(http::header::CONTENT_TYPE, json);
-    Handled {
+    HandledResponse {
         response,
         must_close,
     }

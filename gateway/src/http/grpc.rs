@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hearth_routing::Share;
+use hearth_routing::BudgetShare;
 use http::{Request, Response, Uri};
 use http_body_util::Either;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
@@ -19,10 +19,10 @@ use tonic::service::Routes;
 use tower::Service as _;
 
 use super::exchanges::Exchange;
-use super::sending::Sending;
+use super::sending::OutgoingBody;
 use super::service::{REQUEST_BYTES, sending};
 use crate::app::App;
-use crate::grpc::Peer;
+use crate::grpc::PeerAddr;
 use crate::options::Options;
 
 /// Handles one call.
@@ -30,9 +30,10 @@ pub(super) async fn serve(
     app: &App,
     mut routes: Routes,
     mut request: Request<Incoming>,
-    (peer, mut exchange): (IpAddr, Exchange),
-) -> Result<Response<Sending>, Infallible> {
-    let memory = if is_open(request.uri()) {
+    peer: IpAddr,
+    mut exchange: Exchange,
+) -> Result<Response<OutgoingBody>, Infallible> {
+    let memory = if is_public(request.uri()) {
         // These calls are not counted as in flight. A client that watches the health never ends its
         // call, so a draining gateway would never finish.
         exchange.unauthenticated()
@@ -43,13 +44,13 @@ pub(super) async fn serve(
     let memory = Arc::clone(memory);
     let Some(room) = memory.take(REQUEST_BYTES) else {
         app.admission.metrics.shed.inc();
-        let refused = Status::unavailable("too many requests are in flight");
-        let refused = refused.into_http::<tonic::body::Body>().map(Either::Right);
-        return Ok(sending(&memory, refused, exchange, None));
+        let rejected = Status::unavailable("too many requests are in flight");
+        let rejected = rejected.into_http::<tonic::body::Body>().map(Either::Right);
+        return Ok(sending(&memory, rejected, exchange, None));
     };
     let taken = Arc::new(memory.empty_share());
-    request.extensions_mut().insert(Peer(peer));
-    let request = request.map(|body| Limited::new(body, &app.options, Arc::clone(&taken)));
+    request.extensions_mut().insert(PeerAddr(peer));
+    let request = request.map(|body| LimitedBody::new(body, &app.options, Arc::clone(&taken)));
     let response = routes.call(request).await?.map(Either::Right);
     // The parsed message exists until the call has its response, and its memory is counted until
     // then.
@@ -58,23 +59,23 @@ pub(super) async fn serve(
 }
 
 /// Whether the call is for health or reflection, which accept calls from every client.
-fn is_open(uri: &Uri) -> bool {
+fn is_public(uri: &Uri) -> bool {
     uri.path().starts_with("/grpc.")
 }
 
 /// A request body, subject to the limits that apply to all bodies.
-struct Limited {
+struct LimitedBody {
     body: Incoming,
     idle: Duration,
     /// The timer that runs while the client is silent.
     silence: Option<Pin<Box<Sleep>>>,
     /// The timer that runs from the start of the call.
     end: Pin<Box<Sleep>>,
-    memory: Arc<Share>,
+    memory: Arc<BudgetShare>,
 }
 
-impl Limited {
-    fn new(body: Incoming, options: &Options, memory: Arc<Share>) -> Self {
+impl LimitedBody {
+    fn new(body: Incoming, options: &Options, memory: Arc<BudgetShare>) -> Self {
         Self {
             body,
             idle: options.body_idle_timeout.0,
@@ -93,7 +94,7 @@ impl Limited {
     }
 }
 
-impl Body for Limited {
+impl Body for LimitedBody {
     type Data = Bytes;
     type Error = Status;
 

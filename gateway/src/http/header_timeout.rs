@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use hearth_kit::SentHead;
+use hearth_kit::RawRequestHead;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
@@ -21,10 +21,10 @@ const INVOCATION: &[u8] = b"POST /2015-03-31/";
 
 /// The progress of the requests on one connection.
 #[derive(Clone, Default)]
-pub(super) struct InRequest(Arc<Progress>);
+pub(super) struct RequestProgress(Arc<ProgressState>);
 
 #[derive(Default)]
-struct Progress {
+struct ProgressState {
     /// The number of heads read plus responses sent. It is odd while a request is served, and the
     /// request's head is complete then.
     count: AtomicU64,
@@ -33,19 +33,21 @@ struct Progress {
 }
 
 /// Omits the head, which may have credentials.
-impl std::fmt::Debug for InRequest {
+impl std::fmt::Debug for RequestProgress {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("InRequest").field(&self.0.count).finish()
+        f.debug_tuple("RequestProgress")
+            .field(&self.0.count)
+            .finish()
     }
 }
 
-impl InRequest {
+impl RequestProgress {
     /// Records that a head was read, and returns its bytes. A request that was sent before the last
     /// response has none.
-    pub(super) fn begin(&self) -> Option<SentHead> {
+    pub(super) fn begin(&self) -> Option<RawRequestHead> {
         self.0.count.fetch_add(1, Relaxed);
         let head = std::mem::take(&mut *self.head());
-        (!head.is_empty()).then(|| SentHead(head.into()))
+        (!head.is_empty()).then(|| RawRequestHead(head.into()))
     }
 
     /// Records that the response was sent. The next bytes belong to the next head.
@@ -86,7 +88,7 @@ enum Protocol {
 #[derive(Debug)]
 pub(super) struct HeaderTimeout<S> {
     inner: S,
-    in_request: InRequest,
+    in_request: RequestProgress,
     limit: Duration,
     protocol: Protocol,
     /// The count at the last poll.
@@ -99,7 +101,7 @@ pub(super) struct HeaderTimeout<S> {
 }
 
 impl<S> HeaderTimeout<S> {
-    pub(super) fn new(inner: S, limit: Duration, in_request: InRequest) -> Self {
+    pub(super) fn new(inner: S, limit: Duration, in_request: RequestProgress) -> Self {
         Self {
             inner,
             in_request,
@@ -206,7 +208,7 @@ mod tests {
     #[tokio::test]
     async fn only_the_rest_of_a_head_has_to_come_in_time() {
         let (mut client, server) = tokio::io::duplex(64);
-        let in_request = InRequest::default();
+        let in_request = RequestProgress::default();
         let mut server = HeaderTimeout::new(server, Duration::from_millis(1), in_request.clone());
         let mut buffer = [0; 64];
         for head in [b"GET / HT", b"GET /2 H"] {

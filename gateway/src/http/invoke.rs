@@ -9,8 +9,8 @@ use bytes::Bytes;
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::model::Input;
 use hearth_aws_protocol::wire::Route;
-use hearth_core::name::{FunctionName, FunctionRef, Scope};
-use hearth_kit::Asked;
+use hearth_core::name::{FunctionName, FunctionRef, NameScope};
+use hearth_kit::RequestInfo;
 use hearth_lambda::durable;
 use hearth_lambda::invoke::{Invocation, Trace, accept, prepare};
 use hearth_lambda::{InvocationRequest, MODEL};
@@ -23,7 +23,7 @@ use serde_json::Value;
 use super::authorization_cache::{CacheKey, PolicyVersion};
 use super::trace::{TRACE_ID, TRACEPARENT};
 use crate::app::App;
-use crate::platform::{self, Calling};
+use crate::platform::{self, InvocationCaller};
 use hearth_kit::Caller;
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
@@ -45,7 +45,7 @@ const LOG_TYPE: HeaderName = HeaderName::from_static("x-amz-log-type");
 
 /// An invocation with a verified signature and a complete body.
 #[derive(Debug)]
-pub(super) struct Call {
+pub(super) struct VerifiedInvocation {
     pub(super) caller: Caller,
     pub(super) request_id: String,
     pub(super) route: Route,
@@ -53,7 +53,7 @@ pub(super) struct Call {
     pub(super) body: Bytes,
 }
 
-impl Call {
+impl VerifiedInvocation {
     /// Returns the typed input, validated against the model.
     pub(super) fn input<T: Input>(&self) -> Result<T, ApiError> {
         let members = MODEL.members(&self.route, &self.parts, &self.body)?;
@@ -72,7 +72,7 @@ impl Call {
             return Ok(());
         }
         let members = MODEL.members(&self.route, &self.parts, &self.body)?;
-        let scope = Scope {
+        let scope = NameScope {
             region: catalog.region.clone(),
             account: self.caller.account.clone(),
         };
@@ -82,8 +82,8 @@ impl Call {
         let record = function
             .as_ref()
             .and_then(|function| catalog.find(function));
-        let cx = platform::context(app, &self.caller, Asked::default());
-        let lambda = app.services.named("lambda");
+        let cx = platform::context(app, &self.caller, RequestInfo::default());
+        let lambda = app.services.by_name("lambda");
         let lambda = lambda.ok_or_else(|| ApiError::internal_failure("Lambda is not loaded."))?;
         lambda
             .authorize(&cx, self.route.operation, &members)
@@ -125,7 +125,10 @@ pub(crate) fn trace(headers: &HeaderMap) -> Trace<'_> {
     }
 }
 
-pub(super) async fn handle(app: &Arc<App>, call: &Call) -> Result<Response<Bytes>, ApiError> {
+pub(super) async fn handle(
+    app: &Arc<App>,
+    call: &VerifiedInvocation,
+) -> Result<Response<Bytes>, ApiError> {
     call.authorize(app).await?;
     let input = input(call)?;
     let name = input.durable_execution_name.as_deref();
@@ -134,7 +137,7 @@ pub(super) async fn handle(app: &Arc<App>, call: &Call) -> Result<Response<Bytes
         .as_deref()
         .unwrap_or("RequestResponse");
     let invocation = Invocation {
-        caller: &Calling {
+        caller: &InvocationCaller {
             app,
             caller: &call.caller,
         },
@@ -150,7 +153,7 @@ pub(super) async fn handle(app: &Arc<App>, call: &Call) -> Result<Response<Bytes
     if kind == "Event" {
         let arn = Box::pin(accept(&app.lambda, invocation, name)).await?;
         let accepted = respond(StatusCode::ACCEPTED, &call.request_id, Bytes::new());
-        return Ok(of_execution(accepted, arn));
+        return Ok(with_execution_arn(accepted, arn));
     }
     let ready = prepare(&app.lambda, invocation).await?;
     if kind == "DryRun" {
@@ -162,11 +165,11 @@ pub(super) async fn handle(app: &Arc<App>, call: &Call) -> Result<Response<Bytes
     }
     let log_tail = ready.log_tail;
     let (outcome, arn) = durable::invoke(&app.lambda, ready, name).await?;
-    Ok(of_execution(answer(call, outcome, log_tail), arn))
+    Ok(with_execution_arn(answer(call, outcome, log_tail), arn))
 }
 
 /// Adds the ARN of a durable execution to its response.
-fn of_execution(mut response: Response<Bytes>, arn: Option<String>) -> Response<Bytes> {
+fn with_execution_arn(mut response: Response<Bytes>, arn: Option<String>) -> Response<Bytes> {
     if let Some(arn) = arn {
         insert(response.headers_mut(), EXECUTION_ARN, &arn);
     }
@@ -176,11 +179,11 @@ fn of_execution(mut response: Response<Bytes>, arn: Option<String>) -> Response<
 /// Returns the typed input. Nearly all invocations name a function by its bare name and have no
 /// unusual members. They are read without the general decoder, which gives the same result but
 /// takes some microseconds longer.
-fn input(call: &Call) -> Result<InvocationRequest, ApiError> {
+fn input(call: &VerifiedInvocation) -> Result<InvocationRequest, ApiError> {
     plain(call).map_or_else(|| call.input(), Ok)
 }
 
-fn plain(call: &Call) -> Option<InvocationRequest> {
+fn plain(call: &VerifiedInvocation) -> Option<InvocationRequest> {
     let headers = &call.parts.headers;
     let [(_, name)] = call.route.labels.as_slice() else {
         return None;
@@ -221,7 +224,7 @@ pub(super) fn insert(headers: &mut HeaderMap, name: HeaderName, value: &str) {
     }
 }
 
-fn answer(call: &Call, outcome: InvokeOutcome, log_tail: bool) -> Response<Bytes> {
+fn answer(call: &VerifiedInvocation, outcome: InvokeOutcome, log_tail: bool) -> Response<Bytes> {
     let mut response = respond(StatusCode::OK, &call.request_id, outcome.payload);
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));

@@ -13,7 +13,7 @@ use futures::future::poll_fn;
 use hearth_aws_protocol::{ApiError, event_stream};
 use hearth_lambda::errors::too_busy;
 use hearth_lambda::invoke::{Invocation, prepare};
-use hearth_lambda::running::{End, Running};
+use hearth_lambda::running::{InvocationResult, RunningInvocation};
 use hearth_lambda::{
     InvokeWithResponseStreamCompleteEvent as Complete, InvokeWithResponseStreamRequest,
 };
@@ -22,29 +22,32 @@ use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Response, StatusCode};
 use hyper::body::{Body, Frame};
 
-use super::invoke::{Call, EXECUTED_VERSION, insert, respond, trace};
+use super::invoke::{EXECUTED_VERSION, VerifiedInvocation, insert, respond, trace};
 use crate::app::App;
-use crate::platform::Calling;
+use crate::platform::InvocationCaller;
 
 /// The response while the invocation runs. Dropping it cancels the invocation.
 pub(super) struct EventStream {
-    running: Running,
+    running: RunningInvocation,
     log_tail: bool,
 }
 
 /// A response that is complete, or one that is still being written.
-pub(super) enum Answered {
+pub(super) enum InvokeStreamResponse {
     Whole(Response<Bytes>),
     Streamed(Response<EventStream>),
 }
 
 /// Responds when the first part has arrived or the invocation has completed. A failure before that
 /// is an error as for Invoke.
-pub(super) async fn handle(app: &Arc<App>, call: &Call) -> Result<Answered, ApiError> {
+pub(super) async fn handle(
+    app: &Arc<App>,
+    call: &VerifiedInvocation,
+) -> Result<InvokeStreamResponse, ApiError> {
     call.authorize(app).await?;
     let input: InvokeWithResponseStreamRequest = call.input()?;
     let invocation = Invocation {
-        caller: &Calling {
+        caller: &InvocationCaller {
             app,
             caller: &call.caller,
         },
@@ -60,13 +63,13 @@ pub(super) async fn handle(app: &Arc<App>, call: &Call) -> Result<Answered, ApiE
     let ready = prepare(&app.lambda, invocation).await?;
     if input.invocation_type.as_deref() == Some("DryRun") {
         let empty = respond(StatusCode::NO_CONTENT, &call.request_id, Bytes::new());
-        return Ok(Answered::Whole(empty));
+        return Ok(InvokeStreamResponse::Whole(empty));
     }
     let version = ready.entry.key.version.to_string();
     let place = app.admission.requests.take(1).ok_or_else(too_busy)?;
     let log_tail = ready.log_tail;
-    let mut running = Running::begin(Arc::clone(&app.lambda), ready, place);
-    poll_fn(|cx| running.poll_begun(cx)).await?;
+    let mut running = RunningInvocation::begin(Arc::clone(&app.lambda), ready, place);
+    poll_fn(|cx| running.poll_started(cx)).await?;
     let stream = EventStream { running, log_tail };
     let mut response = respond(StatusCode::OK, &call.request_id, stream);
     let headers = response.headers_mut();
@@ -75,12 +78,12 @@ pub(super) async fn handle(app: &Arc<App>, call: &Call) -> Result<Answered, ApiE
         HeaderValue::from_static(event_stream::CONTENT_TYPE),
     );
     insert(headers, EXECUTED_VERSION, &version);
-    Ok(Answered::Streamed(response))
+    Ok(InvokeStreamResponse::Streamed(response))
 }
 
 impl EventStream {
     /// Returns the messages that report how the invocation ended.
-    fn last_messages(&self, ended: End) -> Bytes {
+    fn last_messages(&self, ended: InvocationResult) -> Bytes {
         let mut complete = Complete::default();
         let mut messages = Vec::new();
         match ended {
@@ -127,7 +130,7 @@ impl Body for EventStream {
         let message = match std::task::ready!(this.running.poll_part(cx)) {
             Some(part) => Some(chunk(&part)),
             None => {
-                let ended = this.running.take_end();
+                let ended = this.running.take_result();
                 ended.map(|ended| this.last_messages(ended))
             }
         };

@@ -7,7 +7,7 @@ use hearth_aws_protocol::proxy::request::FORWARDED_PROTO;
 
 /// Returns the scheme and host to which the client sent a request. The first proxy on the way
 /// reports the client's scheme.
-pub(super) fn of(request: &Parts) -> String {
+pub(super) fn request_origin(request: &Parts) -> String {
     let header = |name: &'static str| {
         let value = request.headers.get(name);
         value.and_then(|value| value.to_str().ok())
@@ -39,7 +39,7 @@ mod tests {
                 request = request.header(FORWARDED_PROTO, forwarded);
             }
             let (request, ()) = request.body(()).unwrap().into_parts();
-            assert_eq!(of(&request), wanted, "{forwarded:?}");
+            assert_eq!(request_origin(&request), wanted, "{forwarded:?}");
         }
     }
 }

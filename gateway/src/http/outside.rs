@@ -10,8 +10,8 @@ use bytes::Bytes;
 use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::other_service::OtherService;
-use hearth_aws_protocol::sigv4::{CONTENT_SHA256, Chunks, StreamedBody, UNSIGNED_PAYLOAD};
-use hearth_kit::{Asked, Context};
+use hearth_aws_protocol::sigv4::{CONTENT_SHA256, ChunkDecoder, StreamedBody, UNSIGNED_PAYLOAD};
+use hearth_kit::{Context, RequestInfo};
 use http::header::{
     ACCESS_CONTROL_REQUEST_METHOD, CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, EXPECT,
     HeaderName, HeaderValue, TRANSFER_ENCODING,
@@ -21,12 +21,12 @@ use http::{Method, Request, Response};
 use http_body_util::Either;
 use hyper::body::{Body as _, Frame, Incoming};
 
-use super::audit::Seen;
+use super::audit::AuditRecord;
 use super::invoke::trace;
 use super::public::form::{self, FormRequest};
 use super::public::{self, AnonymousClient, website};
-use super::service::{Client, Handled, full};
-use super::signed::{self, Refused};
+use super::service::{Client, HandledResponse, full};
+use super::signed::{self, SignedRequestRejection};
 use super::{body, origin};
 use crate::app::App;
 use crate::buckets::{self, AuthorizedAddress};
@@ -42,10 +42,10 @@ const DECODED_LENGTH: HeaderName = HeaderName::from_static("x-amz-decoded-conten
 const TRAILER: HeaderName = HeaderName::from_static("x-amz-trailer");
 
 /// An external service, by its name in credential scopes.
-type Outside = (&'static str, Service);
+type ExternalService = (&'static str, Service);
 
 /// Returns the external server that a request is for, if the operator configured it.
-pub(super) fn of(app: &App, parts: &Parts) -> Option<Outside> {
+pub(super) fn external_service(app: &App, parts: &Parts) -> Option<ExternalService> {
     let services = &app.lambda.events.services;
     outside::of(parts).filter(|(_, service)| services.has(*service))
 }
@@ -57,11 +57,11 @@ pub(super) fn is_unsigned_s3(app: &App, parts: &Parts) -> bool {
     public::is_unsigned(parts) && app.lambda.events.services.has(Service::S3) && names_bucket()
 }
 
-fn address(app: &App, parts: &Parts) -> Result<s3::Address, ApiError> {
-    let origin = origin::of(parts);
+fn address(app: &App, parts: &Parts) -> Result<s3::S3Target, ApiError> {
+    let origin = origin::request_origin(parts);
     let host = origin.split_once("://").map_or("", |(_, host)| host);
     let advertised = app.options.advertise.split(':').next().unwrap_or_default();
-    s3::Address::of(
+    s3::S3Target::from_request(
         parts,
         host,
         &["localhost", app.options.url_domain.as_str(), advertised],
@@ -74,8 +74,8 @@ async fn browser_request(
     client: Client<'_>,
     head: &Parts,
     body: &mut Incoming,
-    asked: &Asked,
-    seen: &mut Seen,
+    asked: &RequestInfo,
+    seen: &mut AuditRecord,
 ) -> Option<Response<Body>> {
     let address = address(app, head)
         .ok()
@@ -107,7 +107,7 @@ async fn browser_request(
     let response = request.upload(boundary, body, seen).await;
     let mut response = response.unwrap_or_else(|error| {
         OtherService::s3()
-            .failure(&error, &asked.id)
+            .error_response(&error, &asked.id)
             .map(Body::from)
     });
     response
@@ -119,57 +119,60 @@ async fn browser_request(
 /// Handles one request.
 pub(super) async fn handle(
     app: &Arc<App>,
-    ((name, service), known, client): (Outside, &OtherService, Client<'_>),
-    (parts, mut body): (Parts, Incoming),
+    ((name, service), known, client): (ExternalService, &OtherService, Client<'_>),
+    parts: Parts,
+    mut body: Incoming,
     request_id: &str,
-    seen: &mut Seen,
-) -> Handled {
+    seen: &mut AuditRecord,
+) -> HandledResponse {
     (seen.service, seen.operation) = (name, Some("PassedOn"));
     let passed = if service == Service::S3 {
-        object(app, client, (parts, body), (request_id, seen)).await
+        forward_s3_request(app, client, parts, body, request_id, seen).await
     } else {
-        let asked = (name, client, JSON_MAX_BYTES);
-        match signed::read(app, asked, &parts, &mut body).await {
+        let request = (name, client, JSON_MAX_BYTES);
+        match signed::read(app, request, &parts, &mut body).await {
             Ok((caller, sent)) => {
-                seen.by(&caller);
-                let cx = platform::context(app, &caller, Asked::default());
-                let answer = json::send(app, &cx, service, (parts, sent)).await;
-                answer.map_err(|error| refused(error, false))
+                seen.set_caller(&caller);
+                let cx = platform::context(app, &caller, RequestInfo::default());
+                let reply = json::send(app, &cx, service, parts, sent).await;
+                reply.map_err(|error| refused(error, false))
             }
             Err(refused) => Err(refused),
         }
     };
     match passed {
-        Ok(response) => Handled {
+        Ok(response) => HandledResponse {
             response: response.map(|body| Either::Right(tonic::body::Body::new(body))),
             must_close: false,
         },
-        Err(Refused { error, must_close }) => Handled {
-            response: known.failure(&error, request_id).map(full),
+        Err(SignedRequestRejection { error, must_close }) => HandledResponse {
+            response: known.error_response(&error, request_id).map(full),
             must_close,
         },
     }
 }
 
-fn refused(error: ApiError, must_close: bool) -> Refused {
-    Refused { error, must_close }
+fn refused(error: ApiError, must_close: bool) -> SignedRequestRejection {
+    SignedRequestRejection { error, must_close }
 }
 
 /// Forwards a request to S3 while its body arrives.
-async fn object(
+async fn forward_s3_request(
     app: &Arc<App>,
     client: Client<'_>,
-    (mut parts, mut body): (Parts, Incoming),
-    (request_id, seen): (&str, &mut Seen),
-) -> Result<Response<Body>, Refused> {
+    mut parts: Parts,
+    mut body: Incoming,
+    request_id: &str,
+    seen: &mut AuditRecord,
+) -> Result<Response<Body>, SignedRequestRejection> {
     let asks_first = parts.headers.contains_key(EXPECT);
     // This is how a browser asks whether a page may send a request. It cannot sign the preflight.
     let is_preflight = parts.method == Method::OPTIONS
         && parts.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
         && body.is_end_stream();
-    let asked = Asked {
+    let asked = RequestInfo {
         id: request_id.to_owned(),
-        origin: origin::of(&parts),
+        origin: origin::request_origin(&parts),
         trace_id: trace(&parts.headers).id.to_owned(),
     };
     if let Some(mut response) = Box::pin(browser_request(
@@ -184,7 +187,7 @@ async fn object(
         }
         return Ok(response);
     }
-    let prepared = prepare(app, (client, is_preflight), &mut parts, (asked, seen)).await;
+    let prepared = prepare(app, client, is_preflight, &mut parts, asked, seen).await;
     let (streamed, authorized) = match prepared {
         Ok(prepared) => prepared,
         Err(error) => {
@@ -194,7 +197,7 @@ async fn object(
     };
     let chunks = match streamed {
         StreamedBody::Plain(declared) => {
-            declare(&mut parts, &declared);
+            declare_digest(&mut parts, &declared);
             None
         }
         StreamedBody::Chunked(chunks) => {
@@ -203,27 +206,29 @@ async fn object(
         }
     };
     let is_read = Arc::new(AtomicBool::new(false));
-    let passed = Passed {
+    let passed = ForwardedBody {
         body,
         chunks,
         rest: Bytes::new(),
         is_read: Arc::clone(&is_read),
     };
     let request = Request::from_parts(parts, Body::wrap(passed));
-    let answer = match authorized {
+    let reply = match authorized {
         Some((cx, address)) => Box::pin(buckets::send(app, &cx, &address, request)).await,
         None => outside::forward(app, Service::S3, request).await,
     };
-    answer.map_err(|error| refused(error, !is_read.load(Ordering::Relaxed)))
+    reply.map_err(|error| refused(error, !is_read.load(Ordering::Relaxed)))
 }
 
 /// Checks the caller and the permissions, and rewrites the URL for the server. A browser's
 /// preflight request has no caller.
 async fn prepare(
     app: &Arc<App>,
-    (client, is_preflight): (Client<'_>, bool),
+    client: Client<'_>,
+    is_preflight: bool,
     parts: &mut Parts,
-    (asked, seen): (Asked, &mut Seen),
+    request: RequestInfo,
+    seen: &mut AuditRecord,
 ) -> Result<(StreamedBody, Option<(Context, AuthorizedAddress)>), ApiError> {
     let mut address = address(app, parts)?;
     if is_preflight {
@@ -236,25 +241,27 @@ async fn prepare(
             head: parts,
             bucket: &address.bucket,
         };
-        let cx = client.context(app, asked).await?;
+        let cx = client.context(app, request).await?;
         let address = buckets::authorize(app, &cx, address, parts).await?;
         return Ok((
             StreamedBody::Plain(UNSIGNED_PAYLOAD.to_owned()),
             Some((cx, address)),
         ));
     }
-    let old = app.auth.presigned(parts, &address.sent_path, app.unix_ms());
+    let old = app
+        .auth
+        .verify_presigned(parts, &address.sent_path, app.unix_ms());
     let claimed = old.unwrap_or_else(|| app.auth.begin("s3", parts, app.unix_ms()))?;
     let (mut caller, streamed) = claimed.streamed(parts)?;
     caller.source = Some(client.ip);
-    seen.by(&caller);
-    let cx = platform::context(app, &caller, asked);
+    seen.set_caller(&caller);
+    let cx = platform::context(app, &caller, request);
     let address = buckets::authorize(app, &cx, address, parts).await?;
     Ok((streamed, Some((cx, address))))
 }
 
 /// Declares the digest of the body.
-fn declare(parts: &mut Parts, digest: &str) {
+fn declare_digest(parts: &mut Parts, digest: &str) {
     if let Ok(value) = HeaderValue::from_str(digest) {
         parts.headers.insert(CONTENT_SHA256, value);
     }
@@ -262,7 +269,7 @@ fn declare(parts: &mut Parts, digest: &str) {
 
 /// Rewrites the head of a request whose chunked encoding is being removed.
 fn unframe(parts: &mut Parts) {
-    declare(parts, UNSIGNED_PAYLOAD);
+    declare_digest(parts, UNSIGNED_PAYLOAD);
     let headers = &mut parts.headers;
     headers.remove(TRAILER);
     headers.remove(TRANSFER_ENCODING);
@@ -286,9 +293,9 @@ fn unframe(parts: &mut Parts) {
 }
 
 /// A body being forwarded from the client to the external server.
-struct Passed {
+struct ForwardedBody {
     body: Incoming,
-    chunks: Option<Box<Chunks>>,
+    chunks: Option<Box<ChunkDecoder>>,
     /// Bytes of the last frame that are not read yet.
     rest: Bytes,
     is_read: Arc<AtomicBool>,
@@ -296,7 +303,7 @@ struct Passed {
 
 /// The reason why a body ends early. The external server must not store a partial object.
 #[derive(Debug, thiserror::Error)]
-enum PassError {
+enum ForwardError {
     #[error("the client's connection ended")]
     Client(#[source] hyper::Error),
     #[error("the body's chunks are broken")]
@@ -305,31 +312,31 @@ enum PassError {
     Cut,
 }
 
-impl hyper::body::Body for Passed {
+impl hyper::body::Body for ForwardedBody {
     type Data = Bytes;
-    type Error = PassError;
+    type Error = ForwardError;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Polled<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, PassError>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, ForwardError>>> {
         let this = &mut *self;
         loop {
             if let Some(chunks) = &mut this.chunks {
                 match chunks.next(&mut this.rest) {
                     Ok(Some(content)) => return Poll::Ready(Some(Ok(Frame::data(content)))),
                     Ok(None) => {}
-                    Err(error) => return Poll::Ready(Some(Err(PassError::Chunks(error)))),
+                    Err(error) => return Poll::Ready(Some(Err(ForwardError::Chunks(error)))),
                 }
             }
             let frame = ready!(Pin::new(&mut this.body).poll_frame(cx));
-            let Some(frame) = frame.transpose().map_err(PassError::Client)? else {
+            let Some(frame) = frame.transpose().map_err(ForwardError::Client)? else {
                 this.is_read.store(true, Ordering::Relaxed);
                 let is_cut = this
                     .chunks
                     .as_ref()
                     .is_some_and(|chunks| !chunks.is_complete());
-                return Poll::Ready(is_cut.then_some(Err(PassError::Cut)));
+                return Poll::Ready(is_cut.then_some(Err(ForwardError::Cut)));
             };
             // HTTP trailers are not part of the object.
             let Ok(data) = frame.into_data() else {

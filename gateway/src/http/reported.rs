@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_aws_protocol::{ApiError, codes};
-use hearth_kit::{Asked, Caller};
+use hearth_kit::{Caller, RequestInfo};
 use http::header::AUTHORIZATION;
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
 use hyper::body::Incoming;
 use subtle::ConstantTimeEq as _;
 
-use super::body::{self, Limits};
+use super::body::{self, BodyLimits};
 use super::origin;
 use super::service::Client;
 use crate::app::App;
@@ -69,22 +69,22 @@ async fn answer(
     if parts.method != Method::POST {
         return Ok(());
     }
-    let limits = Limits {
+    let limits = BodyLimits {
         max_bytes: REPORT_MAX_BYTES,
         idle: app.options.body_idle_timeout.0,
         total: app.options.body_timeout.0,
     };
     let sent = body::read(body, limits, client.memory).await;
-    let sent = sent.map_err(|error| error.answer("The report is too large.".to_owned()))?;
+    let sent = sent.map_err(|error| error.into_api_error("The report is too large.".to_owned()))?;
     if sent.is_empty() {
         return Ok(());
     }
-    let asked = Asked {
+    let request = RequestInfo {
         id: request_id.to_owned(),
-        origin: origin::of(parts),
+        origin: origin::request_origin(parts),
         trace_id: String::new(),
     };
-    let cx = platform::context(app, &Caller::anonymous(app.auth.root().clone()), asked);
+    let cx = platform::context(app, &Caller::anonymous(app.auth.root().clone()), request);
     let own_key = &app.options.endpoints.s3.access_key_id;
     let reported = hearth_s3events::report(&cx, &sent, own_key).await;
     reported.map_err(|error| match error.code() {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use hearth_routing::{Budget, Share};
+use hearth_routing::{Budget, BudgetShare};
 use hyper::body::{Body, Frame, SizeHint};
 
 use super::exchanges::Exchange;
@@ -18,19 +18,19 @@ const PIECE_BYTES: usize = 256 << 10;
 
 /// The resources that a request holds until its response is written.
 #[derive(Debug)]
-struct Held {
+struct RequestResources {
     exchange: Exchange,
-    _room: Option<Share>,
+    _room: Option<BudgetShare>,
 }
 
 /// The bytes of a response, which all its chunks share.
-struct Written {
+struct ResponseBytes {
     bytes: Bytes,
-    _memory: Share,
-    _held: Arc<Held>,
+    _memory: BudgetShare,
+    _held: Arc<RequestResources>,
 }
 
-impl AsRef<[u8]> for Written {
+impl AsRef<[u8]> for ResponseBytes {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -38,26 +38,26 @@ impl AsRef<[u8]> for Written {
 
 /// A response body that holds its memory until it is written.
 #[derive(Debug)]
-pub(super) struct Sending {
+pub(super) struct OutgoingBody {
     body: ResponseBody,
     /// The part of the body's last frame that is not sent yet.
     rest: Bytes,
-    held: Arc<Held>,
+    held: Arc<RequestResources>,
     memory: Arc<Budget>,
 }
 
-impl Sending {
+impl OutgoingBody {
     /// Creates the body. `room` is the memory that the request uses in addition to its bytes.
     pub(super) fn new(
         body: ResponseBody,
         exchange: Exchange,
-        room: Option<Share>,
+        room: Option<BudgetShare>,
         memory: &Arc<Budget>,
     ) -> Self {
         Self {
             body,
             rest: Bytes::new(),
-            held: Arc::new(Held {
+            held: Arc::new(RequestResources {
                 exchange,
                 _room: room,
             }),
@@ -69,7 +69,7 @@ impl Sending {
         if bytes.is_empty() {
             return bytes;
         }
-        Bytes::from_owner(Written {
+        Bytes::from_owner(ResponseBytes {
             _memory: self.memory.hold(bytes.len()),
             bytes,
             _held: Arc::clone(&self.held),
@@ -77,7 +77,7 @@ impl Sending {
     }
 }
 
-impl Body for Sending {
+impl Body for OutgoingBody {
     type Data = Bytes;
     type Error = <ResponseBody as Body>::Error;
 
@@ -88,7 +88,7 @@ impl Body for Sending {
         let this = &mut *self;
         // This also happens at the end of the body, because the client may not have read the
         // earlier chunks yet.
-        this.held.exchange.offer();
+        this.held.exchange.mark_waiting_for_client();
         if this.rest.is_empty() {
             let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(cx) else {
                 this.held.exchange.work();
@@ -128,27 +128,27 @@ mod tests {
     use std::time::Duration;
 
     use futures::future::poll_fn;
-    use hearth_node::Seams;
+    use hearth_node::NodeEnv;
     use http_body_util::{Either, StreamBody};
     use tokio::sync::mpsc;
     use tokio_stream::wrappers::ReceiverStream;
 
-    use super::super::exchanges::{Exchanges, Limits, Overdue};
+    use super::super::exchanges::{CloseReason, ConnectionTimeouts, ExchangeTracker};
     use super::super::service::full;
     use super::*;
 
-    const LIMITS: Limits = Limits {
+    const LIMITS: ConnectionTimeouts = ConnectionTimeouts {
         stall: Duration::from_millis(1),
         first: Duration::from_secs(60),
         idle: Duration::from_secs(60),
     };
 
     #[tokio::test]
-    async fn an_answer_holds_its_room_and_memory_until_its_last_byte_is_written() {
+    async fn a_response_holds_its_room_and_memory_until_its_last_byte_is_written() {
         let (rooms, memory) = (Budget::new(1), Budget::new(PIECE_BYTES + 1));
-        let exchanges = Exchanges::new(Seams::system().clock, &memory, &memory);
-        let answer = full(vec![7_u8; PIECE_BYTES + 1].into());
-        let mut body = Sending::new(answer, exchanges.begin(), rooms.take(1), &memory);
+        let exchanges = ExchangeTracker::new(NodeEnv::system().clock, &memory, &memory);
+        let response = full(vec![7_u8; PIECE_BYTES + 1].into());
+        let mut body = OutgoingBody::new(response, exchanges.begin(), rooms.take(1), &memory);
         assert_eq!(body.size_hint().exact(), Some(PIECE_BYTES as u64 + 1));
         let mut pieces = Vec::new();
         while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
@@ -160,18 +160,18 @@ mod tests {
         drop(body);
         pieces.pop();
         assert!(rooms.take(1).is_none() && memory.take(1).is_none());
-        assert_eq!(exchanges.overdue(LIMITS).await, Overdue::Stalled);
+        assert_eq!(exchanges.overdue(LIMITS).await, CloseReason::Stalled);
         drop(pieces);
         assert!(rooms.take(1).is_some() && memory.take(PIECE_BYTES + 1).is_some());
     }
 
     #[tokio::test]
-    async fn the_end_of_a_streamed_answer_waits_for_the_client() {
+    async fn the_end_of_a_streamed_response_waits_for_the_client() {
         let memory = Budget::new(1);
-        let exchanges = Exchanges::new(Seams::system().clock, &memory, &memory);
+        let exchanges = ExchangeTracker::new(NodeEnv::system().clock, &memory, &memory);
         let (sender, parts) = mpsc::channel::<Result<Frame<Bytes>, tonic::Status>>(1);
-        let answer = tonic::body::Body::new(StreamBody::new(ReceiverStream::new(parts)));
-        let mut body = Sending::new(Either::Right(answer), exchanges.begin(), None, &memory);
+        let response = tonic::body::Body::new(StreamBody::new(ReceiverStream::new(parts)));
+        let mut body = OutgoingBody::new(Either::Right(response), exchanges.begin(), None, &memory);
         let part = Frame::data(Bytes::from_static(b"1"));
         sender.send(Ok(part)).await.unwrap();
         let untaken = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await;
@@ -183,6 +183,6 @@ mod tests {
         assert!(end.is_none());
         drop(body);
         let overdue = tokio::time::timeout(Duration::from_secs(10), exchanges.overdue(LIMITS));
-        assert_eq!(overdue.await, Ok(Overdue::Stalled));
+        assert_eq!(overdue.await, Ok(CloseReason::Stalled));
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_node::net::{NetListener, NetStream};
-use hearth_routing::Drain;
+use hearth_routing::DrainHandle;
 use http::{Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -17,8 +17,8 @@ use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 use tracing::debug;
 
-use super::exchanges::{Exchanges, Limits};
-use super::header_timeout::{HeaderTimeout, InRequest};
+use super::exchanges::{ConnectionTimeouts, ExchangeTracker};
+use super::header_timeout::{HeaderTimeout, RequestProgress};
 use super::service;
 use crate::app::App;
 
@@ -118,8 +118,8 @@ fn builder() -> auto::Builder<TokioExecutor> {
     builder
 }
 
-fn limits(app: &App) -> Limits {
-    Limits {
+fn limits(app: &App) -> ConnectionTimeouts {
+    ConnectionTimeouts {
         // The client may take as long for a response chunk as for the whole body of a request.
         stall: app.options.body_timeout.0,
         first: app.options.header_timeout.0,
@@ -131,7 +131,7 @@ fn limits(app: &App) -> Limits {
 /// HTTP/2 no request is lost by it. An HTTP/1.1 connection would be closed while a request is in
 /// transit, so it is closed after its next response instead. The first request shows the
 /// connection's protocol.
-async fn leaves(is_http2: &SetOnce<()>, drain: &Drain) {
+async fn wait_for_graceful_close(is_http2: &SetOnce<()>, drain: &DrainHandle) {
     is_http2.wait().await;
     drain.until(true).await;
 }
@@ -145,14 +145,14 @@ async fn connection(
 ) {
     let _open = app.admission.drain.open();
     let drain = app.admission.drain.clone();
-    let in_request = InRequest::default();
+    let in_request = RequestProgress::default();
     let is_http2 = Arc::new(SetOnce::new());
     let speaks_http2 = Arc::clone(&is_http2);
     let peer = stream.peer().ip();
     let stream = HeaderTimeout::new(stream, app.options.header_timeout.0, in_request.clone());
     let last_minute = app.options.shutdown_timeout.0;
     let clock = Arc::clone(&app.seams.clock);
-    let exchanges = Exchanges::new(
+    let exchanges = ExchangeTracker::new(
         clock,
         &app.admission.body_memory,
         &app.admission.unauthenticated,
@@ -173,7 +173,7 @@ async fn connection(
             request.extensions_mut().insert(head);
         }
         async move {
-            let response = service::serve(app, grpc, request, (peer, exchange)).await;
+            let response = service::serve(app, grpc, request, peer, exchange).await;
             // No head follows the response that opens a WebSocket.
             let is_open = |response: &Response<_>| response.status() == SWITCHING_PROTOCOLS;
             if !response.as_ref().is_ok_and(is_open) {
@@ -192,14 +192,14 @@ async fn connection(
                 serving.as_mut().graceful_shutdown();
                 break tokio::time::timeout(last_minute, serving).await.ok();
             }
-            () = leaves(&is_http2, &drain), if !is_draining => {
+            () = wait_for_graceful_close(&is_http2, &drain), if !is_draining => {
                 is_draining = true;
                 serving.as_mut().graceful_shutdown();
             }
             overdue = exchanges.overdue(limits) => {
                 let now = exchanges.now();
                 let dismissed = dismissed_at.map(|at| Duration::from_millis(now.since(at)));
-                if overdue.is_cut(is_http2.initialized(), dismissed) {
+                if overdue.should_abort(is_http2.initialized(), dismissed) {
                     debug!(?overdue, "a connection was cut off");
                     break None;
                 }

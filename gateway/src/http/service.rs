@@ -23,10 +23,10 @@
 //! The futures of all paths except that of `Invoke` are boxed. Their state would enlarge that of
 //! each invocation, which is copied for each request.
 
-use hearth_kit::Asked;
+use hearth_kit::RequestInfo;
 use hearth_lambda::codes;
 use hearth_lambda::errors::{api_error, too_busy};
-use hearth_lambda::links::{self, BadLink};
+use hearth_lambda::links::{self, CodeUrlError};
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ use hearth_aws_protocol::{ApiError, ErrorCode};
 use hearth_core::limits::{
     CONTROL_REQUEST_MAX_BYTES, DOCUMENT_REQUEST_MAX_BYTES, SYNC_REQUEST_MAX_BYTES,
 };
-use hearth_routing::{Budget, Share};
+use hearth_routing::{Budget, BudgetShare};
 use http::header::{CONNECTION, CONTENT_TYPE, EXPECT, HeaderValue, ORIGIN};
 use http::request::Parts;
 use http::{Request, Response, StatusCode, Uri, Version};
@@ -50,13 +50,13 @@ use tonic::service::Routes;
 use tracing::field::Empty;
 use tracing::{Instrument, Span, debug, debug_span, info_span};
 
-use super::audit::{Line, Seen, is_unaudited};
-use super::body::{self, Limits};
-use super::counted::Counted;
+use super::audit::{AuditLine, AuditRecord, is_unaudited};
+use super::body::{self, BodyLimits};
+use super::counted::TrackedRequest;
 use super::exchanges::Exchange;
-use super::invoke::Call;
-use super::invoke_stream::Answered;
-use super::sending::Sending;
+use super::invoke::VerifiedInvocation;
+use super::invoke_stream::InvokeStreamResponse;
+use super::sending::OutgoingBody;
 use super::{
     cors, fronts, grpc, invoke, invoke_stream, origin, outside, reported, services, trace, url,
 };
@@ -84,16 +84,19 @@ pub(super) async fn serve(
     app: Arc<App>,
     routes: Routes,
     request: Request<Incoming>,
-    (peer, mut exchange): (IpAddr, Exchange),
-) -> Result<Response<Sending>, Infallible> {
+    peer: IpAddr,
+    mut exchange: Exchange,
+) -> Result<Response<OutgoingBody>, Infallible> {
     let at_url = url::address(&app, &request);
     if at_url.is_none() && is_grpc(&request) {
-        return Box::pin(grpc::serve(&app, routes, request, (peer, exchange))).await;
+        return Box::pin(grpc::serve(&app, routes, request, peer, exchange)).await;
     }
     exchange.count(&app.admission.metrics.in_flight);
     let request_id = app.seams.random.uuid();
     let (mut parts, body) = request.into_parts();
-    let front = at_url.is_none().then(|| fronts::of(&app, &mut parts));
+    let front = at_url
+        .is_none()
+        .then(|| fronts::find_service(&app, &mut parts));
     let front = front.flatten();
     let request = Request::from_parts(parts, body);
     let memory = match &at_url {
@@ -109,8 +112,8 @@ pub(super) async fn serve(
     let (Some(_place), Some(room)) = (app.admission.requests.take(1), memory.take(REQUEST_BYTES))
     else {
         app.admission.metrics.shed.inc();
-        let refused = encode_error(&too_busy(), &request_id).map(full);
-        return Ok(sending(&memory, refused, exchange, None));
+        let rejected = encode_error(&too_busy(), &request_id).map(full);
+        return Ok(sending(&memory, rejected, exchange, None));
     };
     let version = request.version();
     let is_at_api = front.as_ref().is_some_and(|(service, _)| {
@@ -124,7 +127,7 @@ pub(super) async fn serve(
     if let Some(parent) = parent.and_then(|value| value.to_str().ok()) {
         hearth_node::telemetry::set_parent(&span, parent);
     }
-    let mut counted = Counted::begin(&app, Line::new(request_id, Some(peer)));
+    let mut counted = TrackedRequest::begin(&app, AuditLine::new(request_id, Some(peer)));
     let line = &mut counted.line;
     let (request_id, seen) = (line.request_id.as_str(), &mut line.seen);
     let client = Client {
@@ -148,7 +151,7 @@ pub(super) async fn serve(
     .await;
     counted.line.status = handled.response.status().as_u16();
     drop(counted);
-    let must_close = handled.must_close || app.admission.drain.is_on();
+    let must_close = handled.must_close || app.admission.drain.is_draining();
     if must_close && version < Version::HTTP_2 && !handled.response.status().is_informational() {
         handled
             .response
@@ -178,9 +181,9 @@ pub(super) fn sending(
     memory: &Arc<Budget>,
     response: Response<ResponseBody>,
     exchange: Exchange,
-    room: Option<Share>,
-) -> Response<Sending> {
-    response.map(|body| Sending::new(body, exchange, room, memory))
+    room: Option<BudgetShare>,
+) -> Response<OutgoingBody> {
+    response.map(|body| OutgoingBody::new(body, exchange, room, memory))
 }
 
 pub(super) fn full(body: Bytes) -> ResponseBody {
@@ -198,13 +201,13 @@ fn is_code(uri: &Uri) -> bool {
 }
 
 /// A response, and what the connection needs to know about it.
-pub(super) struct Handled {
+pub(super) struct HandledResponse {
     pub(super) response: Response<ResponseBody>,
     /// Whether bytes of this request's body may still arrive.
     pub(super) must_close: bool,
 }
 
-impl Handled {
+impl HandledResponse {
     /// Builds the response for a client that need not authenticate.
     fn unsigned(response: Response<Bytes>) -> Self {
         Self {
@@ -219,89 +222,90 @@ async fn handle(
     client: Client<'_>,
     request: Request<Incoming>,
     request_id: &str,
-    seen: &mut Seen,
-) -> Handled {
+    seen: &mut AuditRecord,
+) -> HandledResponse {
     let (mut parts, mut body) = request.into_parts();
     if is_code(&parts.uri) {
         seen.service = "code";
-        return Handled::unsigned(Box::pin(code(app, &parts, request_id)).await);
+        return HandledResponse::unsigned(Box::pin(code(app, &parts, request_id)).await);
     }
     if reported::is_report(app, &parts) {
         (seen.service, seen.operation) = ("s3", Some("Report"));
         let answer = reported::handle(app, client, &parts, &mut body, request_id);
         let (response, must_close) = Box::pin(answer).await;
-        return Handled {
+        return HandledResponse {
             response: response.map(full),
             must_close,
         };
     }
-    if let Some(document) = app.iam.discovery.answer(&parts) {
+    if let Some(document) = app.iam.discovery.respond(&parts) {
         seen.service = "discovery";
-        return Handled::unsigned(document);
+        return HandledResponse::unsigned(document);
     }
     if let Some(preflight) = cors::preflight(&parts) {
         (seen.service, seen.operation) = ("lambda", Some("Preflight"));
-        return Handled::unsigned(preflight);
+        return HandledResponse::unsigned(preflight);
     }
     trace::ensure_trace_id(&mut parts.headers, &app.seams);
-    legacy::name_service(&mut parts);
+    legacy::add_service_scope(&mut parts);
     if let Some(found) = app.services.find(&parts) {
         let answer = services::handle(app, (found, client), &parts, &mut body, request_id, seen);
         return Box::pin(answer).await;
     }
     let own = app.auth.services();
-    if let Some(service) = OtherService::of(&parts, own) {
-        if let Some(outside) = outside::of(app, &parts) {
+    if let Some(service) = OtherService::from_request(&parts, own) {
+        if let Some(outside) = outside::external_service(app, &parts) {
             let asked = (outside, &service, client);
-            return Box::pin(outside::handle(app, asked, (parts, body), request_id, seen)).await;
+            return Box::pin(outside::handle(app, asked, parts, body, request_id, seen)).await;
         }
         seen.service = "other";
-        return other((&service, own), &parts, &mut body, request_id).await;
+        return reject_unknown_service(&service, own, &parts, &mut body, request_id).await;
     }
     if outside::is_unsigned_s3(app, &parts) {
         let asked = (("s3", Service::S3), &OtherService::s3(), client);
-        return Box::pin(outside::handle(app, asked, (parts, body), request_id, seen)).await;
+        return Box::pin(outside::handle(app, asked, parts, body, request_id, seen)).await;
     }
     seen.service = "lambda";
     let is_of_page = parts.headers.contains_key(ORIGIN);
     let (mut response, must_close) =
-        match answer(app, (client, parts), &mut body, request_id, seen).await {
+        match answer(app, client, parts, &mut body, request_id, seen).await {
             Ok(response) => (response, false),
-            Err(refusal) => refusal.answer(&mut body, request_id).await,
+            Err(rejection) => rejection.respond(&mut body, request_id).await,
         };
     if is_of_page {
-        cors::show(response.headers_mut());
+        cors::add_cors_headers(response.headers_mut());
     }
-    Handled {
+    HandledResponse {
         response,
         must_close,
     }
 }
 
 /// Rejects a request to a service that Hearth does not have.
-async fn other(
-    (service, own): (&OtherService, &[&str]),
+async fn reject_unknown_service(
+    service: &OtherService,
+    own: &[&str],
     parts: &Parts,
     body: &mut Incoming,
     request_id: &str,
-) -> Handled {
+) -> HandledResponse {
     let response = service.refusal(own, request_id);
     let is_read = !parts.headers.contains_key(EXPECT) && body::drain(body).await;
-    Handled {
+    HandledResponse {
         response: response.map(full),
         must_close: !is_read,
     }
 }
 
 /// An error, and whether the rest of the body must be read so that the client gets the error.
-pub(super) struct Refusal {
+pub(super) struct Rejection {
     pub(super) error: ApiError,
     pub(super) drain: bool,
 }
 
-impl Refusal {
+impl Rejection {
     /// Returns the response, and whether bytes of the body may still arrive.
-    pub(super) async fn answer(
+    pub(super) async fn respond(
         self,
         body: &mut Incoming,
         request_id: &str,
@@ -334,7 +338,7 @@ fn may_quote(code: ErrorCode) -> bool {
     .contains(&code)
 }
 
-impl From<ApiError> for Refusal {
+impl From<ApiError> for Rejection {
     fn from(error: ApiError) -> Self {
         Self { error, drain: true }
     }
@@ -342,14 +346,15 @@ impl From<ApiError> for Refusal {
 
 async fn answer(
     app: &Arc<App>,
-    (client, parts): (Client<'_>, Parts),
+    client: Client<'_>,
+    parts: Parts,
     body: &mut Incoming,
     request_id: &str,
-    seen: &mut Seen,
-) -> Result<Response<ResponseBody>, Refusal> {
+    seen: &mut AuditRecord,
+) -> Result<Response<ResponseBody>, Rejection> {
     // A client that sent `Expect` gets no 100 Continue if its request is already rejected.
     let asks_first = parts.headers.contains_key(EXPECT);
-    let unread = |error| Refusal {
+    let unread = |error| Rejection {
         error,
         drain: !asks_first,
     };
@@ -364,29 +369,29 @@ async fn answer(
     let limits = limits(app, &route);
     let sent = body::read(body, limits, client.memory)
         .await
-        .map_err(|error| Refusal {
-            error: error.answer(too_large(&route)),
-            drain: error.has_rest(asks_first),
+        .map_err(|error| Rejection {
+            error: error.into_api_error(too_large(&route)),
+            drain: error.has_unread_body(asks_first),
         })?;
     let mut caller = claimed.finish(&sent)?;
     caller.source = Some(client.ip);
-    seen.by(&caller);
+    seen.set_caller(&caller);
     let request_id = request_id.to_owned();
     let is_streamed = route.operation.name == "InvokeWithResponseStream";
     if !is_streamed && route.operation.name != "Invoke" {
-        let asked = Asked {
+        let request = RequestInfo {
             id: request_id,
-            origin: origin::of(&parts),
+            origin: origin::request_origin(&parts),
             trace_id: invoke::trace(&parts.headers).id.to_owned(),
         };
-        let service = app.services.named("lambda");
+        let service = app.services.by_name("lambda");
         let service = service.ok_or_else(|| ApiError::internal_failure("no Lambda"))?;
         let sent_bytes = sent.len();
-        let sent = body::reserve_parsed((service.model, &parts), sent, sent_bytes, client.memory)?;
-        let answer = services::answer(app, service, Ok(route), (caller, asked), (&parts, &sent));
-        return Ok(Box::pin(answer).await?);
+        let sent = body::reserve_parsed(service.model, &parts, sent, sent_bytes, client.memory)?;
+        let reply = services::respond(app, service, Ok(route), caller, request, &parts, &sent);
+        return Ok(Box::pin(reply).await?);
     }
-    let call = Call {
+    let call = VerifiedInvocation {
         caller,
         request_id,
         route,
@@ -397,15 +402,15 @@ async fn answer(
         return Ok(invoke::handle(app, &call).await?.map(full));
     }
     Ok(match Box::pin(invoke_stream::handle(app, &call)).await? {
-        Answered::Whole(response) => response.map(full),
-        Answered::Streamed(response) => {
+        InvokeStreamResponse::Whole(response) => response.map(full),
+        InvokeStreamResponse::Streamed(response) => {
             response.map(|stream| Either::Right(tonic::body::Body::new(stream)))
         }
     })
 }
 
-fn limits(app: &App, route: &Route) -> Limits {
-    Limits {
+fn limits(app: &App, route: &Route) -> BodyLimits {
+    BodyLimits {
         max_bytes: max_bytes(route.operation.name),
         idle: app.options.body_idle_timeout.0,
         total: app.options.body_timeout.0,
@@ -451,13 +456,13 @@ fn too_large(route: &Route) -> String {
 async fn code(app: &App, parts: &Parts, request_id: &str) -> Response<Bytes> {
     let digest = match app.lambda.code.links.check(&parts.uri, app.unix_ms()) {
         Ok(digest) => digest,
-        Err(BadLink::Malformed) => {
+        Err(CodeUrlError::Malformed) => {
             return encode_error(
                 &ApiError::access_denied("The link is not one of this cluster."),
                 request_id,
             );
         }
-        Err(BadLink::Expired) => {
+        Err(CodeUrlError::Expired) => {
             return encode_error(
                 &ApiError::access_denied("The link has expired."),
                 request_id,

@@ -12,9 +12,11 @@ use hearth_aws_protocol::event_stream::CONTENT_TYPE as EVENT_STREAM;
 use hearth_aws_protocol::model::{Model, Operation, Protocol};
 use hearth_aws_protocol::protocol::query;
 use hearth_aws_protocol::wire::Route;
-use hearth_kit::{Answer, Asked, Caller, Context, Events, Members, Service};
+use hearth_kit::{
+    Caller, Context, EventStreamBody, InputMembers, RequestInfo, SerializedOutput, Service,
+};
 use hearth_lambda::errors::too_busy;
-use hearth_routing::Share;
+use hearth_routing::BudgetShare;
 use http::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
 use http::{Method, Response};
@@ -23,13 +25,13 @@ use hyper::body::{Frame, Incoming};
 use tokio::sync::oneshot;
 use tracing::{debug, error};
 
-use super::audit::Seen;
-use super::service::{Client, Handled, ResponseBody, full};
-use super::signed::{self, Refused};
+use super::audit::AuditRecord;
+use super::service::{Client, HandledResponse, ResponseBody, full};
+use super::signed::{self, SignedRequestRejection};
 use super::{body, invoke, origin};
 use crate::app::App;
 use crate::platform;
-use crate::services::{Named, check_started};
+use crate::services::{ServiceNameSource, check_started};
 
 /// The largest body of a request. An OpenAPI document for an API has up to 6 MB.
 const REQUEST_MAX_BYTES: usize = 6 << 20;
@@ -38,60 +40,60 @@ const JSON: &[u8] = b"application/json";
 
 pub(super) async fn handle(
     app: &Arc<App>,
-    ((service, named), client): ((&Arc<Service>, Named), Client<'_>),
+    ((service, named), client): ((&Arc<Service>, ServiceNameSource), Client<'_>),
     parts: &Parts,
     body: &mut Incoming,
     request_id: &str,
-    seen: &mut Seen,
-) -> Handled {
+    seen: &mut AuditRecord,
+) -> HandledResponse {
     let mut service = service;
     seen.service = service.model.name;
     // The operation is recorded before the body is read, in case the client disconnects.
-    let route = of_head(service.model, parts);
+    let route = route_from_head(service.model, parts);
     seen.operation = name(route.as_ref());
-    let asked = (service.model.name, client, REQUEST_MAX_BYTES);
-    let read = signed::read(app, asked, parts, body).await;
+    let request = (service.model.name, client, REQUEST_MAX_BYTES);
+    let read = signed::read(app, request, parts, body).await;
     let read = match read {
         Ok((caller, sent)) => match content(service.model, parts, sent, client) {
             Ok(content) => Ok((caller, content)),
-            Err(error) => Err(Refused {
+            Err(error) => Err(SignedRequestRejection {
                 error,
                 must_close: false,
             }),
         },
-        Err(refused) => Err(refused),
+        Err(rejected) => Err(rejected),
     };
     let (response, must_close) = match read {
         Ok((caller, sent)) => {
-            seen.by(&caller);
+            seen.set_caller(&caller);
             let sent = match named {
-                Named::Whole => sent,
-                Named::InAddress => Bytes::from_static(b"Action=GetCallerIdentity"),
-                Named::InForm => {
-                    service = app.services.of_form(&sent).unwrap_or(service);
+                ServiceNameSource::Whole => sent,
+                ServiceNameSource::InAddress => Bytes::from_static(b"Action=GetCallerIdentity"),
+                ServiceNameSource::InForm => {
+                    service = app.services.by_form_version(&sent).unwrap_or(service);
                     seen.service = service.model.name;
                     sent
                 }
             };
             let route = route.unwrap_or_else(|| service.model.route(parts, &sent));
             seen.operation = name(Some(&route));
-            let asked = Asked {
+            let request = RequestInfo {
                 id: request_id.to_owned(),
-                origin: origin::of(parts),
+                origin: origin::request_origin(parts),
                 // Messages to queues and topics continue the trace.
                 trace_id: invoke::trace(&parts.headers).id.to_owned(),
             };
-            let answer = answer(app, service, route, (caller, asked), (parts, &sent));
-            (Box::pin(answer).await, false)
+            let reply = respond(app, service, route, caller, request, parts, &sent);
+            (Box::pin(reply).await, false)
         }
-        Err(Refused { error, must_close }) => (Err(error), must_close),
+        Err(SignedRequestRejection { error, must_close }) => (Err(error), must_close),
     };
     let response = response.unwrap_or_else(|error| {
         debug!(code = error.code().name, "a request was refused");
-        let refusal = service.model.refusal(parts, &error, request_id);
-        refusal.map(full)
+        let rejection = service.model.refusal(parts, &error, request_id);
+        rejection.map(full)
     });
-    Handled {
+    HandledResponse {
         response,
         must_close,
     }
@@ -105,18 +107,18 @@ fn content(
     client: Client<'_>,
 ) -> Result<Bytes, ApiError> {
     let sent_bytes = sent.len();
-    let content = body::content(&parts.headers, sent, REQUEST_MAX_BYTES, client.memory);
+    let content = body::decompress(&parts.headers, sent, REQUEST_MAX_BYTES, client.memory);
     let content = content.map_err(|error| {
-        error.answer(format!(
+        error.into_api_error(format!(
             "Request must be smaller than {REQUEST_MAX_BYTES} bytes"
         ))
     })?;
-    body::reserve_parsed((model, parts), content, sent_bytes, client.memory)
+    body::reserve_parsed(model, parts, content, sent_bytes, client.memory)
 }
 
 /// Returns the route of a request, if its head names the operation.
-fn of_head(model: &Model, parts: &Parts) -> Option<Result<Route, ApiError>> {
-    match model.spoken(parts).protocol {
+fn route_from_head(model: &Model, parts: &Parts) -> Option<Result<Route, ApiError>> {
+    match model.for_request(parts).protocol {
         Protocol::Cbor { .. } | Protocol::Json { .. } | Protocol::RestJson => {
             Some(model.route(parts, &[]))
         }
@@ -130,19 +132,21 @@ fn name(route: Option<&Result<Route, ApiError>>) -> Option<&'static str> {
 }
 
 /// Checks the caller's permission, runs the handler and returns the response.
-pub(super) async fn answer(
+pub(super) async fn respond(
     app: &Arc<App>,
     service: &Arc<Service>,
     route: Result<Route, ApiError>,
-    (caller, asked): (Caller, Asked),
-    (parts, body): (&Parts, &Bytes),
+    caller: Caller,
+    request: RequestInfo,
+    parts: &Parts,
+    body: &Bytes,
 ) -> Result<Response<ResponseBody>, ApiError> {
     let route = route?;
     let operation = route.operation;
     let members = service.model.members(&route, parts, body)?;
     check_started(app)?;
-    let request_id = asked.id.clone();
-    let cx = platform::context(app, &caller, asked);
+    let request_id = request.id.clone();
+    let cx = platform::context(app, &caller, request);
     service.authorize(&cx, operation, &members).await?;
     if let Some(events) = service.stream(&cx, operation, &members).await {
         let place = app.admission.requests.take(1).ok_or_else(too_busy)?;
@@ -151,16 +155,16 @@ pub(super) async fn answer(
     // The handler runs in a task of its own. So a client that disconnects does not stop it between
     // two transactions, unless the service wants that. The members are copies of the body, whose
     // memory is counted until the end.
-    let (mut sender, answer) = oneshot::channel();
+    let (mut sender, reply) = oneshot::channel();
     let (running, requests) = (Arc::clone(service), Arc::clone(&app.admission.requests));
     let counted = body.clone();
     app.tasks.spawn("request to a service", async move {
         let _counted = counted;
         let mut call = pin!(call_handler(&running, &cx, operation, members));
         tokio::select! {
-            answer = &mut call => drop(sender.send(answer)),
+            reply = &mut call => drop(sender.send(reply)),
             () = sender.closed() => {
-                if running.is_abandoned(operation.name) {
+                if running.cancels_on_disconnect(operation.name) {
                     return;
                 }
                 // The client has disconnected, and its slot among the requests in flight is free
@@ -170,18 +174,18 @@ pub(super) async fn answer(
             }
         }
     });
-    let answer = answer.await.unwrap_or_else(|_| {
+    let reply = reply.await.unwrap_or_else(|_| {
         let text = "The handler ended without an answer.";
         Err(ApiError::internal_failure(text))
     });
-    let (answer, accepted) = (answer?, parts.headers.get(ACCEPT));
+    let (reply, accepted) = (reply?, parts.headers.get(ACCEPT));
     let wants_json = accepted.is_some_and(|types| types.as_bytes().starts_with(JSON));
-    let model = service.model.spoken(parts);
+    let model = service.model.for_request(parts);
     let is_form = matches!(model.protocol, Protocol::Query { .. });
     let response = if is_form && wants_json && parts.method == Method::GET {
-        query::encode_json(operation, &answer, &request_id)
+        query::encode_json(operation, &reply, &request_id)
     } else {
-        model.success(operation, &answer, &request_id)
+        model.success(operation, &reply, &request_id)
     };
     Ok(response.map(full))
 }
@@ -191,8 +195,8 @@ async fn call_handler(
     service: &Service,
     cx: &Context,
     operation: &Operation,
-    members: Members,
-) -> Result<Answer, ApiError> {
+    members: InputMembers,
+) -> Result<SerializedOutput, ApiError> {
     let call = AssertUnwindSafe(service.call(cx, operation.name, members));
     call.catch_unwind().await.unwrap_or_else(|_| {
         error!(operation = operation.name, "a handler panicked");
@@ -201,7 +205,11 @@ async fn call_handler(
 }
 
 /// Builds a streamed response. It holds a slot among the requests in flight until it ends.
-fn streamed(events: Events, place: Share, request_id: &str) -> Response<ResponseBody> {
+fn streamed(
+    events: EventStreamBody,
+    place: BudgetShare,
+    request_id: &str,
+) -> Response<ResponseBody> {
     let frames = events.map(move |message| {
         let _held = &place;
         Ok::<_, Infallible>(Frame::data(message))

@@ -10,13 +10,13 @@ use http::request::Parts;
 use hyper::body::Incoming;
 use tracing::debug;
 
-use super::body::{self, Limits};
+use super::body::{self, BodyLimits};
 use super::service::Client;
 use crate::app::App;
 use hearth_kit::Caller;
 
 /// The reason why a request is not handled, and whether bytes of its body may still arrive.
-pub(super) struct Refused {
+pub(super) struct SignedRequestRejection {
     pub(super) error: ApiError,
     pub(super) must_close: bool,
 }
@@ -27,7 +27,7 @@ pub(super) async fn read(
     (service, client, max_bytes): (&str, Client<'_>, usize),
     parts: &Parts,
     body: &mut Incoming,
-) -> Result<(Caller, Bytes), Refused> {
+) -> Result<(Caller, Bytes), SignedRequestRejection> {
     // A client that sent `Expect` gets no 100 Continue if its request is already rejected.
     let asks_first = parts.headers.contains_key(EXPECT);
     let claimed = match app.auth.begin(service, parts, app.unix_ms()) {
@@ -35,13 +35,13 @@ pub(super) async fn read(
         Err(error) => {
             debug!(message = error.message(), "a request was refused");
             let is_read = !asks_first && body::drain(body).await;
-            return Err(Refused {
+            return Err(SignedRequestRejection {
                 error,
                 must_close: !is_read,
             });
         }
     };
-    let limits = Limits {
+    let limits = BodyLimits {
         max_bytes,
         idle: app.options.body_idle_timeout.0,
         total: app.options.body_timeout.0,
@@ -49,10 +49,10 @@ pub(super) async fn read(
     let sent = match body::read(body, limits, client.memory).await {
         Ok(sent) => sent,
         Err(error) => {
-            let is_read = error.has_rest(asks_first) && body::drain(body).await;
+            let is_read = error.has_unread_body(asks_first) && body::drain(body).await;
             let text = format!("Request must be smaller than {max_bytes} bytes");
-            return Err(Refused {
-                error: error.answer(text),
+            return Err(SignedRequestRejection {
+                error: error.into_api_error(text),
                 must_close: !is_read,
             });
         }
@@ -62,7 +62,7 @@ pub(super) async fn read(
             caller.source = Some(client.ip);
             Ok((caller, sent))
         }
-        Err(error) => Err(Refused {
+        Err(error) => Err(SignedRequestRejection {
             error,
             must_close: false,
         }),

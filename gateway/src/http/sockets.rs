@@ -1,6 +1,6 @@
 //! WebSockets at the endpoints that a service serves itself. The service accepts a socket through
-//! its response (`hearth_kit::Accept`). This module has the protocol and its limits. Source of the
-//! limits:
+//! its response (`hearth_kit::WebSocketUpgrade`). This module has the protocol and its limits.
+//! Source of the limits:
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/apigateway-execution-service-websocket-limits-table.html>
 
 use std::panic::AssertUnwindSafe;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::channel::mpsc;
 use futures::{FutureExt as _, SinkExt as _, StreamExt as _};
-use hearth_kit::{Accept, Context, Message, Socket};
+use hearth_kit::{Context, Message, Socket, WebSocketUpgrade};
 use http::header::{
     CONNECTION, HeaderValue, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL,
     SEC_WEBSOCKET_VERSION, UPGRADE,
@@ -48,9 +48,9 @@ type Stream = WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>;
 
 /// The permits for open sockets. There are as many as for connections.
 #[derive(Debug)]
-pub(crate) struct Places(Arc<Semaphore>);
+pub(crate) struct SocketPermits(Arc<Semaphore>);
 
-impl Places {
+impl SocketPermits {
     pub(crate) fn new(options: &Options) -> Self {
         Self(Arc::new(Semaphore::new(options.max_connections as usize)))
     }
@@ -58,14 +58,14 @@ impl Places {
 
 /// The client's side of a handshake.
 #[derive(Debug)]
-pub(super) struct Opening {
+pub(super) struct WebSocketHandshake {
     connection: OnUpgrade,
     key: HeaderValue,
 }
 
-impl Opening {
+impl WebSocketHandshake {
     /// Returns the handshake of a request, if the request is one.
-    pub(super) fn of(parts: &mut Parts) -> Option<Self> {
+    pub(super) fn from_request(parts: &mut Parts) -> Option<Self> {
         let upgrade = parts.headers.get(UPGRADE)?.to_str().ok()?;
         let version = parts.headers.get(SEC_WEBSOCKET_VERSION)?;
         if !upgrade.eq_ignore_ascii_case("websocket") || version != "13" {
@@ -85,25 +85,25 @@ fn refused(status: StatusCode) -> Response<Bytes> {
 }
 
 /// Returns the service's response. If it accepts a WebSocket, this starts serving the socket.
-pub(super) fn opened(
+pub(super) fn upgrade_if_accepted(
     app: &Arc<App>,
     cx: &Context,
-    opening: Option<Opening>,
+    opening: Option<WebSocketHandshake>,
     mut response: Response<Bytes>,
 ) -> Response<Bytes> {
-    let Some(accept) = response.extensions_mut().remove::<Accept>() else {
+    let Some(accept) = response.extensions_mut().remove::<WebSocketUpgrade>() else {
         return response;
     };
-    let Some(Opening { connection, key }) = opening else {
+    let Some(WebSocketHandshake { connection, key }) = opening else {
         return refused(StatusCode::UPGRADE_REQUIRED);
     };
-    let places = app.parts.get::<Places>();
+    let places = app.parts.get::<SocketPermits>();
     let place = places.and_then(|places| Arc::clone(&places.0).try_acquire_owned().ok());
     let Some(place) = place else {
         return refused(StatusCode::SERVICE_UNAVAILABLE);
     };
-    let mut answer = refused(StatusCode::SWITCHING_PROTOCOLS);
-    let headers = answer.headers_mut();
+    let mut reply = refused(StatusCode::SWITCHING_PROTOCOLS);
+    let headers = reply.headers_mut();
     headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
     if let Ok(key) = HeaderValue::try_from(derive_accept_key(key.as_bytes())) {
@@ -114,16 +114,20 @@ pub(super) fn opened(
     }
     let (app, cx) = (Arc::clone(app), cx.clone());
     let tasks = app.tasks.clone();
-    tasks.spawn("websocket", talk(app, cx, accept, (connection, place)));
-    answer
+    tasks.spawn(
+        "websocket",
+        serve_socket(app, cx, accept, connection, place),
+    );
+    reply
 }
 
 /// Serves a socket, forwarding its messages.
-async fn talk(
+async fn serve_socket(
     app: Arc<App>,
     cx: Context,
-    accept: Accept,
-    (connection, _place): (OnUpgrade, OwnedSemaphorePermit),
+    accept: WebSocketUpgrade,
+    connection: OnUpgrade,
+    _place: OwnedSemaphorePermit,
 ) {
     let (to_service, incoming) = mpsc::channel(WAITING_MAX);
     let (outgoing, from_service) = mpsc::channel(WAITING_MAX);
@@ -142,7 +146,7 @@ async fn talk(
             .max_frame_size(Some(MESSAGE_MAX_BYTES))
             .max_write_buffer_size(4 * MESSAGE_MAX_BYTES);
         let stream = WebSocketStream::from_raw_socket(connection, Role::Server, Some(config));
-        let passing = pass(&app, stream.await, to_service, from_service);
+        let passing = forward_messages(&app, stream.await, to_service, from_service);
         // The error means that the connection has reached its maximum lifetime.
         let _ = timeout(LIFE_MAX, passing).await;
     };
@@ -154,7 +158,7 @@ async fn talk(
 }
 
 /// Forwards messages in both directions until one side closes.
-async fn pass(
+async fn forward_messages(
     app: &App,
     stream: Stream,
     mut to_service: mpsc::Sender<Message>,

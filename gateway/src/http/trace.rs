@@ -3,7 +3,7 @@
 use hearth_core::ids::UnixMs;
 use hearth_core::limits::TRACE_ID_MAX_BYTES;
 use hearth_core::lineage::new_trace_id;
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use http::HeaderMap;
 use http::header::{HeaderName, HeaderValue};
 
@@ -12,7 +12,7 @@ pub(super) const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent"
 
 /// Returns the trace of a W3C `traceparent` (`00-<128 bits, hex>-<64 bits, hex>-<flags, hex>`) in
 /// AWS's form. The first 32 bits stand where AWS has the seconds, as in OpenTelemetry's collectors.
-fn of_w3c(traceparent: &str) -> Option<String> {
+fn from_w3c(traceparent: &str) -> Option<String> {
     let mut parts = traceparent.trim().splitn(4, '-');
     let mut hex = |length: usize| {
         let part = parts.next()?;
@@ -37,13 +37,13 @@ fn of_w3c(traceparent: &str) -> Option<String> {
 /// Adds a trace id if the client sent none: the id of its W3C trace, or a new one. The function's
 /// tracing continues it. An id that is longer than any real chain of traces is ignored. The
 /// function gets the id as a header, and AWS's runtimes fail on headers of 100 KB.
-pub(crate) fn ensure_trace_id(headers: &mut HeaderMap, seams: &Seams) {
+pub(crate) fn ensure_trace_id(headers: &mut HeaderMap, seams: &NodeEnv) {
     let sent = headers.get(&TRACE_ID);
     if sent.is_some_and(|id| id.len() <= TRACE_ID_MAX_BYTES) {
         return;
     }
     let sent = headers.get(TRACEPARENT).and_then(|v| v.to_str().ok());
-    let id = sent.and_then(of_w3c);
+    let id = sent.and_then(from_w3c);
     let new_id = || {
         let random = &seams.random;
         let chance = [random.u64(), random.u64(), random.u64()];
@@ -60,7 +60,7 @@ mod tests {
 
     #[test]
     fn a_trace_id_is_made_only_where_there_is_none() {
-        let seams = Seams::system();
+        let seams = NodeEnv::system();
         let mut headers = HeaderMap::new();
         ensure_trace_id(&mut headers, &seams);
         let made = headers[&TRACE_ID].to_str().unwrap().to_owned();
@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn a_trace_id_that_is_longer_than_any_chain_makes_it_is_replaced() {
-        let seams = Seams::system();
+        let seams = NodeEnv::system();
         for (length, is_kept) in [(TRACE_ID_MAX_BYTES, true), (TRACE_ID_MAX_BYTES + 1, false)] {
             let sent = HeaderValue::from_str(&"x".repeat(length)).unwrap();
             let mut headers = HeaderMap::from_iter([(TRACE_ID, sent.clone())]);
@@ -104,7 +104,7 @@ mod tests {
             (String::new(), None),
         ];
         for (sent, wanted) in cases {
-            assert_eq!(of_w3c(&sent), wanted, "{sent}");
+            assert_eq!(from_w3c(&sent), wanted, "{sent}");
         }
     }
 }

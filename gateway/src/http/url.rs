@@ -15,7 +15,7 @@
 use hearth_lambda::codes;
 use hearth_lambda::errors::{api_error, too_busy};
 use hearth_lambda::invoke::{Invocation, prepare, run};
-use hearth_lambda::running::Running;
+use hearth_lambda::running::RunningInvocation;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -26,25 +26,25 @@ use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::protocol::rest_json::encode_error;
 use hearth_core::attached::{InvokeMode, UrlAuth};
 use hearth_core::limits::SYNC_REQUEST_MAX_BYTES;
-use hearth_routing::{InvokeCall, Url};
+use hearth_routing::{FunctionUrlEntry, InvokeCall};
 use http::header::{CONTENT_LENGTH, EXPECT, HOST, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Version};
 use http_body_util::Either;
 use hyper::body::{Body, Frame, Incoming};
 
-use super::audit::Seen;
-use super::body::{self, Limits};
-use super::service::{Client, Handled, Refusal, ResponseBody, full};
+use super::audit::AuditRecord;
+use super::body::{self, BodyLimits};
+use super::service::{Client, HandledResponse, Rejection, ResponseBody, full};
 use super::{fronts, invoke, trace};
 use crate::app::App;
-use crate::platform::Calling;
-use crate::url::access::{self, Rules};
-use crate::url::address::{self, Address};
+use crate::platform::InvocationCaller;
+use crate::url::access::{self, AuthorizationInputs};
+use crate::url::address::{self, FunctionUrlTarget};
 use crate::url::cors;
-use crate::url::event::{self, Asked, Signer};
+use crate::url::event::{self, Signer, UrlRequestInfo};
 use hearth_aws_protocol::proxy::prelude::{self, Prelude};
-use hearth_aws_protocol::proxy::reply::{Head, Malformed, Reply};
+use hearth_aws_protocol::proxy::reply::{MalformedResponse, ProxyResponse, ResponseHead};
 use hearth_kit::Caller;
 
 /// The name of these requests in metrics and traces. It is AWS's name of the permission.
@@ -56,25 +56,25 @@ const UNKNOWN: &[u8] = b"{\"Message\":null}";
 const FAILED: &[u8] = b"Internal Server Error";
 
 /// Returns the URL that a request is for, if any.
-pub(super) fn address<B>(app: &App, request: &Request<B>) -> Option<Address> {
+pub(super) fn address<B>(app: &App, request: &Request<B>) -> Option<FunctionUrlTarget> {
     let header = request.headers().get(HOST).and_then(|h| h.to_str().ok());
     let authority = request.uri().authority().map(http::uri::Authority::as_str);
     let host = header.or(authority).unwrap_or_default();
     let (region, domain) = (&app.functions.catalog.region, &app.options.url_domain);
-    address::of(request.uri(), host, region, domain)
+    address::from_request(request.uri(), host, region, domain)
 }
 
 /// Whether the URL needs no signature. Requests for unknown URLs count as unsigned, too.
-pub(super) fn is_public(app: &App, address: &Address) -> bool {
+pub(super) fn is_public(app: &App, address: &FunctionUrlTarget) -> bool {
     let url = app.functions.catalog.url(&address.id);
     url.is_none_or(|url| url.config.auth == UrlAuth::None)
 }
 
 /// A request with an unread body.
-struct Call<'a> {
+struct UrlRequest<'a> {
     app: &'a Arc<App>,
-    url: &'a Url,
-    address: &'a Address,
+    url: &'a FunctionUrlEntry,
+    address: &'a FunctionUrlTarget,
     client: Client<'a>,
     parts: &'a Parts,
     request_id: &'a str,
@@ -83,11 +83,11 @@ struct Call<'a> {
 /// Handles one request.
 pub(super) async fn handle(
     app: &Arc<App>,
-    (address, client): (Address, Client<'_>),
+    (address, client): (FunctionUrlTarget, Client<'_>),
     request: Request<Incoming>,
     request_id: &str,
-    seen: &mut Seen,
-) -> Handled {
+    seen: &mut AuditRecord,
+) -> HandledResponse {
     (seen.service, seen.operation) = ("lambda", Some(OPERATION));
     let (mut parts, mut body) = request.into_parts();
     trace::ensure_trace_id(&mut parts.headers, &app.seams);
@@ -98,10 +98,10 @@ pub(super) async fn handle(
         None => {
             let is_sent = !parts.headers.contains_key(EXPECT);
             let is_read = is_sent && body::drain(&mut body).await;
-            (unknown(is_complete, request_id), !is_read)
+            (unknown_url_response(is_complete, request_id), !is_read)
         }
         Some(url) => {
-            let call = Call {
+            let call = UrlRequest {
                 app,
                 url: &url,
                 address: &address,
@@ -109,7 +109,7 @@ pub(super) async fn handle(
                 parts: &parts,
                 request_id,
             };
-            call.answer(&mut body).await
+            call.respond(&mut body).await
         }
     };
     let asked = (parts.version, &parts.method);
@@ -122,36 +122,36 @@ pub(super) async fn handle(
         headers.insert(trace::TRACE_ID, trace.clone());
     }
     if fronts::stays_open(&parts) && !must_close {
-        fronts::say_open(headers);
+        fronts::set_keep_alive(headers);
     }
-    Handled {
+    HandledResponse {
         response,
         must_close,
     }
 }
 
-impl Call<'_> {
+impl UrlRequest<'_> {
     /// Returns the response, and whether bytes of the body may still arrive.
-    async fn answer(&self, body: &mut Incoming) -> (Response<ResponseBody>, bool) {
-        let (cors, asked) = (self.url.config.cors(), &self.parts.headers);
-        let headers = cors.and_then(|cors| cors::preflight(cors, &self.parts.method, asked));
+    async fn respond(&self, body: &mut Incoming) -> (Response<ResponseBody>, bool) {
+        let (cors, request) = (self.url.config.cors(), &self.parts.headers);
+        let headers = cors.and_then(|cors| cors::preflight(cors, &self.parts.method, request));
         if let Some(headers) = headers {
             return (preflight(headers), !body::drain(body).await);
         }
         let (mut response, must_close) = match self.invoked(body).await {
             Ok(response) => (response, false),
-            Err(refusal) => refusal.answer(body, self.request_id).await,
+            Err(rejection) => rejection.respond(body, self.request_id).await,
         };
         if let Some(cors) = cors {
-            cors::apply(cors, asked, response.headers_mut());
+            cors::apply(cors, request, response.headers_mut());
         }
         (response, must_close)
     }
 
-    async fn invoked(&self, body: &mut Incoming) -> Result<Response<ResponseBody>, Refusal> {
+    async fn invoked(&self, body: &mut Incoming) -> Result<Response<ResponseBody>, Rejection> {
         // A client that sent `Expect` gets no 100 Continue if its request is already rejected.
         let asks_first = self.parts.headers.contains_key(EXPECT);
-        let unread = |error| Refusal {
+        let unread = |error| Rejection {
             error,
             drain: !asks_first,
         };
@@ -166,18 +166,18 @@ impl Call<'_> {
             }
         };
         let claimed = claimed.map_err(unread)?;
-        let limits = Limits {
+        let limits = BodyLimits {
             max_bytes: SYNC_REQUEST_MAX_BYTES,
             idle: self.app.options.body_idle_timeout.0,
             total: self.app.options.body_timeout.0,
         };
         let memory = self.client.memory;
         let read = body::read(body, limits, memory).await;
-        let sent = read.map_err(|error| Refusal {
-            error: error.answer(format!(
+        let sent = read.map_err(|error| Rejection {
+            error: error.into_api_error(format!(
                 "Request must be smaller than {SYNC_REQUEST_MAX_BYTES} bytes for the InvokeFunction operation"
             )),
-            drain: error.has_rest(asks_first),
+            drain: error.has_unread_body(asks_first),
         })?;
         let signer = match claimed {
             None => None,
@@ -196,17 +196,19 @@ impl Call<'_> {
         // The event replaces the body, and may be several times as large.
         drop(sent);
         let event = body::counted(memory.hold(event.len()), event);
-        let ready = self.ready(event).await?;
+        let ready = self.prepare_invocation(event).await?;
         Ok(match self.url.config.mode {
             InvokeMode::Buffered => buffered(self.app, ready).await?,
-            InvokeMode::ResponseStream => streamed(self.app, ready).await?.unwrap_or_else(failed),
+            InvokeMode::ResponseStream => streamed(self.app, ready)
+                .await?
+                .unwrap_or_else(failure_response),
         })
     }
 
     /// Checks that the request may call the function. `caller` is the signer, if any.
     fn check_may_call(&self, caller: Option<&Caller>) -> Result<(), ApiError> {
         let app = self.app;
-        let rules = Rules {
+        let rules = AuthorizationInputs {
             region: &app.functions.catalog.region,
             both: app.options.url_needs_invoke,
             directory: &app.iam.directory,
@@ -220,7 +222,7 @@ impl Call<'_> {
     }
 
     fn event(&self, body: &[u8], signer: Option<&Signer>) -> Bytes {
-        event::document(&Asked {
+        event::document(&UrlRequestInfo {
             address: self.address,
             parts: self.parts,
             body,
@@ -232,12 +234,12 @@ impl Call<'_> {
     }
 
     /// Prepares the invocation as the function's owner. The caller's permission was checked before.
-    async fn ready(&self, payload: Bytes) -> Result<InvokeCall, ApiError> {
+    async fn prepare_invocation(&self, payload: Bytes) -> Result<InvokeCall, ApiError> {
         let function = &self.url.function;
         let owner = Caller::root(function.account.clone());
         let qualifier = function.qualifier.as_ref().map(ToString::to_string);
         let invocation = Invocation {
-            caller: &Calling {
+            caller: &InvocationCaller {
                 app: self.app,
                 caller: &owner,
             },
@@ -266,11 +268,11 @@ fn unsigned(error: ApiError) -> ApiError {
 async fn buffered(app: &App, ready: InvokeCall) -> Result<Response<ResponseBody>, ApiError> {
     let outcome = run(&app.lambda, ready).await?;
     if !outcome.function_error.is_empty() {
-        return Ok(failed());
+        return Ok(failure_response());
     }
-    Ok(match Reply::of(outcome.payload) {
-        Ok(Reply { head, body }) => respond(head, full(body)),
-        Err(Malformed) => failed(),
+    Ok(match ProxyResponse::from_payload(outcome.payload) {
+        Ok(ProxyResponse { head, body }) => respond(head, full(body)),
+        Err(MalformedResponse) => failure_response(),
     })
 }
 
@@ -280,27 +282,30 @@ pub(super) async fn streamed(
     ready: InvokeCall,
 ) -> Result<Option<Response<ResponseBody>>, ApiError> {
     let place = app.admission.requests.take(1).ok_or_else(too_busy)?;
-    let mut running = Running::begin(Arc::clone(&app.lambda), ready, place);
-    poll_fn(|cx| running.poll_begun(cx)).await?;
+    let mut running = RunningInvocation::begin(Arc::clone(&app.lambda), ready, place);
+    poll_fn(|cx| running.poll_started(cx)).await?;
     if !running.has_part() {
         // A function that does not stream responds all at once, and its response is forwarded
         // unparsed. This was recorded from AWS.
-        return Ok(match running.take_end() {
+        return Ok(match running.take_result() {
             Some(Ok(outcome)) if outcome.function_error.is_empty() => {
-                let Reply { head, body } = Reply::plain(outcome.payload);
+                let ProxyResponse { head, body } = ProxyResponse::plain(outcome.payload);
                 Some(respond(head, full(body)))
             }
             Some(_) | None => None,
         });
     }
     let content_type = running.content_type();
-    let begun = if prelude::is_announced(&content_type) {
-        head_of(&mut running).await
+    let begun = if prelude::has_prelude(&content_type) {
+        read_head(&mut running).await
     } else {
-        Some((Head::of_type(&content_type, prelude::UNNAMED), Bytes::new()))
+        Some((
+            ResponseHead::with_content_type(&content_type, prelude::UNNAMED),
+            Bytes::new(),
+        ))
     };
     Ok(begun.map(|(head, first)| {
-        let body = Parted {
+        let body = StreamingBody {
             running,
             first,
             is_cut: false,
@@ -310,21 +315,21 @@ pub(super) async fn streamed(
 }
 
 /// Returns the head, and the part of the body that arrived with it. `None`: there is no head.
-async fn head_of(running: &mut Running) -> Option<(Head, Bytes)> {
+async fn read_head(running: &mut RunningInvocation) -> Option<(ResponseHead, Bytes)> {
     let mut prelude = Prelude::default();
     while let Some(part) = poll_fn(|cx| running.poll_part(cx)).await {
         match prelude.push(&part) {
             Ok(None) => {}
             Ok(Some(begun)) => return Some(begun),
-            Err(Malformed) => return None,
+            Err(MalformedResponse) => return None,
         }
     }
     None
 }
 
 /// A body that the function is still writing. Dropping it cancels the invocation.
-struct Parted {
-    running: Running,
+struct StreamingBody {
+    running: RunningInvocation,
     /// The part of the body that arrived with the head.
     first: Bytes,
     /// Whether the function has failed, and the error is the next frame.
@@ -335,19 +340,19 @@ struct Parted {
 /// partial body for the whole.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("the function failed in the middle of its response")]
-struct CutOff;
+struct TruncatedBodyError;
 
-impl Body for Parted {
+impl Body for StreamingBody {
     type Data = Bytes;
-    type Error = CutOff;
+    type Error = TruncatedBodyError;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, CutOff>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, TruncatedBodyError>>> {
         let this = &mut *self;
         if this.is_cut {
-            return Poll::Ready(Some(Err(CutOff)));
+            return Poll::Ready(Some(Err(TruncatedBodyError)));
         }
         if !this.first.is_empty() {
             let first = std::mem::take(&mut this.first);
@@ -356,7 +361,7 @@ impl Body for Parted {
         if let Some(part) = ready!(this.running.poll_part(cx)) {
             return Poll::Ready(Some(Ok(Frame::data(part))));
         }
-        match this.running.take_end() {
+        match this.running.take_result() {
             None => Poll::Ready(None),
             Some(Ok(outcome)) if outcome.function_error.is_empty() => Poll::Ready(None),
             Some(_) => {
@@ -369,7 +374,7 @@ impl Body for Parted {
     }
 }
 
-fn respond(head: Head, body: ResponseBody) -> Response<ResponseBody> {
+fn respond(head: ResponseHead, body: ResponseBody) -> Response<ResponseBody> {
     let mut response = Response::new(body);
     *response.status_mut() = head.status;
     *response.headers_mut() = head.headers;
@@ -399,26 +404,26 @@ pub(super) fn without_forbidden_body(
 }
 
 /// Returns the response for a function that failed, or that returned no valid response.
-fn failed() -> Response<ResponseBody> {
-    let head = Head {
+fn failure_response() -> Response<ResponseBody> {
+    let head = ResponseHead {
         status: StatusCode::BAD_GATEWAY,
-        ..Head::ok("application/json")
+        ..ResponseHead::ok("application/json")
     };
     respond(head, full(Bytes::from_static(FAILED)))
 }
 
 fn preflight(headers: HeaderMap) -> Response<ResponseBody> {
-    let mut head = Head::ok("application/json");
+    let mut head = ResponseHead::ok("application/json");
     head.headers.extend(headers);
     respond(head, full(Bytes::new()))
 }
 
 /// Returns the response for an unknown URL. `is_complete`: this gateway knows all URLs.
-fn unknown(is_complete: bool, request_id: &str) -> Response<ResponseBody> {
+fn unknown_url_response(is_complete: bool, request_id: &str) -> Response<ResponseBody> {
     if !is_complete {
         let text = "Not all URLs of functions are known here yet. Try again.";
-        let refused = ApiError::service_unavailable(text).with_retry_after(1);
-        return encode_error(&refused, request_id).map(full);
+        let rejected = ApiError::service_unavailable(text).with_retry_after(1);
+        return encode_error(&rejected, request_id).map(full);
     }
     let denied = encode_error(&ApiError::access_denied(""), request_id);
     denied.map(|_| full(Bytes::from_static(UNKNOWN)))
@@ -432,13 +437,13 @@ mod tests {
     #[test]
     fn there_is_no_such_url_only_when_all_are_known() {
         for (is_complete, status) in [(false, 503), (true, 403)] {
-            assert_eq!(unknown(is_complete, "id").status(), status);
+            assert_eq!(unknown_url_response(is_complete, "id").status(), status);
         }
     }
 
     /// HTTP/2 responses must match HTTP/1.1's, where hyper removes the body.
     #[test]
-    fn answers_of_http2_that_may_have_no_body_have_none() {
+    fn responses_of_http2_that_may_have_no_body_have_none() {
         for (method, version, status, expected) in [
             (Method::GET, Version::HTTP_2, 200, (false, None)),
             (Method::GET, Version::HTTP_2, 204, (true, None)),
@@ -449,15 +454,15 @@ mod tests {
         ] {
             let request = Request::builder().method(&method).version(version);
             let (asked, ()) = request.body(()).unwrap().into_parts();
-            let head = Head {
+            let head = ResponseHead {
                 status: StatusCode::from_u16(status).unwrap(),
-                ..Head::ok("text/html")
+                ..ResponseHead::ok("text/html")
             };
-            let answer = respond(head, full(Bytes::from_static(b"<p>")));
-            let answer = without_forbidden_body((asked.version, &asked.method), answer);
-            let length = answer.headers().get(CONTENT_LENGTH);
+            let response = respond(head, full(Bytes::from_static(b"<p>")));
+            let response = without_forbidden_body((asked.version, &asked.method), response);
+            let length = response.headers().get(CONTENT_LENGTH);
             let length = length.map(|length| length.to_str().unwrap());
-            let found = (answer.body().is_end_stream(), length);
+            let found = (response.body().is_end_stream(), length);
             assert_eq!(found, expected, "{method} {version:?} {status}");
         }
     }

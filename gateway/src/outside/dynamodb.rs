@@ -5,14 +5,14 @@
 use std::collections::BTreeSet;
 
 use hearth_aws_protocol::ApiError;
-use hearth_kit::Scope;
+use hearth_kit::ArnScope;
 
 use super::document::{Json, invalid};
 use super::expression::{self, Token, key_text};
-use super::json::{Call, find};
-use super::lookup::Description;
-use super::resource::{Resource, Target, name};
-use super::{Needed, partiql};
+use super::json::{JsonCall, find};
+use super::lookup::ResourceDescription;
+use super::resource::{Resource, ResourceTarget, name};
+use super::{RequiredPermission, partiql};
 
 /// The maximum number of tables, statements or actions in one request, as on AWS.
 const ENTRIES_MAX: usize = 100;
@@ -22,7 +22,7 @@ const ATTRIBUTES_MAX: usize = 1_000;
 
 /// How an operation names its resources.
 #[derive(Clone, Copy)]
-enum Kind {
+enum ResourceSelector {
     Account,
     /// The streams of one table or of all. AWS's guide and SAM allow them as `table/NAME/stream/*`.
     Streams,
@@ -44,48 +44,54 @@ enum Kind {
 
 /// The operations that the gateway can authorize. Restores, imports, exports and replication use
 /// further resources with the operator's key, so only the account's root may call them.
-const OPERATIONS: [(Kind, &str); 14] = [
+const OPERATIONS: [(ResourceSelector, &str); 14] = [
     (
-        Kind::Account,
+        ResourceSelector::Account,
         "DescribeEndpoints DescribeLimits ListBackups ListContributorInsights ListGlobalTables
         ListTables",
     ),
-    (Kind::Streams, "ListStreams"),
+    (ResourceSelector::Streams, "ListStreams"),
     (
-        Kind::Table,
+        ResourceSelector::Table,
         "CreateBackup CreateTable DeleteTable DescribeContinuousBackups
         DescribeKinesisStreamingDestination DescribeTable DescribeTableReplicaAutoScaling
         DescribeTimeToLive DisableKinesisStreamingDestination UpdateContinuousBackups UpdateTable
         UpdateTableReplicaAutoScaling UpdateTimeToLive",
     ),
     (
-        Kind::Index,
+        ResourceSelector::Index,
         "DescribeContributorInsights Query Scan SearchVectors UpdateContributorInsights",
     ),
     (
-        Kind::Part("StreamArn", "stream"),
+        ResourceSelector::Part("StreamArn", "stream"),
         "DescribeStream GetShardIterator",
     ),
     (
-        Kind::Part("BackupArn", "backup"),
+        ResourceSelector::Part("BackupArn", "backup"),
         "DeleteBackup DescribeBackup",
     ),
     (
-        Kind::Tagged,
+        ResourceSelector::Tagged,
         "DeleteResourcePolicy GetResourcePolicy ListTagsOfResource TagResource
         UntagResource",
     ),
-    (Kind::Iterator, "GetRecords"),
-    (Kind::Item, "DeleteItem GetItem PutItem UpdateItem"),
-    (Kind::Batch, "BatchGetItem BatchWriteItem"),
-    (Kind::Transaction, "TransactGetItems TransactWriteItems"),
-    (Kind::Statements(None), "ExecuteStatement"),
+    (ResourceSelector::Iterator, "GetRecords"),
     (
-        Kind::Statements(Some("Statements")),
+        ResourceSelector::Item,
+        "DeleteItem GetItem PutItem UpdateItem",
+    ),
+    (ResourceSelector::Batch, "BatchGetItem BatchWriteItem"),
+    (
+        ResourceSelector::Transaction,
+        "TransactGetItems TransactWriteItems",
+    ),
+    (ResourceSelector::Statements(None), "ExecuteStatement"),
+    (
+        ResourceSelector::Statements(Some("Statements")),
         "BatchExecuteStatement",
     ),
     (
-        Kind::Statements(Some("TransactStatements")),
+        ResourceSelector::Statements(Some("TransactStatements")),
         "ExecuteTransaction",
     ),
 ];
@@ -110,7 +116,7 @@ const EXPRESSIONS: [&str; 5] = [
 
 /// The part of a request that has its partition keys.
 #[derive(Debug)]
-enum Keys<'a> {
+enum PartitionKeySource<'a> {
     /// The action has no `dynamodb:LeadingKeys`, or the request is not understood.
     None,
     /// Keys or whole items.
@@ -122,40 +128,45 @@ enum Keys<'a> {
 
 /// A permission, without the condition keys that depend on the table's key schema.
 #[derive(Debug)]
-pub(super) struct Access<'a> {
-    needed: Needed,
+pub(super) struct TableAccess<'a> {
+    needed: RequiredPermission,
     index: Option<&'a str>,
-    keys: Keys<'a>,
+    keys: PartitionKeySource<'a>,
 }
 
-impl From<Needed> for Access<'_> {
-    fn from(needed: Needed) -> Self {
+impl From<RequiredPermission> for TableAccess<'_> {
+    fn from(needed: RequiredPermission) -> Self {
         Self {
             needed,
             index: None,
-            keys: Keys::None,
+            keys: PartitionKeySource::None,
         }
     }
 }
 
-impl Access<'_> {
+impl TableAccess<'_> {
     /// Returns the table whose key schema is needed.
     pub(super) fn table(&self) -> Option<&Resource> {
         let table = self.needed.tagged.as_ref();
-        table.filter(|_| !matches!(self.keys, Keys::None))
+        table.filter(|_| !matches!(self.keys, PartitionKeySource::None))
     }
 
     /// Completes the permission.
-    pub(super) fn needed(mut self, table: Option<&Description>) -> Needed {
+    pub(super) fn into_permission(
+        mut self,
+        table: Option<&ResourceDescription>,
+    ) -> RequiredPermission {
         let Some(key) = table.and_then(|table| table.partition_key(self.index)) else {
             return self.needed;
         };
         let text = |value: &Json| key_text(value).map(str::to_owned);
         let keys: Option<Vec<String>> = match &self.keys {
-            Keys::None => None,
-            Keys::Items(items) => items.iter().map(|item| text(item.get(key))).collect(),
-            Keys::Condition(condition) => expression::leading_keys(condition, key),
-            Keys::Legacy(conditions) => {
+            PartitionKeySource::None => None,
+            PartitionKeySource::Items(items) => {
+                items.iter().map(|item| text(item.get(key))).collect()
+            }
+            PartitionKeySource::Condition(condition) => expression::leading_keys(condition, key),
+            PartitionKeySource::Legacy(conditions) => {
                 let condition = conditions.get(key);
                 let values = condition.get("AttributeValueList").elements();
                 let is_equal = condition.text("ComparisonOperator") == Some("EQ");
@@ -176,40 +187,45 @@ impl Access<'_> {
 
 /// Returns the permissions for a request. `issued_for` is the stream of its shard iterator.
 pub(super) fn accesses<'a>(
-    scope: Scope<'_>,
-    call: &'a Call,
+    scope: ArnScope<'_>,
+    call: &'a JsonCall,
     issued_for: Option<&str>,
-) -> Result<Vec<Access<'a>>, ApiError> {
+) -> Result<Vec<TableAccess<'a>>, ApiError> {
     let (operation, input) = (&*call.operation, &call.input);
     let action = format!("dynamodb:{operation}");
-    let part = |member, arn: &str, kind| match Target::parse(scope, "dynamodb", member, arn)? {
-        (target, found) if found == kind => Ok(target),
-        _ => Err(invalid(member)),
-    };
+    let part =
+        |member, arn: &str, kind| match ResourceTarget::parse(scope, "dynamodb", member, arn)? {
+            (target, found) if found == kind => Ok(target),
+            _ => Err(invalid(member)),
+        };
     let targets = match find(&OPERATIONS, operation)? {
-        Kind::Account => return Ok(vec![Needed::untagged(action, "*").into()]),
-        Kind::Streams => match input.optional("TableName")? {
+        ResourceSelector::Account => {
+            return Ok(vec![RequiredPermission::untagged(action, "*").into()]);
+        }
+        ResourceSelector::Streams => match input.optional("TableName")? {
             Some(name) => vec![table(scope, name)?.part("stream", "*")],
             None => {
                 let all = scope.arn("dynamodb", "table/*/stream/*");
-                return Ok(vec![Needed::untagged(action, all).into()]);
+                return Ok(vec![RequiredPermission::untagged(action, all).into()]);
             }
         },
-        Kind::Item => return Ok(vec![item(scope, call, operation, input)?]),
-        Kind::Index => return Ok(vec![search(scope, call)?]),
-        Kind::Batch => return batch(scope, call),
-        Kind::Transaction => return transaction(scope, call),
-        Kind::Statements(None) => return Ok(vec![statement(scope, call, input)?]),
-        Kind::Statements(Some(member)) => {
+        ResourceSelector::Item => return Ok(vec![item(scope, call, operation, input)?]),
+        ResourceSelector::Index => return Ok(vec![search(scope, call)?]),
+        ResourceSelector::Batch => return batch(scope, call),
+        ResourceSelector::Transaction => return transaction(scope, call),
+        ResourceSelector::Statements(None) => return Ok(vec![statement(scope, call, input)?]),
+        ResourceSelector::Statements(Some(member)) => {
             let all = entries(member, input.get(member).elements())?.iter();
             return all.map(|one| statement(scope, call, one)).collect();
         }
-        Kind::Table => vec![table(scope, input.required("TableName")?)?],
-        Kind::Part(member, kind) => vec![part(member, input.required(member)?, kind)?],
-        Kind::Iterator => vec![part("ShardIterator", issued_for.unwrap_or(""), "stream")?],
-        Kind::Tagged => {
+        ResourceSelector::Table => vec![table(scope, input.required("TableName")?)?],
+        ResourceSelector::Part(member, kind) => vec![part(member, input.required(member)?, kind)?],
+        ResourceSelector::Iterator => {
+            vec![part("ShardIterator", issued_for.unwrap_or(""), "stream")?]
+        }
+        ResourceSelector::Tagged => {
             let arn = input.required("ResourceArn")?;
-            let (target, kind) = Target::parse(scope, "dynamodb", "ResourceArn", arn)?;
+            let (target, kind) = ResourceTarget::parse(scope, "dynamodb", "ResourceArn", arn)?;
             // The embedded server uses the table's tags for every ARN below the table.
             match (&target.resource, kind) {
                 (Resource::Table(name), "stream") => vec![table(scope, name)?, target],
@@ -225,24 +241,32 @@ pub(super) fn accesses<'a>(
     let mut all = Vec::new();
     for target in targets {
         for action in &actions {
-            all.push(target.needed(action).with_request_tags(call)?.into());
+            all.push(target.permission(action).with_request_tags(call)?.into());
         }
     }
     Ok(all)
 }
 
 /// Returns the table of a name or an ARN.
-fn table(scope: Scope<'_>, text: &str) -> Result<Target, ApiError> {
+fn table(scope: ArnScope<'_>, text: &str) -> Result<ResourceTarget, ApiError> {
     if !text.starts_with("arn:") {
-        return Ok(Target::named(scope, "dynamodb", name("TableName", text)?));
+        return Ok(ResourceTarget::from_name(
+            scope,
+            "dynamodb",
+            name("TableName", text)?,
+        ));
     }
-    match Target::parse(scope, "dynamodb", "TableName", text)? {
+    match ResourceTarget::parse(scope, "dynamodb", "TableName", text)? {
         (table, "") => Ok(table),
         _ => Err(invalid("TableName")),
     }
 }
 
-fn table_or_index(scope: Scope<'_>, text: &str, index: Option<&str>) -> Result<Target, ApiError> {
+fn table_or_index(
+    scope: ArnScope<'_>,
+    text: &str,
+    index: Option<&str>,
+) -> Result<ResourceTarget, ApiError> {
     let table = table(scope, text)?;
     Ok(match index {
         Some(index) => table.part("index", name("IndexName", index)?),
@@ -294,8 +318,13 @@ fn return_values<'a>(request: &Json, requested: Option<&'a str>) -> &'a str {
 }
 
 /// Returns a permission with the condition keys that all reads and writes of items have.
-fn of_items(call: &Call, target: &Target, action: &str, names: Option<BTreeSet<&str>>) -> Needed {
-    let mut needed = target.needed(format!("dynamodb:{action}"));
+fn item_permission(
+    call: &JsonCall,
+    target: &ResourceTarget,
+    action: &str,
+    names: Option<BTreeSet<&str>>,
+) -> RequiredPermission {
+    let mut needed = target.permission(format!("dynamodb:{action}"));
     if let Some(names) = names.filter(|names| names.len() <= ATTRIBUTES_MAX) {
         needed.set("dynamodb:attributes", names);
     }
@@ -308,17 +337,17 @@ fn of_items(call: &Call, target: &Target, action: &str, names: Option<BTreeSet<&
 
 /// Returns the permission for one item, alone or in a transaction.
 fn item<'a>(
-    scope: Scope<'_>,
-    call: &Call,
+    scope: ArnScope<'_>,
+    call: &JsonCall,
     action: &str,
     request: &'a Json,
-) -> Result<Access<'a>, ApiError> {
+) -> Result<TableAccess<'a>, ApiError> {
     // Transactions do not support this member, so the server would return all attributes.
     if call.operation.starts_with("Transact") && request.has("AttributesToGet") {
         return Err(invalid("AttributesToGet"));
     }
     let table = table(scope, request.required("TableName")?)?;
-    let mut needed = of_items(call, &table, action, attributes(request));
+    let mut needed = item_permission(call, &table, action, attributes(request));
     if action == "GetItem" {
         needed.set("dynamodb:select", [select(has_projection(request), None)]);
     } else {
@@ -326,18 +355,18 @@ fn item<'a>(
         needed.set("dynamodb:returnvalues", [values]);
     }
     let key = request.get(if action == "PutItem" { "Item" } else { "Key" });
-    Ok(Access {
-        keys: Keys::Items(vec![key]),
+    Ok(TableAccess {
+        keys: PartitionKeySource::Items(vec![key]),
         ..needed.into()
     })
 }
 
 /// Returns the permission for an operation on a table or an index, such as a query.
-fn search<'a>(scope: Scope<'_>, call: &'a Call) -> Result<Access<'a>, ApiError> {
+fn search<'a>(scope: ArnScope<'_>, call: &'a JsonCall) -> Result<TableAccess<'a>, ApiError> {
     let input = &call.input;
     let index = input.optional("IndexName")?;
     let target = table_or_index(scope, input.required("TableName")?, index)?;
-    let mut needed = of_items(call, &target, &call.operation, attributes(input));
+    let mut needed = item_permission(call, &target, &call.operation, attributes(input));
     let implied = select(has_projection(input), index);
     let requested = input
         .text("Select")
@@ -348,21 +377,20 @@ fn search<'a>(scope: Scope<'_>, call: &'a Call) -> Result<Access<'a>, ApiError> 
         input.text("KeyConditionExpression"),
         input.has("KeyConditions"),
     ) {
-        _ if call.operation != "Query" => Keys::None,
-        (Some(text), false) => {
-            expression::of_expression(text, input).map_or(Keys::None, Keys::Condition)
-        }
-        (None, true) => Keys::Legacy(input.get("KeyConditions")),
-        _ => Keys::None,
+        _ if call.operation != "Query" => PartitionKeySource::None,
+        (Some(text), false) => expression::of_expression(text, input)
+            .map_or(PartitionKeySource::None, PartitionKeySource::Condition),
+        (None, true) => PartitionKeySource::Legacy(input.get("KeyConditions")),
+        _ => PartitionKeySource::None,
     };
-    Ok(Access {
+    Ok(TableAccess {
         needed,
         index,
         keys,
     })
 }
 
-fn batch<'a>(scope: Scope<'_>, call: &'a Call) -> Result<Vec<Access<'a>>, ApiError> {
+fn batch<'a>(scope: ArnScope<'_>, call: &'a JsonCall) -> Result<Vec<TableAccess<'a>>, ApiError> {
     let mut all = Vec::new();
     for (name, request) in entries("RequestItems", call.input.get("RequestItems").members())? {
         let is_read = call.operation == "BatchGetItem";
@@ -385,12 +413,12 @@ fn batch<'a>(scope: Scope<'_>, call: &'a Call) -> Result<Vec<Access<'a>>, ApiErr
             let members = items.iter().flat_map(|item| item.members());
             names.extend(members.map(|(name, _)| &**name));
         }
-        let mut needed = of_items(call, &table(scope, name)?, &call.operation, names);
+        let mut needed = item_permission(call, &table(scope, name)?, &call.operation, names);
         if is_read {
             needed.set("dynamodb:select", [select(has_projection(request), None)]);
         }
-        all.push(Access {
-            keys: Keys::Items(items),
+        all.push(TableAccess {
+            keys: PartitionKeySource::Items(items),
             ..needed.into()
         });
     }
@@ -399,7 +427,10 @@ fn batch<'a>(scope: Scope<'_>, call: &'a Call) -> Result<Vec<Access<'a>>, ApiErr
 
 /// "Permissions for Put, Update, Delete, and Get actions are governed by the permissions used for
 /// the underlying PutItem, UpdateItem, DeleteItem, and GetItem operations."
-fn transaction<'a>(scope: Scope<'_>, call: &'a Call) -> Result<Vec<Access<'a>>, ApiError> {
+fn transaction<'a>(
+    scope: ArnScope<'_>,
+    call: &'a JsonCall,
+) -> Result<Vec<TableAccess<'a>>, ApiError> {
     let is_read = call.operation == "TransactGetItems";
     let mut all = Vec::new();
     for entry in entries("TransactItems", call.input.get("TransactItems").elements())? {
@@ -420,13 +451,17 @@ fn transaction<'a>(scope: Scope<'_>, call: &'a Call) -> Result<Vec<Access<'a>>, 
     Ok(all)
 }
 
-fn statement<'a>(scope: Scope<'_>, call: &Call, request: &'a Json) -> Result<Access<'a>, ApiError> {
+fn statement<'a>(
+    scope: ArnScope<'_>,
+    call: &JsonCall,
+    request: &'a Json,
+) -> Result<TableAccess<'a>, ApiError> {
     let parameters = request.get("Parameters").elements();
     let parsed = partiql::parse(request.required("Statement")?, parameters);
     let parsed = parsed
         .ok_or_else(|| ApiError::validation("Statement wasn't well formed, can't be processed."))?;
     let target = table_or_index(scope, parsed.table, parsed.index)?;
-    let mut needed = of_items(call, &target, parsed.action, Some(parsed.attributes));
+    let mut needed = item_permission(call, &target, parsed.action, Some(parsed.attributes));
     if parsed.action == "PartiQLSelect" {
         let select = select(parsed.has_projection, parsed.index);
         needed.set("dynamodb:select", [select]);
@@ -434,9 +469,9 @@ fn statement<'a>(scope: Scope<'_>, call: &Call, request: &'a Json) -> Result<Acc
         let values = return_values(request, parsed.return_values);
         needed.set("dynamodb:returnvalues", [values]);
     }
-    Ok(Access {
+    Ok(TableAccess {
         needed,
         index: parsed.index,
-        keys: Keys::Condition(parsed.condition),
+        keys: PartitionKeySource::Condition(parsed.condition),
     })
 }

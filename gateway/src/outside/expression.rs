@@ -99,7 +99,10 @@ pub(super) fn of_expression<'a>(text: &'a str, request: &'a Json) -> Option<Vec<
 }
 
 /// Returns the tokens of a PartiQL statement. Text that lexers disagree about gives `None`.
-pub(super) fn of_statement<'a>(text: &'a str, parameters: &'a [Json]) -> Option<Vec<Token<'a>>> {
+pub(super) fn tokenize_statement<'a>(
+    text: &'a str,
+    parameters: &'a [Json],
+) -> Option<Vec<Token<'a>>> {
     let (mut tokens, mut parameters) = (Vec::new(), parameters.iter());
     let mut rest = text.trim_ascii_start();
     while let Some(first) = rest.chars().next().filter(|_| text.len() <= TEXT_MAX_BYTES) {

@@ -13,7 +13,9 @@ use http::request::Parts;
 use http::{HeaderMap, Method, Request, Response};
 
 use super::document::{self, Json};
-use super::{Needed, dynamodb, encoded, keys, kinesis, lookup, query_pairs, sqs, tokens};
+use super::{
+    RequiredPermission, dynamodb, encoded, keys, kinesis, lookup, query_pairs, sqs, tokens,
+};
 use crate::app::App;
 
 const TARGET: &str = "x-amz-target";
@@ -60,7 +62,7 @@ pub(super) enum Encoding {
 
 /// A parsed request.
 #[derive(Debug)]
-pub(super) struct Call {
+pub(super) struct JsonCall {
     pub(super) service: Service,
     /// The part of the target before the dot.
     prefix: &'static str,
@@ -74,33 +76,34 @@ pub(crate) async fn send(
     app: &App,
     cx: &Context,
     service: Service,
-    (parts, body): (Parts, Bytes),
+    parts: Parts,
+    body: Bytes,
 ) -> Result<Response<Body>, ApiError> {
     let memory = &app.admission.body_memory;
     let reserved = memory.take(document::memory_for(body.len()));
     let _reserved = reserved.ok_or_else(too_busy)?;
     let (size, headers) = (body.len(), parts.headers.clone());
-    let mut call = by_size(size, move || Call::parse(service, &parts, &body)).await?;
+    let mut call = offload_if_large(size, move || JsonCall::parse(service, &parts, &body)).await?;
     call.reject_unenforced()?;
     let issued_for = tokens::unwrap(app, &mut call);
-    let needed = call.needed(app, cx, issued_for).await;
+    let needed = call.required_permissions(app, cx, issued_for).await;
     let needed = super::unless_owner(app, cx, needed)?;
     let stream = needed.first().map(|one| one.resource.clone());
     let resource = needed.first().and_then(|one| one.tagged.clone());
     super::authorize(app, cx, needed).await?;
     keys::validate(app, cx, &mut call, resource.as_ref()).await?;
     let (operation, encoding) = (call.operation.clone(), call.encoding);
-    let request = by_size(size, move || call.request(&headers)).await?;
-    let _change = lookup::is_change(&operation).then(|| lookup::Change(app));
+    let request = offload_if_large(size, move || call.request(&headers)).await?;
+    let _change = lookup::is_change(&operation).then(|| lookup::CacheInvalidationGuard(app));
     let response = super::forward(app, service, request).await?;
     match stream {
-        Some(stream) => tokens::wrap(app, (service, &operation, encoding), &stream, response).await,
+        Some(stream) => tokens::wrap(app, service, &operation, encoding, &stream, response).await,
         None => Ok(response),
     }
 }
 
 /// Runs work on a body, on another thread if the body is large.
-pub(super) async fn by_size<T: Send + 'static>(
+pub(super) async fn offload_if_large<T: Send + 'static>(
     body_bytes: usize,
     work: impl FnOnce() -> Result<T, ApiError> + Send + 'static,
 ) -> Result<T, ApiError> {
@@ -122,7 +125,7 @@ pub(super) fn find<T: Copy>(table: &[(T, &str)], operation: &str) -> Result<T, A
     row.map(|(entry, _)| *entry).ok_or_else(unknown_operation)
 }
 
-impl Call {
+impl JsonCall {
     /// Builds a request on the gateway's own behalf.
     pub(super) fn new(service: Service, operation: &str, input: Json) -> Self {
         Self {
@@ -201,12 +204,12 @@ impl Call {
     }
 
     /// Returns the permissions that the request needs. `issued_for` is the stream of its token.
-    async fn needed(
+    async fn required_permissions(
         &self,
         app: &App,
         cx: &Context,
         issued_for: Result<Option<String>, ApiError>,
-    ) -> Result<Vec<Needed>, ApiError> {
+    ) -> Result<Vec<RequiredPermission>, ApiError> {
         let (scope, stream) = (cx.scope(), issued_for?);
         match self.service {
             Service::Kinesis => kinesis::needed(scope, self, stream.as_deref()),
@@ -219,7 +222,7 @@ impl Call {
                         Some(table) => Some(lookup::describe(app, table).await?),
                         None => None,
                     };
-                    all.push(access.needed(table.as_deref()));
+                    all.push(access.into_permission(table.as_deref()));
                 }
                 Ok(all)
             }

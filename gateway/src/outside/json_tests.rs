@@ -1,30 +1,34 @@
 //! The permissions and condition keys of requests to DynamoDB, Kinesis and SQS.
 
-use hearth_kit::Scope;
+use hearth_kit::ArnScope;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::outside::lookup::Description;
+use crate::outside::lookup::ResourceDescription;
 
 /// Returns the permissions of a request. The partition key is `id`, and `owner` in the index `i`.
-fn needed(service: Service, operation: &str, input: &Value) -> Result<Vec<Needed>, ApiError> {
+fn required_permissions(
+    service: Service,
+    operation: &str,
+    input: &Value,
+) -> Result<Vec<RequiredPermission>, ApiError> {
     let account = "123456789012".parse().unwrap();
-    let scope = Scope {
+    let scope = ArnScope {
         region: "r",
         account: &account,
     };
     let input = Json::parse(input.to_string().as_bytes())?;
-    let call = Call::new(service, operation, input);
-    let table = Description {
+    let call = JsonCall::new(service, operation, input);
+    let table = ResourceDescription {
         partition_keys: [(None, "id".into()), (Some("i".into()), "owner".into())].into(),
-        ..Description::default()
+        ..ResourceDescription::default()
     };
     match service {
         Service::Kinesis => kinesis::needed(scope, &call, None),
         Service::Sqs => sqs::needed(scope, &call),
         _ => {
             let all = dynamodb::accesses(scope, &call, None)?.into_iter();
-            Ok(all.map(|one| one.needed(Some(&table))).collect())
+            Ok(all.map(|one| one.into_permission(Some(&table))).collect())
         }
     }
 }
@@ -32,7 +36,7 @@ fn needed(service: Service, operation: &str, input: &Value) -> Result<Vec<Needed
 /// Returns the actions and resources of a request as one string. It is empty for a rejected
 /// request.
 fn summary(service: Service, operation: &str, input: &Value) -> String {
-    let all = needed(service, operation, input).unwrap_or_default();
+    let all = required_permissions(service, operation, input).unwrap_or_default();
     let all = all.iter().map(|one| {
         let (_, action) = one.action.split_once(':').unwrap();
         format!(
@@ -45,7 +49,7 @@ fn summary(service: Service, operation: &str, input: &Value) -> String {
 
 /// Returns the values of a condition key, or `?` if it is unknown.
 fn values(operation: &str, input: &Value, key: &str) -> String {
-    let context = needed(Service::DynamoDb, operation, input)
+    let context = required_permissions(Service::DynamoDb, operation, input)
         .unwrap()
         .remove(0)
         .context;
@@ -249,7 +253,7 @@ fn only_a_services_own_protocols_are_parsed() {
         if !target.is_empty() {
             request = request.header(TARGET, target);
         }
-        Call::parse(service, &request.body(()).unwrap().into_parts().0, body)
+        JsonCall::parse(service, &request.body(()).unwrap().into_parts().0, body)
     };
     let (json, scan) = ("application/x-amz-json-1.0", "DynamoDB_20120810.Scan");
     let (binary, table) = (cbor::write(&json!({"a": 1}), ""), Service::DynamoDb);

@@ -4,16 +4,16 @@
 
 use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::{ApiError, ErrorCode, codes};
-use hearth_kit::{Context, Failure, KeyUse};
+use hearth_kit::{CallError, Context, KeyUse};
 use hearth_kms::{KeyStatus, key_status};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response};
 
 use super::document::Json;
-use super::json::Call;
+use super::json::JsonCall;
 use super::resource::Resource;
-use super::s3::{Address, Object};
-use super::{Needed, lookup};
+use super::s3::{Object, S3Target};
+use super::{RequiredPermission, lookup};
 use crate::app::App;
 
 /// The id of the access key with which gateways sign requests to embedded storage.
@@ -38,8 +38,8 @@ pub(super) fn is_embedded(app: &App, service: Service) -> bool {
 }
 
 /// Converts a KMS error to the service's error.
-fn error(service: Service, failure: Failure) -> ApiError {
-    if failure.is_passing() {
+fn error(service: Service, failure: CallError) -> ApiError {
+    if failure.is_retryable() {
         return ApiError::service_unavailable(failure.message);
     }
     let (of_kinesis, of_s3) = match failure.code.as_str() {
@@ -65,7 +65,7 @@ async fn resolve(cx: &Context, service: Service, name: &str) -> Result<Option<St
         KeyStatus::Unknown => ("NotFoundException", "does not exist"),
     };
     let text = format!("Key '{name}' {state}");
-    Err(error(service, Failure::new(code, text, 400)))
+    Err(error(service, CallError::new(code, text, 400)))
 }
 
 /// Returns the ARN of the customer managed key of a table or a stream. A key that the cluster never
@@ -86,7 +86,7 @@ async fn key_of(app: &App, cx: &Context, resource: &Resource) -> Result<Option<S
 }
 
 /// Returns the table or the stream whose data a permission is for, and the use of its key.
-pub(super) fn data_access(needed: &Needed) -> Option<(&Resource, KeyUse)> {
+pub(super) fn data_access(needed: &RequiredPermission) -> Option<(&Resource, KeyUse)> {
     let (action, resource) = (&*needed.action, needed.tagged.as_ref()?);
     let is_of_items =
         action.ends_with("Item") || OF_ITEMS.iter().any(|one| action.starts_with(one));
@@ -132,7 +132,7 @@ pub(super) async fn check(
 pub(super) async fn validate(
     app: &App,
     cx: &Context,
-    call: &mut Call,
+    call: &mut JsonCall,
     resource: Option<&Resource>,
 ) -> Result<(), ApiError> {
     const TABLE_KEY: &str = "KMSMasterKeyId";
@@ -197,14 +197,14 @@ async fn check_object(
 pub(crate) async fn check_upload(
     app: &App,
     cx: &Context,
-    address: &Address,
+    address: &S3Target,
     head: &mut Parts,
 ) -> Result<(), ApiError> {
     let is_write = matches!(head.method, Method::PUT | Method::POST);
     if !is_write || address.key.is_empty() || !is_embedded(app, Service::S3) {
         return Ok(());
     }
-    if let Some(source) = Object::copied(&head.headers)? {
+    if let Some(source) = Object::from_copy_source(&head.headers)? {
         let headers = lookup::s3_head(app, &source).await?;
         if let Some(key) = header(&headers, KEY_ID) {
             check_object(cx, &source, key, KeyUse::Decrypt).await?;
@@ -246,7 +246,7 @@ pub(crate) async fn check_upload(
 pub(crate) async fn check_download(
     app: &App,
     cx: &Context,
-    address: &Address,
+    address: &S3Target,
     response: Response<Body>,
 ) -> Result<Response<Body>, ApiError> {
     let key = header(response.headers(), KEY_ID).filter(|_| is_embedded(app, Service::S3));

@@ -2,16 +2,16 @@
 //! <https://docs.aws.amazon.com/service-authorization/latest/reference/list_amazonkinesisdatastreams.html>
 
 use hearth_aws_protocol::ApiError;
-use hearth_kit::Scope;
+use hearth_kit::ArnScope;
 
-use super::Needed;
+use super::RequiredPermission;
 use super::document::invalid;
-use super::json::{Call, find};
-use super::resource::{Target, name};
+use super::json::{JsonCall, find};
+use super::resource::{ResourceTarget, name};
 
 /// The resource of an operation.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum ResourceSelector {
     Account,
     Stream,
     /// The stream of a shard iterator.
@@ -21,13 +21,13 @@ enum Kind {
     Tagged,
 }
 
-const OPERATIONS: [(Kind, &str); 5] = [
+const OPERATIONS: [(ResourceSelector, &str); 5] = [
     (
-        Kind::Account,
+        ResourceSelector::Account,
         "DescribeAccountSettings DescribeLimits ListStreams UpdateAccountSettings",
     ),
     (
-        Kind::Stream,
+        ResourceSelector::Stream,
         "AddTagsToStream CreateStream DecreaseStreamRetentionPeriod DeleteStream DescribeStream
         DescribeStreamSummary DisableEnhancedMonitoring EnableEnhancedMonitoring GetShardIterator
         IncreaseStreamRetentionPeriod ListShards ListStreamConsumers ListTagsForStream MergeShards
@@ -35,13 +35,13 @@ const OPERATIONS: [(Kind, &str); 5] = [
         StartStreamEncryption StopStreamEncryption UpdateMaxRecordSize UpdateShardCount
         UpdateStreamMode UpdateStreamWarmThroughput",
     ),
-    (Kind::Iterator, "GetRecords"),
+    (ResourceSelector::Iterator, "GetRecords"),
     (
-        Kind::Consumer,
+        ResourceSelector::Consumer,
         "DeregisterStreamConsumer DescribeStreamConsumer SubscribeToShard",
     ),
     (
-        Kind::Tagged,
+        ResourceSelector::Tagged,
         "DeleteResourcePolicy GetResourcePolicy ListTagsForResource TagResource
         UntagResource",
     ),
@@ -49,18 +49,18 @@ const OPERATIONS: [(Kind, &str); 5] = [
 
 /// Returns the permissions for a request. `issued_for` is the stream of its token.
 pub(super) fn needed(
-    scope: Scope<'_>,
-    call: &Call,
+    scope: ArnScope<'_>,
+    call: &JsonCall,
     issued_for: Option<&str>,
-) -> Result<Vec<Needed>, ApiError> {
+) -> Result<Vec<RequiredPermission>, ApiError> {
     let (operation, input) = (&*call.operation, &call.input);
     let (kind, action) = (
         find(&OPERATIONS, operation)?,
         format!("kinesis:{operation}"),
     );
     match kind {
-        Kind::Account => return Ok(vec![Needed::untagged(action, "*")]),
-        Kind::Iterator if issued_for.is_none() => return Err(invalid("ShardIterator")),
+        ResourceSelector::Account => return Ok(vec![RequiredPermission::untagged(action, "*")]),
+        ResourceSelector::Iterator if issued_for.is_none() => return Err(invalid("ShardIterator")),
         _ => {}
     }
     // Servers differ in the member that they prefer, so all members must name the same stream.
@@ -70,33 +70,33 @@ pub(super) fn needed(
         arns.push((member, input.optional(member)?));
     }
     for (member, arn) in arns {
-        let target = arn.map(|arn| Target::parse(scope, "kinesis", member, arn));
+        let target = arn.map(|arn| ResourceTarget::parse(scope, "kinesis", member, arn));
         targets.extend(target.transpose()?);
     }
     if let Some(stream) = input.optional("StreamName")? {
         let stream = name("StreamName", stream)?;
-        targets.push((Target::named(scope, "kinesis", stream), ""));
+        targets.push((ResourceTarget::from_name(scope, "kinesis", stream), ""));
     }
     let first = targets.first().map(|(first, _)| first.resource.clone());
-    let is_one = |(target, _): &(Target, &str)| Some(&target.resource) == first.as_ref();
+    let is_one = |(target, _): &(ResourceTarget, &str)| Some(&target.resource) == first.as_ref();
     if first.is_none() || !targets.iter().all(is_one) || input.has("StreamId") {
         return Err(invalid("StreamName"));
     }
     let has_consumer = targets.iter().any(|(_, part)| *part == "consumer");
     match kind {
-        Kind::Consumer if input.has("ConsumerARN") && has_consumer => {
+        ResourceSelector::Consumer if input.has("ConsumerARN") && has_consumer => {
             targets.retain(|(_, part)| *part == "consumer");
         }
-        Kind::Consumer => {
+        ResourceSelector::Consumer => {
             // The consumer's ARN ends with a time that only the server knows.
             let consumer = name("ConsumerName", input.required("ConsumerName")?)?;
             for (target, _) in &mut targets {
                 *target = target.clone().part("consumer", &format!("{consumer}:*"));
             }
         }
-        Kind::Tagged if has_consumer => {
+        ResourceSelector::Tagged if has_consumer => {
             if let Some(super::Resource::Stream(stream)) = &first {
-                targets.push((Target::named(scope, "kinesis", stream), ""));
+                targets.push((ResourceTarget::from_name(scope, "kinesis", stream), ""));
             }
         }
         _ if has_consumer => return Err(invalid("StreamARN")),
@@ -110,7 +110,7 @@ pub(super) fn needed(
     let mut all = Vec::new();
     for action in actions {
         for (target, _) in &targets {
-            all.push(target.needed(action).with_request_tags(call)?);
+            all.push(target.permission(action).with_request_tags(call)?);
         }
     }
     Ok(all)

@@ -15,7 +15,7 @@ use tokio::sync::OnceCell;
 
 use super::Tags;
 use super::document::Json;
-use super::json::Call;
+use super::json::JsonCall;
 use super::keys::is_embedded;
 use super::resource::Resource;
 use super::s3::Object;
@@ -29,9 +29,9 @@ const RESPONSE_MAX_BYTES: usize = 1 << 20;
 /// The maximum number of pages of tags. A resource has up to 50 tags, and a page has at least 10.
 const PAGES_MAX: usize = 10;
 
-/// What authorization needs to know about a resource.
+/// The facts about a resource that authorization needs.
 #[derive(Debug, Default)]
-pub(super) struct Description {
+pub(super) struct ResourceDescription {
     /// The tags. A missing resource has none. `None` if the server does not report them.
     pub(super) tags: Option<Tags>,
     /// The partition key of a table, and those of its indexes by their names.
@@ -42,7 +42,7 @@ pub(super) struct Description {
     pub(super) key_arn: OnceCell<Option<String>>,
 }
 
-impl Description {
+impl ResourceDescription {
     pub(super) fn partition_key(&self, index: Option<&str>) -> Option<&str> {
         let key = self.partition_keys.get(&index.map(str::to_owned));
         key.map(String::as_str)
@@ -51,19 +51,19 @@ impl Description {
 
 /// The cache of descriptions.
 #[derive(Debug, Default)]
-pub(crate) struct Descriptions(Mutex<Cache>);
+pub(crate) struct DescriptionCache(Mutex<Cache>);
 
 #[derive(Debug, Default)]
 struct Cache {
     /// The number of changes. A description that was requested before a change is not stored.
     generation: u64,
     /// The descriptions, each with the time at which it was requested.
-    entries: BTreeMap<Resource, (u64, Arc<Description>)>,
+    entries: BTreeMap<Resource, (u64, Arc<ResourceDescription>)>,
 }
 
 fn cache(app: &App) -> MutexGuard<'_, Cache> {
-    let descriptions = app.parts.get::<Descriptions>();
-    let Descriptions(cache) = descriptions.expect("a gateway is created with its cache");
+    let descriptions = app.parts.get::<DescriptionCache>();
+    let DescriptionCache(cache) = descriptions.expect("a gateway is created with its cache");
     cache.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -77,9 +77,9 @@ pub(super) fn is_change(operation: &str) -> bool {
 }
 
 /// A request that can change descriptions. Dropping it clears the cache.
-pub(crate) struct Change<'a>(pub(crate) &'a App);
+pub(crate) struct CacheInvalidationGuard<'a>(pub(crate) &'a App);
 
-impl Drop for Change<'_> {
+impl Drop for CacheInvalidationGuard<'_> {
     fn drop(&mut self) {
         let mut cache = cache(self.0);
         cache.generation += 1;
@@ -88,7 +88,10 @@ impl Drop for Change<'_> {
 }
 
 /// Returns the description of a resource.
-pub(super) async fn describe(app: &App, resource: &Resource) -> Result<Arc<Description>, ApiError> {
+pub(super) async fn describe(
+    app: &App,
+    resource: &Resource,
+) -> Result<Arc<ResourceDescription>, ApiError> {
     let now = app.now().0;
     let generation = {
         let cache = cache(app);
@@ -97,7 +100,7 @@ pub(super) async fn describe(app: &App, resource: &Resource) -> Result<Arc<Descr
             _ => cache.generation,
         }
     };
-    let mut description = Description::default();
+    let mut description = ResourceDescription::default();
     description.tags = match resource {
         Resource::Bucket(name) => s3_tags(app, &format!("/{name}?tagging")).await?,
         Resource::Table(name) => table(app, name, &mut description).await?,
@@ -198,7 +201,7 @@ async fn call(
     operation: &str,
     input: &Value,
 ) -> Result<Option<Value>, ApiError> {
-    let call = Call::new(
+    let call = JsonCall::new(
         service,
         operation,
         Json::parse(input.to_string().as_bytes())?,
@@ -221,7 +224,8 @@ fn elements(list: &Value) -> impl Iterator<Item = &Value> {
 /// Reads all pages of a list of tags. `next` returns the member and the value for the next page.
 async fn listed_tags(
     app: &App,
-    (service, operation): (Service, &str),
+    service: Service,
+    operation: &str,
     mut input: Value,
     next: fn(&Value) -> Option<(&'static str, Value)>,
 ) -> Result<Option<Tags>, ApiError> {
@@ -246,7 +250,7 @@ async fn listed_tags(
 async fn table(
     app: &App,
     name: &str,
-    description: &mut Description,
+    description: &mut ResourceDescription,
 ) -> Result<Option<Tags>, ApiError> {
     let input = json!({ "TableName": name });
     let output = match call(app, Service::DynamoDb, "DescribeTable", &input).await? {
@@ -271,7 +275,7 @@ async fn table(
     }
     let input = json!({ "ResourceArn": table["TableArn"] });
     let next = |page: &Value| Some(("NextToken", page["NextToken"].as_str()?.into()));
-    listed_tags(app, (Service::DynamoDb, "ListTagsOfResource"), input, next).await
+    listed_tags(app, Service::DynamoDb, "ListTagsOfResource", input, next).await
 }
 
 async fn stream_tags(app: &App, name: &str) -> Result<Option<Tags>, ApiError> {
@@ -280,7 +284,7 @@ async fn stream_tags(app: &App, name: &str) -> Result<Option<Tags>, ApiError> {
         (page["HasMoreTags"] == true).then(|| ("ExclusiveStartTagKey", last["Key"].clone()))
     };
     let input = json!({ "StreamName": name });
-    listed_tags(app, (Service::Kinesis, "ListTagsForStream"), input, next).await
+    listed_tags(app, Service::Kinesis, "ListTagsForStream", input, next).await
 }
 
 async fn queue_tags(app: &App, name: &str) -> Result<Option<Tags>, ApiError> {
@@ -288,7 +292,7 @@ async fn queue_tags(app: &App, name: &str) -> Result<Option<Tags>, ApiError> {
     match call(app, Service::Sqs, "GetQueueUrl", &input).await? {
         Some(output) if !output.is_null() => {
             let input = json!({ "QueueUrl": output["QueueUrl"] });
-            listed_tags(app, (Service::Sqs, "ListQueueTags"), input, |_| None).await
+            listed_tags(app, Service::Sqs, "ListQueueTags", input, |_| None).await
         }
         other => Ok(other.map(|_| Tags::new())),
     }

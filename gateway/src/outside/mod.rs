@@ -39,13 +39,13 @@ use hearth_aws_client::{Body, Service, has_dot_segment};
 use hearth_aws_protocol::{ApiError, codes, sigv4};
 use hearth_core::ids::AccountId;
 use hearth_core::policy::{KNOWN, Policy};
-use hearth_kit::{Context, Identity, Question, authority};
+use hearth_kit::{AccessQuery, Context, Identity, authority};
 use http::request::Parts;
 use http::{Request, Response};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use self::document::{Json, invalid};
-use self::resource::{Resource, Target};
+use self::resource::{Resource, ResourceTarget};
 use self::work::PolicyCosts;
 pub(crate) use self::work::PolicyWork;
 use crate::app::App;
@@ -98,13 +98,13 @@ pub(crate) const SERVICES: [(&str, Service); 4] = [
 ];
 
 /// Returns the service with a name in credential scopes.
-pub(crate) fn named(name: &str) -> Option<(&'static str, Service)> {
+pub(crate) fn service_by_name(name: &str) -> Option<(&'static str, Service)> {
     SERVICES.into_iter().find(|(known, _)| *known == name)
 }
 
 /// Returns the service that a request is for, if it is external.
 pub(crate) fn of(parts: &Parts) -> Option<(&'static str, Service)> {
-    named(&sigv4::claimed_service(parts)?)
+    service_by_name(&sigv4::claimed_service(parts)?)
 }
 
 pub(crate) fn encoded(text: &str) -> String {
@@ -137,7 +137,7 @@ fn query_pairs(query: &str) -> Result<Vec<(String, Option<String>)>, ApiError> {
 
 /// A permission that a request needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Needed {
+pub(crate) struct RequiredPermission {
     /// The action, such as `s3:GetObject`.
     action: String,
     /// The resource's ARN. It is `*` only for actions without a resource.
@@ -152,7 +152,7 @@ pub(crate) struct Needed {
     object_tags: Option<String>,
 }
 
-impl Needed {
+impl RequiredPermission {
     fn new(action: impl Into<String>, resource: impl Into<String>) -> Self {
         Self {
             action: action.into(),
@@ -169,12 +169,12 @@ impl Needed {
     }
 
     /// Returns the permission of a function or a pipe for its source or destination.
-    pub(crate) fn of_role(cx: &Context, action: &str, arn: &str) -> Result<Self, ApiError> {
+    pub(crate) fn for_role(cx: &Context, action: &str, arn: &str) -> Result<Self, ApiError> {
         match action.split(':').next().unwrap_or_default() {
-            "s3" => s3_access::of_new_object(arn),
-            service => Ok(Target::parse(cx.scope(), service, "ARN", arn)?
+            "s3" => s3_access::new_object_permission(arn),
+            service => Ok(ResourceTarget::parse(cx.scope(), service, "ARN", arn)?
                 .0
-                .needed(action)),
+                .permission(action)),
         }
     }
 
@@ -207,7 +207,7 @@ impl Needed {
     }
 
     /// Adds the tags that a request of a JSON protocol sets or removes.
-    fn with_request_tags(mut self, call: &json::Call) -> Result<Self, ApiError> {
+    fn with_request_tags(mut self, call: &json::JsonCall) -> Result<Self, ApiError> {
         let (operation, input) = (&call.operation, &call.input);
         let is = |verbs: &[&str]| verbs.iter().any(|verb| operation.starts_with(verb));
         if call.encoding == json::Encoding::Form {
@@ -283,8 +283,8 @@ pub(crate) fn has_conditions(app: &App, cx: &Context) -> bool {
 pub(crate) fn unless_owner(
     app: &App,
     cx: &Context,
-    needed: Result<Vec<Needed>, ApiError>,
-) -> Result<Vec<Needed>, ApiError> {
+    needed: Result<Vec<RequiredPermission>, ApiError>,
+) -> Result<Vec<RequiredPermission>, ApiError> {
     match needed {
         Err(_) if !has_conditions(app, cx) => Ok(Vec::new()),
         needed => needed,
@@ -296,7 +296,7 @@ pub(crate) fn unless_owner(
 pub(crate) async fn authorize(
     app: &App,
     cx: &Context,
-    needed: Vec<Needed>,
+    needed: Vec<RequiredPermission>,
 ) -> Result<(), ApiError> {
     authorize_part(app, cx, needed, &mut PolicyWork::default()).await
 }
@@ -305,7 +305,7 @@ pub(crate) async fn authorize(
 pub(crate) async fn authorize_part(
     app: &App,
     cx: &Context,
-    needed: Vec<Needed>,
+    needed: Vec<RequiredPermission>,
     work: &mut PolicyWork,
 ) -> Result<(), ApiError> {
     let (owner, services) = (app.auth.root(), &app.lambda.events.services);
@@ -323,7 +323,7 @@ pub(crate) async fn authorize_part(
         }
         let is_reachable = |resource: &&Resource| {
             let is_shared = matches!(resource, Resource::Bucket(_));
-            services.is_outside(resource.service()) && (is_shared || cx.account() == owner)
+            services.is_external(resource.service()) && (is_shared || cx.account() == owner)
         };
         let tagged = one.tagged.as_ref().filter(|_| has_conditions(app, cx));
         if let Some(resource) = tagged.filter(is_reachable)
@@ -375,7 +375,7 @@ pub(crate) async fn authorize_part(
 fn check(
     owner: &AccountId,
     cx: &Context,
-    needed: &Needed,
+    needed: &RequiredPermission,
     policy: Option<&Policy>,
 ) -> Result<(), ApiError> {
     let is_own = cx.account() == owner;
@@ -383,18 +383,18 @@ fn check(
     let context = context.map(|(key, value)| (&**key, &**value));
     let context: Vec<_> = context.chain(CONSTANT_KEYS).collect();
     for resource in std::iter::once(&needed.resource).chain(&needed.alias) {
-        let question = Question {
+        let question = AccessQuery {
             policy,
             is_own,
             context: &context,
-            ..Question::new(&needed.action, resource)
+            ..AccessQuery::new(&needed.action, resource)
         };
-        if !is_own && !cx.permissions.is_let(&question) {
+        if !is_own && !cx.permissions.resource_policy_allows(&question) {
             let text =
                 format!("The server of this service keeps the resources of account {owner} alone.");
             return Err(ApiError::access_denied(text));
         }
-        cx.permissions.ask(&question)?;
+        cx.permissions.check_access(&question)?;
     }
     Ok(())
 }
@@ -411,8 +411,8 @@ pub(crate) async fn forward(
 
 #[cfg(test)]
 mod tests {
-    use hearth_kit::{Memory, Permissions, run};
-    use hearth_s3events::Followed;
+    use hearth_kit::{InMemoryPlatform, Permissions, run};
+    use hearth_s3events::TrackedRequest;
 
     use super::*;
 
@@ -421,34 +421,39 @@ mod tests {
     fn other_accounts_reach_no_server_outside() {
         let owner: AccountId = "111111111111".parse().unwrap();
         let other: AccountId = "222222222222".parse().unwrap();
-        let memory = Memory::new(0);
+        let memory = InMemoryPlatform::new(0);
         for (service, _) in SERVICES {
             let action = format!("{service}:Operation");
-            let ask = |cx: Context| check(&owner, &cx, &Needed::new(&action, "*"), None);
+            let ask =
+                |cx: Context| check(&owner, &cx, &RequiredPermission::new(&action, "*"), None);
             assert!(ask(memory.context(&owner)).is_ok(), "{service}");
-            let refused = ask(memory.context(&other)).unwrap_err();
+            let rejected = ask(memory.context(&other)).unwrap_err();
             assert!(
-                refused.message().contains("111111111111 alone"),
+                rejected.message().contains("111111111111 alone"),
                 "{service}"
             );
             let mut without_permission = memory.context(&owner);
-            without_permission.permissions = Permissions::decided_by(|asked: &Question<'_>| {
-                Err(ApiError::access_denied(asked.action))
-            });
-            let refused = ask(without_permission).unwrap_err();
-            assert_eq!(refused.message(), action);
+            without_permission.permissions =
+                Permissions::from_evaluator(|request: &AccessQuery<'_>| {
+                    Err(ApiError::access_denied(request.action))
+                });
+            let rejected = ask(without_permission).unwrap_err();
+            assert_eq!(rejected.message(), action);
         }
     }
 
     #[test]
     fn a_policy_lets_other_accounts_use_a_bucket() {
         let owner: AccountId = "111111111111".parse().unwrap();
-        let memory = Memory::new(0);
+        let memory = InMemoryPlatform::new(0);
         let cx = memory.context(&owner);
         let (mut head, ()) = Request::put("/b?policy").body(()).unwrap().into_parts();
         let policy = r#"{"Statement":{"Effect":"Allow","Principal":"*","Action":"s3:*","Resource":["arn:aws:s3:::b","arn:aws:s3:::b/a/*"]}}"#;
         run(async {
-            let mut put = Followed::of(&cx, &head, "b", "").await.unwrap().unwrap();
+            let mut put = TrackedRequest::from_request(&cx, &head, "b", "")
+                .await
+                .unwrap()
+                .unwrap();
             put.before(&cx, &mut head, policy.into()).await.unwrap();
             put.after(&cx, Response::default()).await.unwrap();
         });
@@ -462,7 +467,9 @@ mod tests {
             ("/", false),
         ] {
             let (parts, ()) = Request::get(path).body(()).unwrap().into_parts();
-            let needed = s3::Address::of(&parts, "", &[]).unwrap().needed(&parts);
+            let needed = s3::S3Target::from_request(&parts, "", &[])
+                .unwrap()
+                .required_permissions(&parts);
             let needed = &needed.unwrap()[0];
             let policy = run(needed.policy(&owner, &other)).unwrap();
             let checked = check(&owner, &other, needed, policy.as_deref());

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::document::Json;
 use super::expression::Token::{self, Symbol};
-use super::expression::{add_attributes, of_statement, split};
+use super::expression::{add_attributes, split, tokenize_statement};
 
 /// A parsed statement.
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ const CLAUSES: [&str; 6] = ["ORDER", "REMOVE", "RETURNING", "SET", "VALUE", "WHE
 
 /// Parses a statement. `None` unless it has exactly one table.
 pub(super) fn parse<'a>(text: &'a str, parameters: &'a [Json]) -> Option<Statement<'a>> {
-    let tokens = of_statement(text, parameters)?;
+    let tokens = tokenize_statement(text, parameters)?;
     let tokens = match tokens.strip_suffix(&[Symbol(';')]).unwrap_or(&tokens) {
         [exists, Symbol('('), inner @ .., Symbol(')')] if exists.is("EXISTS") => inner,
         tokens => tokens,

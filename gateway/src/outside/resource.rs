@@ -3,9 +3,9 @@
 use hearth_aws_client::Service;
 use hearth_aws_protocol::ApiError;
 use hearth_core::Arn;
-use hearth_kit::Scope;
+use hearth_kit::ArnScope;
 
-use super::Needed;
+use super::RequiredPermission;
 use super::document::invalid;
 
 /// A resource that has tags.
@@ -37,7 +37,7 @@ pub(super) fn name<'a>(member: &str, text: &'a str) -> Result<&'a str, ApiError>
 
 /// A table, a stream or a queue as a request names it, or a part of one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Target {
+pub(super) struct ResourceTarget {
     pub(super) resource: Resource,
     /// The ARN with the cluster's region and account. Servers may ignore both, so policies always
     /// see this ARN.
@@ -46,9 +46,9 @@ pub(super) struct Target {
     sent: Option<String>,
 }
 
-impl Target {
+impl ResourceTarget {
     /// Returns the table or the stream with a valid name.
-    pub(super) fn named(scope: Scope<'_>, service: &str, name: &str) -> Self {
+    pub(super) fn from_name(scope: ArnScope<'_>, service: &str, name: &str) -> Self {
         let (kind, resource) = match service {
             "dynamodb" => ("table/", Resource::Table(name.to_owned())),
             "kinesis" => ("stream/", Resource::Stream(name.to_owned())),
@@ -64,7 +64,7 @@ impl Target {
     /// Parses an ARN. Also returns the kind of the part that it names, such as `stream` or
     /// `consumer`. The kind is empty for a whole resource.
     pub(super) fn parse<'a>(
-        scope: Scope<'_>,
+        scope: ArnScope<'_>,
         service: &str,
         member: &str,
         arn: &'a str,
@@ -91,7 +91,7 @@ impl Target {
         let target = Self {
             sent: (own != arn).then(|| arn.to_owned()),
             arn: own,
-            ..Self::named(scope, service, name(member, whole)?)
+            ..Self::from_name(scope, service, name(member, whole)?)
         };
         Ok((target, kind))
     }
@@ -105,11 +105,11 @@ impl Target {
     }
 
     /// Returns the permission for an action on this target.
-    pub(super) fn needed(&self, action: impl Into<String>) -> Needed {
-        Needed {
+    pub(super) fn permission(&self, action: impl Into<String>) -> RequiredPermission {
+        RequiredPermission {
             alias: self.sent.clone(),
             tagged: Some(self.resource.clone()),
-            ..Needed::new(action, &*self.arn)
+            ..RequiredPermission::new(action, &*self.arn)
         }
     }
 }

@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderValue};
 
 use super::{decoded, encoded, query_pairs, resource};
 
-pub(crate) use super::s3_access::Document;
+pub(crate) use super::s3_access::PermissionDocument;
 
 /// The parameters of a presigned URL. They are replaced by a new signature.
 const SIGNATURE: [&str; 11] = [
@@ -62,7 +62,7 @@ pub(super) struct Object {
 
 impl Object {
     /// Parses the copy source. AWS also accepts a whole URL, and a plus sign for a space.
-    pub(super) fn copied(headers: &HeaderMap) -> Result<Option<Self>, ApiError> {
+    pub(super) fn from_copy_source(headers: &HeaderMap) -> Result<Option<Self>, ApiError> {
         let Some(source) = headers.get(COPY_SOURCE) else {
             return Ok(None);
         };
@@ -112,7 +112,7 @@ pub(crate) fn encoded_key(key: &str) -> String {
 
 /// The bucket, the key and the query of a request to S3.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Address {
+pub(crate) struct S3Target {
     /// The bucket. Empty for the list of all buckets.
     pub(crate) bucket: String,
     /// The object's key, decoded. Empty for a request about the bucket.
@@ -123,13 +123,17 @@ pub(crate) struct Address {
     pub(super) parameters: Vec<(String, Option<String>)>,
 }
 
-impl Address {
+impl S3Target {
     /// Parses the URL of a request. `domains` are the names of this cluster: the part of a host
     /// before one of them is a bucket.
     ///
     /// # Errors
     /// The server could read another bucket, key or parameter.
-    pub(crate) fn of(parts: &Parts, host: &str, domains: &[&str]) -> Result<Self, ApiError> {
+    pub(crate) fn from_request(
+        parts: &Parts,
+        host: &str,
+        domains: &[&str],
+    ) -> Result<Self, ApiError> {
         let sent = parts.uri.path();
         let sent_path = match bucket_in_host(host, domains) {
             Some(bucket) => format!("/{}{sent}", encoded(bucket)),
@@ -179,7 +183,7 @@ impl Address {
             }
         }
         let invalid = || ApiError::validation("The URL of the request is invalid.");
-        if let Some(source) = Object::copied(headers)? {
+        if let Some(source) = Object::from_copy_source(headers)? {
             let source = HeaderValue::try_from(source.path(None)).map_err(|_| invalid())?;
             headers.insert(COPY_SOURCE, source);
         }

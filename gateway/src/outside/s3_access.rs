@@ -7,10 +7,10 @@ use http::request::Parts;
 use http::{HeaderMap, Method};
 
 use super::resource::Resource;
-use super::s3::{self, Address, Object};
+use super::s3::{self, Object, S3Target};
 use super::s3_actions::{OF_BUCKETS, OF_HEADERS, OF_OBJECTS, OF_POSTS, actions};
 use super::xml::{Element, malformed};
-use super::{Needed, REQUEST_TAGS, TagKeys, Tags, query_pairs};
+use super::{REQUEST_TAGS, RequiredPermission, TagKeys, Tags, query_pairs};
 
 /// The SHA-256 of an empty body.
 const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
@@ -41,7 +41,7 @@ const OBJECT_TAGS: TagKeys = TagKeys {
 
 /// A request whose body determines its permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Document {
+pub(crate) enum PermissionDocument {
     /// `DeleteObjects`.
     Deletions,
     /// The new tags of a bucket or an object.
@@ -49,7 +49,7 @@ pub(crate) enum Document {
 }
 
 /// Returns the permission to write an object without any options.
-pub(super) fn of_new_object(arn: &str) -> Result<Needed, ApiError> {
+pub(super) fn new_object_permission(arn: &str) -> Result<RequiredPermission, ApiError> {
     let path = Arn::parts(arn).resource;
     let (bucket, key) = path.split_once('/').unwrap_or((path, ""));
     s3::validate(bucket, key)?;
@@ -72,16 +72,16 @@ fn is_true(headers: &HeaderMap, name: &str) -> bool {
 }
 
 /// Returns a permission in a bucket, with the condition keys of headers.
-fn in_bucket(action: &str, bucket: &str, path: &str, headers: &HeaderMap) -> Needed {
-    let mut needed = Needed {
+fn in_bucket(action: &str, bucket: &str, path: &str, headers: &HeaderMap) -> RequiredPermission {
+    let mut needed = RequiredPermission {
         tagged: Some(Resource::Bucket(bucket.to_owned())),
-        ..Needed::new(action, format!("arn:aws:s3:::{bucket}{path}"))
+        ..RequiredPermission::new(action, format!("arn:aws:s3:::{bucket}{path}"))
     };
     for name in HEADER_KEYS.split(' ') {
         needed.set(&format!("s3:{name}"), header(headers, name));
     }
     // The header is encoded, and a policy has the plain text.
-    let source = Object::copied(headers).ok().flatten();
+    let source = Object::from_copy_source(headers).ok().flatten();
     let source = source.map(|source| match source.version {
         Some(version) => format!("{}/{}?versionId={version}", source.bucket, source.key),
         None => format!("{}/{}", source.bucket, source.key),
@@ -91,7 +91,7 @@ fn in_bucket(action: &str, bucket: &str, path: &str, headers: &HeaderMap) -> Nee
 }
 
 /// Adds the tags and the lock of a new object.
-fn add_upload_keys(needed: &mut Needed, headers: &HeaderMap) -> Result<(), ApiError> {
+fn add_upload_keys(needed: &mut RequiredPermission, headers: &HeaderMap) -> Result<(), ApiError> {
     for name in LOCK_KEYS {
         let value = header(headers, &format!("x-amz-{name}"));
         needed.set(&format!("s3:{name}"), value);
@@ -114,7 +114,7 @@ fn add_upload_keys(needed: &mut Needed, headers: &HeaderMap) -> Result<(), ApiEr
 }
 
 impl Object {
-    fn needed(&self, action: &str, headers: &HeaderMap) -> Needed {
+    fn needed(&self, action: &str, headers: &HeaderMap) -> RequiredPermission {
         let mut needed = in_bucket(action, &self.bucket, &format!("/{}", self.key), headers);
         needed.set("s3:versionid", self.version.as_deref());
         // "PUT Object and DELETE Object" have no `s3:ExistingObjectTag`.
@@ -125,13 +125,13 @@ impl Object {
     }
 
     /// Returns the permission to bypass the object's retention, if a request asks for that.
-    fn bypass(&self, headers: &HeaderMap) -> Option<Needed> {
+    fn bypass(&self, headers: &HeaderMap) -> Option<RequiredPermission> {
         let is_requested = is_true(headers, "x-amz-bypass-governance-retention");
         is_requested.then(|| self.needed("s3:BypassGovernanceRetention", headers))
     }
 }
 
-impl Address {
+impl S3Target {
     fn has(&self, name: &str) -> bool {
         self.parameter(name).is_some()
     }
@@ -155,20 +155,29 @@ impl Address {
     }
 
     /// Returns the kind of the request's body, if the permissions depend on it.
-    pub(crate) fn document(&self, method: &Method) -> Option<Document> {
+    pub(crate) fn document(&self, method: &Method) -> Option<PermissionDocument> {
         match *method {
-            Method::POST if self.key.is_empty() && self.has("delete") => Some(Document::Deletions),
-            Method::PUT if self.has("tagging") => Some(Document::Tags),
+            Method::POST if self.key.is_empty() && self.has("delete") => {
+                Some(PermissionDocument::Deletions)
+            }
+            Method::PUT if self.has("tagging") => Some(PermissionDocument::Tags),
             _ => None,
         }
     }
 
-    /// Returns the permissions for a request with a canonical head. A request with a [`Document`]
-    /// needs those of [`Self::needed_for_tags`] or [`Self::needed_to_delete`] instead.
-    pub(crate) fn needed(&self, parts: &Parts) -> Result<Vec<Needed>, ApiError> {
+    /// Returns the permissions for a request with a canonical head. A request with a
+    /// [`PermissionDocument`] needs those of [`Self::needed_for_tags`] or
+    /// [`Self::needed_to_delete`] instead.
+    pub(crate) fn required_permissions(
+        &self,
+        parts: &Parts,
+    ) -> Result<Vec<RequiredPermission>, ApiError> {
         self.validate_operation(&parts.method)?;
         if self.bucket.is_empty() {
-            Ok(vec![Needed::untagged("s3:ListAllMyBuckets", "*")])
+            Ok(vec![RequiredPermission::untagged(
+                "s3:ListAllMyBuckets",
+                "*",
+            )])
         } else if self.key.is_empty() {
             self.needed_for_bucket(parts)
         } else {
@@ -201,7 +210,7 @@ impl Address {
         Err(ApiError::not_implemented("The operation is not supported."))
     }
 
-    fn needed_for_bucket(&self, parts: &Parts) -> Result<Vec<Needed>, ApiError> {
+    fn needed_for_bucket(&self, parts: &Parts) -> Result<Vec<RequiredPermission>, ApiError> {
         let headers = &parts.headers;
         if parts.method == Method::POST {
             let text =
@@ -246,7 +255,7 @@ impl Address {
         Ok(all.collect())
     }
 
-    fn needed_for_object(&self, parts: &Parts) -> Result<Vec<Needed>, ApiError> {
+    fn needed_for_object(&self, parts: &Parts) -> Result<Vec<RequiredPermission>, ApiError> {
         let headers = &parts.headers;
         let object = self.object();
         let known: &[_] = match parts.method {
@@ -275,7 +284,7 @@ impl Address {
             all.push(needed);
         }
         all.extend(object.bypass(headers));
-        if let Some(source) = Object::copied(headers)? {
+        if let Some(source) = Object::from_copy_source(headers)? {
             let action = match source.version {
                 Some(_) => "s3:GetObjectVersion",
                 None => "s3:GetObject",
@@ -290,11 +299,12 @@ impl Address {
         &self,
         parts: &Parts,
         document: &Element,
-    ) -> Result<Vec<Needed>, ApiError> {
-        let (mut all, tags) = (self.needed(parts)?, document.tags()?);
-        let keys = match self.key.is_empty() {
-            true => REQUEST_TAGS,
-            false => OBJECT_TAGS,
+    ) -> Result<Vec<RequiredPermission>, ApiError> {
+        let (mut all, tags) = (self.required_permissions(parts)?, document.tags()?);
+        let keys = if self.key.is_empty() {
+            REQUEST_TAGS
+        } else {
+            OBJECT_TAGS
         };
         // With a second subresource, the server may not read the document as tags.
         if all.iter().any(|one| !one.action.ends_with("Tagging")) {
@@ -311,8 +321,8 @@ impl Address {
         &self,
         headers: &HeaderMap,
         entry: &Element,
-    ) -> Result<Vec<Needed>, ApiError> {
-        entry.only(&["ETag", "Key", "LastModifiedTime", "Size", "VersionId"])?;
+    ) -> Result<Vec<RequiredPermission>, ApiError> {
+        entry.check_child_names(&["ETag", "Key", "LastModifiedTime", "Size", "VersionId"])?;
         let key = entry.member("Key")?.filter(|key| !key.is_empty());
         let object = Object {
             bucket: self.bucket.clone(),

@@ -203,11 +203,12 @@ pub(super) fn actions(
     }
     let actions = found.into_iter().map(action);
     // Some subresources of versions have actions of their own.
-    let actions = actions.map(|action| match is_of_version {
-        true if OF_VERSIONS.iter().any(|of| action.ends_with(of)) => {
+    let actions = actions.map(|action| {
+        if is_of_version && OF_VERSIONS.iter().any(|of| action.ends_with(of)) {
             action.replacen("Object", "ObjectVersion", 1)
+        } else {
+            action.to_owned()
         }
-        _ => action.to_owned(),
     });
     actions.map(|action| format!("s3:{action}")).collect()
 }

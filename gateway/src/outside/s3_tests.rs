@@ -5,15 +5,15 @@ use http::Request;
 use super::*;
 use crate::outside::xml::Element;
 
-fn address(method: &str, path: &str, host: &str) -> (Parts, Address) {
+fn address(method: &str, path: &str, host: &str) -> (Parts, S3Target) {
     let request = Request::builder().method(method).uri(path).body(());
     let (parts, ()) = request.unwrap().into_parts();
-    let address = Address::of(&parts, host, &["localhost", "hearth.example"]);
+    let address = S3Target::from_request(&parts, host, &["localhost", "hearth.example"]);
     (parts, address.unwrap())
 }
 
 #[test]
-fn paths_that_a_server_may_read_otherwise_are_refused() {
+fn paths_that_a_server_may_read_otherwise_are_rejected() {
     for path in [
         "/b%2Fsecret",
         "/b%2fsecret/k",
@@ -24,11 +24,11 @@ fn paths_that_a_server_may_read_otherwise_are_refused() {
         "/%2E./b",
     ] {
         let (parts, ()) = Request::get(path).body(()).unwrap().into_parts();
-        assert!(Address::of(&parts, "", &[]).is_err(), "{path}");
+        assert!(S3Target::from_request(&parts, "", &[]).is_err(), "{path}");
     }
     for (host, path) in [("localhost", "/../k"), ("b/secret?x=.localhost", "/k")] {
         let (parts, ()) = Request::get(path).body(()).unwrap().into_parts();
-        let address = Address::of(&parts, host, &["localhost"]);
+        let address = S3Target::from_request(&parts, host, &["localhost"]);
         assert!(address.is_err(), "{address:?}");
     }
 }
@@ -112,7 +112,7 @@ fn action_follows_from_method_and_subresource() {
         ),
     ] {
         let (parts, address) = address(method, path, "localhost");
-        let needed = address.needed(&parts).unwrap();
+        let needed = address.required_permissions(&parts).unwrap();
         assert_eq!(needed[0].action, format!("s3:{action}"), "{method} {path}");
         assert_eq!(needed[0].resource, resource, "{method} {path}");
     }
@@ -162,7 +162,7 @@ fn subresources_have_actions_of_their_own() {
         ("DELETE", "/b?cors", "PutBucketCORS", "arn:aws:s3:::b"),
     ] {
         let (parts, address) = address(method, path, "localhost");
-        let needed = address.needed(&parts).unwrap();
+        let needed = address.required_permissions(&parts).unwrap();
         assert_eq!(needed[0].action, format!("s3:{action}"), "{method} {path}");
         assert_eq!(needed[0].resource, resource, "{method} {path}");
     }
@@ -172,7 +172,7 @@ fn subresources_have_actions_of_their_own() {
 #[test]
 fn no_subresource_hides_another_one() {
     let (parts, address) = address("PUT", "/b?versioning&policy", "localhost");
-    let needed = address.needed(&parts).unwrap();
+    let needed = address.required_permissions(&parts).unwrap();
     let actions: Vec<_> = needed.iter().map(|one| one.action.as_str()).collect();
     assert_eq!(actions, ["s3:PutBucketPolicy", "s3:PutBucketVersioning"]);
 }
@@ -202,7 +202,7 @@ fn copying_needs_the_permission_to_read_the_source() {
         parts.headers.insert(COPY_SOURCE, value);
         address.canonicalize(&mut parts).unwrap();
         assert_eq!(parts.headers[COPY_SOURCE], settled);
-        let needed = &address.needed(&parts).unwrap()[1];
+        let needed = &address.required_permissions(&parts).unwrap()[1];
         assert_eq!(needed.action, format!("s3:{action}"));
         assert_eq!(needed.resource, format!("arn:aws:s3:::{object}"));
     }
@@ -231,7 +231,7 @@ fn a_header_in_the_query_needs_its_permission() {
     let path = "/b/k?X-Amz-Copy-Source=c%2Fk&x-amz-object-lock-mode=COMPLIANCE";
     let (mut parts, mut address) = address("PUT", path, "localhost");
     address.canonicalize(&mut parts).unwrap();
-    let needed = address.needed(&parts).unwrap();
+    let needed = address.required_permissions(&parts).unwrap();
     let actions: Vec<_> = needed.iter().map(|one| one.action.as_str()).collect();
     assert_eq!(
         actions,
@@ -253,14 +253,20 @@ fn unknown_operations_are_rejected() {
         ("PATCH", "/b/k"),
     ] {
         let (parts, address) = address(method, path, "localhost");
-        assert!(address.needed(&parts).is_err(), "{method} {path}");
+        assert!(
+            address.required_permissions(&parts).is_err(),
+            "{method} {path}"
+        );
     }
 }
 
 #[test]
 fn each_deleted_object_needs_its_own_permission() {
     let (parts, list) = address("POST", "/b?d%65lete", "localhost");
-    assert_eq!(list.document(&parts.method), Some(Document::Deletions));
+    assert_eq!(
+        list.document(&parts.method),
+        Some(PermissionDocument::Deletions)
+    );
     let entry = Element::parse(b"<Object><Key>k</Key><VersionId>1</VersionId></Object>").unwrap();
     let needed = &list.needed_to_delete(&parts.headers, &entry).unwrap()[0];
     assert_eq!(needed.action, "s3:DeleteObjectVersion");

@@ -2,12 +2,12 @@
 //! <https://docs.aws.amazon.com/service-authorization/latest/reference/list_amazonsqs.html>
 
 use hearth_aws_protocol::ApiError;
-use hearth_kit::Scope;
+use hearth_kit::ArnScope;
 
-use super::Needed;
+use super::RequiredPermission;
 use super::document::invalid;
-use super::json::{Call, find};
-use super::resource::{Target, name};
+use super::json::{JsonCall, find};
+use super::resource::{ResourceTarget, name};
 
 /// The operations, by the member that names their queue.
 const OPERATIONS: [(&str, &str); 4] = [
@@ -24,13 +24,16 @@ const OPERATIONS: [(&str, &str); 4] = [
 ];
 
 /// Returns the permissions for a request.
-pub(super) fn needed(scope: Scope<'_>, call: &Call) -> Result<Vec<Needed>, ApiError> {
+pub(super) fn needed(
+    scope: ArnScope<'_>,
+    call: &JsonCall,
+) -> Result<Vec<RequiredPermission>, ApiError> {
     let (operation, input) = (&*call.operation, &call.input);
     let member = find(&OPERATIONS, operation)?;
     // A batch needs the permission of its entries.
     let action = format!("sqs:{}", operation.trim_end_matches("Batch"));
     if member.is_empty() {
-        return Ok(vec![Needed::untagged(action, "*")]);
+        return Ok(vec![RequiredPermission::untagged(action, "*")]);
     }
     let mut others = ["QueueName", "QueueUrl"].into_iter();
     if let Some(other) = others.find(|other| *other != member && input.has(other)) {
@@ -38,21 +41,23 @@ pub(super) fn needed(scope: Scope<'_>, call: &Call) -> Result<Vec<Needed>, ApiEr
     }
     let value = input.required(member)?;
     let queue = match member {
-        "QueueName" => Target::named(scope, "sqs", name(member, value)?),
-        "QueueUrl" => Target::named(scope, "sqs", queue_in(value)?),
-        _ => Target::parse(scope, "sqs", member, value)?.0,
+        "QueueName" => ResourceTarget::from_name(scope, "sqs", name(member, value)?),
+        "QueueUrl" => ResourceTarget::from_name(scope, "sqs", queue_in(value)?),
+        _ => ResourceTarget::parse(scope, "sqs", member, value)?.0,
     };
-    let mut all = vec![queue.needed(action).with_request_tags(call)?];
+    let mut all = vec![queue.permission(action).with_request_tags(call)?];
     let is_tag = |name: &str| name == "tags" || name.starts_with("Tag");
     if operation == "CreateQueue" && input.members().iter().any(|(name, _)| is_tag(name)) {
-        all.push(queue.needed("sqs:TagQueue").with_request_tags(call)?);
+        all.push(queue.permission("sqs:TagQueue").with_request_tags(call)?);
     }
     if operation == "StartMessageMoveTask" {
         // Without a destination, messages return to queues that the request does not name.
         let destination = input.required("DestinationArn")?;
-        let (destination, _) = Target::parse(scope, "sqs", "DestinationArn", destination)?;
-        all.push(destination.needed("sqs:SendMessage"));
-        all.extend(["sqs:ReceiveMessage", "sqs:DeleteMessage"].map(|action| queue.needed(action)));
+        let (destination, _) = ResourceTarget::parse(scope, "sqs", "DestinationArn", destination)?;
+        all.push(destination.permission("sqs:SendMessage"));
+        all.extend(
+            ["sqs:ReceiveMessage", "sqs:DeleteMessage"].map(|action| queue.permission(action)),
+        );
     }
     Ok(all)
 }

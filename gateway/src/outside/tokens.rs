@@ -11,7 +11,7 @@ use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use http_body_util::{BodyExt as _, Limited};
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::json::{Call, Encoding, by_size};
+use super::json::{Encoding, JsonCall, offload_if_large};
 use crate::app::App;
 
 /// The largest response with a token: 10 MB of records in base64, with some headroom.
@@ -41,7 +41,7 @@ fn purpose(token: &str) -> String {
 
 /// Restores the server's token in a request, and returns the ARN of its stream. `None` if the
 /// request has no token.
-pub(super) fn unwrap(app: &App, call: &mut Call) -> Result<Option<String>, ApiError> {
+pub(super) fn unwrap(app: &App, call: &mut JsonCall) -> Result<Option<String>, ApiError> {
     let Some((Some(member), _)) = members(call.service, &call.operation) else {
         return Ok(None);
     };
@@ -61,7 +61,9 @@ pub(super) fn unwrap(app: &App, call: &mut Call) -> Result<Option<String>, ApiEr
 /// Binds the token in a response to its stream.
 pub(super) async fn wrap(
     app: &App,
-    (service, operation, encoding): (Service, &str, Encoding),
+    service: Service,
+    operation: &str,
+    encoding: Encoding,
     stream: &str,
     response: Response<Body>,
 ) -> Result<Response<Body>, ApiError> {
@@ -78,10 +80,10 @@ pub(super) async fn wrap(
     let stream = stream.to_owned();
     let bind = move |token: &str| {
         let vault = &iam.vaults.sessions;
-        let stream = vault.seal(&purpose(token), stream.as_bytes(), &random)?;
+        let stream = vault.encrypt(&purpose(token), stream.as_bytes(), &random)?;
         Some(format!("{token}~{stream}"))
     };
-    let body = by_size(body.len(), move || {
+    let body = offload_if_large(body.len(), move || {
         let body = replace(encoding, &body, member, bind);
         body.ok_or_else(|| ApiError::internal_failure("The server's response cannot be read."))
     });

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use hearth_aws_protocol::ApiError;
-use hearth_core::policy::{Policy, Values};
+use hearth_core::policy::{Policy, PolicyValues};
 
-use super::Needed;
+use super::RequiredPermission;
 
 /// The maximum number of steps per request. A step takes about 25 ns.
 const STEPS_MAX: usize = 20_000_000;
@@ -16,14 +16,14 @@ const UNCOUNTED_BYTES: usize = 4 << 10;
 
 /// The cost of comparing one text with some patterns.
 #[derive(Clone, Copy, Debug, Default)]
-struct Cost {
+struct MatchCost {
     steps: usize,
     /// The further steps for each 16 bytes of the text.
     per_block: usize,
 }
 
-impl Cost {
-    fn add(&mut self, patterns: &Values) {
+impl MatchCost {
+    fn add(&mut self, patterns: &PolicyValues) {
         for pattern in patterns.iter() {
             self.steps += 4 + pattern.len() / 16;
             // Only a part between two `*` is searched in the text.
@@ -46,10 +46,10 @@ impl Cost {
 /// The costs of all policies of a request.
 #[derive(Debug, Default)]
 pub(super) struct PolicyCosts {
-    action: Cost,
-    resource: Cost,
+    action: MatchCost,
+    resource: MatchCost,
     /// The costs of conditions, by their keys in lower case.
-    keys: BTreeMap<String, Cost>,
+    keys: BTreeMap<String, MatchCost>,
     /// The steps for finding the keys of all conditions, for each value in the request.
     lookups: usize,
 }
@@ -71,7 +71,7 @@ impl PolicyCosts {
         }
     }
 
-    fn steps(&self, needed: &Needed) -> usize {
+    fn steps(&self, needed: &RequiredPermission) -> usize {
         let values = needed.context.iter();
         let values = values.filter_map(|(key, value)| Some(self.keys.get(key)?.of(value)));
         self.action.of(&needed.action)
@@ -93,7 +93,7 @@ impl PolicyWork {
     /// Counts the steps for a permission before it is evaluated. `costs` runs at most once.
     pub(super) fn charge(
         &mut self,
-        needed: &Needed,
+        needed: &RequiredPermission,
         costs: impl FnOnce() -> PolicyCosts,
     ) -> Result<(), ApiError> {
         let values = needed.context.iter().map(|(_, value)| 8 + value.len());

@@ -86,7 +86,7 @@ impl Element {
     }
 
     /// Checks that all children have one of these names.
-    pub(crate) fn only(&self, names: &[&str]) -> Result<(), ApiError> {
+    pub(crate) fn check_child_names(&self, names: &[&str]) -> Result<(), ApiError> {
         let is_known = |child: &Self| names.contains(&&*child.name);
         let is_valid = self.children.iter().all(is_known);
         is_valid.then_some(()).ok_or_else(malformed)
@@ -94,12 +94,12 @@ impl Element {
 
     /// Returns the tags of a `Tagging` document.
     pub(crate) fn tags(&self) -> Result<Tags, ApiError> {
-        self.only(&["TagSet"])?;
+        self.check_child_names(&["TagSet"])?;
         let mut tags = Tags::new();
         for set in &self.children {
-            set.only(&["Tag"])?;
+            set.check_child_names(&["Tag"])?;
             for tag in &set.children {
-                tag.only(&["Key", "Value"])?;
+                tag.check_child_names(&["Key", "Value"])?;
                 let key = tag.member("Key")?.ok_or_else(malformed)?;
                 let value = tag.member("Value")?.unwrap_or_default();
                 tags.push((key.to_owned(), value.to_owned()));

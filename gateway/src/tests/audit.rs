@@ -19,9 +19,9 @@ use super::worker::FakeWorker;
 
 /// A subscriber that stores the lines.
 #[derive(Clone, Default)]
-struct Heard(Arc<Mutex<Vec<String>>>);
+struct CapturedLines(Arc<Mutex<Vec<String>>>);
 
-impl Heard {
+impl CapturedLines {
     /// Receives the lines of this thread until the result is dropped. With a single subscriber,
     /// `tracing` asks only the first thread that reaches a line whether the line has a subscriber,
     /// and caches the result for all threads. With a second subscriber it asks the subscribers.
@@ -50,15 +50,15 @@ impl Heard {
     }
 }
 
-struct Text(String);
+struct LineVisitor(String);
 
-impl Visit for Text {
+impl Visit for LineVisitor {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
         let _ = write!(self.0, "{field}={value:?} ");
     }
 }
 
-impl Subscriber for Heard {
+impl Subscriber for CapturedLines {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.target() == "hearth::audit"
     }
@@ -68,7 +68,7 @@ impl Subscriber for Heard {
     fn record(&self, _: &Id, _: &Record<'_>) {}
     fn record_follows_from(&self, _: &Id, _: &Id) {}
     fn event(&self, event: &Event<'_>) {
-        let mut text = Text(String::new());
+        let mut text = LineVisitor(String::new());
         event.record(&mut text);
         self.0.lock().unwrap().push(text.0);
     }
@@ -78,7 +78,7 @@ impl Subscriber for Heard {
 
 #[tokio::test]
 async fn control_calls_by_grpc_leave_a_line() {
-    let heard = Heard::default();
+    let heard = CapturedLines::default();
     let _hearing = heard.listen();
     let cluster = cluster(&["f"], vec![FakeWorker::new(1, 9, &[])], Some(9)).await;
     let url = format!("http://{}", cluster.gateway.addr);
@@ -95,19 +95,19 @@ async fn control_calls_by_grpc_leave_a_line() {
 /// A caller cannot hide a change by disconnecting before the response.
 #[tokio::test]
 async fn a_control_call_whose_client_goes_away_leaves_a_line() {
-    let heard = Heard::default();
+    let heard = CapturedLines::default();
     let _hearing = heard.listen();
     let cluster = cluster(&["f"], vec![FakeWorker::new(1, 9, &[])], Some(9)).await;
     // The gateway keeps retrying the request.
     cluster.controller.not_done.store(u32::MAX, SeqCst);
-    let asked = async {
+    let request = async {
         while cluster.controller.not_done.load(SeqCst) == u32::MAX {
             tokio::task::yield_now().await;
         }
     };
     tokio::select! {
-        answer = cluster.send("DELETE", "/2015-03-31/functions/f", "") => panic!("{answer:?}"),
-        () = asked => {}
+        response = cluster.send("DELETE", "/2015-03-31/functions/f", "") => panic!("{response:?}"),
+        () = request => {}
     }
     let line = heard.line("DeleteFunction").await;
     assert!(

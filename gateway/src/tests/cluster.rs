@@ -16,8 +16,8 @@ use hearth_core::error::{Error, ErrorCode, NOT_DONE};
 use hearth_core::function::Function;
 use hearth_core::name::FunctionName;
 use hearth_core::store::Page;
-use hearth_node::Seams;
-use hearth_proto::convert::{decode_request, encode_answer};
+use hearth_node::NodeEnv;
+use hearth_proto::convert::{decode_request, encode_response};
 use hearth_proto::internal::v1 as pb;
 use http::Request as HttpRequest;
 use http_body_util::{BodyExt, Full};
@@ -51,7 +51,7 @@ pub(crate) struct FakeController {
     /// The responses to writes, by token.
     once: Mutex<BTreeMap<String, Result<ControlReply, Error>>>,
     /// The number of writes that are executed but whose responses are lost.
-    pub(crate) lost_answers: AtomicU32,
+    pub(crate) lost_responses: AtomicU32,
     /// The number of operations that are rejected, as by a controller without a leader.
     pub(crate) not_done: AtomicU32,
     /// The number of capacity requests that are handled as if the function were unknown.
@@ -67,9 +67,9 @@ pub(crate) struct FakeCatalog {
     pub(crate) watches: AtomicU32,
 }
 
-type Frames<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type FrameStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-struct Shared(Arc<FakeController>);
+struct SharedController(Arc<FakeController>);
 
 /// Returns the controllers' error for a missing function.
 fn missing(name: &FunctionName) -> Error {
@@ -158,7 +158,7 @@ impl FakeController {
 }
 
 #[tonic::async_trait]
-impl Control for Shared {
+impl Control for SharedController {
     async fn execute(
         &self,
         call: Request<pb::ControlCall>,
@@ -167,7 +167,7 @@ impl Control for Shared {
         let lose = |left: u32| left.checked_sub(1);
         if self.0.not_done.fetch_update(SeqCst, SeqCst, lose).is_ok() {
             let error = Error::new(ErrorCode::Unavailable, "no leader").with_reason(NOT_DONE);
-            return Ok(Response::new(encode_answer(&Err(error))));
+            return Ok(Response::new(encode_response(&Err(error))));
         }
         let is_read = matches!(
             request,
@@ -180,21 +180,21 @@ impl Control for Shared {
         let takes_once = self.0.takes_once.load(SeqCst);
         assert!(takes_once || !call.once, "sent again to who cannot tell");
         let known = self.0.once.lock().unwrap().get(&call.token).cloned();
-        let answer = match known {
-            Some(answer) if call.once => answer,
+        let response = match known {
+            Some(response) if call.once => response,
             _ => self.0.execute(request),
         };
         if call.once {
             let mut once = self.0.once.lock().unwrap();
-            once.insert(call.token, answer.clone());
+            once.insert(call.token, response.clone());
         }
-        let lost = &self.0.lost_answers;
+        let lost = &self.0.lost_responses;
         if !is_read && lost.fetch_update(SeqCst, SeqCst, lose).is_ok() {
             return Err(Status::unavailable("the answer was lost"));
         }
         Ok(Response::new(pb::ControlAnswer {
             takes_once,
-            ..encode_answer(&answer)
+            ..encode_response(&response)
         }))
     }
 
@@ -237,8 +237,8 @@ impl Control for Shared {
 }
 
 #[tonic::async_trait]
-impl Blobs for Shared {
-    type GetStream = Frames<pb::BlobChunk>;
+impl Blobs for SharedController {
+    type GetStream = FrameStream<pb::BlobChunk>;
 
     async fn put(
         &self,
@@ -328,7 +328,7 @@ pub(crate) async fn cluster_with(
         gets: AtomicU32::new(0),
         takes_once: AtomicBool::new(true),
         once: Mutex::default(),
-        lost_answers: AtomicU32::new(0),
+        lost_responses: AtomicU32::new(0),
         not_done: AtomicU32::new(0),
         unknown: AtomicU32::new(0),
         catalog: FakeCatalog::default(),
@@ -336,9 +336,13 @@ pub(crate) async fn cluster_with(
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
     let server = tonic::transport::Server::builder()
-        .add_service(ControlServer::new(Shared(Arc::clone(&controller))))
-        .add_service(CatalogServer::new(Shared(Arc::clone(&controller))))
-        .add_service(BlobsServer::new(Shared(Arc::clone(&controller))));
+        .add_service(ControlServer::new(SharedController(Arc::clone(
+            &controller,
+        ))))
+        .add_service(CatalogServer::new(SharedController(Arc::clone(
+            &controller,
+        ))))
+        .add_service(BlobsServer::new(SharedController(Arc::clone(&controller))));
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
     let mut options = Options {
         listen: "127.0.0.1:0".parse().unwrap(),
@@ -351,7 +355,7 @@ pub(crate) async fn cluster_with(
         ..Options::default()
     };
     change(&mut options);
-    let gateway = start(options, Seams::system()).await.unwrap();
+    let gateway = start(options, NodeEnv::system()).await.unwrap();
     let client = Client::builder(TokioExecutor::new()).build_http();
     let cluster = Cluster {
         gateway,
@@ -364,13 +368,13 @@ pub(crate) async fn cluster_with(
 
 /// A complete response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct TestResponse {
     pub(crate) status: u16,
     pub(crate) headers: http::HeaderMap,
     pub(crate) body: Bytes,
 }
 
-impl Answer {
+impl TestResponse {
     pub(crate) fn json(&self) -> serde_json::Value {
         serde_json::from_slice(&self.body).unwrap()
     }
@@ -391,9 +395,9 @@ impl Cluster {
         let ready = async {
             loop {
                 let request = HttpRequest::get(&url).body(Full::default()).unwrap();
-                if let Ok(answer) = self.client.request(request).await
-                    && answer.status() == 200
-                    && let Ok(body) = answer.into_body().collect().await
+                if let Ok(response) = self.client.request(request).await
+                    && response.status() == 200
+                    && let Ok(body) = response.into_body().collect().await
                     && String::from_utf8_lossy(&body.to_bytes()).contains(&connected)
                 {
                     return;
@@ -407,7 +411,12 @@ impl Cluster {
     }
 
     /// Sends a request that is signed with the right secret.
-    pub(crate) async fn send(&self, method: &str, path: &str, body: impl Into<Bytes>) -> Answer {
+    pub(crate) async fn send(
+        &self,
+        method: &str,
+        path: &str,
+        body: impl Into<Bytes>,
+    ) -> TestResponse {
         self.send_with(method, path, body, &[], SECRET).await
     }
 
@@ -418,7 +427,7 @@ impl Cluster {
         body: impl Into<Bytes>,
         headers: &[(&'static str, &str)],
         secret: &str,
-    ) -> Answer {
+    ) -> TestResponse {
         let body = body.into();
         let mut request = HttpRequest::builder()
             .method(method)
@@ -436,23 +445,23 @@ impl Cluster {
             region: "us-east-1",
             service: "lambda",
         };
-        let now = i128::from(Seams::system().clock.unix_ms()) * 1_000_000;
+        let now = i128::from(NodeEnv::system().clock.unix_ms()) * 1_000_000;
         let now = time::OffsetDateTime::from_unix_timestamp_nanos(now).unwrap();
         sign(&mut parts, &body, signer, now).unwrap();
         self.request(HttpRequest::from_parts(parts, Full::new(body)))
             .await
     }
 
-    pub(crate) async fn request(&self, request: HttpRequest<Full<Bytes>>) -> Answer {
+    pub(crate) async fn request(&self, request: HttpRequest<Full<Bytes>>) -> TestResponse {
         let response = self.client.request(request).await.unwrap();
-        Answer {
+        TestResponse {
             status: response.status().as_u16(),
             headers: response.headers().clone(),
             body: response.into_body().collect().await.unwrap().to_bytes(),
         }
     }
 
-    pub(crate) async fn invoke(&self, function: &str, payload: impl Into<Bytes>) -> Answer {
+    pub(crate) async fn invoke(&self, function: &str, payload: impl Into<Bytes>) -> TestResponse {
         let path = format!("/2015-03-31/functions/{function}/invocations");
         self.send("POST", &path, payload).await
     }

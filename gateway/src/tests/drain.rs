@@ -47,7 +47,7 @@ async fn until_metric(cluster: &Cluster, line: &str) {
 /// The first response has started, and the second has not. A health watch never ends, and does not
 /// delay the drain.
 #[tokio::test]
-async fn streamed_answers_and_grpc_calls_are_in_flight_until_they_end() {
+async fn streamed_responses_and_grpc_calls_are_in_flight_until_they_end() {
     let worker = FakeWorker::new(1, 9, &[("begins", 1), ("holds", 1)]);
     let cluster = cluster_with(&["begins", "holds"], vec![worker], Some(9), |options| {
         options.auth = Auth::Any;
@@ -93,9 +93,9 @@ async fn http2_clients_get_a_goaway_whenever_they_connected() {
         let (mut client, connection): (SendRequest<Full<Bytes>>, _) = connecting.await.unwrap();
         let connection = tokio::spawn(connection);
         let request = http::Request::get(&url).body(Full::default());
-        let answer = client.send_request(request.unwrap()).await.unwrap();
-        assert_eq!(answer.status(), 403);
-        answer.into_body().collect().await.unwrap();
+        let response = client.send_request(request.unwrap()).await.unwrap();
+        assert_eq!(response.status(), 403);
+        response.into_body().collect().await.unwrap();
         drain.request(true);
         let ended = tokio::time::timeout(LONG, connection).await;
         assert!(ended.is_ok(), "drains before: {drains_before}");
@@ -120,8 +120,8 @@ async fn the_health_of_grpc_says_whether_the_gateway_drains() {
                 loop {
                     let service = service.to_owned();
                     // A request may fail on a connection that is just being closed.
-                    let answer = health.check(HealthCheckRequest { service }).await;
-                    if answer.is_ok_and(|answer| answer.get_ref().status() == status) {
+                    let response = health.check(HealthCheckRequest { service }).await;
+                    if response.is_ok_and(|response| response.get_ref().status() == status) {
                         return;
                     }
                 }

@@ -46,8 +46,8 @@ async fn functions_are_made_invoked_and_deleted() {
         zip_file: zip_with("main.py", b"x = 1"),
         ..Default::default()
     };
-    let refused = functions.create_function(create.clone()).await.unwrap_err();
-    assert_eq!(refused.code(), Code::Unauthenticated);
+    let rejected = functions.create_function(create.clone()).await.unwrap_err();
+    assert_eq!(rejected.code(), Code::Unauthenticated);
     let made = functions
         .create_function(signed(create.clone()))
         .await
@@ -72,9 +72,9 @@ async fn functions_are_made_invoked_and_deleted() {
             ..Default::default()
         })
     };
-    let answer = invocation.invoke(invoke()).await.unwrap().into_inner();
+    let response = invocation.invoke(invoke()).await.unwrap().into_inner();
     assert_eq!(
-        (&answer.payload[..], answer.executed_version.as_str()),
+        (&response.payload[..], response.executed_version.as_str()),
         (&b"{}"[..], "$LATEST")
     );
     let mut parts = invocation
@@ -97,7 +97,7 @@ async fn functions_are_made_invoked_and_deleted() {
 }
 
 /// A body that never arrives.
-type Silent = StreamBody<Pending<Result<Frame<Bytes>, Infallible>>>;
+type SilentBody = StreamBody<Pending<Result<Frame<Bytes>, Infallible>>>;
 
 #[tokio::test]
 async fn a_message_that_does_not_come_is_not_waited_for() {
@@ -108,7 +108,7 @@ async fn a_message_that_does_not_come_is_not_waited_for() {
     .await;
     let stream = TcpStream::connect(cluster.gateway.addr).await.unwrap();
     let connecting = http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
-    let (mut client, connection): (SendRequest<Silent>, _) = connecting.await.unwrap();
+    let (mut client, connection): (SendRequest<SilentBody>, _) = connecting.await.unwrap();
     tokio::spawn(connection);
     let url = format!(
         "http://{}/grpc.health.v1.Health/Check",
@@ -119,10 +119,10 @@ async fn a_message_that_does_not_come_is_not_waited_for() {
         .body(StreamBody::new(stream::pending()))
         .unwrap();
     let answering = client.send_request(request);
-    let answer = tokio::time::timeout(std::time::Duration::from_secs(20), answering).await;
-    let answer = answer.expect("an answer in time").unwrap();
+    let response = tokio::time::timeout(std::time::Duration::from_secs(20), answering).await;
+    let response = response.expect("an answer in time").unwrap();
     let late = (Code::DeadlineExceeded as i32).to_string();
-    assert_eq!(answer.headers()["grpc-status"], late);
+    assert_eq!(response.headers()["grpc-status"], late);
 }
 
 #[tokio::test]

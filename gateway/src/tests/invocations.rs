@@ -14,12 +14,15 @@ fn worker(permits: u32, warm: &[(&'static str, u32)]) -> FakeWorker {
 async fn warm_invocation_asks_no_controller() {
     let cluster = cluster(&["echo"], vec![worker(9, &[("echo", 1)])], Some(9)).await;
     for _ in 0..3 {
-        let answer = cluster.invoke("echo", "{\"a\":1}").await;
-        assert_eq!((answer.status, &answer.body[..]), (200, &b"{\"a\":1}"[..]));
-        assert_eq!(answer.header("x-amz-executed-version"), "$LATEST");
-        assert_eq!(answer.header("content-type"), "application/json");
-        assert_eq!(answer.header("x-amzn-requestid").len(), 36);
-        assert_eq!(answer.headers.get_all("date").iter().count(), 1);
+        let response = cluster.invoke("echo", "{\"a\":1}").await;
+        assert_eq!(
+            (response.status, &response.body[..]),
+            (200, &b"{\"a\":1}"[..])
+        );
+        assert_eq!(response.header("x-amz-executed-version"), "$LATEST");
+        assert_eq!(response.header("content-type"), "application/json");
+        assert_eq!(response.header("x-amzn-requestid").len(), 36);
+        assert_eq!(response.headers.get_all("date").iter().count(), 1);
     }
     let controller = &cluster.controller;
     assert_eq!(
@@ -32,8 +35,8 @@ async fn warm_invocation_asks_no_controller() {
 #[tokio::test]
 async fn cold_start_gets_permits_then_a_sandbox_and_binds_late() {
     let cluster = cluster(&["echo"], vec![worker(0, &[])], Some(5)).await;
-    let answers = futures::future::join_all((0..4).map(|_| cluster.invoke("echo", "1"))).await;
-    assert!(answers.iter().all(|answer| answer.status == 200));
+    let responses = futures::future::join_all((0..4).map(|_| cluster.invoke("echo", "1"))).await;
+    assert!(responses.iter().all(|response| response.status == 200));
     assert!(cluster.controller.asked.load(SeqCst) >= 1);
     let seen = cluster.worker(0).seen.lock().unwrap();
     let started: u32 = seen.starts.iter().sum();
@@ -41,7 +44,7 @@ async fn cold_start_gets_permits_then_a_sandbox_and_binds_late() {
 }
 
 #[tokio::test]
-async fn refusal_goes_to_the_next_candidate() {
+async fn rejection_goes_to_the_next_candidate() {
     let workers = vec![
         FakeWorker::new(1, 9, &[("picky", 5)]),
         FakeWorker::new(2, 9, &[("picky", 1)]),
@@ -53,16 +56,16 @@ async fn refusal_goes_to_the_next_candidate() {
 }
 
 #[tokio::test]
-async fn at_the_limit_the_answer_is_awss_throttle_and_is_remembered() {
+async fn at_the_limit_the_response_is_awss_throttle_and_is_remembered() {
     let cluster = cluster(&["no-permit"], vec![worker(1, &[("no-permit", 1)])], None).await;
     for _ in 0..3 {
-        let answer = cluster.invoke("no-permit", "1").await;
+        let response = cluster.invoke("no-permit", "1").await;
         assert_eq!(
-            (answer.status, answer.header("x-amzn-errortype")),
+            (response.status, response.header("x-amzn-errortype")),
             (429, "TooManyRequestsException")
         );
         assert_eq!(
-            answer.json(),
+            response.json(),
             serde_json::json!({
                 "Reason": "ConcurrentInvocationLimitExceeded",
                 "Type": "User",
@@ -75,12 +78,12 @@ async fn at_the_limit_the_answer_is_awss_throttle_and_is_remembered() {
 
 /// Worker rejections fail an invocation only after the leader has responded.
 #[tokio::test]
-async fn without_a_leader_an_invocation_outlasts_refusals() {
+async fn without_a_leader_an_invocation_outlasts_rejections() {
     let worker = worker(9, &[("busy-at-first", 1)]);
     let cluster = cluster(&["busy-at-first"], vec![worker], Some(9)).await;
     cluster.controller.not_done.store(u32::MAX, SeqCst);
-    let answer = cluster.invoke("busy-at-first", "1").await;
-    assert_eq!(answer.status, 200);
+    let response = cluster.invoke("busy-at-first", "1").await;
+    assert_eq!(response.status, 200);
 }
 
 /// Only the catalog decides that a function is deleted, because a controller may be behind the
@@ -96,9 +99,9 @@ async fn only_the_catalog_decides_that_a_function_is_deleted() {
 #[tokio::test]
 async fn an_invocation_that_was_taken_by_a_worker_that_died_is_not_repeated() {
     let cluster = cluster(&["dies"], vec![worker(9, &[("dies", 1)])], Some(9)).await;
-    let answer = cluster.invoke("dies", "1").await;
+    let response = cluster.invoke("dies", "1").await;
     assert_eq!(
-        (answer.status, answer.header("x-amzn-errortype")),
+        (response.status, response.header("x-amzn-errortype")),
         (500, "ServiceException")
     );
     assert_eq!(cluster.worker(0).seen.lock().unwrap().invokes, 1);
@@ -139,7 +142,7 @@ async fn a_caller_that_goes_away_cancels_its_invocation() {
         }
     };
     tokio::select! {
-        answer = cluster.invoke("holds", "1") => panic!("it never answers: {answer:?}"),
+        response = cluster.invoke("holds", "1") => panic!("it never answers: {response:?}"),
         () = handed_over => {}
     }
     let cancelled = async {
@@ -160,12 +163,12 @@ async fn waiting_without_a_sandbox_ends() {
         options.queue_timeout = hearth_node::config::HumanDuration::from_millis(100);
     })
     .await;
-    let answer = cluster.invoke("echo", "1").await;
+    let response = cluster.invoke("echo", "1").await;
     assert_eq!(
-        (answer.status, answer.header("x-amzn-errortype")),
+        (response.status, response.header("x-amzn-errortype")),
         (503, "ServiceUnavailableException")
     );
-    assert_eq!(answer.header("retry-after"), "1");
+    assert_eq!(response.header("retry-after"), "1");
 }
 
 /// The watched controller sends no update of the catalog.
@@ -188,14 +191,14 @@ async fn errors_of_the_function_are_a_success_with_a_header() {
     let cluster = cluster(&["fails"], vec![worker(9, &[("fails", 1)])], Some(9)).await;
     let path = "/2015-03-31/functions/fails/invocations";
     let headers = [("x-amz-log-type", "Tail")];
-    let answer = cluster
+    let response = cluster
         .send_with("POST", path, "1", &headers, super::cluster::SECRET)
         .await;
     assert_eq!(
-        (answer.status, answer.header("x-amz-function-error")),
+        (response.status, response.header("x-amz-function-error")),
         (200, "Unhandled")
     );
-    assert_eq!(answer.header("x-amz-log-result"), "U1RBUlQK");
+    assert_eq!(response.header("x-amz-log-result"), "U1RBUlQK");
 }
 
 #[tokio::test]
@@ -206,8 +209,8 @@ async fn requests_in_flight_end_before_the_gateway_does() {
     let controller = std::sync::Arc::clone(&cluster.controller);
     let addr = cluster.gateway.addr;
     let invoked = async {
-        let answer = cluster.invoke("echo", "1").await;
-        (answer, cluster)
+        let response = cluster.invoke("echo", "1").await;
+        (response, cluster)
     };
     // The invocation waits for a sandbox, which is ready only after the shutdown of the gateway has
     // started.
@@ -224,8 +227,8 @@ async fn requests_in_flight_end_before_the_gateway_does() {
         }
         controller.workers[0].0.make_idle("echo").await;
     };
-    let ((answer, cluster), ()) = tokio::join!(invoked, waiting);
-    assert_eq!(answer.status, 200);
+    let ((response, cluster), ()) = tokio::join!(invoked, waiting);
+    assert_eq!(response.status, 200);
     cluster.gateway.shutdown().await;
     assert!(
         tokio::net::TcpStream::connect(addr).await.is_err(),

@@ -19,19 +19,19 @@ const STREAMS: [&str; 3] = ["a/1", "a/2", "a/3"];
 /// The log of a worker. It has one group, and streams without events on any page.
 pub(super) struct FakeLogs(pub(super) Arc<FakeWorker>);
 
-type Parts<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type LogPartStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-fn one<T: Send + 'static>(part: T) -> Response<Parts<T>> {
+fn one<T: Send + 'static>(part: T) -> Response<LogPartStream<T>> {
     Response::new(Box::pin(stream::iter([Ok(part)])))
 }
 
 #[tonic::async_trait]
 impl FunctionLogs for FakeLogs {
-    type ListGroupsStream = Parts<pb::LogGroupsPart>;
-    type ListStreamsStream = Parts<pb::LogStreamsPart>;
-    type ReadStream = Parts<pb::LogEventsPart>;
-    type TailStream = Parts<pb::LogTailPart>;
-    type ReadNewStream = Parts<pb::NewLogEventsPart>;
+    type ListGroupsStream = LogPartStream<pb::LogGroupsPart>;
+    type ListStreamsStream = LogPartStream<pb::LogStreamsPart>;
+    type ReadStream = LogPartStream<pb::LogEventsPart>;
+    type TailStream = LogPartStream<pb::LogTailPart>;
+    type ReadNewStream = LogPartStream<pb::NewLogEventsPart>;
 
     async fn list_groups(
         &self,
@@ -116,8 +116,8 @@ async fn workers_are_asked_once_for_all_streams_that_a_filter_names() {
     ];
     for (names, status) in [(STREAMS, 200), (["a/1", "a/2", "a/4"], 400)] {
         let input = json!({"logGroupName": GROUP, "logStreamNames": names}).to_string();
-        let answer = cluster.send_with("POST", "/", input, &headers, SECRET);
-        assert_eq!(answer.await.status, status);
+        let response = cluster.send_with("POST", "/", input, &headers, SECRET);
+        assert_eq!(response.await.status, status);
     }
     assert_eq!(
         cluster.worker(0).seen.lock().unwrap().prefixes,

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::services::Services;
+use crate::services::ServiceRegistry;
 
 const BEGIN: &str = "<!-- operations: written by `make fix` -->\n";
 const END: &str = "<!-- /operations -->";
@@ -10,7 +10,7 @@ const END: &str = "<!-- /operations -->";
 /// Returns the list: a section for each service.
 fn list() -> String {
     let mut text = String::new();
-    let services = Services::all();
+    let services = ServiceRegistry::all();
     let services = services.each();
     // A service without operations has no clients.
     for service in services.filter(|service| !service.model.operations.is_empty()) {
@@ -52,7 +52,7 @@ fn check(page: &str, (begin, end): (&str, &str), wanted: &str) {
 #[test]
 fn pages_have_the_operations_and_the_resource_types_that_work() {
     check("services/api.md", (BEGIN, END), &list());
-    let services = crate::services::Services::all();
+    let services = crate::services::ServiceRegistry::all();
     let types: Vec<String> = services
         .resource_types
         .names()

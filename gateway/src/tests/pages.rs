@@ -8,7 +8,7 @@ use super::worker::FakeWorker;
 const INVOKE: &str = "/2015-03-31/functions/f/invocations";
 
 #[tokio::test]
-async fn a_page_may_call_and_read_the_answer_but_has_to_sign() {
+async fn a_page_may_call_and_read_the_response_but_has_to_sign() {
     let cluster = cluster(&["f"], vec![FakeWorker::new(1, 9, &[("f", 1)])], Some(9)).await;
     let url = format!("http://{}{INVOKE}", cluster.gateway.addr);
     let request = |method: &str| {
@@ -28,10 +28,10 @@ async fn a_page_may_call_and_read_the_answer_but_has_to_sign() {
     let signed = cluster
         .send_with("POST", INVOKE, "1", &origin, SECRET)
         .await;
-    for (answer, status) in [(unsigned, 403), (signed, 200)] {
-        let allowed = answer.header("access-control-allow-origin");
-        assert_eq!((answer.status, allowed), (status, "*"));
-        let exposed = answer.header("access-control-expose-headers");
+    for (response, status) in [(unsigned, 403), (signed, 200)] {
+        let allowed = response.header("access-control-allow-origin");
+        assert_eq!((response.status, allowed), (status, "*"));
+        let exposed = response.header("access-control-expose-headers");
         assert!(exposed.contains("x-amzn-RequestId"), "{exposed}");
     }
     let other = cluster.invoke("f", "1").await;

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use hearth_kit::cloudformation::ResourceType;
 use serde_json::{Value, json};
 
-use crate::services::Services;
+use crate::services::ServiceRegistry;
 
 fn kind(name: &str) -> &'static ResourceType {
-    Services::all().resource_types.get(name).unwrap()
+    ServiceRegistry::all().resource_types.get(name).unwrap()
 }
 
 #[test]
 fn each_type_has_a_schema_that_its_rules_fit() {
-    let types = Services::all().resource_types;
+    let types = ServiceRegistry::all().resource_types;
     for kind in types.names().filter_map(|name| types.get(name)) {
         let has_schema = !kind.schema.properties.is_empty();
         assert!(

@@ -26,8 +26,8 @@ async fn pair(function: &'static str) -> Cluster {
             // `pick_warm` picks the one with the lower id, so sequential invocations might never
             // reach the second worker.
             let several = (0..8).map(|_| cluster.invoke(function, "1"));
-            for answer in futures::future::join_all(several).await {
-                assert_eq!(answer.status, 200);
+            for response in futures::future::join_all(several).await {
+                assert_eq!(response.status, 200);
             }
         }
     }
@@ -53,20 +53,20 @@ async fn a_stopped_worker_is_sent_nothing_more_and_what_it_has_is_not_repeated()
         let mut quick = 0;
         while quick < 20 {
             let begun = clock();
-            let answer =
+            let response =
                 tokio::time::timeout(Duration::from_millis(300), cluster.invoke("echo", "1"));
-            quick = match answer.await {
-                Ok(answer) if answer.status == 200 => quick + 1,
+            quick = match response.await {
+                Ok(response) if response.status == 200 => quick + 1,
                 _ => 0,
             };
             assert!(begun.elapsed() < LONG);
         }
         cluster.worker(0).frozen.send_replace(false);
     };
-    let (answers, ()) = tokio::time::timeout(LONG, async { tokio::join!(handed_over, later) })
+    let (responses, ()) = tokio::time::timeout(LONG, async { tokio::join!(handed_over, later) })
         .await
         .expect("the stopped worker is left alone");
-    assert!(answers.iter().all(|answer| answer.status == 200));
+    assert!(responses.iter().all(|response| response.status == 200));
 }
 
 #[tokio::test]
@@ -78,8 +78,8 @@ async fn a_worker_that_goes_on_gets_invocations_again() {
         tokio::time::sleep(Duration::from_millis(700)).await;
         cluster.worker(0).frozen.send_replace(false);
     };
-    let (answers, ()) = tokio::join!(handed_over, thaw);
-    assert!(answers.iter().all(|answer| answer.status == 200));
+    let (responses, ()) = tokio::join!(handed_over, thaw);
+    assert!(responses.iter().all(|response| response.status == 200));
     let back = async {
         loop {
             let before = cluster.worker(0).seen.lock().unwrap().invokes;
@@ -120,8 +120,8 @@ async fn the_only_worker_is_sent_to_however_slow_it_was() {
         tokio::time::sleep(Duration::from_millis(700)).await;
         cluster.worker(0).frozen.send_replace(false);
     };
-    let (answer, ()) = tokio::join!(cluster.invoke("echo", "1"), thaw);
-    assert_eq!(answer.status, 200);
+    let (response, ()) = tokio::join!(cluster.invoke("echo", "1"), thaw);
+    assert_eq!(response.status, 200);
 }
 
 #[tokio::test]
@@ -130,10 +130,10 @@ async fn a_permit_on_a_worker_that_is_out_of_reach_is_asked_away() {
     far.out_of_reach = true;
     let near = FakeWorker::new(2, 0, &[]);
     let cluster = cluster(&["cold"], vec![far, near], Some(9)).await;
-    let answer = tokio::time::timeout(LONG, cluster.invoke("cold", "1"))
+    let response = tokio::time::timeout(LONG, cluster.invoke("cold", "1"))
         .await
         .expect("the permit moves to a worker that is reached");
-    assert_eq!(answer.status, 200);
+    assert_eq!(response.status, 200);
 }
 
 /// The worker's heartbeats and warm invocations continue as usual.
@@ -163,18 +163,18 @@ async fn starts_are_for_others_while_a_disk_stalls() {
         while starts() == (0, 0) {
             tokio::task::yield_now().await;
         }
-        stalled.say_disk(true).await;
+        stalled.report_disk(true).await;
     };
     let both = async { tokio::join!(cluster.invoke("cold", "1"), notice) };
-    let (answer, ()) = tokio::time::timeout(LONG, both)
+    let (response, ()) = tokio::time::timeout(LONG, both)
         .await
         .expect("the other worker starts one");
-    assert_eq!((answer.status, starts()), (200, (1, 1)));
+    assert_eq!((response.status, starts()), (200, (1, 1)));
     assert_eq!(cluster.invoke("colder", "1").await.status, 200);
     assert_eq!(starts(), (1, 2));
     // This worker responds after it has reported its disk. The next start goes to a worker that is
     // known to be healthy.
-    stalled.say_disk(false).await;
+    stalled.report_disk(false).await;
     let before = stalled.seen.lock().unwrap().invokes;
     assert_eq!(cluster.invoke("left", "1").await.status, 200);
     assert_eq!(stalled.seen.lock().unwrap().invokes, before + 1);

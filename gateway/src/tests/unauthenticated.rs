@@ -17,7 +17,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpStream;
 
 use super::cluster::{Cluster, SECRET, cluster_with};
-use super::unread::{unended, without_window};
+use super::unread::{endless_body, without_window};
 use super::worker::FakeWorker;
 use crate::options::Auth;
 use crate::testing::{NEW_YEAR, function};
@@ -39,7 +39,7 @@ async fn with_url(name: &'static str, memory_mib: u64) -> (Cluster, String) {
         ..Permission::default()
     };
     let statement = permission.statement(open.arn_named(None, "us-east-1"));
-    let policy = Policy::of_all(vec![statement.unwrap()]);
+    let policy = Policy::from_statements(vec![statement.unwrap()]);
     open.attached.policies.insert(LATEST, policy);
     let url = UrlConfig {
         id: "open".into(),
@@ -73,15 +73,15 @@ async fn flood(url: &str, content_type: &str, length: usize) -> impl Sized {
     let (mut client, connection): (SendRequest<BoxBody<Bytes, Infallible>>, _) =
         connecting.await.unwrap();
     tokio::spawn(connection);
-    let mut answers = FuturesUnordered::new();
+    let mut responses = FuturesUnordered::new();
     for _ in 0..12 {
         let request = http::Request::post(url).header(CONTENT_TYPE, content_type);
-        answers.push(client.send_request(request.body(unended(length)).unwrap()));
+        responses.push(client.send_request(request.body(endless_body(length)).unwrap()));
     }
-    let refused = answers.next().await.unwrap().unwrap();
-    let status = refused.headers().get("grpc-status");
-    assert!(refused.status() == 503 || status.is_some_and(|status| status == "14"));
-    (client, answers)
+    let rejected = responses.next().await.unwrap().unwrap();
+    let status = rejected.headers().get("grpc-status");
+    assert!(rejected.status() == 503 || status.is_some_and(|status| status == "14"));
+    (client, responses)
 }
 
 /// The number of the clients' connections does not matter.
@@ -98,8 +98,8 @@ async fn unauthenticated_bodies_leave_half_of_the_memory_to_others() {
         for _ in 0..4 {
             floods.push(flood(url, content_type, 256 << 10).await);
         }
-        let answer = cluster.invoke("echo", payload.clone()).await;
-        assert_eq!(answer.status, 200, "{url}");
+        let response = cluster.invoke("echo", payload.clone()).await;
+        assert_eq!(response.status, 200, "{url}");
     }
 }
 
@@ -113,8 +113,8 @@ async fn unread_unauthenticated_answers_leave_half_of_the_memory() {
         let body = Full::new(Bytes::from(vec![b'x'; 300 << 10]));
         let request = http::Request::post(&url).header(CONTENT_TYPE, "text/plain");
         let mut client = without_window(&cluster).await;
-        let answer = client.send_request(request.body(body).unwrap());
-        untaken.push((answer.await.unwrap(), client));
+        let response = client.send_request(request.body(body).unwrap());
+        untaken.push((response.await.unwrap(), client));
     }
     assert_eq!(untaken[0].0.status(), 200);
     let payload = format!("\"{}\"", "x".repeat(600 << 10));
@@ -134,7 +134,7 @@ async fn memory_is_counted_for_the_event_and_not_for_the_body() {
         }
     };
     tokio::select! {
-        answer = &mut held => panic!("it never answers: {answer:?}"),
+        response = &mut held => panic!("it never answers: {response:?}"),
         given = tokio::time::timeout(Duration::from_secs(20), handed_over) => {
             given.expect("an event in time");
         }
@@ -144,7 +144,7 @@ async fn memory_is_counted_for_the_event_and_not_for_the_body() {
 }
 
 #[tokio::test]
-async fn an_event_is_counted_until_its_streamed_answer_ends() {
+async fn an_event_is_counted_until_its_streamed_response_ends() {
     let worker = FakeWorker::new(1, 9, &[("begins", 1), ("echo", 1)]);
     let cluster = cluster_with(&["begins", "echo"], vec![worker], Some(9), |options| {
         options.auth = Auth::Any;

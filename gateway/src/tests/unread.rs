@@ -63,7 +63,7 @@ async fn an_unread_code_download_delays_only_other_downloads() {
 
 /// Only the client can open its window, so a response would wait forever.
 #[tokio::test]
-async fn a_client_that_takes_nothing_of_its_answer_is_cut_off() {
+async fn a_client_that_takes_nothing_of_its_response_is_cut_off() {
     let worker = FakeWorker::new(1, 9, &[("echo", 1)]);
     let cluster = cluster_with(&["echo"], vec![worker], Some(9), |options| {
         options.auth = Auth::Any;
@@ -76,15 +76,15 @@ async fn a_client_that_takes_nothing_of_its_answer_is_cut_off() {
         cluster.gateway.addr
     );
     let request = http::Request::post(url).body(Full::new(Bytes::from_static(b"1")));
-    let answer = client.send_request(request.unwrap()).await.unwrap();
-    assert_eq!(answer.status(), 200);
-    let reading = answer.into_body().collect();
+    let response = client.send_request(request.unwrap()).await.unwrap();
+    assert_eq!(response.status(), 200);
+    let reading = response.into_body().collect();
     let read = tokio::time::timeout(Duration::from_secs(20), reading).await;
     assert!(read.expect("the gateway closes in time").is_err());
 }
 
 #[tokio::test]
-async fn unread_refusals_do_not_count_as_requests() {
+async fn unread_rejections_do_not_count_as_requests() {
     let worker = FakeWorker::new(1, 9, &[("echo", 1)]);
     let cluster = cluster_with(&["echo"], vec![worker], Some(9), |options| {
         options.max_requests = 2;
@@ -97,7 +97,7 @@ async fn unread_refusals_do_not_count_as_requests() {
         let request = http::Request::get(&url).body(Full::default()).unwrap();
         untaken.push(client.send_request(request).await.unwrap());
     }
-    assert!(untaken.iter().all(|answer| answer.status() == 403));
+    assert!(untaken.iter().all(|response| response.status() == 403));
     assert_eq!(cluster.invoke("echo", "1").await.status, 200);
     drop(untaken);
 }
@@ -125,7 +125,7 @@ async fn a_request_without_a_body_needs_memory_too() {
 }
 
 /// Returns a body that starts and never ends. For gRPC it consists of empty messages.
-pub(super) fn unended(length: usize) -> BoxBody<Bytes, Infallible> {
+pub(super) fn endless_body(length: usize) -> BoxBody<Bytes, Infallible> {
     let begin = Frame::data(Bytes::from(vec![0; length]));
     BoxBody::new(StreamBody::new(
         stream::iter([Ok(begin)]).chain(stream::pending()),
@@ -150,14 +150,16 @@ async fn bodies_that_do_not_end_leave_as_much_to_others_as_they_take() {
         cluster.gateway.addr
     );
     // These bodies use twice the memory that all requests share.
-    let mut answers = FuturesUnordered::new();
+    let mut responses = FuturesUnordered::new();
     for _ in 0..40 {
-        let request = http::Request::post(&url).body(unended(50 << 10)).unwrap();
-        answers.push(client.send_request(request));
+        let request = http::Request::post(&url)
+            .body(endless_body(50 << 10))
+            .unwrap();
+        responses.push(client.send_request(request));
     }
-    let refused = answers.next().await.unwrap().unwrap();
-    assert_eq!(refused.status(), 503);
+    let rejected = responses.next().await.unwrap().unwrap();
+    assert_eq!(rejected.status(), 503);
     let payload = format!("\"{}\"", "x".repeat(200 << 10));
     assert_eq!(cluster.invoke("echo", payload).await.status, 200);
-    drop(answers);
+    drop(responses);
 }

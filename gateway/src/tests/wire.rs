@@ -14,7 +14,7 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::cluster::{Answer, Cluster, cluster, cluster_with};
+use super::cluster::{Cluster, TestResponse, cluster, cluster_with};
 use super::worker::FakeWorker;
 use super::zip_with;
 use crate::options::Auth;
@@ -102,10 +102,10 @@ async fn a_function_is_made_read_listed_and_deleted() {
 /// The first attempt succeeds and its response is lost. The retry has the same token and gets the
 /// same response.
 #[tokio::test]
-async fn a_write_whose_answer_was_lost_succeeds() {
+async fn a_write_whose_response_was_lost_succeeds() {
     let cluster = plain(&[]).await;
     let body = create_body("f", &zip_with("main.py", b"x = 1"));
-    let lose = || cluster.controller.lost_answers.store(1, SeqCst);
+    let lose = || cluster.controller.lost_responses.store(1, SeqCst);
     lose();
     let made = cluster
         .send("POST", "/2015-03-31/functions", body.clone())
@@ -126,10 +126,10 @@ async fn a_write_whose_answer_was_lost_succeeds() {
 /// Without tokens, a write that may have happened is not retried, even if it is idempotent. A
 /// second deletion could delete a function that was created in the meantime.
 #[tokio::test]
-async fn without_tokens_a_write_whose_answer_was_lost_is_not_repeated() {
+async fn without_tokens_a_write_whose_response_was_lost_is_not_repeated() {
     let cluster = plain(&["f"]).await;
     cluster.controller.takes_once.store(false, SeqCst);
-    let lose = || cluster.controller.lost_answers.store(1, SeqCst);
+    let lose = || cluster.controller.lost_responses.store(1, SeqCst);
     lose();
     assert_eq!(update(&cluster).await.status, 503);
     lose();
@@ -143,7 +143,7 @@ async fn without_tokens_a_write_whose_answer_was_lost_is_not_repeated() {
     assert_eq!(cluster.send("DELETE", path, "").await.status, 404);
 }
 
-async fn update(cluster: &Cluster) -> Answer {
+async fn update(cluster: &Cluster) -> TestResponse {
     let path = "/2015-03-31/functions/f/configuration";
     cluster.send("PUT", path, r#"{"Timeout": 7}"#).await
 }
@@ -169,9 +169,9 @@ async fn a_write_that_a_controller_did_not_do_is_asked_again() {
 async fn functions_the_catalog_lacks_are_asked_for_once() {
     let cluster = cluster(&[], vec![FakeWorker::new(1, 9, &[("late", 1)])], Some(9)).await;
     let missing = futures::future::join_all((0..5).map(|_| cluster.invoke("late", "1"))).await;
-    assert!(missing.iter().all(|answer| answer.status == 404));
-    let asked = cluster.controller.gets.load(SeqCst);
-    assert!((1..5).contains(&asked), "{asked}");
+    assert!(missing.iter().all(|response| response.status == 404));
+    let request = cluster.controller.gets.load(SeqCst);
+    assert!((1..5).contains(&request), "{request}");
     let late = crate::testing::function("late", 1);
     cluster
         .controller
@@ -197,7 +197,7 @@ async fn a_function_that_became_active_elsewhere_is_invocable() {
     functions.lock().unwrap().insert("f".into(), pending);
     let path = "/2015-03-31/functions/f";
     assert_eq!(cluster.send("GET", path, "").await.status, 200);
-    let clock = hearth_node::Seams::system().clock;
+    let clock = hearth_node::NodeEnv::system().clock;
     let began = clock.monotonic_ms();
     for _ in 0..4 {
         assert_eq!(cluster.invoke("f", "1").await.status, 409);
@@ -209,7 +209,7 @@ async fn a_function_that_became_active_elsewhere_is_invocable() {
     assert_eq!(dry_run(&cluster, "f").await.status, 204);
 }
 
-async fn dry_run(cluster: &Cluster, function: &str) -> Answer {
+async fn dry_run(cluster: &Cluster, function: &str) -> TestResponse {
     let path = format!("/2015-03-31/functions/{function}/invocations");
     let dry = [("x-amz-invocation-type", "DryRun")];
     cluster
@@ -329,9 +329,9 @@ async fn bad_requests_are_answered_as_aws_answers_them() {
             "RequestEntityTooLargeException",
         ),
     ] {
-        let answer = cluster.send(method, path, body.to_owned()).await;
-        let got = (answer.status, answer.header("x-amzn-errortype"));
-        assert_eq!(got, (status, code), "{method} {path}: {answer:?}");
+        let response = cluster.send(method, path, body.to_owned()).await;
+        let got = (response.status, response.header("x-amzn-errortype"));
+        assert_eq!(got, (status, code), "{method} {path}: {response:?}");
     }
 }
 
@@ -356,7 +356,7 @@ async fn events_need_a_log_and_a_dry_run_runs_nothing() {
 }
 
 #[tokio::test]
-async fn unauthenticated_are_refused_before_their_body_is_read() {
+async fn unauthenticated_are_rejected_before_their_body_is_read() {
     let cluster = plain(&["f"]).await;
     let path = "/2015-03-31/functions/f/invocations";
     let wrong = cluster
@@ -375,8 +375,8 @@ async fn unauthenticated_are_refused_before_their_body_is_read() {
     let head = format!(
         "POST {path} HTTP/1.1\r\nhost: h\r\ncontent-length: 100000000\r\nconnection: close\r\n\r\n"
     );
-    let answer = raw(&cluster, &[head.as_bytes()], false).await;
-    assert!(answer.starts_with("HTTP/1.1 403"), "{answer}");
+    let response = raw(&cluster, &[head.as_bytes()], false).await;
+    assert!(response.starts_with("HTTP/1.1 403"), "{response}");
 }
 
 /// Sends chunks and reads until the gateway closes. With `end` this side closes first.
@@ -388,11 +388,11 @@ async fn raw(cluster: &Cluster, pieces: &[&[u8]], end: bool) -> String {
     if end {
         stream.shutdown().await.unwrap();
     }
-    let mut answer = Vec::new();
-    let reading = stream.read_to_end(&mut answer);
+    let mut response = Vec::new();
+    let reading = stream.read_to_end(&mut response);
     let read = tokio::time::timeout(Duration::from_secs(20), reading).await;
     let _ = read.expect("the gateway closes in time");
-    String::from_utf8_lossy(&answer).into_owned()
+    String::from_utf8_lossy(&response).into_owned()
 }
 
 async fn with_short_timeouts() -> Cluster {
@@ -419,31 +419,31 @@ async fn slow_clients_are_cut_off() {
     // The last client speaks HTTP/2 and sends no request.
     let silent = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     let heads = [&b""[..], b"POST / HT", b"PRI * HT", silent];
-    let answers = heads.map(async |head| (head, raw(&cluster, &[head], false).await));
-    for (head, answer) in futures::future::join_all(answers).await {
-        assert!(!answer.contains("200"), "{answer}");
+    let responses = heads.map(async |head| (head, raw(&cluster, &[head], false).await));
+    for (head, response) in futures::future::join_all(responses).await {
+        assert!(!response.contains("200"), "{response}");
         // The client gets a GOAWAY, so its next request uses another connection.
-        let has_goaway = answer.contains("\0\0\x08\x07\0\0\0\0\0");
-        assert_eq!(has_goaway, head == silent, "{answer:?}");
+        let has_goaway = response.contains("\0\0\x08\x07\0\0\0\0\0");
+        assert_eq!(has_goaway, head == silent, "{response:?}");
     }
-    let answer = raw(&cluster, &[HEAD.as_bytes(), b"{"], false).await;
-    assert!(answer.starts_with("HTTP/1.1 408"), "{answer}");
-    assert!(answer.contains("connection: close"), "{answer}");
+    let response = raw(&cluster, &[HEAD.as_bytes(), b"{"], false).await;
+    assert!(response.starts_with("HTTP/1.1 408"), "{response}");
+    assert!(response.contains("connection: close"), "{response}");
 }
 
 #[tokio::test]
 async fn truncated_bodies_are_not_invocations() {
     let cluster = with_short_timeouts().await;
-    let answer = raw(&cluster, &[HEAD.as_bytes(), b"{}"], true).await;
+    let response = raw(&cluster, &[HEAD.as_bytes(), b"{}"], true).await;
     assert!(
-        answer.is_empty() || answer.starts_with("HTTP/1.1 400"),
-        "{answer}"
+        response.is_empty() || response.starts_with("HTTP/1.1 400"),
+        "{response}"
     );
     assert_eq!(cluster.worker(0).seen.lock().unwrap().invokes, 0);
 }
 
 #[tokio::test]
-async fn a_flood_is_refused_at_the_door() {
+async fn a_flood_is_rejected_at_the_door() {
     let mut worker = FakeWorker::new(1, 9, &[]);
     worker.starts_work = false;
     let cluster = cluster_with(&["f"], vec![worker], Some(9), |options| {
@@ -456,9 +456,9 @@ async fn a_flood_is_refused_at_the_door() {
         while cluster.worker(0).seen.lock().unwrap().starts.is_empty() {
             tokio::task::yield_now().await;
         }
-        let refused = cluster.invoke("f", "1").await;
+        let rejected = cluster.invoke("f", "1").await;
         cluster.worker(0).make_idle("f").await;
-        refused
+        rejected
     };
     let (first, second) = tokio::join!(waiting, other);
     assert_eq!((first.status, second.status), (200, 503));
@@ -489,8 +489,8 @@ async fn a_policy_lets_others_read_a_function_that_was_not_pushed_yet() {
     let url = format!("http://{addr}/2015-03-31/functions/{arn}/configuration");
     let signed = "AWS4-HMAC-SHA256 Credential=222222222222/x";
     let request = http::Request::get(url).header("authorization", signed);
-    let answer = cluster
+    let response = cluster
         .request(request.body(Full::default()).unwrap())
         .await;
-    assert_eq!(answer.status, 200, "{answer:?}");
+    assert_eq!(response.status, 200, "{response:?}");
 }

@@ -22,7 +22,7 @@ use super::logs::FakeLogs;
 
 /// The requests that the worker has received.
 #[derive(Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct ReceivedRequests {
     pub(crate) starts: Vec<u32>,
     pub(crate) invokes: u32,
     pub(crate) cancels: u32,
@@ -50,14 +50,14 @@ pub(crate) struct FakeWorker {
     pub(crate) out_of_reach: bool,
     /// Whether the worker sends and starts nothing for now, like a stopped process.
     pub(crate) frozen: watch::Sender<bool>,
-    pub(crate) seen: Mutex<Seen>,
+    pub(crate) seen: Mutex<ReceivedRequests>,
     outs: Mutex<Vec<Sender>>,
-    counts: Counts,
+    counts: FunctionCounters,
 }
 
 /// The fake worker's counters, by function.
 #[derive(Debug, Default)]
-struct Counts {
+struct FunctionCounters {
     /// The idle sandboxes.
     idle: Mutex<HashMap<String, u32>>,
     /// The hanging starts.
@@ -93,13 +93,13 @@ impl FakeWorker {
             frozen: watch::Sender::new(false),
             seen: Mutex::default(),
             outs: Mutex::default(),
-            counts: Counts {
+            counts: FunctionCounters {
                 idle: Mutex::new(
                     warm.iter()
                         .map(|(name, n)| ((*name).to_owned(), *n))
                         .collect(),
                 ),
-                ..Counts::default()
+                ..FunctionCounters::default()
             },
         }
     }
@@ -108,7 +108,7 @@ impl FakeWorker {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap().to_string();
         let logs = FunctionLogsServer::new(FakeLogs(Arc::clone(&self)));
-        let service = InvocationsServer::new(Shared(self)).max_decoding_message_size(1 << 20);
+        let service = InvocationsServer::new(SharedWorker(self)).max_decoding_message_size(1 << 20);
         let server = tonic::transport::Server::builder()
             .add_service(service)
             .add_service(logs);
@@ -172,7 +172,7 @@ impl FakeWorker {
         add(&self.counts.received, function.clone(), 1);
         let received = self.received(&function);
         let idle = get(&self.counts.idle, &function);
-        let refuse = |reason: pb::refused::Reason| {
+        let reject = |reason: pb::refused::Reason| {
             Out::Refused(pb::Refused {
                 id,
                 reason: reason.into(),
@@ -207,13 +207,13 @@ impl FakeWorker {
                 };
                 send(out, Out::Response(failed)).await;
             }
-            "no-permit" => send(out, refuse(pb::refused::Reason::NoPermit)).await,
+            "no-permit" => send(out, reject(pb::refused::Reason::NoPermit)).await,
             // The worker's reports promise permits that it does not have yet.
             "busy-at-first" if received <= 5 => {
-                send(out, refuse(pb::refused::Reason::NoPermit)).await;
+                send(out, reject(pb::refused::Reason::NoPermit)).await;
                 send(out, Out::Load(self.load())).await;
             }
-            "picky" if self.id == 1 => send(out, refuse(pb::refused::Reason::SandboxDied)).await,
+            "picky" if self.id == 1 => send(out, reject(pb::refused::Reason::SandboxDied)).await,
             "dies" => return false,
             "leaves" if self.id == 1 => {
                 send(out, Out::Closing(pb::Closing {})).await;
@@ -262,10 +262,10 @@ async fn send(out: &Sender, frame: Out) {
     let _ = out.send(Ok(pb::WorkerFrame { frame: Some(frame) })).await;
 }
 
-struct Shared(Arc<FakeWorker>);
+struct SharedWorker(Arc<FakeWorker>);
 
 #[tonic::async_trait]
-impl Invocations for Shared {
+impl Invocations for SharedWorker {
     type ExchangeStream = Pin<Box<dyn Stream<Item = Result<pb::WorkerFrame, Status>> + Send>>;
 
     async fn exchange(
@@ -365,7 +365,7 @@ impl FakeWorker {
     }
 
     /// Reports that the disk stalls, or that it works again. Then the hanging starts are ready.
-    pub(crate) async fn say_disk(&self, stalls: bool) {
+    pub(crate) async fn report_disk(&self, stalls: bool) {
         self.disk_stalls.store(stalls, SeqCst);
         if !stalls {
             self.starts_hang.store(false, SeqCst);

@@ -9,10 +9,10 @@ use hearth_core::attached::UrlAuth;
 use hearth_core::error::{Error, ErrorCode};
 use hearth_core::policy::Request;
 use hearth_kit::Directory;
-use hearth_routing::Url;
+use hearth_routing::FunctionUrlEntry;
 
 use hearth_kit::Caller;
-use hearth_kit::authority::{self, AccessRequest, Facts};
+use hearth_kit::authority::{self, AccessRequest, ConditionContext};
 
 const CALL_URL: &str = "lambda:InvokeFunctionUrl";
 const INVOKE: &str = "lambda:InvokeFunction";
@@ -22,7 +22,7 @@ const ANONYMOUS: &str = "arn:aws:iam::anonymous:anonymous";
 
 /// The authorization inputs other than the URL and the caller.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Rules<'a> {
+pub(crate) struct AuthorizationInputs<'a> {
     pub(crate) region: &'a str,
     /// Whether a call needs both permissions: "new function URLs will require both
     /// `lambda:InvokeFunctionUrl` and `lambda:InvokeFunction` permissions".
@@ -36,16 +36,16 @@ pub(crate) struct Rules<'a> {
 /// Whether the caller may call the URL. `caller` is `None` for an unsigned request. An error means
 /// that the decision is not known yet.
 pub(crate) fn may_call(
-    url: &Url,
+    url: &FunctionUrlEntry,
     caller: Option<&Caller>,
-    rules: &Rules<'_>,
+    rules: &AuthorizationInputs<'_>,
 ) -> Result<bool, Error> {
     let (auth, caller) = match (url.config.auth, caller) {
         (UrlAuth::None, _) => ("NONE", None),
         (UrlAuth::AwsIam, Some(caller)) => ("AWS_IAM", Some(caller)),
         (UrlAuth::AwsIam, None) => return Ok(false),
     };
-    let mut facts = Facts::default();
+    let mut facts = ConditionContext::default();
     facts.add("lambda:functionurlauthtype", auth);
     facts.add("lambda:invokedviafunctionurl", "true");
     facts.add("lambda:functionarn", url.function.arn(rules.region));
@@ -56,7 +56,7 @@ pub(crate) fn may_call(
         let resource = url.function.arn(rules.region);
         let Some(caller) = caller else {
             let wanted = (action, resource.as_str());
-            return Ok(anybody_may(url, wanted, &context, rules));
+            return Ok(allows_anonymous(url, wanted, &context, rules));
         };
         let access = AccessRequest {
             action,
@@ -70,7 +70,11 @@ pub(crate) fn may_call(
         // The root of the function's own account may do everything. For the root of another account
         // the function's policy decides.
         if caller.is_root() && !access.is_own {
-            return Ok(authority::is_let(rules.directory, caller, &access));
+            return Ok(authority::resource_policy_allows(
+                rules.directory,
+                caller,
+                &access,
+            ));
         }
         match authority::check(rules.directory, caller, &access) {
             Ok(()) => Ok(true),
@@ -82,13 +86,14 @@ pub(crate) fn may_call(
 }
 
 /// Whether the function's policy allows the action to an unsigned request.
-fn anybody_may(
-    url: &Url,
+fn allows_anonymous(
+    url: &FunctionUrlEntry,
     (action, resource): (&str, &str),
     context: &[(&str, &str)],
-    rules: &Rules<'_>,
+    rules: &AuthorizationInputs<'_>,
 ) -> bool {
-    let facts = Facts::of_anybody(Some(rules.source), (rules.region, rules.unix_ms));
+    let facts =
+        ConditionContext::for_any_request(Some(rules.source), (rules.region, rules.unix_ms));
     let mut all = facts.context();
     all.extend_from_slice(context);
     let request = Request {
@@ -105,7 +110,7 @@ mod tests {
     use hearth_core::attached::{InvokeMode, LATEST, UrlConfig};
     use hearth_core::ids::UnixMs;
     use hearth_core::policy::{Permission, Policy};
-    use hearth_kit::Memory;
+    use hearth_kit::InMemoryPlatform;
 
     use super::*;
     use hearth_kit::Identity;
@@ -113,11 +118,11 @@ mod tests {
 
     const REGION: &str = "us-east-1";
 
-    fn may(url: &Url, caller: Option<&Caller>, both: bool) -> bool {
-        let rules = Rules {
+    fn may(url: &FunctionUrlEntry, caller: Option<&Caller>, both: bool) -> bool {
+        let rules = AuthorizationInputs {
             region: REGION,
             both,
-            directory: &Memory::directory(&"000000000000".parse().unwrap(), []),
+            directory: &InMemoryPlatform::directory(&"000000000000".parse().unwrap(), []),
             source: [192, 0, 2, 1].into(),
             unix_ms: 0,
         };
@@ -126,7 +131,7 @@ mod tests {
 
     /// Returns a URL of `f` with a policy of these statements. Each has an action, a principal, an
     /// auth type, and the condition on calls through a URL.
-    fn url(auth: UrlAuth, said: &[(&str, &str, Option<&str>, Option<bool>)]) -> Url {
+    fn url(auth: UrlAuth, said: &[(&str, &str, Option<&str>, Option<bool>)]) -> FunctionUrlEntry {
         let arn = crate::testing::function("f", 1).arn_named(None, REGION);
         let statements = said.iter().enumerate().map(|(n, said)| {
             let (action, principal, url_auth_type, invoked_via_url) = *said;
@@ -140,10 +145,10 @@ mod tests {
             };
             permission.statement(arn.clone()).unwrap()
         });
-        url_with(auth, Policy::of_all(statements.collect()))
+        url_with(auth, Policy::from_statements(statements.collect()))
     }
 
-    fn url_with(auth: UrlAuth, policy: Policy) -> Url {
+    fn url_with(auth: UrlAuth, policy: Policy) -> FunctionUrlEntry {
         let mut function = crate::testing::function("f", 1);
         function.attached.policies.insert(LATEST, policy);
         let config = UrlConfig {
@@ -162,7 +167,7 @@ mod tests {
 
     #[test]
     fn everybody_may_call_what_a_statement_about_everybody_lets() {
-        let both = |url: &Url| [false, true].map(|both| may(url, None, both));
+        let both = |url: &FunctionUrlEntry| [false, true].map(|both| may(url, None, both));
         let public = (CALL_URL, "*", Some("NONE"), None);
         for (said, expected) in [
             (vec![], [false, false]),
@@ -206,7 +211,7 @@ mod tests {
     fn the_owner_and_accounts_of_a_statement_may_call() {
         let root = |account: &str| Caller::root(account.parse().unwrap());
         let (owner, other) = (root("000000000000"), root("210987654321"));
-        let may = |url: &Url, caller| may(url, caller, false);
+        let may = |url: &FunctionUrlEntry, caller| may(url, caller, false);
         let closed = url(UrlAuth::AwsIam, &[]);
         assert!(may(&closed, Some(&owner)));
         assert!(!may(&closed, Some(&other)) && !may(&closed, None));
@@ -238,7 +243,7 @@ mod tests {
             assert_eq!(may(&url(UrlAuth::None), None, true), expected);
             let signed = url(UrlAuth::AwsIam);
             assert_eq!(may(&signed, Some(&other), true), expected);
-            let directory = Memory::directory(&"000000000000".parse().unwrap(), []);
+            let directory = InMemoryPlatform::directory(&"000000000000".parse().unwrap(), []);
             let access = AccessRequest {
                 action: INVOKE,
                 resource: &signed.function.arn(REGION),
@@ -248,7 +253,7 @@ mod tests {
                 region: REGION,
                 unix_ms: 0,
             };
-            let is_let = authority::is_let(&directory, &other, &access);
+            let is_let = authority::resource_policy_allows(&directory, &other, &access);
             assert_eq!(is_let, expected);
         }
     }

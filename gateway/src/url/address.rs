@@ -10,7 +10,7 @@ const LABEL: &str = "lambda-url.";
 
 /// A function URL as a request names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Address {
+pub(crate) struct FunctionUrlTarget {
     /// The URL's id. This module does not know which URLs exist.
     pub(crate) id: String,
     /// The request's host, without a port.
@@ -23,7 +23,12 @@ pub(crate) struct Address {
 
 /// Returns the URL that a request is for, if any. `domain` is the suffix of the URLs' hosts. Empty:
 /// any suffix.
-pub(crate) fn of(uri: &Uri, host: &str, region: &str, domain: &str) -> Option<Address> {
+pub(crate) fn from_request(
+    uri: &Uri,
+    host: &str,
+    region: &str,
+    domain: &str,
+) -> Option<FunctionUrlTarget> {
     let (name, port) = split_port(host);
     let path = uri.path();
     let (id, path) = match by_host(name, region, domain) {
@@ -35,7 +40,7 @@ pub(crate) fn of(uri: &Uri, host: &str, region: &str, domain: &str) -> Option<Ad
         // This is a request like `OPTIONS *`.
         None => format!("/{}", path.trim_start_matches('*')),
     };
-    Some(Address {
+    Some(FunctionUrlTarget {
         id: id.to_ascii_lowercase(),
         domain: name.to_ascii_lowercase(),
         port,
@@ -80,7 +85,7 @@ mod tests {
 
     fn asked(host: &str, path: &str, domain: &str) -> Option<(String, String, Option<u16>)> {
         let uri: Uri = path.parse().unwrap();
-        let found = of(&uri, host, "eu-west-1", domain)?;
+        let found = from_request(&uri, host, "eu-west-1", domain)?;
         Some((found.id, found.path, found.port))
     }
 

@@ -14,55 +14,55 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 /// Returns the response headers for a preflight, if the request is one.
-pub(crate) fn preflight(cors: &Cors, method: &Method, asked: &HeaderMap) -> Option<HeaderMap> {
-    let wanted = asked.get(ACCESS_CONTROL_REQUEST_METHOD)?;
-    if method != Method::OPTIONS || !asked.contains_key(ORIGIN) {
+pub(crate) fn preflight(cors: &Cors, method: &Method, request: &HeaderMap) -> Option<HeaderMap> {
+    let wanted = request.get(ACCESS_CONTROL_REQUEST_METHOD)?;
+    if method != Method::OPTIONS || !request.contains_key(ORIGIN) {
         return None;
     }
-    let mut answer = HeaderMap::new();
-    if !add_origin(cors, asked, &mut answer) {
-        return Some(answer);
+    let mut response = HeaderMap::new();
+    if !add_origin(cors, request, &mut response) {
+        return Some(response);
     }
-    let wanted_headers = asked.get(ACCESS_CONTROL_REQUEST_HEADERS);
+    let wanted_headers = request.get(ACCESS_CONTROL_REQUEST_HEADERS);
     let methods = named_or_all(cors, cors.methods.as_deref(), Some(wanted));
     let headers = named_or_all(cors, cors.headers.as_deref(), wanted_headers);
-    put(&mut answer, ACCESS_CONTROL_ALLOW_METHODS, methods);
-    put(&mut answer, ACCESS_CONTROL_ALLOW_HEADERS, headers);
+    put(&mut response, ACCESS_CONTROL_ALLOW_METHODS, methods);
+    put(&mut response, ACCESS_CONTROL_ALLOW_HEADERS, headers);
     let max_age = cors.max_age_s.map(HeaderValue::from);
-    put(&mut answer, ACCESS_CONTROL_MAX_AGE, max_age);
-    Some(answer)
+    put(&mut response, ACCESS_CONTROL_MAX_AGE, max_age);
+    Some(response)
 }
 
 /// Replaces the function's CORS headers with the configured ones.
-pub(crate) fn apply(cors: &Cors, asked: &HeaderMap, answer: &mut HeaderMap) {
-    if add_origin(cors, asked, answer) {
-        let exposed = listed(cors.exposed.as_deref());
-        put(answer, ACCESS_CONTROL_EXPOSE_HEADERS, exposed);
+pub(crate) fn apply(cors: &Cors, request: &HeaderMap, response: &mut HeaderMap) {
+    if add_origin(cors, request, response) {
+        let exposed = list_header_value(cors.exposed.as_deref());
+        put(response, ACCESS_CONTROL_EXPOSE_HEADERS, exposed);
     }
 }
 
 /// Whether the origin is allowed. If it is, this adds the headers that say so.
-fn add_origin(cors: &Cors, asked: &HeaderMap, answer: &mut HeaderMap) -> bool {
-    let Some(origin) = asked.get(ORIGIN) else {
+fn add_origin(cors: &Cors, request: &HeaderMap, response: &mut HeaderMap) -> bool {
+    let Some(origin) = request.get(ORIGIN) else {
         return false;
     };
-    vary(answer);
+    vary(response);
     let mut origins = cors.origins.iter().flatten();
     let is_allowed =
         origins.any(|of| of == "*" || of.as_bytes().eq_ignore_ascii_case(origin.as_bytes()));
     if is_allowed {
-        answer.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
+        response.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
         let credentials = cors.credentials.unwrap_or_default();
         let credentials = credentials.then(|| HeaderValue::from_static("true"));
-        put(answer, ACCESS_CONTROL_ALLOW_CREDENTIALS, credentials);
+        put(response, ACCESS_CONTROL_ALLOW_CREDENTIALS, credentials);
     }
     is_allowed
 }
 
-fn vary(answer: &mut HeaderMap) {
-    let mut said = answer.get_all(VARY).iter();
+fn vary(response: &mut HeaderMap) {
+    let mut said = response.get_all(VARY).iter();
     if !said.any(|value| is_among(value, b"origin")) {
-        answer.append(VARY, HeaderValue::from_static("Origin"));
+        response.append(VARY, HeaderValue::from_static("Origin"));
     }
 }
 
@@ -79,27 +79,27 @@ fn is_among(list: &HeaderValue, name: &[u8]) -> bool {
 fn named_or_all(
     cors: &Cors,
     list: Option<&[String]>,
-    asked: Option<&HeaderValue>,
+    request: Option<&HeaderValue>,
 ) -> Option<HeaderValue> {
     let is_all = list.is_some_and(|list| list.iter().any(|one| one == "*"));
     let is_named =
-        |asked| cors.credentials.unwrap_or_default() || is_among(asked, b"authorization");
-    match asked {
-        Some(asked) if is_all && is_named(asked) => Some(asked.clone()),
-        Some(_) | None => listed(list),
+        |request| cors.credentials.unwrap_or_default() || is_among(request, b"authorization");
+    match request {
+        Some(request) if is_all && is_named(request) => Some(request.clone()),
+        Some(_) | None => list_header_value(list),
     }
 }
 
 /// Returns the list as a header's value. Users may configure any text, and a list that is not a
 /// valid header value is omitted.
-fn listed(list: Option<&[String]>) -> Option<HeaderValue> {
+fn list_header_value(list: Option<&[String]>) -> Option<HeaderValue> {
     let list = list.filter(|list| !list.is_empty())?;
     HeaderValue::try_from(list.join(",")).ok()
 }
 
-fn put(answer: &mut HeaderMap, name: HeaderName, value: Option<HeaderValue>) {
+fn put(response: &mut HeaderMap, name: HeaderName, value: Option<HeaderValue>) {
     if let Some(value) = value {
-        answer.insert(name, value);
+        response.insert(name, value);
     }
 }
 
@@ -140,13 +140,13 @@ mod tests {
 
     #[test]
     fn a_preflight_is_answered_from_the_configuration() {
-        let asked = [
+        let request = [
             ("origin", "https://b.example"),
             ("access-control-request-method", "PUT"),
         ];
-        let answer = preflight(&cors(), &Method::OPTIONS, &headers(&asked)).unwrap();
+        let response = preflight(&cors(), &Method::OPTIONS, &headers(&request)).unwrap();
         assert_eq!(
-            shown(&answer),
+            shown(&response),
             [
                 "access-control-allow-credentials: true",
                 "access-control-allow-headers: content-type,x-a",
@@ -160,17 +160,17 @@ mod tests {
             ("origin", "https://c.example"),
             ("access-control-request-method", "GET"),
         ];
-        let answer = preflight(&cors(), &Method::OPTIONS, &headers(&foreign)).unwrap();
-        assert_eq!(shown(&answer), ["vary: Origin"]);
+        let response = preflight(&cors(), &Method::OPTIONS, &headers(&foreign)).unwrap();
+        assert_eq!(shown(&response), ["vary: Origin"]);
     }
 
     #[test]
     fn requests_other_than_preflights_go_to_the_function() {
-        let asked = headers(&[
+        let request = headers(&[
             ("origin", "https://b.example"),
             ("access-control-request-method", "PUT"),
         ]);
-        assert!(preflight(&cors(), &Method::POST, &asked).is_none());
+        assert!(preflight(&cors(), &Method::POST, &request).is_none());
         let half = headers(&[("origin", "https://b.example")]);
         assert!(preflight(&cors(), &Method::OPTIONS, &half).is_none());
         let half = headers(&[("access-control-request-method", "PUT")]);
@@ -185,20 +185,20 @@ mod tests {
             origins: list(&["*"]),
             ..Cors::default()
         };
-        let asked = headers(&[
+        let request = headers(&[
             ("origin", "null"),
             ("access-control-request-method", "DELETE"),
             ("access-control-request-headers", "x-q, x-r"),
         ]);
-        let answer = preflight(&cors, &Method::OPTIONS, &asked).unwrap();
-        assert_eq!(answer[ACCESS_CONTROL_ALLOW_METHODS], "*");
-        assert_eq!(answer[ACCESS_CONTROL_ALLOW_HEADERS], "*");
-        assert_eq!(answer[ACCESS_CONTROL_ALLOW_ORIGIN], "null");
-        assert!(!answer.contains_key(ACCESS_CONTROL_ALLOW_CREDENTIALS));
+        let response = preflight(&cors, &Method::OPTIONS, &request).unwrap();
+        assert_eq!(response[ACCESS_CONTROL_ALLOW_METHODS], "*");
+        assert_eq!(response[ACCESS_CONTROL_ALLOW_HEADERS], "*");
+        assert_eq!(response[ACCESS_CONTROL_ALLOW_ORIGIN], "null");
+        assert!(!response.contains_key(ACCESS_CONTROL_ALLOW_CREDENTIALS));
         cors.credentials = Some(true);
-        let answer = preflight(&cors, &Method::OPTIONS, &asked).unwrap();
-        assert_eq!(answer[ACCESS_CONTROL_ALLOW_METHODS], "DELETE");
-        assert_eq!(answer[ACCESS_CONTROL_ALLOW_HEADERS], "x-q, x-r");
+        let response = preflight(&cors, &Method::OPTIONS, &request).unwrap();
+        assert_eq!(response[ACCESS_CONTROL_ALLOW_METHODS], "DELETE");
+        assert_eq!(response[ACCESS_CONTROL_ALLOW_HEADERS], "x-q, x-r");
     }
 
     #[test]
@@ -209,19 +209,19 @@ mod tests {
             origins: list(&["*"]),
             ..Cors::default()
         };
-        let asked = headers(&[
+        let request = headers(&[
             ("origin", "https://a.example"),
             ("access-control-request-method", "POST"),
             ("access-control-request-headers", "Authorization,x-q"),
         ]);
-        let answer = preflight(&cors, &Method::OPTIONS, &asked).unwrap();
-        assert_eq!(answer[ACCESS_CONTROL_ALLOW_HEADERS], "Authorization,x-q");
-        assert_eq!(answer[ACCESS_CONTROL_ALLOW_METHODS], "*");
+        let response = preflight(&cors, &Method::OPTIONS, &request).unwrap();
+        assert_eq!(response[ACCESS_CONTROL_ALLOW_HEADERS], "Authorization,x-q");
+        assert_eq!(response[ACCESS_CONTROL_ALLOW_METHODS], "*");
     }
 
     #[test]
     fn headers_of_the_function_give_way_and_vary_is_said_once() {
-        let mut answer = headers(&[
+        let mut response = headers(&[
             ("access-control-allow-origin", "*"),
             ("access-control-allow-credentials", "false"),
             ("vary", "accept, origin"),
@@ -230,10 +230,10 @@ mod tests {
         apply(
             &cors(),
             &headers(&[("origin", "https://a.example")]),
-            &mut answer,
+            &mut response,
         );
         assert_eq!(
-            shown(&answer),
+            shown(&response),
             [
                 "access-control-allow-credentials: true",
                 "access-control-allow-origin: https://a.example",
@@ -242,9 +242,9 @@ mod tests {
                 "x-b: 1",
             ]
         );
-        let mut answer = headers(&[("x-b", "1")]);
-        apply(&cors(), &HeaderMap::new(), &mut answer);
-        assert_eq!(shown(&answer), ["x-b: 1"], "no browser asked");
+        let mut response = headers(&[("x-b", "1")]);
+        apply(&cors(), &HeaderMap::new(), &mut response);
+        assert_eq!(shown(&response), ["x-b: 1"], "no browser asked");
     }
 
     #[test]
@@ -253,11 +253,11 @@ mod tests {
             headers: list(&["a\r\nb"]),
             ..cors()
         };
-        let asked = [
+        let request = [
             ("origin", "https://b.example"),
             ("access-control-request-method", "PUT"),
         ];
-        let answer = preflight(&cors, &Method::OPTIONS, &headers(&asked)).unwrap();
-        assert!(!answer.contains_key(ACCESS_CONTROL_ALLOW_HEADERS));
+        let response = preflight(&cors, &Method::OPTIONS, &headers(&request)).unwrap();
+        assert!(!response.contains_key(ACCESS_CONTROL_ALLOW_HEADERS));
     }
 }

@@ -13,7 +13,7 @@ use http::header::{AUTHORIZATION, USER_AGENT};
 use http::request::Parts;
 use serde::Serialize;
 
-use super::address::Address;
+use super::address::FunctionUrlTarget;
 use hearth_kit::Caller;
 
 /// A placeholder: "Function URLs don't use this parameter."
@@ -28,8 +28,8 @@ pub(crate) struct Signer {
 
 /// A request to a function URL.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Asked<'a> {
-    pub(crate) address: &'a Address,
+pub(crate) struct UrlRequestInfo<'a> {
+    pub(crate) address: &'a FunctionUrlTarget,
     pub(crate) parts: &'a Parts,
     pub(crate) body: &'a [u8],
     /// The id of the invocation.
@@ -53,7 +53,7 @@ struct Event<'a> {
     headers: BTreeMap<&'a str, String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     query_string_parameters: BTreeMap<String, String>,
-    request_context: Context<'a>,
+    request_context: EventRequestContext<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     body: Option<Cow<'a, str>>,
     is_base64_encoded: bool,
@@ -61,7 +61,7 @@ struct Event<'a> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Context<'a> {
+struct EventRequestContext<'a> {
     account_id: &'a str,
     api_id: &'a str,
     /// "Lambda sets this to null". It is absent where no signature is required.
@@ -71,7 +71,7 @@ struct Context<'a> {
     authorizer: Option<Authorizer<'a>>,
     domain_name: &'a str,
     domain_prefix: &'a str,
-    http: Http<'a>,
+    http: HttpDescription<'a>,
     request_id: &'a str,
     route_key: &'static str,
     stage: &'static str,
@@ -81,13 +81,13 @@ struct Context<'a> {
 
 #[derive(Serialize)]
 struct Authorizer<'a> {
-    iam: Iam<'a>,
+    iam: IamAuthorizerInfo<'a>,
 }
 
 /// The signer in the event. For the root, the ids are the account's number, as on AWS.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Iam<'a> {
+struct IamAuthorizerInfo<'a> {
     access_key: &'a str,
     account_id: &'a str,
     caller_id: String,
@@ -99,7 +99,7 @@ struct Iam<'a> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Http<'a> {
+struct HttpDescription<'a> {
     method: &'a str,
     /// The decoded path with one slash in front, unlike `rawPath`.
     path: String,
@@ -109,8 +109,8 @@ struct Http<'a> {
 }
 
 /// Returns the event.
-pub(crate) fn document(asked: &Asked<'_>) -> Bytes {
-    let Asked { address, parts, .. } = asked;
+pub(crate) fn document(asked: &UrlRequestInfo<'_>) -> Bytes {
+    let UrlRequestInfo { address, parts, .. } = asked;
     let query = parts.uri.query().unwrap_or_default();
     let (body, is_base64_encoded) = request::body(&parts.headers, asked.body);
     let event = Event {
@@ -129,21 +129,21 @@ pub(crate) fn document(asked: &Asked<'_>) -> Bytes {
     text.expect("maps with text as keys can be written").into()
 }
 
-fn context<'a>(asked: &Asked<'a>) -> Context<'a> {
-    let Asked {
+fn context<'a>(asked: &UrlRequestInfo<'a>) -> EventRequestContext<'a> {
+    let UrlRequestInfo {
         address,
         parts,
         signer,
         ..
     } = asked;
-    Context {
+    EventRequestContext {
         account_id: signer.map_or("anonymous", |signer| signer.caller.account.as_str()),
         api_id: &address.id,
         authentication: signer.map(|_| ()),
         authorizer: signer.map(|signer| Authorizer { iam: iam(signer) }),
         domain_name: &address.domain,
         domain_prefix: &address.id,
-        http: Http {
+        http: HttpDescription {
             method: parts.method.as_str(),
             path: request::decoded_path(&address.path),
             protocol: request::protocol(parts.version),
@@ -153,14 +153,14 @@ fn context<'a>(asked: &Asked<'a>) -> Context<'a> {
         request_id: asked.request_id,
         route_key: DEFAULT,
         stage: DEFAULT,
-        time: request::written(asked.unix_ms),
+        time: request::format_request_time(asked.unix_ms),
         time_epoch: asked.unix_ms,
     }
 }
 
-fn iam(signer: &Signer) -> Iam<'_> {
+fn iam(signer: &Signer) -> IamAuthorizerInfo<'_> {
     let caller = &signer.caller;
-    Iam {
+    IamAuthorizerInfo {
         access_key: &signer.access_key_id,
         account_id: caller.account.as_str(),
         caller_id: caller.user_id(),
@@ -173,7 +173,7 @@ fn iam(signer: &Signer) -> Iam<'_> {
 
 /// Returns all headers but the verified signature, with the headers that an AWS proxy adds. Cookies
 /// are here as well as in their own member, because AWS's `lambdaurl` for Go reads them here.
-fn headers<'a>(asked: &Asked<'a>) -> BTreeMap<&'a str, String> {
+fn headers<'a>(asked: &UrlRequestInfo<'a>) -> BTreeMap<&'a str, String> {
     let connection = Connection {
         domain: &asked.address.domain,
         port: asked.address.port,

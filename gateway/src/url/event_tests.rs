@@ -21,8 +21,8 @@ fn event_from(source: IpAddr, parts: &Parts, body: &[u8], signer: Option<&Signer
         .headers
         .get("host")
         .map_or("a.lambda-url.r.d", |host| host.to_str().unwrap());
-    let address = crate::url::address::of(&parts.uri, host, "r", "").unwrap();
-    let asked = Asked {
+    let address = crate::url::address::from_request(&parts.uri, host, "r", "").unwrap();
+    let request = UrlRequestInfo {
         address: &address,
         parts,
         body,
@@ -31,7 +31,7 @@ fn event_from(source: IpAddr, parts: &Parts, body: &[u8], signer: Option<&Signer
         unix_ms: 1_659_687_267_312,
         signer,
     };
-    serde_json::from_slice(&document(&asked)).unwrap()
+    serde_json::from_slice(&document(&request)).unwrap()
 }
 
 /// A socket that listens for IPv6 reports a client with IPv4 in this form.

@@ -30,13 +30,13 @@ impl FromStr for Network {
 
 /// The allowed networks, and the cluster's own ports within them.
 #[derive(Debug, Default)]
-pub(super) struct Filter {
+pub(super) struct OutboundFilter {
     pub(super) networks: Vec<Network>,
     /// The ports of nodes and of storage servers.
     pub(super) internal: Vec<SocketAddr>,
 }
 
-impl Filter {
+impl OutboundFilter {
     /// Whether a connection to `target` is allowed. `is_local` tells whether this machine has an
     /// address.
     pub(super) fn allows(&self, target: SocketAddr, is_local: impl Fn(IpAddr) -> bool) -> bool {
@@ -136,7 +136,7 @@ mod tests {
     /// This machine has the address 10.0.0.1.
     fn allows(networks: &[&str], target: &str) -> bool {
         let internal = ["0.0.0.0:9100", "127.0.0.1:9101", "10.0.0.2:7400"];
-        let filter = Filter {
+        let filter = OutboundFilter {
             networks: networks.iter().map(|one| one.parse().unwrap()).collect(),
             internal: internal.iter().map(|one| one.parse().unwrap()).collect(),
         };

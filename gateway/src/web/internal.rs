@@ -10,7 +10,7 @@ use hearth_core::control::{ControlReply, ControlRequest};
 use reqwest::Url;
 use tokio::time::timeout;
 
-use super::Web;
+use super::OutboundClient;
 use super::filter::is_public;
 use crate::app::App;
 
@@ -43,7 +43,7 @@ async fn refresh(app: &App, nodes: &mut Vec<String>) {
     if let Ok(Ok(ControlReply::Cluster(cluster))) = timeout(LOOKUP_TIMEOUT, status).await {
         *nodes = cluster.nodes.into_iter().map(|node| node.addr).collect();
     }
-    let (options, web) = (&app.options, Web::of(app));
+    let (options, web) = (&app.options, OutboundClient::from_app(app));
     let mut internal = resolve(options.outbound_denied.clone()).await;
     for node in resolve([&nodes[..], &options.controllers].concat()).await {
         let ports = [node.port(), options.admin_listen.port()];

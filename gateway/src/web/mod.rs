@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hearth_kit::Failure;
+use hearth_kit::CallError;
 use hearth_node::admin;
 use hearth_routing::Budget;
 use http::header::{HOST, SERVER};
@@ -22,8 +22,8 @@ use reqwest::redirect::Policy;
 use reqwest::{Client, ClientBuilder, Url};
 use tokio::sync::OnceCell;
 
-use self::filter::Filter;
 pub(crate) use self::filter::Network;
+use self::filter::OutboundFilter;
 use crate::app::App;
 use crate::options::Options;
 
@@ -44,8 +44,8 @@ const DENIED: &str = "The gateway may not connect to this address.";
 
 /// The outbound client of a gateway.
 #[derive(Debug, Default)]
-pub(crate) struct Web {
-    filter: Arc<Mutex<Filter>>,
+pub(crate) struct OutboundClient {
+    filter: Arc<Mutex<OutboundFilter>>,
     /// Set when the filter has the cluster's ports.
     watching: OnceCell<()>,
     /// The clients by port. A resolver does not learn the port of a request, so each internal port
@@ -64,7 +64,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Web {
+impl OutboundClient {
     pub(crate) fn new(options: &Options) -> Self {
         // `Options::validate` has rejected invalid entries.
         let listed = options.outbound_networks.iter().flat_map(|one| one.parse());
@@ -75,15 +75,15 @@ impl Web {
     }
 
     /// Returns the client of a gateway.
-    pub(crate) fn of(app: &App) -> &Self {
+    pub(crate) fn from_app(app: &App) -> &Self {
         let web = app.parts.get::<Self>();
         web.expect("a gateway is created with its outbound client")
     }
 
     /// Returns the client of a gateway when its filter has the cluster's ports.
-    pub(crate) async fn ready(app: &App) -> Result<&Self, Failure> {
-        let stopping = || Failure::new("ServiceUnavailable", "The gateway is stopping.", 503);
-        let (web, owned) = (Self::of(app), app.me.upgrade().ok_or_else(stopping)?);
+    pub(crate) async fn ready(app: &App) -> Result<&Self, CallError> {
+        let stopping = || CallError::new("ServiceUnavailable", "The gateway is stopping.", 503);
+        let (web, owned) = (Self::from_app(app), app.me.upgrade().ok_or_else(stopping)?);
         let watch = || Box::pin(internal::watch(owned));
         web.watching.get_or_init(watch).await;
         Ok(web)
@@ -112,7 +112,7 @@ impl Web {
         &self,
         gateway: &str,
         request: Request<Bytes>,
-    ) -> Result<Response<Bytes>, Failure> {
+    ) -> Result<Response<Bytes>, CallError> {
         let client = match self.relay_client.get() {
             Some(client) => client,
             None => {
@@ -123,12 +123,13 @@ impl Web {
         let (mut parts, body) = request.into_parts();
         let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
         let uri = format!("http://{gateway}{path}").parse();
-        parts.uri = uri.map_err(|_| Failure::new("BadGateway", "The address is invalid.", 502))?;
+        parts.uri =
+            uri.map_err(|_| CallError::new("BadGateway", "The address is invalid.", 502))?;
         let request = reqwest::Request::try_from(Request::from_parts(parts, body));
         send(client, request.map_err(unreachable)?).await
     }
 
-    fn client(&self, port: u16) -> Result<Client, Failure> {
+    fn client(&self, port: u16) -> Result<Client, CallError> {
         let has_port = |server: &SocketAddr| server.port() == port;
         let is_internal = lock(&self.filter).internal.iter().any(has_port);
         let port = if is_internal { port } else { 0 };
@@ -146,8 +147,11 @@ impl Web {
     }
 
     /// Sends a request and reads the response. A response with an error status is returned as it is.
-    pub(crate) async fn fetch(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Failure> {
-        let denied = || Failure::new("AccessDenied", DENIED, 403);
+    pub(crate) async fn fetch(
+        &self,
+        request: Request<Bytes>,
+    ) -> Result<Response<Bytes>, CallError> {
+        let denied = || CallError::new("AccessDenied", DENIED, 403);
         let request = reqwest::Request::try_from(request).map_err(unreachable)?;
         let port = request.url().port_or_known_default().ok_or_else(denied)?;
         if self.is_own_application(request.url(), port).await {
@@ -196,14 +200,14 @@ impl Web {
     }
 
     /// Sends a request to this gateway's client port, whichever port of the cluster its URL has.
-    async fn send_to_self(&self, request: reqwest::Request) -> Result<Response<Bytes>, Failure> {
+    async fn send_to_self(&self, request: reqwest::Request) -> Result<Response<Bytes>, CallError> {
         let own = self.own.get().map(|(_, [client_port, _])| *client_port);
         let permit = self
             .own_requests
             .get_or_init(|| Budget::new(OWN_REQUESTS_MAX))
             .take(1);
         let (mut own, _permit) = own.zip(permit).ok_or_else(|| {
-            Failure::new(
+            CallError::new(
                 "BadGateway",
                 "The gateway has too many requests to itself.",
                 502,
@@ -232,18 +236,19 @@ impl Web {
         }
         let forwarded = forwarded.body(body.unwrap_or_default());
         let forwarded =
-            forwarded.map_err(|_| Failure::new("BadGateway", "The URL is invalid.", 502))?;
+            forwarded.map_err(|_| CallError::new("BadGateway", "The URL is invalid.", 502))?;
         self.relay(&own.to_string(), forwarded).await
     }
 
     /// Rejects `host:port` names of a non-HTTP protocol if one of their addresses is denied in
     /// every network.
-    pub(crate) async fn check_servers(&self, servers: Vec<String>) -> Result<(), Failure> {
+    pub(crate) async fn check_servers(&self, servers: Vec<String>) -> Result<(), CallError> {
         let addresses = internal::resolve(servers).await;
         let is_denied = |address| lock(&self.filter).always_denies(address, is_local);
-        match addresses.into_iter().any(is_denied) {
-            true => Err(Failure::new("AccessDenied", DENIED, 403)),
-            false => Ok(()),
+        if addresses.into_iter().any(is_denied) {
+            Err(CallError::new("AccessDenied", DENIED, 403))
+        } else {
+            Ok(())
         }
     }
 }
@@ -265,23 +270,23 @@ fn builder() -> ClientBuilder {
 }
 
 /// Sends a request, and reads the whole response.
-async fn send(client: &Client, request: reqwest::Request) -> Result<Response<Bytes>, Failure> {
+async fn send(client: &Client, request: reqwest::Request) -> Result<Response<Bytes>, CallError> {
     let response = client.execute(request).await.map_err(unreachable)?;
     let response: Response<reqwest::Body> = response.into();
     let (parts, body) = response.into_parts();
     let read = Limited::new(body, RESPONSE_MAX_BYTES).collect().await;
-    let read = read.map_err(|error| Failure::new("BadGateway", error.to_string(), 502))?;
+    let read = read.map_err(|error| CallError::new("BadGateway", error.to_string(), 502))?;
     Ok(Response::from_parts(parts, read.to_bytes()))
 }
 
-fn unreachable(error: reqwest::Error) -> Failure {
-    Failure::new("BadGateway", error.without_url().to_string(), 502)
+fn unreachable(error: reqwest::Error) -> CallError {
+    CallError::new("BadGateway", error.without_url().to_string(), 502)
 }
 
 /// The resolver that returns only allowed addresses. The connection uses the addresses that were
 /// checked, so a name cannot change its address in between.
 struct FilteringResolver {
-    filter: Arc<Mutex<Filter>>,
+    filter: Arc<Mutex<OutboundFilter>>,
     port: u16,
 }
 
@@ -334,12 +339,12 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let server = tokio::spawn(serve(listener));
-        let reaches = async |web: &Web, host: &str, path: &str| {
+        let reaches = async |web: &OutboundClient, host: &str, path: &str| {
             let request = Request::get(format!("http://{host}:{}{path}", address.port()));
             web.fetch(request.body(Bytes::new()).unwrap()).await.is_ok()
         };
-        let public = Web::new(&Options::default());
-        let private = Web::new(&Options {
+        let public = OutboundClient::new(&Options::default());
+        let private = OutboundClient::new(&Options {
             apis_reach_private: true,
             ..Options::default()
         });

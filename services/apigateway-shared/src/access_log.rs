@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use hearth_core::ids::AccountId;
 use hearth_kit::requests::{LogEvent, PutLogEvents};
-use hearth_kit::{Context, Error, Failure, Working};
+use hearth_kit::{BackgroundTaskFuture, CallError, Context, Error};
 use serde_json::Value;
 use tracing::warn;
 
@@ -29,23 +29,23 @@ const LINE_OVERHEAD: usize = 64;
 
 /// The destination of log lines: the account, the log group, the stream, and the role that writes
 /// them.
-type Place = (AccountId, String, String, Option<String>);
+type LogDestination = (AccountId, String, String, Option<String>);
 /// The time of a line in milliseconds since 1970, and its text.
 type Line = (u64, String);
 
 #[derive(Debug, Default)]
-struct Waiting {
-    lines: BTreeMap<Place, Vec<Line>>,
+struct LineBuffer {
+    lines: BTreeMap<LogDestination, Vec<Line>>,
     bytes: usize,
     dropped: u64,
 }
 
 /// The access log lines buffered at a gateway.
 #[derive(Debug, Default)]
-pub struct AccessLogs(Mutex<Waiting>);
+pub struct AccessLogs(Mutex<LineBuffer>);
 
 impl AccessLogs {
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+    fn waiting(&self) -> MutexGuard<'_, LineBuffer> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -84,7 +84,7 @@ impl AccessLogs {
 
     /// Sends all buffered lines to their log groups.
     pub async fn flush(&self, cx: &Context) {
-        let Waiting { lines, dropped, .. } = std::mem::take(&mut *self.waiting());
+        let LineBuffer { lines, dropped, .. } = std::mem::take(&mut *self.waiting());
         if dropped > 0 {
             warn!(dropped, "lines of access logs were dropped");
         }
@@ -122,7 +122,7 @@ pub fn authorize_destination(cx: &Context, destination: &str) -> Result<(), Erro
 }
 
 /// Periodically flushes this gateway's buffered lines.
-pub fn work(cx: Context) -> Working {
+pub fn work(cx: Context) -> BackgroundTaskFuture {
     Box::pin(async move {
         loop {
             cx.platform.wait(GATHER).await;
@@ -156,9 +156,9 @@ fn batches(lines: Vec<Line>) -> Vec<Vec<LogEvent>> {
 /// Writes lines to a stream, which is created if it is missing.
 async fn put(
     cx: &Context,
-    (account, group, stream, role): &Place,
+    (account, group, stream, role): &LogDestination,
     lines: &[LogEvent],
-) -> Result<(), Failure> {
+) -> Result<(), CallError> {
     let cx = cx.in_account(account);
     let cx = match role {
         Some(role) => assume_role(&cx, role)?,

@@ -3,9 +3,9 @@
 
 use bytes::Bytes;
 use hearth_aws_protocol::proxy::request::{decoded_path, joined};
-use hearth_core::policy::{Policy, Request, Said};
-use hearth_kit::authority::Facts;
-use hearth_kit::{Context, Error, Question, Signer};
+use hearth_core::policy::{Policy, PolicyResult, Request};
+use hearth_kit::authority::ConditionContext;
+use hearth_kit::{AccessQuery, Context, Error, Signer};
 use http::HeaderMap;
 use http::header::{REFERER, USER_AGENT};
 use http::request::Parts;
@@ -59,7 +59,7 @@ impl<'a> InvokeRequest<'a> {
         &self.arn
     }
 
-    fn with_header_keys(&self, mut facts: Facts) -> Facts {
+    fn with_header_keys(&self, mut facts: ConditionContext) -> ConditionContext {
         for (key, name) in [("aws:referer", REFERER), ("aws:useragent", USER_AGENT)] {
             facts.declare(key);
             if self.headers.contains_key(&name) {
@@ -70,13 +70,16 @@ impl<'a> InvokeRequest<'a> {
     }
 
     /// Evaluates a resource policy or an authorizer's policy for an anonymous client.
-    pub fn evaluate(&self, policy: &Policy) -> Said {
+    pub fn evaluate(&self, policy: &Policy) -> PolicyResult {
         let cx = self.cx;
-        let facts = Facts::of_anybody(cx.caller.source, (&cx.region, cx.platform.unix_ms()));
+        let facts = ConditionContext::for_any_request(
+            cx.caller.source,
+            (&cx.region, cx.platform.unix_ms()),
+        );
         let facts = self.with_header_keys(facts);
         let context = facts.context();
         let evaluate = |resource: &str| {
-            policy.said(&Request {
+            policy.evaluate(&Request {
                 callers: &[],
                 action: INVOKE,
                 resource,
@@ -84,7 +87,7 @@ impl<'a> InvokeRequest<'a> {
             })
         };
         match self.normalized_arn.as_deref().map(evaluate) {
-            Some(Said::Deny) => Said::Deny,
+            Some(PolicyResult::Deny) => PolicyResult::Deny,
             Some(_) | None => evaluate(&self.arn),
         }
     }
@@ -94,15 +97,15 @@ impl<'a> InvokeRequest<'a> {
     /// # Errors
     /// The policies do not allow it.
     pub fn authorize(&self, signer: &Signer, policy: Option<&Policy>) -> Result<(), Error> {
-        let facts = self.with_header_keys(Facts::default());
+        let facts = self.with_header_keys(ConditionContext::default());
         let context = facts.context();
         let mut arns = std::iter::once(&self.arn).chain(&self.normalized_arn);
         arns.try_for_each(|resource| {
-            signer.permissions.ask(&Question {
+            signer.permissions.check_access(&AccessQuery {
                 policy,
                 is_own: signer.caller.account == *self.cx.account(),
                 context: &context,
-                ..Question::new(INVOKE, resource)
+                ..AccessQuery::new(INVOKE, resource)
             })
         })
     }
@@ -121,14 +124,14 @@ pub fn verify_signature(cx: &Context, head: &Parts, body: &Bytes) -> Result<Sign
 
 #[cfg(test)]
 mod tests {
-    use hearth_kit::Memory;
+    use hearth_kit::InMemoryPlatform;
     use serde_json::json;
 
     use super::*;
 
     #[test]
     fn a_deny_applies_to_every_spelling_of_its_path() {
-        let mut cx = Memory::new(1).context(&"123456789012".parse().unwrap());
+        let mut cx = InMemoryPlatform::new(1).context(&"123456789012".parse().unwrap());
         cx.caller.source = Some([10, 0, 0, 1].into());
         let statement = |effect: &str, path: &str| {
             let resource = format!("arn:aws:execute-api:*:*:api/dev/GET{path}");
@@ -141,18 +144,18 @@ mod tests {
             statement("Deny", "/users/9"),
             by_address,
         ];
-        let policy = Policy::of_identity(&json!({"Statement": all}).to_string()).unwrap();
+        let policy = Policy::parse_identity(&json!({"Statement": all}).to_string()).unwrap();
         let headers = HeaderMap::new();
         for (path, expected) in [
-            ("/users/8", Said::Allow),
-            ("/users/", Said::Allow),
-            ("/other", Said::Nothing),
-            ("/users/7", Said::Deny),
-            ("/users/9", Said::Deny),
-            ("/users/%39", Said::Deny),
-            ("/users/9/", Said::Deny),
-            ("//users//9", Said::Deny),
-            ("/users/%5C9%2F", Said::Deny),
+            ("/users/8", PolicyResult::Allow),
+            ("/users/", PolicyResult::Allow),
+            ("/other", PolicyResult::Nothing),
+            ("/users/7", PolicyResult::Deny),
+            ("/users/9", PolicyResult::Deny),
+            ("/users/%39", PolicyResult::Deny),
+            ("/users/9/", PolicyResult::Deny),
+            ("//users//9", PolicyResult::Deny),
+            ("/users/%5C9%2F", PolicyResult::Deny),
         ] {
             let request = InvokeRequest::new(&cx, &headers, "api/dev/GET", Some(path));
             assert_eq!(request.evaluate(&policy), expected, "{path}");

@@ -33,7 +33,7 @@ pub fn check_name(cx: &Context, kind: &str, name: &str) -> Result<(), DomainErro
     if name.len() > NAME_MAX || !host.contains('.') || !host.split('.').all(is_label) {
         return Err(DomainError::Invalid);
     }
-    if cx.is_of_cluster(name) {
+    if cx.is_cluster_domain(name) {
         return Err(DomainError::Reserved);
     }
     // An exact name takes precedence over a wildcard, so it would take the wildcard's requests.
@@ -46,21 +46,22 @@ pub fn check_name(cx: &Context, kind: &str, name: &str) -> Result<(), DomainErro
         let mut owners = owner.into_iter().chain(mirror.owner(other, &wildcard));
         is_of_other_service || owners.any(|owner| owner != *cx.account())
     });
-    match is_taken {
-        true => Err(DomainError::Taken),
-        false => Ok(()),
+    if is_taken {
+        Err(DomainError::Taken)
+    } else {
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use hearth_kit::Memory;
+    use hearth_kit::InMemoryPlatform;
 
     use super::*;
 
     #[test]
     fn a_domain_is_a_dns_name_that_is_not_the_clusters() {
-        let mut cx = Memory::new(1).context(&"123456789012".parse().unwrap());
+        let mut cx = InMemoryPlatform::new(1).context(&"123456789012".parse().unwrap());
         cx.asked.origin = "https://cloud.example.com".to_owned();
         for (name, expected) in [
             ("shop.example.com", Ok(())),

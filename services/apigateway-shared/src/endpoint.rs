@@ -7,7 +7,7 @@ use serde_json::Value;
 
 /// A request to an integration endpoint.
 #[derive(Debug)]
-pub struct Sent {
+pub struct EndpointRequest {
     /// The HTTP method.
     pub method: String,
     /// The URI without the parameters in `query`.
@@ -22,7 +22,7 @@ pub struct Sent {
 
 /// The response from an integration endpoint.
 #[derive(Debug, Default)]
-pub struct Received {
+pub struct EndpointResponse {
     /// The HTTP status.
     pub status: u16,
     /// The headers.
@@ -33,7 +33,7 @@ pub struct Received {
     pub selected_by: Option<String>,
 }
 
-impl Received {
+impl EndpointResponse {
     /// Builds a JSON response.
     pub fn json(status: u16, body: &Value) -> Self {
         let mut headers = HeaderMap::new();
@@ -48,9 +48,9 @@ impl Received {
 
     /// Builds a response from a function's payload. Selection patterns are matched against the
     /// function's error.
-    pub fn of_function(payload: Bytes) -> Self {
-        let answer: Value = hearth_core::json::from_slice(&payload).unwrap_or_default();
-        let error = answer["errorMessage"].as_str().unwrap_or_default();
+    pub fn from_function_payload(payload: Bytes) -> Self {
+        let response: Value = hearth_core::json::from_slice(&payload).unwrap_or_default();
+        let error = response["errorMessage"].as_str().unwrap_or_default();
         Self {
             selected_by: Some(error.to_owned()),
             body: payload,
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mock_answers_with_the_status_in_its_template() {
+    fn a_mock_responds_with_the_status_in_its_template() {
         for (body, status) in [
             (r#"{"statusCode": 200}"#, Some(200)),
             ("{statusCode: 204}", Some(204)),
@@ -97,7 +97,7 @@ mod tests {
             ("{}", None),
             ("", None),
         ] {
-            let answered = Received::mock(body.as_bytes());
+            let answered = EndpointResponse::mock(body.as_bytes());
             assert_eq!(answered.map(|received| received.status), status, "{body}");
         }
     }

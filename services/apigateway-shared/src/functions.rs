@@ -3,14 +3,14 @@
 use bytes::Bytes;
 use hearth_core::error::ErrorCode;
 use hearth_kit::requests::{InvocationType, Invoke};
-use hearth_kit::{Context, Failure, Invocation, Invoked};
+use hearth_kit::{CallError, Context, Invocation, InvocationOutput};
 
-use crate::endpoint::{Received, Sent};
+use crate::endpoint::{EndpointRequest, EndpointResponse};
 use crate::roles::PRINCIPAL;
 
 /// Returns the function ARN in an integration URI:
 /// `arn:aws:apigateway:REGION:lambda:path/2015-03-31/functions/ARN/invocations`.
-pub fn function_of(uri: &str) -> Option<&str> {
+pub fn function_arn_from_uri(uri: &str) -> Option<&str> {
     let (_, rest) = uri.split_once(":lambda:path/")?;
     let (_, rest) = rest.split_once("/functions/")?;
     let rest = rest
@@ -43,7 +43,7 @@ impl FunctionTarget<'_> {
         cx: &Context,
         tenant_id: Option<&str>,
         payload: Bytes,
-    ) -> Result<Invoked, Failure> {
+    ) -> Result<InvocationOutput, CallError> {
         let Some(role) = self.role else {
             let invocation = Invocation {
                 service: PRINCIPAL,
@@ -56,7 +56,7 @@ impl FunctionTarget<'_> {
             return invoked.map_err(|error| {
                 let is_denied = error.code == ErrorCode::AccessDenied;
                 let status = if is_denied { 403 } else { 502 };
-                Failure::new("InvocationFailed", error.message, status)
+                CallError::new("InvocationFailed", error.message, status)
             });
         };
         let payload = String::from_utf8_lossy(&payload);
@@ -66,7 +66,7 @@ impl FunctionTarget<'_> {
                 ..Invoke::new(self.arn, &payload)
             })
             .await?;
-        Ok(Invoked {
+        Ok(InvocationOutput {
             payload: response.payload.into(),
             is_error: response.function_error.is_some(),
         })
@@ -78,7 +78,11 @@ impl FunctionTarget<'_> {
     ///
     /// # Errors
     /// The function cannot be invoked.
-    pub async fn send(&self, cx: &Context, sent: &Sent) -> Result<Received, Failure> {
+    pub async fn send(
+        &self,
+        cx: &Context,
+        sent: &EndpointRequest,
+    ) -> Result<EndpointResponse, CallError> {
         let header = |name| sent.headers.get(name).and_then(|value| value.to_str().ok());
         let tenant_id = header(TENANT_HEADER);
         if header("x-amz-invocation-type") == Some("Event") {
@@ -88,11 +92,11 @@ impl FunctionTarget<'_> {
                 tenant_id,
                 ..Invoke::new(self.arn, &payload)
             };
-            let service = cx.of_service(PRINCIPAL, self.source_arn);
+            let service = cx.as_service_principal(PRINCIPAL, self.source_arn);
             self.role.unwrap_or(&service).send(&request).await?;
-            return Ok(Received::of_function(Bytes::new()));
+            return Ok(EndpointResponse::from_function_payload(Bytes::new()));
         }
         let invoked = self.invoke(cx, tenant_id, sent.body.clone()).await?;
-        Ok(Received::of_function(invoked.payload))
+        Ok(EndpointResponse::from_function_payload(invoked.payload))
     }
 }

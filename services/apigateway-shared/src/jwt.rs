@@ -32,11 +32,11 @@ const ISSUERS_MAX: usize = 1_000;
 
 /// A cache of signing keys, by issuer.
 #[derive(Debug, Default)]
-pub struct Keys(Mutex<HashMap<String, Kept>>);
+pub struct IssuerKeyCache(Mutex<HashMap<String, CachedKeys>>);
 
 /// The cached keys of an issuer. Times are milliseconds since 1970.
 #[derive(Clone, Debug, Default)]
-struct Kept {
+struct CachedKeys {
     /// The time of the last attempt to fetch the keys.
     tried_ms: u64,
     /// When these keys were fetched.
@@ -45,13 +45,13 @@ struct Kept {
     keys: Option<Arc<JwkSet>>,
 }
 
-impl Keys {
-    fn of(&self, issuer: &str) -> Option<Kept> {
+impl IssuerKeyCache {
+    fn of(&self, issuer: &str) -> Option<CachedKeys> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.get(issuer).cloned()
     }
 
-    fn keep(&self, issuer: &str, kept: Kept) {
+    fn keep(&self, issuer: &str, kept: CachedKeys) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() >= ISSUERS_MAX && !all.contains_key(issuer) {
             all.clear();
@@ -62,7 +62,7 @@ impl Keys {
 
 /// The reason why a token is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refused {
+pub enum TokenRejection {
     /// The text describes the reason in `WWW-Authenticate`.
     Invalid(&'static str),
     /// The token has expired. REST APIs have a separate message for this.
@@ -73,7 +73,7 @@ pub enum Refused {
 
 /// The issuer and the audience of an authorizer, and the scopes of a route.
 #[derive(Clone, Copy, Debug)]
-pub struct Wanted<'a> {
+pub struct TokenRequirements<'a> {
     /// The expected value of the `iss` claim.
     pub issuer: &'a str,
     /// The `aud` claim must contain one of these values. If empty, any value is valid.
@@ -88,33 +88,36 @@ pub struct Wanted<'a> {
 /// The token is not valid for this issuer, audience and scopes.
 pub async fn check(
     cx: &Context,
-    kept: &Keys,
+    kept: &IssuerKeyCache,
     token: &str,
-    wanted: Wanted<'_>,
-) -> Result<Map<String, Value>, Refused> {
-    let header = decode_header(token).map_err(|_| Refused::Invalid("the token is malformed"))?;
+    wanted: TokenRequirements<'_>,
+) -> Result<Map<String, Value>, TokenRejection> {
+    let header =
+        decode_header(token).map_err(|_| TokenRejection::Invalid("the token is malformed"))?;
     // "Currently, only RSA-based algorithms are supported."
     if !matches!(
         header.alg,
         Algorithm::RS256 | Algorithm::RS384 | Algorithm::RS512
     ) {
-        return Err(Refused::Invalid("the signing method is not supported"));
+        return Err(TokenRejection::Invalid(
+            "the signing method is not supported",
+        ));
     }
     let id = header.kid.as_deref().unwrap_or_default();
     let keys = keys(cx, kept, wanted.issuer, id).await;
-    let keys = keys.ok_or(Refused::Invalid("the issuer's keys cannot be read"))?;
+    let keys = keys.ok_or(TokenRejection::Invalid("the issuer's keys cannot be read"))?;
     let key = keys
         .find(id)
         .and_then(|key| DecodingKey::from_jwk(key).ok());
-    let key = key.ok_or(Refused::Invalid("the token has an unknown key"))?;
+    let key = key.ok_or(TokenRejection::Invalid("the token has an unknown key"))?;
     // The library uses its own clock, so `claims` checks the times.
     let mut validation = Validation::new(header.alg);
     validation.validate_exp = false;
     validation.validate_aud = false;
     validation.required_spec_claims.clear();
     let read = decode::<Map<String, Value>>(token, &key, &validation);
-    let read = read.map_err(|_| Refused::Invalid("the signature is invalid"))?;
-    claims(&read.claims, wanted, cx.platform.unix_ms())?;
+    let read = read.map_err(|_| TokenRejection::Invalid("the signature is invalid"))?;
+    validate_claims(&read.claims, wanted, cx.platform.unix_ms())?;
     Ok(read.claims)
 }
 
@@ -126,7 +129,7 @@ pub fn issuer(token: &str) -> Option<String> {
 }
 
 /// Returns the keys of an issuer. They are fetched again after two hours, or for an unknown key.
-async fn keys(cx: &Context, kept: &Keys, issuer: &str, id: &str) -> Option<Arc<JwkSet>> {
+async fn keys(cx: &Context, kept: &IssuerKeyCache, issuer: &str, id: &str) -> Option<Arc<JwkSet>> {
     let now_ms = cx.platform.unix_ms();
     let known = kept.of(issuer);
     if let Some(known) = &known {
@@ -152,13 +155,13 @@ async fn keys(cx: &Context, kept: &Keys, issuer: &str, id: &str) -> Option<Arc<J
     // A failed attempt may have taken a long time.
     let tried_ms = cx.platform.unix_ms();
     let new = match read {
-        Some(keys) => Kept {
+        Some(keys) => CachedKeys {
             tried_ms,
             read_ms: now_ms,
             keys: Some(keys),
         },
         // A short failure of the issuer does not lock out all clients.
-        None => Kept {
+        None => CachedKeys {
             tried_ms,
             ..known.unwrap_or_default()
         },
@@ -169,19 +172,19 @@ async fn keys(cx: &Context, kept: &Keys, issuer: &str, id: &str) -> Option<Arc<J
 
 async fn read(cx: &Context, uri: &str) -> Option<Value> {
     let request = Request::get(uri).header("accept", "application/json");
-    let answer = cx
+    let response = cx
         .platform
         .fetch(request.body(Bytes::new()).ok()?)
         .await
         .ok()?;
-    let is_read = answer.status().is_success();
-    hearth_core::json::from_slice(answer.body())
+    let is_read = response.status().is_success();
+    hearth_core::json::from_slice(response.body())
         .ok()
         .filter(|_| is_read)
 }
 
 /// Returns the values of a claim that is a string or a list. Scopes are separated by spaces.
-fn listed(claim: Option<&Value>) -> Vec<&str> {
+fn claim_values(claim: Option<&Value>) -> Vec<&str> {
     match claim {
         Some(Value::String(text)) => vec![text],
         Some(Value::Array(list)) => list.iter().filter_map(Value::as_str).collect(),
@@ -190,14 +193,18 @@ fn listed(claim: Option<&Value>) -> Vec<&str> {
 }
 
 /// Checks the claims of a token with a valid signature.
-fn claims(claims: &Map<String, Value>, wanted: Wanted<'_>, now_ms: u64) -> Result<(), Refused> {
-    let invalid = |text| Err(Refused::Invalid(text));
+fn validate_claims(
+    claims: &Map<String, Value>,
+    wanted: TokenRequirements<'_>,
+    now_ms: u64,
+) -> Result<(), TokenRejection> {
+    let invalid = |text| Err(TokenRejection::Invalid(text));
     if claims.get("iss").and_then(Value::as_str) != Some(wanted.issuer) {
         return invalid("the token has another issuer");
     }
     // "API Gateway validates client_id only if aud is not present."
     let audience = claims.get("aud").or_else(|| claims.get("client_id"));
-    let audience = listed(audience);
+    let audience = claim_values(audience);
     let is_meant = |own: &String| audience.contains(&own.as_str());
     if !wanted.audience.is_empty() && !wanted.audience.iter().any(is_meant) {
         return invalid("the token has another audience");
@@ -206,7 +213,7 @@ fn claims(claims: &Map<String, Value>, wanted: Wanted<'_>, now_ms: u64) -> Resul
     let now = f64::from(u32::try_from(now_ms / 1_000).unwrap_or(u32::MAX));
     match seconds("exp") {
         None => return invalid("the token has no end"),
-        Some(end) if end <= now => return Err(Refused::Expired),
+        Some(end) if end <= now => return Err(TokenRejection::Expired),
         Some(_) => {}
     }
     if ["nbf", "iat"]
@@ -217,21 +224,25 @@ fn claims(claims: &Map<String, Value>, wanted: Wanted<'_>, now_ms: u64) -> Resul
         return invalid("the token is not valid yet");
     }
     let own = claims.get("scope").or_else(|| claims.get("scp"));
-    let own = listed(own);
+    let own = claim_values(own);
     let mut own = own.iter().flat_map(|scopes| scopes.split(' '));
     let is_let =
         wanted.scopes.is_empty() || own.any(|own| wanted.scopes.iter().any(|one| one == own));
-    if is_let { Ok(()) } else { Err(Refused::Scope) }
+    if is_let {
+        Ok(())
+    } else {
+        Err(TokenRejection::Scope)
+    }
 }
 
 /// Formats claims for HTTP API events: each is a string, and a list is `[a b]`.
-pub fn of_http(claims: Map<String, Value>) -> Map<String, Value> {
+pub fn claims_for_http_api(claims: Map<String, Value>) -> Map<String, Value> {
     shown(claims, |list| format!("[{}]", list.join(" ")))
 }
 
 /// Formats claims for REST API events: a list is `a,b`, and timestamps use Java's format: `Fri Jun
 /// 02 17:09:43 UTC 2017`.
-pub fn of_rest(claims: Map<String, Value>) -> Map<String, Value> {
+pub fn claims_for_rest_api(claims: Map<String, Value>) -> Map<String, Value> {
     let format = format_description!(
         "[weekday repr:short] [month repr:short] [day] [hour]:[minute]:[second] UTC [year]"
     );
@@ -267,14 +278,14 @@ fn shown(claims: Map<String, Value>, joined: fn(&[String]) -> String) -> Map<Str
 mod tests {
     use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
-    use hearth_kit::{Memory, run};
+    use hearth_kit::{InMemoryPlatform, run};
     use http::Response;
     use serde_json::json;
 
     use super::*;
 
     #[test]
-    fn an_issuer_is_asked_rarely_whether_or_not_it_answers() {
+    fn an_issuer_is_asked_rarely_whether_or_not_it_responds() {
         let asked = Arc::new(AtomicU32::new(0));
         let counted = Arc::clone(&asked);
         // The issuer responds only to the second attempt.
@@ -282,16 +293,16 @@ mod tests {
             let is_discovery = request.uri().path().ends_with("configuration");
             let attempt = counted.fetch_add(u32::from(is_discovery), Relaxed) + 1;
             let is_up = !is_discovery || attempt == 2;
-            let answer = json!({ "jwks_uri": "https://i/keys", "keys": [] });
+            let response = json!({ "jwks_uri": "https://i/keys", "keys": [] });
             let status = if is_up { 200 } else { 503 };
-            let answer = Response::builder()
+            let response = Response::builder()
                 .status(status)
-                .body(answer.to_string().into());
-            answer.unwrap()
+                .body(response.to_string().into());
+            response.unwrap()
         };
-        let memory = Memory::serving(0, Vec::new(), issuer);
+        let memory = InMemoryPlatform::serving(0, Vec::new(), issuer);
         let cx = memory.context(&"123456789012".parse().unwrap());
-        let kept = Keys::default();
+        let kept = IssuerKeyCache::default();
         for (pause_ms, attempts, has_keys) in [
             (0, 1, false),
             (AGAIN_MS - 1, 1, false),
@@ -311,7 +322,7 @@ mod tests {
     #[test]
     fn claims_are_checked_as_on_aws() {
         let (audience, scopes) = (["me".to_owned()], ["read".to_owned()]);
-        let wanted = Wanted {
+        let wanted = TokenRequirements {
             issuer: "https://i",
             audience: &audience,
             scopes: &scopes,
@@ -321,13 +332,13 @@ mod tests {
             let mut claims_of = good.as_object().unwrap().clone();
             claims_of.extend(change.as_object().unwrap().clone());
             claims_of.retain(|_, value| !value.is_null());
-            claims(&claims_of, wanted, 100_000)
+            validate_claims(&claims_of, wanted, 100_000)
         };
         assert_eq!(check(json!({})), Ok(()));
         assert_eq!(check(json!({"aud": null, "client_id": "me"})), Ok(()));
         assert_eq!(check(json!({"scope": null, "scp": ["read"]})), Ok(()));
-        assert_eq!(check(json!({"scope": "write"})), Err(Refused::Scope));
-        assert_eq!(check(json!({"exp": 100})), Err(Refused::Expired));
+        assert_eq!(check(json!({"scope": "write"})), Err(TokenRejection::Scope));
+        assert_eq!(check(json!({"exp": 100})), Err(TokenRejection::Expired));
         for change in [
             json!({"iss": "https://j"}),
             json!({"aud": "you", "client_id": "me"}),
@@ -336,7 +347,7 @@ mod tests {
             json!({"iat": 161}),
         ] {
             assert!(
-                matches!(check(change.clone()), Err(Refused::Invalid(_))),
+                matches!(check(change.clone()), Err(TokenRejection::Invalid(_))),
                 "{change}"
             );
         }
@@ -347,9 +358,9 @@ mod tests {
         let claims = json!({"a": "x", "b": ["p", "q"], "exp": 1_496_423_383, "d": true});
         let claims = claims.as_object().unwrap();
         let http = json!({"a": "x", "b": "[p q]", "exp": "1496423383", "d": "true"});
-        assert_eq!(Value::from(of_http(claims.clone())), http);
+        assert_eq!(Value::from(claims_for_http_api(claims.clone())), http);
         let exp = "Fri Jun 02 17:09:43 UTC 2017";
         let rest = json!({"a": "x", "b": "p,q", "exp": exp, "d": "true"});
-        assert_eq!(Value::from(of_rest(claims.clone())), rest);
+        assert_eq!(Value::from(claims_for_rest_api(claims.clone())), rest);
     }
 }

@@ -12,7 +12,7 @@ const BODY_READS_MAX_BYTES: usize = 10 << 20;
 
 /// The location of a parameter in a request or a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum ParameterLocation {
     Header,
     Path,
     Query,
@@ -22,17 +22,17 @@ pub enum Place {
 #[derive(Debug)]
 pub struct Mapping {
     /// The location of the new parameter.
-    pub place: Place,
+    pub place: ParameterLocation,
     /// The name of the new parameter.
     pub name: String,
-    from: Source,
+    from: ValueSource,
     /// The largest body that this mapping reads. For a larger one it has no value.
     body_max_bytes: usize,
 }
 
 /// The origin of a value.
 #[derive(Debug)]
-enum Source {
+enum ValueSource {
     /// A literal in the mapping itself: `'text'`.
     Static(String),
     /// A member of `$context`, by its path.
@@ -49,7 +49,7 @@ enum Source {
 
 /// The data that mappings read.
 #[derive(Clone, Copy, Debug)]
-pub struct Given<'a> {
+pub struct MappingInput<'a> {
     /// The path parameter values.
     pub path: &'a Map<String, Value>,
     /// The query parameters, in order.
@@ -78,7 +78,7 @@ impl Mapping {
     }
 
     fn reads_body(&self) -> bool {
-        matches!(self.from, Source::Body | Source::BodyPart(_))
+        matches!(self.from, ValueSource::Body | ValueSource::BodyPart(_))
     }
 
     fn new(to: &str, from: &str) -> Option<Self> {
@@ -91,15 +91,15 @@ impl Mapping {
         .find_map(|begin| to.strip_prefix(begin))?;
         let (place, name) = to.split_once('.')?;
         let place = match place {
-            "header" | "multivalueheader" => Place::Header,
-            "path" => Place::Path,
-            "querystring" | "multivaluequerystring" => Place::Query,
+            "header" | "multivalueheader" => ParameterLocation::Header,
+            "path" => ParameterLocation::Path,
+            "querystring" | "multivaluequerystring" => ParameterLocation::Query,
             _ => return None,
         };
         Some(Self {
             place,
             name: name.to_owned(),
-            from: Source::new(from)?,
+            from: ValueSource::new(from)?,
             body_max_bytes: BODY_READS_MAX_BYTES,
         })
     }
@@ -108,39 +108,43 @@ impl Mapping {
     ///
     /// # Errors
     /// The mappings together would read too many bytes of the body.
-    pub fn values(&self, given: &Given<'_>) -> Result<Vec<String>, LimitExceeded> {
+    pub fn values(&self, given: &MappingInput<'_>) -> Result<Vec<String>, LimitExceeded> {
         if self.reads_body() && given.body.len() > self.body_max_bytes {
             return Err(LimitExceeded);
         }
         let one = |value: Option<&Value>| value.and_then(scalar).into_iter().collect();
-        let chosen = |mut values: Vec<String>, all: bool| match all {
-            true => values,
-            false => values.pop().into_iter().collect(),
+        let chosen = |mut values: Vec<String>, all: bool| {
+            if all {
+                values
+            } else {
+                values.pop().into_iter().collect()
+            }
         };
         Ok(match &self.from {
-            Source::Static(text) => vec![text.clone()],
-            Source::Context(path) => {
+            ValueSource::Static(text) => vec![text.clone()],
+            ValueSource::Context(path) => {
                 let pointer = format!("/{}", path.replace('.', "/"));
                 one(given.context.pointer(&pointer))
             }
-            Source::StageVariable(name) => one(given.variables.get(name)),
-            Source::Path(name) => one(given.path.get(name)),
-            Source::Query(name, all) => {
+            ValueSource::StageVariable(name) => one(given.variables.get(name)),
+            ValueSource::Path(name) => one(given.path.get(name)),
+            ValueSource::Query(name, all) => {
                 let values = given.query.iter().filter(|(key, _)| key == name);
                 chosen(values.map(|(_, value)| value.clone()).collect(), *all)
             }
-            Source::Header(name, all) => {
+            ValueSource::Header(name, all) => {
                 let values = given.headers.get_all(name.as_str()).iter();
                 let values =
                     values.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
                 let values: Vec<String> = values.collect();
-                match *all && !values.is_empty() {
-                    true => vec![values.join(",")],
-                    false => chosen(values, false),
+                if *all && !values.is_empty() {
+                    vec![values.join(",")]
+                } else {
+                    chosen(values, false)
                 }
             }
-            Source::Body => vec![String::from_utf8_lossy(given.body).into_owned()],
-            Source::BodyPart(template) => {
+            ValueSource::Body => vec![String::from_utf8_lossy(given.body).into_owned()],
+            ValueSource::BodyPart(template) => {
                 let body = String::from_utf8_lossy(given.body);
                 let rendered = template.render(&Request {
                     body: &body,
@@ -160,7 +164,7 @@ impl Mapping {
     }
 }
 
-impl Source {
+impl ValueSource {
     fn new(text: &str) -> Option<Self> {
         if let Some(text) = text.strip_prefix('\'') {
             return Some(Self::Static(
@@ -210,7 +214,10 @@ pub const EXPANDED_MAX_BYTES: usize = 256 << 10;
 ///
 /// # Errors
 /// The result exceeds [`EXPANDED_MAX_BYTES`].
-pub fn with_variables(text: &str, variables: &Map<String, Value>) -> Result<String, LimitExceeded> {
+pub fn expand_stage_variables(
+    text: &str,
+    variables: &Map<String, Value>,
+) -> Result<String, LimitExceeded> {
     const BEGIN: &str = "${stageVariables.";
     let (mut done, mut rest) = (String::new(), text);
     while let Some((before, after)) = rest.split_once(BEGIN) {
@@ -242,7 +249,7 @@ mod tests {
         }
         let query = [("q", "a"), ("q", "b")];
         let query = query.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let given = Given {
+        let given = MappingInput {
             path: path.as_object().unwrap(),
             query: &query,
             headers: &headers,
@@ -268,12 +275,15 @@ mod tests {
             assert_eq!(mapping.values(&given).unwrap(), values, "{from}");
         }
         assert!(Mapping::new("other", "'a'").is_none());
-        let uri = with_variables(
+        let uri = expand_stage_variables(
             "http://${stageVariables.v}.a/${stageVariables.none}${x",
             given.variables,
         );
         assert_eq!(uri.unwrap(), "http://var.a/${x");
         let long = "${stageVariables.v}".repeat(100_000);
-        assert_eq!(with_variables(&long, given.variables), Err(LimitExceeded));
+        assert_eq!(
+            expand_stage_variables(&long, given.variables),
+            Err(LimitExceeded)
+        );
     }
 }

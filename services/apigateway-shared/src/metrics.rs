@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use hearth_kit::{Context, Counted};
+use hearth_kit::{Context, MetricScope};
 use http::StatusCode;
 
 /// A completed request to an API.
 #[derive(Clone, Copy, Debug)]
-pub struct Ended<'a> {
+pub struct CompletedRequest<'a> {
     /// The dimension that identifies the API: `ApiName` of a REST API, `ApiId` of an HTTP API.
     pub api: (&'a str, &'a str),
     /// The name of the stage.
@@ -19,11 +19,11 @@ pub struct Ended<'a> {
     pub started_ms: u64,
 }
 
-impl Ended<'_> {
+impl CompletedRequest<'_> {
     /// Records the request's metrics in the API's account.
     pub fn count(self, cx: &Context) {
         let dimensions = [self.api, ("Stage", self.stage)];
-        let counted = Counted {
+        let counted = MetricScope {
             namespace: "AWS/ApiGateway",
             dimensions: &[&dimensions[..1], &dimensions[..]],
         };

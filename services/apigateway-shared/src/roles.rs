@@ -7,10 +7,10 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, Failure};
+use hearth_kit::{CallError, Context, Error};
 use serde_json::{Map, Value};
 
-use crate::mapping::with_variables;
+use crate::mapping::expand_stage_variables;
 
 /// The service principal of API Gateway.
 pub const PRINCIPAL: &str = "apigateway.amazonaws.com";
@@ -75,10 +75,13 @@ impl RoleUses {
     pub fn authorize_changes(&self, cx: &Context, before: &Self) -> Result<(), Error> {
         let all = self.0.iter();
         let mut changed = all.filter(|(key, used)| before.0.get(*key) != Some(used));
-        changed.try_for_each(|(_, used)| match used.role.contains("${") {
-            // A variable can expand to any role.
-            true => authorize_pass(cx, "*"),
-            false => authorize_pass(cx, &used.role),
+        changed.try_for_each(|(_, used)| {
+            if used.role.contains("${") {
+                // A variable can expand to any role.
+                authorize_pass(cx, "*")
+            } else {
+                authorize_pass(cx, &used.role)
+            }
         })
     }
 
@@ -95,7 +98,7 @@ impl RoleUses {
             .values()
             .filter(|used| used.target.to_string().contains("stageVariables"))
             .try_for_each(|used| {
-                let role = with_variables(&used.role, variables);
+                let role = expand_stage_variables(&used.role, variables);
                 let too_long = |_| Error::validation("A role is too long with its variables.");
                 authorize_pass(cx, &role.map_err(too_long)?)
             })
@@ -114,22 +117,22 @@ pub fn authorize_pass(cx: &Context, role: &str) -> Result<(), Error> {
 ///
 /// # Errors
 /// The role does not exist, or does not trust API Gateway.
-pub fn assume_role(cx: &Context, role: &str) -> Result<Context, Failure> {
+pub fn assume_role(cx: &Context, role: &str) -> Result<Context, CallError> {
     cx.assume_role(role, PRINCIPAL, "")
 }
 
 #[cfg(test)]
 mod tests {
     use hearth_aws_protocol::codes;
-    use hearth_kit::{Memory, Permissions, Question};
+    use hearth_kit::{AccessQuery, InMemoryPlatform, Permissions};
     use serde_json::json;
 
     use super::*;
 
     /// Returns a caller that may pass the role `mine` to API Gateway, and no other role.
     fn narrow_caller() -> Context {
-        let mut cx = Memory::new(1).context(&"123456789012".parse().unwrap());
-        cx.permissions = Permissions::decided_by(|question: &Question<'_>| {
+        let mut cx = InMemoryPlatform::new(1).context(&"123456789012".parse().unwrap());
+        cx.permissions = Permissions::from_evaluator(|question: &AccessQuery<'_>| {
             let is_allowed = (question.action, question.resource) == ("iam:PassRole", "mine")
                 && question.context == [("iam:passedtoservice", PRINCIPAL)];
             is_allowed

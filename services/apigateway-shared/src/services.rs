@@ -8,13 +8,13 @@ use bytes::Bytes;
 use hearth_aws_protocol::protocol::query::Form;
 use hearth_aws_protocol::proxy::request::percent_decoded;
 use hearth_core::Arn;
-use hearth_kit::{Context, Failure};
+use hearth_kit::{CallError, Context};
 use http::Request;
 use http::header::CONTENT_TYPE;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value, json};
 
-use crate::endpoint::{Received, Sent};
+use crate::endpoint::{EndpointRequest, EndpointResponse};
 
 const FORM: &str = "application/x-www-form-urlencoded";
 /// The characters left unescaped in queries.
@@ -28,7 +28,7 @@ const PATH: &AsciiSet = &QUERY.remove(b'/').remove(b'%');
 
 /// Sends a request to an AWS service. `cx` is the context of the integration's role. Returns `None`
 /// if the URI names no service.
-pub async fn ask(cx: &Context, sent: &Sent) -> Option<Received> {
+pub async fn call_service(cx: &Context, sent: &EndpointRequest) -> Option<EndpointResponse> {
     // "arn:aws:apigateway:{region}:{subdomain.service|service}:path|action/{service_api}".
     let arn = Arn::parse(&sent.uri)?;
     let (service, address) = (arn.account, arn.resource);
@@ -38,7 +38,7 @@ pub async fn ask(cx: &Context, sent: &Sent) -> Option<Received> {
     };
     Some(answered.unwrap_or_else(|failure| {
         let body = json!({ "__type": failure.code, "message": failure.message });
-        Received::json(failure.status, &body)
+        EndpointResponse::json(failure.status, &body)
     }))
 }
 
@@ -47,8 +47,8 @@ async fn operation(
     cx: &Context,
     service: &str,
     (kind, rest): (&str, &str),
-    sent: &Sent,
-) -> Result<Received, Failure> {
+    sent: &EndpointRequest,
+) -> Result<EndpointResponse, CallError> {
     let target = sent
         .headers
         .get("x-amz-target")
@@ -67,13 +67,14 @@ async fn operation(
         "action" => rest.split(['?', '&']).next(),
         _ => target.or_else(|| fields.get("Action").map(String::as_str)),
     };
-    let name =
-        name.ok_or_else(|| Failure::new("MissingAction", "The request names no operation.", 400))?;
+    let name = name
+        .ok_or_else(|| CallError::new("MissingAction", "The request names no operation.", 400))?;
     let is_json = !is_form && sent.body.trim_ascii_start().starts_with(b"{");
-    let mut input = match is_json {
-        true => hearth_core::json::from_slice(&sent.body)
-            .map_err(|error| Failure::new("SerializationException", error.to_string(), 400))?,
-        false => members(cx, service, name, &fields)?,
+    let mut input = if is_json {
+        hearth_core::json::from_slice(&sent.body)
+            .map_err(|error| CallError::new("SerializationException", error.to_string(), 400))?
+    } else {
+        members(cx, service, name, &fields)?
     };
     // A queue is named by its path.
     if service == "sqs" && kind == "path" && !rest.is_empty() {
@@ -81,10 +82,11 @@ async fn operation(
         input.entry("QueueUrl").or_insert(url.into());
     }
     let output = cx.call(service, name, input.into()).await?;
-    Ok(match is_json {
-        true => Received::json(200, &output.into()),
+    Ok(if is_json {
+        EndpointResponse::json(200, &output.into())
+    } else {
         // This is how form-based services respond to clients that accept JSON.
-        false => Received::json(
+        EndpointResponse::json(
             200,
             &json!({
                 format!("{name}Response"): {
@@ -92,7 +94,7 @@ async fn operation(
                     "ResponseMetadata": { "RequestId": cx.asked.id },
                 },
             }),
-        ),
+        )
     })
 }
 
@@ -102,13 +104,13 @@ fn members(
     service: &str,
     name: &str,
     fields: &BTreeMap<String, String>,
-) -> Result<Map<String, Value>, Failure> {
+) -> Result<Map<String, Value>, CallError> {
     if let Some(operation) = cx
         .platform
         .operation(service, name)
         .filter(|_| service != "sqs")
     {
-        let form = Form::parse(encoded(fields.iter()).as_bytes())?;
+        let form = Form::parse(encode_pairs(fields.iter()).as_bytes())?;
         return Ok(form.members(operation)?);
     }
     let mut members = Map::new();
@@ -158,14 +160,18 @@ pub fn pairs(query: &str) -> Vec<(String, String)> {
 }
 
 /// Encodes pairs as a query string or a form body.
-pub fn encoded<'a>(pairs: impl Iterator<Item = (&'a String, &'a String)>) -> String {
+pub fn encode_pairs<'a>(pairs: impl Iterator<Item = (&'a String, &'a String)>) -> String {
     let text = |text: &'a String| utf8_percent_encode(text, QUERY);
     let pairs = pairs.map(|(name, value)| format!("{}={}", text(name), text(value)));
     pairs.collect::<Vec<_>>().join("&")
 }
 
 /// Sends a request to S3, if the role is allowed to.
-async fn object(cx: &Context, path: &str, sent: &Sent) -> Result<Received, Failure> {
+async fn object(
+    cx: &Context,
+    path: &str,
+    sent: &EndpointRequest,
+) -> Result<EndpointResponse, CallError> {
     let (bucket, key) = path.split_once('/').unwrap_or((path, ""));
     let action = match (sent.method.as_str(), key) {
         ("GET" | "HEAD", "") => "s3:ListBucket",
@@ -174,13 +180,13 @@ async fn object(cx: &Context, path: &str, sent: &Sent) -> Result<Received, Failu
         ("DELETE", _) if !key.is_empty() => "s3:DeleteObject",
         (method, _) => {
             let text = format!("Hearth does not pass {method} on to buckets.");
-            return Err(Failure::new("MethodNotAllowed", text, 405));
+            return Err(CallError::new("MethodNotAllowed", text, 405));
         }
     };
     let name = if key.is_empty() { bucket } else { path };
     cx.permissions
         .check(action, &format!("arn:aws:s3:::{name}"))?;
-    let query = encoded(sent.query.iter().map(|(name, value)| (name, value)));
+    let query = encode_pairs(sent.query.iter().map(|(name, value)| (name, value)));
     let mark = if query.is_empty() { "" } else { "?" };
     // Parameters from headers and queries are unescaped strings, such as a key with `?` or `#`.
     let address = utf8_percent_encode(path, PATH);
@@ -198,9 +204,9 @@ async fn object(cx: &Context, path: &str, sent: &Sent) -> Result<Received, Failu
     };
     let request = request.body(body);
     let request =
-        request.map_err(|error| Failure::new("InvalidRequest", error.to_string(), 400))?;
+        request.map_err(|error| CallError::new("InvalidRequest", error.to_string(), 400))?;
     let (head, body) = cx.platform.send(cx, "s3", request).await?.into_parts();
-    Ok(Received {
+    Ok(EndpointResponse {
         status: head.status.as_u16(),
         headers: head.headers,
         body,

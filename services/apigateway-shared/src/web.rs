@@ -1,24 +1,25 @@
 //! The web servers behind integrations (`HTTP` and `HTTP_PROXY`).
 
 use bytes::Bytes;
-use hearth_kit::{Context, Failure};
+use hearth_kit::{CallError, Context};
 use http::Request;
 use http::header::{ACCEPT, HeaderMap, HeaderValue, USER_AGENT};
 
-use crate::endpoint::{Received, Sent};
-use crate::services::encoded;
+use crate::endpoint::{EndpointRequest, EndpointResponse};
+use crate::services::encode_pairs;
 
 /// Sends a mapped request to a web server. `trace` is the client's `X-Amzn-Trace-Id` header.
 ///
 /// # Errors
 /// Status 500 means that the URL is invalid. Any other status means that the server did not
 /// respond.
-pub async fn ask(
+pub async fn send_http_request(
     cx: &Context,
-    (api, trace): (&str, Option<&HeaderValue>),
-    sent: Sent,
-) -> Result<Received, Failure> {
-    let query = encoded(sent.query.iter().map(|(name, value)| (name, value)));
+    api: &str,
+    trace: Option<&HeaderValue>,
+    sent: EndpointRequest,
+) -> Result<EndpointResponse, CallError> {
+    let query = encode_pairs(sent.query.iter().map(|(name, value)| (name, value)));
     let mark = match (query.is_empty(), sent.uri.contains('?')) {
         (true, _) => "",
         (false, true) => "&",
@@ -28,12 +29,12 @@ pub async fn ask(
     let has_body = !matches!(sent.method.as_str(), "GET" | "HEAD" | "OPTIONS");
     let request = Request::builder().method(sent.method.as_str()).uri(uri);
     let request = request.body(if has_body { sent.body } else { Bytes::new() });
-    let invalid = |_| Failure::new("InvalidAddress", "Invalid endpoint address", 500);
+    let invalid = |_| CallError::new("InvalidAddress", "Invalid endpoint address", 500);
     let mut request = request.map_err(invalid)?;
     *request.headers_mut() = sent.headers;
-    complete((api, trace), request.headers_mut());
+    add_gateway_headers(api, trace, request.headers_mut());
     let (head, body) = cx.platform.fetch(request).await?.into_parts();
-    Ok(Received {
+    Ok(EndpointResponse {
         status: head.status.as_u16(),
         headers: head.headers,
         body,
@@ -42,7 +43,7 @@ pub async fn ask(
 }
 
 /// Adds the headers of API Gateway itself.
-fn complete((api, trace): (&str, Option<&HeaderValue>), headers: &mut HeaderMap) {
+fn add_gateway_headers(api: &str, trace: Option<&HeaderValue>, headers: &mut HeaderMap) {
     let json = HeaderValue::from_static("application/json");
     headers.entry(ACCEPT).or_insert(json);
     if let Ok(agent) = HeaderValue::from_str(&format!("AmazonAPIGateway_{api}")) {

@@ -5,7 +5,7 @@
 use hearth_aws_protocol::model::{Operation, Segment};
 use hearth_aws_protocol::shape::{Location, Shape};
 use hearth_core::Arn;
-use hearth_kit::{Checked, Context, Members, TagsFuture};
+use hearth_kit::{AuthorizeFuture, Context, InputMembers, TagsFuture};
 use serde_json::Value;
 
 use crate::documents::{ApiKey, Domain, RestApi, Stage, UsagePlan};
@@ -14,8 +14,8 @@ use crate::documents::{ApiKey, Domain, RestApi, Stage, UsagePlan};
 pub(crate) fn authorize<'a>(
     cx: &'a Context,
     operation: &'static Operation,
-    members: &'a Members,
-) -> Checked<'a> {
+    members: &'a InputMembers,
+) -> AuthorizeFuture<'a> {
     Box::pin(async move {
         if cx.caller.is_root() {
             return Ok(());
@@ -31,7 +31,7 @@ pub(crate) fn authorize<'a>(
 }
 
 /// Returns the path of an operation with the values of its labels.
-fn path(operation: &Operation, members: &Members) -> String {
+fn path(operation: &Operation, members: &InputMembers) -> String {
     let mut path = String::new();
     for segment in operation.segments {
         path.push('/');
@@ -85,7 +85,7 @@ mod tests {
     #[test]
     fn a_resource_is_the_path_of_its_operation() {
         let members = json!({ "restApiId": "abc", "resourceId": "def", "httpMethod": "GET" });
-        let members = Members::from(members.as_object().unwrap().clone());
+        let members = InputMembers::from(members.as_object().unwrap().clone());
         for (operation, expected) in [
             ("GetRestApis", "/restapis"),
             ("PutMethod", "/restapis/abc/resources/def/methods/GET"),

@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 
 use hearth_apigateway_shared::roles::authorize_pass;
 use hearth_core::Arn;
-use hearth_kit::{Context, Error, New, TagError, TagRequest, TagRules, Tags};
+use hearth_kit::{Context, Error, NewDocument, TagError, TagRequest, TagRules, Tags};
 use serde_json::json;
 
 use crate::documents::{Account, ApiKey, Domain, RestApi, Stage, UsagePlan};
 use crate::entity::Entity;
-use crate::errors::{bad, missing};
+use crate::errors::{bad_request, missing};
 use crate::model::{GetAccountRequest, UpdateAccountRequest};
-use crate::patches::{self, Field, Kind, field};
+use crate::patches::{self, PatchField, PatchFieldKind, field};
 
 /// The name of the only document.
 const ACCOUNT: &str = "account";
 
 const LOG_ROLE: &str = "cloudwatchRoleArn";
-const FIELDS: &[Field] = &[field(LOG_ROLE, Kind::Text)];
+const FIELDS: &[PatchField] = &[field(LOG_ROLE, PatchFieldKind::Text)];
 
 fn role_of(account: &Entity) -> Option<String> {
     let role = account.text(LOG_ROLE).filter(|role| !role.is_empty());
@@ -55,7 +55,7 @@ pub(crate) async fn update_account(
         .filter(|patch| !patches::is_whole(patch, "features"))
         .collect();
     patches::apply(&mut account, &patches, FIELDS, |_| {
-        bad("Invalid patch path")
+        bad_request("Invalid patch path")
     })?;
     match role_of(&account) {
         role if role == old_role => {}
@@ -64,7 +64,7 @@ pub(crate) async fn update_account(
         None => cx.permissions.check("logs:CreateLogDelivery", "*")?,
     }
     let mut plan = cx.plan();
-    plan.write(New {
+    plan.write(NewDocument {
         name: ACCOUNT,
         value: &Account(account.clone()),
         tags: &BTreeMap::new(),
@@ -75,8 +75,8 @@ pub(crate) async fn update_account(
 }
 
 pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
-    TagError::TooMany => bad("The number of tags exceeds the limit of 50."),
-    _ => bad(error.to_string()),
+    TagError::TooMany => bad_request("The number of tags exceeds the limit of 50."),
+    _ => bad_request(error.to_string()),
 })
 // CloudFormation marks the APIs of its stacks.
 .allowing("aws:cloudformation:");
@@ -94,7 +94,9 @@ pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Erro
         ["apikeys", key] => cx.apply_tags::<ApiKey>(key, &request).await,
         ["usageplans", plan] => cx.apply_tags::<UsagePlan>(plan, &request).await,
         ["domainnames", domain] => cx.apply_tags::<Domain>(domain, &request).await,
-        _ => Err(bad(format!("Invalid ARN specified in the request: {arn}"))),
+        _ => Err(bad_request(format!(
+            "Invalid ARN specified in the request: {arn}"
+        ))),
     };
     tags?.ok_or_else(|| missing("Invalid Resource identifier specified"))
 }

@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 
 use hearth_apigateway_shared::roles::RoleUses;
 use hearth_core::policy::Policy;
-use hearth_kit::{Context, Error, New, Sent, too_many_writers};
+use hearth_kit::{Context, Error, InputWithMembers, NewDocument, too_many_writers};
 use serde_json::{Map, Value, json};
 
 use crate::account::TAGS;
-use crate::definition::{Api, Definition, change};
+use crate::definition::{Definition, LoadedApi, change};
 use crate::documents::{BasePath, Deployment, RestApi, Stage};
-use crate::entity::{Entity, Items, limit, new_id, now};
-use crate::errors::{bad, no_api, too_many};
+use crate::entity::{Entity, EntityPage, limit, new_id, now};
+use crate::errors::{bad_request, no_api, too_many};
 use crate::model::{
     CreateRestApiRequest, DeleteRestApiRequest, GetRestApiRequest, GetRestApisRequest,
     UpdateRestApiRequest,
 };
 use crate::packed;
-use crate::patches::{self, Field, Kind, Patch, field};
+use crate::patches::{self, Patch, PatchField, PatchFieldKind, field};
 
 /// The maximum number of APIs per account: "Regional APIs 600, Edge-optimized APIs 120, Private
 /// APIs 600". <https://docs.aws.amazon.com/apigateway/latest/developerguide/limits.html>
@@ -38,34 +38,34 @@ const GIVEN: &[&str] = &[
     "endpointAccessMode",
 ];
 
-const FIELDS: &[Field] = &[
-    field("name", Kind::Text),
-    field("description", Kind::Text),
-    field("version", Kind::Text),
-    field("policy", Kind::Text),
-    field("apiKeySource", Kind::Text),
-    field("minimumCompressionSize", Kind::Whole),
-    field("binaryMediaTypes", Kind::List),
-    field("disableExecuteApiEndpoint", Kind::Flag),
-    field("securityPolicy", Kind::Text),
-    field("endpointAccessMode", Kind::Text),
+const FIELDS: &[PatchField] = &[
+    field("name", PatchFieldKind::Text),
+    field("description", PatchFieldKind::Text),
+    field("version", PatchFieldKind::Text),
+    field("policy", PatchFieldKind::Text),
+    field("apiKeySource", PatchFieldKind::Text),
+    field("minimumCompressionSize", PatchFieldKind::Whole),
+    field("binaryMediaTypes", PatchFieldKind::List),
+    field("disableExecuteApiEndpoint", PatchFieldKind::Flag),
+    field("securityPolicy", PatchFieldKind::Text),
+    field("endpointAccessMode", PatchFieldKind::Text),
 ];
 
 pub(crate) async fn create_rest_api(
     cx: &Context,
-    input: Sent<CreateRestApiRequest>,
+    input: InputWithMembers<CreateRestApiRequest>,
 ) -> Result<Entity, Error> {
-    let Sent { input, members } = input;
+    let InputWithMembers { input, members } = input;
     if input.description.as_deref() == Some("") {
-        return Err(bad("Description cannot be an empty string"));
+        return Err(bad_request("Description cannot be an empty string"));
     }
     let id = new_id(cx, 10);
     let (mut api, definition) = match &input.clone_from {
         Some(from) => {
-            let from = Api::open(cx, from, no_api).await?;
+            let from = LoadedApi::open(cx, from, no_api).await?;
             (from.found.value.api, from.definition)
         }
-        None => fresh(cx, &id),
+        None => new_api(cx, &id),
     };
     let given = Entity::from(Value::Object(members.clone())).only(GIVEN);
     api.extend(
@@ -79,7 +79,10 @@ pub(crate) async fn create_rest_api(
         .get("endpointConfiguration")
         .and_then(Value::as_object);
     if endpoint.is_some() || input.clone_from.is_none() {
-        api.set("endpointConfiguration", endpoint_of(endpoint)?);
+        api.set(
+            "endpointConfiguration",
+            requested_endpoint_config(endpoint)?,
+        );
     }
     if let Some(policy) = &input.policy {
         api.set("policy", checked_policy(cx, &id, policy)?);
@@ -90,7 +93,7 @@ pub(crate) async fn create_rest_api(
 }
 
 /// Returns the settings and the definition of a new API.
-pub(crate) fn fresh(cx: &Context, id: &str) -> (Entity, Definition) {
+pub(crate) fn new_api(cx: &Context, id: &str) -> (Entity, Definition) {
     let root = new_id(cx, 10);
     let api = json!({
         "id": id, "createdDate": now(cx), "rootResourceId": root, "apiKeySource": "HEADER",
@@ -112,21 +115,21 @@ pub(crate) async fn create(
     let uses = definition.role_uses();
     uses.authorize_changes(cx, &RoleUses::default())?;
     for mut plan in cx.attempts() {
-        let refusal = too_many("Maximum number of APIs for the account exceeded.");
-        plan.fewer::<RestApi>("", APIS_MAX, refusal);
+        let rejection = too_many("Maximum number of APIs for the account exceeded.");
+        plan.require_fewer_than::<RestApi>("", APIS_MAX, rejection);
         let prefix = format!("{id}/{}/", new_id(cx, 12));
         let value = RestApi {
             api: api.clone(),
             definition: packed::write(cx, &mut plan, prefix, &definition).await?,
         };
-        plan.create(New {
+        plan.create(NewDocument {
             name: &id,
             value: &value,
             tags,
             secret: None,
         })?;
         if cx.commit(plan).await? {
-            return Ok(shown(&api).with_tags(tags, false));
+            return Ok(to_response_entity(&api).with_tags(tags, false));
         }
         value.definition.discard(cx).await?;
     }
@@ -135,7 +138,7 @@ pub(crate) async fn create(
 
 /// Returns an API in AWS's response format. The quotes of its policy are escaped with backslashes,
 /// which clients such as Terraform remove.
-pub(crate) fn shown(api: &Entity) -> Entity {
+pub(crate) fn to_response_entity(api: &Entity) -> Entity {
     let mut shown = api.clone();
     if let Some(policy) = api.text("policy") {
         let quoted = Value::from(policy).to_string();
@@ -145,22 +148,28 @@ pub(crate) fn shown(api: &Entity) -> Entity {
 }
 
 /// Returns the endpoint configuration requested by a client, with its defaults.
-pub(crate) fn endpoint_of(asked: Option<&Map<String, Value>>) -> Result<Value, Error> {
-    let mut endpoint = asked.cloned().unwrap_or_default();
+pub(crate) fn requested_endpoint_config(
+    request: Option<&Map<String, Value>>,
+) -> Result<Value, Error> {
+    let mut endpoint = request.cloned().unwrap_or_default();
     let types = endpoint.get("types").and_then(Value::as_array);
     let kind = match types.map(Vec::as_slice) {
         None => "EDGE",
         Some([kind]) => kind.as_str().unwrap_or("EDGE"),
         Some([]) => {
             let text = "REGIONAL Configuration and EDGE Configuration cannot be both DISABLED.";
-            return Err(bad(text));
+            return Err(bad_request(text));
         }
-        Some(_) => return Err(bad("Cannot create an api with multiple Endpoint Types.")),
+        Some(_) => {
+            return Err(bad_request(
+                "Cannot create an api with multiple Endpoint Types.",
+            ));
+        }
     };
     let is_private = kind == "PRIVATE";
     let address = endpoint.get("ipAddressType").and_then(Value::as_str);
     if is_private && address == Some("ipv4") {
-        return Err(bad(
+        return Err(bad_request(
             "Only dualstack ipAddressType is supported for Private APIs.",
         ));
     }
@@ -184,7 +193,7 @@ pub(crate) fn checked_policy(cx: &Context, id: &str, policy: &str) -> Result<Val
     let is_policy = hearth_core::json::from_str::<Policy>(&policy).is_ok();
     if !is_policy {
         let text = "Invalid policy document. Please check the policy syntax and ensure that Principals are valid.";
-        return Err(bad(text));
+        return Err(bad_request(text));
     }
     Ok(policy.into())
 }
@@ -206,24 +215,27 @@ pub(crate) fn check(api: &mut Entity) -> Result<(), Error> {
 
 fn no_size() -> Error {
     let range = format!("between 0 and {COMPRESSION_MAX_BYTES}");
-    bad(format!("Invalid minimum compression size, must be {range}"))
+    bad_request(format!("Invalid minimum compression size, must be {range}"))
 }
 
 pub(crate) async fn get_rest_api(cx: &Context, input: GetRestApiRequest) -> Result<Entity, Error> {
     let id = input.rest_api_id;
     let found = cx.get::<RestApi>(&id).await?;
     let found = found.ok_or_else(|| no_api(cx, &id))?;
-    Ok(shown(&found.value.api).with_tags(&found.tags, false))
+    Ok(to_response_entity(&found.value.api).with_tags(&found.tags, false))
 }
 
-pub(crate) async fn get_rest_apis(cx: &Context, input: GetRestApisRequest) -> Result<Items, Error> {
+pub(crate) async fn get_rest_apis(
+    cx: &Context,
+    input: GetRestApisRequest,
+) -> Result<EntityPage, Error> {
     let after = input.position.as_deref().and_then(hearth_kit::page::after);
     let (items, position) = cx
         .list::<RestApi, _>("", after, limit(input.limit), |found| {
-            Some(shown(&found.value.api).with_tags(&found.tags, false))
+            Some(to_response_entity(&found.value.api).with_tags(&found.tags, false))
         })
         .await?;
-    Ok(Items { items, position })
+    Ok(EntityPage { items, position })
 }
 
 pub(crate) async fn update_rest_api(
@@ -235,15 +247,15 @@ pub(crate) async fn update_rest_api(
         let id = api.id().to_owned();
         let settings = &mut api.found.value.api;
         for patch in &patches {
-            update(cx, (&id, settings), patch)?;
+            update(cx, &id, settings, patch)?;
         }
         check(settings)?;
-        Ok(shown(settings).with_tags(&api.found.tags, true))
+        Ok(to_response_entity(settings).with_tags(&api.found.tags, true))
     })
     .await
 }
 
-fn update(cx: &Context, (id, api): (&str, &mut Entity), patch: &Patch<'_>) -> Result<(), Error> {
+fn update(cx: &Context, id: &str, api: &mut Entity, patch: &Patch<'_>) -> Result<(), Error> {
     let value = patch.value.unwrap_or_default();
     if patch.names[0] == "endpointConfiguration" {
         return update_endpoint(api, patch);
@@ -257,7 +269,7 @@ fn update(cx: &Context, (id, api): (&str, &mut Entity), patch: &Patch<'_>) -> Re
         return Err(no_size());
     }
     patches::apply(api, std::slice::from_ref(patch), FIELDS, |_| {
-        bad("Invalid patch path")
+        bad_request("Invalid patch path")
     })?;
     if patches::is_whole(patch, "policy") {
         api.set("policy", checked_policy(cx, id, value)?);
@@ -274,12 +286,12 @@ fn update_endpoint(api: &mut Entity, patch: &Patch<'_>) -> Result<(), Error> {
         [_, "types", ..] => {
             if !["add", "remove", "replace"].contains(&patch.op) {
                 let text = "Invalid patch operation specified. Must be 'add'|'remove'|'replace'";
-                return Err(bad(text));
+                return Err(bad_request(text));
             }
             if !["REGIONAL", "EDGE", "PRIVATE"].contains(&value) {
                 let text =
                     "Invalid EndpointTypes specified. Valid options are REGIONAL,EDGE,PRIVATE";
-                return Err(bad(text));
+                return Err(bad_request(text));
             }
             if value == "PRIVATE" {
                 endpoint.insert("ipAddressType".to_owned(), "dualstack".into());
@@ -289,13 +301,15 @@ fn update_endpoint(api: &mut Entity, patch: &Patch<'_>) -> Result<(), Error> {
         [_, "ipAddressType"] => {
             if patch.op != "replace" {
                 let text = "Invalid patch operation specified. Must be one of: [replace]";
-                return Err(bad(text));
+                return Err(bad_request(text));
             }
             if !["ipv4", "dualstack"].contains(&value) {
-                return Err(bad("ipAddressType must be either ipv4 or dualstack."));
+                return Err(bad_request(
+                    "ipAddressType must be either ipv4 or dualstack.",
+                ));
             }
             if value == "ipv4" && endpoint.get("types") == Some(&json!(["PRIVATE"])) {
-                return Err(bad(
+                return Err(bad_request(
                     "Only dualstack ipAddressType is supported for Private APIs.",
                 ));
             }
@@ -310,7 +324,7 @@ fn update_endpoint(api: &mut Entity, patch: &Patch<'_>) -> Result<(), Error> {
                 ids.extend((patch.op != "remove").then(|| Value::from(value)));
             }
         }
-        _ => return Err(bad(format!("Invalid patch path {}", patch.path))),
+        _ => return Err(bad_request(format!("Invalid patch path {}", patch.path))),
     }
     Ok(())
 }
@@ -332,7 +346,7 @@ pub(crate) async fn delete_rest_api(
     .await?;
     if is_mapped {
         let text = "Please remove all base path mappings related to the API in your domains before deleting";
-        return Err(bad(text));
+        return Err(bad_request(text));
     }
     let prefix = format!("{id}/");
     let mut stages = Vec::new();

@@ -1,27 +1,27 @@
 //! Authorizers: the functions and user pools that authorize method requests.
 
-use hearth_kit::{Context, Error, Sent};
+use hearth_kit::{Context, Error, InputWithMembers};
 use serde_json::{Value, json};
 
-use crate::definition::{Api, change};
-use crate::entity::{Entity, Items, new_id, page};
-use crate::errors::{bad, conflict, missing, no_api};
+use crate::definition::{LoadedApi, change};
+use crate::entity::{Entity, EntityPage, new_id, page};
+use crate::errors::{bad_request, conflict, missing, no_api};
 use crate::model::{
     CreateAuthorizerRequest, DeleteAuthorizerRequest, GetAuthorizerRequest, GetAuthorizersRequest,
     UpdateAuthorizerRequest,
 };
-use crate::patches::{self, Field, Kind, field};
+use crate::patches::{self, PatchField, PatchFieldKind, field};
 
-const FIELDS: &[Field] = &[
-    field("authType", Kind::Text),
-    field("authorizerCredentials", Kind::Text),
-    field("authorizerResultTtlInSeconds", Kind::Whole),
-    field("authorizerUri", Kind::Text),
-    field("identitySource", Kind::Text),
-    field("identityValidationExpression", Kind::Text),
-    field("name", Kind::Text),
-    field("providerARNs", Kind::List),
-    field("type", Kind::Text),
+const FIELDS: &[PatchField] = &[
+    field("authType", PatchFieldKind::Text),
+    field("authorizerCredentials", PatchFieldKind::Text),
+    field("authorizerResultTtlInSeconds", PatchFieldKind::Whole),
+    field("authorizerUri", PatchFieldKind::Text),
+    field("identitySource", PatchFieldKind::Text),
+    field("identityValidationExpression", PatchFieldKind::Text),
+    field("name", PatchFieldKind::Text),
+    field("providerARNs", PatchFieldKind::List),
+    field("type", PatchFieldKind::Text),
 ];
 
 /// The maximum cache TTL of an authorization result: "The maximum value is 3600, or 1 hour."
@@ -35,13 +35,13 @@ fn no_authorizer(_: &Context, _: &str) -> Error {
 
 pub(crate) async fn create_authorizer(
     cx: &Context,
-    input: Sent<CreateAuthorizerRequest>,
+    input: InputWithMembers<CreateAuthorizerRequest>,
 ) -> Result<Entity, Error> {
-    let Sent { input, members } = input;
+    let InputWithMembers { input, members } = input;
     let id = new_id(cx, 6);
     let mut authorizer = Entity::from(Value::Object(members));
     authorizer.remove("restApiId");
-    complete(&mut authorizer, &id);
+    apply_defaults(&mut authorizer, &id);
     check(&authorizer)?;
     let busy = |_: &Context, _: &str| {
         let text =
@@ -64,7 +64,7 @@ pub(crate) async fn create_authorizer(
 }
 
 /// Fills in defaults for what the client omitted.
-pub(crate) fn complete(authorizer: &mut Entity, id: &str) {
+pub(crate) fn apply_defaults(authorizer: &mut Entity, id: &str) {
     authorizer.set("id", id);
     let is_pool = authorizer.text("type") == Some("COGNITO_USER_POOLS");
     let kind = if is_pool {
@@ -89,28 +89,30 @@ pub(crate) fn check(authorizer: &Entity) -> Result<(), Error> {
     let ttl = ttl.map(|ttl| ttl.unwrap_or(-1));
     if ttl.is_some_and(|ttl| !(0..=TTL_MAX_S).contains(&ttl)) {
         let text = format!("Authorizer result ttl must be between 0 and {TTL_MAX_S}");
-        return Err(bad(text));
+        return Err(bad_request(text));
     }
     match authorizer.text("type").unwrap_or_default() {
         "COGNITO_USER_POOLS" => {
             let pools = authorizer.get("providerARNs").and_then(Value::as_array);
             if pools.is_none_or(Vec::is_empty) {
-                return Err(bad("Cognito user pool ARNs must be specified"));
+                return Err(bad_request("Cognito user pool ARNs must be specified"));
             }
         }
         kind => {
             let uri = authorizer.text("authorizerUri").unwrap_or_default();
             if !uri.contains(":lambda:path/") || !uri.contains("/functions/") {
                 let text = "Invalid Authorizer URI: {uri}. Authorizer URI should be a valid API Gateway ARN that represents a Lambda function invocation.";
-                return Err(bad(text.replace("{uri}", uri)));
+                return Err(bad_request(text.replace("{uri}", uri)));
             }
             if kind == "TOKEN" && !has("identitySource") {
-                return Err(bad("Identity source is required for TOKEN authorizers"));
+                return Err(bad_request(
+                    "Identity source is required for TOKEN authorizers",
+                ));
             }
             if kind == "REQUEST" && ttl != Some(0) && !has("identitySource") {
                 let text =
                     "Identity source is required for REQUEST authorizers when caching is enabled";
-                return Err(bad(text));
+                return Err(bad_request(text));
             }
         }
     }
@@ -121,7 +123,7 @@ pub(crate) async fn get_authorizer(
     cx: &Context,
     input: GetAuthorizerRequest,
 ) -> Result<Entity, Error> {
-    let api = Api::open(cx, &input.rest_api_id, no_authorizer).await?;
+    let api = LoadedApi::open(cx, &input.rest_api_id, no_authorizer).await?;
     let id = input.authorizer_id;
     let found = api.definition.authorizers.get(&id);
     found.cloned().ok_or_else(|| no_authorizer(cx, &id))
@@ -130,8 +132,8 @@ pub(crate) async fn get_authorizer(
 pub(crate) async fn get_authorizers(
     cx: &Context,
     input: GetAuthorizersRequest,
-) -> Result<Items, Error> {
-    let api = Api::open(cx, &input.rest_api_id, no_api).await?;
+) -> Result<EntityPage, Error> {
+    let api = LoadedApi::open(cx, &input.rest_api_id, no_api).await?;
     let authorizers = api.definition.authorizers.into_iter();
     Ok(page(authorizers, input.position.as_deref(), input.limit))
 }
@@ -153,7 +155,7 @@ pub(crate) async fn update_authorizer(
                 authorizer.set("providerARNs", json!(arns));
                 continue;
             }
-            let no_entry = |_: &str| bad("Invalid patch path");
+            let no_entry = |_: &str| bad_request("Invalid patch path");
             patches::apply(authorizer, std::slice::from_ref(patch), FIELDS, no_entry)?;
         }
         check(authorizer)?;

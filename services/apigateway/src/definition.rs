@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hearth_apigateway_shared::roles::RoleUses;
-use hearth_kit::{Context, Error, Found, Plan, too_many_writers};
+use hearth_kit::{Context, Error, StoredDocument, TransactionBuilder, too_many_writers};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -154,9 +154,9 @@ impl Definition {
 
 /// An API loaded from the store.
 #[derive(Debug)]
-pub(crate) struct Api {
+pub(crate) struct LoadedApi {
     /// The document.
-    pub(crate) found: Found<RestApi>,
+    pub(crate) found: StoredDocument<RestApi>,
     /// The definition.
     pub(crate) definition: Definition,
 }
@@ -169,7 +169,7 @@ const PAUSE_MS: u64 = 10;
 /// The maximum attempts to apply a change.
 const ATTEMPTS: u64 = 30;
 
-impl Api {
+impl LoadedApi {
     /// Reads an API. Returns `None` if there is none with this id.
     pub(crate) async fn read(cx: &Context, id: &str) -> Result<Option<Self>, Error> {
         for _ in 0..READS {
@@ -184,7 +184,11 @@ impl Api {
     }
 
     /// Reads an API that must exist.
-    pub(crate) async fn open(cx: &Context, id: &str, missing: Missing) -> Result<Self, Error> {
+    pub(crate) async fn open(
+        cx: &Context,
+        id: &str,
+        missing: NotFoundErrorFn,
+    ) -> Result<Self, Error> {
         let api = Self::read(cx, id).await?;
         api.ok_or_else(|| missing(cx, id))
     }
@@ -195,7 +199,11 @@ impl Api {
     }
 
     /// Replaces the API in a transaction. Returns the reference to the new definition.
-    async fn save(&mut self, cx: &Context, plan: &mut Plan) -> Result<packed::Packed, Error> {
+    async fn save(
+        &mut self,
+        cx: &Context,
+        plan: &mut TransactionBuilder,
+    ) -> Result<packed::ChunkedValueRef, Error> {
         let prefix = format!("{}/{}/", self.id(), new_id(cx, 12));
         let packed = packed::write(cx, plan, prefix, &self.definition).await?;
         self.found.value.definition.remove(plan);
@@ -206,31 +214,28 @@ impl Api {
 }
 
 /// A function that builds the error for a nonexistent API.
-pub(crate) type Missing = fn(&Context, &str) -> Error;
+pub(crate) type NotFoundErrorFn = fn(&Context, &str) -> Error;
 
 /// Updates an API in one transaction. `change` computes the update, and runs again after a write
 /// conflict.
 pub(crate) async fn change<R>(
     cx: &Context,
     id: &str,
-    missing: Missing,
-    mut change: impl FnMut(&mut Api) -> Result<R, Error>,
+    missing: NotFoundErrorFn,
+    mut change: impl FnMut(&mut LoadedApi) -> Result<R, Error>,
 ) -> Result<R, Error> {
     for attempt in 1..=ATTEMPTS {
-        let mut api = Api::open(cx, id, missing).await?;
+        let mut api = LoadedApi::open(cx, id, missing).await?;
         let before = api.definition.clone();
         let result = change(&mut api)?;
         let mut plan = cx.plan();
-        let written = match before == api.definition {
-            true => {
-                plan.replace(&api.found)?;
-                None
-            }
-            false => {
-                let uses = api.definition.role_uses();
-                uses.authorize_changes(cx, &before.role_uses())?;
-                Some(api.save(cx, &mut plan).await?)
-            }
+        let written = if before == api.definition {
+            plan.replace(&api.found)?;
+            None
+        } else {
+            let uses = api.definition.role_uses();
+            uses.authorize_changes(cx, &before.role_uses())?;
+            Some(api.save(cx, &mut plan).await?)
         };
         if cx.commit(plan).await? {
             return Ok(result);

@@ -2,26 +2,26 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, New, Plan, too_many_writers};
+use hearth_kit::{Context, Error, NewDocument, TransactionBuilder, too_many_writers};
 use serde_json::{Map, Value, json};
 
-use crate::definition::{Api, Definition};
+use crate::definition::{Definition, LoadedApi};
 use crate::documents::{Deployment, Stage};
-use crate::entity::{Entity, Items, limit, new_id, now};
-use crate::errors::{bad, missing, no_api, too_many};
+use crate::entity::{Entity, EntityPage, limit, new_id, now};
+use crate::errors::{bad_request, missing, no_api, too_many};
 use crate::model::{
     CreateDeploymentRequest, DeleteDeploymentRequest, DeploymentCanarySettings,
     GetDeploymentRequest, GetDeploymentsRequest, UpdateDeploymentRequest,
 };
 use crate::packed;
-use crate::patches::{self, Field, Kind, field};
+use crate::patches::{self, PatchField, PatchFieldKind, field};
 use crate::snapshot::Snapshot;
 use crate::stages;
 
 /// The maximum number of deployments per API. The limit is Hearth's own.
 const DEPLOYMENTS_MAX: u32 = 1_000;
 
-const FIELDS: &[Field] = &[field("description", Kind::Text)];
+const FIELDS: &[PatchField] = &[field("description", PatchFieldKind::Text)];
 
 fn no_deployment() -> Error {
     missing("Invalid Deployment identifier specified")
@@ -31,7 +31,7 @@ pub(crate) async fn create_deployment(
     cx: &Context,
     input: CreateDeploymentRequest,
 ) -> Result<Entity, Error> {
-    let api = Api::open(cx, &input.rest_api_id, no_api).await?;
+    let api = LoadedApi::open(cx, &input.rest_api_id, no_api).await?;
     check(&api.definition)?;
     let (api_id, id) = (api.id().to_owned(), new_id(cx, 6));
     let deployment = Entity::from(json!({
@@ -43,15 +43,15 @@ pub(crate) async fn create_deployment(
     };
     let name = format!("{api_id}/{id}");
     for mut plan in cx.attempts() {
-        stage(cx, &mut plan, (&api_id, &id), &snapshot.definition, &input).await?;
-        let refusal = too_many("Maximum number of deployments for this API has been reached.");
-        plan.fewer::<Deployment>(&format!("{api_id}/"), DEPLOYMENTS_MAX, refusal);
+        stage(cx, &mut plan, &api_id, &id, &snapshot.definition, &input).await?;
+        let rejection = too_many("Maximum number of deployments for this API has been reached.");
+        plan.require_fewer_than::<Deployment>(&format!("{api_id}/"), DEPLOYMENTS_MAX, rejection);
         let snapshot = packed::write(cx, &mut plan, format!("{name}/"), &snapshot).await?;
         let value = Deployment {
             deployment: deployment.clone(),
             snapshot,
         };
-        plan.write(New {
+        plan.write(NewDocument {
             name: &name,
             value: &value,
             tags: &BTreeMap::new(),
@@ -68,19 +68,21 @@ pub(crate) async fn create_deployment(
 fn check(definition: &Definition) -> Result<(), Error> {
     let mut methods = definition.methods().peekable();
     if methods.peek().is_none() {
-        return Err(bad("The REST API doesn't contain any methods"));
+        return Err(bad_request("The REST API doesn't contain any methods"));
     }
-    match methods.any(|(_, _, method)| !method.contains_key("methodIntegration")) {
-        true => Err(bad("No integration defined for method")),
-        false => crate::front::check_patterns(definition).map_err(bad),
+    if methods.any(|(_, _, method)| !method.contains_key("methodIntegration")) {
+        Err(bad_request("No integration defined for method"))
+    } else {
+        crate::front::check_patterns(definition).map_err(bad_request)
     }
 }
 
 /// Points a stage at a new deployment, if the client specifies a stage.
 async fn stage(
     cx: &Context,
-    plan: &mut Plan,
-    (api, deployment): (&str, &str),
+    plan: &mut TransactionBuilder,
+    api: &str,
+    deployment: &str,
     definition: &Definition,
     input: &CreateDeploymentRequest,
 ) -> Result<(), Error> {
@@ -90,7 +92,7 @@ async fn stage(
         let Some(_) = canary else { return Ok(()) };
         let given = input.stage_name.as_deref().unwrap_or("null");
         let text = "Invalid deployment content specified.Non null and non empty stageName must be provided for canary deployment.";
-        return Err(bad(format!("{text} Provided value is {given}")));
+        return Err(bad_request(format!("{text} Provided value is {given}")));
     };
     let found = cx.get::<Stage>(&format!("{api}/{name}")).await?;
     let settings = json!({
@@ -103,13 +105,15 @@ async fn stage(
             let text = format!(
                 "Stage {name} must already be created before making a canary release deployment"
             );
-            return Err(bad(format!("Invalid deployment content specified.{text}")));
+            return Err(bad_request(format!(
+                "Invalid deployment content specified.{text}"
+            )));
         }
         let mut stage = Entity::from(settings);
         stage.set("stageName", name);
         stage.set("deploymentId", deployment);
         stages::authorize_variables(cx, definition, &stage)?;
-        return stages::create(cx, plan, (api, stage), &BTreeMap::new());
+        return stages::create(cx, plan, api, stage, &BTreeMap::new());
     };
     let before = found.value.0.clone();
     let stage = &mut found.value.0;
@@ -131,11 +135,11 @@ async fn stage(
     plan.replace(&found)
 }
 
-fn canary_of(deployment: &str, asked: &DeploymentCanarySettings) -> Value {
+fn canary_of(deployment: &str, request: &DeploymentCanarySettings) -> Value {
     let canary = Entity::from(json!({
-        "deploymentId": deployment, "percentTraffic": asked.percent_traffic.unwrap_or(0.0),
-        "stageVariableOverrides": asked.stage_variable_overrides,
-        "useStageCache": asked.use_stage_cache == Some(true),
+        "deploymentId": deployment, "percentTraffic": request.percent_traffic.unwrap_or(0.0),
+        "stageVariableOverrides": request.stage_variable_overrides,
+        "useStageCache": request.use_stage_cache == Some(true),
     }));
     canary.into()
 }
@@ -179,16 +183,16 @@ fn summary(definition: &Definition) -> Value {
 pub(crate) async fn get_deployments(
     cx: &Context,
     input: GetDeploymentsRequest,
-) -> Result<Items, Error> {
+) -> Result<EntityPage, Error> {
     let api = input.rest_api_id;
-    Api::open(cx, &api, no_api).await?;
+    LoadedApi::open(cx, &api, no_api).await?;
     let after = input.position.as_deref().and_then(hearth_kit::page::after);
     let (items, position) = cx
         .list::<Deployment, _>(&format!("{api}/"), after, limit(input.limit), |found| {
             Some(found.value.deployment)
         })
         .await?;
-    Ok(Items { items, position })
+    Ok(EntityPage { items, position })
 }
 
 pub(crate) async fn update_deployment(
@@ -226,7 +230,7 @@ pub(crate) async fn delete_deployment(
         .await?;
         if is_served {
             let text = "Active stages pointing to this deployment must be moved or deleted";
-            return Err(bad(text));
+            return Err(bad_request(text));
         }
         found.value.snapshot.remove(&mut plan);
         plan.delete(&found);

@@ -5,17 +5,17 @@ use hearth_kit::{Context, Error};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::definition::{Api, Definition, change};
-use crate::entity::{Entity, Items, new_id, page};
-use crate::errors::{bad, missing, no_api};
+use crate::definition::{Definition, LoadedApi, change};
+use crate::entity::{Entity, EntityPage, new_id, page};
+use crate::errors::{bad_request, missing, no_api};
 use crate::model::{
     CreateDocumentationPartRequest, DeleteDocumentationPartRequest, GetDocumentationPartRequest,
     GetDocumentationPartsRequest, ImportDocumentationPartsRequest, UpdateDocumentationPartRequest,
 };
 use crate::openapi;
-use crate::patches::{self, Field, Kind, field};
+use crate::patches::{self, PatchField, PatchFieldKind, field};
 
-const FIELDS: &[Field] = &[field("properties", Kind::Text)];
+const FIELDS: &[PatchField] = &[field("properties", PatchFieldKind::Text)];
 
 fn no_part(_: &Context, _: &str) -> Error {
     missing("Invalid Documentation part identifier specified")
@@ -43,7 +43,7 @@ pub(crate) async fn get_documentation_part(
     cx: &Context,
     input: GetDocumentationPartRequest,
 ) -> Result<Entity, Error> {
-    let api = Api::open(cx, &input.rest_api_id, no_part).await?;
+    let api = LoadedApi::open(cx, &input.rest_api_id, no_part).await?;
     let id = input.documentation_part_id;
     let found = api.definition.documentation.get(&id);
     found.cloned().ok_or_else(|| no_part(cx, &id))
@@ -52,8 +52,8 @@ pub(crate) async fn get_documentation_part(
 pub(crate) async fn get_documentation_parts(
     cx: &Context,
     input: GetDocumentationPartsRequest,
-) -> Result<Items, Error> {
-    let api = Api::open(cx, &input.rest_api_id, no_api).await?;
+) -> Result<EntityPage, Error> {
+    let api = LoadedApi::open(cx, &input.rest_api_id, no_api).await?;
     let parts = api
         .definition
         .documentation
@@ -92,7 +92,9 @@ pub(crate) async fn update_documentation_part(
         let part = part.ok_or_else(|| no_part(cx, &id))?;
         patches::replace_only(part, &patches, FIELDS)?;
         if part.text("properties").is_none() {
-            return Err(bad("Documentation part properties must be non-empty"));
+            return Err(bad_request(
+                "Documentation part properties must be non-empty",
+            ));
         }
         Ok(part.clone())
     })
@@ -113,27 +115,28 @@ pub(crate) async fn delete_documentation_part(
 
 /// The ids of imported parts.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Ids {
+pub(crate) struct ImportedPartIds {
     ids: Vec<String>,
 }
 
-impl Output for Ids {
+impl Output for ImportedPartIds {
     const SHAPE: &'static str = "DocumentationPartIds";
 }
 
 pub(crate) async fn import_documentation_parts(
     cx: &Context,
     input: ImportDocumentationPartsRequest,
-) -> Result<Ids, Error> {
+) -> Result<ImportedPartIds, Error> {
     let document = openapi::read(&input.body);
-    let document = document.map_err(|_| bad("Unable to build importer with provided input."))?;
+    let document =
+        document.map_err(|_| bad_request("Unable to build importer with provided input."))?;
     let is_whole = input.mode.as_deref() == Some("overwrite");
     change(cx, &input.rest_api_id, no_api, |api| {
         if is_whole {
             api.definition.documentation.clear();
         }
         let ids = import(cx, &mut api.definition, &document, None);
-        Ok(Ids { ids })
+        Ok(ImportedPartIds { ids })
     })
     .await
 }

@@ -3,17 +3,17 @@
 use hearth_kit::{Context, Error};
 use serde_json::json;
 
-use crate::definition::{Api, change};
-use crate::entity::{Entity, Items, now, page};
-use crate::errors::{bad, conflict, missing, no_api};
+use crate::definition::{LoadedApi, change};
+use crate::entity::{Entity, EntityPage, now, page};
+use crate::errors::{bad_request, conflict, missing, no_api};
 use crate::model::{
     CreateDocumentationVersionRequest, DeleteDocumentationVersionRequest,
     GetDocumentationVersionRequest, GetDocumentationVersionsRequest,
     UpdateDocumentationVersionRequest,
 };
-use crate::patches::{self, Field, Kind, field};
+use crate::patches::{self, PatchField, PatchFieldKind, field};
 
-const FIELDS: &[Field] = &[field("description", Kind::Text)];
+const FIELDS: &[PatchField] = &[field("description", PatchFieldKind::Text)];
 
 fn no_version() -> Error {
     missing("Invalid Documentation version specified")
@@ -29,7 +29,7 @@ pub(crate) async fn create_documentation_version(
     }));
     change(cx, &input.rest_api_id, no_api, |api| {
         if api.definition.documentation.is_empty() {
-            return Err(bad(
+            return Err(bad_request(
                 "Documentation version cannot be created without documentation parts",
             ));
         }
@@ -47,7 +47,7 @@ pub(crate) async fn get_documentation_version(
     cx: &Context,
     input: GetDocumentationVersionRequest,
 ) -> Result<Entity, Error> {
-    let api = Api::open(cx, &input.rest_api_id, no_api).await?;
+    let api = LoadedApi::open(cx, &input.rest_api_id, no_api).await?;
     let name = input.documentation_version;
     let found = api.definition.documentation_versions.get(&name);
     found.cloned().ok_or_else(no_version)
@@ -56,8 +56,8 @@ pub(crate) async fn get_documentation_version(
 pub(crate) async fn get_documentation_versions(
     cx: &Context,
     input: GetDocumentationVersionsRequest,
-) -> Result<Items, Error> {
-    let api = Api::open(cx, &input.rest_api_id, no_api).await?;
+) -> Result<EntityPage, Error> {
+    let api = LoadedApi::open(cx, &input.rest_api_id, no_api).await?;
     let versions = api.definition.documentation_versions;
     Ok(page(versions, input.position.as_deref(), input.limit))
 }

@@ -3,11 +3,11 @@
 //! An API is one document with its settings, and one large value with its definition. A deployment
 //! is a document and a copy of both. A request is served from the copy.
 
-use hearth_kit::{Found, Stored, Watched};
+use hearth_kit::{DocumentType, StoredDocument, WatchedDocument};
 use serde::{Deserialize, Serialize};
 
 use crate::entity::Entity;
-use crate::packed::{Packed, Part};
+use crate::packed::{ChunkedValueRef, ValueChunk};
 
 /// A REST API. Its document is named by the API's id and holds its tags.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -15,10 +15,10 @@ pub(crate) struct RestApi {
     /// The settings, as AWS returns them.
     pub(crate) api: Entity,
     /// The resources, the models and all other parts of the API.
-    pub(crate) definition: Packed,
+    pub(crate) definition: ChunkedValueRef,
 }
 
-impl Stored for RestApi {
+impl DocumentType for RestApi {
     const KIND: &'static str = "apigateway/api";
 }
 
@@ -30,10 +30,10 @@ pub(crate) struct ApiEndpoint {
     pub(crate) is_private: bool,
 }
 
-impl Watched for RestApi {
+impl WatchedDocument for RestApi {
     type View = ApiEndpoint;
 
-    fn view(found: Found<Self>) -> ApiEndpoint {
+    fn view(found: StoredDocument<Self>) -> ApiEndpoint {
         let endpoint = found.value.api.get("endpointConfiguration");
         ApiEndpoint {
             is_private: endpoint.is_some_and(|endpoint| endpoint["types"][0] == "PRIVATE"),
@@ -46,11 +46,11 @@ impl Watched for RestApi {
     }
 }
 
-impl Watched for Part {
-    type View = crate::front::View;
+impl WatchedDocument for ValueChunk {
+    type View = crate::front::ChunkView;
 
-    fn view(found: Found<Self>) -> Self::View {
-        crate::front::View::new(found.value)
+    fn view(found: StoredDocument<Self>) -> Self::View {
+        crate::front::ChunkView::new(found.value)
     }
 }
 
@@ -60,10 +60,10 @@ pub(crate) struct Deployment {
     /// The deployment, as AWS returns it.
     pub(crate) deployment: Entity,
     /// The API at the time of the deployment.
-    pub(crate) snapshot: Packed,
+    pub(crate) snapshot: ChunkedValueRef,
 }
 
-impl Stored for Deployment {
+impl DocumentType for Deployment {
     const KIND: &'static str = "apigateway/deployment";
 }
 
@@ -76,14 +76,14 @@ macro_rules! stored {
         #[serde(transparent)]
         pub(crate) struct $name(pub(crate) Entity);
 
-        impl Stored for $name {
+        impl DocumentType for $name {
             const KIND: &'static str = $kind;
         }
 
-        impl Watched for $name {
+        impl WatchedDocument for $name {
             type View = Entity;
 
-            fn view(found: Found<Self>) -> Entity {
+            fn view(found: StoredDocument<Self>) -> Entity {
                 found.value.0
             }
         }
@@ -110,15 +110,15 @@ stored! {
 #[serde(transparent)]
 pub(crate) struct Stage(pub(crate) Entity);
 
-impl Stored for Stage {
+impl DocumentType for Stage {
     const KIND: &'static str = "apigateway/stage";
 }
 
 /// The view has one more member, the revision of the document.
-impl Watched for Stage {
+impl WatchedDocument for Stage {
     type View = Entity;
 
-    fn view(found: Found<Self>) -> Entity {
+    fn view(found: StoredDocument<Self>) -> Entity {
         let mut stage = found.value.0;
         stage.set("revision", found.revision);
         stage
@@ -130,14 +130,14 @@ impl Watched for Stage {
 #[serde(transparent)]
 pub(crate) struct Domain(pub(crate) Entity);
 
-impl Stored for Domain {
+impl DocumentType for Domain {
     const KIND: &'static str = "apigateway/domain";
 }
 
-impl Watched for Domain {
+impl WatchedDocument for Domain {
     type View = String;
 
-    fn view(found: Found<Self>) -> String {
+    fn view(found: StoredDocument<Self>) -> String {
         found.name
     }
 

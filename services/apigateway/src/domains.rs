@@ -4,21 +4,23 @@
 use std::collections::BTreeMap;
 
 use hearth_apigateway_shared::domains::{DomainError, check_name};
-use hearth_kit::{Context, Error, New, Sent, Stored as _, too_many_writers};
+use hearth_kit::{
+    Context, DocumentType as _, Error, InputWithMembers, NewDocument, too_many_writers,
+};
 use serde_json::{Map, Value, json};
 
 use crate::account::TAGS;
-use crate::apis::endpoint_of;
+use crate::apis::requested_endpoint_config;
 use crate::documents::{BasePath, Domain, RestApi, Stage};
-use crate::entity::{Entity, Items, limit, new_id};
-use crate::errors::{bad, conflict, missing, too_many};
+use crate::entity::{Entity, EntityPage, limit, new_id};
+use crate::errors::{bad_request, conflict, missing, too_many};
 use crate::model::{
     CreateBasePathMappingRequest, CreateDomainNameRequest, DeleteBasePathMappingRequest,
     DeleteDomainNameRequest, GetBasePathMappingRequest, GetBasePathMappingsRequest,
     GetDomainNameRequest, GetDomainNamesRequest, UpdateBasePathMappingRequest,
     UpdateDomainNameRequest,
 };
-use crate::patches::{self, Field, Kind, field};
+use crate::patches::{self, PatchField, PatchFieldKind, field};
 
 /// "Public custom domain names per account per Region 120".
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/limits.html>
@@ -26,20 +28,20 @@ const DOMAINS_MAX: u32 = 120;
 /// The path of a mapping without a path.
 const NO_PATH: &str = "(none)";
 
-const FIELDS: &[Field] = &[
-    field("certificateArn", Kind::Text),
-    field("certificateName", Kind::Text),
-    field("ownershipVerificationCertificateArn", Kind::Text),
-    field("regionalCertificateArn", Kind::Text),
-    field("regionalCertificateName", Kind::Text),
-    field("routingMode", Kind::Text),
-    field("securityPolicy", Kind::Text),
+const FIELDS: &[PatchField] = &[
+    field("certificateArn", PatchFieldKind::Text),
+    field("certificateName", PatchFieldKind::Text),
+    field("ownershipVerificationCertificateArn", PatchFieldKind::Text),
+    field("regionalCertificateArn", PatchFieldKind::Text),
+    field("regionalCertificateName", PatchFieldKind::Text),
+    field("routingMode", PatchFieldKind::Text),
+    field("securityPolicy", PatchFieldKind::Text),
 ];
 
-const MAPPING_FIELDS: &[Field] = &[
-    field("basePath", Kind::Text),
-    field("restapiId", Kind::Text),
-    field("stage", Kind::Text),
+const MAPPING_FIELDS: &[PatchField] = &[
+    field("basePath", PatchFieldKind::Text),
+    field("restapiId", PatchFieldKind::Text),
+    field("stage", PatchFieldKind::Text),
 ];
 
 fn no_domain() -> Error {
@@ -48,12 +50,12 @@ fn no_domain() -> Error {
 
 pub(crate) async fn create_domain_name(
     cx: &Context,
-    input: Sent<CreateDomainNameRequest>,
+    input: InputWithMembers<CreateDomainNameRequest>,
 ) -> Result<Entity, Error> {
-    let Sent { input, members } = input;
+    let InputWithMembers { input, members } = input;
     let name = input.domain_name.to_ascii_lowercase();
     check_name(cx, Domain::KIND, &name).map_err(|error| {
-        bad(match error {
+        bad_request(match error {
             DomainError::Invalid => "Invalid domain name identifier specified",
             DomainError::Reserved => "The domain is one at which clients reach the cluster.",
             DomainError::Taken => "The domain name you provided already exists.",
@@ -61,17 +63,17 @@ pub(crate) async fn create_domain_name(
     })?;
     if input.mutual_tls_authentication.is_some() {
         let text = "Hearth does not check the certificates of clients at custom domains.";
-        return Err(bad(text));
+        return Err(bad_request(text));
     }
-    let domain = described(cx, &name, members)?;
+    let domain = new_domain(cx, &name, members)?;
     let tags = TAGS.create(input.tags)?;
     for mut plan in cx.attempts() {
         if cx.get::<Domain>(&name).await?.is_some() {
-            return Err(bad("The domain name you provided already exists."));
+            return Err(bad_request("The domain name you provided already exists."));
         }
-        let refusal = too_many("Maximum number of domain names for the account exceeded.");
-        plan.fewer::<Domain>("", DOMAINS_MAX, refusal);
-        plan.create(New {
+        let rejection = too_many("Maximum number of domain names for the account exceeded.");
+        plan.require_fewer_than::<Domain>("", DOMAINS_MAX, rejection);
+        plan.create(NewDocument {
             name: &name,
             value: &Domain(domain.clone()),
             tags: &tags,
@@ -87,17 +89,17 @@ pub(crate) async fn create_domain_name(
 /// Rejects a routing mode that disables base path mappings, because Hearth has no routing rules.
 fn check_routing_mode(domain: &Entity) -> Result<(), Error> {
     match domain.text("routingMode") {
-        Some("ROUTING_RULE_ONLY") => Err(bad("Hearth has no routing rules.")),
+        Some("ROUTING_RULE_ONLY") => Err(bad_request("Hearth has no routing rules.")),
         Some(_) | None => Ok(()),
     }
 }
 
 /// Builds a new domain in AWS's response format.
-fn described(cx: &Context, name: &str, members: Map<String, Value>) -> Result<Entity, Error> {
+fn new_domain(cx: &Context, name: &str, members: Map<String, Value>) -> Result<Entity, Error> {
     let endpoint = members.get("endpointConfiguration");
-    let endpoint = endpoint_of(endpoint.and_then(Value::as_object))?;
+    let endpoint = requested_endpoint_config(endpoint.and_then(Value::as_object))?;
     if endpoint["types"] == json!(["PRIVATE"]) || members.contains_key("policy") {
-        return Err(bad(
+        return Err(bad_request(
             "Hearth has no private custom domains, and no policies of them.",
         ));
     }
@@ -149,14 +151,14 @@ pub(crate) async fn get_domain_name(
 pub(crate) async fn get_domain_names(
     cx: &Context,
     input: GetDomainNamesRequest,
-) -> Result<Items, Error> {
+) -> Result<EntityPage, Error> {
     let after = input.position.as_deref().and_then(hearth_kit::page::after);
     let (items, position) = cx
         .list::<Domain, _>("", after, limit(input.limit), |found| {
             Some(found.value.0.with_tags(&found.tags, false))
         })
         .await?;
-    Ok(Items { items, position })
+    Ok(EntityPage { items, position })
 }
 
 pub(crate) async fn update_domain_name(
@@ -166,7 +168,7 @@ pub(crate) async fn update_domain_name(
     let patches = patches::read(input.patch_operations.as_ref())?;
     let name = input.domain_name;
     let changed = cx.update::<Domain, _>(&name, |found| {
-        let no_entry = |_: &str| bad("Invalid patch path");
+        let no_entry = |_: &str| bad_request("Invalid patch path");
         patches::apply(&mut found.value.0, &patches, FIELDS, no_entry)?;
         check_routing_mode(&found.value.0)?;
         Ok(found.value.0.clone().with_tags(&found.tags, false))
@@ -206,12 +208,12 @@ fn path(asked: &str) -> &str {
 async fn check_mapping(cx: &Context, mapping: &Entity) -> Result<(), Error> {
     let api = mapping.text("restApiId").unwrap_or_default();
     if cx.get::<RestApi>(api).await?.is_none() {
-        return Err(bad("Invalid REST API identifier specified"));
+        return Err(bad_request("Invalid REST API identifier specified"));
     }
     if let Some(stage) = mapping.text("stage")
         && cx.get::<Stage>(&format!("{api}/{stage}")).await?.is_none()
     {
-        return Err(bad("Invalid stage identifier specified"));
+        return Err(bad_request("Invalid stage identifier specified"));
     }
     Ok(())
 }
@@ -234,9 +236,9 @@ pub(crate) async fn create_base_path_mapping(
         if cx.get::<BasePath>(&name).await?.is_some() {
             return Err(conflict("Base path already exists for this domain name"));
         }
-        let refusal = too_many("Maximum number of base path mappings for this domain exceeded.");
-        plan.fewer::<BasePath>(&format!("{domain}/"), 90, refusal);
-        plan.create(New {
+        let rejection = too_many("Maximum number of base path mappings for this domain exceeded.");
+        plan.require_fewer_than::<BasePath>(&format!("{domain}/"), 90, rejection);
+        plan.create(NewDocument {
             name: &name,
             value: &BasePath(mapping.clone()),
             tags: &BTreeMap::new(),
@@ -262,7 +264,7 @@ pub(crate) async fn get_base_path_mapping(
 pub(crate) async fn get_base_path_mappings(
     cx: &Context,
     input: GetBasePathMappingsRequest,
-) -> Result<Items, Error> {
+) -> Result<EntityPage, Error> {
     let domain = input.domain_name;
     cx.get::<Domain>(&domain).await?.ok_or_else(no_domain)?;
     let after = input.position.as_deref().and_then(hearth_kit::page::after);
@@ -271,7 +273,7 @@ pub(crate) async fn get_base_path_mappings(
             Some(found.value.0)
         })
         .await?;
-    Ok(Items { items, position })
+    Ok(EntityPage { items, position })
 }
 
 pub(crate) async fn update_base_path_mapping(
@@ -293,7 +295,7 @@ pub(crate) async fn update_base_path_mapping(
         mapping.set("basePath", new_path.as_str());
         check_mapping(cx, &mapping).await?;
         plan.delete(&found);
-        plan.write(New {
+        plan.write(NewDocument {
             name: &format!("{domain}/{new_path}"),
             value: &BasePath(mapping.clone()),
             tags: &BTreeMap::new(),

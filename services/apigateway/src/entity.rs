@@ -127,7 +127,7 @@ impl Entity {
 
 /// One page of a list.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(crate) struct Items {
+pub(crate) struct EntityPage {
     /// The entities on the page.
     pub(crate) items: Vec<Entity>,
     /// The token of the next page.
@@ -135,7 +135,7 @@ pub(crate) struct Items {
     pub(crate) position: Option<String>,
 }
 
-impl Output for Items {
+impl Output for EntityPage {
     const SHAPE: &'static str = "Items";
 }
 
@@ -146,11 +146,11 @@ const PAGE_MAX: usize = 500;
 const PAGE: usize = 25;
 
 /// Returns the page size.
-pub(crate) fn limit(asked: Option<i32>) -> usize {
-    let asked = asked.and_then(|asked| usize::try_from(asked).ok());
-    asked
-        .filter(|asked| *asked > 0)
-        .map_or(PAGE, |asked| asked.min(PAGE_MAX))
+pub(crate) fn limit(request: Option<i32>) -> usize {
+    let request = request.and_then(|request| usize::try_from(request).ok());
+    request
+        .filter(|request| *request > 0)
+        .map_or(PAGE, |request| request.min(PAGE_MAX))
 }
 
 /// Returns a page of entities in key order. An invalid position token starts from the beginning.
@@ -158,18 +158,18 @@ pub(crate) fn page(
     all: impl IntoIterator<Item = (String, Entity)>,
     position: Option<&str>,
     limit_asked: Option<i32>,
-) -> Items {
+) -> EntityPage {
     let limit = limit(limit_asked);
-    let sorted = hearth_kit::page::Sorted::new(position, false, limit);
-    let sorted = sorted.or_else(|| hearth_kit::page::Sorted::new(None, false, limit));
+    let sorted = hearth_kit::page::SortedPage::new(position, false, limit);
+    let sorted = sorted.or_else(|| hearth_kit::page::SortedPage::new(None, false, limit));
     let Some(mut sorted) = sorted else {
-        return Items::default();
+        return EntityPage::default();
     };
     for (key, item) in all {
         sorted.push(key, item);
     }
     let (items, position) = sorted.finish();
-    Items { items, position }
+    EntityPage { items, position }
 }
 
 /// Returns a random id of lowercase letters and digits, like AWS's ids.

@@ -5,7 +5,7 @@ use hearth_kit::{Context, Error};
 use crate::model::codes;
 
 /// Returns the error for invalid input.
-pub(crate) fn bad(text: impl Into<String>) -> Error {
+pub(crate) fn bad_request(text: impl Into<String>) -> Error {
     Error::new(codes::BAD_REQUEST, text)
 }
 

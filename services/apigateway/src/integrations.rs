@@ -2,20 +2,20 @@
 
 use hearth_aws_protocol::model::Input;
 use hearth_core::Arn;
-use hearth_kit::{Context, Error, Sent};
+use hearth_kit::{Context, Error, InputWithMembers};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use crate::definition::{Api, change};
+use crate::definition::{LoadedApi, change};
 use crate::entity::Entity;
-use crate::errors::{bad, missing, no_resource};
+use crate::errors::{bad_request, missing, no_resource};
 use crate::methods::{method, method_mut, response};
 use crate::model::{
     DeleteIntegrationRequest, DeleteIntegrationResponseRequest, GetIntegrationRequest,
     GetIntegrationResponseRequest, PutIntegrationRequest, PutIntegrationResponseRequest,
     UpdateIntegrationRequest, UpdateIntegrationResponseRequest,
 };
-use crate::patches::{self, Field, Kind, field};
+use crate::patches::{self, PatchField, PatchFieldKind, field};
 
 /// The maximum and default integration timeout: "Integration timeout 50 milliseconds - 29 seconds
 /// for all integration types".
@@ -25,29 +25,29 @@ pub(crate) const TIMEOUT_MAX_MS: i64 = 29_000;
 pub(crate) const STREAM_MAX_MS: i64 = 900_000;
 const TIMEOUT_MIN_MS: i64 = 50;
 
-const FIELDS: &[Field] = &[
-    field("cacheKeyParameters", Kind::List),
-    field("cacheNamespace", Kind::Text),
-    field("connectionId", Kind::Text),
-    field("connectionType", Kind::Text),
-    field("contentHandling", Kind::Text),
-    field("credentials", Kind::Text),
-    field("httpMethod", Kind::Text),
-    field("passthroughBehavior", Kind::Text),
-    field("requestParameters", Kind::Texts),
-    field("requestTemplates", Kind::Texts),
-    field("responseTransferMode", Kind::Text),
-    field("timeoutInMillis", Kind::Whole),
-    field("type", Kind::Text),
-    field("uri", Kind::Text),
+const FIELDS: &[PatchField] = &[
+    field("cacheKeyParameters", PatchFieldKind::List),
+    field("cacheNamespace", PatchFieldKind::Text),
+    field("connectionId", PatchFieldKind::Text),
+    field("connectionType", PatchFieldKind::Text),
+    field("contentHandling", PatchFieldKind::Text),
+    field("credentials", PatchFieldKind::Text),
+    field("httpMethod", PatchFieldKind::Text),
+    field("passthroughBehavior", PatchFieldKind::Text),
+    field("requestParameters", PatchFieldKind::Texts),
+    field("requestTemplates", PatchFieldKind::Texts),
+    field("responseTransferMode", PatchFieldKind::Text),
+    field("timeoutInMillis", PatchFieldKind::Whole),
+    field("type", PatchFieldKind::Text),
+    field("uri", PatchFieldKind::Text),
 ];
 
-const RESPONSE_FIELDS: &[Field] = &[
-    field("contentHandling", Kind::Text),
-    field("responseParameters", Kind::Texts),
-    field("responseTemplates", Kind::Texts),
-    field("selectionPattern", Kind::Text),
-    field("statusCode", Kind::Text),
+const RESPONSE_FIELDS: &[PatchField] = &[
+    field("contentHandling", PatchFieldKind::Text),
+    field("responseParameters", PatchFieldKind::Texts),
+    field("responseTemplates", PatchFieldKind::Texts),
+    field("selectionPattern", PatchFieldKind::Text),
+    field("statusCode", PatchFieldKind::Text),
 ];
 
 /// Returns the error for an integration that does not exist.
@@ -62,9 +62,9 @@ fn integration(method: &Entity) -> Result<Entity, Error> {
 
 pub(crate) async fn put_integration(
     cx: &Context,
-    input: Sent<PutIntegrationRequest>,
+    input: InputWithMembers<PutIntegrationRequest>,
 ) -> Result<Entity, Error> {
-    let Sent { input, members } = input;
+    let InputWithMembers { input, members } = input;
     let (resource, name) = (input.resource_id.as_str(), input.http_method.as_str());
     let given = Entity::from(Value::Object(members));
     let mut new = given.only(&[
@@ -84,7 +84,7 @@ pub(crate) async fn put_integration(
         "uri",
     ]);
     new.set("httpMethod", input.integration_http_method);
-    complete(&mut new, resource);
+    apply_defaults(&mut new, resource);
     change(cx, &input.rest_api_id, no_resource, |api| {
         let method = method_mut(&mut api.definition, resource, name)?;
         check(&new)?;
@@ -95,7 +95,7 @@ pub(crate) async fn put_integration(
 }
 
 /// Fills in defaults for the settings that the client omitted.
-pub(crate) fn complete(integration: &mut Entity, resource: &str) {
+pub(crate) fn apply_defaults(integration: &mut Entity, resource: &str) {
     for (member, default) in [
         ("cacheKeyParameters", json!([])),
         ("cacheNamespace", resource.into()),
@@ -122,7 +122,9 @@ pub(crate) fn check(integration: &Entity) -> Result<(), Error> {
     let kind = integration.text("type").unwrap_or_default();
     let uri = integration.text("uri").unwrap_or_default();
     if kind != "MOCK" && integration.text("httpMethod").is_none() {
-        return Err(bad("Enumeration value for HttpMethod must be non-empty"));
+        return Err(bad_request(
+            "Enumeration value for HttpMethod must be non-empty",
+        ));
     }
     match kind {
         "AWS" | "AWS_PROXY" => check_arn(kind, uri)?,
@@ -132,14 +134,14 @@ pub(crate) fn check(integration: &Entity) -> Result<(), Error> {
                 .iter()
                 .any(|begin| uri.starts_with(begin));
             if !is_url {
-                return Err(bad("Invalid HTTP endpoint specified for URI"));
+                return Err(bad_request("Invalid HTTP endpoint specified for URI"));
             }
         }
         _ => {}
     }
     let is_streamed = integration.text("responseTransferMode") == Some("STREAM");
     if is_streamed && !kind.ends_with("_PROXY") {
-        return Err(bad(
+        return Err(bad_request(
             "Response transfer mode STREAM is only supported for HTTP_PROXY and AWS_PROXY integrations",
         ));
     }
@@ -151,7 +153,7 @@ pub(crate) fn check(integration: &Entity) -> Result<(), Error> {
     let timeout = integration.get("timeoutInMillis").and_then(Value::as_i64);
     if timeout.is_some_and(|timeout| !(TIMEOUT_MIN_MS..=most).contains(&timeout)) {
         let range = format!("between {TIMEOUT_MIN_MS} ms and {most} ms");
-        return Err(bad(format!("Timeout should be {range}")));
+        return Err(bad_request(format!("Timeout should be {range}")));
     }
     let parameters = integration
         .map("requestParameters")
@@ -167,20 +169,22 @@ pub(crate) fn check(integration: &Entity) -> Result<(), Error> {
         Some(value) => {
             let text = "Invalid mapping expression specified";
             let result = format!("Validation Result: warnings : [], errors : [{text}: {value}]");
-            Err(bad(format!("{text}: {result}")))
+            Err(bad_request(format!("{text}: {result}")))
         }
     }
 }
 
 fn check_arn(kind: &str, uri: &str) -> Result<(), Error> {
     if !uri.starts_with("arn:") {
-        return Err(bad("Invalid ARN specified in the request"));
+        return Err(bad_request("Invalid ARN specified in the request"));
     }
     // The URI has the integrated service in the place of the account.
     let arn = Arn::parse_for("apigateway", uri).unwrap_or_default();
     let (service, rest) = (arn.account, arn.resource);
     if !rest.starts_with("path/") && !rest.starts_with("action/") {
-        return Err(bad("AWS ARN for integration must contain path or action"));
+        return Err(bad_request(
+            "AWS ARN for integration must contain path or action",
+        ));
     }
     // The second path is that of streamed responses.
     let paths = ["path/2015-03-31/functions/", "path/2021-11-15/functions/"];
@@ -190,7 +194,7 @@ fn check_arn(kind: &str, uri: &str) -> Result<(), Error> {
         && !(service == "firehose" && rest.starts_with("action/"))
     {
         let text = "Integrations of type 'AWS_PROXY' currently only supports Lambda function and Firehose stream invocations.";
-        return Err(bad(text));
+        return Err(bad_request(text));
     }
     Ok(())
 }
@@ -211,7 +215,7 @@ pub(crate) async fn get_integration(
     cx: &Context,
     input: GetIntegrationRequest,
 ) -> Result<Entity, Error> {
-    let api = Api::open(cx, &input.rest_api_id, no_resource).await?;
+    let api = LoadedApi::open(cx, &input.rest_api_id, no_resource).await?;
     let (resource, name) = (input.resource_id.as_str(), input.http_method.as_str());
     integration(method(&api.definition, resource, name)?)
 }
@@ -226,7 +230,7 @@ pub(crate) async fn update_integration(
         let method = method_mut(&mut api.definition, resource, name)?;
         let mut new = integration(method)?;
         patches::apply(&mut new, &patches, FIELDS, no_entry)?;
-        complete(&mut new, resource);
+        apply_defaults(&mut new, resource);
         check(&new)?;
         method.set("methodIntegration", new.clone());
         Ok(new)
@@ -269,15 +273,15 @@ fn templates(response: &mut Entity) {
 /// represent.
 #[derive(Debug, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct NewResponse(Map<String, Value>);
+pub(crate) struct RawIntegrationResponseInput(Map<String, Value>);
 
-impl Input for NewResponse {
+impl Input for RawIntegrationResponseInput {
     const SHAPE: &'static str = PutIntegrationResponseRequest::SHAPE;
 }
 
 pub(crate) async fn put_integration_response(
     cx: &Context,
-    input: NewResponse,
+    input: RawIntegrationResponseInput,
 ) -> Result<Entity, Error> {
     let given = Entity::from(Value::Object(input.0));
     let text = |member| given.text(member).unwrap_or_default();
@@ -294,7 +298,7 @@ pub(crate) async fn put_integration_response(
     let mut broken = types.filter(|kind| !kind.contains('/') && *kind != "$default");
     if let Some(kind) = broken.next() {
         let text = format!("Invalid content type specified: {kind}");
-        return Err(bad(format!(
+        return Err(bad_request(format!(
             "Validation Result: warnings : [], errors : [{text}]"
         )));
     }
@@ -315,7 +319,7 @@ pub(crate) async fn get_integration_response(
     cx: &Context,
     input: GetIntegrationResponseRequest,
 ) -> Result<Entity, Error> {
-    let api = Api::open(cx, &input.rest_api_id, no_resource).await?;
+    let api = LoadedApi::open(cx, &input.rest_api_id, no_resource).await?;
     let (resource, name) = (input.resource_id.as_str(), input.http_method.as_str());
     let integration = integration(method(&api.definition, resource, name)?)?;
     response(&integration, "integrationResponses", &input.status_code)
@@ -348,9 +352,12 @@ pub(crate) async fn delete_integration_response(
     let (resource, name) = (input.resource_id.as_str(), input.http_method.as_str());
     change(cx, &input.rest_api_id, no_resource, |api| {
         let found = method_mut(&mut api.definition, resource, name);
-        let method = found.map_err(|error| match error.message().contains("Method") {
-            true => no_integration(),
-            false => error,
+        let method = found.map_err(|error| {
+            if error.message().contains("Method") {
+                no_integration()
+            } else {
+                error
+            }
         })?;
         let mut integration = integration(method)?;
         let status = input.status_code.as_str();
@@ -374,7 +381,7 @@ mod tests {
         let function = "arn:aws:lambda:us-east-1:123456789012:function:f";
         let gateway = "arn:aws:apigateway:us-east-1";
         let only_functions = "Integrations of type 'AWS_PROXY' currently only supports Lambda function and Firehose stream invocations.";
-        for (kind, uri, refusal) in [
+        for (kind, uri, rejection) in [
             (
                 "AWS_PROXY",
                 function.to_owned(),
@@ -408,9 +415,9 @@ mod tests {
             ),
         ] {
             let integration = json!({ "type": kind, "uri": uri, "httpMethod": "POST" });
-            let refused = check(&integration.into()).err();
-            let text = refused.as_ref().map_or("", Error::message);
-            assert_eq!(text, refusal, "{kind} {uri}");
+            let rejected = check(&integration.into()).err();
+            let text = rejected.as_ref().map_or("", Error::message);
+            assert_eq!(text, rejection, "{kind} {uri}");
         }
     }
 }

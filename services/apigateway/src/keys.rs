@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, Found, New, too_many_writers};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, too_many_writers};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use crate::account::TAGS;
 use crate::documents::{ApiKey, KeyValue, PlanKey};
-use crate::entity::{Entity, Items, limit, new_id, now};
-use crate::errors::{bad, conflict, missing, too_many};
+use crate::entity::{Entity, EntityPage, limit, new_id, now};
+use crate::errors::{bad_request, conflict, missing, too_many};
 use crate::model::{
     CreateApiKeyRequest, DeleteApiKeyRequest, GetApiKeyRequest, GetApiKeysRequest,
     UpdateApiKeyRequest,
 };
-use crate::patches::{self, Field, Kind, field};
+use crate::patches::{self, PatchField, PatchFieldKind, field};
 
 /// "API keys per account per Region 10,000".
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/limits.html>
@@ -24,11 +24,11 @@ const DESCRIPTION_MAX_CHARS: usize = 125_000;
 /// The length of a key that API Gateway generates.
 const VALUE_CHARS: usize = 40;
 
-const FIELDS: &[Field] = &[
-    field("description", Kind::Text),
-    field("enabled", Kind::Flag),
-    field("name", Kind::Text),
-    field("customerId", Kind::Text),
+const FIELDS: &[PatchField] = &[
+    field("description", PatchFieldKind::Text),
+    field("enabled", PatchFieldKind::Flag),
+    field("name", PatchFieldKind::Text),
+    field("customerId", PatchFieldKind::Text),
 ];
 
 /// Returns the error for a key that does not exist.
@@ -43,7 +43,7 @@ pub(crate) fn digest(value: &str) -> String {
 }
 
 /// Returns a key as AWS returns it.
-pub(crate) fn shown(found: &Found<ApiKey>, with_value: bool) -> Entity {
+pub(crate) fn to_response_entity(found: &StoredDocument<ApiKey>, with_value: bool) -> Entity {
     let mut shown = found.value.0.clone();
     if with_value {
         shown.set("value", found.secret.as_deref());
@@ -57,8 +57,16 @@ pub(crate) async fn create_api_key(
 ) -> Result<Entity, Error> {
     let value = input.value.filter(|value| !value.is_empty());
     match value.as_ref().map(|value| value.chars().count()) {
-        Some(..20) => return Err(bad("API Key value should be at least 20 characters")),
-        Some(129..) => return Err(bad("API Key value exceeds maximum size of 128 characters")),
+        Some(..20) => {
+            return Err(bad_request(
+                "API Key value should be at least 20 characters",
+            ));
+        }
+        Some(129..) => {
+            return Err(bad_request(
+                "API Key value exceeds maximum size of 128 characters",
+            ));
+        }
         _ => {}
     }
     let value = value.unwrap_or_else(|| new_id(cx, VALUE_CHARS));
@@ -81,15 +89,15 @@ pub(crate) async fn create_api_key(
         if cx.get::<KeyValue>(&digest).await?.is_some() {
             return Err(conflict("API Key already exists"));
         }
-        let refusal = too_many("Maximum number of API keys for the account exceeded.");
-        plan.fewer::<ApiKey>("", KEYS_MAX, refusal);
-        plan.create(New {
+        let rejection = too_many("Maximum number of API keys for the account exceeded.");
+        plan.require_fewer_than::<ApiKey>("", KEYS_MAX, rejection);
+        plan.create(NewDocument {
             name: &id,
             value: &ApiKey(key.clone()),
             tags: &tags,
             secret: Some(&value),
         })?;
-        plan.create(New {
+        plan.create(NewDocument {
             name: &digest,
             value: &KeyValue(json!({ "id": id }).into()),
             tags: &BTreeMap::new(),
@@ -108,10 +116,10 @@ fn check(key: &Entity) -> Result<(), Error> {
     let length = |member: &str| key.text(member).map_or(0, |text| text.chars().count());
     if length("name") > NAME_MAX_CHARS {
         let text = format!("Invalid API Key name, can be at most {NAME_MAX_CHARS} characters.");
-        return Err(bad(text));
+        return Err(bad_request(text));
     }
     if length("description") > DESCRIPTION_MAX_CHARS {
-        return Err(bad("Invalid API Key description specified."));
+        return Err(bad_request("Invalid API Key description specified."));
     }
     Ok(())
 }
@@ -119,10 +127,13 @@ fn check(key: &Entity) -> Result<(), Error> {
 pub(crate) async fn get_api_key(cx: &Context, input: GetApiKeyRequest) -> Result<Entity, Error> {
     let id = input.api_key;
     let found = cx.get::<ApiKey>(&id).await?.ok_or_else(no_key)?;
-    Ok(shown(&found, input.include_value == Some(true)).with_tags(&found.tags, true))
+    Ok(to_response_entity(&found, input.include_value == Some(true)).with_tags(&found.tags, true))
 }
 
-pub(crate) async fn get_api_keys(cx: &Context, input: GetApiKeysRequest) -> Result<Items, Error> {
+pub(crate) async fn get_api_keys(
+    cx: &Context,
+    input: GetApiKeysRequest,
+) -> Result<EntityPage, Error> {
     let after = input.position.as_deref().and_then(hearth_kit::page::after);
     let (name, customer) = (input.name_query, input.customer_id);
     let with_value = input.include_values == Some(true);
@@ -132,10 +143,11 @@ pub(crate) async fn get_api_keys(cx: &Context, input: GetApiKeysRequest) -> Resu
             let begin = name.as_deref().unwrap_or_default();
             let is_named = key.text("name").unwrap_or_default().starts_with(begin);
             let is_of = customer.is_none() || key.text("customerId") == customer.as_deref();
-            (is_named && is_of).then(|| shown(&found, with_value).with_tags(&found.tags, false))
+            (is_named && is_of)
+                .then(|| to_response_entity(&found, with_value).with_tags(&found.tags, false))
         })
         .await?;
-    Ok(Items { items, position })
+    Ok(EntityPage { items, position })
 }
 
 pub(crate) async fn update_api_key(
@@ -149,7 +161,7 @@ pub(crate) async fn update_api_key(
         patches::replace_only(key, &patches, FIELDS)?;
         check(key)?;
         key.set("lastUpdatedDate", now(cx));
-        Ok(shown(found, false).with_tags(&found.tags, true))
+        Ok(to_response_entity(found, false).with_tags(&found.tags, true))
     });
     changed.await?.ok_or_else(no_key)
 }
@@ -172,7 +184,7 @@ pub(crate) async fn delete_api_key(cx: &Context, input: DeleteApiKeyRequest) -> 
 }
 
 /// Returns a key of a usage plan as AWS returns it.
-pub(crate) fn of_plan(found: &Found<ApiKey>) -> Entity {
+pub(crate) fn to_plan_key_entity(found: &StoredDocument<ApiKey>) -> Entity {
     let mut shown = Entity::from(json!({
         "id": found.name, "type": "API_KEY", "value": found.secret,
     }));

@@ -40,11 +40,11 @@ mod vpc_links;
 use std::sync::LazyLock;
 
 use hearth_apigateway_shared::access_log::{self, AccessLogs};
-use hearth_apigateway_shared::jwt::Keys;
+use hearth_apigateway_shared::jwt::IssuerKeyCache;
 use hearth_aws_protocol::model::{Model, Operation};
 use hearth_aws_protocol::shape::Location;
-use hearth_aws_protocol::validate::{Violation, refuse, violations};
-use hearth_kit::{Error, Members, Service};
+use hearth_aws_protocol::validate::{Violation, reject_violations, violations};
+use hearth_kit::{Error, InputMembers, Service};
 
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));
@@ -52,39 +52,39 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     let service = Service::new(&MODEL, |_, _, _| Vec::new())
-        .providing(&cloudformation::PROVIDER)
-        .authorizing(access::authorize)
-        .tagged(access::tags)
-        .validating(validate)
-        .serving(front::front())
-        .having::<front::Meters>()
-        .having::<front::Decisions>()
-        .having::<front::Answers>()
-        .having::<Keys>()
-        .having::<AccessLogs>()
-        .having::<usage::Counts>()
-        .working(|cx| {
+        .with_provider(&cloudformation::PROVIDER)
+        .with_authorizer(access::authorize)
+        .with_resource_tags(access::tags)
+        .with_validator(validate)
+        .with_frontend(front::front())
+        .with_component::<front::RateLimiters>()
+        .with_component::<front::AuthorizerCache>()
+        .with_component::<front::ResponseCache>()
+        .with_component::<IssuerKeyCache>()
+        .with_component::<AccessLogs>()
+        .with_component::<usage::Counts>()
+        .with_background_task(|cx| {
             let logs = access_log::work(cx.clone());
             Box::pin(async move {
                 futures::join!(logs, usage::work(cx));
             })
         })
-        .watching::<documents::RestApi>()
-        .watching::<packed::Part>()
-        .watching::<documents::Stage>()
-        .watching::<documents::Account>()
-        .watching::<documents::ApiKey>()
-        .watching::<documents::KeyValue>()
-        .watching::<documents::UsagePlan>()
-        .watching::<documents::PlanKey>()
-        .watching::<documents::BasePath>()
-        .watching::<documents::Domain>()
-        .watching::<usage::Used>();
-    of_accounts(of_definitions(service))
+        .with_watched::<documents::RestApi>()
+        .with_watched::<packed::ValueChunk>()
+        .with_watched::<documents::Stage>()
+        .with_watched::<documents::Account>()
+        .with_watched::<documents::ApiKey>()
+        .with_watched::<documents::KeyValue>()
+        .with_watched::<documents::UsagePlan>()
+        .with_watched::<documents::PlanKey>()
+        .with_watched::<documents::BasePath>()
+        .with_watched::<documents::Domain>()
+        .with_watched::<usage::KeyUsage>();
+    add_account_operations(add_definition_operations(service))
 }
 
 /// Adds the operations on the parts of one API.
-fn of_definitions(service: Service) -> Service {
+fn add_definition_operations(service: Service) -> Service {
     service
         .on(apis::create_rest_api)
         .on(apis::get_rest_api)
@@ -149,7 +149,7 @@ fn of_definitions(service: Service) -> Service {
 }
 
 /// Adds the operations on deployments and on account-level entities.
-fn of_accounts(service: Service) -> Service {
+fn add_account_operations(service: Service) -> Service {
     service
         .on(deployments::create_deployment)
         .on(deployments::get_deployment)
@@ -207,7 +207,7 @@ fn of_accounts(service: Service) -> Service {
 /// Checks the constraints of an input. API Gateway has its own rules for the error message: members
 /// of the body come first, and are prefixed with the input's name: `putIntegrationInput.type`. The
 /// values of maps may be null.
-fn validate(operation: &'static Operation, members: &Members) -> Result<(), Error> {
+fn validate(operation: &'static Operation, members: &InputMembers) -> Result<(), Error> {
     const NOT_NULL: &str = "Member must not be null]";
     let Some(shape) = operation.input else {
         return Ok(());
@@ -236,5 +236,5 @@ fn validate(operation: &'static Operation, members: &Members) -> Result<(), Erro
             violation.text = violation.text.replacen(&path, &full, 1);
         }
     }
-    refuse(&found)
+    reject_violations(&found)
 }

@@ -1,35 +1,35 @@
 //! Methods of resources, and the responses that they declare.
 
-use hearth_kit::{Context, Error, Sent};
+use hearth_kit::{Context, Error, InputWithMembers};
 use serde_json::{Map, Value};
 
-use crate::definition::{Api, Definition, change};
+use crate::definition::{Definition, LoadedApi, change};
 use crate::entity::Entity;
-use crate::errors::{bad, conflict, missing, no_resource};
+use crate::errors::{bad_request, conflict, missing, no_resource};
 use crate::model::{
     DeleteMethodRequest, DeleteMethodResponseRequest, GetMethodRequest, GetMethodResponseRequest,
     PutMethodRequest, PutMethodResponseRequest, UpdateMethodRequest, UpdateMethodResponseRequest,
 };
-use crate::patches::{self, Field, Kind, field};
+use crate::patches::{self, PatchField, PatchFieldKind, field};
 
 const METHODS: [&str; 8] = [
     "GET", "PUT", "POST", "DELETE", "PATCH", "OPTIONS", "HEAD", "ANY",
 ];
 
-const FIELDS: &[Field] = &[
-    field("apiKeyRequired", Kind::Flag),
-    field("authorizationScopes", Kind::List),
-    field("authorizationType", Kind::Text),
-    field("authorizerId", Kind::Text),
-    field("operationName", Kind::Text),
-    field("requestModels", Kind::Texts),
-    field("requestParameters", Kind::Flags),
-    field("requestValidatorId", Kind::Text),
+const FIELDS: &[PatchField] = &[
+    field("apiKeyRequired", PatchFieldKind::Flag),
+    field("authorizationScopes", PatchFieldKind::List),
+    field("authorizationType", PatchFieldKind::Text),
+    field("authorizerId", PatchFieldKind::Text),
+    field("operationName", PatchFieldKind::Text),
+    field("requestModels", PatchFieldKind::Texts),
+    field("requestParameters", PatchFieldKind::Flags),
+    field("requestValidatorId", PatchFieldKind::Text),
 ];
 
-const RESPONSE_FIELDS: &[Field] = &[
-    field("responseModels", Kind::Texts),
-    field("responseParameters", Kind::Flags),
+const RESPONSE_FIELDS: &[PatchField] = &[
+    field("responseModels", PatchFieldKind::Texts),
+    field("responseParameters", PatchFieldKind::Flags),
 ];
 
 /// Returns the error for a method that does not exist.
@@ -63,9 +63,9 @@ pub(crate) fn method_mut<'a>(
 
 pub(crate) async fn put_method(
     cx: &Context,
-    input: Sent<PutMethodRequest>,
+    input: InputWithMembers<PutMethodRequest>,
 ) -> Result<Entity, Error> {
-    let Sent { input, members } = input;
+    let InputWithMembers { input, members } = input;
     let name = input.http_method;
     let mut method = Entity::from(Value::Object(members)).only(&[
         "apiKeyRequired",
@@ -87,7 +87,7 @@ pub(crate) async fn put_method(
         if !METHODS.contains(&name.as_str()) {
             let valid = METHODS.join(",");
             let text = format!("Invalid HttpMethod specified. Valid options are {valid}");
-            return Err(bad(text));
+            return Err(bad_request(text));
         }
         let mut method = method.clone();
         check(&api.definition, &mut method)?;
@@ -113,20 +113,22 @@ fn check(definition: &Definition, method: &mut Entity) -> Result<(), Error> {
             let id = method.text("authorizerId").unwrap_or_default();
             if !definition.authorizers.contains_key(id) {
                 let text = "Invalid authorizer ID specified. Setting the authorization type to CUSTOM or COGNITO_USER_POOLS requires a valid authorizer.";
-                return Err(bad(text));
+                return Err(bad_request(text));
             }
         }
         _ => {
             let valid = "NONE,AWS_IAM,CUSTOM,COGNITO_USER_POOLS";
             let text = format!("Invalid authorization type specified. Valid options are {valid}");
-            return Err(bad(text));
+            return Err(bad_request(text));
         }
     }
     method.set("authorizationType", kind);
     if let Some(id) = method.text("requestValidatorId")
         && !definition.validators.contains_key(id)
     {
-        return Err(bad("Invalid Request Validator identifier specified"));
+        return Err(bad_request(
+            "Invalid Request Validator identifier specified",
+        ));
     }
     check_models(definition, method.map("requestModels"))?;
     let parameters = method
@@ -140,7 +142,7 @@ fn check(definition: &Definition, method: &mut Entity) -> Result<(), Error> {
     names.dedup();
     if names.len() != count {
         let text = "Parameter names must be unique across querystring, header and path";
-        return Err(bad(text));
+        return Err(bad_request(text));
     }
     method.drop_empty("requestModels");
     method.drop_empty("requestParameters");
@@ -152,13 +154,15 @@ fn check_models(definition: &Definition, models: Option<&Map<String, Value>>) ->
     let names = models.into_iter().flat_map(Map::values);
     let mut names = names.filter_map(Value::as_str);
     match names.find(|name| !definition.models.contains_key(*name)) {
-        Some(name) => Err(bad(format!("Invalid model identifier specified: {name}"))),
+        Some(name) => Err(bad_request(format!(
+            "Invalid model identifier specified: {name}"
+        ))),
         None => Ok(()),
     }
 }
 
 pub(crate) async fn get_method(cx: &Context, input: GetMethodRequest) -> Result<Entity, Error> {
-    let api = Api::open(cx, &input.rest_api_id, no_resource).await?;
+    let api = LoadedApi::open(cx, &input.rest_api_id, no_resource).await?;
     let (resource, name) = (input.resource_id.as_str(), input.http_method.as_str());
     method(&api.definition, resource, name).cloned()
 }
@@ -212,9 +216,9 @@ pub(crate) fn response(of: &Entity, member: &str, status: &str) -> Result<Entity
 
 pub(crate) async fn put_method_response(
     cx: &Context,
-    input: Sent<PutMethodResponseRequest>,
+    input: InputWithMembers<PutMethodResponseRequest>,
 ) -> Result<Entity, Error> {
-    let Sent { input, members } = input;
+    let InputWithMembers { input, members } = input;
     let (resource, name) = (input.resource_id.as_str(), input.http_method.as_str());
     let status = input.status_code;
     let response = Entity::from(Value::Object(members));
@@ -238,7 +242,7 @@ pub(crate) async fn get_method_response(
     cx: &Context,
     input: GetMethodResponseRequest,
 ) -> Result<Entity, Error> {
-    let api = Api::open(cx, &input.rest_api_id, no_resource).await?;
+    let api = LoadedApi::open(cx, &input.rest_api_id, no_resource).await?;
     let (resource, name) = (input.resource_id.as_str(), input.http_method.as_str());
     let method = method(&api.definition, resource, name)?;
     response(method, "methodResponses", &input.status_code)

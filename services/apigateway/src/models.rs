@@ -3,25 +3,25 @@
 use hearth_kit::{Context, Error};
 use serde_json::{Value, json};
 
-use crate::definition::{Api, change};
-use crate::entity::{Entity, Items, new_id, page};
-use crate::errors::{bad, conflict, missing, no_api};
+use crate::definition::{LoadedApi, change};
+use crate::entity::{Entity, EntityPage, new_id, page};
+use crate::errors::{bad_request, conflict, missing, no_api};
 use crate::model::{
     CreateModelRequest, CreateRequestValidatorRequest, DeleteModelRequest,
     DeleteRequestValidatorRequest, GetModelRequest, GetModelsRequest, GetRequestValidatorRequest,
     GetRequestValidatorsRequest, UpdateModelRequest, UpdateRequestValidatorRequest,
 };
-use crate::patches::{self, Field, Kind, field};
+use crate::patches::{self, PatchField, PatchFieldKind, field};
 
-const MODEL_FIELDS: &[Field] = &[
-    field("description", Kind::Text),
-    field("schema", Kind::Text),
+const MODEL_FIELDS: &[PatchField] = &[
+    field("description", PatchFieldKind::Text),
+    field("schema", PatchFieldKind::Text),
 ];
 
-const VALIDATOR_FIELDS: &[Field] = &[
-    field("name", Kind::Text),
-    field("validateRequestParameters", Kind::Flag),
-    field("validateRequestBody", Kind::Flag),
+const VALIDATOR_FIELDS: &[PatchField] = &[
+    field("name", PatchFieldKind::Text),
+    field("validateRequestParameters", PatchFieldKind::Flag),
+    field("validateRequestBody", PatchFieldKind::Flag),
 ];
 
 fn no_model(name: &str) -> Error {
@@ -31,10 +31,12 @@ fn no_model(name: &str) -> Error {
 pub(crate) async fn create_model(cx: &Context, input: CreateModelRequest) -> Result<Entity, Error> {
     let name = input.name;
     if name.is_empty() {
-        return Err(bad("Model name must be non-empty"));
+        return Err(bad_request("Model name must be non-empty"));
     }
     if !name.chars().all(|c| c.is_ascii_alphanumeric()) {
-        return Err(bad(format!("Model name must be alphanumeric: {name}")));
+        return Err(bad_request(format!(
+            "Model name must be alphanumeric: {name}"
+        )));
     }
     let schema = input.schema.unwrap_or_default();
     check_schema(&schema)?;
@@ -59,22 +61,23 @@ fn check_schema(schema: &str) -> Result<(), Error> {
         Ok(schema) => !schema.is_object(),
         Err(_) if schema.trim().is_empty() => true,
         Err(_) => {
-            return Err(bad(
+            return Err(bad_request(
                 "Invalid model schema specified: the schema is not JSON",
             ));
         }
     };
-    match is_empty {
-        true => Err(bad(
+    if is_empty {
+        Err(bad_request(
             "Model schema must have at least 1 property or array items defined",
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 
 pub(crate) async fn get_model(cx: &Context, input: GetModelRequest) -> Result<Entity, Error> {
     let name = input.model_name;
-    let api = Api::open(cx, &input.rest_api_id, |_, _| no_model("")).await;
+    let api = LoadedApi::open(cx, &input.rest_api_id, |_, _| no_model("")).await;
     let api = api.map_err(|error| as_missing(error, no_model(&name)))?;
     let model = api.definition.models.get(&name);
     model.cloned().ok_or_else(|| no_model(&name))
@@ -82,14 +85,15 @@ pub(crate) async fn get_model(cx: &Context, input: GetModelRequest) -> Result<En
 
 /// Reports a missing API as a missing part of that API.
 fn as_missing(error: Error, part: Error) -> Error {
-    match error.code() == part.code() {
-        true => part,
-        false => error,
+    if error.code() == part.code() {
+        part
+    } else {
+        error
     }
 }
 
-pub(crate) async fn get_models(cx: &Context, input: GetModelsRequest) -> Result<Items, Error> {
-    let api = Api::open(cx, &input.rest_api_id, no_api).await?;
+pub(crate) async fn get_models(cx: &Context, input: GetModelsRequest) -> Result<EntityPage, Error> {
+    let api = LoadedApi::open(cx, &input.rest_api_id, no_api).await?;
     let models = api.definition.models.into_iter();
     Ok(page(models, input.position.as_deref(), input.limit))
 }
@@ -154,7 +158,7 @@ pub(crate) async fn create_request_validator(
         "validateRequestBody": input.validate_request_body == Some(true),
         "validateRequestParameters": input.validate_request_parameters == Some(true),
     }));
-    let no_api = |_: &Context, _: &str| bad("Invalid REST API identifier specified");
+    let no_api = |_: &Context, _: &str| bad_request("Invalid REST API identifier specified");
     change(cx, &input.rest_api_id, no_api, |api| {
         api.definition
             .validators
@@ -168,7 +172,7 @@ pub(crate) async fn get_request_validator(
     cx: &Context,
     input: GetRequestValidatorRequest,
 ) -> Result<Entity, Error> {
-    let api = Api::open(cx, &input.rest_api_id, no_validator).await?;
+    let api = LoadedApi::open(cx, &input.rest_api_id, no_validator).await?;
     let id = input.request_validator_id;
     let found = api.definition.validators.get(&id);
     found.cloned().ok_or_else(|| no_validator(cx, &id))
@@ -177,8 +181,8 @@ pub(crate) async fn get_request_validator(
 pub(crate) async fn get_request_validators(
     cx: &Context,
     input: GetRequestValidatorsRequest,
-) -> Result<Items, Error> {
-    let api = Api::open(cx, &input.rest_api_id, no_api).await?;
+) -> Result<EntityPage, Error> {
+    let api = LoadedApi::open(cx, &input.rest_api_id, no_api).await?;
     let validators = api.definition.validators.into_iter();
     Ok(page(validators, input.position.as_deref(), input.limit))
 }
@@ -194,7 +198,7 @@ pub(crate) async fn update_request_validator(
         let validator = validator.ok_or_else(|| no_validator(cx, &id))?;
         patches::replace_only(validator, &patches, VALIDATOR_FIELDS)?;
         if validator.text("name").is_none() {
-            return Err(bad("Request Validator name cannot be blank"));
+            return Err(bad_request("Request Validator name cannot be blank"));
         }
         Ok(validator.clone())
     })

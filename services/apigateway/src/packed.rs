@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use flate2::read::DeflateDecoder;
 use hearth_apigateway_shared::deflate::deflate;
-use hearth_kit::{Context, Error, New, Plan, Stored};
+use hearth_kit::{Context, DocumentType, Error, NewDocument, TransactionBuilder};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -25,27 +25,27 @@ const VALUE_MAX_BYTES: u64 = 64 << 20;
 
 /// A chunk of a large value. Its document is `API/VALUE/NUMBER`, and it never changes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Part {
+pub(crate) struct ValueChunk {
     /// The number of chunks that the value has.
     pub(crate) of: usize,
     /// A chunk of the compressed value in base64.
     pub(crate) text: String,
 }
 
-impl Stored for Part {
+impl DocumentType for ValueChunk {
     const KIND: &'static str = "apigateway/part";
 }
 
 /// The reference to a large value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Packed {
+pub(crate) struct ChunkedValueRef {
     /// The prefix of the chunk names: `API/VALUE/`.
     pub(crate) prefix: String,
     /// The number of chunks.
     pub(crate) parts: usize,
 }
 
-impl Packed {
+impl ChunkedValueRef {
     /// Returns the names of the chunks.
     fn names(&self) -> Vec<String> {
         (0..self.parts)
@@ -57,7 +57,7 @@ impl Packed {
     pub(crate) async fn read<T: DeserializeOwned>(&self, cx: &Context) -> Result<Option<T>, Error> {
         let names = self.names();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let found = cx.get_all::<Part>(&names).await?;
+        let found = cx.get_all::<ValueChunk>(&names).await?;
         if found.len() != self.parts {
             return Ok(None);
         }
@@ -65,9 +65,9 @@ impl Packed {
     }
 
     /// Deletes the chunks in a transaction.
-    pub(crate) fn remove(&self, plan: &mut Plan) {
+    pub(crate) fn remove(&self, plan: &mut TransactionBuilder) {
         for name in self.names() {
-            plan.remove::<Part>(&name);
+            plan.remove::<ValueChunk>(&name);
         }
     }
 
@@ -88,16 +88,16 @@ fn name(prefix: &str, number: usize) -> String {
 /// the value. Earlier chunks are written immediately.
 pub(crate) async fn write<T: Serialize>(
     cx: &Context,
-    plan: &mut Plan,
+    plan: &mut TransactionBuilder,
     prefix: String,
     value: &T,
-) -> Result<Packed, Error> {
+) -> Result<ChunkedValueRef, Error> {
     let texts = pack(value)?;
     let of = texts.len();
     for (number, text) in texts.into_iter().enumerate() {
         let is_last = number + 1 == of;
-        let part = Part { of, text };
-        let new = New {
+        let part = ValueChunk { of, text };
+        let new = NewDocument {
             name: &name(&prefix, number),
             value: &part,
             tags: &BTreeMap::new(),
@@ -111,7 +111,7 @@ pub(crate) async fn write<T: Serialize>(
             cx.commit(own).await?;
         }
     }
-    Ok(Packed { prefix, parts: of })
+    Ok(ChunkedValueRef { prefix, parts: of })
 }
 
 /// Compresses a value and splits it into chunks.

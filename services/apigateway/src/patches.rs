@@ -8,21 +8,21 @@ use hearth_kit::Error;
 use serde_json::{Value, json};
 
 use crate::entity::Entity;
-use crate::errors::bad;
+use crate::errors::bad_request;
 use crate::model::PatchOperation;
 
 /// A member that patches change.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Field {
+pub(crate) struct PatchField {
     /// The name, as in the path.
     pub(crate) name: &'static str,
     /// The type of the value.
-    pub(crate) kind: Kind,
+    pub(crate) kind: PatchFieldKind,
 }
 
 /// The type of a member that patches change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum PatchFieldKind {
     /// A string. An empty value removes it.
     Text,
     /// `true`, or false for any other value.
@@ -38,8 +38,8 @@ pub(crate) enum Kind {
 }
 
 /// Builds an entry of a field table.
-pub(crate) const fn field(name: &'static str, kind: Kind) -> Field {
-    Field { name, kind }
+pub(crate) const fn field(name: &'static str, kind: PatchFieldKind) -> PatchField {
+    PatchField { name, kind }
 }
 
 /// One operation of a patch.
@@ -62,7 +62,7 @@ pub(crate) fn read(operations: Option<&Vec<PatchOperation>>) -> Result<Vec<Patch
     let operations = operations.into_iter().flatten();
     let read = operations.map(|operation| {
         let path = operation.path.as_deref();
-        let path = path.ok_or_else(|| bad("Invalid patch path null"))?;
+        let path = path.ok_or_else(|| bad_request("Invalid patch path null"))?;
         Ok(Patch {
             op: operation.op.as_deref().unwrap_or_default(),
             path,
@@ -83,12 +83,14 @@ fn names(path: &str) -> Vec<String> {
 }
 
 /// Returns the value of a patch in the type of its member.
-pub(crate) fn value(kind: Kind, text: &str) -> Value {
+pub(crate) fn value(kind: PatchFieldKind, text: &str) -> Value {
     match kind {
-        Kind::Text | Kind::Texts | Kind::List if text.is_empty() => Value::Null,
-        Kind::Text | Kind::Texts | Kind::List => text.into(),
-        Kind::Flag | Kind::Flags => text.eq_ignore_ascii_case("true").into(),
-        Kind::Whole => text.parse::<i64>().map_or(Value::Null, Value::from),
+        PatchFieldKind::Text | PatchFieldKind::Texts | PatchFieldKind::List if text.is_empty() => {
+            Value::Null
+        }
+        PatchFieldKind::Text | PatchFieldKind::Texts | PatchFieldKind::List => text.into(),
+        PatchFieldKind::Flag | PatchFieldKind::Flags => text.eq_ignore_ascii_case("true").into(),
+        PatchFieldKind::Whole => text.parse::<i64>().map_or(Value::Null, Value::from),
     }
 }
 
@@ -96,13 +98,15 @@ pub(crate) fn value(kind: Kind, text: &str) -> Value {
 pub(crate) fn replace_only(
     entity: &mut Entity,
     patches: &[Patch<'_>],
-    fields: &[Field],
+    fields: &[PatchField],
 ) -> Result<(), Error> {
     for patch in patches {
         let (path, op) = (patch.path, patch.op);
-        let refusal = format!("Invalid patch path  '{path}' specified for op '{op}'.");
+        let rejection = format!("Invalid patch path  '{path}' specified for op '{op}'.");
         if op != "replace" {
-            return Err(bad(format!("{refusal} Please choose supported operations")));
+            return Err(bad_request(format!(
+                "{rejection} Please choose supported operations"
+            )));
         }
         let field = fields.iter().find(|field| is_whole(patch, field.name));
         let Some(field) = field else {
@@ -110,8 +114,8 @@ pub(crate) fn replace_only(
                 .iter()
                 .map(|field| format!("/{}", field.name))
                 .collect();
-            return Err(bad(format!(
-                "{refusal} Must be one of: [{}]",
+            return Err(bad_request(format!(
+                "{rejection} Must be one of: [{}]",
                 names.join(", ")
             )));
         };
@@ -129,29 +133,29 @@ pub(crate) fn is_whole(patch: &Patch<'_>, member: &str) -> bool {
 }
 
 /// A function that builds the error for replacing or removing a nonexistent map entry.
-pub(crate) type NoEntry = fn(&str) -> Error;
+pub(crate) type MissingEntryErrorFn = fn(&str) -> Error;
 
 /// Applies patches to an entity with members that are maps.
 pub(crate) fn apply(
     entity: &mut Entity,
     patches: &[Patch<'_>],
-    fields: &[Field],
-    no_entry: NoEntry,
+    fields: &[PatchField],
+    no_entry: MissingEntryErrorFn,
 ) -> Result<(), Error> {
     for patch in patches {
-        let no_path = || bad(format!("Invalid patch path {}", patch.path));
+        let no_path = || bad_request(format!("Invalid patch path {}", patch.path));
         let named = patch.names.first().map(String::as_str);
         let field = fields.iter().find(|field| Some(field.name) == named);
         let field = field.ok_or_else(no_path)?;
         match (field.kind, &*patch.names) {
-            (Kind::Texts | Kind::Flags, [_, entry]) => {
-                change_entry(entity, *field, (entry, patch), no_entry)?;
+            (PatchFieldKind::Texts | PatchFieldKind::Flags, [_, entry]) => {
+                change_entry(entity, *field, entry, patch, no_entry)?;
             }
-            (Kind::List, [_, entry]) => change_list(entity, field.name, (entry, patch)),
-            (Kind::Text | Kind::Flag | Kind::Whole, [_]) => {
+            (PatchFieldKind::List, [_, entry]) => change_list(entity, field.name, entry, patch),
+            (PatchFieldKind::Text | PatchFieldKind::Flag | PatchFieldKind::Whole, [_]) => {
                 if patch.op != "replace" {
                     let text = "Invalid patch operation specified. Must be one of: [replace]";
-                    return Err(bad(text));
+                    return Err(bad_request(text));
                 }
                 entity.set(
                     field.name,
@@ -166,9 +170,10 @@ pub(crate) fn apply(
 
 fn change_entry(
     entity: &mut Entity,
-    field: Field,
-    (entry, patch): (&str, &Patch<'_>),
-    no_entry: NoEntry,
+    field: PatchField,
+    entry: &str,
+    patch: &Patch<'_>,
+    no_entry: MissingEntryErrorFn,
 ) -> Result<(), Error> {
     let map = entity.map_mut(field.name);
     let has = map.contains_key(entry);
@@ -190,7 +195,7 @@ fn change_entry(
 }
 
 /// Changes a list of strings. The path names an element, and a replacement is appended.
-fn change_list(entity: &mut Entity, member: &str, (element, patch): (&str, &Patch<'_>)) {
+fn change_list(entity: &mut Entity, member: &str, element: &str, patch: &Patch<'_>) {
     let list = entity.get(member).and_then(Value::as_array);
     let mut list: Vec<Value> = list.cloned().unwrap_or_default();
     let new = match patch.op {
@@ -200,9 +205,10 @@ fn change_list(entity: &mut Entity, member: &str, (element, patch): (&str, &Patc
     };
     list.retain(|one| one != element && Some(one.as_str().unwrap_or_default()) != new);
     list.extend(new.map(Value::from));
-    match list.is_empty() {
-        true => entity.set(member, Value::Null),
-        false => entity.set(member, json!(list)),
+    if list.is_empty() {
+        entity.set(member, Value::Null)
+    } else {
+        entity.set(member, json!(list))
     }
 }
 
@@ -223,11 +229,11 @@ mod tests {
 
     #[test]
     fn patches_change_members_entries_and_lists() {
-        const FIELDS: &[Field] = &[
-            field("description", Kind::Text),
-            field("apiKeyRequired", Kind::Flag),
-            field("requestModels", Kind::Texts),
-            field("binaryMediaTypes", Kind::List),
+        const FIELDS: &[PatchField] = &[
+            field("description", PatchFieldKind::Text),
+            field("apiKeyRequired", PatchFieldKind::Flag),
+            field("requestModels", PatchFieldKind::Texts),
+            field("binaryMediaTypes", PatchFieldKind::List),
         ];
         let change = |given: &[(&str, &str, &str)]| {
             let mut entity = Entity::from(json!({
@@ -251,7 +257,7 @@ mod tests {
             "apiKeyRequired": true, "requestModels": { "c/d": "C" }, "binaryMediaTypes": ["image/gif"],
         });
         assert_eq!(changed.unwrap(), expected);
-        for (op, path, refusal) in [
+        for (op, path, rejection) in [
             (
                 "add",
                 "/description",
@@ -265,7 +271,7 @@ mod tests {
             ("replace", "/other", "Invalid patch path /other"),
             ("replace", "/requestModels/x", "no entry"),
         ] {
-            assert_eq!(change(&[(op, path, "v")]).unwrap_err(), refusal);
+            assert_eq!(change(&[(op, path, "v")]).unwrap_err(), rejection);
         }
     }
 }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, New, Sent, too_many_writers};
+use hearth_kit::{Context, Error, InputWithMembers, NewDocument, too_many_writers};
 use serde_json::{Value, json};
 
 use crate::account::TAGS;
 use crate::documents::{ApiKey, PlanKey, Stage, UsagePlan};
-use crate::entity::{Entity, Items, limit, new_id, page};
-use crate::errors::{bad, conflict, missing, too_many};
+use crate::entity::{Entity, EntityPage, limit, new_id, page};
+use crate::errors::{bad_request, conflict, missing, too_many};
 use crate::keys;
 use crate::model::{
     CreateUsagePlanKeyRequest, CreateUsagePlanRequest, DeleteUsagePlanKeyRequest,
@@ -16,7 +16,7 @@ use crate::model::{
     GetUsagePlansRequest, UpdateUsagePlanRequest,
 };
 use crate::patches::{self, Patch};
-use crate::usage::Used;
+use crate::usage::KeyUsage;
 
 /// "Usage plans per account per Region 300".
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/limits.html>
@@ -28,9 +28,9 @@ pub(crate) fn no_plan() -> Error {
 
 pub(crate) async fn create_usage_plan(
     cx: &Context,
-    input: Sent<CreateUsagePlanRequest>,
+    input: InputWithMembers<CreateUsagePlanRequest>,
 ) -> Result<Entity, Error> {
-    let Sent { input, members } = input;
+    let InputWithMembers { input, members } = input;
     let id = new_id(cx, 6);
     let mut new = Entity::from(Value::Object(members));
     new.remove("tags");
@@ -45,17 +45,18 @@ pub(crate) async fn create_usage_plan(
     require_stages(cx, &new).await?;
     let tags = TAGS.create(input.tags)?;
     let mut plan = cx.plan();
-    let refusal = too_many("Maximum number of usage plans for the account exceeded.");
-    plan.fewer::<UsagePlan>("", PLANS_MAX, refusal);
-    plan.create(New {
+    let rejection = too_many("Maximum number of usage plans for the account exceeded.");
+    plan.require_fewer_than::<UsagePlan>("", PLANS_MAX, rejection);
+    plan.create(NewDocument {
         name: &id,
         value: &UsagePlan(new.clone()),
         tags: &tags,
         secret: None,
     })?;
-    match cx.commit(plan).await? {
-        true => Ok(new.with_tags(&tags, false)),
-        false => Err(too_many_writers()),
+    if cx.commit(plan).await? {
+        Ok(new.with_tags(&tags, false))
+    } else {
+        Err(too_many_writers())
     }
 }
 
@@ -70,16 +71,18 @@ fn check(plan: &Entity) -> Result<(), Error> {
         Some("WEEK") => 7,
         Some("MONTH") => 28,
         _ => {
-            return Err(bad(
+            return Err(bad_request(
                 "Invalid quota period specified. Valid options are DAY,WEEK,MONTH",
             ));
         }
     };
     if whole("limit").is_none_or(|limit| limit < 1) {
-        return Err(bad("Usage Plan quota limit must be greater than 0"));
+        return Err(bad_request("Usage Plan quota limit must be greater than 0"));
     }
     if !(0..longest).contains(&whole("offset").unwrap_or(0)) {
-        return Err(bad("Usage Plan quota offset must be within the period"));
+        return Err(bad_request(
+            "Usage Plan quota offset must be within the period",
+        ));
     }
     Ok(())
 }
@@ -124,7 +127,7 @@ pub(crate) async fn get_usage_plan(
 pub(crate) async fn get_usage_plans(
     cx: &Context,
     input: GetUsagePlansRequest,
-) -> Result<Items, Error> {
+) -> Result<EntityPage, Error> {
     let mut of_key = None;
     if let Some(key) = &input.key_id {
         let mut plans = Vec::new();
@@ -143,7 +146,7 @@ pub(crate) async fn get_usage_plans(
             is_wanted.then(|| found.value.0.with_tags(&found.tags, false))
         })
         .await?;
-    Ok(Items { items, position })
+    Ok(EntityPage { items, position })
 }
 
 pub(crate) async fn update_usage_plan(
@@ -174,7 +177,10 @@ fn apply(plan: &mut Entity, patch: &Patch<'_>) -> Result<(), Error> {
     let names: Vec<&str> = patch.names.iter().map(String::as_str).collect();
     match (patch.op, &*names) {
         ("replace", ["name" | "description" | "productCode"]) => {
-            plan.set(names[0], patches::value(patches::Kind::Text, text));
+            plan.set(
+                names[0],
+                patches::value(patches::PatchFieldKind::Text, text),
+            );
         }
         ("remove", ["quota" | "throttle" | "productCode" | "description"]) => {
             plan.remove(names[0]);
@@ -193,7 +199,7 @@ fn apply(plan: &mut Entity, patch: &Patch<'_>) -> Result<(), Error> {
             plan.map_mut("throttle").insert((*name).to_owned(), value);
         }
         (_, ["apiStages", rest @ ..]) => change_stages(plan, rest, patch)?,
-        _ => return Err(bad(format!("Invalid patch path {}", patch.path))),
+        _ => return Err(bad_request(format!("Invalid patch path {}", patch.path))),
     }
     Ok(())
 }
@@ -204,7 +210,7 @@ fn whole(text: &str, path: &str) -> Result<Value, Error> {
 }
 
 fn no_number(path: &str) -> Error {
-    bad(format!("Invalid value specified for {path}"))
+    bad_request(format!("Invalid value specified for {path}"))
 }
 
 fn rate(name: &str, text: &str, path: &str) -> Result<Value, Error> {
@@ -221,11 +227,11 @@ fn rate(name: &str, text: &str, path: &str) -> Result<Value, Error> {
 fn change_stages(plan: &mut Entity, names: &[&str], patch: &Patch<'_>) -> Result<(), Error> {
     let named = names.first().copied().or(patch.value).unwrap_or_default();
     let parts = named.split_once(':');
-    let (api, stage) = parts.ok_or_else(|| bad("Invalid API Stage specified"))?;
+    let (api, stage) = parts.ok_or_else(|| bad_request("Invalid API Stage specified"))?;
     let id = plan.text("id").unwrap_or_default().to_owned();
     let all = plan.entry("apiStages").or_insert_with(|| json!([]));
     let Value::Array(all) = all else {
-        return Err(bad("Invalid API Stage specified"));
+        return Err(bad_request("Invalid API Stage specified"));
     };
     let at = all
         .iter()
@@ -238,7 +244,7 @@ fn change_stages(plan: &mut Entity, names: &[&str], patch: &Patch<'_>) -> Result
         ("add" | "replace", [], Some(_)) => {}
         (_, [_, "throttle", rest @ ..], Some(at)) => {
             let Value::Object(one) = &mut all[at] else {
-                return Err(bad("Invalid API Stage specified"));
+                return Err(bad_request("Invalid API Stage specified"));
             };
             let throttle = one.entry("throttle").or_insert_with(|| json!({}));
             match (patch.op, rest) {
@@ -250,7 +256,7 @@ fn change_stages(plan: &mut Entity, names: &[&str], patch: &Patch<'_>) -> Result
                 ("remove", [path, method]) => {
                     throttle[format!("{path}/{method}")] = Value::Null;
                 }
-                _ => return Err(bad(format!("Invalid patch path {}", patch.path))),
+                _ => return Err(bad_request(format!("Invalid patch path {}", patch.path))),
             }
         }
         _ => return Err(no_stage(api, stage, &id)),
@@ -274,7 +280,7 @@ pub(crate) async fn delete_usage_plan(
         let mut plan = cx.plan();
         for name in names {
             plan.remove::<PlanKey>(name);
-            plan.remove::<Used>(name);
+            plan.remove::<KeyUsage>(name);
         }
         cx.commit(plan).await?;
     }
@@ -290,7 +296,9 @@ pub(crate) async fn create_usage_plan_key(
     let plan_id = input.usage_plan_id;
     let key_id = input.key_id;
     if input.key_type != "API_KEY" {
-        return Err(bad("Invalid KeyType specified. Valid options are API_KEY"));
+        return Err(bad_request(
+            "Invalid KeyType specified. Valid options are API_KEY",
+        ));
     }
     let name = format!("{key_id}/{plan_id}");
     for mut plan in cx.attempts() {
@@ -301,14 +309,14 @@ pub(crate) async fn create_usage_plan_key(
         }
         plan.unchanged(&found);
         plan.unchanged(&key);
-        plan.create(New {
+        plan.create(NewDocument {
             name: &name,
             value: &PlanKey(json!({ "plan": plan_id, "key": key_id }).into()),
             tags: &BTreeMap::new(),
             secret: None,
         })?;
         if cx.commit(plan).await? {
-            return Ok(keys::of_plan(&key));
+            return Ok(keys::to_plan_key_entity(&key));
         }
     }
     Err(too_many_writers())
@@ -326,13 +334,13 @@ pub(crate) async fn get_usage_plan_key(
     let name = format!("{key}/{}", input.usage_plan_id);
     cx.get::<PlanKey>(&name).await?.ok_or_else(no_plan_key)?;
     let key = cx.get::<ApiKey>(&key).await?.ok_or_else(no_plan_key)?;
-    Ok(keys::of_plan(&key))
+    Ok(keys::to_plan_key_entity(&key))
 }
 
 pub(crate) async fn get_usage_plan_keys(
     cx: &Context,
     input: GetUsagePlanKeysRequest,
-) -> Result<Items, Error> {
+) -> Result<EntityPage, Error> {
     let plan = input.usage_plan_id;
     let mut ids = Vec::new();
     cx.each::<PlanKey>("", |found| {
@@ -348,7 +356,7 @@ pub(crate) async fn get_usage_plan_keys(
         for found in cx.get_all::<ApiKey>(&names).await? {
             let name = found.value.0.text("name").unwrap_or_default();
             let is_wanted = name.starts_with(&begin);
-            all.extend(is_wanted.then(|| (found.name.clone(), keys::of_plan(&found))));
+            all.extend(is_wanted.then(|| (found.name.clone(), keys::to_plan_key_entity(&found))));
         }
     }
     Ok(page(all, input.position.as_deref(), input.limit))
@@ -363,7 +371,7 @@ pub(crate) async fn delete_usage_plan_key(
     for mut plan in cx.attempts() {
         let found = cx.get::<PlanKey>(&name).await?.ok_or_else(no_plan_key)?;
         plan.delete(&found);
-        plan.remove::<Used>(&name);
+        plan.remove::<KeyUsage>(&name);
         if cx.commit(plan).await? {
             return Ok(());
         }

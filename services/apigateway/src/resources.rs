@@ -3,20 +3,23 @@
 use hearth_kit::{Context, Error};
 use serde_json::{Value, json};
 
-use crate::definition::{Api, Definition, Resource, change};
-use crate::entity::{Entity, Items, new_id, page};
-use crate::errors::{bad, conflict, no_api, no_resource, too_many};
+use crate::definition::{Definition, LoadedApi, Resource, change};
+use crate::entity::{Entity, EntityPage, new_id, page};
+use crate::errors::{bad_request, conflict, no_api, no_resource, too_many};
 use crate::model::{
     CreateResourceRequest, DeleteResourceRequest, GetResourceRequest, GetResourcesRequest,
     UpdateResourceRequest,
 };
-use crate::patches::{self, Field, Kind, field};
+use crate::patches::{self, PatchField, PatchFieldKind, field};
 
 /// "Resources per API 300"; AWS allows a quota increase.
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/limits.html>
 pub(crate) const RESOURCES_MAX: usize = 3_000;
 
-const FIELDS: &[Field] = &[field("parentId", Kind::Text), field("pathPart", Kind::Text)];
+const FIELDS: &[PatchField] = &[
+    field("parentId", PatchFieldKind::Text),
+    field("pathPart", PatchFieldKind::Text),
+];
 
 pub(crate) async fn create_resource(
     cx: &Context,
@@ -37,7 +40,7 @@ pub(crate) async fn create_resource(
             ));
         }
         definition.resources.insert(id.clone(), resource.clone());
-        Ok(shown(definition, &id, Embedded::Nothing))
+        Ok(to_response_entity(definition, &id, MethodDetail::Nothing))
     })
     .await
 }
@@ -47,13 +50,13 @@ fn check(definition: &Definition, id: &str, resource: &Resource) -> Result<(), E
     let parent = resource.parent.as_deref().unwrap_or_default();
     let above = definition.resources.get(parent);
     let above = above.ok_or_else(bad_resource)?;
-    if !is_part(&resource.part) {
+    if !is_valid_segment(&resource.part) {
         let text = "Resource's path part only allow a-zA-Z0-9._-: or a valid greedy path variable and curly braces at the beginning and the end.";
-        return Err(bad(text));
+        return Err(bad_request(text));
     }
     if above.part.ends_with("+}") {
         let text = "Cannot create a child of a resource with a greedy path variable: ";
-        return Err(bad(format!("{text}{}", above.part)));
+        return Err(bad_request(format!("{text}{}", above.part)));
     }
     for sibling in definition.children(parent).filter(|sibling| *sibling != id) {
         let part = &definition.resources[sibling].part;
@@ -63,7 +66,7 @@ fn check(definition: &Definition, id: &str, resource: &Resource) -> Result<(), E
         }
         if part.starts_with('{') && resource.part.starts_with('{') {
             let text = "of this resource already has a variable path part -- only one is allowed";
-            return Err(bad(format!("A sibling ({part}) {text}")));
+            return Err(bad_request(format!("A sibling ({part}) {text}")));
         }
     }
     Ok(())
@@ -74,7 +77,7 @@ fn bad_resource() -> Error {
 }
 
 /// Whether a string is a valid path segment: a name, `{name}` or `{name+}`.
-fn is_part(part: &str) -> bool {
+fn is_valid_segment(part: &str) -> bool {
     let is_name = |name: &str| {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:%~!$&'()*,;=@".contains(c);
         !name.is_empty() && name.chars().all(is_plain)
@@ -90,7 +93,7 @@ fn is_part(part: &str) -> bool {
 
 /// How much detail about its methods is returned with a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Embedded {
+pub(crate) enum MethodDetail {
     /// No methods, as after a creation.
     Nothing,
     /// The names of the methods.
@@ -100,7 +103,11 @@ pub(crate) enum Embedded {
 }
 
 /// Returns a resource as AWS returns it.
-pub(crate) fn shown(definition: &Definition, id: &str, embedded: Embedded) -> Entity {
+pub(crate) fn to_response_entity(
+    definition: &Definition,
+    id: &str,
+    embedded: MethodDetail,
+) -> Entity {
     let Some(resource) = definition.resources.get(id) else {
         return Entity::default();
     };
@@ -112,43 +119,48 @@ pub(crate) fn shown(definition: &Definition, id: &str, embedded: Embedded) -> En
     }
     let methods = resource.methods.iter().map(|(name, method)| {
         let method = match embedded {
-            Embedded::Methods => Value::from(method.clone()),
-            Embedded::Nothing | Embedded::Names => json!({}),
+            MethodDetail::Methods => Value::from(method.clone()),
+            MethodDetail::Nothing | MethodDetail::Names => json!({}),
         };
         (name.clone(), method)
     });
-    if embedded != Embedded::Nothing && !resource.methods.is_empty() {
+    if embedded != MethodDetail::Nothing && !resource.methods.is_empty() {
         shown.set("resourceMethods", Value::Object(methods.collect()));
     }
     shown
 }
 
-fn embedded(embed: Option<&Vec<String>>) -> Embedded {
-    match embed.is_some_and(|embed| embed.iter().any(|one| one == "methods")) {
-        true => Embedded::Methods,
-        false => Embedded::Names,
+fn embedded(embed: Option<&Vec<String>>) -> MethodDetail {
+    if embed.is_some_and(|embed| embed.iter().any(|one| one == "methods")) {
+        MethodDetail::Methods
+    } else {
+        MethodDetail::Names
     }
 }
 
 pub(crate) async fn get_resource(cx: &Context, input: GetResourceRequest) -> Result<Entity, Error> {
-    let api = Api::open(cx, &input.rest_api_id, no_resource).await?;
+    let api = LoadedApi::open(cx, &input.rest_api_id, no_resource).await?;
     let id = input.resource_id;
     if !api.definition.resources.contains_key(&id) {
         return Err(bad_resource());
     }
-    Ok(shown(&api.definition, &id, embedded(input.embed.as_ref())))
+    Ok(to_response_entity(
+        &api.definition,
+        &id,
+        embedded(input.embed.as_ref()),
+    ))
 }
 
 pub(crate) async fn get_resources(
     cx: &Context,
     input: GetResourcesRequest,
-) -> Result<Items, Error> {
-    let api = Api::open(cx, &input.rest_api_id, no_api).await?;
+) -> Result<EntityPage, Error> {
+    let api = LoadedApi::open(cx, &input.rest_api_id, no_api).await?;
     let embedded = embedded(input.embed.as_ref());
     let ids = api.definition.resources.keys();
     let all = ids.map(|id| {
         let key = format!("{} {id}", api.definition.path(id));
-        (key, shown(&api.definition, id, embedded))
+        (key, to_response_entity(&api.definition, id, embedded))
     });
     Ok(page(all, input.position.as_deref(), input.limit))
 }
@@ -166,7 +178,9 @@ pub(crate) async fn update_resource(
             && let Some(patch) = patches.first()
         {
             let member = patch.names.first().map_or("pathPart", String::as_str);
-            return Err(bad(format!("Root resource cannot update its {member}.")));
+            return Err(bad_request(format!(
+                "Root resource cannot update its {member}."
+            )));
         }
         let mut entity = Entity::from(json!({ "parentId": old.parent, "pathPart": old.part }));
         patches::replace_only(&mut entity, &patches, FIELDS)?;
@@ -175,11 +189,11 @@ pub(crate) async fn update_resource(
         new.part = entity.text("pathPart").unwrap_or_default().to_owned();
         let parent = new.parent.as_deref().unwrap_or_default();
         if definition.tree(&id).contains(parent) {
-            return Err(bad("Resources cannot be cyclical."));
+            return Err(bad_request("Resources cannot be cyclical."));
         }
         check(definition, &id, &new)?;
         definition.resources.insert(id.clone(), new);
-        Ok(shown(definition, &id, Embedded::Names))
+        Ok(to_response_entity(definition, &id, MethodDetail::Names))
     })
     .await
 }
@@ -193,7 +207,7 @@ pub(crate) async fn delete_resource(
         let definition = &mut api.definition;
         let resource = definition.resources.get(&id).ok_or_else(bad_resource)?;
         if resource.parent.is_none() {
-            return Err(bad("Root resource cannot be deleted."));
+            return Err(bad_request("Root resource cannot be deleted."));
         }
         for id in definition.tree(&id) {
             definition.resources.remove(&id);

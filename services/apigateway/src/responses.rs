@@ -1,22 +1,22 @@
 //! Gateway responses: what clients get if API Gateway itself rejects a request.
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/supported-gateway-response-types.html>
 
-use hearth_kit::{Context, Error, Sent};
+use hearth_kit::{Context, Error, InputWithMembers};
 use serde_json::{Value, json};
 
-use crate::definition::{Api, Definition, change};
-use crate::entity::{Entity, Items, page};
-use crate::errors::{bad, missing, no_api};
+use crate::definition::{Definition, LoadedApi, change};
+use crate::entity::{Entity, EntityPage, page};
+use crate::errors::{bad_request, missing, no_api};
 use crate::model::{
     DeleteGatewayResponseRequest, GetGatewayResponseRequest, GetGatewayResponsesRequest,
     PutGatewayResponseRequest, UpdateGatewayResponseRequest,
 };
-use crate::patches::{self, Field, Kind, field};
+use crate::patches::{self, PatchField, PatchFieldKind, field};
 
-const FIELDS: &[Field] = &[
-    field("responseParameters", Kind::Texts),
-    field("responseTemplates", Kind::Texts),
-    field("statusCode", Kind::Text),
+const FIELDS: &[PatchField] = &[
+    field("responseParameters", PatchFieldKind::Texts),
+    field("responseTemplates", PatchFieldKind::Texts),
+    field("statusCode", PatchFieldKind::Text),
 ];
 
 /// The types of gateway responses, with their statuses. The last two have none.
@@ -56,7 +56,7 @@ pub(crate) fn status(kind: &str) -> Option<&'static str> {
 }
 
 /// Returns the default type that a type without its own settings falls back to.
-pub(crate) fn general(kind: &str) -> &'static str {
+pub(crate) fn fallback_type(kind: &str) -> &'static str {
     match status(kind) {
         Some(status) if status.starts_with('5') => "DEFAULT_5XX",
         _ => "DEFAULT_4XX",
@@ -64,10 +64,10 @@ pub(crate) fn general(kind: &str) -> &'static str {
 }
 
 /// Returns a gateway response as AWS returns it.
-fn shown(definition: &Definition, kind: &str) -> Entity {
+fn to_response_entity(definition: &Definition, kind: &str) -> Entity {
     let of = |kind: &str| definition.responses.get(kind).cloned();
     let is_general = status(kind).is_none();
-    let general = || of(general(kind)).filter(|_| !is_general);
+    let general = || of(fallback_type(kind)).filter(|_| !is_general);
     let mut shown = match (of(kind), general()) {
         (Some(own), _) => own,
         (None, Some(mut general)) => {
@@ -92,9 +92,9 @@ fn default() -> Entity {
 
 pub(crate) async fn put_gateway_response(
     cx: &Context,
-    input: Sent<PutGatewayResponseRequest>,
+    input: InputWithMembers<PutGatewayResponseRequest>,
 ) -> Result<Entity, Error> {
-    let Sent { input, members } = input;
+    let InputWithMembers { input, members } = input;
     let kind = input.response_type;
     let given = Entity::from(Value::Object(members));
     let given = given.only(&["statusCode", "responseParameters", "responseTemplates"]);
@@ -107,7 +107,7 @@ pub(crate) async fn put_gateway_response(
     );
     change(cx, &input.rest_api_id, no_api, |api| {
         api.definition.responses.insert(kind.clone(), new.clone());
-        Ok(shown(&api.definition, &kind))
+        Ok(to_response_entity(&api.definition, &kind))
     })
     .await
 }
@@ -116,18 +116,18 @@ pub(crate) async fn get_gateway_response(
     cx: &Context,
     input: GetGatewayResponseRequest,
 ) -> Result<Entity, Error> {
-    let api = Api::open(cx, &input.rest_api_id, no_api).await?;
+    let api = LoadedApi::open(cx, &input.rest_api_id, no_api).await?;
     let kind = input.response_type;
-    Ok(shown(&api.definition, &kind))
+    Ok(to_response_entity(&api.definition, &kind))
 }
 
 pub(crate) async fn get_gateway_responses(
     cx: &Context,
     input: GetGatewayResponsesRequest,
-) -> Result<Items, Error> {
-    let api = Api::open(cx, &input.rest_api_id, no_api).await?;
+) -> Result<EntityPage, Error> {
+    let api = LoadedApi::open(cx, &input.rest_api_id, no_api).await?;
     let kinds = TYPES.iter().map(|(kind, _)| *kind);
-    let all = kinds.map(|kind| (kind.to_owned(), shown(&api.definition, kind)));
+    let all = kinds.map(|kind| (kind.to_owned(), to_response_entity(&api.definition, kind)));
     Ok(page(all, input.position.as_deref(), input.limit))
 }
 
@@ -144,18 +144,20 @@ pub(crate) async fn update_gateway_response(
         for patch in &patches {
             let is_status = patches::is_whole(patch, "statusCode");
             if is_status && patch.op != "replace" {
-                return Err(bad(format!("Invalid patch path {}", patch.path)));
+                return Err(bad_request(format!("Invalid patch path {}", patch.path)));
             }
             let member = patch.names[0].as_str();
             let is_empty = patch.value.unwrap_or_default().is_empty();
             if !is_status && patch.op != "remove" && patch.names.len() == 2 && is_empty {
-                return Err(bad(format!("Invalid null or empty value in {member}")));
+                return Err(bad_request(format!(
+                    "Invalid null or empty value in {member}"
+                )));
             }
             let no_entry = |_: &str| missing("Invalid parameter name specified");
             patches::apply(&mut new, std::slice::from_ref(patch), FIELDS, no_entry)?;
         }
         api.definition.responses.insert(kind.clone(), new);
-        let mut shown = shown(&api.definition, &kind);
+        let mut shown = to_response_entity(&api.definition, &kind);
         shown.map_mut("responseParameters");
         Ok(shown)
     })

@@ -6,33 +6,49 @@ use hearth_kit::Error;
 use serde_json::{Map, Value, json};
 
 use crate::entity::Entity;
-use crate::errors::bad;
-use crate::patches::{Kind, Patch, value};
+use crate::errors::bad_request;
+use crate::patches::{Patch, PatchFieldKind, value};
 
 /// The settings of a method: the path suffix, the member, and its type.
-const SETTINGS: &[(&str, &str, Type)] = &[
-    ("metrics/enabled", "metricsEnabled", Type::Flag),
-    ("logging/dataTrace", "dataTraceEnabled", Type::Flag),
-    ("logging/loglevel", "loggingLevel", Type::Text),
-    ("throttling/burstLimit", "throttlingBurstLimit", Type::Whole),
-    ("throttling/rateLimit", "throttlingRateLimit", Type::Number),
-    ("caching/ttlInSeconds", "cacheTtlInSeconds", Type::Whole),
-    ("caching/enabled", "cachingEnabled", Type::Flag),
-    ("caching/dataEncrypted", "cacheDataEncrypted", Type::Flag),
+const SETTINGS: &[(&str, &str, SettingType)] = &[
+    ("metrics/enabled", "metricsEnabled", SettingType::Flag),
+    ("logging/dataTrace", "dataTraceEnabled", SettingType::Flag),
+    ("logging/loglevel", "loggingLevel", SettingType::Text),
+    (
+        "throttling/burstLimit",
+        "throttlingBurstLimit",
+        SettingType::Whole,
+    ),
+    (
+        "throttling/rateLimit",
+        "throttlingRateLimit",
+        SettingType::Number,
+    ),
+    (
+        "caching/ttlInSeconds",
+        "cacheTtlInSeconds",
+        SettingType::Whole,
+    ),
+    ("caching/enabled", "cachingEnabled", SettingType::Flag),
+    (
+        "caching/dataEncrypted",
+        "cacheDataEncrypted",
+        SettingType::Flag,
+    ),
     (
         "caching/requireAuthorizationForCacheControl",
         "requireAuthorizationForCacheControl",
-        Type::Flag,
+        SettingType::Flag,
     ),
     (
         "caching/unauthorizedCacheControlHeaderStrategy",
         "unauthorizedCacheControlHeaderStrategy",
-        Type::Text,
+        SettingType::Text,
     ),
 ];
 
 #[derive(Clone, Copy, Debug)]
-enum Type {
+enum SettingType {
     Flag,
     Number,
     Text,
@@ -69,10 +85,11 @@ fn promote(stage: &mut Entity, patch: &Patch<'_>) -> Result<(), Error> {
             "Invalid copy operation with path: {} and from {from}.",
             patch.path
         );
-        return Err(bad(format!("{text} {valid}")));
+        return Err(bad_request(format!("{text} {valid}")));
     }
     let canary = stage.map("canarySettings").cloned();
-    let canary = canary.ok_or_else(|| bad("Promotion not available. Canary does not exist."))?;
+    let canary =
+        canary.ok_or_else(|| bad_request("Promotion not available. Canary does not exist."))?;
     if patch.path == "/deploymentId" {
         stage.set("deploymentId", canary.get("deploymentId").cloned());
     } else if let Some(Value::Object(overrides)) = canary.get("stageVariableOverrides") {
@@ -112,13 +129,14 @@ fn remove(stage: &mut Entity, names: &[&str], path: &str) -> Result<(), Error> {
         }
         _ => false,
     };
-    match is_removed {
-        true => Ok(()),
-        false => {
-            let path = path.trim_start_matches('/');
-            let reason = "because there is no method setting for this method ";
-            Err(bad(format!("Cannot remove method setting {path} {reason}")))
-        }
+    if is_removed {
+        Ok(())
+    } else {
+        let path = path.trim_start_matches('/');
+        let reason = "because there is no method setting for this method ";
+        Err(bad_request(format!(
+            "Cannot remove method setting {path} {reason}"
+        )))
     }
 }
 
@@ -126,10 +144,10 @@ fn set(stage: &mut Entity, names: &[&str], patch: &Patch<'_>) -> Result<(), Erro
     let text = patch.value.unwrap_or_default();
     match names {
         ["deploymentId" | "description" | "clientCertificateId" | "documentationVersion"] => {
-            stage.set(names[0], value(Kind::Text, text));
+            stage.set(names[0], value(PatchFieldKind::Text, text));
         }
         ["cacheClusterSize"] => stage.set("cacheClusterSize", text),
-        ["tracingEnabled"] => stage.set("tracingEnabled", value(Kind::Flag, text)),
+        ["tracingEnabled"] => stage.set("tracingEnabled", value(PatchFieldKind::Flag, text)),
         ["cacheClusterEnabled"] => {
             let has_cache = text.eq_ignore_ascii_case("true");
             stage.set("cacheClusterEnabled", has_cache);
@@ -154,7 +172,7 @@ fn set(stage: &mut Entity, names: &[&str], patch: &Patch<'_>) -> Result<(), Erro
             let found = SETTINGS.iter().find(|(end, ..)| *end == path);
             let (_, member, kind) = found.ok_or_else(|| no_path(patch.path))?;
             let value = typed(*kind, text).ok_or_else(|| {
-                bad(format!(
+                bad_request(format!(
                     "Invalid value specified for method setting: {}",
                     patch.path
                 ))
@@ -166,12 +184,12 @@ fn set(stage: &mut Entity, names: &[&str], patch: &Patch<'_>) -> Result<(), Erro
     Ok(())
 }
 
-fn typed(kind: Type, text: &str) -> Option<Value> {
+fn typed(kind: SettingType, text: &str) -> Option<Value> {
     match kind {
-        Type::Flag => Some(text.eq_ignore_ascii_case("true").into()),
-        Type::Number => Some(json!(text.parse::<f64>().ok()?)),
-        Type::Text => Some(text.into()),
-        Type::Whole => Some(text.parse::<i32>().ok()?.into()),
+        SettingType::Flag => Some(text.eq_ignore_ascii_case("true").into()),
+        SettingType::Number => Some(json!(text.parse::<f64>().ok()?)),
+        SettingType::Text => Some(text.into()),
+        SettingType::Whole => Some(text.parse::<i32>().ok()?.into()),
     }
 }
 
@@ -201,12 +219,12 @@ fn set_method(stage: &mut Entity, key: String, member: &str, value: Value) {
 fn set_log(stage: &mut Entity, names: &[&str], text: &str) -> Result<(), Error> {
     let [name @ ("destinationArn" | "format")] = names else {
         let paths = "[/accessLogSettings/destinationArn, /accessLogSettings/format]";
-        return Err(bad(format!(
+        return Err(bad_request(format!(
             "Invalid accessLogSettings path. Must be one of : {paths}"
         )));
     };
     if text.is_empty() {
-        return Err(bad("Access Log value must not be empty"));
+        return Err(bad_request("Access Log value must not be empty"));
     }
     let settings = stage.map_mut("accessLogSettings");
     settings.insert((*name).to_owned(), text.trim_end_matches(":*").into());
@@ -218,14 +236,16 @@ fn set_canary(stage: &mut Entity, names: &[&str], patch: &Patch<'_>) -> Result<(
     let text = patch.value.unwrap_or_default();
     let value = match names {
         ["deploymentId"] => text.into(),
-        ["percentTraffic"] => typed(Type::Number, text).ok_or_else(|| no_path(patch.path))?,
-        ["useStageCache"] => value(Kind::Flag, text),
+        ["percentTraffic"] => {
+            typed(SettingType::Number, text).ok_or_else(|| no_path(patch.path))?
+        }
+        ["useStageCache"] => value(PatchFieldKind::Flag, text),
         ["stageVariableOverrides", _] => text.into(),
         _ => return Err(no_path(patch.path)),
     };
     if patch.op != "replace" {
         let text = format!("Invalid {} operation with path: {}", patch.op, patch.path);
-        return Err(bad(text));
+        return Err(bad_request(text));
     }
     let main = stage.get("deploymentId").cloned();
     let canary = stage.map_mut("canarySettings");
@@ -249,7 +269,7 @@ fn set_canary(stage: &mut Entity, names: &[&str], patch: &Patch<'_>) -> Result<(
 }
 
 fn no_path(path: &str) -> Error {
-    bad(format!(
+    bad_request(format!(
         "Invalid method setting path: {path}. Must be one of: [{PATHS}]"
     ))
 }
@@ -300,12 +320,14 @@ mod tests {
         assert_eq!(settings["throttlingRateLimit"], 5.0);
         assert_eq!(stage["deploymentId"], "d2");
         assert_eq!(stage["variables"], json!({ "a": "2" }));
-        let refused = patched(&mut stage, "add", "/canarySettings/deploymentId", "d3");
+        let rejected = patched(&mut stage, "add", "/canarySettings/deploymentId", "d3");
         assert_eq!(
-            refused,
+            rejected,
             "Invalid add operation with path: /canarySettings/deploymentId"
         );
-        let refused = patched(&mut stage, "replace", "/tags/a", "b");
-        assert!(refused.starts_with("Invalid method setting path: /tags/a. Must be one of: [/dep"));
+        let rejected = patched(&mut stage, "replace", "/tags/a", "b");
+        assert!(
+            rejected.starts_with("Invalid method setting path: /tags/a. Must be one of: [/dep")
+        );
     }
 }

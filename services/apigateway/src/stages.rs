@@ -4,15 +4,17 @@ use std::collections::BTreeMap;
 
 use hearth_apigateway_shared::access_log;
 use hearth_aws_protocol::model::Output;
-use hearth_kit::{Context, Error, New, Plan, Sent, too_many_writers};
+use hearth_kit::{
+    Context, Error, InputWithMembers, NewDocument, TransactionBuilder, too_many_writers,
+};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::account::{TAGS, log_role};
-use crate::definition::{Api, Definition};
+use crate::definition::{Definition, LoadedApi};
 use crate::documents::{Deployment, Stage};
 use crate::entity::{Entity, now};
-use crate::errors::{bad, conflict, missing, no_api, too_many};
+use crate::errors::{bad_request, conflict, missing, no_api, too_many};
 use crate::model::{
     CreateStageRequest, DeleteStageRequest, FlushStageAuthorizersCacheRequest,
     FlushStageCacheRequest, GetStageRequest, GetStagesRequest, UpdateStageRequest,
@@ -38,10 +40,10 @@ pub(crate) fn deployments(stage: &Entity) -> impl Iterator<Item = &str> {
 
 pub(crate) async fn create_stage(
     cx: &Context,
-    input: Sent<CreateStageRequest>,
+    input: InputWithMembers<CreateStageRequest>,
 ) -> Result<Entity, Error> {
-    let Sent { input, members } = input;
-    let api = Api::open(cx, &input.rest_api_id, no_api).await?;
+    let InputWithMembers { input, members } = input;
+    let api = LoadedApi::open(cx, &input.rest_api_id, no_api).await?;
     let mut stage = Entity::from(Value::Object(members));
     stage.remove("restApiId");
     stage.remove("tags");
@@ -59,12 +61,12 @@ pub(crate) async fn create_stage(
         stage.text("stageName").unwrap_or_default()
     );
     for mut plan in cx.attempts() {
-        require_deployments(cx, &mut plan, (api.id(), &stage)).await?;
+        require_deployments(cx, &mut plan, api.id(), &stage).await?;
         authorize_change(cx, api.id(), &Entity::default(), &stage).await?;
         if cx.get::<Stage>(&name).await?.is_some() {
             return Err(conflict("Stage already exists"));
         }
-        create(cx, &mut plan, (api.id(), stage.clone()), &tags)?;
+        create(cx, &mut plan, api.id(), stage.clone(), &tags)?;
         if cx.commit(plan).await? {
             let found = cx.get::<Stage>(&name).await?.ok_or_else(no_stage)?;
             return Ok(found.value.0.with_tags(&found.tags, false));
@@ -128,12 +130,13 @@ pub(crate) fn authorize_variables(
 /// Adds a transaction precondition that the stage's deployments exist.
 async fn require_deployments(
     cx: &Context,
-    plan: &mut Plan,
-    (api, stage): (&str, &Entity),
+    plan: &mut TransactionBuilder,
+    api: &str,
+    stage: &Entity,
 ) -> Result<(), Error> {
     for id in deployments(stage) {
         let found = cx.get::<Deployment>(&format!("{api}/{id}")).await?;
-        let found = found.ok_or_else(|| bad("Deployment id does not exist"))?;
+        let found = found.ok_or_else(|| bad_request("Deployment id does not exist"))?;
         plan.unchanged(&found);
     }
     Ok(())
@@ -142,14 +145,15 @@ async fn require_deployments(
 /// Adds a new stage to a transaction.
 pub(crate) fn create(
     cx: &Context,
-    plan: &mut Plan,
-    (api, mut stage): (&str, Entity),
+    plan: &mut TransactionBuilder,
+    api: &str,
+    mut stage: Entity,
     tags: &BTreeMap<String, String>,
 ) -> Result<(), Error> {
     let name = stage.text("stageName").unwrap_or_default().to_owned();
     let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
     if name.is_empty() || !name.chars().all(is_plain) {
-        return Err(bad("Stage name only allows a-zA-Z0-9_-"));
+        return Err(bad_request("Stage name only allows a-zA-Z0-9_-"));
     }
     let has_cache = stage.is("cacheClusterEnabled");
     for (member, default) in [
@@ -171,9 +175,9 @@ pub(crate) fn create(
     );
     stage.set("createdDate", now(cx));
     stage.set("lastUpdatedDate", now(cx));
-    let refusal = too_many("Maximum number of stages for this API has been reached.");
-    plan.fewer::<Stage>(&format!("{api}/"), STAGES_MAX, refusal);
-    plan.create(New {
+    let rejection = too_many("Maximum number of stages for this API has been reached.");
+    plan.require_fewer_than::<Stage>(&format!("{api}/"), STAGES_MAX, rejection);
+    plan.create(NewDocument {
         name: &format!("{api}/{name}"),
         value: &Stage(stage),
         tags,
@@ -193,16 +197,16 @@ fn name(api: String, stage: String) -> String {
 
 /// The stages of an API.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Stages {
+pub(crate) struct StageList {
     item: Vec<Entity>,
 }
 
-impl Output for Stages {
+impl Output for StageList {
     const SHAPE: &'static str = "Stages";
 }
 
-pub(crate) async fn get_stages(cx: &Context, input: GetStagesRequest) -> Result<Stages, Error> {
-    let api = Api::open(cx, &input.rest_api_id, no_api).await?;
+pub(crate) async fn get_stages(cx: &Context, input: GetStagesRequest) -> Result<StageList, Error> {
+    let api = LoadedApi::open(cx, &input.rest_api_id, no_api).await?;
     let wanted = input.deployment_id;
     let mut item = Vec::new();
     cx.each::<Stage>(&format!("{}/", api.id()), |found| {
@@ -212,7 +216,7 @@ pub(crate) async fn get_stages(cx: &Context, input: GetStagesRequest) -> Result<
         }
     })
     .await?;
-    Ok(Stages { item })
+    Ok(StageList { item })
 }
 
 pub(crate) async fn update_stage(cx: &Context, input: UpdateStageRequest) -> Result<Entity, Error> {
@@ -223,7 +227,7 @@ pub(crate) async fn update_stage(cx: &Context, input: UpdateStageRequest) -> Res
         let mut found = cx.get::<Stage>(&name).await?.ok_or_else(no_stage)?;
         let before = found.value.0.clone();
         stage_patches::apply(&mut found.value.0, &patches)?;
-        require_deployments(cx, &mut plan, (&api, &found.value.0)).await?;
+        require_deployments(cx, &mut plan, &api, &found.value.0).await?;
         authorize_change(cx, &api, &before, &found.value.0).await?;
         found.value.0.set("lastUpdatedDate", now(cx));
         plan.replace(&found)?;

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hearth_kit::{Context, Failure, Members, Memory, run};
+use hearth_kit::{CallError, Context, InMemoryPlatform, InputMembers, run};
 use serde_json::{Map, Value, json};
 
 /// A platform with this service, and the owner of an account.
-pub(crate) fn platform() -> (Arc<Memory>, Context) {
+pub(crate) fn platform() -> (Arc<InMemoryPlatform>, Context) {
     // The fake web server echoes the request's URL and body.
     let outside = |service: &str, request: http::Request<Bytes>| {
         let text = format!("{service} {} {}", request.method(), request.uri());
@@ -16,19 +16,19 @@ pub(crate) fn platform() -> (Arc<Memory>, Context) {
         *response.status_mut() = http::StatusCode::ACCEPTED;
         response
     };
-    let memory = Memory::serving(1_700_000_000_000, vec![crate::service()], outside);
+    let memory = InMemoryPlatform::serving(1_700_000_000_000, vec![crate::service()], outside);
     let cx = memory.context(&"123456789012".parse().unwrap());
     (memory, cx)
 }
 
-pub(crate) fn ask(cx: &Context, operation: &str, input: Value) -> Result<Value, Failure> {
+pub(crate) fn ask(cx: &Context, operation: &str, input: Value) -> Result<Value, CallError> {
     run(cx.call("apigateway", operation, input)).map(Value::Object)
 }
 
 /// Calls an operation that succeeds.
 pub(crate) fn call(cx: &Context, operation: &str, input: Value) -> Value {
-    let answer = ask(cx, operation, input);
-    answer.unwrap_or_else(|failure| panic!("{operation}: {failure}"))
+    let response = ask(cx, operation, input);
+    response.unwrap_or_else(|failure| panic!("{operation}: {failure}"))
 }
 
 /// Creates an API with a method backed by a MOCK integration, and returns the members that identify
@@ -55,7 +55,7 @@ pub(crate) fn merged(one: &Value, other: Value) -> Value {
     all.into()
 }
 
-fn text(failure: Result<Value, Failure>) -> String {
+fn text(failure: Result<Value, CallError>) -> String {
     failure.unwrap_err().message
 }
 
@@ -124,7 +124,7 @@ fn resources_are_a_tree_without_cycles() {
     let pets = create(&api["rootResourceId"], "pets").unwrap();
     let pet = create(&pets["id"], "{id}").unwrap();
     assert_eq!(pet["path"], "/pets/{id}");
-    for (parent, part, refusal) in [
+    for (parent, part, rejection) in [
         (
             &pets["id"],
             "{proxy+}",
@@ -137,7 +137,7 @@ fn resources_are_a_tree_without_cycles() {
         ),
         (&json!("none"), "a", "Invalid Resource identifier specified"),
     ] {
-        assert_eq!(text(create(parent, part)), refusal);
+        assert_eq!(text(create(parent, part)), rejection);
     }
     let patch = |id: &Value, op: &str, path: &str, value: &Value| {
         let operations = json!([{ "op": op, "path": path, "value": value }]);
@@ -147,8 +147,8 @@ fn resources_are_a_tree_without_cycles() {
     let cycle = patch(&pets["id"], "replace", "/parentId", &pet["id"]);
     assert_eq!(text(cycle), "Resources cannot be cyclical.");
     let removed = patch(&pets["id"], "remove", "/pathPart", &json!(""));
-    let refusal = "Invalid patch path  '/pathPart' specified for op 'remove'. Please choose supported operations";
-    assert_eq!(text(removed), refusal);
+    let rejection = "Invalid patch path  '/pathPart' specified for op 'remove'. Please choose supported operations";
+    assert_eq!(text(removed), rejection);
     let renamed = patch(&pets["id"], "replace", "/pathPart", &json!("dogs")).unwrap();
     assert_eq!(renamed["path"], "/dogs");
     let delete = merged(&of_api, json!({ "resourceId": pets["id"] }));
@@ -165,7 +165,7 @@ fn a_method_refers_to_what_exists() {
         &place,
         json!({ "httpMethod": "POST", "authorizationType": "NONE" }),
     );
-    for (more, refusal) in [
+    for (more, rejection) in [
         (
             json!({ "httpMethod": "FETCH" }),
             "Invalid HttpMethod specified. Valid options are GET,PUT,POST,DELETE,PATCH,OPTIONS,HEAD,ANY",
@@ -191,7 +191,7 @@ fn a_method_refers_to_what_exists() {
             "Invalid Resource identifier specified",
         ),
     ] {
-        assert_eq!(text(ask(&cx, "PutMethod", merged(&post, more))), refusal);
+        assert_eq!(text(ask(&cx, "PutMethod", merged(&post, more))), rejection);
     }
     let response = merged(
         &place,
@@ -212,10 +212,10 @@ fn a_method_refers_to_what_exists() {
         place["resourceId"]
     );
     let broken = merged(&place, json!({ "type": "HTTPS" }));
-    let refusal = text(ask(&cx, "PutIntegration", broken));
+    let rejection = text(ask(&cx, "PutIntegration", broken));
     assert!(
-        refusal.contains("Value 'HTTPS' at 'putIntegrationInput.type'"),
-        "{refusal}"
+        rejection.contains("Value 'HTTPS' at 'putIntegrationInput.type'"),
+        "{rejection}"
     );
 }
 
@@ -241,19 +241,19 @@ fn a_deployment_stays_while_a_stage_serves_it() {
     });
     assert_eq!(stage, expected);
     let delete = merged(&of_api, json!({ "deploymentId": deployment["id"] }));
-    let refused = ask(&cx, "DeleteDeployment", delete.clone());
+    let rejected = ask(&cx, "DeleteDeployment", delete.clone());
     assert_eq!(
-        text(refused),
+        text(rejected),
         "Active stages pointing to this deployment must be moved or deleted"
     );
     let canary = json!({ "canarySettings": { "percentTraffic": 50.0 } });
-    let refused = text(ask(
+    let rejected = text(ask(
         &cx,
         "CreateDeployment",
         merged(&of_api, canary.clone()),
     ));
     let expected = "Invalid deployment content specified.Non null and non empty stageName must be provided for canary deployment. Provided value is null";
-    assert_eq!(refused, expected);
+    assert_eq!(rejected, expected);
     let second = call(
         &cx,
         "CreateDeployment",
@@ -313,12 +313,12 @@ fn keys_have_one_value_and_plans_serve_stages_that_exist() {
         let input = json!({ "usagePlanId": plan["id"], "patchOperations": operations });
         ask(&cx, "UpdateUsagePlan", input)
     };
-    let refused = text(patch("add", "/apiStages", json!("x:dev")));
+    let rejected = text(patch("add", "/apiStages", json!("x:dev")));
     let expected = format!(
         "Invalid API Stage {{api: x, stage: dev}} specified for usageplan {}",
         plan["id"].as_str().unwrap()
     );
-    assert_eq!(refused, expected);
+    assert_eq!(rejected, expected);
     assert_eq!(
         patch("replace", "/throttle/rateLimit", json!("200")).unwrap()["throttle"]["rateLimit"],
         200.0
@@ -363,12 +363,12 @@ fn all_things_with_an_arn_have_tags() {
         );
         assert_eq!(call(&cx, "GetTags", arn), json!({ "tags": { "b": "2" } }));
     }
-    let refused = ask(
+    let rejected = ask(
         &cx,
         "GetTags",
         json!({ "resourceArn": "arn:aws:apigateway:us-east-1::/x" }),
     );
-    assert_eq!(refused.unwrap_err().code, "BadRequestException");
+    assert_eq!(rejected.unwrap_err().code, "BadRequestException");
 }
 
 #[test]
@@ -424,9 +424,9 @@ fn an_exported_document_makes_the_same_api() {
             &api,
             json!({ "exportType": kind, "parameters": parameters }),
         );
-        let members = Members::from(export.as_object().unwrap().clone());
-        let answer = run(crate::service().call(&cx, "GetExport", members)).unwrap();
-        let exported: Value = serde_json::from_slice(&answer.payload.unwrap()).unwrap();
+        let members = InputMembers::from(export.as_object().unwrap().clone());
+        let response = run(crate::service().call(&cx, "GetExport", members)).unwrap();
+        let exported: Value = serde_json::from_slice(&response.payload.unwrap()).unwrap();
         let (_, again) = import(&exported);
         for member in [
             "operationName",

@@ -9,7 +9,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hearth_core::ids::AccountId;
-use hearth_kit::{Context, Error, Found, New, Stored, Watched, too_many_writers};
+use hearth_kit::{
+    Context, DocumentType, Error, NewDocument, StoredDocument, WatchedDocument, too_many_writers,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use time::macros::format_description;
@@ -17,7 +19,7 @@ use time::{Date, OffsetDateTime};
 use tracing::warn;
 
 use crate::documents::{PlanKey, UsagePlan};
-use crate::errors::{bad, missing};
+use crate::errors::{bad_request, missing};
 use crate::model::{GetUsageRequest, UpdateUsageRequest, Usage};
 use crate::patches;
 use crate::plans::no_plan;
@@ -35,7 +37,7 @@ const AT_A_TIME: usize = 50;
 
 /// The request counts of an API key under a plan. The name of the document is `KEY/PLAN`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Used {
+pub(crate) struct KeyUsage {
     /// The request count per day, keyed by days since 1970.
     days: BTreeMap<i64, i64>,
     /// The requests that UpdateUsage granted beyond the limit, and the first day of their period.
@@ -43,26 +45,26 @@ pub(crate) struct Used {
     extra: (i64, i64),
 }
 
-impl Stored for Used {
+impl DocumentType for KeyUsage {
     const KIND: &'static str = "apigateway/usage";
 }
 
-impl Watched for Used {
+impl WatchedDocument for KeyUsage {
     type View = Self;
 
-    fn view(found: Found<Self>) -> Self {
+    fn view(found: StoredDocument<Self>) -> Self {
         found.value
     }
 }
 
-impl Used {
+impl KeyUsage {
     fn add(&mut self, day: i64, requests: i64) {
         *self.days.entry(day).or_default() += requests;
         self.days.retain(|known, _| day - known < DAYS_MAX);
     }
 
     /// Returns the requests that are left at the end of a day.
-    fn left(&self, quota: &Quota<'_>, day: i64) -> i64 {
+    fn remaining(&self, quota: &Quota<'_>, day: i64) -> i64 {
         let first = quota.first_day(day);
         let used: i64 = self.days.range(first..=day).map(|(_, used)| used).sum();
         let extra = if self.extra.0 == first {
@@ -125,9 +127,10 @@ impl Counts {
 }
 
 /// Counts a request of a key under a plan. Returns `false` if the quota is used up.
-pub(crate) fn is_within(
+pub(crate) fn try_consume_quota(
     cx: &Context,
-    (key, plan): (&str, &str),
+    key: &str,
+    plan: &str,
     quota: Option<&Map<String, Value>>,
 ) -> bool {
     let day = day_of(cx.platform.unix_ms());
@@ -135,10 +138,10 @@ pub(crate) fn is_within(
     let counts = cx.part::<Counts>();
     let place = (cx.account().clone(), name, day);
     if quota.is_some() {
-        let known = cx.watched::<Used>(&place.1);
+        let known = cx.watched::<KeyUsage>(&place.1);
         let known = known.as_deref().cloned().unwrap_or_default();
         let own = counts.all().get(&place).copied().unwrap_or_default();
-        if known.left(&Quota::new(quota), day) <= own {
+        if known.remaining(&Quota::new(quota), day) <= own {
             return false;
         }
     }
@@ -150,12 +153,12 @@ pub(crate) fn is_within(
 pub(crate) async fn work(cx: Context) {
     loop {
         cx.platform.wait(SEND_EVERY).await;
-        send(&cx).await;
+        flush_counts(&cx).await;
     }
 }
 
 /// Adds this gateway's counts to the documents.
-pub(crate) async fn send(cx: &Context) {
+pub(crate) async fn flush_counts(cx: &Context) {
     let counted = std::mem::take(&mut *cx.part::<Counts>().all());
     let mut accounts: BTreeMap<AccountId, Vec<(String, i64, i64)>> = BTreeMap::new();
     for ((account, name, day), requests) in counted {
@@ -182,10 +185,10 @@ async fn add(cx: &Context, counted: &[(String, i64, i64)]) -> Result<(), Error> 
     let mut names: Vec<&str> = counted.iter().map(|(name, ..)| name.as_str()).collect();
     names.dedup();
     for mut plan in cx.attempts() {
-        let mut known = cx.get_all::<Used>(&names).await?;
+        let mut known = cx.get_all::<KeyUsage>(&names).await?;
         for name in &names {
             let of_name = counted.iter().filter(|(counted, ..)| counted == name);
-            let add = |used: &mut Used| {
+            let add = |used: &mut KeyUsage| {
                 of_name
                     .clone()
                     .for_each(|(_, day, requests)| used.add(*day, *requests));
@@ -195,9 +198,9 @@ async fn add(cx: &Context, counted: &[(String, i64, i64)]) -> Result<(), Error> 
                 plan.replace(found)?;
                 continue;
             }
-            let mut value = Used::default();
+            let mut value = KeyUsage::default();
             add(&mut value);
-            plan.create(New {
+            plan.create(NewDocument {
                 name,
                 value: &value,
                 tags: &BTreeMap::new(),
@@ -215,7 +218,7 @@ async fn add(cx: &Context, counted: &[(String, i64, i64)]) -> Result<(), Error> 
 fn read_day(text: &str) -> Result<i64, Error> {
     let format = format_description!("[year]-[month]-[day]");
     let date = Date::parse(text, format);
-    let date = date.map_err(|_| bad("Invalid date specified. The format is YYYY-MM-DD"))?;
+    let date = date.map_err(|_| bad_request("Invalid date specified. The format is YYYY-MM-DD"))?;
     Ok(date.midnight().assume_utc().unix_timestamp() / 86_400)
 }
 
@@ -226,21 +229,22 @@ pub(crate) async fn get_usage(cx: &Context, input: GetUsageRequest) -> Result<Us
     let first = read_day(&input.start_date)?;
     let last = read_day(&input.end_date)?;
     if !(0..DAYS_MAX).contains(&(last - first)) {
-        return Err(bad(
+        return Err(bad_request(
             "The end date must be at most 90 days after the start date",
         ));
     }
-    send(cx).await;
+    flush_counts(cx).await;
     let mut items = BTreeMap::new();
     let end = format!("/{id}");
     let begin = input.key_id.clone().unwrap_or_default();
-    cx.each::<Used>(&begin, |found| {
+    cx.each::<KeyUsage>(&begin, |found| {
         let Some(key) = found.name.strip_suffix(&end) else {
             return;
         };
         if input.key_id.as_ref().is_none_or(|wanted| wanted == key) {
             let used = |day| found.value.days.get(&day).copied().unwrap_or_default();
-            let days = (first..=last).map(|day| vec![used(day), found.value.left(&quota, day)]);
+            let days =
+                (first..=last).map(|day| vec![used(day), found.value.remaining(&quota, day)]);
             items.insert(key.to_owned(), days.collect());
         }
     })
@@ -269,19 +273,19 @@ pub(crate) async fn update_usage(cx: &Context, input: UpdateUsageRequest) -> Res
         let number = patch.value.and_then(|value| value.parse::<i64>().ok());
         match (patch.op, patch.path, number) {
             ("replace", "/remaining", Some(number)) if number >= 0 => wanted = Some(number),
-            _ => return Err(bad(format!("Invalid patch path {}", patch.path))),
+            _ => return Err(bad_request(format!("Invalid patch path {}", patch.path))),
         }
     }
-    let wanted = wanted.ok_or_else(|| bad("A patch of /remaining is required"))?;
+    let wanted = wanted.ok_or_else(|| bad_request("A patch of /remaining is required"))?;
     // Include this gateway's unflushed counts.
-    send(cx).await;
+    flush_counts(cx).await;
     add(cx, &[(name.clone(), day, 0)]).await?;
-    let changed = cx.update::<Used, _>(&name, |found| {
+    let changed = cx.update::<KeyUsage, _>(&name, |found| {
         let first = quota.first_day(day);
         if found.value.extra.0 != first {
             found.value.extra = (first, 0);
         }
-        let left = found.value.left(&quota, day);
+        let left = found.value.remaining(&quota, day);
         found.value.extra.1 = found
             .value
             .extra
@@ -289,7 +293,7 @@ pub(crate) async fn update_usage(cx: &Context, input: UpdateUsageRequest) -> Res
             .saturating_add(wanted.saturating_sub(left));
         Ok(found.value.clone())
     });
-    let used: Used = changed.await?.ok_or_else(no_key)?;
+    let used: KeyUsage = changed.await?.ok_or_else(no_key)?;
     let today = vec![used.days.get(&day).copied().unwrap_or_default(), wanted];
     Ok(Usage {
         usage_plan_id: Some(id),
@@ -306,12 +310,12 @@ mod tests {
     fn a_quota_begins_anew_with_each_period() {
         for (period, same, next) in [("DAY", 0, 1), ("WEEK", 2, 3), ("MONTH", 30, 31)] {
             let quota = Quota { limit: 5, period };
-            let mut used = Used::default();
+            let mut used = KeyUsage::default();
             used.add(0, 4);
-            let left = [used.left(&quota, same), used.left(&quota, next)];
+            let left = [used.remaining(&quota, same), used.remaining(&quota, next)];
             assert_eq!(left, [1, 5], "{period}");
             used.extra = (quota.first_day(0), 3);
-            assert_eq!(used.left(&quota, same), 4, "{period}");
+            assert_eq!(used.remaining(&quota, same), 4, "{period}");
         }
     }
 }

@@ -3,8 +3,8 @@
 
 use hearth_kit::{Context, Error};
 
-use crate::entity::{Entity, Items};
-use crate::errors::{bad, missing};
+use crate::entity::{Entity, EntityPage};
+use crate::errors::{bad_request, missing};
 use crate::model::{
     CreateVpcLinkRequest, DeleteVpcLinkRequest, GetVpcLinkRequest, GetVpcLinksRequest,
     UpdateVpcLinkRequest,
@@ -20,22 +20,24 @@ pub(crate) async fn create_vpc_link(
     input: CreateVpcLinkRequest,
 ) -> Result<Entity, Error> {
     if input.name.is_empty() {
-        return Err(bad("Name cannot be empty"));
+        return Err(bad_request("Name cannot be empty"));
     }
     let arns = input.target_arns;
     if let Some(arn) = arns.iter().find(|arn| !arn.starts_with("arn:")) {
-        return Err(bad(format!("Invalid ARN. ARN is not well formed {arn}")));
+        return Err(bad_request(format!(
+            "Invalid ARN. ARN is not well formed {arn}"
+        )));
     }
     let text = "Hearth has no network load balancers. Integrations reach private servers without a VPC link.";
-    Err(bad(text))
+    Err(bad_request(text))
 }
 
 pub(crate) async fn get_vpc_link(_: &Context, _: GetVpcLinkRequest) -> Result<Entity, Error> {
     Err(no_link())
 }
 
-pub(crate) async fn get_vpc_links(_: &Context, _: GetVpcLinksRequest) -> Result<Items, Error> {
-    Ok(Items::default())
+pub(crate) async fn get_vpc_links(_: &Context, _: GetVpcLinksRequest) -> Result<EntityPage, Error> {
+    Ok(EntityPage::default())
 }
 
 pub(crate) async fn update_vpc_link(_: &Context, _: UpdateVpcLinkRequest) -> Result<Entity, Error> {

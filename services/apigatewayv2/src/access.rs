@@ -4,16 +4,16 @@
 
 use hearth_aws_protocol::model::Operation;
 use hearth_core::Arn;
-use hearth_kit::{Checked, Context, Members, Scope, Tags, TagsFuture};
+use hearth_kit::{ArnScope, AuthorizeFuture, Context, InputMembers, Tags, TagsFuture};
 use serde_json::{Map, Value};
 
-use crate::documents::{Api, Domain, Object, Stage, text};
+use crate::documents::{Api, Domain, MemberMap, Stage, text};
 
 pub(crate) fn authorize<'a>(
     cx: &'a Context,
     operation: &'static Operation,
-    members: &'a Members,
-) -> Checked<'a> {
+    members: &'a InputMembers,
+) -> AuthorizeFuture<'a> {
     Box::pin(async move {
         if cx.caller.is_root() {
             return Ok(());
@@ -30,7 +30,7 @@ pub(crate) fn authorize<'a>(
 }
 
 /// Returns the ARN of an operation's path. Tags of a resource are at the path `/tags/ARN`.
-fn resource(region: &str, uri: &str, members: &Object) -> String {
+fn resource(region: &str, uri: &str, members: &MemberMap) -> String {
     let path = uri.strip_prefix("/v2").unwrap_or(uri);
     let segments = path.split('/').map(|segment| {
         let label = segment
@@ -48,7 +48,7 @@ fn resource(region: &str, uri: &str, members: &Object) -> String {
 }
 
 /// Returns no ARN, because [`authorize`] does the check.
-pub(crate) fn resources(_: Scope<'_>, _: &str, _: &Map<String, Value>) -> Vec<String> {
+pub(crate) fn resources(_: ArnScope<'_>, _: &str, _: &Map<String, Value>) -> Vec<String> {
     Vec::new()
 }
 

@@ -1,27 +1,30 @@
 //! Responses and errors for handlers that work with AWS's member names.
 
-use hearth_aws_protocol::wire::Answer;
+use hearth_aws_protocol::wire::SerializedOutput;
 use hearth_kit::Error;
 use serde_json::{Map, Value};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::documents::Object;
+use crate::documents::MemberMap;
 use crate::model::codes;
 
 /// Builds an operation's response from the members that its output shape has.
-pub(crate) fn answer(operation: &str, mut members: Object) -> Result<Answer, Error> {
+pub(crate) fn build_response(
+    operation: &str,
+    mut members: MemberMap,
+) -> Result<SerializedOutput, Error> {
     let output = crate::MODEL
         .operation(operation)
         .and_then(|operation| operation.output);
     let Some(output) = output else {
-        return Ok(Answer::default());
+        return Ok(SerializedOutput::default());
     };
     members.retain(|name, value| {
         let mut known = output.members().iter();
         !value.is_null() && known.any(|member| member.name == name)
     });
-    Ok(Answer {
+    Ok(SerializedOutput {
         json: Value::Object(members).to_string().into(),
         payload: None,
     })
@@ -30,18 +33,18 @@ pub(crate) fn answer(operation: &str, mut members: Object) -> Result<Answer, Err
 /// Builds a response with one page of a list.
 pub(crate) fn list(
     operation: &str,
-    items: impl IntoIterator<Item = Object>,
+    items: impl IntoIterator<Item = MemberMap>,
     next: Option<String>,
-) -> Result<Answer, Error> {
+) -> Result<SerializedOutput, Error> {
     let mut members = Map::new();
     let items = items.into_iter().map(Value::Object).collect();
     members.insert("Items".to_owned(), Value::Array(items));
     members.insert("NextToken".to_owned(), next.into());
-    answer(operation, members)
+    build_response(operation, members)
 }
 
 /// Formats a time for this API: `2026-12-22T10:00:00Z`.
-pub(crate) fn written(unix_ms: u64) -> Value {
+pub(crate) fn format_timestamp(unix_ms: u64) -> Value {
     let seconds = i64::try_from(unix_ms / 1_000).unwrap_or(i64::MAX);
     let time = OffsetDateTime::from_unix_timestamp(seconds).ok();
     time.and_then(|time| time.format(&Rfc3339).ok()).into()

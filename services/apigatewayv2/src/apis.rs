@@ -3,13 +3,18 @@
 use std::collections::BTreeMap;
 
 use hearth_apigateway_shared::roles::RoleUses;
-use hearth_aws_protocol::wire::{Answer, Members};
-use hearth_kit::{Context, Error, Found, New, Running, TagError, TagRequest, TagRules, Tags};
+use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
+use hearth_kit::{
+    Context, Error, HandlerFuture, NewDocument, StoredDocument, TagError, TagRequest, TagRules,
+    Tags,
+};
 use serde_json::{Value, json};
 
-use crate::answers::{answer, bad_request, list, not_found, too_many, written};
-use crate::change::{Changing, change, id};
-use crate::documents::{Api, Definition, Deployment, Domain, Kind, Object, Stage, pairs, text};
+use crate::answers::{bad_request, build_response, format_timestamp, list, not_found, too_many};
+use crate::change::{ApiUpdate, change, id};
+use crate::documents::{
+    Api, Definition, Deployment, Domain, MemberMap, PartKind, Stage, pairs, text,
+};
 use crate::parts::limits;
 use crate::program::route_key;
 use crate::{rules, stages};
@@ -28,8 +33,8 @@ const QUICK: [&str; 3] = ["CredentialsArn", "RouteKey", "Target"];
 pub(crate) fn create<'a>(
     cx: &'a Context,
     operation: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let mut members = members.named;
         let [credentials, key, target] = QUICK.map(|name| members.remove(name));
@@ -44,25 +49,27 @@ pub(crate) fn create<'a>(
             if text(&members, "ProtocolType") != Some("HTTP") {
                 return Err(bad_request("Quick create is supported only for HTTP APIs"));
             }
-            quickly(cx, &mut definition, (target, key, credentials))?;
+            quick_create(cx, &mut definition, target, key, credentials)?;
         }
-        let found = make(cx, members, definition).await?;
+        let found = store_new_api(cx, members, definition).await?;
         if quick.is_some() {
             let stage = json!({
                 "StageName": "$default", "AutoDeploy": true, "ApiGatewayManaged": true,
             });
             let stage = stage.as_object().cloned().unwrap_or_default();
-            stages::make(cx, &found.name, stage).await?;
+            stages::create_stage(cx, &found.name, stage).await?;
         }
-        answer(operation, shown(cx, found))
+        build_response(operation, response_members(cx, found))
     })
 }
 
 /// Adds an integration with the target, and a route to it.
-fn quickly(
+fn quick_create(
     cx: &Context,
     definition: &mut Definition,
-    (target, key, credentials): (Value, Option<Value>, Option<Value>),
+    target: Value,
+    key: Option<Value>,
+    credentials: Option<Value>,
 ) -> Result<(), Error> {
     let (integration, route) = (id(cx, 7), id(cx, 7));
     let is_function = target
@@ -84,11 +91,11 @@ fn quickly(
         "Target": format!("integrations/{integration}"),
     });
     for (kind, id, part) in [
-        (Kind::Integration, integration, made),
-        (Kind::Route, route, way),
+        (PartKind::Integration, integration, made),
+        (PartKind::Route, route, way),
     ] {
         let mut part = part.as_object().cloned().unwrap_or_default();
-        rules::complete(kind, &mut part, false);
+        rules::apply_defaults(kind, &mut part, false);
         rules::check(kind, &part, definition, false)?;
         definition.parts(kind).insert(id, part);
     }
@@ -96,11 +103,11 @@ fn quickly(
 }
 
 /// Stores a new API with its definition.
-pub(crate) async fn make(
+pub(crate) async fn store_new_api(
     cx: &Context,
-    mut members: Object,
+    mut members: MemberMap,
     definition: Definition,
-) -> Result<Found<Api>, Error> {
+) -> Result<StoredDocument<Api>, Error> {
     let tags = TAGS.create(Some(pairs(members.remove("Tags").as_ref())))?;
     check(&members)?;
     let is_websocket = text(&members, "ProtocolType") == Some("WEBSOCKET");
@@ -113,7 +120,7 @@ pub(crate) async fn make(
         "RouteSelectionExpression": "$request.method $request.path",
         "DisableExecuteApiEndpoint": false,
         "IpAddressType": "ipv4",
-        "CreatedDate": written(cx.platform.unix_ms()),
+        "CreatedDate": format_timestamp(cx.platform.unix_ms()),
     });
     for (name, value) in defaults.as_object().into_iter().flatten() {
         members.entry(name).or_insert_with(|| value.clone());
@@ -124,22 +131,22 @@ pub(crate) async fn make(
     members.insert("ApiId".to_owned(), name.clone().into());
     let api = Api(members);
     for mut plan in cx.attempts() {
-        let refusal = too_many("Maximum number of APIs in this account has been reached.");
-        plan.fewer::<Api>("", APIS_MAX, refusal);
-        plan.create(New {
+        let rejection = too_many("Maximum number of APIs in this account has been reached.");
+        plan.require_fewer_than::<Api>("", APIS_MAX, rejection);
+        plan.create(NewDocument {
             name: &name,
             value: &api,
             tags: &tags,
             secret: None,
         })?;
-        plan.create(New {
+        plan.create(NewDocument {
             name: &name,
             value: &definition,
             tags: &BTreeMap::new(),
             secret: None,
         })?;
         if cx.commit(plan).await? {
-            return Ok(Found {
+            return Ok(StoredDocument {
                 name,
                 revision: 0,
                 value: api,
@@ -152,7 +159,7 @@ pub(crate) async fn make(
 }
 
 /// Checks the settings of an API.
-fn check(members: &Object) -> Result<(), Error> {
+fn check(members: &MemberMap) -> Result<(), Error> {
     let is_websocket = text(members, "ProtocolType") == Some("WEBSOCKET");
     if is_websocket && members.contains_key("CorsConfiguration") {
         return Err(bad_request("CORS is supported only for HTTP APIs"));
@@ -166,14 +173,15 @@ fn check(members: &Object) -> Result<(), Error> {
         return Err(bad_request(text));
     }
     let expression = text(members, "RouteSelectionExpression").unwrap_or_default();
-    match is_websocket && !expression.starts_with('$') {
-        true => Err(bad_request("Invalid route selection expression specified")),
-        false => Ok(()),
+    if is_websocket && !expression.starts_with('$') {
+        Err(bad_request("Invalid route selection expression specified"))
+    } else {
+        Ok(())
     }
 }
 
 /// Returns the members of an API in a response.
-pub(crate) fn shown(cx: &Context, found: Found<Api>) -> Object {
+pub(crate) fn response_members(cx: &Context, found: StoredDocument<Api>) -> MemberMap {
     let mut members = found.value.0;
     members.insert(
         "ApiEndpoint".to_owned(),
@@ -184,7 +192,7 @@ pub(crate) fn shown(cx: &Context, found: Found<Api>) -> Object {
 }
 
 /// Returns the API's URL, as reachable by the client of this request.
-fn endpoint(cx: &Context, id: &str, members: &Object) -> String {
+fn endpoint(cx: &Context, id: &str, members: &MemberMap) -> String {
     let is_websocket = text(members, "ProtocolType") == Some("WEBSOCKET");
     let address = match cx.asked.origin.as_str() {
         "" => format!("https://{id}.execute-api.{}.amazonaws.com", cx.region),
@@ -196,27 +204,31 @@ fn endpoint(cx: &Context, id: &str, members: &Object) -> String {
     }
 }
 
-fn id_of(members: &Members) -> String {
+fn id_of(members: &InputMembers) -> String {
     text(&members.named, "ApiId").unwrap_or_default().to_owned()
 }
 
-pub(crate) fn get<'a>(cx: &'a Context, operation: &'static str, members: Members) -> Running<'a> {
+pub(crate) fn get<'a>(
+    cx: &'a Context,
+    operation: &'static str,
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let id = id_of(&members);
         let found = cx.get::<Api>(&id).await?;
         let found = found.ok_or_else(|| not_found("API", &id))?;
-        answer(operation, shown(cx, found))
+        build_response(operation, response_members(cx, found))
     })
 }
 
 pub(crate) fn get_all<'a>(
     cx: &'a Context,
     operation: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let (limit, after) = limits(&members.named)?;
-        let take = |found| Some(shown(cx, found));
+        let take = |found| Some(response_members(cx, found));
         let (items, next) = cx.list::<Api, _>("", after, limit, take).await?;
         list(operation, items, next)
     })
@@ -227,8 +239,8 @@ pub(crate) fn get_all<'a>(
 pub(crate) fn update<'a>(
     cx: &'a Context,
     operation: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let id = id_of(&members);
         let mut members = members.named;
@@ -238,7 +250,7 @@ pub(crate) fn update<'a>(
         if quick.iter().any(Option::is_some) {
             change(cx, &id, |api| retarget(api, &quick)).await?;
         }
-        let change = |found: &mut Found<Api>| {
+        let change = |found: &mut StoredDocument<Api>| {
             found.value.0.extend(members.clone());
             found.value.0.retain(|_, value| value.as_str() != Some(""));
             check(&found.value.0)?;
@@ -246,14 +258,15 @@ pub(crate) fn update<'a>(
         };
         let found = cx.update::<Api, _>(&id, change).await?;
         let found = found.ok_or_else(|| not_found("API", &id))?;
-        answer(operation, shown(cx, found))
+        build_response(operation, response_members(cx, found))
     })
 }
 
-fn retarget(api: &mut Changing, quick: &[Option<Value>; 3]) -> Result<(), Error> {
+fn retarget(api: &mut ApiUpdate, quick: &[Option<Value>; 3]) -> Result<(), Error> {
     let [credentials, key, target] = quick;
     let definition = &mut api.definition.value;
-    let is_managed = |part: &&mut Object| part.get("ApiGatewayManaged") == Some(&Value::Bool(true));
+    let is_managed =
+        |part: &&mut MemberMap| part.get("ApiGatewayManaged") == Some(&Value::Bool(true));
     let needs_quick = || bad_request("The API was not made by quick create.");
     let key_is_valid = key.as_ref().and_then(Value::as_str);
     if key_is_valid.is_some_and(|key| route_key(key).is_none()) {
@@ -262,9 +275,9 @@ fn retarget(api: &mut Changing, quick: &[Option<Value>; 3]) -> Result<(), Error>
         ));
     }
     for (kind, member, value) in [
-        (Kind::Integration, "IntegrationUri", target),
-        (Kind::Integration, "CredentialsArn", credentials),
-        (Kind::Route, "RouteKey", key),
+        (PartKind::Integration, "IntegrationUri", target),
+        (PartKind::Integration, "CredentialsArn", credentials),
+        (PartKind::Route, "RouteKey", key),
     ] {
         if let Some(value) = value {
             let mut parts = definition.parts(kind).values_mut();
@@ -275,27 +288,35 @@ fn retarget(api: &mut Changing, quick: &[Option<Value>; 3]) -> Result<(), Error>
     Ok(())
 }
 
-pub(crate) fn delete_cors<'a>(cx: &'a Context, _: &'static str, members: Members) -> Running<'a> {
+pub(crate) fn delete_cors<'a>(
+    cx: &'a Context,
+    _: &'static str,
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let id = id_of(&members);
-        let change = |found: &mut Found<Api>| {
+        let change = |found: &mut StoredDocument<Api>| {
             found.value.0.remove("CorsConfiguration");
             Ok(())
         };
         let changed = cx.update::<Api, _>(&id, change).await?;
         changed.ok_or_else(|| not_found("API", &id))?;
-        Ok(Answer::default())
+        Ok(SerializedOutput::default())
     })
 }
 
 /// Deletes an API with all its parts.
-pub(crate) fn delete<'a>(cx: &'a Context, _: &'static str, members: Members) -> Running<'a> {
+pub(crate) fn delete<'a>(
+    cx: &'a Context,
+    _: &'static str,
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let id = id_of(&members);
         let prefix = format!("{id}/");
         // A transaction has at most 100 writes. Each attempt deletes some of the deployments.
         for mut plan in cx.attempts() {
-            let api = Changing::read(cx, &id).await?;
+            let api = ApiUpdate::read(cx, &id).await?;
             let (deployments, more) = cx.scan::<Deployment>(&prefix, None, DELETED).await?;
             for deployment in &deployments {
                 plan.remove::<Deployment>(&deployment.name);
@@ -308,7 +329,7 @@ pub(crate) fn delete<'a>(cx: &'a Context, _: &'static str, members: Members) -> 
                 }
             }
             if cx.commit(plan).await? && !more {
-                return Ok(Answer::default());
+                return Ok(SerializedOutput::default());
             }
         }
         Err(hearth_kit::too_many_writers())

@@ -4,11 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hearth_apigateway_shared::roles::RoleUses;
-use hearth_kit::{Context, Error, Found, New, Plan, too_many_writers};
+use hearth_kit::{
+    Context, Error, NewDocument, StoredDocument, TransactionBuilder, too_many_writers,
+};
 use serde_json::{Value, json};
 
-use crate::answers::{bad_request, not_found, written};
-use crate::documents::{Api, Definition, Deployment, Object, Stage, text};
+use crate::answers::{bad_request, format_timestamp, not_found};
+use crate::documents::{Api, Definition, Deployment, MemberMap, Stage, text};
 
 /// The maximum size of a stored definition, in bytes. The limit is Hearth's own. A transaction
 /// contains the definition twice, and is limited to 160 KB. A definition is compressed to about a
@@ -19,15 +21,15 @@ pub(crate) const STAGES_MAX: usize = 30;
 const AUTOMATIC: &str = "Automatic deployment triggered by changes to the Api configuration";
 
 /// An API loaded for modification.
-pub(crate) struct Changing {
-    pub(crate) api: Found<Api>,
-    pub(crate) definition: Found<Definition>,
-    pub(crate) stages: Vec<Found<Stage>>,
+pub(crate) struct ApiUpdate {
+    pub(crate) api: StoredDocument<Api>,
+    pub(crate) definition: StoredDocument<Definition>,
+    pub(crate) stages: Vec<StoredDocument<Stage>>,
     /// The uses of roles in the stored definition.
     stored_roles: RoleUses,
 }
 
-impl Changing {
+impl ApiUpdate {
     /// Reads an API with its definition and its stages.
     pub(crate) async fn read(cx: &Context, id: &str) -> Result<Self, Error> {
         let api = cx.get::<Api>(id).await?;
@@ -53,7 +55,11 @@ impl Changing {
 
     /// Adds the new definition to a transaction, with a deployment for stages that deploy
     /// automatically. The caller needs `iam:PassRole` for the uses of roles that it has changed.
-    pub(crate) fn write(&mut self, cx: &Context, plan: &mut Plan) -> Result<(), Error> {
+    pub(crate) fn write(
+        &mut self,
+        cx: &Context,
+        plan: &mut TransactionBuilder,
+    ) -> Result<(), Error> {
         let uses = self.definition.value.role_uses();
         uses.authorize_changes(cx, &self.stored_roles)?;
         let stored = String::from(self.definition.value.clone());
@@ -61,7 +67,7 @@ impl Changing {
             return Err(bad_request("The definition of the API is too large."));
         }
         plan.replace(&self.definition)?;
-        let is_automatic = |stage: &Object| stage.get("AutoDeploy") == Some(&Value::Bool(true));
+        let is_automatic = |stage: &MemberMap| stage.get("AutoDeploy") == Some(&Value::Bool(true));
         if self.stages.iter().any(|stage| is_automatic(&stage.value.0)) {
             let id = self.deploy(cx, plan, None)?;
             let mut replaced = BTreeSet::new();
@@ -72,13 +78,13 @@ impl Changing {
                     plan.replace(stage)?;
                 }
             }
-            self.forget(plan, &replaced);
+            self.delete_unused_deployments(plan, &replaced);
         }
         Ok(())
     }
 
     /// Rewrites the definition unchanged, so that concurrent writers of the API conflict and retry.
-    pub(crate) fn touch(&self, plan: &mut Plan) -> Result<(), Error> {
+    pub(crate) fn touch(&self, plan: &mut TransactionBuilder) -> Result<(), Error> {
         plan.replace(&self.definition)
     }
 
@@ -87,7 +93,7 @@ impl Changing {
     pub(crate) fn deploy(
         &self,
         cx: &Context,
-        plan: &mut Plan,
+        plan: &mut TransactionBuilder,
         description: Option<Option<&str>>,
     ) -> Result<String, Error> {
         let is_automatic = description.is_none();
@@ -96,7 +102,7 @@ impl Changing {
         let members = json!({
             "DeploymentId": id,
             "AutoDeployed": is_automatic,
-            "CreatedDate": written(cx.platform.unix_ms()),
+            "CreatedDate": format_timestamp(cx.platform.unix_ms()),
             "DeploymentStatus": "DEPLOYED",
             "Description": description.unwrap_or(Some(AUTOMATIC)),
         });
@@ -107,7 +113,7 @@ impl Changing {
             members,
             definition: self.definition.value.clone(),
         };
-        plan.create(New {
+        plan.create(NewDocument {
             name: &format!("{}/{id}", self.api.name),
             value: &deployment,
             tags: &BTreeMap::new(),
@@ -117,7 +123,11 @@ impl Changing {
     }
 
     /// Deletes automatic deployments that no stage uses any more.
-    fn forget(&self, plan: &mut Plan, replaced: &BTreeSet<String>) {
+    fn delete_unused_deployments(
+        &self,
+        plan: &mut TransactionBuilder,
+        replaced: &BTreeSet<String>,
+    ) {
         let is_used = |id: &String| {
             let mut stages = self.stages.iter();
             stages.any(|stage| text(&stage.value.0, "DeploymentId") == Some(id))
@@ -130,12 +140,12 @@ impl Changing {
 }
 
 /// Returns the members of a stage that has just received a deployment.
-pub(crate) fn deployed(cx: &Context, id: &str) -> Object {
+pub(crate) fn deployed(cx: &Context, id: &str) -> MemberMap {
     let message = format!("Successfully deployed stage with deployment ID '{id}'");
     let members = [
         ("DeploymentId", id.into()),
         ("LastDeploymentStatusMessage", message.into()),
-        ("LastUpdatedDate", written(cx.platform.unix_ms())),
+        ("LastUpdatedDate", format_timestamp(cx.platform.unix_ms())),
     ];
     let members = members.into_iter();
     members
@@ -148,10 +158,10 @@ pub(crate) fn deployed(cx: &Context, id: &str) -> Object {
 pub(crate) async fn change<R>(
     cx: &Context,
     api: &str,
-    mut change: impl FnMut(&mut Changing) -> Result<R, Error>,
+    mut change: impl FnMut(&mut ApiUpdate) -> Result<R, Error>,
 ) -> Result<R, Error> {
     for mut plan in cx.attempts() {
-        let mut changing = Changing::read(cx, api).await?;
+        let mut changing = ApiUpdate::read(cx, api).await?;
         let result = change(&mut changing)?;
         changing.write(cx, &mut plan)?;
         if cx.commit(plan).await? {

@@ -1,9 +1,10 @@
 //! CloudFormation's resource types of HTTP and WebSocket APIs.
 
-use hearth_kit::Failure;
+use hearth_kit::CallError;
 use hearth_kit::cloudformation::{
-    Job, Physical, Provider, Reader, Reading, Row, TagOperations, TagTarget, Type, is_equivalent,
-    items, member, physical, shaped, text,
+    CrudResource, PhysicalResource, Provider, ReadOperations, ReadPropertiesFn, ResourceHandlers,
+    ResourceJob, TagOperations, TagTarget, is_equivalent, items, member, physical, text,
+    to_operation_input,
 };
 use hearth_kit::row_type;
 use serde_json::{Map, Value, json};
@@ -11,8 +12,8 @@ use serde_json::{Map, Value, json};
 const SERVICE: &str = "apigatewayv2";
 
 /// Returns the row of a resource that belongs to an API.
-const fn of_api(noun: &'static str, id: &'static str) -> Row {
-    Row {
+const fn api_child_row(noun: &'static str, id: &'static str) -> CrudResource {
+    CrudResource {
         service: SERVICE,
         noun,
         id,
@@ -21,14 +22,14 @@ const fn of_api(noun: &'static str, id: &'static str) -> Row {
     }
 }
 
-const AUTHORIZER: Row = of_api("Authorizer", "AuthorizerId");
-const INTEGRATION: Row = of_api("Integration", "IntegrationId");
-const STAGE: Row = of_api("Stage", "StageName");
+const AUTHORIZER: CrudResource = api_child_row("Authorizer", "AuthorizerId");
+const INTEGRATION: CrudResource = api_child_row("Integration", "IntegrationId");
+const STAGE: CrudResource = api_child_row("Stage", "StageName");
 
 /// Builds the type of a part of an API's definition: name, row, attributes.
 macro_rules! part {
     ($name:literal, $row:expr, $attributes:expr) => {
-        Type {
+        ResourceHandlers {
             update: |job| Box::pin(update_part(job, $row)),
             ..row_type!($name, $row, $attributes)
         }
@@ -44,8 +45,8 @@ pub(crate) static PROVIDER: Provider = Provider::new(
 .with_readers(READERS)
 .with_tags(tags);
 
-const TYPES: &[Type] = &[
-    Type {
+const TYPES: &[ResourceHandlers] = &[
+    ResourceHandlers {
         name: "AWS::ApiGatewayV2::Api",
         attributes: &["ApiEndpoint", "ApiId", "ExecuteApiArn"],
         create: |job| Box::pin(api(job)),
@@ -57,7 +58,7 @@ const TYPES: &[Type] = &[
             })
         },
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::ApiGatewayV2::Stage",
         attributes: &[],
         create: |job| Box::pin(STAGE.create(job)),
@@ -66,11 +67,11 @@ const TYPES: &[Type] = &[
     },
     part!(
         "AWS::ApiGatewayV2::Route",
-        of_api("Route", "RouteId"),
+        api_child_row("Route", "RouteId"),
         ["RouteId"]
     ),
-    Type {
-        create: |job| Box::pin(INTEGRATION.create_of(job, with_parameter_maps(&job.properties))),
+    ResourceHandlers {
+        create: |job| Box::pin(INTEGRATION.create_with(job, with_parameter_maps(&job.properties))),
         ..part!(
             "AWS::ApiGatewayV2::Integration",
             INTEGRATION,
@@ -79,10 +80,10 @@ const TYPES: &[Type] = &[
     },
     row_type!(
         "AWS::ApiGatewayV2::Deployment",
-        of_api("Deployment", "DeploymentId"),
+        api_child_row("Deployment", "DeploymentId"),
         ["DeploymentId"]
     ),
-    Type {
+    ResourceHandlers {
         create: |job| Box::pin(create_authorizer(job)),
         ..part!(
             "AWS::ApiGatewayV2::Authorizer",
@@ -92,12 +93,12 @@ const TYPES: &[Type] = &[
     },
     part!(
         "AWS::ApiGatewayV2::Model",
-        of_api("Model", "ModelId"),
+        api_child_row("Model", "ModelId"),
         ["ModelId"]
     ),
     part!(
         "AWS::ApiGatewayV2::RouteResponse",
-        Row {
+        CrudResource {
             service: SERVICE,
             noun: "RouteResponse",
             id: "RouteResponseId",
@@ -108,7 +109,7 @@ const TYPES: &[Type] = &[
     ),
     part!(
         "AWS::ApiGatewayV2::IntegrationResponse",
-        Row {
+        CrudResource {
             service: SERVICE,
             noun: "IntegrationResponse",
             id: "IntegrationResponseId",
@@ -119,7 +120,7 @@ const TYPES: &[Type] = &[
     ),
     row_type!(
         "AWS::ApiGatewayV2::DomainName",
-        Row {
+        CrudResource {
             service: SERVICE,
             noun: "DomainName",
             id: "DomainName",
@@ -134,7 +135,7 @@ const TYPES: &[Type] = &[
     ),
     row_type!(
         "AWS::ApiGatewayV2::ApiMapping",
-        Row {
+        CrudResource {
             service: SERVICE,
             noun: "ApiMapping",
             id: "ApiMappingId",
@@ -146,11 +147,11 @@ const TYPES: &[Type] = &[
 ];
 
 /// Creates or updates an API. One with an OpenAPI document is imported.
-async fn api(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn api(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let mut input = job.properties.clone();
     input.insert("Tags".to_owned(), job.tag_map());
     let body = job.body().await?;
-    let answer = match (body, job.before) {
+    let reply = match (body, job.before) {
         (Some(body), before) => {
             let mut import = json!({ "Body": body, "Basepath": job.property("BasePath"), "FailOnWarnings": job.property("FailOnWarnings") });
             if before.is_some() {
@@ -163,7 +164,7 @@ async fn api(job: &Job<'_>) -> Result<Physical, Failure> {
             };
             let imported = job.call(SERVICE, operation, import).await?;
             let id = member(&imported, "ApiId");
-            job.note(&physical(id.as_str(), Value::Null, Value::Null));
+            job.record_partial(&physical(id.as_str(), Value::Null, Value::Null));
             if before.is_none() && !job.tags().is_empty() {
                 let arn = format!("arn:aws:apigateway:{}::/apis/{id}", job.cx.region);
                 let input = json!({ "ResourceArn": arn, "Tags": job.tag_map() });
@@ -199,9 +200,9 @@ async fn api(job: &Job<'_>) -> Result<Physical, Failure> {
             response
         }
     };
-    let id = member(&answer, "ApiId");
+    let id = member(&reply, "ApiId");
     let attributes = json!({
-        "ApiEndpoint": member(&answer, "ApiEndpoint"),
+        "ApiEndpoint": member(&reply, "ApiEndpoint"),
         "ApiId": id,
         "ExecuteApiArn": job.cx.arn("execute-api", &id),
     });
@@ -209,11 +210,14 @@ async fn api(job: &Job<'_>) -> Result<Physical, Failure> {
 }
 
 /// Updates a part of an API's definition. The service resets the members that are null.
-async fn update_part(job: &Job<'_>, row: Row) -> Result<Physical, Failure> {
+async fn update_part(
+    job: &ResourceJob<'_>,
+    row: CrudResource,
+) -> Result<PhysicalResource, CallError> {
     let operation = format!("Update{}", row.noun);
     let mut input = with_parameter_maps(&job.properties);
     input.insert(row.id.to_owned(), job.id().into());
-    let mut input = shaped(job.cx, SERVICE, &operation, input.into());
+    let mut input = to_operation_input(job.cx, SERVICE, &operation, input.into());
     for name in job.changed.iter().filter(|name| job.is_removed(name)) {
         input[name] = Value::Null;
     }
@@ -221,7 +225,7 @@ async fn update_part(job: &Job<'_>, row: Row) -> Result<Physical, Failure> {
     job.unchanged().await
 }
 
-async fn update_stage(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn update_stage(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let stage = STAGE.update(job).await?;
     if job.is_removed("AccessLogSettings") {
         job.remove(
@@ -236,16 +240,16 @@ async fn update_stage(job: &Job<'_>) -> Result<Physical, Failure> {
 
 /// Creates an authorizer. Identity sources are optional in templates, but the operation requires
 /// them.
-async fn create_authorizer(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn create_authorizer(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let mut input = job.properties.clone();
     input.entry("IdentitySource").or_insert_with(|| json!([]));
-    AUTHORIZER.create_of(job, input).await
+    AUTHORIZER.create_with(job, input).await
 }
 
 /// Builds the state reader of a type whose operations have its noun in their names.
 macro_rules! http {
     ($noun:literal) => {
-        Reading::new(
+        ReadOperations::new(
             concat!("AWS::ApiGatewayV2::", $noun),
             "apigatewayv2",
             concat!("Get", $noun),
@@ -254,7 +258,7 @@ macro_rules! http {
     };
 }
 
-const READINGS: &[Reading] = &[
+const READINGS: &[ReadOperations] = &[
     http!("Api"),
     http!("ApiMapping"),
     http!("Authorizer"),
@@ -268,11 +272,11 @@ const READINGS: &[Reading] = &[
     http!("Stage"),
 ];
 
-const READERS: &[(&str, Reader)] = &[("AWS::ApiGatewayV2::Integration", |job| {
+const READERS: &[(&str, ReadPropertiesFn)] = &[("AWS::ApiGatewayV2::Integration", |job| {
     Box::pin(read_integration(job))
 })];
 
-fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
+fn tags(job: &ResourceJob<'_>, physical: &PhysicalResource) -> Option<TagTarget> {
     let parent = |name: &str| physical.handle.get(name).map(text).unwrap_or_default();
     let folder = match job.kind.rsplit("::").next()? {
         "Api" => "apis".to_owned(),
@@ -284,7 +288,7 @@ fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
         "arn:aws:apigateway:{}::/{folder}/{}",
         job.cx.region, physical.id
     );
-    Some(TagOperations::listed_by("apigatewayv2", "GetTags", "ResourceArn").of(&arn))
+    Some(TagOperations::listed_by("apigatewayv2", "GetTags", "ResourceArn").for_resource(&arn))
 }
 
 /// Returns the properties with the response parameters of an integration as the operations expect
@@ -307,12 +311,12 @@ fn with_parameter_maps(properties: &Map<String, Value>) -> Map<String, Value> {
     properties
 }
 
-async fn read_integration(job: &Job<'_>) -> Result<Value, Failure> {
+async fn read_integration(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let actual = job
         .fetch_optional(
             SERVICE,
             "GetIntegration",
-            job.place(),
+            job.handle_as_input(),
             "/ResponseParameters",
         )
         .await?;

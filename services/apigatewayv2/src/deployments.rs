@@ -1,12 +1,12 @@
 //! The operations on deployments.
 
-use hearth_aws_protocol::wire::{Answer, Members};
-use hearth_kit::{Context, Error, Found, Running, too_many_writers};
+use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
+use hearth_kit::{Context, Error, HandlerFuture, StoredDocument, too_many_writers};
 use serde_json::Value;
 
-use crate::answers::{answer, bad_request, list, not_found, too_many};
-use crate::change::{Changing, deployed};
-use crate::documents::{Api, Deployment, Kind, text};
+use crate::answers::{bad_request, build_response, list, not_found, too_many};
+use crate::change::{ApiUpdate, deployed};
+use crate::documents::{Api, Deployment, PartKind, text};
 use crate::parts::limits;
 use crate::stages::member;
 
@@ -19,7 +19,7 @@ pub(crate) async fn existing(
     cx: &Context,
     api: &str,
     id: &str,
-) -> Result<Found<Deployment>, Error> {
+) -> Result<StoredDocument<Deployment>, Error> {
     let found = cx.get::<Deployment>(&format!("{api}/{id}")).await?;
     found.ok_or_else(|| not_found("Deployment", id))
 }
@@ -28,20 +28,27 @@ pub(crate) async fn existing(
 pub(crate) fn create<'a>(
     cx: &'a Context,
     operation: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let members = members.named;
         let (api, stage) = (member(&members, "ApiId"), text(&members, "StageName"));
         let document = stage.map(|stage| format!("{api}/{stage}"));
         for mut plan in cx.attempts() {
-            let mut changing = Changing::read(cx, &api).await?;
-            if changing.definition.value.all(Kind::Route).next().is_none() {
+            let mut changing = ApiUpdate::read(cx, &api).await?;
+            if changing
+                .definition
+                .value
+                .all(PartKind::Route)
+                .next()
+                .is_none()
+            {
                 let text = "At least one route is required before deploying the Api.";
                 return Err(bad_request(text));
             }
-            let refusal = too_many("Maximum number of deployments for this API has been reached.");
-            plan.fewer::<Deployment>(&format!("{api}/"), DEPLOYMENTS_MAX, refusal);
+            let rejection =
+                too_many("Maximum number of deployments for this API has been reached.");
+            plan.require_fewer_than::<Deployment>(&format!("{api}/"), DEPLOYMENTS_MAX, rejection);
             let id = changing.deploy(cx, &mut plan, Some(text(&members, "Description")))?;
             if let Some(document) = &document {
                 let mut stages = changing.stages.iter_mut();
@@ -56,34 +63,38 @@ pub(crate) fn create<'a>(
             }
             plan.unchanged(&changing.definition);
             if cx.commit(plan).await? {
-                return answer(operation, existing(cx, &api, &id).await?.value.members);
+                return build_response(operation, existing(cx, &api, &id).await?.value.members);
             }
         }
         Err(too_many_writers())
     })
 }
 
-pub(crate) fn get<'a>(cx: &'a Context, operation: &'static str, members: Members) -> Running<'a> {
+pub(crate) fn get<'a>(
+    cx: &'a Context,
+    operation: &'static str,
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let (api, id) = (
             member(&members.named, "ApiId"),
             member(&members.named, "DeploymentId"),
         );
-        answer(operation, existing(cx, &api, &id).await?.value.members)
+        build_response(operation, existing(cx, &api, &id).await?.value.members)
     })
 }
 
 pub(crate) fn get_all<'a>(
     cx: &'a Context,
     operation: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let api = member(&members.named, "ApiId");
         let exists = cx.get::<Api>(&api).await?;
         exists.ok_or_else(|| not_found("API", &api))?;
         let (limit, after) = limits(&members.named)?;
-        let take = |found: Found<Deployment>| Some(found.value.members);
+        let take = |found: StoredDocument<Deployment>| Some(found.value.members);
         let (items, next) = cx.list(&format!("{api}/"), after, limit, take).await?;
         list(operation, items, next)
     })
@@ -92,15 +103,15 @@ pub(crate) fn get_all<'a>(
 pub(crate) fn update<'a>(
     cx: &'a Context,
     operation: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let (api, id) = (
             member(&members.named, "ApiId"),
             member(&members.named, "DeploymentId"),
         );
         let description = members.named.get("Description").cloned();
-        let change = |found: &mut Found<Deployment>| {
+        let change = |found: &mut StoredDocument<Deployment>| {
             let description = description.clone().unwrap_or(Value::Null);
             found
                 .value
@@ -109,21 +120,25 @@ pub(crate) fn update<'a>(
             Ok(found.value.members.clone())
         };
         let changed = cx.update(&format!("{api}/{id}"), change).await?;
-        answer(
+        build_response(
             operation,
             changed.ok_or_else(|| not_found("Deployment", &id))?,
         )
     })
 }
 
-pub(crate) fn delete<'a>(cx: &'a Context, _: &'static str, members: Members) -> Running<'a> {
+pub(crate) fn delete<'a>(
+    cx: &'a Context,
+    _: &'static str,
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let (api, id) = (
             member(&members.named, "ApiId"),
             member(&members.named, "DeploymentId"),
         );
         for mut plan in cx.attempts() {
-            let changing = Changing::read(cx, &api).await?;
+            let changing = ApiUpdate::read(cx, &api).await?;
             let mut stages = changing.stages.iter();
             if stages.any(|stage| text(&stage.value.0, "DeploymentId") == Some(&id)) {
                 let text = "Active stages pointing to this deployment must be moved or deleted";
@@ -132,7 +147,7 @@ pub(crate) fn delete<'a>(cx: &'a Context, _: &'static str, members: Members) -> 
             plan.delete(&existing(cx, &api, &id).await?);
             changing.touch(&mut plan)?;
             if cx.commit(plan).await? {
-                return Ok(Answer::default());
+                return Ok(SerializedOutput::default());
             }
         }
         Err(too_many_writers())

@@ -15,33 +15,33 @@ use base64::engine::general_purpose::STANDARD;
 use flate2::read::DeflateDecoder;
 use hearth_apigateway_shared::deflate::deflate;
 use hearth_apigateway_shared::roles::RoleUses;
-use hearth_kit::{Found, Stored, Watched};
+use hearth_kit::{DocumentType, StoredDocument, WatchedDocument};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::program::Program;
-use crate::settings::{Domains, Settings, Staged};
+use crate::program::CompiledDeployment;
+use crate::settings::{DomainView, Settings, StageView};
 
 /// The maximum size of a definition, in bytes of JSON. The limit is Hearth's own, and several times
 /// what AWS's quotas allow.
 const DEFINITION_MAX_BYTES: u64 = 8 << 20;
 
 /// A resource's members, keyed by their names in AWS's model.
-pub(crate) type Object = Map<String, Value>;
+pub(crate) type MemberMap = Map<String, Value>;
 
 /// The settings of an API. The document has the API's ID as its name, and the API's tags.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct Api(pub(crate) Object);
+pub(crate) struct Api(pub(crate) MemberMap);
 
-impl Stored for Api {
+impl DocumentType for Api {
     const KIND: &'static str = "apigatewayv2/api";
 }
 
-impl Watched for Api {
+impl WatchedDocument for Api {
     type View = Settings;
 
-    fn view(found: Found<Self>) -> Settings {
+    fn view(found: StoredDocument<Self>) -> Settings {
         Settings::new(found.name, &found.value.0)
     }
 
@@ -53,17 +53,17 @@ impl Watched for Api {
 /// A stage. The name of the document is `API/STAGE`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct Stage(pub(crate) Object);
+pub(crate) struct Stage(pub(crate) MemberMap);
 
-impl Stored for Stage {
+impl DocumentType for Stage {
     const KIND: &'static str = "apigatewayv2/stage";
 }
 
-impl Watched for Stage {
-    type View = Staged;
+impl WatchedDocument for Stage {
+    type View = StageView;
 
-    fn view(found: Found<Self>) -> Staged {
-        Staged::new(&found.value.0)
+    fn view(found: StoredDocument<Self>) -> StageView {
+        StageView::new(&found.value.0)
     }
 }
 
@@ -71,24 +71,24 @@ impl Watched for Stage {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Domain {
     /// The members of the domain.
-    pub(crate) members: Object,
+    pub(crate) members: MemberMap,
     /// The mappings by their IDs.
     #[serde(default)]
-    pub(crate) mappings: BTreeMap<String, Object>,
+    pub(crate) mappings: BTreeMap<String, MemberMap>,
 }
 
-impl Stored for Domain {
+impl DocumentType for Domain {
     const KIND: &'static str = "apigatewayv2/domain";
 }
 
-impl Watched for Domain {
-    type View = Domains;
+impl WatchedDocument for Domain {
+    type View = DomainView;
 
-    fn view(found: Found<Self>) -> Domains {
-        Domains::new(found.name, found.value.mappings.values())
+    fn view(found: StoredDocument<Self>) -> DomainView {
+        DomainView::new(found.name, found.value.mappings.values())
     }
 
-    fn ids(view: &Domains) -> Vec<String> {
+    fn ids(view: &DomainView) -> Vec<String> {
         vec![view.name.clone()]
     }
 }
@@ -97,26 +97,26 @@ impl Watched for Domain {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Deployment {
     /// The members of the deployment.
-    pub(crate) members: Object,
+    pub(crate) members: MemberMap,
     /// The definition at the time of the deployment.
     pub(crate) definition: Definition,
 }
 
-impl Stored for Deployment {
+impl DocumentType for Deployment {
     const KIND: &'static str = "apigatewayv2/deployment";
 }
 
-impl Watched for Deployment {
-    type View = Program;
+impl WatchedDocument for Deployment {
+    type View = CompiledDeployment;
 
-    fn view(found: Found<Self>) -> Program {
-        Program::new(&found.value.definition)
+    fn view(found: StoredDocument<Self>) -> CompiledDeployment {
+        CompiledDeployment::new(&found.value.definition)
     }
 }
 
 /// The kind of a part of an API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(crate) enum Kind {
+pub(crate) enum PartKind {
     Authorizer,
     Integration,
     /// The ID of a response is prefixed with its integration's ID: `INTEGRATION/RESPONSE`.
@@ -128,29 +128,31 @@ pub(crate) enum Kind {
 }
 
 /// The parts of one kind, by ID.
-pub(crate) type Parts = BTreeMap<String, Object>;
+pub(crate) type PartsById = BTreeMap<String, MemberMap>;
 
 /// The definition of an API. It is stored compressed. The name of the document is the API's ID.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub(crate) struct Definition(BTreeMap<Kind, Parts>);
+pub(crate) struct Definition(BTreeMap<PartKind, PartsById>);
 
-impl Stored for Definition {
+impl DocumentType for Definition {
     const KIND: &'static str = "apigatewayv2/definition";
 }
 
 /// The error for a definition that is too large or corrupt.
 #[derive(Debug, thiserror::Error)]
 #[error("the definition of an API cannot be read")]
-pub(crate) struct Unreadable;
+pub(crate) struct InvalidDefinitionError;
 
 impl TryFrom<String> for Definition {
-    type Error = Unreadable;
+    type Error = InvalidDefinitionError;
 
-    fn try_from(stored: String) -> Result<Self, Unreadable> {
-        let packed = STANDARD.decode(stored).map_err(|_| Unreadable)?;
+    fn try_from(stored: String) -> Result<Self, InvalidDefinitionError> {
+        let packed = STANDARD
+            .decode(stored)
+            .map_err(|_| InvalidDefinitionError)?;
         let reader = DeflateDecoder::new(&packed[..]).take(DEFINITION_MAX_BYTES);
-        let parts = serde_json::from_reader(reader).map_err(|_| Unreadable)?;
+        let parts = serde_json::from_reader(reader).map_err(|_| InvalidDefinitionError)?;
         Ok(Self(parts))
     }
 }
@@ -165,24 +167,27 @@ impl From<Definition> for String {
 
 impl Definition {
     /// Returns the parts of a kind.
-    pub(crate) fn all(&self, kind: Kind) -> impl Iterator<Item = (&String, &Object)> + Clone {
+    pub(crate) fn all(
+        &self,
+        kind: PartKind,
+    ) -> impl Iterator<Item = (&String, &MemberMap)> + Clone {
         self.0.get(&kind).into_iter().flatten()
     }
 
     /// Returns the parts of a kind, for modification.
-    pub(crate) fn parts(&mut self, kind: Kind) -> &mut Parts {
+    pub(crate) fn parts(&mut self, kind: PartKind) -> &mut PartsById {
         self.0.entry(kind).or_default()
     }
 
     /// Returns one part.
-    pub(crate) fn part(&self, kind: Kind, id: &str) -> Option<&Object> {
+    pub(crate) fn part(&self, kind: PartKind, id: &str) -> Option<&MemberMap> {
         self.0.get(&kind)?.get(id)
     }
 
     /// Returns the integrations and authorizers that have a role.
     pub(crate) fn role_uses(&self) -> RoleUses {
         let mut uses = RoleUses::default();
-        for kind in [Kind::Authorizer, Kind::Integration] {
+        for kind in [PartKind::Authorizer, PartKind::Integration] {
             for (id, part) in self.all(kind) {
                 uses.add(format!("{kind:?}/{id}"), part);
             }
@@ -198,7 +203,7 @@ impl Definition {
 }
 
 /// Returns a string member.
-pub(crate) fn text<'a>(object: &'a Object, name: &str) -> Option<&'a str> {
+pub(crate) fn text<'a>(object: &'a MemberMap, name: &str) -> Option<&'a str> {
     object.get(name)?.as_str()
 }
 

@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 
 use hearth_apigateway_shared::domains::{DomainError, check_name};
-use hearth_aws_protocol::wire::{Answer, Members};
-use hearth_kit::{Context, Error, Found, New, Running, Stored as _, too_many_writers};
+use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
+use hearth_kit::{
+    Context, DocumentType as _, Error, HandlerFuture, NewDocument, StoredDocument, too_many_writers,
+};
 use serde_json::{Value, json};
 
-use crate::answers::{answer, bad_request, conflict, list, not_found, too_many};
+use crate::answers::{bad_request, build_response, conflict, list, not_found, too_many};
 use crate::apis::TAGS;
 use crate::change::id;
-use crate::documents::{Api, Domain, Object, Stage, pairs, text};
+use crate::documents::{Api, Domain, MemberMap, Stage, pairs, text};
 use crate::parts::limits;
 
 /// The maximum number of domains per account, and of mappings per domain. Sources:
@@ -18,7 +20,7 @@ use crate::parts::limits;
 const DOMAINS_MAX: u32 = 120;
 const MAPPINGS_MAX: usize = 200;
 
-fn name_of(members: &Object) -> String {
+fn name_of(members: &MemberMap) -> String {
     let name = text(members, "DomainName").unwrap_or_default();
     name.to_ascii_lowercase()
 }
@@ -27,7 +29,7 @@ fn missing(name: &str) -> Error {
     not_found("domain name", name)
 }
 
-fn shown(cx: &Context, found: &Found<Domain>) -> Object {
+fn shown(cx: &Context, found: &StoredDocument<Domain>) -> MemberMap {
     let mut members = found.value.members.clone();
     let arn = format!(
         "arn:aws:apigateway:{}::/domainnames/{}",
@@ -40,7 +42,7 @@ fn shown(cx: &Context, found: &Found<Domain>) -> Object {
 
 /// Adds the members that AWS reports for each endpoint of a domain. A client reaches a domain when
 /// its DNS record points to the gateways.
-fn complete(members: &mut Object, region: &str) {
+fn complete(members: &mut MemberMap, region: &str) {
     let name = name_of(members);
     let configurations = members.get_mut("DomainNameConfigurations");
     let configurations = configurations.and_then(Value::as_array_mut);
@@ -67,7 +69,7 @@ fn complete(members: &mut Object, region: &str) {
 }
 
 /// Rejects the settings that restrict access to a domain and that Hearth cannot enforce.
-fn check_supported(members: &Object) -> Result<(), Error> {
+fn check_supported(members: &MemberMap) -> Result<(), Error> {
     // An empty truststore turns mutual TLS off.
     let mutual_tls = members.get("MutualTlsAuthentication");
     let truststore = mutual_tls.and_then(|settings| settings["TruststoreUri"].as_str());
@@ -83,8 +85,8 @@ fn check_supported(members: &Object) -> Result<(), Error> {
 pub(crate) fn create<'a>(
     cx: &'a Context,
     operation: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let mut members = members.named;
         let name = name_of(&members);
@@ -103,7 +105,7 @@ pub(crate) fn create<'a>(
             "$request.basepath".into(),
         );
         complete(&mut members, &cx.region);
-        let mut found = Found {
+        let mut found = StoredDocument {
             name,
             revision: 0,
             value: Domain {
@@ -117,9 +119,9 @@ pub(crate) fn create<'a>(
             if cx.get::<Domain>(&found.name).await?.is_some() {
                 return Err(conflict("The domain name you provided already exists."));
             }
-            let refusal = too_many("Maximum number of domain names has been reached.");
-            plan.fewer::<Domain>("", DOMAINS_MAX, refusal);
-            plan.create(New {
+            let rejection = too_many("Maximum number of domain names has been reached.");
+            plan.require_fewer_than::<Domain>("", DOMAINS_MAX, rejection);
+            plan.create(NewDocument {
                 name: &found.name,
                 value: &found.value,
                 tags: &found.tags,
@@ -127,28 +129,32 @@ pub(crate) fn create<'a>(
             })?;
             if cx.commit(plan).await? {
                 found.revision = 1;
-                return answer(operation, shown(cx, &found));
+                return build_response(operation, shown(cx, &found));
             }
         }
         Err(too_many_writers())
     })
 }
 
-async fn found(cx: &Context, members: &Object) -> Result<Found<Domain>, Error> {
+async fn found(cx: &Context, members: &MemberMap) -> Result<StoredDocument<Domain>, Error> {
     let name = name_of(members);
     let found = cx.get::<Domain>(&name).await?;
     found.ok_or_else(|| missing(&name))
 }
 
-pub(crate) fn get<'a>(cx: &'a Context, operation: &'static str, members: Members) -> Running<'a> {
-    Box::pin(async move { answer(operation, shown(cx, &found(cx, &members.named).await?)) })
+pub(crate) fn get<'a>(
+    cx: &'a Context,
+    operation: &'static str,
+    members: InputMembers,
+) -> HandlerFuture<'a> {
+    Box::pin(async move { build_response(operation, shown(cx, &found(cx, &members.named).await?)) })
 }
 
 pub(crate) fn get_all<'a>(
     cx: &'a Context,
     operation: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let (limit, after) = limits(&members.named)?;
         let take = |found| Some(shown(cx, &found));
@@ -160,12 +166,12 @@ pub(crate) fn get_all<'a>(
 pub(crate) fn update<'a>(
     cx: &'a Context,
     operation: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let name = name_of(&members.named);
         check_supported(&members.named)?;
-        let change = |found: &mut Found<Domain>| {
+        let change = |found: &mut StoredDocument<Domain>| {
             let mut wanted = members.named.clone();
             wanted.remove("DomainName");
             found.value.members.extend(wanted);
@@ -173,16 +179,20 @@ pub(crate) fn update<'a>(
             Ok(shown(cx, found))
         };
         let changed = cx.update(&name, change).await?;
-        answer(operation, changed.ok_or_else(|| missing(&name))?)
+        build_response(operation, changed.ok_or_else(|| missing(&name))?)
     })
 }
 
-pub(crate) fn delete<'a>(cx: &'a Context, _: &'static str, members: Members) -> Running<'a> {
+pub(crate) fn delete<'a>(
+    cx: &'a Context,
+    _: &'static str,
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         for mut plan in cx.attempts() {
             plan.delete(&found(cx, &members.named).await?);
             if cx.commit(plan).await? {
-                return Ok(Answer::default());
+                return Ok(SerializedOutput::default());
             }
         }
         Err(too_many_writers())
@@ -190,7 +200,7 @@ pub(crate) fn delete<'a>(cx: &'a Context, _: &'static str, members: Members) -> 
 }
 
 /// Checks the target of a mapping.
-async fn check_target(cx: &Context, mapping: &Object) -> Result<(), Error> {
+async fn check_target(cx: &Context, mapping: &MemberMap) -> Result<(), Error> {
     let (api, stage) = (text(mapping, "ApiId"), text(mapping, "Stage"));
     let (api, stage) = (api.unwrap_or_default(), stage.unwrap_or_default());
     let exists = cx.get::<Api>(api).await?;
@@ -202,7 +212,11 @@ async fn check_target(cx: &Context, mapping: &Object) -> Result<(), Error> {
 }
 
 /// Puts a mapping into a domain.
-fn put(found: &mut Found<Domain>, id: &str, mapping: Object) -> Result<Object, Error> {
+fn put(
+    found: &mut StoredDocument<Domain>,
+    id: &str,
+    mapping: MemberMap,
+) -> Result<MemberMap, Error> {
     let key = text(&mapping, "ApiMappingKey").unwrap_or_default();
     let others = found
         .value
@@ -221,40 +235,41 @@ fn put(found: &mut Found<Domain>, id: &str, mapping: Object) -> Result<Object, E
         ));
     }
     found.value.mappings.insert(id.to_owned(), mapping.clone());
-    match found.value.mappings.len() > MAPPINGS_MAX {
-        true => Err(too_many("Maximum number of API mappings has been reached.")),
-        false => Ok(mapping),
+    if found.value.mappings.len() > MAPPINGS_MAX {
+        Err(too_many("Maximum number of API mappings has been reached."))
+    } else {
+        Ok(mapping)
     }
 }
 
 pub(crate) fn create_mapping<'a>(
     cx: &'a Context,
     operation: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let mut mapping = members.named;
         let (domain, id) = (name_of(&mapping), id(cx, 6));
         mapping.remove("DomainName");
         mapping.insert("ApiMappingId".to_owned(), id.clone().into());
         check_target(cx, &mapping).await?;
-        let change = |found: &mut Found<Domain>| put(found, &id, mapping.clone());
+        let change = |found: &mut StoredDocument<Domain>| put(found, &id, mapping.clone());
         let made = cx.update(&domain, change).await?;
-        answer(operation, made.ok_or_else(|| missing(&domain))?)
+        build_response(operation, made.ok_or_else(|| missing(&domain))?)
     })
 }
 
 pub(crate) fn update_mapping<'a>(
     cx: &'a Context,
     operation: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let mut wanted = members.named;
         let domain = name_of(&wanted);
         wanted.remove("DomainName");
         let id = text(&wanted, "ApiMappingId").unwrap_or_default().to_owned();
-        let changed = |found: &Found<Domain>| {
+        let changed = |found: &StoredDocument<Domain>| {
             let mapping = found.value.mappings.get(&id);
             let mut mapping = mapping.ok_or_else(|| not_found("ApiMapping", &id))?.clone();
             mapping.extend(wanted.clone());
@@ -263,25 +278,25 @@ pub(crate) fn update_mapping<'a>(
         let before = cx.get::<Domain>(&domain).await?;
         let before = before.ok_or_else(|| missing(&domain))?;
         check_target(cx, &changed(&before)?).await?;
-        let change = |found: &mut Found<Domain>| {
+        let change = |found: &mut StoredDocument<Domain>| {
             let mapping = changed(found)?;
             put(found, &id, mapping)
         };
         let made = cx.update(&domain, change).await?;
-        answer(operation, made.ok_or_else(|| missing(&domain))?)
+        build_response(operation, made.ok_or_else(|| missing(&domain))?)
     })
 }
 
 pub(crate) fn get_mapping<'a>(
     cx: &'a Context,
     operation: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let found = found(cx, &members.named).await?;
         let id = text(&members.named, "ApiMappingId").unwrap_or_default();
         let mapping = found.value.mappings.get(id);
-        answer(
+        build_response(
             operation,
             mapping.ok_or_else(|| not_found("ApiMapping", id))?.clone(),
         )
@@ -291,8 +306,8 @@ pub(crate) fn get_mapping<'a>(
 pub(crate) fn get_mappings<'a>(
     cx: &'a Context,
     operation: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let found = found(cx, &members.named).await?;
         list(operation, found.value.mappings.into_values(), None)
@@ -302,20 +317,20 @@ pub(crate) fn get_mappings<'a>(
 pub(crate) fn delete_mapping<'a>(
     cx: &'a Context,
     _: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let (domain, id) = (
             name_of(&members.named),
             text(&members.named, "ApiMappingId"),
         );
         let id = id.unwrap_or_default();
-        let change = |found: &mut Found<Domain>| {
+        let change = |found: &mut StoredDocument<Domain>| {
             let removed = found.value.mappings.remove(id);
             removed.map(drop).ok_or_else(|| not_found("ApiMapping", id))
         };
         let removed = cx.update(&domain, change).await?;
         removed.ok_or_else(|| missing(&domain))?;
-        Ok(Answer::default())
+        Ok(SerializedOutput::default())
     })
 }

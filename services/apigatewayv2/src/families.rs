@@ -1,22 +1,22 @@
 //! The table of the parts of an API: routes, integrations and others. They differ only in names and
 //! rules, so the same handlers serve all of them.
 
-use crate::documents::Kind;
+use crate::documents::PartKind;
 
 /// A kind of API part, with its AWS names.
 #[derive(Debug)]
-pub(crate) struct Family {
-    pub(crate) kind: Kind,
+pub(crate) struct PartFamily {
+    pub(crate) kind: PartKind,
     /// The name in operations, such as `Route` in `CreateRoute` and `GetRoutes`.
     pub(crate) name: &'static str,
     /// The member with the ID.
     pub(crate) id: &'static str,
     /// The kind of the parent part, and the member with the parent's ID.
-    pub(crate) parent: Option<(Kind, &'static str)>,
+    pub(crate) parent: Option<(PartKind, &'static str)>,
 }
 
-const fn family(kind: Kind, name: &'static str, id: &'static str) -> Family {
-    Family {
+const fn family(kind: PartKind, name: &'static str, id: &'static str) -> PartFamily {
+    PartFamily {
         kind,
         name,
         id,
@@ -24,31 +24,31 @@ const fn family(kind: Kind, name: &'static str, id: &'static str) -> Family {
     }
 }
 
-const fn below(family: Family, kind: Kind, id: &'static str) -> Family {
-    Family {
+const fn below(family: PartFamily, kind: PartKind, id: &'static str) -> PartFamily {
+    PartFamily {
         parent: Some((kind, id)),
         ..family
     }
 }
 
 /// All kinds of parts.
-pub(crate) static FAMILIES: [Family; 6] = [
-    family(Kind::Authorizer, "Authorizer", "AuthorizerId"),
-    family(Kind::Integration, "Integration", "IntegrationId"),
+pub(crate) static FAMILIES: [PartFamily; 6] = [
+    family(PartKind::Authorizer, "Authorizer", "AuthorizerId"),
+    family(PartKind::Integration, "Integration", "IntegrationId"),
     below(
         family(
-            Kind::IntegrationResponse,
+            PartKind::IntegrationResponse,
             "IntegrationResponse",
             "IntegrationResponseId",
         ),
-        Kind::Integration,
+        PartKind::Integration,
         "IntegrationId",
     ),
-    family(Kind::Model, "Model", "ModelId"),
-    family(Kind::Route, "Route", "RouteId"),
+    family(PartKind::Model, "Model", "ModelId"),
+    family(PartKind::Route, "Route", "RouteId"),
     below(
-        family(Kind::RouteResponse, "RouteResponse", "RouteResponseId"),
-        Kind::Route,
+        family(PartKind::RouteResponse, "RouteResponse", "RouteResponseId"),
+        PartKind::Route,
         "RouteId",
     ),
 ];
@@ -100,10 +100,10 @@ pub(crate) const DELETE: [&str; 6] = [
 ];
 
 /// Returns the family of an operation on parts.
-pub(crate) fn of(operation: &str) -> Option<&'static Family> {
+pub(crate) fn family_of_operation(operation: &str) -> Option<&'static PartFamily> {
     let verbs = ["Create", "Get", "Update", "Delete"];
     let name = verbs.iter().find_map(|verb| operation.strip_prefix(verb))?;
-    let is_named = |family: &&Family| name.trim_end_matches('s') == family.name;
+    let is_named = |family: &&PartFamily| name.trim_end_matches('s') == family.name;
     FAMILIES.iter().find(is_named)
 }
 
@@ -115,7 +115,7 @@ mod tests {
     fn each_operation_on_parts_has_a_family() {
         for operations in [CREATE, GET, LIST, UPDATE, DELETE] {
             for operation in operations {
-                let family = of(operation).expect(operation);
+                let family = family_of_operation(operation).expect(operation);
                 assert!(crate::MODEL.operation(operation).is_some());
                 assert!(operation.contains(family.name));
             }

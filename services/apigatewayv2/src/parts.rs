@@ -1,13 +1,13 @@
 //! The operations on routes, integrations, authorizers, models and responses.
 
-use hearth_aws_protocol::wire::{Answer, Members};
-use hearth_kit::{Context, Error, Running, page};
+use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
+use hearth_kit::{Context, Error, HandlerFuture, page};
 use serde_json::Value;
 
-use crate::answers::{answer, bad_request, list, not_found};
-use crate::change::{Changing, change, id};
-use crate::documents::{Definition, Kind, Object, text};
-use crate::families::{self, Family};
+use crate::answers::{bad_request, build_response, list, not_found};
+use crate::change::{ApiUpdate, change, id};
+use crate::documents::{Definition, MemberMap, PartKind, text};
+use crate::families::{self, PartFamily};
 use crate::rules;
 
 /// The length of the IDs.
@@ -16,20 +16,20 @@ const ID: usize = 7;
 const PAGE: usize = 500;
 
 /// A request about a part of an API.
-struct Asked {
+struct PartRequest {
     operation: &'static str,
-    family: &'static Family,
+    family: &'static PartFamily,
     api: String,
     /// The parent part's ID, with a slash. Empty for a part that belongs to the API itself.
     parent: String,
     /// The ID of the part. Empty if the request has none.
     id: String,
-    members: Object,
+    members: MemberMap,
 }
 
-impl Asked {
-    fn new(operation: &'static str, members: Members) -> Result<Self, Error> {
-        let family = families::of(operation);
+impl PartRequest {
+    fn new(operation: &'static str, members: InputMembers) -> Result<Self, Error> {
+        let family = families::family_of_operation(operation);
         let family = family.ok_or_else(|| bad_request("The operation is unknown."))?;
         let mut members = members.named;
         let mut take = |name: &str| match members.remove(name) {
@@ -84,90 +84,101 @@ impl Asked {
 pub(crate) fn create<'a>(
     cx: &'a Context,
     operation: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
-        let mut asked = Asked::new(operation, members)?;
-        asked.id = id(cx, ID);
-        let part = change(cx, &asked.api, |api| {
-            asked.check_parent(&api.definition.value)?;
-            let mut part = asked.members.clone();
-            part.insert(asked.family.id.to_owned(), asked.id.clone().into());
-            put(api, &asked, part)
+        let mut request = PartRequest::new(operation, members)?;
+        request.id = id(cx, ID);
+        let part = change(cx, &request.api, |api| {
+            request.check_parent(&api.definition.value)?;
+            let mut part = request.members.clone();
+            part.insert(request.family.id.to_owned(), request.id.clone().into());
+            put(api, &request, part)
         });
-        answer(operation, part.await?)
+        build_response(operation, part.await?)
     })
 }
 
 pub(crate) fn update<'a>(
     cx: &'a Context,
     operation: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
-        let asked = Asked::new(operation, members)?;
-        let part = change(cx, &asked.api, |api| {
-            asked.check_parent(&api.definition.value)?;
-            let found = api.definition.value.part(asked.family.kind, &asked.key());
-            let mut part = found.ok_or_else(|| asked.missing())?.clone();
-            part.extend(asked.members.clone());
-            put(api, &asked, part)
+        let request = PartRequest::new(operation, members)?;
+        let part = change(cx, &request.api, |api| {
+            request.check_parent(&api.definition.value)?;
+            let found = api
+                .definition
+                .value
+                .part(request.family.kind, &request.key());
+            let mut part = found.ok_or_else(|| request.missing())?.clone();
+            part.extend(request.members.clone());
+            put(api, &request, part)
         });
-        answer(operation, part.await?)
+        build_response(operation, part.await?)
     })
 }
 
 /// Applies defaults to a part, validates it, and adds it to the definition.
-fn put(api: &mut Changing, asked: &Asked, mut part: Object) -> Result<Object, Error> {
+fn put(
+    api: &mut ApiUpdate,
+    request: &PartRequest,
+    mut part: MemberMap,
+) -> Result<MemberMap, Error> {
     let is_websocket = api.is_websocket();
     let definition = &mut api.definition.value;
-    rules::complete(asked.family.kind, &mut part, is_websocket);
-    rules::check(asked.family.kind, &part, definition, is_websocket)?;
-    let parts = definition.parts(asked.family.kind);
-    parts.insert(asked.key(), part.clone());
+    rules::apply_defaults(request.family.kind, &mut part, is_websocket);
+    rules::check(request.family.kind, &part, definition, is_websocket)?;
+    let parts = definition.parts(request.family.kind);
+    parts.insert(request.key(), part.clone());
     Ok(part)
 }
 
-pub(crate) fn get<'a>(cx: &'a Context, operation: &'static str, members: Members) -> Running<'a> {
+pub(crate) fn get<'a>(
+    cx: &'a Context,
+    operation: &'static str,
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
-        let asked = Asked::new(operation, members)?;
-        let definition = asked.definition(cx).await?;
-        let part = definition.part(asked.family.kind, &asked.key());
-        answer(operation, part.ok_or_else(|| asked.missing())?.clone())
+        let request = PartRequest::new(operation, members)?;
+        let definition = request.definition(cx).await?;
+        let part = definition.part(request.family.kind, &request.key());
+        build_response(operation, part.ok_or_else(|| request.missing())?.clone())
     })
 }
 
 pub(crate) fn get_all<'a>(
     cx: &'a Context,
     operation: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
-        let asked = Asked::new(operation, members)?;
-        let definition = asked.definition(cx).await?;
-        let own = definition.all(asked.family.kind);
-        let own = own.filter(|(key, _)| key.starts_with(&asked.parent));
-        paged(&asked, own)
+        let request = PartRequest::new(operation, members)?;
+        let definition = request.definition(cx).await?;
+        let own = definition.all(request.family.kind);
+        let own = own.filter(|(key, _)| key.starts_with(&request.parent));
+        paged(&request, own)
     })
 }
 
 fn paged<'d>(
-    asked: &Asked,
-    parts: impl Iterator<Item = (&'d String, &'d Object)>,
-) -> Result<Answer, Error> {
-    let (limit, token) = limits(&asked.members)?;
-    let after = token.map(|token| format!("{}{token}", asked.parent));
+    request: &PartRequest,
+    parts: impl Iterator<Item = (&'d String, &'d MemberMap)>,
+) -> Result<SerializedOutput, Error> {
+    let (limit, token) = limits(&request.members)?;
+    let after = token.map(|token| format!("{}{token}", request.parent));
     let mut rest = parts.filter(|(key, _)| after.as_ref().is_none_or(|after| *key > after));
     let items: Vec<_> = rest.by_ref().take(limit).collect();
     let last = items.last().filter(|_| rest.next().is_some());
     let next = last.map(|(key, _)| page::token(key.rsplit('/').next().unwrap_or_default()));
     let items = items.into_iter().map(|(_, part)| part.clone());
-    list(asked.operation, items, next)
+    list(request.operation, items, next)
 }
 
 /// Returns the page size and the last name on the previous page. In this API, `MaxResults` is a
 /// string.
-pub(crate) fn limits(members: &Object) -> Result<(usize, Option<String>), Error> {
+pub(crate) fn limits(members: &MemberMap) -> Result<(usize, Option<String>), Error> {
     let limit = match text(members, "MaxResults") {
         None => PAGE,
         Some(text) => match text.parse() {
@@ -188,20 +199,20 @@ pub(crate) fn limits(members: &Object) -> Result<(usize, Option<String>), Error>
 pub(crate) fn delete<'a>(
     cx: &'a Context,
     operation: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
-        let asked = Asked::new(operation, members)?;
-        let deleted = change(cx, &asked.api, |api| {
+        let request = PartRequest::new(operation, members)?;
+        let deleted = change(cx, &request.api, |api| {
             let definition = &mut api.definition.value;
-            asked.check_parent(definition)?;
-            rules::check_unused(asked.family.kind, &asked.id, definition)?;
-            let removed = definition.parts(asked.family.kind).remove(&asked.key());
-            removed.ok_or_else(|| asked.missing())?;
-            let below = format!("{}/", asked.id);
+            request.check_parent(definition)?;
+            rules::check_unused(request.family.kind, &request.id, definition)?;
+            let removed = definition.parts(request.family.kind).remove(&request.key());
+            removed.ok_or_else(|| request.missing())?;
+            let below = format!("{}/", request.id);
             let children = families::FAMILIES.iter().filter(|family| {
                 let parent = family.parent.map(|(kind, _)| kind);
-                parent == Some(asked.family.kind)
+                parent == Some(request.family.kind)
             });
             for family in children {
                 let parts = definition.parts(family.kind);
@@ -210,7 +221,7 @@ pub(crate) fn delete<'a>(
             Ok(())
         });
         deleted.await?;
-        Ok(Answer::default())
+        Ok(SerializedOutput::default())
     })
 }
 
@@ -218,14 +229,14 @@ pub(crate) fn delete<'a>(
 pub(crate) fn delete_parameter<'a>(
     cx: &'a Context,
     _: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let member = |name: &str| text(&members.named, name).unwrap_or_default().to_owned();
         let (id, key) = (member("RouteId"), member("RequestParameterKey"));
         let api = member("ApiId");
         let deleted = change(cx, &api, |api| {
-            let routes = api.definition.value.parts(Kind::Route);
+            let routes = api.definition.value.parts(PartKind::Route);
             let route = routes.get_mut(&id).ok_or_else(|| not_found("Route", &id))?;
             let parameters = route
                 .get_mut("RequestParameters")
@@ -236,6 +247,6 @@ pub(crate) fn delete_parameter<'a>(
                 .ok_or_else(|| not_found("request parameter", &key))
         });
         deleted.await?;
-        Ok(Answer::default())
+        Ok(SerializedOutput::default())
     })
 }

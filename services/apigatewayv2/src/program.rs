@@ -7,12 +7,12 @@ use std::sync::Arc;
 use hearth_aws_protocol::proxy::request::percent_decoded;
 use serde_json::Value;
 
-use crate::documents::{Definition, Kind, Object, pairs, text, texts};
-use crate::sockets::mapped::Mapped;
+use crate::documents::{Definition, MemberMap, PartKind, pairs, text, texts};
+use crate::sockets::mapped::IntegrationMappings;
 
 /// The routes of a deployment.
 #[derive(Debug, Default)]
-pub(crate) struct Program {
+pub(crate) struct CompiledDeployment {
     routes: Vec<Route>,
 }
 
@@ -21,9 +21,9 @@ pub(crate) struct Program {
 pub(crate) struct Route {
     /// The key: `GET /pets/{id}`, `$default` or a WebSocket message key.
     pub(crate) key: String,
-    path: Option<Path>,
+    path: Option<RoutePattern>,
     pub(crate) integration: Option<Arc<Integration>>,
-    pub(crate) access: Access,
+    pub(crate) access: RouteAuthorization,
     /// The token must have one of these scopes.
     pub(crate) scopes: Vec<String>,
     /// Whether the integration's response is sent to the WebSocket client.
@@ -32,7 +32,7 @@ pub(crate) struct Route {
 
 /// How a route authorizes its clients.
 #[derive(Clone, Debug)]
-pub(crate) enum Access {
+pub(crate) enum RouteAuthorization {
     Open,
     Iam,
     Authorizer(Arc<Authorizer>),
@@ -45,12 +45,12 @@ pub(crate) enum Access {
 pub(crate) struct Authorizer {
     pub(crate) id: String,
     pub(crate) sources: Vec<String>,
-    pub(crate) kind: Check,
+    pub(crate) kind: AuthorizerKind,
 }
 
 /// The kind of an authorizer.
 #[derive(Debug)]
-pub(crate) enum Check {
+pub(crate) enum AuthorizerKind {
     Jwt {
         issuer: String,
         audience: Vec<String>,
@@ -85,12 +85,12 @@ pub(crate) struct Integration {
     /// The response mappings, by status.
     pub(crate) responses: BTreeMap<String, BTreeMap<String, String>>,
     /// The templates of WebSocket APIs.
-    pub(crate) mapped: Option<Box<Mapped>>,
+    pub(crate) mapped: Option<Box<IntegrationMappings>>,
 }
 
 /// The path and the method of a route key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Path {
+pub(crate) struct RoutePattern {
     /// The method. `None` stands for `ANY`.
     method: Option<String>,
     segments: Vec<Segment>,
@@ -110,7 +110,7 @@ enum Segment {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RouteKey {
     Default,
-    Path(Path),
+    Path(RoutePattern),
 }
 
 /// Reads the key of a route. Returns `None` if the key is invalid.
@@ -140,19 +140,20 @@ pub(crate) fn route_key(key: &str) -> Option<RouteKey> {
         if name.is_empty() || name.contains(['{', '}', '+']) || (is_rest && at != last) {
             return None;
         }
-        Some(match is_rest {
-            true => Segment::Rest(name.to_owned()),
-            false => Segment::One(name.to_owned()),
+        Some(if is_rest {
+            Segment::Rest(name.to_owned())
+        } else {
+            Segment::One(name.to_owned())
         })
     };
     let segments = segments.iter().enumerate().map(segment);
-    Some(RouteKey::Path(Path {
+    Some(RouteKey::Path(RoutePattern {
         method: (method != "ANY").then(|| method.to_owned()),
         segments: segments.collect::<Option<_>>()?,
     }))
 }
 
-impl Path {
+impl RoutePattern {
     /// Returns the path parameters if this pattern matches.
     fn parameters(&self, method: &str, path: &str) -> Option<BTreeMap<String, String>> {
         if self.method.as_ref().is_some_and(|own| own != method) {
@@ -202,30 +203,31 @@ impl Path {
     }
 }
 
-impl Program {
+impl CompiledDeployment {
     pub(crate) fn new(definition: &Definition) -> Self {
         let integrations: BTreeMap<_, _> = definition
-            .all(Kind::Integration)
+            .all(PartKind::Integration)
             .map(|(id, part)| {
                 let below = format!("{id}/");
-                let responses = definition.all(Kind::IntegrationResponse);
+                let responses = definition.all(PartKind::IntegrationResponse);
                 let responses = responses.filter(|(id, _)| id.starts_with(&below));
                 let mut integration = Integration::new(part);
-                integration.mapped = Mapped::new(part, responses.map(|(_, part)| part));
+                integration.mapped =
+                    IntegrationMappings::new(part, responses.map(|(_, part)| part));
                 (id.as_str(), Arc::new(integration))
             })
             .collect();
         let authorizers: BTreeMap<_, _> = definition
-            .all(Kind::Authorizer)
+            .all(PartKind::Authorizer)
             .map(|(id, part)| (id.as_str(), Arc::new(Authorizer::new(id, part))))
             .collect();
-        let route = |(id, part): (&String, &Object)| {
+        let route = |(id, part): (&String, &MemberMap)| {
             let key = string(part, "RouteKey");
             let target = text(part, "Target").unwrap_or_default();
             let target = target.strip_prefix("integrations/").unwrap_or_default();
             let authorizer = text(part, "AuthorizerId").unwrap_or_default();
             let below = format!("{id}/");
-            let mut responses = definition.all(Kind::RouteResponse);
+            let mut responses = definition.all(PartKind::RouteResponse);
             Route {
                 path: match route_key(&key) {
                     Some(RouteKey::Path(path)) => Some(path),
@@ -233,12 +235,14 @@ impl Program {
                 },
                 integration: integrations.get(target).cloned(),
                 access: match text(part, "AuthorizationType") {
-                    _ if part.get("ApiKeyRequired") == Some(&Value::Bool(true)) => Access::Closed,
-                    Some("NONE") | None => Access::Open,
-                    Some("AWS_IAM") => Access::Iam,
+                    _ if part.get("ApiKeyRequired") == Some(&Value::Bool(true)) => {
+                        RouteAuthorization::Closed
+                    }
+                    Some("NONE") | None => RouteAuthorization::Open,
+                    Some("AWS_IAM") => RouteAuthorization::Iam,
                     Some(_) => {
                         let found = authorizers.get(authorizer).cloned();
-                        found.map_or(Access::Closed, Access::Authorizer)
+                        found.map_or(RouteAuthorization::Closed, RouteAuthorization::Authorizer)
                     }
                 },
                 scopes: texts(part.get("AuthorizationScopes")),
@@ -246,13 +250,13 @@ impl Program {
                 key,
             }
         };
-        let mut routes: Vec<_> = definition.all(Kind::Route).map(route).collect();
-        routes.sort_by_key(|route| route.path.as_ref().map(Path::rank));
+        let mut routes: Vec<_> = definition.all(PartKind::Route).map(route).collect();
+        routes.sort_by_key(|route| route.path.as_ref().map(RoutePattern::rank));
         Self { routes }
     }
 
     /// Returns the route with a key.
-    pub(crate) fn named(&self, key: &str) -> Option<&Route> {
+    pub(crate) fn find_by_key(&self, key: &str) -> Option<&Route> {
         self.routes.iter().find(|route| route.key == key)
     }
 
@@ -267,16 +271,16 @@ impl Program {
             let parameters = route.path.as_ref()?.parameters(method, path)?;
             Some((route, parameters))
         });
-        found.or_else(|| Some((self.named("$default")?, BTreeMap::new())))
+        found.or_else(|| Some((self.find_by_key("$default")?, BTreeMap::new())))
     }
 }
 
-fn string(part: &Object, name: &str) -> String {
+fn string(part: &MemberMap, name: &str) -> String {
     text(part, name).unwrap_or_default().to_owned()
 }
 
 impl Integration {
-    fn new(part: &Object) -> Self {
+    fn new(part: &MemberMap) -> Self {
         let responses = part.get("ResponseParameters").and_then(Value::as_object);
         let responses = responses.into_iter().flatten();
         Self {
@@ -300,17 +304,17 @@ impl Integration {
 }
 
 impl Authorizer {
-    fn new(id: &str, part: &Object) -> Self {
+    fn new(id: &str, part: &MemberMap) -> Self {
         let jwt = part.get("JwtConfiguration").and_then(Value::as_object);
         Self {
             id: id.to_owned(),
             sources: texts(part.get("IdentitySource")),
             kind: match jwt {
-                Some(jwt) => Check::Jwt {
+                Some(jwt) => AuthorizerKind::Jwt {
                     issuer: string(jwt, "Issuer"),
                     audience: texts(jwt.get("Audience")),
                 },
-                None => Check::Function {
+                None => AuthorizerKind::Function {
                     uri: string(part, "AuthorizerUri"),
                     credentials: text(part, "AuthorizerCredentialsArn").map(str::to_owned),
                     is_new: text(part, "AuthorizerPayloadFormatVersion") == Some("2.0"),
@@ -342,16 +346,16 @@ mod tests {
 
     use super::*;
 
-    fn program(keys: &[&str]) -> Program {
+    fn program(keys: &[&str]) -> CompiledDeployment {
         let mut definition = Definition::default();
         for (number, key) in keys.iter().enumerate() {
             let route = json!({"RouteId": number.to_string(), "RouteKey": key});
             let route = route.as_object().unwrap().clone();
             definition
-                .parts(Kind::Route)
+                .parts(PartKind::Route)
                 .insert(number.to_string(), route);
         }
-        Program::new(&definition)
+        CompiledDeployment::new(&definition)
     }
 
     /// The first five lines are AWS's own example.

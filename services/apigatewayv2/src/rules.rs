@@ -4,27 +4,30 @@ use hearth_kit::Error;
 use serde_json::{Value, json};
 
 use crate::answers::{bad_request, conflict, too_many};
-use crate::documents::{Definition, Kind, Object, text, texts};
+use crate::documents::{Definition, MemberMap, PartKind, text, texts};
 use crate::program::route_key;
 
 /// Returns the maximum number of parts of a kind. Source:
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/http-api-quotas.html>
-fn most(kind: Kind) -> usize {
+fn max_parts(kind: PartKind) -> usize {
     match kind {
-        Kind::Authorizer => 10,
-        Kind::Model => 60,
-        Kind::Integration | Kind::Route | Kind::IntegrationResponse | Kind::RouteResponse => 300,
+        PartKind::Authorizer => 10,
+        PartKind::Model => 60,
+        PartKind::Integration
+        | PartKind::Route
+        | PartKind::IntegrationResponse
+        | PartKind::RouteResponse => 300,
     }
 }
 
 /// Fills in defaults for omitted members. Empty members are removed, as `""` unsets a member of an
 /// update.
-pub(crate) fn complete(kind: Kind, part: &mut Object, is_websocket: bool) {
+pub(crate) fn apply_defaults(kind: PartKind, part: &mut MemberMap, is_websocket: bool) {
     let defaults = match kind {
-        Kind::Route => json!({"ApiKeyRequired": false, "AuthorizationType": "NONE"}),
-        Kind::Integration => integration_defaults(part, is_websocket),
-        Kind::Model => json!({"ContentType": "application/json"}),
-        Kind::Authorizer | Kind::IntegrationResponse | Kind::RouteResponse => json!({}),
+        PartKind::Route => json!({"ApiKeyRequired": false, "AuthorizationType": "NONE"}),
+        PartKind::Integration => integration_defaults(part, is_websocket),
+        PartKind::Model => json!({"ContentType": "application/json"}),
+        PartKind::Authorizer | PartKind::IntegrationResponse | PartKind::RouteResponse => json!({}),
     };
     let defaults = defaults.as_object().into_iter().flatten();
     for (name, value) in defaults {
@@ -39,7 +42,7 @@ pub(crate) fn complete(kind: Kind, part: &mut Object, is_websocket: bool) {
     part.retain(|_, value| !value.is_null() && value.as_str() != Some(""));
 }
 
-fn integration_defaults(part: &Object, is_websocket: bool) -> Value {
+fn integration_defaults(part: &MemberMap, is_websocket: bool) -> Value {
     let is_lambda = text(part, "IntegrationType") == Some("AWS_PROXY");
     let is_service = part.contains_key("IntegrationSubtype");
     let mut defaults = json!({
@@ -60,36 +63,37 @@ fn integration_defaults(part: &Object, is_websocket: bool) -> Value {
 
 /// Checks a complete part against the rest of the definition.
 pub(crate) fn check(
-    kind: Kind,
-    part: &Object,
+    kind: PartKind,
+    part: &MemberMap,
     definition: &Definition,
     is_websocket: bool,
 ) -> Result<(), Error> {
     let id = format!("{kind:?}Id");
     let others = definition.all(kind);
     let others = others.filter(|(_, other)| other.get(&id) != part.get(&id));
-    if others.clone().count() >= most(kind) {
+    if others.clone().count() >= max_parts(kind) {
         return Err(too_many(
             "Maximum number of resources for this API has been reached.",
         ));
     }
     match kind {
-        Kind::Route => route(part, definition, is_websocket),
-        Kind::Integration => integration(part, is_websocket),
-        Kind::Authorizer => authorizer(part, is_websocket),
-        Kind::Model => {
+        PartKind::Route => route(part, definition, is_websocket),
+        PartKind::Integration => integration(part, is_websocket),
+        PartKind::Authorizer => authorizer(part, is_websocket),
+        PartKind::Model => {
             let name = text(part, "Name").unwrap_or_default();
             let mut names = others.filter_map(|(_, other)| text(other, "Name"));
-            match names.any(|other| other == name) {
-                true => Err(conflict(format!("Model name already exists: {name}"))),
-                false => Ok(()),
+            if names.any(|other| other == name) {
+                Err(conflict(format!("Model name already exists: {name}")))
+            } else {
+                Ok(())
             }
         }
-        Kind::IntegrationResponse | Kind::RouteResponse => Ok(()),
+        PartKind::IntegrationResponse | PartKind::RouteResponse => Ok(()),
     }
 }
 
-fn route(part: &Object, definition: &Definition, is_websocket: bool) -> Result<(), Error> {
+fn route(part: &MemberMap, definition: &Definition, is_websocket: bool) -> Result<(), Error> {
     let key = text(part, "RouteKey").unwrap_or_default();
     if !is_websocket && route_key(key).is_none() {
         return Err(bad_request(
@@ -97,7 +101,7 @@ fn route(part: &Object, definition: &Definition, is_websocket: bool) -> Result<(
              \"<HTTP METHOD> /<RESOURCE PATH>\" or \"$default\"",
         ));
     }
-    let mut others = definition.all(Kind::Route);
+    let mut others = definition.all(PartKind::Route);
     let is_taken = others.any(|(_, other)| {
         other.get("RouteId") != part.get("RouteId") && text(other, "RouteKey") == Some(key)
     });
@@ -107,7 +111,7 @@ fn route(part: &Object, definition: &Definition, is_websocket: bool) -> Result<(
     }
     if let Some(target) = text(part, "Target") {
         let id = target.strip_prefix("integrations/").unwrap_or_default();
-        if definition.part(Kind::Integration, id).is_none() {
+        if definition.part(PartKind::Integration, id).is_none() {
             return Err(bad_request(format!("Invalid target specified: {target}")));
         }
     }
@@ -125,7 +129,7 @@ fn route(part: &Object, definition: &Definition, is_websocket: bool) -> Result<(
         _ => return Ok(()),
     };
     let id = text(part, "AuthorizerId").unwrap_or_default();
-    let authorizer = definition.part(Kind::Authorizer, id);
+    let authorizer = definition.part(PartKind::Authorizer, id);
     match authorizer.and_then(|authorizer| text(authorizer, "AuthorizerType")) {
         Some(kind) if kind == needed => Ok(()),
         Some(_) => Err(bad_request(
@@ -137,11 +141,12 @@ fn route(part: &Object, definition: &Definition, is_websocket: bool) -> Result<(
     }
 }
 
-fn integration(part: &Object, is_websocket: bool) -> Result<(), Error> {
+fn integration(part: &MemberMap, is_websocket: bool) -> Result<(), Error> {
     let kind = text(part, "IntegrationType").unwrap_or_default();
-    let allowed: &[&str] = match is_websocket {
-        true => &["AWS_PROXY", "HTTP_PROXY", "MOCK", "AWS", "HTTP"],
-        false => &["AWS_PROXY", "HTTP_PROXY"],
+    let allowed: &[&str] = if is_websocket {
+        &["AWS_PROXY", "HTTP_PROXY", "MOCK", "AWS", "HTTP"]
+    } else {
+        &["AWS_PROXY", "HTTP_PROXY"]
     };
     if !allowed.contains(&kind) {
         return Err(bad_request(format!(
@@ -164,15 +169,16 @@ fn integration(part: &Object, is_websocket: bool) -> Result<(), Error> {
     }
     let most = if is_websocket { 29_000 } else { 30_000 };
     let timeout = part.get("TimeoutInMillis").and_then(Value::as_u64);
-    match timeout.is_some_and(|ms| (50..=most).contains(&ms)) {
-        true => Ok(()),
-        false => Err(bad_request(format!(
+    if timeout.is_some_and(|ms| (50..=most).contains(&ms)) {
+        Ok(())
+    } else {
+        Err(bad_request(format!(
             "Timeout should be between 50 ms and {most} ms"
-        ))),
+        )))
     }
 }
 
-fn authorizer(part: &Object, is_websocket: bool) -> Result<(), Error> {
+fn authorizer(part: &MemberMap, is_websocket: bool) -> Result<(), Error> {
     let sources = texts(part.get("IdentitySource"));
     match text(part, "AuthorizerType") {
         Some("JWT") if !is_websocket => {
@@ -209,15 +215,18 @@ fn authorizer(part: &Object, is_websocket: bool) -> Result<(), Error> {
 }
 
 /// Rejects the deletion of a part that is still in use.
-pub(crate) fn check_unused(kind: Kind, id: &str, definition: &Definition) -> Result<(), Error> {
+pub(crate) fn check_unused(kind: PartKind, id: &str, definition: &Definition) -> Result<(), Error> {
     let (member, used, name) = match kind {
-        Kind::Integration => ("Target", format!("integrations/{id}"), "integration"),
-        Kind::Authorizer => ("AuthorizerId", id.to_owned(), "authorizer"),
-        Kind::Model | Kind::Route | Kind::IntegrationResponse | Kind::RouteResponse => {
+        PartKind::Integration => ("Target", format!("integrations/{id}"), "integration"),
+        PartKind::Authorizer => ("AuthorizerId", id.to_owned(), "authorizer"),
+        PartKind::Model
+        | PartKind::Route
+        | PartKind::IntegrationResponse
+        | PartKind::RouteResponse => {
             return Ok(());
         }
     };
-    let mut routes = definition.all(Kind::Route);
+    let mut routes = definition.all(PartKind::Route);
     match routes.find(|(_, route)| text(route, member) == Some(&used)) {
         None => Ok(()),
         Some((route, _)) => Err(conflict(format!(

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::documents::{Object, pairs, text, texts};
-use crate::front::kept::Kept;
+use crate::documents::{MemberMap, pairs, text, texts};
+use crate::front::kept::StageCache;
 
 /// The settings of an API.
 #[derive(Debug)]
@@ -30,16 +30,16 @@ pub(crate) struct Cors {
     pub(crate) max_age_s: Option<i64>,
 }
 
-fn is_true(members: &Object, name: &str) -> bool {
+fn is_true(members: &MemberMap, name: &str) -> bool {
     members.get(name) == Some(&Value::Bool(true))
 }
 
-fn string(members: &Object, name: &str) -> String {
+fn string(members: &MemberMap, name: &str) -> String {
     text(members, name).unwrap_or_default().to_owned()
 }
 
 impl Settings {
-    pub(crate) fn new(id: String, members: &Object) -> Self {
+    pub(crate) fn new(id: String, members: &MemberMap) -> Self {
         let cors = members.get("CorsConfiguration").and_then(Value::as_object);
         Self {
             id,
@@ -60,7 +60,7 @@ impl Settings {
 
 /// A stage of an API.
 #[derive(Debug, Default)]
-pub(crate) struct Staged {
+pub(crate) struct StageView {
     pub(crate) name: String,
     /// The ID of the deployment. Empty for a stage without one.
     pub(crate) deployment: String,
@@ -68,7 +68,7 @@ pub(crate) struct Staged {
     /// The ARN of the log group for access logs, and the format of their lines.
     pub(crate) access_log: Option<(String, String)>,
     pub(crate) throttles: Throttles,
-    pub(crate) kept: Kept,
+    pub(crate) kept: StageCache,
 }
 
 /// The rate limits of a stage.
@@ -102,7 +102,7 @@ impl Throttle {
     }
 }
 
-impl Staged {
+impl StageView {
     /// Whether the throttle of a route admits one more request or message.
     pub(crate) fn admits(&self, route: &str, now_ms: u64) -> bool {
         let throttle = self.throttles.routes.get(route);
@@ -110,7 +110,7 @@ impl Staged {
         throttle.is_none_or(|throttle| self.kept.admits(route, *throttle, now_ms))
     }
 
-    pub(crate) fn new(members: &Object) -> Self {
+    pub(crate) fn new(members: &MemberMap) -> Self {
         let log = members.get("AccessLogSettings").and_then(Value::as_object);
         let log = log.and_then(|log| {
             let destination = text(log, "DestinationArn")?.trim_end_matches(":*");
@@ -129,14 +129,14 @@ impl Staged {
                     .filter_map(|(key, value)| Some((key.clone(), Throttle::new(Some(value))?)))
                     .collect(),
             },
-            kept: Kept::default(),
+            kept: StageCache::default(),
         }
     }
 }
 
 /// A custom domain.
 #[derive(Debug)]
-pub(crate) struct Domains {
+pub(crate) struct DomainView {
     pub(crate) name: String,
     /// The mappings, those with longer keys first.
     pub(crate) mappings: Vec<Mapping>,
@@ -151,8 +151,8 @@ pub(crate) struct Mapping {
     pub(crate) stage: String,
 }
 
-impl Domains {
-    pub(crate) fn new<'m>(name: String, mappings: impl Iterator<Item = &'m Object>) -> Self {
+impl DomainView {
+    pub(crate) fn new<'m>(name: String, mappings: impl Iterator<Item = &'m MemberMap>) -> Self {
         let mut mappings: Vec<_> = mappings
             .map(|mapping| Mapping {
                 key: string(mapping, "ApiMappingKey"),

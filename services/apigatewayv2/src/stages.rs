@@ -1,28 +1,30 @@
 //! The operations on stages.
 
 use hearth_apigateway_shared::access_log;
-use hearth_aws_protocol::wire::{Answer, Members};
-use hearth_kit::{Context, Error, Found, New, Running, too_many_writers};
+use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
+use hearth_kit::{Context, Error, HandlerFuture, NewDocument, StoredDocument, too_many_writers};
 use serde_json::{Value, json};
 
-use crate::answers::{answer, bad_request, conflict, list, not_found, too_many, written};
+use crate::answers::{
+    bad_request, build_response, conflict, format_timestamp, list, not_found, too_many,
+};
 use crate::apis::TAGS;
-use crate::change::{Changing, STAGES_MAX};
+use crate::change::{ApiUpdate, STAGES_MAX};
 use crate::deployments::existing;
-use crate::documents::{Api, Deployment, Object, Stage, pairs, text};
+use crate::documents::{Api, Deployment, MemberMap, Stage, pairs, text};
 use crate::parts::limits;
 
-pub(crate) fn member(members: &Object, name: &str) -> String {
+pub(crate) fn member(members: &MemberMap, name: &str) -> String {
     text(members, name).unwrap_or_default().to_owned()
 }
 
-fn shown(found: &Found<Stage>) -> Object {
+fn shown(found: &StoredDocument<Stage>) -> MemberMap {
     let mut members = found.value.0.clone();
     members.insert("Tags".to_owned(), json!(found.tags));
     members
 }
 
-fn check(stage: &Object, is_websocket: bool) -> Result<(), Error> {
+fn check(stage: &MemberMap, is_websocket: bool) -> Result<(), Error> {
     let name = text(stage, "StageName").unwrap_or_default();
     let is_word = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
     let is_default = name == "$default" && !is_websocket;
@@ -38,11 +40,11 @@ fn check(stage: &Object, is_websocket: bool) -> Result<(), Error> {
 /// its access log, and the variables that the targets of roles read.
 async fn authorize_change(
     cx: &Context,
-    api: &Changing,
-    before: &Object,
-    after: &Object,
+    api: &ApiUpdate,
+    before: &MemberMap,
+    after: &MemberMap,
 ) -> Result<(), Error> {
-    fn log_group(stage: &Object) -> Option<&str> {
+    fn log_group(stage: &MemberMap) -> Option<&str> {
         stage.get("AccessLogSettings")?["DestinationArn"].as_str()
     }
     if let Some(group) = log_group(after)
@@ -71,10 +73,14 @@ async fn authorize_change(
 }
 
 /// Creates a stage. An auto-deploy stage is deployed immediately.
-pub(crate) async fn make(cx: &Context, api: &str, stage: Object) -> Result<Object, Error> {
+pub(crate) async fn create_stage(
+    cx: &Context,
+    api: &str,
+    stage: MemberMap,
+) -> Result<MemberMap, Error> {
     let mut stage = stage;
     let tags = TAGS.create(Some(pairs(stage.remove("Tags").as_ref())))?;
-    let now = written(cx.platform.unix_ms());
+    let now = format_timestamp(cx.platform.unix_ms());
     let defaults = json!({
         "CreatedDate": now, "LastUpdatedDate": now, "StageVariables": {}, "RouteSettings": {},
         "DefaultRouteSettings": {"DetailedMetricsEnabled": false},
@@ -85,7 +91,7 @@ pub(crate) async fn make(cx: &Context, api: &str, stage: Object) -> Result<Objec
     let name = member(&stage, "StageName");
     let document = format!("{api}/{name}");
     for mut plan in cx.attempts() {
-        let changing = Changing::read(cx, api).await?;
+        let changing = ApiUpdate::read(cx, api).await?;
         check(&stage, changing.is_websocket())?;
         if changing.stages.iter().any(|other| other.name == document) {
             return Err(conflict("Stage already exists"));
@@ -95,7 +101,7 @@ pub(crate) async fn make(cx: &Context, api: &str, stage: Object) -> Result<Objec
                 "Maximum number of stages for this API has been reached.",
             ));
         }
-        authorize_change(cx, &changing, &Object::new(), &stage).await?;
+        authorize_change(cx, &changing, &MemberMap::new(), &stage).await?;
         let mut new = Stage(stage.clone());
         if new.0.get("AutoDeploy") == Some(&Value::Bool(true)) {
             new.0.remove("DeploymentId");
@@ -105,7 +111,7 @@ pub(crate) async fn make(cx: &Context, api: &str, stage: Object) -> Result<Objec
             existing(cx, api, id).await?;
         }
         changing.touch(&mut plan)?;
-        plan.create(New {
+        plan.create(NewDocument {
             name: &document,
             value: &new,
             tags: &tags,
@@ -122,31 +128,35 @@ pub(crate) async fn make(cx: &Context, api: &str, stage: Object) -> Result<Objec
 pub(crate) fn create<'a>(
     cx: &'a Context,
     operation: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let mut stage = members.named;
         let api = member(&stage, "ApiId");
         stage.remove("ApiId");
-        answer(operation, make(cx, &api, stage).await?)
+        build_response(operation, create_stage(cx, &api, stage).await?)
     })
 }
 
-async fn found(cx: &Context, members: &Object) -> Result<Found<Stage>, Error> {
+async fn found(cx: &Context, members: &MemberMap) -> Result<StoredDocument<Stage>, Error> {
     let (api, name) = (member(members, "ApiId"), member(members, "StageName"));
     let found = cx.get::<Stage>(&format!("{api}/{name}")).await?;
     found.ok_or_else(|| not_found("Stage", &name))
 }
 
-pub(crate) fn get<'a>(cx: &'a Context, operation: &'static str, members: Members) -> Running<'a> {
-    Box::pin(async move { answer(operation, shown(&found(cx, &members.named).await?)) })
+pub(crate) fn get<'a>(
+    cx: &'a Context,
+    operation: &'static str,
+    members: InputMembers,
+) -> HandlerFuture<'a> {
+    Box::pin(async move { build_response(operation, shown(&found(cx, &members.named).await?)) })
 }
 
 pub(crate) fn get_all<'a>(
     cx: &'a Context,
     operation: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let api = member(&members.named, "ApiId");
         let exists = cx.get::<Api>(&api).await?;
@@ -162,8 +172,8 @@ pub(crate) fn get_all<'a>(
 pub(crate) fn update<'a>(
     cx: &'a Context,
     operation: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let mut wanted = members.named;
         let (api, name) = (member(&wanted, "ApiId"), member(&wanted, "StageName"));
@@ -171,7 +181,7 @@ pub(crate) fn update<'a>(
         if let Some(id) = text(&wanted, "DeploymentId") {
             existing(cx, &api, id).await?;
         }
-        let stage = change_stage(cx, (&api, &name), |stage| {
+        let stage = change_stage(cx, &api, &name, |stage| {
             let is_automatic = wanted.get("AutoDeploy").or_else(|| stage.get("AutoDeploy"));
             if is_automatic == Some(&Value::Bool(true)) && wanted.contains_key("DeploymentId") {
                 let text = "Deployment ID cannot be specified when AutoDeploy is enabled";
@@ -180,20 +190,21 @@ pub(crate) fn update<'a>(
             stage.extend(wanted.clone());
             Ok(())
         });
-        answer(operation, stage.await?)
+        build_response(operation, stage.await?)
     })
 }
 
 /// Changes the members of a stage, and deploys the API if the stage has auto-deploy.
 async fn change_stage(
     cx: &Context,
-    (api, name): (&str, &str),
-    mut decide: impl FnMut(&mut Object) -> Result<(), Error>,
-) -> Result<Object, Error> {
+    api: &str,
+    name: &str,
+    mut decide: impl FnMut(&mut MemberMap) -> Result<(), Error>,
+) -> Result<MemberMap, Error> {
     let document = format!("{api}/{name}");
     for mut plan in cx.attempts() {
-        let mut changing = Changing::read(cx, api).await?;
-        let now = written(cx.platform.unix_ms());
+        let mut changing = ApiUpdate::read(cx, api).await?;
+        let now = format_timestamp(cx.platform.unix_ms());
         let mut stages = changing.stages.iter_mut();
         let stage = stages.find(|stage| stage.name == document);
         let stage = stage.ok_or_else(|| not_found("Stage", name))?;
@@ -218,7 +229,11 @@ async fn change_stage(
     Err(too_many_writers())
 }
 
-pub(crate) fn delete<'a>(cx: &'a Context, _: &'static str, members: Members) -> Running<'a> {
+pub(crate) fn delete<'a>(
+    cx: &'a Context,
+    _: &'static str,
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let found = found(cx, &members.named).await?;
         let Some(mut plan) = cx.attempts().next() else {
@@ -226,41 +241,41 @@ pub(crate) fn delete<'a>(cx: &'a Context, _: &'static str, members: Members) -> 
         };
         plan.remove::<Stage>(&found.name);
         cx.commit(plan).await?;
-        Ok(Answer::default())
+        Ok(SerializedOutput::default())
     })
 }
 
 pub(crate) fn delete_access_log_settings<'a>(
     cx: &'a Context,
     _: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let (api, name) = (
             member(&members.named, "ApiId"),
             member(&members.named, "StageName"),
         );
-        let remove = |stage: &mut Object| {
+        let remove = |stage: &mut MemberMap| {
             stage.remove("AccessLogSettings");
             Ok(())
         };
-        change_stage(cx, (&api, &name), remove).await?;
-        Ok(Answer::default())
+        change_stage(cx, &api, &name, remove).await?;
+        Ok(SerializedOutput::default())
     })
 }
 
 pub(crate) fn delete_route_settings<'a>(
     cx: &'a Context,
     _: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let (api, name) = (
             member(&members.named, "ApiId"),
             member(&members.named, "StageName"),
         );
         let key = member(&members.named, "RouteKey");
-        let remove = |stage: &mut Object| {
+        let remove = |stage: &mut MemberMap| {
             let settings = stage
                 .get_mut("RouteSettings")
                 .and_then(Value::as_object_mut);
@@ -269,8 +284,8 @@ pub(crate) fn delete_route_settings<'a>(
                 .map(drop)
                 .ok_or_else(|| not_found("RouteSettings", &key))
         };
-        change_stage(cx, (&api, &name), remove).await?;
-        Ok(Answer::default())
+        change_stage(cx, &api, &name, remove).await?;
+        Ok(SerializedOutput::default())
     })
 }
 
@@ -278,14 +293,14 @@ pub(crate) fn delete_route_settings<'a>(
 pub(crate) fn reset_authorizers<'a>(
     cx: &'a Context,
     _: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let (api, name) = (
             member(&members.named, "ApiId"),
             member(&members.named, "StageName"),
         );
-        change_stage(cx, (&api, &name), |_| Ok(())).await?;
-        Ok(Answer::default())
+        change_stage(cx, &api, &name, |_| Ok(())).await?;
+        Ok(SerializedOutput::default())
     })
 }

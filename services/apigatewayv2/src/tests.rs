@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_core::ids::AccountId;
-use hearth_kit::{Context, ErrorCode, Memory, run};
+use hearth_kit::{Context, ErrorCode, InMemoryPlatform, run};
 use http::{Request, Response};
 use serde_json::{Value, json};
 
@@ -15,7 +15,7 @@ const NOW_MS: u64 = 1_700_000_000_000;
 
 /// A cluster with only API Gateway.
 pub(crate) struct Cluster {
-    pub(crate) memory: Arc<Memory>,
+    pub(crate) memory: Arc<InMemoryPlatform>,
     pub(crate) cx: Context,
 }
 
@@ -28,7 +28,7 @@ impl Cluster {
     pub(crate) fn with(
         outside: impl Fn(&str, Request<Bytes>) -> Response<Bytes> + Send + Sync + 'static,
     ) -> Self {
-        let memory = Memory::serving(NOW_MS, vec![crate::service()], outside);
+        let memory = InMemoryPlatform::serving(NOW_MS, vec![crate::service()], outside);
         let account: AccountId = "123456789012".parse().unwrap();
         let cx = memory.context(&account);
         Self { memory, cx }
@@ -36,15 +36,15 @@ impl Cluster {
 
     pub(crate) fn call(&self, operation: &str, input: Value) -> Result<Value, (ErrorCode, String)> {
         let members = input.as_object().unwrap().clone().into();
-        let answer = run(crate::service().call(&self.cx, operation, members));
-        answer
-            .map(|answer| answer.members().into())
+        let response = run(crate::service().call(&self.cx, operation, members));
+        response
+            .map(|response| response.members().into())
             .map_err(|error| (error.code(), error.message().to_owned()))
     }
 
     pub(crate) fn ok(&self, operation: &str, input: Value) -> Value {
-        let answer = self.call(operation, input.clone());
-        answer.unwrap_or_else(|error| panic!("{operation} {input}: {error:?}"))
+        let response = self.call(operation, input.clone());
+        response.unwrap_or_else(|error| panic!("{operation} {input}: {error:?}"))
     }
 
     pub(crate) fn api(&self) -> String {
@@ -108,7 +108,7 @@ fn an_api_is_built_of_single_parts() {
 }
 
 #[test]
-fn parts_that_aws_refuses_are_refused() {
+fn parts_that_aws_rejects_are_rejected() {
     let cluster = Cluster::new();
     let api = cluster.api();
     for (operation, input) in [
@@ -284,8 +284,8 @@ fn a_document_of_sam_is_imported_and_exported() {
     for output in ["JSON", "YAML"] {
         let export = json!({"ApiId": api["ApiId"], "Specification": "OAS30", "OutputType": output});
         let members = export.as_object().unwrap().clone().into();
-        let answer = run(crate::service().call(&cluster.cx, "ExportApi", members)).unwrap();
-        let body = String::from_utf8(answer.payload.unwrap().to_vec()).unwrap();
+        let response = run(crate::service().call(&cluster.cx, "ExportApi", members)).unwrap();
+        let body = String::from_utf8(response.payload.unwrap().to_vec()).unwrap();
         let again = json!({"ApiId": api["ApiId"], "Body": body});
         assert_eq!(
             cluster.ok("ReimportApi", again)["Tags"],
@@ -297,9 +297,9 @@ fn a_document_of_sam_is_imported_and_exported() {
     let unknown = json!({"openapi": "3.0.1", "info": {}, "paths": {"/": {"get": {
         "security": [{"Other": []}],
     }}}});
-    let refused = cluster.call("ImportApi", json!({"Body": unknown.to_string()}));
+    let rejected = cluster.call("ImportApi", json!({"Body": unknown.to_string()}));
     assert_eq!(
-        refused.unwrap_err().0,
+        rejected.unwrap_err().0,
         codes::BAD_REQUEST,
         "a route is never open by mistake"
     );
@@ -325,6 +325,6 @@ fn an_api_has_three_hundred_routes() {
     let again = json!({"ApiId": api["ApiId"], "Body": document.to_string()});
     cluster.ok("ReimportApi", again);
     let one_more = json!({"ApiId": api["ApiId"], "RouteKey": "GET /more"});
-    let refused = cluster.call("CreateRoute", one_more).unwrap_err();
-    assert_eq!(refused.0, codes::TOO_MANY_REQUESTS);
+    let rejected = cluster.call("CreateRoute", one_more).unwrap_err();
+    assert_eq!(rejected.0, codes::TOO_MANY_REQUESTS);
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use hearth_core::usage::{Charge, decimal, month_of};
 use hearth_kit::{Context, Error, page};
 
-use crate::lines::{self, Line, Lines};
+use crate::lines::{self, BillLine, BillLines};
 use crate::model::{
     DimensionValuesWithAttributes, GetCostAndUsageRequest, GetCostAndUsageResponse, Group,
     GroupDefinition, MetricValue, ResultByTime, codes,
@@ -34,17 +34,17 @@ const NO_UNIT: &str = "N/A";
 
 /// The total of a set of bill lines.
 #[derive(Clone, Copy, Debug, Default)]
-struct Sum {
+struct LineTotal {
     cost: u128,
     quantity: u128,
     /// The unit of all lines. `None`: there are no lines.
     unit: Option<&'static str>,
 }
 
-type Sums = BTreeMap<(u64, Vec<String>), Sum>;
+type GroupTotals = BTreeMap<(u64, Vec<String>), LineTotal>;
 
-impl Sum {
-    fn add(&mut self, line: &Line) {
+impl LineTotal {
+    fn add(&mut self, line: &BillLine) {
         let Charge { used, item, cost } = &line.charge;
         self.cost = self.cost.saturating_add(*cost);
         let quantity = item.quantity(used.amount);
@@ -90,9 +90,10 @@ fn check(metrics: &[String], groups: &[GroupDefinition]) -> Result<(), Error> {
     if let Some(unknown) = metrics.iter().find(|metric| !is_known(metric)) {
         return Err(invalid(format!("Invalid metric {unknown}.")));
     }
-    match groups.len() > GROUPS_MAX {
-        true => Err(invalid("A request has at most two groups.")),
-        false => Ok(()),
+    if groups.len() > GROUPS_MAX {
+        Err(invalid("A request has at most two groups."))
+    } else {
+        Ok(())
     }
 }
 
@@ -122,7 +123,7 @@ pub(crate) async fn get_cost_and_usage(
     let has_resources = is_of("DIMENSION", Some("RESOURCE_ID"));
     let is_filtered_by_tags = input.filter.as_ref().is_some_and(lines::needs_tags);
     let has_tags = is_filtered_by_tags || has_resources || is_of("TAG", None);
-    let Lines {
+    let BillLines {
         mut all,
         is_complete,
     } = lines::read(cx, &period.limits_s, has_tags).await?;
@@ -131,7 +132,7 @@ pub(crate) async fn get_cost_and_usage(
         let mut is_in = is_in.collect::<Result<Vec<_>, _>>()?.into_iter();
         all.retain(|_| is_in.next() == Some(true));
     }
-    let mut sums = Sums::new();
+    let mut sums = GroupTotals::new();
     for line in &all {
         let keys = groups.iter().map(|group| line.key(group));
         let keys = keys.collect::<Result<Vec<_>, _>>()?;
@@ -139,15 +140,12 @@ pub(crate) async fn get_cost_and_usage(
             .or_default()
             .add(line);
     }
-    let shown = Shown {
+    let shown = ResultFormat {
         metrics: &metrics,
         currency: &cx.part::<Billing>().prices.currency,
         is_grouped: !groups.is_empty(),
         // The current month is not over yet.
-        final_s: match is_complete {
-            true => month_of(now_s),
-            false => 0,
-        },
+        final_s: if is_complete { month_of(now_s) } else { 0 },
     };
     let (results, next) = shown.results(&period, sums, from_s);
     Ok(GetCostAndUsageResponse {
@@ -159,7 +157,7 @@ pub(crate) async fn get_cost_and_usage(
 }
 
 /// Settings for formatting the results.
-struct Shown<'a> {
+struct ResultFormat<'a> {
     metrics: &'a [String],
     currency: &'a str,
     is_grouped: bool,
@@ -167,12 +165,12 @@ struct Shown<'a> {
     final_s: u64,
 }
 
-impl Shown<'_> {
+impl ResultFormat<'_> {
     /// Returns the results of a page, and the start of the next one.
     fn results(
         &self,
         period: &Period,
-        mut sums: Sums,
+        mut sums: GroupTotals,
         from_s: u64,
     ) -> (Vec<ResultByTime>, Option<u64>) {
         let (mut results, mut count) = (Vec::new(), 0);
@@ -184,12 +182,13 @@ impl Shown<'_> {
             let later = sums.split_off(&(end_s, Vec::<String>::new()));
             let own = std::mem::replace(&mut sums, later);
             let own = own.into_iter().filter(|((at_s, _), _)| *at_s == start_s);
-            let groups: Vec<(Vec<String>, Sum)> = own.map(|((_, keys), sum)| (keys, sum)).collect();
+            let groups: Vec<(Vec<String>, LineTotal)> =
+                own.map(|((_, keys), sum)| (keys, sum)).collect();
             count += groups.len();
             let total = match (self.is_grouped, groups.first()) {
                 (true, _) => BTreeMap::new(),
                 (false, Some((_, sum))) => sum.shown(self.metrics, self.currency),
-                (false, None) => Sum::default().shown(self.metrics, self.currency),
+                (false, None) => LineTotal::default().shown(self.metrics, self.currency),
             };
             let groups = groups.into_iter().filter(|_| self.is_grouped);
             let groups = groups.map(|(keys, sum)| Group {
@@ -211,7 +210,7 @@ impl Shown<'_> {
 /// shared by several services has none.
 fn attributes(
     cx: &Context,
-    lines: &[Line],
+    lines: &[BillLine],
     groups: &[GroupDefinition],
 ) -> Vec<DimensionValuesWithAttributes> {
     let prices = &cx.part::<Billing>().prices;
@@ -222,7 +221,7 @@ fn attributes(
             let (value, attributes) = match group.key.as_deref() {
                 Some("RESOURCE_ID") => (line.arn.as_str(), line.tags.clone()),
                 Some("USAGE_TYPE") => {
-                    let price = ("price".to_owned(), prices.of(item).to_string());
+                    let price = ("price".to_owned(), prices.price_of(item).to_string());
                     let service = ("service".to_owned(), item.service().to_owned());
                     (item.usage_type, lines::Tags::from([price, service]))
                 }

@@ -19,7 +19,7 @@ use std::sync::LazyLock;
 use hearth_aws_protocol::model::Model;
 use hearth_core::ids::AccountId;
 use hearth_core::usage::{AWS_PRICES, Prices};
-use hearth_kit::{Context, Error, Service, Unbilled};
+use hearth_kit::{Context, Error, Service, UsageBuffer};
 
 use crate::model::codes;
 
@@ -59,7 +59,7 @@ impl Billing {
             billing.prices = toml::from_str(text).map_err(|error| error.to_string())?;
         }
         billing.payer = Some(payer);
-        match billing.prices.mistake() {
+        match billing.prices.first_error() {
             Some(mistake) => Err(mistake),
             None => Ok(billing),
         }
@@ -76,12 +76,12 @@ impl Billing {
 /// and it must have the component `LogReaders` if it has workers.
 pub fn service() -> Service {
     Service::new(&MODEL, |_, _, _| Vec::new())
-        .having::<Billing>()
-        .having::<Unbilled>()
+        .with_component::<Billing>()
+        .with_component::<UsageBuffer>()
         .on(costs::get_cost_and_usage)
         .on(values::get_dimension_values)
         .on(values::get_tags)
-        .working(store::work)
+        .with_background_task(store::write_periodically)
 }
 
 /// Returns the error for invalid input.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::future::join_all;
 use hearth_core::usage::{Charge, DAY_S, Query, bill, month_of};
 use hearth_kit::requests::ListTags;
-use hearth_kit::{Context, Error, Failure};
+use hearth_kit::{CallError, Context, Error};
 
 use crate::model::{Expression, GroupDefinition, codes};
 use crate::{Billing, invalid, store};
@@ -17,7 +17,7 @@ pub(crate) type Tags = BTreeMap<String, String>;
 
 /// A line of the bill.
 #[derive(Debug)]
-pub(crate) struct Line {
+pub(crate) struct BillLine {
     pub(crate) charge: Charge,
     /// The ARN of the resource.
     pub(crate) arn: String,
@@ -28,15 +28,19 @@ pub(crate) struct Line {
 
 /// The bill lines for a set of time intervals.
 #[derive(Debug)]
-pub(crate) struct Lines {
-    pub(crate) all: Vec<Line>,
+pub(crate) struct BillLines {
+    pub(crate) all: Vec<BillLine>,
     /// Whether all existing workers have responded.
     pub(crate) is_complete: bool,
 }
 
 /// Reads the lines for the intervals between the given times. `has_tags`: also load the tags of the
 /// lines.
-pub(crate) async fn read(cx: &Context, limits_s: &[u64], has_tags: bool) -> Result<Lines, Error> {
+pub(crate) async fn read(
+    cx: &Context,
+    limits_s: &[u64],
+    has_tags: bool,
+) -> Result<BillLines, Error> {
     let start_s = limits_s.first().copied().unwrap_or_default();
     // The bill needs the whole month, because the first usage of a month is free. Workers retain
     // daily totals longer than hourly ones.
@@ -50,30 +54,30 @@ pub(crate) async fn read(cx: &Context, limits_s: &[u64], has_tags: bool) -> Resu
     let (used, is_complete) = store::read(cx, &query).await?;
     let charges = bill(used, &billing.prices).into_iter();
     let charges = charges.filter(|charge| charge.used.at_s >= start_s);
-    let lines = charges.map(|charge| Line {
+    let lines = charges.map(|charge| BillLine {
         arn: charge.used.arn(&cx.region),
         region: cx.region.to_string(),
         tags: Tags::new(),
         charge,
     });
-    let mut all: Vec<Line> = lines.collect();
+    let mut all: Vec<BillLine> = lines.collect();
     if has_tags {
         add_tags(cx, &mut all).await?;
     }
-    Ok(Lines { all, is_complete })
+    Ok(BillLines { all, is_complete })
 }
 
 /// Returns the tags of a function. A deleted one has none.
-async fn tags_of(cx: Context, arn: String) -> Result<(String, Tags), Failure> {
+async fn tags_of(cx: Context, arn: String) -> Result<(String, Tags), CallError> {
     let tags = match cx.send(&ListTags { resource: &arn }).await {
         Ok(response) => response.tags,
-        Err(failure) if failure.is_passing() => return Err(failure),
+        Err(failure) if failure.is_retryable() => return Err(failure),
         Err(_) => Tags::new(),
     };
     Ok((arn, tags))
 }
 
-async fn add_tags(cx: &Context, lines: &mut [Line]) -> Result<(), Error> {
+async fn add_tags(cx: &Context, lines: &mut [BillLine]) -> Result<(), Error> {
     let functions = lines
         .iter()
         .filter(|line| line.arn.starts_with("arn:aws:lambda:"));
@@ -82,15 +86,15 @@ async fn add_tags(cx: &Context, lines: &mut [Line]) -> Result<(), Error> {
     let functions: Vec<_> = functions.into_iter().collect();
     let mut found: BTreeMap<String, Tags> = BTreeMap::new();
     for part in functions.chunks(AT_ONCE) {
-        let asked = part.iter();
-        let asked = asked.map(|(account, arn)| {
+        let request = part.iter();
+        let request = request.map(|(account, arn)| {
             let cx = cx.in_account(account);
             tags_of(
                 cx.service_linked("ce.amazonaws.com", &["lambda:ListTags"], "*"),
                 arn.clone(),
             )
         });
-        for tags in join_all(asked).await {
+        for tags in join_all(request).await {
             // Without its tags, a function would be missing in a filtered bill.
             let (arn, tags) = tags.map_err(|failure| {
                 let text = format!("The tags of functions cannot be read: {failure}");
@@ -107,7 +111,7 @@ async fn add_tags(cx: &Context, lines: &mut [Line]) -> Result<(), Error> {
     Ok(())
 }
 
-impl Line {
+impl BillLine {
     /// Returns the value of a dimension.
     pub(crate) fn dimension(&self, name: &str) -> Result<&str, Error> {
         let Charge { used, item, .. } = &self.charge;
@@ -187,9 +191,12 @@ fn is_match(value: Option<&str>, wanted: &[String], options: &[String]) -> bool 
     if has("ABSENT") {
         return value.is_none();
     }
-    let fold = |text: &str| match has("CASE_INSENSITIVE") {
-        true => text.to_lowercase(),
-        false => text.to_owned(),
+    let fold = |text: &str| {
+        if has("CASE_INSENSITIVE") {
+            text.to_lowercase()
+        } else {
+            text.to_owned()
+        }
     };
     let Some(value) = value.map(fold) else {
         return false;

@@ -22,12 +22,11 @@ pub(crate) struct Period {
 
 /// Parses `2026-12-01` or `2026-12-01T15:00:00Z`.
 fn seconds(text: &str) -> Option<u64> {
-    let time = match text.contains('T') {
-        true => OffsetDateTime::parse(text, &Rfc3339).ok()?,
-        false => {
-            let date = Date::parse(text, format_description!("[year]-[month]-[day]")).ok()?;
-            date.midnight().assume_utc()
-        }
+    let time = if text.contains('T') {
+        OffsetDateTime::parse(text, &Rfc3339).ok()?
+    } else {
+        let date = Date::parse(text, format_description!("[year]-[month]-[day]")).ok()?;
+        date.midnight().assume_utc()
     };
     u64::try_from(time.unix_timestamp()).ok()
 }
@@ -84,9 +83,10 @@ impl Period {
         let text = |at_s: u64| {
             let at = timestamp(at_s * 1_000).0;
             let date = at.date();
-            match self.is_hourly {
-                true => format!("{date}T{:02}:00:00Z", at.hour()),
-                false => date.to_string(),
+            if self.is_hourly {
+                format!("{date}T{:02}:00:00Z", at.hour())
+            } else {
+                date.to_string()
             }
         };
         DateInterval {
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn impossible_periods_are_refused() {
+    fn impossible_periods_are_rejected() {
         for (start, end, granularity) in [
             ("2024-01-02", "2024-01-02", "DAILY"),
             ("2024-02-30", "2024-03-02", "DAILY"),

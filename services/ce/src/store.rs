@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use hearth_cloudwatch::{Client, collect, within, workers};
+use hearth_cloudwatch::{Client, collect, with_deadline, workers};
 use hearth_core::ids::NodeId;
-use hearth_core::usage::{Query, Used, merge};
-use hearth_kit::{Context, Error, Unbilled, Working};
+use hearth_core::usage::{Query, UsageRecord, merge};
+use hearth_kit::{BackgroundTaskFuture, Context, Error, UsageBuffer};
 use hearth_logs::LogReaders;
 use hearth_proto::internal::v1 as pb;
 use tonic::Code;
@@ -28,7 +28,7 @@ const PART: usize = 5_000;
 /// rest is kept for the next time.
 pub async fn write(cx: &Context) -> bool {
     let workers = workers(cx).unwrap_or_default();
-    let unbilled: &Unbilled = cx.part();
+    let unbilled: &UsageBuffer = cx.part();
     let mut is_written = true;
     for part in unbilled.take().chunks(PART) {
         // After a failure, the remaining batches do not wait for the same workers.
@@ -41,13 +41,13 @@ pub async fn write(cx: &Context) -> bool {
 }
 
 /// Sends usage to the first worker that accepts it.
-async fn send(cx: &Context, workers: &[(NodeId, Client)], part: &[Used]) -> bool {
+async fn send(cx: &Context, workers: &[(NodeId, Client)], part: &[UsageRecord]) -> bool {
     // Usage always serializes to JSON.
     let used = serde_json::to_vec(part).unwrap_or_default();
     let request = pb::AddUsageRequest { used: used.into() };
     for (id, client) in workers {
         let mut client = client.clone();
-        match within(cx, client.add_usage(request.clone())).await {
+        match with_deadline(cx, client.add_usage(request.clone())).await {
             Ok(_) => return true,
             Err(status) => debug!(worker = %id, %status, "a worker took no usage"),
         }
@@ -57,12 +57,13 @@ async fn send(cx: &Context, workers: &[(NodeId, Client)], part: &[Used]) -> bool
 }
 
 /// Periodically writes this gateway's usage.
-pub(crate) fn work(cx: Context) -> Working {
+pub(crate) fn write_periodically(cx: Context) -> BackgroundTaskFuture {
     Box::pin(async move {
         loop {
-            let pause = match write(&cx).await {
-                true => WRITE_EVERY,
-                false => RETRY_AFTER,
+            let pause = if write(&cx).await {
+                WRITE_EVERY
+            } else {
+                RETRY_AFTER
             };
             cx.platform.wait(pause).await;
         }
@@ -71,27 +72,27 @@ pub(crate) fn work(cx: Context) -> Working {
 
 /// Returns the usage that matches a query, and whether it is complete, i.e. all existing workers
 /// have responded.
-pub(crate) async fn read(cx: &Context, query: &Query) -> Result<(Vec<Used>, bool), Error> {
+pub(crate) async fn read(cx: &Context, query: &Query) -> Result<(Vec<UsageRecord>, bool), Error> {
     let Some(workers) = workers(cx) else {
-        return Ok((query.select(cx.part::<Unbilled>().all()), true));
+        return Ok((query.select(cx.part::<UsageBuffer>().all()), true));
     };
     // Usage that is still buffered locally is left out. A worker may be receiving it right now, and
     // it would then count twice.
     let is_written = write(cx).await;
     let readers = cx.platform.parts().get::<LogReaders>();
-    let are_all = readers.is_some_and(|readers| readers.are_all(workers.len()));
+    let are_all = readers.is_some_and(|readers| readers.covers_all_workers(workers.len()));
     let mut is_complete = is_written && are_all;
-    let mut all: Vec<Used> = Vec::new();
+    let mut all: Vec<UsageRecord> = Vec::new();
     let request = pb::UsageRequest {
         query: serde_json::to_vec(query).unwrap_or_default().into(),
     };
     let asked = workers.into_iter().map(|(id, mut client)| {
         let request = request.clone();
-        async move { (id, within(cx, collect(client.usage(request))).await) }
+        async move { (id, with_deadline(cx, collect(client.usage(request))).await) }
     });
-    for (id, answer) in join_all(asked).await {
-        match answer {
-            Ok(used) => all.extend::<Vec<Used>>(used),
+    for (id, response) in join_all(asked).await {
+        match response {
+            Ok(used) => all.extend::<Vec<UsageRecord>>(used),
             Err(status) if status.code() == Code::ResourceExhausted => {
                 let text = "The answer is too large. Ask for a shorter time, or for months.";
                 return Err(invalid(text));

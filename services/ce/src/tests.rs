@@ -4,7 +4,7 @@
 use hearth_aws_protocol::model::Model;
 use hearth_core::ids::AccountId;
 use hearth_core::usage::items::{DURATION, QUEUE_MESSAGES, REQUESTS};
-use hearth_kit::{Answer, Context, Memory, Service, run};
+use hearth_kit::{Context, InMemoryPlatform, SerializedOutput, Service, run};
 use serde_json::{Value, json};
 
 /// 2023-11-14T22:13:20Z
@@ -25,11 +25,12 @@ fn lambda() -> Service {
     Service::new(model, |_, _, _| Vec::new()).on_each(&["ListTags"], |_, _, members| {
         Box::pin(async move {
             let arn = members.named["Resource"].as_str().unwrap_or_default();
-            let tags = match arn.ends_with(":function:f") {
-                true => json!({"team": "blue"}),
-                false => json!({}),
+            let tags = if arn.ends_with(":function:f") {
+                json!({"team": "blue"})
+            } else {
+                json!({})
             };
-            Ok(Answer {
+            Ok(SerializedOutput {
                 json: json!({"Tags": tags}).to_string().into(),
                 payload: None,
             })
@@ -38,17 +39,17 @@ fn lambda() -> Service {
 }
 
 /// Returns a context in which 2 million requests and 3 messages were counted.
-fn counted() -> Context {
+fn context_with_usage() -> Context {
     let services = vec![crate::service(), lambda()];
-    let memory = Memory::serving(NOW_MS, services, |_, _| http::Response::default());
+    let memory = InMemoryPlatform::serving(NOW_MS, services, |_, _| http::Response::default());
     let account: AccountId = "123456789012".parse().unwrap();
     let cx = memory.context(&account);
-    cx.used(&account, REQUESTS[0], "lambda:function:f", 1_500_000);
-    cx.used(&account, REQUESTS[0], "lambda:function:g", 500_000);
-    cx.used(&account, DURATION[0], "lambda:function:f", 2_048_000);
-    cx.used(&account, QUEUE_MESSAGES, "sqs:q", 3);
+    cx.record_usage(&account, REQUESTS[0], "lambda:function:f", 1_500_000);
+    cx.record_usage(&account, REQUESTS[0], "lambda:function:g", 500_000);
+    cx.record_usage(&account, DURATION[0], "lambda:function:f", 2_048_000);
+    cx.record_usage(&account, QUEUE_MESSAGES, "sqs:q", 3);
     let other: AccountId = "000000000000".parse().unwrap();
-    cx.used(&other, QUEUE_MESSAGES, "sqs:q", 5);
+    cx.record_usage(&other, QUEUE_MESSAGES, "sqs:q", 5);
     cx
 }
 
@@ -57,9 +58,9 @@ fn ask(cx: &Context, operation: &str, more: Value) -> Result<Value, String> {
     let members = input.as_object_mut().unwrap();
     members.extend(more.as_object().unwrap().clone());
     let members = members.clone().into();
-    let answer = run(crate::service().call(cx, operation, members));
-    let answer = answer.map(|answer| answer.members().into());
-    answer.map_err(|error| error.message().to_owned())
+    let response = run(crate::service().call(cx, operation, members));
+    let response = response.map(|response| response.members().into());
+    response.map_err(|error| error.message().to_owned())
 }
 
 fn costs(cx: &Context, more: Value) -> Result<Value, String> {
@@ -72,9 +73,9 @@ fn costs(cx: &Context, more: Value) -> Result<Value, String> {
 
 #[test]
 fn costs_are_those_of_the_callers_account_without_the_free_usage() {
-    let cx = counted();
-    let answer = costs(&cx, json!({})).unwrap();
-    let result = &answer["ResultsByTime"][0];
+    let cx = context_with_usage();
+    let response = costs(&cx, json!({})).unwrap();
+    let result = &response["ResultsByTime"][0];
     let period = json!({"Start": "2023-11-01", "End": "2023-12-01"});
     assert_eq!(result["TimePeriod"], period);
     assert_eq!(result["Estimated"], true);
@@ -86,15 +87,15 @@ fn costs_are_those_of_the_callers_account_without_the_free_usage() {
 
 #[test]
 fn costs_are_grouped_by_dimensions_and_tags() {
-    let cx = counted();
+    let cx = context_with_usage();
     let lambda = json!({"Dimensions": {"Key": "SERVICE", "Values": ["AWS Lambda"]}});
     let requests = json!({"Dimensions": {"Key": "USAGE_TYPE", "Values": ["Request"]}});
     let groups = |kind: &str, key: &str| {
         let input = json!({
             "GroupBy": [{"Type": kind, "Key": key}], "Filter": {"And": [lambda, requests]},
         });
-        let answer = costs(&cx, input).unwrap();
-        let groups = answer["ResultsByTime"][0]["Groups"]
+        let response = costs(&cx, input).unwrap();
+        let groups = response["ResultsByTime"][0]["Groups"]
             .as_array()
             .unwrap()
             .clone();
@@ -118,21 +119,24 @@ fn costs_are_grouped_by_dimensions_and_tags() {
 
 #[test]
 fn filters_contain_filters() {
-    let cx = counted();
+    let cx = context_with_usage();
     let mut filter = json!({"Dimensions": {"Key": "SERVICE", "Values": ["AWS Lambda"]}});
     for _ in 0..6 {
         filter = json!({"Not": {"Or": [filter]}});
     }
-    let answer = costs(&cx, json!({"Filter": filter})).unwrap();
-    let total = &answer["ResultsByTime"][0]["Total"];
+    let response = costs(&cx, json!({"Filter": filter})).unwrap();
+    let total = &response["ResultsByTime"][0]["Total"];
     assert_eq!(total["UnblendedCost"]["Amount"], "0.2");
-    let refused = costs(&cx, json!({"Filter": {"Not": {}}})).unwrap_err();
-    assert!(refused.starts_with("An expression has one of"), "{refused}");
+    let rejected = costs(&cx, json!({"Filter": {"Not": {}}})).unwrap_err();
+    assert!(
+        rejected.starts_with("An expression has one of"),
+        "{rejected}"
+    );
 }
 
 #[test]
 fn dimensions_and_tags_have_values() {
-    let cx = counted();
+    let cx = context_with_usage();
     let services = ask(&cx, "GetDimensionValues", json!({"Dimension": "SERVICE"})).unwrap();
     let values = services["DimensionValues"].as_array().unwrap().iter();
     let values: Vec<&Value> = values.map(|one| &one["Value"]).collect();

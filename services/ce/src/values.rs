@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use hearth_kit::page::Sorted;
+use hearth_kit::page::SortedPage;
 use hearth_kit::{Context, Error};
 
-use crate::lines::{self, Line};
+use crate::lines::{self, BillLine};
 use crate::model::{
     DateInterval, DimensionValuesWithAttributes, Expression, GetDimensionValuesRequest,
     GetDimensionValuesResponse, GetTagsRequest, GetTagsResponse, codes,
@@ -16,7 +16,7 @@ use crate::period::Period;
 const PAGE: usize = 1_000;
 
 /// The request fields common to both operations.
-struct Asked {
+struct ValuesQuery {
     time_period: DateInterval,
     filter: Option<Expression>,
     search: Option<String>,
@@ -25,20 +25,20 @@ struct Asked {
 }
 
 /// A page of values.
-struct Found {
+struct ValuesPage {
     values: Vec<String>,
     total: usize,
     next: Option<String>,
 }
 
-impl Asked {
+impl ValuesQuery {
     /// Returns the values that lines have, by name.
     async fn find(
         self,
         cx: &Context,
         has_tags: bool,
-        of: impl Fn(&Line) -> Result<Vec<String>, Error> + Send,
-    ) -> Result<Found, Error> {
+        of: impl Fn(&BillLine) -> Result<Vec<String>, Error> + Send,
+    ) -> Result<ValuesPage, Error> {
         let interval = self.time_period;
         let has_hours = interval.start.contains('T');
         let granularity = if has_hours { "HOURLY" } else { "MONTHLY" };
@@ -57,14 +57,14 @@ impl Asked {
         }
         let max = self.max.and_then(|max| usize::try_from(max).ok());
         let limit = max.unwrap_or(PAGE).min(PAGE);
-        let mut page = Sorted::new(self.token.as_deref(), false, limit)
+        let mut page = SortedPage::new(self.token.as_deref(), false, limit)
             .ok_or_else(|| Error::new(codes::INVALID_NEXT_TOKEN, "The token is invalid."))?;
         let total = values.len();
         for value in values {
             page.push(value.clone(), value);
         }
         let (values, next) = page.finish();
-        Ok(Found {
+        Ok(ValuesPage {
             values,
             total,
             next,
@@ -81,17 +81,17 @@ pub(crate) async fn get_dimension_values(
     input: GetDimensionValuesRequest,
 ) -> Result<GetDimensionValuesResponse, Error> {
     let dimension = input.dimension;
-    let asked = Asked {
+    let request = ValuesQuery {
         time_period: input.time_period,
         filter: input.filter,
         search: input.search_string,
         token: input.next_page_token,
         max: input.max_results,
     };
-    let of = |line: &Line| -> Result<Vec<String>, Error> {
+    let of = |line: &BillLine| -> Result<Vec<String>, Error> {
         Ok(vec![line.dimension(&dimension)?.to_owned()])
     };
-    let found = asked.find(cx, false, of).await?;
+    let found = request.find(cx, false, of).await?;
     let values = found.values.into_iter();
     let values = values.map(|value| DimensionValuesWithAttributes {
         value: Some(value),
@@ -110,7 +110,7 @@ pub(crate) async fn get_tags(
     cx: &Context,
     input: GetTagsRequest,
 ) -> Result<GetTagsResponse, Error> {
-    let asked = Asked {
+    let request = ValuesQuery {
         time_period: input.time_period,
         filter: input.filter,
         search: input.search_string,
@@ -118,13 +118,13 @@ pub(crate) async fn get_tags(
         max: input.max_results,
     };
     let key = input.tag_key;
-    let of = |line: &Line| -> Result<Vec<String>, Error> {
+    let of = |line: &BillLine| -> Result<Vec<String>, Error> {
         Ok(match &key {
             None => line.tags.keys().cloned().collect(),
             Some(key) => line.tags.get(key).cloned().into_iter().collect(),
         })
     };
-    let found = asked.find(cx, true, of).await?;
+    let found = request.find(cx, true, of).await?;
     Ok(GetTagsResponse {
         return_size: size(found.values.len()),
         tags: Some(found.values),

@@ -10,9 +10,11 @@ mod tests;
 use std::sync::LazyLock;
 
 use hearth_aws_protocol::model::Model;
-use hearth_cloudformation::requests::{self, Change, Progress, Refusal, ResourceState, Schema};
+use hearth_cloudformation::requests::{
+    self, Change, RequestProgress, RequestRejection, ResourceState, Schema,
+};
 use hearth_core::bounded::{Allowance, json};
-use hearth_kit::{Context, Error, Failure, Service, timestamp};
+use hearth_kit::{CallError, Context, Error, Service, timestamp};
 use json_patch::Patch;
 use serde_json::{Map, Value};
 
@@ -48,7 +50,7 @@ pub fn service() -> Service {
 /// # Errors
 /// Hearth does not have the type, or it has no resources that can be read.
 fn schema(cx: &Context, kind: &str, action: &str) -> Result<&'static Schema, Error> {
-    let (is_known, schema) = requests::knows(cx, kind);
+    let (is_known, schema) = requests::lookup_type(cx, kind);
     if !is_known {
         let text = format!("The type '{kind}' cannot be found.");
         return Err(Error::new(codes::TYPE_NOT_FOUND, text));
@@ -64,9 +66,9 @@ fn invalid(text: impl Into<String>) -> Error {
 }
 
 /// Converts the failure of a resource's service to a Cloud Control error.
-fn of_service(failure: Failure) -> Error {
+fn from_service_failure(failure: CallError) -> Error {
     let code = match failure.status {
-        _ if failure.is_missing() => codes::RESOURCE_NOT_FOUND,
+        _ if failure.is_not_found() => codes::RESOURCE_NOT_FOUND,
         _ if failure.code.contains("AccessDenied") => {
             return Error::access_denied(failure.message);
         }
@@ -76,14 +78,16 @@ fn of_service(failure: Failure) -> Error {
     Error::new(code, failure.message)
 }
 
-fn refused(refusal: Refusal) -> Error {
-    match refusal {
-        Refusal::TokenConflict => Error::new(
+fn refused(rejection: RequestRejection) -> Error {
+    match rejection {
+        RequestRejection::TokenConflict => Error::new(
             codes::CLIENT_TOKEN_CONFLICT,
             "The specified client token has already been used in another resource request.",
         ),
-        Refusal::Other(error) if error.code().name == "ValidationError" => invalid(error.message()),
-        Refusal::Other(error) => error,
+        RequestRejection::Other(error) if error.code().name == "ValidationError" => {
+            invalid(error.message())
+        }
+        RequestRejection::Other(error) => error,
     }
 }
 
@@ -94,7 +98,7 @@ fn object(text: &str, member: &str) -> Result<Map<String, Value>, Error> {
 }
 
 /// Returns the progress of a request in response format.
-fn event(progress: Progress) -> ProgressEvent {
+fn event(progress: RequestProgress) -> ProgressEvent {
     let (message, code) = progress.failure.unzip();
     ProgressEvent {
         type_name: Some(progress.kind),
@@ -112,7 +116,8 @@ fn event(progress: Progress) -> ProgressEvent {
 /// Reads the resource that a request names.
 async fn read(
     cx: &Context,
-    (kind, action): (&str, &str),
+    kind: &str,
+    action: &str,
     identifier: &str,
 ) -> Result<(&'static Schema, ResourceState), Error> {
     let schema = schema(cx, kind, action)?;
@@ -123,7 +128,9 @@ async fn read(
         );
         invalid(text)
     })?;
-    let found = requests::read(cx, kind, &parts).await.map_err(of_service)?;
+    let found = requests::read(cx, kind, &parts)
+        .await
+        .map_err(from_service_failure)?;
     let missing = || {
         let text =
             format!("Resource of type '{kind}' with identifier '{identifier}' was not found.");
@@ -155,8 +162,8 @@ async fn create_resource(
         return Err(invalid(text));
     }
     let about = (input.role_arn, input.client_token);
-    requests::acting(cx, about.0.as_ref())?;
-    let progress = requests::begin(cx, (&kind, Change::Create(properties)), about).await;
+    requests::role_or_caller_context(cx, about.0.as_ref())?;
+    let progress = requests::begin(cx, &kind, Change::Create(properties), about).await;
     Ok(CreateResourceOutput {
         progress_event: Some(event(progress.map_err(refused)?)),
     })
@@ -189,8 +196,8 @@ async fn update_resource(
 ) -> Result<UpdateResourceOutput, Error> {
     let (kind, role) = (input.type_name, input.role_arn);
     let identifier = input.identifier;
-    let acting = requests::acting(cx, role.as_ref())?;
-    let (_, found) = read(&acting, (&kind, "UPDATE"), &identifier).await?;
+    let acting = requests::role_or_caller_context(cx, role.as_ref())?;
+    let (_, found) = read(&acting, &kind, "UPDATE", &identifier).await?;
     let patch: Patch = hearth_core::json::from_str(&input.patch_document)
         .map_err(|error| invalid(format!("PatchDocument is not a JSON patch: {error}")))?;
     let before = found.properties.clone();
@@ -201,14 +208,14 @@ async fn update_resource(
     };
     let names = before.keys().chain(properties.keys());
     let mut changed = names.filter(|name| before.get(*name) != properties.get(*name));
-    if let Some(name) = changed.find(|name| requests::is_fixed(cx, &kind, name)) {
+    if let Some(name) = changed.find(|name| requests::requires_replacement(cx, &kind, name)) {
         let text = format!(
             "Invalid patch update: createOnlyProperties [/properties/{name}] cannot be updated"
         );
         return Err(Error::new(codes::NOT_UPDATABLE, text));
     }
     let change = Change::Update(found, properties);
-    let progress = requests::begin(cx, (&kind, change), (role, input.client_token)).await;
+    let progress = requests::begin(cx, &kind, change, (role, input.client_token)).await;
     Ok(UpdateResourceOutput {
         progress_event: Some(event(progress.map_err(refused)?)),
     })
@@ -220,10 +227,10 @@ async fn delete_resource(
 ) -> Result<DeleteResourceOutput, Error> {
     let (kind, role) = (input.type_name, input.role_arn);
     let identifier = input.identifier;
-    let acting = requests::acting(cx, role.as_ref())?;
-    let (_, found) = read(&acting, (&kind, "DELETE"), &identifier).await?;
+    let acting = requests::role_or_caller_context(cx, role.as_ref())?;
+    let (_, found) = read(&acting, &kind, "DELETE", &identifier).await?;
     let change = Change::Delete(found);
-    let progress = requests::begin(cx, (&kind, change), (role, input.client_token)).await;
+    let progress = requests::begin(cx, &kind, change, (role, input.client_token)).await;
     Ok(DeleteResourceOutput {
         progress_event: Some(event(progress.map_err(refused)?)),
     })
@@ -238,9 +245,9 @@ fn description(schema: &Schema, properties: Map<String, Value>) -> ResourceDescr
 
 async fn get_resource(cx: &Context, input: GetResourceInput) -> Result<GetResourceOutput, Error> {
     let kind = input.type_name;
-    let acting = requests::acting(cx, input.role_arn.as_ref())?;
+    let acting = requests::role_or_caller_context(cx, input.role_arn.as_ref())?;
     let identifier = input.identifier;
-    let (schema, found) = read(&acting, (&kind, "READ"), &identifier).await?;
+    let (schema, found) = read(&acting, &kind, "READ", &identifier).await?;
     Ok(GetResourceOutput {
         resource_description: Some(description(schema, found.properties)),
         type_name: Some(kind),
@@ -253,7 +260,7 @@ async fn list_resources(
 ) -> Result<ListResourcesOutput, Error> {
     let kind = input.type_name;
     let schema = schema(cx, &kind, "LIST")?;
-    let acting = requests::acting(cx, input.role_arn.as_ref())?;
+    let acting = requests::role_or_caller_context(cx, input.role_arn.as_ref())?;
     let model = match input.resource_model {
         Some(model) => object(&model, "ResourceModel")?,
         None => Map::new(),
@@ -261,7 +268,7 @@ async fn list_resources(
     let page = (&model, input.next_token.as_deref());
     let (found, next_token) = requests::list(&acting, &kind, page)
         .await
-        .map_err(of_service)?;
+        .map_err(from_service_failure)?;
     let found = found.into_iter();
     Ok(ListResourcesOutput {
         resource_descriptions: Some(found.map(|one| description(schema, one)).collect()),
@@ -297,7 +304,7 @@ async fn list_resource_requests(
         let wanted = wanted.as_ref().filter(|wanted| !wanted.is_empty());
         wanted.is_none_or(|wanted| wanted.iter().any(|one| one == value))
     };
-    let is_wanted = |progress: &Progress| {
+    let is_wanted = |progress: &RequestProgress| {
         has(&filter.operations, progress.action) && has(&filter.operation_statuses, progress.status)
     };
     let limit = input

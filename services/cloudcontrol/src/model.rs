@@ -7,7 +7,7 @@
 use std::fmt;
 
 use hearth_aws_protocol::model::{Input, Output};
-use hearth_aws_protocol::types::{Shown, Timestamp};
+use hearth_aws_protocol::types::{RedactedMember, Timestamp};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -41,7 +41,7 @@ impl fmt::Debug for CreateResourceInput {
             .field("type_version_id", &self.type_version_id)
             .field("role_arn", &self.role_arn)
             .field("client_token", &self.client_token)
-            .field("desired_state", &Shown(true))
+            .field("desired_state", &RedactedMember(true))
             .finish()
     }
 }
@@ -161,7 +161,10 @@ impl fmt::Debug for ListResourcesInput {
             .field("role_arn", &self.role_arn)
             .field("next_token", &self.next_token)
             .field("max_results", &self.max_results)
-            .field("resource_model", &Shown(self.resource_model.is_some()))
+            .field(
+                "resource_model",
+                &RedactedMember(self.resource_model.is_some()),
+            )
             .finish()
     }
 }
@@ -215,7 +218,10 @@ impl fmt::Debug for ProgressEvent {
             .field("operation", &self.operation)
             .field("operation_status", &self.operation_status)
             .field("event_time", &self.event_time)
-            .field("resource_model", &Shown(self.resource_model.is_some()))
+            .field(
+                "resource_model",
+                &RedactedMember(self.resource_model.is_some()),
+            )
             .field("status_message", &self.status_message)
             .field("error_code", &self.error_code)
             .field("retry_after", &self.retry_after)
@@ -237,7 +243,7 @@ impl fmt::Debug for ResourceDescription {
         formatter
             .debug_struct("ResourceDescription")
             .field("identifier", &self.identifier)
-            .field("properties", &Shown(self.properties.is_some()))
+            .field("properties", &RedactedMember(self.properties.is_some()))
             .finish()
     }
 }
@@ -269,7 +275,7 @@ impl fmt::Debug for UpdateResourceInput {
             .field("role_arn", &self.role_arn)
             .field("client_token", &self.client_token)
             .field("identifier", &self.identifier)
-            .field("patch_document", &Shown(true))
+            .field("patch_document", &RedactedMember(true))
             .finish()
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::executor::block_on;
 use futures::future::{Either, select};
-use hearth_kit::{Context, Failure, Memory};
+use hearth_kit::{CallError, Context, InMemoryPlatform};
 use http::Response;
 use serde_json::{Map, Value, json};
 
@@ -19,11 +19,15 @@ fn platform() -> Context {
         hearth_cloudformation::service(),
         hearth_ssm::service(),
     ];
-    let memory = Memory::serving(1_000_000, services, |_, _| Response::new(Bytes::new()));
+    let memory = InMemoryPlatform::serving(1_000_000, services, |_, _| Response::new(Bytes::new()));
     memory.context(&"123456789012".parse().unwrap())
 }
 
-async fn call(cx: &Context, operation: &str, input: Value) -> Result<Map<String, Value>, Failure> {
+async fn call(
+    cx: &Context,
+    operation: &str,
+    input: Value,
+) -> Result<Map<String, Value>, CallError> {
     cx.call("cloudcontrol", operation, input).await
 }
 
@@ -148,7 +152,7 @@ fn a_repeated_request_is_the_same_one() {
 }
 
 #[test]
-fn wrong_requests_are_refused() {
+fn wrong_requests_are_rejected() {
     block_on(async {
         let cx = platform();
         let create = |kind: &str, state: &str| json!({ "TypeName": kind, "DesiredState": state });
@@ -168,10 +172,10 @@ fn wrong_requests_are_refused() {
                 "InvalidRequestException",
             ),
         ] {
-            let refused = call(&cx, "CreateResource", input.clone())
+            let rejected = call(&cx, "CreateResource", input.clone())
                 .await
                 .unwrap_err();
-            assert_eq!(refused.code, expected, "{input}");
+            assert_eq!(rejected.code, expected, "{input}");
         }
         let missing = call(
             &cx,

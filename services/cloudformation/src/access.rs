@@ -4,7 +4,7 @@
 
 use hearth_aws_protocol::model::Operation;
 use hearth_core::Arn;
-use hearth_kit::{Checked, ConditionKeys, Context, Error, Members, TagsFuture};
+use hearth_kit::{AuthorizeFuture, ConditionKeys, Context, Error, InputMembers, TagsFuture};
 use serde_json::Value;
 
 use crate::{change_sets, describe, stacks};
@@ -35,7 +35,7 @@ const UNENFORCED: [&str; 5] = [
 ];
 
 /// Checks the constraints of an input, and rejects restrictions that would have no effect.
-pub(crate) fn validate(operation: &'static Operation, members: &Members) -> Result<(), Error> {
+pub(crate) fn validate(operation: &'static Operation, members: &InputMembers) -> Result<(), Error> {
     crate::MODEL.check(operation, members)?;
     let is_set = |name: &&str| match members.named.get(*name) {
         None | Some(Value::Null) => false,
@@ -54,8 +54,8 @@ pub(crate) fn validate(operation: &'static Operation, members: &Members) -> Resu
 pub(crate) fn authorize<'a>(
     cx: &'a Context,
     operation: &'static Operation,
-    members: &'a Members,
-) -> Checked<'a> {
+    members: &'a InputMembers,
+) -> AuthorizeFuture<'a> {
     Box::pin(async move {
         if cx.caller.is_root() {
             return Ok(());
@@ -66,7 +66,7 @@ pub(crate) fn authorize<'a>(
 }
 
 /// Returns the ARN of the request's stack. For a nonexistent stack it ends with `/*`.
-async fn stack_arn(cx: &Context, members: &Members) -> Result<Option<String>, Error> {
+async fn stack_arn(cx: &Context, members: &InputMembers) -> Result<Option<String>, Error> {
     let text = |name: &str| members.named.get(name).and_then(Value::as_str);
     if let Some(name) = text("StackName") {
         return Ok(Some(match stacks::find(cx, name).await? {
@@ -76,7 +76,7 @@ async fn stack_arn(cx: &Context, members: &Members) -> Result<Option<String>, Er
         }));
     }
     let stack = match (text("ChangeSetName"), text("PhysicalResourceId")) {
-        (Some(name), _) => change_sets::named(cx, None, name)
+        (Some(name), _) => change_sets::find_change_set(cx, None, name)
             .await
             .map(|(stack, _)| stack),
         (_, Some(id)) => describe::owner_of(cx, id).await,

@@ -1,11 +1,11 @@
 //! The section `Rules` of a template, which validates combinations of parameters. Source:
 //! <https://docs.aws.amazon.com/AWSCloudFormation/latest/UserGuide/rules-section-structure.html>
 
-use crate::functions::{Unresolved, text, truth, wrong};
+use crate::functions::{ResolveError, evaluate_condition, text, wrong};
 use crate::scope::{DEPTH_MAX, Scope};
 
-impl From<Unresolved> for hearth_kit::Error {
-    fn from(error: Unresolved) -> Self {
+impl From<ResolveError> for hearth_kit::Error {
+    fn from(error: ResolveError) -> Self {
         crate::invalid(crate::run::reason(error))
     }
 }
@@ -14,10 +14,10 @@ impl From<Unresolved> for hearth_kit::Error {
 ///
 /// # Errors
 /// An assertion is false, or cannot be evaluated.
-pub(crate) fn check(scope: &Scope<'_>) -> Result<(), Unresolved> {
+pub(crate) fn check(scope: &Scope<'_>) -> Result<(), ResolveError> {
     for (name, rule) in scope.template.section("Rules") {
         if let Some(condition) = rule.get("RuleCondition")
-            && !truth(condition, scope, DEPTH_MAX)?
+            && !evaluate_condition(condition, scope, DEPTH_MAX)?
         {
             continue;
         }
@@ -27,7 +27,7 @@ pub(crate) fn check(scope: &Scope<'_>) -> Result<(), Unresolved> {
             ))
         };
         for assertion in rule["Assertions"].as_array().ok_or_else(missing)? {
-            if !truth(&assertion["Assert"], scope, DEPTH_MAX)? {
+            if !evaluate_condition(&assertion["Assert"], scope, DEPTH_MAX)? {
                 let description = text(&assertion["AssertDescription"]);
                 return Err(wrong(format!(
                     "Parameter validation failed: assertion error in rule {name}: {description}"

@@ -1,10 +1,10 @@
 //! Change sets: definitions that are reviewed before they are executed.
 
-use hearth_kit::{Context, Error, Found, page, timestamp};
+use hearth_kit::{Context, Error, StoredDocument, page, timestamp};
 use serde_json::{Value, json};
 
-use crate::definition::{Asked, prepare};
-use crate::documents::{ChangeSet, Kind, Settings, Stack, Times};
+use crate::definition::{DefinitionInput, prepare};
+use crate::documents::{ChangeSet, OperationKind, Settings, Stack, StackTimestamps};
 use crate::model::{
     Change as Shown, ChangeSetSummary, CreateChangeSetInput, CreateChangeSetOutput,
     DeleteChangeSetInput, DeleteChangeSetOutput, DescribeChangeSetInput, DescribeChangeSetOutput,
@@ -12,10 +12,10 @@ use crate::model::{
     ResourceChange, ResourceChangeDetail, ResourceTargetDefinition, ResourceToImport, codes,
 };
 use crate::names::check_stack;
-use crate::preview::{self, Change, Detail};
+use crate::preview::{self, Change, PropertyChange};
 use crate::run::new;
 use crate::stacks::{begin, check_role, check_updatable, find, new_id, operation, store_new};
-use crate::text::Text;
+use crate::text::StoredText;
 use crate::{describe, import, invalid};
 
 /// The number of changes per page.
@@ -43,7 +43,7 @@ pub(crate) async fn create_change_set(
         on_failure: input.on_stack_failure,
         ..Settings::default()
     };
-    let stack = target(cx, (found, is_creation), (&name, &set), &settings)?;
+    let stack = target(cx, found, is_creation, &name, &set, &settings)?;
     let document = format!("{}/{set}", stack.unique());
     // A change set that was executed does not keep its name.
     let known = cx.get::<ChangeSet>(&document).await?;
@@ -51,7 +51,7 @@ pub(crate) async fn create_change_set(
         let text = format!("ChangeSet {set} already exists");
         return Err(Error::new(codes::ALREADY_EXISTS, text));
     }
-    let asked = Asked {
+    let request = DefinitionInput {
         body: input.template_body,
         url: input.template_url,
         use_previous: input.use_previous_template == Some(true),
@@ -61,7 +61,7 @@ pub(crate) async fn create_change_set(
         needs_expand: false,
     };
     let id = cx.arn("cloudformation", &format!("changeSet/{set}/{}", cx.uuid()));
-    let kinds = [Kind::Update, Kind::Create];
+    let kinds = [OperationKind::Update, OperationKind::Create];
     let mut made = ChangeSet {
         id: id.clone(),
         name: set,
@@ -75,7 +75,7 @@ pub(crate) async fn create_change_set(
     };
     let imports = is_import.then(|| input.resources_to_import.unwrap_or_default());
     let imports = (imports, input.import_existing_resources == Some(true));
-    fill(cx, (asked, imports), &stack, &mut made).await?;
+    fill(cx, (request, imports), &stack, &mut made).await?;
     if cx.get::<Stack>(&stack.name).await?.is_none() {
         store_new(cx, &stack, "User Initiated").await?;
     }
@@ -100,7 +100,10 @@ fn is_creation(kind: Option<&str>, found: Option<&Stack>) -> bool {
 /// Adds the definition and its changes to a change set, or the reason why it cannot be executed.
 async fn fill(
     cx: &Context,
-    (asked, (imports, imports_existing)): (Asked, (Option<Vec<ResourceToImport>>, bool)),
+    (request, (imports, imports_existing)): (
+        DefinitionInput,
+        (Option<Vec<ResourceToImport>>, bool),
+    ),
     stack: &Stack,
     made: &mut ChangeSet,
 ) -> Result<(), Error> {
@@ -109,7 +112,7 @@ async fn fill(
         "UNAVAILABLE".clone_into(&mut made.execution);
         made.reason = Some(reason);
     };
-    match prepare(cx, asked, Some(stack)).await {
+    match prepare(cx, request, Some(stack)).await {
         // On AWS the transform runs after the response, so its failure fails the change set instead
         // of the request.
         Err(error) if error.message().starts_with("Transform ") => {
@@ -125,12 +128,14 @@ async fn fill(
             } else if imports_existing {
                 import::check_free(cx, &changes).await?;
             }
-            let is_update = made.kind == Kind::Update;
+            let is_update = made.kind == OperationKind::Update;
             let is_same = is_update && changes.is_empty();
             if is_same && !preview::is_new(cx, stack, &prepared).await? {
                 fail(made, NOTHING.to_owned());
             }
-            made.changes = Text::store(cx, stack.unique(), &preview::stored(&changes)).await?;
+            made.changes =
+                StoredText::store(cx, stack.unique(), &preview::serialize_changes(&changes))
+                    .await?;
             made.target = prepared.store(cx, stack.unique()).await?;
         }
     }
@@ -140,8 +145,10 @@ async fn fill(
 /// Returns the stack that a change set is for. The first change set creates the stack.
 fn target(
     cx: &Context,
-    (found, is_creation): (Option<Stack>, bool),
-    (name, set): (&str, &str),
+    found: Option<Stack>,
+    is_creation: bool,
+    name: &str,
+    set: &str,
     settings: &Settings,
 ) -> Result<Stack, Error> {
     match found {
@@ -163,9 +170,9 @@ fn target(
                 id: new_id(cx, name),
                 name: name.to_owned(),
                 status: "REVIEW_IN_PROGRESS".to_owned(),
-                times: Times {
+                times: StackTimestamps {
                     created_ms: cx.platform.unix_ms(),
-                    ..Times::default()
+                    ..StackTimestamps::default()
                 },
                 settings: settings.clone(),
                 ..Stack::default()
@@ -175,11 +182,11 @@ fn target(
 }
 
 /// Returns a change set by its name or ARN, with its stack.
-pub(crate) async fn named(
+pub(crate) async fn find_change_set(
     cx: &Context,
     stack: Option<&str>,
     name: &str,
-) -> Result<(Stack, Found<ChangeSet>), Error> {
+) -> Result<(Stack, StoredDocument<ChangeSet>), Error> {
     let missing = || {
         Error::new(
             codes::CHANGE_SET_NOT_FOUND,
@@ -202,7 +209,7 @@ pub(crate) async fn named(
         ));
     }
     let mut found = None;
-    cx.each("", |one: Found<ChangeSet>| {
+    cx.each("", |one: StoredDocument<ChangeSet>| {
         if one.value.id == name {
             found = Some(one);
         }
@@ -219,8 +226,8 @@ pub(crate) async fn named(
 }
 
 /// Converts a change to response format. `has_values` includes the property values.
-fn shown(change: Change, has_values: bool) -> Shown {
-    let detail = |detail: Detail| {
+fn to_response_change(change: Change, has_values: bool) -> Shown {
+    let detail = |detail: PropertyChange| {
         let kind = match (&detail.before, &detail.after) {
             (None, _) => "Add",
             (_, None) => "Remove",
@@ -285,7 +292,7 @@ pub(crate) async fn describe_change_set(
     input: DescribeChangeSetInput,
 ) -> Result<DescribeChangeSetOutput, Error> {
     let name = input.change_set_name;
-    let (stack, found) = named(cx, input.stack_name.as_deref(), &name).await?;
+    let (stack, found) = find_change_set(cx, input.stack_name.as_deref(), &name).await?;
     let set = found.value;
     let changes = set.changes.load(cx, stack.unique()).await?;
     let mut changes: Vec<Change> = hearth_core::json::from_str(&changes).unwrap_or_default();
@@ -299,7 +306,7 @@ pub(crate) async fn describe_change_set(
     let from: usize = from.unwrap_or_default();
     let next = (from + PAGE < changes.len()).then(|| page::token(&(from + PAGE).to_string()));
     let changes = changes.into_iter().skip(from).take(PAGE);
-    let changes = changes.map(|change| shown(change, has_values));
+    let changes = changes.map(|change| to_response_change(change, has_values));
     Ok(DescribeChangeSetOutput {
         change_set_name: Some(set.name),
         change_set_id: Some(set.id),
@@ -323,7 +330,7 @@ pub(crate) async fn describe_change_set(
 }
 
 /// Sets whether a change set can be executed.
-async fn mark(cx: &Context, document: &str, execution: &str) -> Result<(), Error> {
+async fn set_execution_status(cx: &Context, document: &str, execution: &str) -> Result<(), Error> {
     let marked = cx.update::<ChangeSet, _>(document, |found| {
         execution.clone_into(&mut found.value.execution);
         Ok(())
@@ -333,14 +340,14 @@ async fn mark(cx: &Context, document: &str, execution: &str) -> Result<(), Error
 
 /// Marks the change sets that were created for an earlier state of a stack as obsolete. Returns the
 /// texts of all its change sets.
-pub(crate) async fn make_obsolete(cx: &Context, stack: &Stack) -> Result<Vec<Text>, Error> {
+pub(crate) async fn make_obsolete(cx: &Context, stack: &Stack) -> Result<Vec<StoredText>, Error> {
     let (prefix, mut all) = (format!("{}/", stack.unique()), Vec::new());
-    cx.each(&prefix, |found: Found<ChangeSet>| all.push(found))
+    cx.each(&prefix, |found: StoredDocument<ChangeSet>| all.push(found))
         .await?;
     let mut texts = Vec::new();
-    for Found { name, value, .. } in all {
+    for StoredDocument { name, value, .. } in all {
         if value.execution == "AVAILABLE" {
-            mark(cx, &name, "OBSOLETE").await?;
+            set_execution_status(cx, &name, "OBSOLETE").await?;
         }
         texts.extend([value.changes, value.target.original, value.target.processed]);
     }
@@ -352,7 +359,7 @@ pub(crate) async fn execute_change_set(
     input: ExecuteChangeSetInput,
 ) -> Result<ExecuteChangeSetOutput, Error> {
     let name = input.change_set_name;
-    let (stack, found) = named(cx, input.stack_name.as_deref(), &name).await?;
+    let (stack, found) = find_change_set(cx, input.stack_name.as_deref(), &name).await?;
     if found.value.execution != "AVAILABLE" {
         let (kind, status) = match found.value.execution.as_str() {
             "OBSOLETE" => ("execution status", "OBSOLETE"),
@@ -371,7 +378,7 @@ pub(crate) async fn execute_change_set(
     let on_failure = set.settings.on_failure.clone();
     operation.disable_rollback =
         input.disable_rollback == Some(true) || on_failure.as_deref() == Some("DO_NOTHING");
-    mark(cx, &found.name, "EXECUTE_IN_PROGRESS").await?;
+    set_execution_status(cx, &found.name, "EXECUTE_IN_PROGRESS").await?;
     let begun = begin(cx, &stack, operation, |stack| {
         stack.change_set = Some(set.id.clone());
         if set.settings.role_arn.is_some() {
@@ -381,7 +388,7 @@ pub(crate) async fn execute_change_set(
         stack.times.updated_ms = Some(cx.platform.unix_ms());
     });
     if let Err(error) = begun.await {
-        mark(cx, &found.name, "AVAILABLE").await?;
+        set_execution_status(cx, &found.name, "AVAILABLE").await?;
         return Err(error);
     }
     let mut plan = cx.plan();
@@ -389,7 +396,7 @@ pub(crate) async fn execute_change_set(
     // for the updated stack."
     cx.each(
         &format!("{}/", stack.unique()),
-        |other: Found<ChangeSet>| {
+        |other: StoredDocument<ChangeSet>| {
             if other.name != found.name {
                 plan.remove::<ChangeSet>(&other.name);
             }
@@ -405,7 +412,7 @@ pub(crate) async fn delete_change_set(
     input: DeleteChangeSetInput,
 ) -> Result<DeleteChangeSetOutput, Error> {
     let name = input.change_set_name;
-    match named(cx, input.stack_name.as_deref(), &name).await {
+    match find_change_set(cx, input.stack_name.as_deref(), &name).await {
         Ok((_, found)) => {
             let mut plan = cx.plan();
             plan.remove::<ChangeSet>(&found.name);
@@ -427,7 +434,7 @@ pub(crate) async fn list_change_sets(
     let mut summaries = Vec::new();
     cx.each(
         &format!("{}/", stack.unique()),
-        |found: Found<ChangeSet>| {
+        |found: StoredDocument<ChangeSet>| {
             let set = found.value;
             if set.is_executed() {
                 return;

@@ -6,18 +6,18 @@ use std::sync::Mutex;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use hearth_kit::{Error, Failure};
+use hearth_kit::{CallError, Error};
 use serde_json::Map;
 
-use crate::documents::{Kind, Physical, Resource};
-use crate::run::{CONCURRENT_MAX, Failures, Run, Step, reason};
+use crate::documents::{OperationKind, PhysicalResource, Resource};
+use crate::run::{CONCURRENT_MAX, Failures, OperationRun, Step, reason};
 use crate::scope::Scope;
 use crate::steps::{Removal, removable};
 use crate::template::Template;
 use crate::{nested, ownership};
-use hearth_kit::cloudformation::Job;
+use hearth_kit::cloudformation::ResourceJob;
 
-impl Run<'_> {
+impl OperationRun<'_> {
     /// Deletes what the template does not have, and what was replaced. Returns those that failed.
     pub(crate) async fn clean_up(&self) -> Result<Failures, Error> {
         let kept: BTreeSet<String> = match self.dependencies() {
@@ -44,7 +44,7 @@ impl Run<'_> {
                 }));
             }
             let Some((name, stored, failure)) = steps.next().await else {
-                if self.operation.kind == Kind::Update && !failures.is_empty() {
+                if self.operation.kind == OperationKind::Update && !failures.is_empty() {
                     self.abandon(&kept).await?;
                 }
                 return Ok(failures);
@@ -69,17 +69,17 @@ impl Run<'_> {
                     self.event(&name, &resource, ("DELETE_SKIPPED", Some(reason)))
                         .await?;
                 }
-                self.forget(&name).await?;
+                self.remove_record(&name).await?;
             } else if resource.replaced.take().is_some() {
                 (resource.status, resource.reason) = ("UPDATE_COMPLETE".to_owned(), None);
-                self.note(&name, resource).await?;
+                self.store_without_event(&name, resource).await?;
             }
         }
         Ok(())
     }
 
     /// Removes the record of a resource.
-    async fn forget(&self, name: &str) -> Result<(), Error> {
+    async fn remove_record(&self, name: &str) -> Result<(), Error> {
         let mut plan = self.cx.plan();
         plan.remove::<Resource>(&format!("{}/{name}", self.stack.unique()));
         self.cx.commit(plan).await?;
@@ -113,7 +113,7 @@ impl Run<'_> {
             return Ok(());
         }
         let definition = &self.stack.current;
-        let template = Template::of(self.cx, self.stack, definition).await?;
+        let template = Template::from_definition(self.cx, self.stack, definition).await?;
         let physical = BTreeMap::new();
         let scope = Scope {
             template: &template,
@@ -133,7 +133,7 @@ impl Run<'_> {
     }
 
     /// Returns the physical resources of a type that stay in the stack.
-    fn live(&self, kind: &str, kept: &BTreeSet<String>) -> Vec<Physical> {
+    fn live(&self, kind: &str, kept: &BTreeSet<String>) -> Vec<PhysicalResource> {
         let resources = self.resources();
         let all = resources.iter();
         let live = all.filter(|(name, one)| one.kind == kind && kept.contains(*name));
@@ -182,7 +182,7 @@ impl Run<'_> {
                 self.event(name, &shown, ("DELETE_SKIPPED", None)).await?;
             }
             resource.replaced = None;
-            self.note(name, resource.clone()).await?;
+            self.store_without_event(name, resource.clone()).await?;
         }
         if matches!(removal, Removal::Replaced(_)) {
             return Ok(None);
@@ -197,14 +197,14 @@ impl Run<'_> {
             status = "DELETE_COMPLETE";
         }
         self.event(name, &resource, (status, None)).await?;
-        self.forget(name).await.map(|()| None)
+        self.remove_record(name).await.map(|()| None)
     }
 
     async fn fail_deletion(
         &self,
         name: &str,
         mut resource: Resource,
-        failure: &Failure,
+        failure: &CallError,
     ) -> Result<Option<String>, Error> {
         let reason = Some(self.reason(failure));
         let about = ("DELETE_FAILED", reason.clone());
@@ -218,7 +218,7 @@ impl Run<'_> {
         name: &str,
         resource: &Resource,
         kept: &BTreeSet<String>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CallError> {
         let Some(kind) = self.cx.platform.resource_types().get(&resource.kind) else {
             return Ok(());
         };
@@ -230,7 +230,7 @@ impl Run<'_> {
         let Some(physical) = left else {
             return Ok(());
         };
-        let job = Job {
+        let job = ResourceJob {
             cx: self.cx,
             stack: &self.facts,
             logical_id: name,

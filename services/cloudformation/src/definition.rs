@@ -9,13 +9,13 @@ use crate::documents::{Definition, Stack};
 use crate::model::{Parameter as Given, Tag, codes};
 use crate::parameters::{self, Parameter};
 use crate::scope::Scope;
-use crate::template::{Declared, Template};
-use crate::text::Text;
+use crate::template::{DeclaredResource, Template};
+use crate::text::StoredText;
 use crate::{invalid, macros, source};
 
 /// The parts of a request that define a stack.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Asked {
+pub(crate) struct DefinitionInput {
     pub(crate) body: Option<String>,
     pub(crate) url: Option<String>,
     pub(crate) use_previous: bool,
@@ -29,14 +29,14 @@ pub(crate) struct Asked {
 
 /// A definition before it is stored.
 #[derive(Debug)]
-pub(crate) struct Prepared {
+pub(crate) struct PreparedDefinition {
     pub(crate) definition: Definition,
     pub(crate) template: Template,
     original: String,
     processed: String,
 }
 
-impl Prepared {
+impl PreparedDefinition {
     /// Whether a transform has changed the template.
     pub(crate) fn is_transformed(&self) -> bool {
         self.processed != self.original
@@ -45,10 +45,11 @@ impl Prepared {
     /// Stores the template, and returns the definition.
     pub(crate) async fn store(self, cx: &Context, unique: &str) -> Result<Definition, Error> {
         let mut definition = self.definition;
-        definition.original = Text::store(cx, unique, &self.original).await?;
-        definition.processed = match self.processed == self.original {
-            true => definition.original.clone(),
-            false => Text::store(cx, unique, &self.processed).await?,
+        definition.original = StoredText::store(cx, unique, &self.original).await?;
+        definition.processed = if self.processed == self.original {
+            definition.original.clone()
+        } else {
+            StoredText::store(cx, unique, &self.processed).await?
         };
         Ok(definition)
     }
@@ -60,25 +61,29 @@ impl Prepared {
 /// The template or a parameter is invalid, or a capability is missing.
 pub(crate) async fn prepare(
     cx: &Context,
-    asked: Asked,
+    request: DefinitionInput,
     stack: Option<&Stack>,
-) -> Result<Prepared, Error> {
+) -> Result<PreparedDefinition, Error> {
     let current = stack.map(|stack| &stack.current);
-    let original = original(cx, &asked, stack).await?;
+    let original = original(cx, &request, stack).await?;
     let template = Template::read(&original)?;
     let nothing = BTreeMap::new();
     let previous = current.map_or(&nothing, |current| &current.parameters);
     let declared = template.section("Parameters");
-    let mut values = parameters::values(declared, &asked.parameters, previous)?;
+    let mut values = parameters::values(declared, &request.parameters, previous)?;
     for (name, value) in &mut values {
         let rules = declared.get(name).unwrap_or(&serde_json::Value::Null);
         if !read_parameter(cx, rules, value).await? {
-            return Err(unknown(name, &value.value, asked.needs_expand));
+            return Err(unknown_parameter_error(
+                name,
+                &value.value,
+                request.needs_expand,
+            ));
         }
     }
     let has_macros = macros::has_any(&template);
-    let has = |capability: &str| asked.capabilities.iter().any(|one| one == capability);
-    if has_macros && asked.needs_expand && !has("CAPABILITY_AUTO_EXPAND") {
+    let has = |capability: &str| request.capabilities.iter().any(|one| one == capability);
+    if has_macros && request.needs_expand && !has("CAPABILITY_AUTO_EXPAND") {
         return Err(missing("CAPABILITY_AUTO_EXPAND"));
     }
     let (template, processed) = if has_macros {
@@ -100,17 +105,17 @@ pub(crate) async fn prepare(
             return Err(missing(&needed));
         }
     }
-    let tags = match asked.tags {
+    let tags = match request.tags {
         Some(tags) => tags.into_iter().map(Into::into).collect(),
         None => current
             .map(|current| current.tags.clone())
             .unwrap_or_default(),
     };
-    Ok(Prepared {
+    Ok(PreparedDefinition {
         definition: Definition {
             description: template.description(),
             parameters: values,
-            capabilities: asked.capabilities,
+            capabilities: request.capabilities,
             tags,
             ..Definition::default()
         },
@@ -121,9 +126,13 @@ pub(crate) async fn prepare(
 }
 
 /// Returns the template that a request names.
-async fn original(cx: &Context, asked: &Asked, stack: Option<&Stack>) -> Result<String, Error> {
-    let given = source::template(cx, asked.body.as_deref(), asked.url.as_deref()).await?;
-    match (given, stack.filter(|_| asked.use_previous)) {
+async fn original(
+    cx: &Context,
+    request: &DefinitionInput,
+    stack: Option<&Stack>,
+) -> Result<String, Error> {
+    let given = source::template(cx, request.body.as_deref(), request.url.as_deref()).await?;
+    match (given, stack.filter(|_| request.use_previous)) {
         (Some(text), _) => Ok(text),
         (None, Some(stack)) => stack.current.original.load(cx, stack.unique()).await,
         (None, None) => Err(invalid(
@@ -133,12 +142,11 @@ async fn original(cx: &Context, asked: &Asked, stack: Option<&Stack>) -> Result<
 }
 
 /// Returns the error for a nonexistent SSM parameter. Change sets use a different message.
-fn unknown(name: &str, value: &str, is_stack: bool) -> Error {
-    invalid(match is_stack {
-        true => {
-            format!("Unable to fetch parameters [{value}] from parameter store for this account.")
-        }
-        false => format!("Parameter {name} should either have input value or default value"),
+fn unknown_parameter_error(name: &str, value: &str, is_stack: bool) -> Error {
+    invalid(if is_stack {
+        format!("Unable to fetch parameters [{value}] from parameter store for this account.")
+    } else {
+        format!("Parameter {name} should either have input value or default value")
     })
 }
 
@@ -159,7 +167,7 @@ fn check(
         scope.holds(Some(condition)).unwrap_or(true)
     })?;
     // A condition that cannot be evaluated fails the operation before its first step.
-    let exists = |one: &Declared<'_>| scope.holds(one.condition()) == Ok(true);
+    let exists = |one: &DeclaredResource<'_>| scope.holds(one.condition()) == Ok(true);
     for declared in template.resources().filter(exists) {
         declared.policy("DeletionPolicy", &scope)?;
         declared.policy("UpdateReplacePolicy", &scope)?;

@@ -1,8 +1,8 @@
 //! The operations that describe stacks and their resources.
 
-use hearth_kit::{Context, Error, Found, page, timestamp};
+use hearth_kit::{Context, Error, StoredDocument, page, timestamp};
 
-use crate::documents::{Definition, Deleted, Output, Resource, Stack};
+use crate::documents::{Definition, DeletedStack, Output, Resource, Stack};
 use crate::invalid;
 use crate::model::{
     DescribeStackResourceInput, DescribeStackResourceOutput, DescribeStackResourcesInput,
@@ -22,7 +22,7 @@ pub(crate) fn parameters(definition: &Definition) -> Option<Vec<Parameter>> {
     let shown: Vec<Parameter> = all
         .map(|(name, value)| Parameter {
             parameter_key: Some(name.clone()),
-            parameter_value: Some(value.shown()),
+            parameter_value: Some(value.display_value()),
             resolved_value: value.resolved.clone(),
             ..Parameter::default()
         })
@@ -104,7 +104,7 @@ pub(crate) async fn describe_stacks(
         });
     }
     let after = input.next_token.as_deref().and_then(page::after);
-    let take = |found: Found<Stack>| {
+    let take = |found: StoredDocument<Stack>| {
         let stack = Some(found.value).filter(|stack| stack.request.is_none());
         stack.map(shown)
     };
@@ -146,7 +146,7 @@ pub(crate) async fn list_stacks(
     let is_wanted = |stack: &Stack| {
         stack.request.is_none() && (filter.is_empty() || filter.contains(&stack.status))
     };
-    let mut stacks = page::Sorted::new(input.next_token.as_deref(), true, PAGE)
+    let mut stacks = page::SortedPage::new(input.next_token.as_deref(), true, PAGE)
         .ok_or_else(|| invalid("The next token is not one of this operation."))?;
     // The newest stacks come first.
     let mut take = |stack: Stack| {
@@ -155,9 +155,12 @@ pub(crate) async fn list_stacks(
             stacks.push(key, summary(stack));
         }
     };
-    cx.each("", |found: Found<Stack>| take(found.value)).await?;
-    cx.each("", |found: Found<Deleted>| take(found.value.0))
+    cx.each("", |found: StoredDocument<Stack>| take(found.value))
         .await?;
+    cx.each("", |found: StoredDocument<DeletedStack>| {
+        take(found.value.0)
+    })
+    .await?;
     let (summaries, next_token) = stacks.finish();
     Ok(ListStacksOutput {
         stack_summaries: Some(summaries),
@@ -234,7 +237,7 @@ pub(crate) async fn describe_stack_resources(
     };
     let mut resources = Vec::new();
     let prefix = format!("{}/", stack.unique());
-    cx.each(&prefix, |found: Found<Resource>| {
+    cx.each(&prefix, |found: StoredDocument<Resource>| {
         let name = found.name[prefix.len()..].to_owned();
         let resource = found.value;
         let (drift, checked_ms) = resource.drift_status();
@@ -272,7 +275,7 @@ pub(crate) async fn describe_stack_resources(
 /// Returns the stack that has a physical resource.
 pub(crate) async fn owner_of(cx: &Context, id: &str) -> Result<Stack, Error> {
     let mut owners = Vec::new();
-    cx.each("", |found: Found<Resource>| {
+    cx.each("", |found: StoredDocument<Resource>| {
         if physical(&found.value).as_deref() == Some(id) {
             owners.extend(found.name.split('/').next().map(str::to_owned));
         }
@@ -300,7 +303,7 @@ pub(crate) async fn list_stack_resources(
     };
     let after = input.next_token.as_deref().and_then(page::after);
     let prefix = format!("{}/", stack.unique());
-    let take = |found: Found<Resource>| {
+    let take = |found: StoredDocument<Resource>| {
         let resource = found.value;
         let (drift, checked_ms) = resource.drift_status();
         Some(StackResourceSummary {

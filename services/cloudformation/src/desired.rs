@@ -1,14 +1,14 @@
 //! The desired state of one resource, and the checks before its service is called.
 
-use hearth_kit::Failure;
-use hearth_kit::cloudformation::{Job, name_conflict};
+use hearth_kit::CallError;
+use hearth_kit::cloudformation::{ResourceJob, name_conflict};
 use serde_json::{Map, Value};
 
 use crate::dynamic;
-use crate::run::{Change, Run};
-use crate::steps::Wanted;
+use crate::run::{OperationRun, PendingChange};
+use crate::steps::ResourceAction;
 
-impl Run<'_> {
+impl OperationRun<'_> {
     /// Returns the properties that a resource must have after a change: those of the template with
     /// their secrets, and the defaults of the removed ones.
     ///
@@ -16,8 +16,8 @@ impl Run<'_> {
     /// The properties are invalid, or the change is not possible. Nothing has been changed then.
     pub(crate) async fn desired_state(
         &self,
-        change: &Change,
-    ) -> Result<Map<String, Value>, Failure> {
+        change: &PendingChange,
+    ) -> Result<Map<String, Value>, CallError> {
         let given = Value::Object(change.properties.clone());
         let mut desired = match dynamic::resolve(self.cx, given).await? {
             Value::Object(properties) => properties,
@@ -26,22 +26,22 @@ impl Run<'_> {
         // An earlier release may have accepted the properties that the stack already has.
         let is_checked = |name: &str| match &change.wanted {
             _ if self.operation.is_rollback => false,
-            Wanted::Update(changed) => changed.contains(name),
+            ResourceAction::Update(changed) => changed.contains(name),
             _ => true,
         };
         change.kind.validate(&mut desired, is_checked)?;
-        if let Wanted::Update(changed) = &change.wanted {
+        if let ResourceAction::Update(changed) = &change.wanted {
             if let Some(name) = changed.iter().find(|name| change.kind.is_immutable(name)) {
                 let text = format!("Updates are not allowed for property - {name}.");
-                return Err(Failure::new("InvalidRequest", text, 400));
+                return Err(CallError::new("InvalidRequest", text, 400));
             }
             let account = self.cx.account().as_str();
             change.kind.add_defaults(&mut desired, changed, account);
         } else {
             let is_final = self.operation.disable_rollback && !self.operation.is_rollback;
-            if change.wanted == Wanted::Replace && is_final {
+            if change.wanted == ResourceAction::Replace && is_final {
                 let text = "Replacement type updates not supported on stack with disable-rollback.";
-                return Err(Failure::new("InvalidRequest", text, 400));
+                return Err(CallError::new("InvalidRequest", text, 400));
             }
             self.check_name(change)?;
             self.check_absent(change, &desired).await?;
@@ -54,14 +54,14 @@ impl Run<'_> {
     /// one.
     async fn check_absent(
         &self,
-        change: &Change,
+        change: &PendingChange,
         desired: &Map<String, Value>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CallError> {
         let is_new = !change.is_interrupted && !self.operation.is_rollback;
         if !change.kind.rules.is_exclusive || !is_new || self.import(change).is_some() {
             return Ok(());
         }
-        let job = Job {
+        let job = ResourceJob {
             cx: self.cx,
             stack: &self.facts,
             logical_id: &change.name,
@@ -88,7 +88,7 @@ impl Run<'_> {
 
     /// Checks that no physical resource of the stack has the name of a new one. Many services would
     /// overwrite it, and the cleanup would then delete it.
-    fn check_name(&self, change: &Change) -> Result<(), Failure> {
+    fn check_name(&self, change: &PendingChange) -> Result<(), CallError> {
         let resources = self.resources();
         let owner = resources.iter().find_map(|(name, resource)| {
             let physical = resource.physical.as_ref()?;
@@ -105,6 +105,6 @@ impl Run<'_> {
             ),
             Some((_, id)) => format!("{id} already exists in stack {}", self.stack.id),
         };
-        Err(Failure::new("AlreadyExists", text, 400))
+        Err(CallError::new("AlreadyExists", text, 400))
     }
 }

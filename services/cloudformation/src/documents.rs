@@ -10,14 +10,14 @@
 use std::collections::BTreeMap;
 
 use hearth_core::iam::SessionAttributes;
-pub(crate) use hearth_kit::cloudformation::Physical;
-use hearth_kit::{Found, Stored, Watched};
+pub(crate) use hearth_kit::cloudformation::PhysicalResource;
+use hearth_kit::{DocumentType, StoredDocument, WatchedDocument};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::drift::{Detection, Drift};
+use crate::drift::{Drift, DriftDetection};
 use crate::parameters::Parameter;
-use crate::text::Text;
+use crate::text::StoredText;
 
 /// A stack. Its document is named after the stack, or after its id once it is deleted.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -29,7 +29,7 @@ pub(crate) struct Stack {
     pub(crate) status: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,
-    pub(crate) times: Times,
+    pub(crate) times: StackTimestamps,
     pub(crate) settings: Settings,
     /// The definition of the last completed operation.
     pub(crate) current: Definition,
@@ -44,18 +44,18 @@ pub(crate) struct Stack {
     /// The Cloud Control API request that this stack represents. Such a stack is hidden from all
     /// other operations.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) request: Option<Request>,
+    pub(crate) request: Option<CloudControlRequest>,
     /// The last drift detections, the newest last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) detections: Vec<Detection>,
+    pub(crate) detections: Vec<DriftDetection>,
 }
 
 /// A change of one resource without a stack of its own.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Request {
+pub(crate) struct CloudControlRequest {
     /// The type: `AWS::Lambda::Function`.
     pub(crate) kind: String,
-    pub(crate) action: Kind,
+    pub(crate) action: OperationKind,
     /// The identifier of the resource. A new resource gets it on completion.
     pub(crate) identifier: String,
     /// The digest of the request, so that the same token cannot be reused for a different request.
@@ -68,7 +68,7 @@ pub(crate) struct Request {
 
 /// The stack's timestamps, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Times {
+pub(crate) struct StackTimestamps {
     pub(crate) created_ms: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) updated_ms: Option<u64>,
@@ -106,9 +106,9 @@ pub(crate) struct Settings {
 #[serde(default)]
 pub(crate) struct Definition {
     /// The template as the caller sent it.
-    pub(crate) original: Text,
+    pub(crate) original: StoredText,
     /// The template after its transforms.
-    pub(crate) processed: Text,
+    pub(crate) processed: StoredText,
     pub(crate) description: Option<String>,
     pub(crate) parameters: BTreeMap<String, Parameter>,
     pub(crate) capabilities: Vec<String>,
@@ -120,7 +120,7 @@ pub(crate) struct Definition {
 
 /// The kind of an operation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Kind {
+pub(crate) enum OperationKind {
     #[default]
     Create,
     Update,
@@ -131,7 +131,7 @@ pub(crate) enum Kind {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Operation {
     pub(crate) id: String,
-    pub(crate) kind: Kind,
+    pub(crate) kind: OperationKind,
     /// The definition that the stack gets.
     pub(crate) target: Definition,
     /// Whether the stack is rolling back to its current definition.
@@ -173,7 +173,7 @@ pub(crate) struct Output {
     pub(crate) export: Option<String>,
 }
 
-impl Stored for Stack {
+impl DocumentType for Stack {
     const KIND: &'static str = "cloudformation/stack";
     const SECRET: &'static [&'static str] = &[
         "current.parameters",
@@ -195,10 +195,10 @@ impl Operation {
 
 /// Every gateway watches all stacks, so that it finds operations that no gateway is running. It
 /// does not see their secret members, such as the values of outputs.
-impl Watched for Stack {
+impl WatchedDocument for Stack {
     type View = Self;
 
-    fn view(found: Found<Self>) -> Self {
+    fn view(found: StoredDocument<Self>) -> Self {
         found.value
     }
 }
@@ -223,9 +223,9 @@ impl Stack {
 
 /// A stack that was deleted. The name of its document is the unique part of the id.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Deleted(pub(crate) Stack);
+pub(crate) struct DeletedStack(pub(crate) Stack);
 
-impl Stored for Deleted {
+impl DocumentType for DeletedStack {
     const KIND: &'static str = "cloudformation/deleted-stack";
     const SECRET: &'static [&'static str] = Stack::SECRET;
 }
@@ -240,10 +240,10 @@ pub(crate) struct Resource {
     pub(crate) reason: Option<String>,
     pub(crate) changed_ms: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) physical: Option<Physical>,
+    pub(crate) physical: Option<PhysicalResource>,
     /// The physical resource that was replaced. It exists until the operation is complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) replaced: Option<Physical>,
+    pub(crate) replaced: Option<PhysicalResource>,
     /// The resources that were created before this one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) depends_on: Vec<String>,
@@ -262,7 +262,7 @@ pub(crate) struct Resource {
     pub(crate) drift: Option<Drift>,
 }
 
-impl Stored for Resource {
+impl DocumentType for Resource {
     const KIND: &'static str = "cloudformation/resource";
     const SECRET: &'static [&'static str] = &["physical", "replaced", "reason", "drift"];
 }
@@ -282,7 +282,7 @@ pub(crate) struct Event {
     pub(crate) token: Option<String>,
 }
 
-impl Stored for Event {
+impl DocumentType for Event {
     const KIND: &'static str = "cloudformation/event";
     const SECRET: &'static [&'static str] = &["reason"];
 }
@@ -301,11 +301,11 @@ pub(crate) struct ChangeSet {
     pub(crate) created_ms: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) description: Option<String>,
-    pub(crate) kind: Kind,
+    pub(crate) kind: OperationKind,
     pub(crate) target: Definition,
     pub(crate) settings: Settings,
     /// The changes in response format, as a JSON list.
-    pub(crate) changes: Text,
+    pub(crate) changes: StoredText,
 }
 
 impl ChangeSet {
@@ -315,7 +315,7 @@ impl ChangeSet {
     }
 }
 
-impl Stored for ChangeSet {
+impl DocumentType for ChangeSet {
     const KIND: &'static str = "cloudformation/change-set";
     const SECRET: &'static [&'static str] = &["target.parameters", "reason"];
 }

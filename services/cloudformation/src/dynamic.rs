@@ -5,7 +5,7 @@
 use std::pin::Pin;
 
 use hearth_kit::requests::{GetParameter, GetSecretValue};
-use hearth_kit::{Context, Failure};
+use hearth_kit::{CallError, Context};
 use serde_json::{Map, Value};
 
 use crate::functions::text;
@@ -27,10 +27,10 @@ pub(crate) fn has_reference(value: &Value) -> bool {
 ///
 /// # Errors
 /// A secret or a parameter cannot be read, or there are too many references.
-pub(crate) async fn resolve(cx: &Context, value: Value) -> Result<Value, Failure> {
+pub(crate) async fn resolve(cx: &Context, value: Value) -> Result<Value, CallError> {
     if value.to_string().matches(BEGIN).count() > RESOURCE_REFERENCES_MAX {
         let text = "The resource has too many dynamic references.";
-        return Err(Failure::new("ValidationError", text, 400));
+        return Err(CallError::new("ValidationError", text, 400));
     }
     resolve_all(cx, value).await
 }
@@ -38,7 +38,7 @@ pub(crate) async fn resolve(cx: &Context, value: Value) -> Result<Value, Failure
 fn resolve_all(
     cx: &Context,
     value: Value,
-) -> Pin<Box<dyn Future<Output = Result<Value, Failure>> + Send + '_>> {
+) -> Pin<Box<dyn Future<Output = Result<Value, CallError>> + Send + '_>> {
     Box::pin(async move {
         match value {
             Value::String(text) if text.contains(BEGIN) => Ok(replace(cx, text).await?.into()),
@@ -61,7 +61,7 @@ fn resolve_all(
     })
 }
 
-async fn replace(cx: &Context, mut text: String) -> Result<String, Failure> {
+async fn replace(cx: &Context, mut text: String) -> Result<String, CallError> {
     let mut from = 0;
     for _ in 0..REFERENCES_MAX {
         let Some(begin) = text[from..].find(BEGIN).map(|at| from + at) else {
@@ -79,12 +79,12 @@ async fn replace(cx: &Context, mut text: String) -> Result<String, Failure> {
 }
 
 /// Returns the value of a reference such as `ssm:name:version`.
-async fn read(cx: &Context, reference: &str) -> Result<String, Failure> {
+async fn read(cx: &Context, reference: &str) -> Result<String, CallError> {
     let wrong = || {
         let text = format!(
             "Incorrect format is used in the following dynamic reference: [{{{{resolve:{reference}}}}}]"
         );
-        Failure::new("ValidationError", text, 400)
+        CallError::new("ValidationError", text, 400)
     };
     let (service, rest) = reference.split_once(':').ok_or_else(wrong)?;
     match service {
@@ -113,7 +113,7 @@ async fn read(cx: &Context, reference: &str) -> Result<String, Failure> {
             };
             let secret = cx.send(&request).await?.secret_string.ok_or_else(|| {
                 let text = format!("The secret {id} has no SecretString.");
-                Failure::new("ValidationError", text, 400)
+                CallError::new("ValidationError", text, 400)
             })?;
             let Some(key) = part(1) else {
                 return Ok(secret);
@@ -125,7 +125,7 @@ async fn read(cx: &Context, reference: &str) -> Result<String, Failure> {
                 let text = format!(
                     "Could not find a value associated with JSONKey in SecretString: {key}"
                 );
-                Failure::new("ValidationError", text, 400)
+                CallError::new("ValidationError", text, 400)
             })
         }
         _ => Err(wrong()),

@@ -1,12 +1,12 @@
 //! The events of stacks, and stacks that were deleted.
 
-use hearth_kit::{Context, Error, Found, page, timestamp};
+use hearth_kit::{Context, Error, StoredDocument, page, timestamp};
 
-use crate::documents::{ChangeSet, Deleted, Event, Resource, Stack};
+use crate::documents::{ChangeSet, DeletedStack, Event, Resource, Stack};
 use crate::model::{DescribeStackEventsInput, DescribeStackEventsOutput, StackEvent};
 use crate::run::new;
 use crate::stacks::find;
-use crate::text::Text;
+use crate::text::StoredText;
 
 /// The number of event sequence numbers per millisecond.
 pub(crate) const PER_MS: u64 = 1_000;
@@ -38,7 +38,7 @@ pub(crate) async fn last(cx: &Context, unique: &str) -> Result<u64, Error> {
 ///
 /// # Errors
 /// The controllers do not respond.
-pub(crate) async fn bury(
+pub(crate) async fn archive_deleted_stack(
     cx: &Context,
     name: &str,
     event: Option<(String, Event)>,
@@ -50,10 +50,14 @@ pub(crate) async fn bury(
     let unique = found.value.unique().to_owned();
     let prefix = format!("{unique}/");
     let mut names = (Vec::new(), Vec::new());
-    cx.each(&prefix, |found: Found<ChangeSet>| names.0.push(found.name))
-        .await?;
-    cx.each(&prefix, |found: Found<Resource>| names.1.push(found.name))
-        .await?;
+    cx.each(&prefix, |found: StoredDocument<ChangeSet>| {
+        names.0.push(found.name)
+    })
+    .await?;
+    cx.each(&prefix, |found: StoredDocument<Resource>| {
+        names.1.push(found.name)
+    })
+    .await?;
     for some in names.0.chunks(50) {
         let mut plan = cx.plan();
         some.iter().for_each(|name| plan.remove::<ChangeSet>(name));
@@ -67,7 +71,7 @@ pub(crate) async fn bury(
     let current = &found.value.current;
     let kept = [&current.original, &current.processed];
     let is_request = found.value.request.is_some();
-    Text::forget(cx, &unique, if is_request { &[] } else { &kept }).await?;
+    StoredText::delete_unused(cx, &unique, if is_request { &[] } else { &kept }).await?;
     for mut plan in cx.attempts() {
         let Some(mut found) = cx.get::<Stack>(name).await? else {
             return Ok(());
@@ -80,7 +84,7 @@ pub(crate) async fn bury(
         if let Some((name, event)) = &event {
             plan.write(new(name, event))?;
         }
-        plan.write(new(&unique, &Deleted(found.value.clone())))?;
+        plan.write(new(&unique, &DeletedStack(found.value.clone())))?;
         plan.delete(&found);
         if cx.commit(plan).await? {
             return Ok(());
@@ -99,7 +103,7 @@ pub(crate) async fn describe_stack_events(
         .await?
         .ok_or_else(|| crate::invalid(format!("Stack [{name}] does not exist")))?;
     let after = input.next_token.as_deref().and_then(page::after);
-    let shown = |found: Found<Event>| {
+    let shown = |found: StoredDocument<Event>| {
         // No two events of an operation have the same time, so that clients can sort them.
         let at_ms = number(&found.name) / PER_MS;
         let event = found.value;

@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hearth_kit::{Context, Error, Found};
+use hearth_kit::{Context, Error, StoredDocument};
 use serde_json::{Map, Value};
 
 use crate::documents::{Output, Stack};
-use crate::functions::{Unresolved, function, resolve, text};
+use crate::functions::{ResolveError, function, resolve, text};
 use crate::invalid;
 use crate::model::{
     Export, ListExportsInput, ListExportsOutput, ListImportsInput, ListImportsOutput,
 };
-use crate::run::Run;
+use crate::run::OperationRun;
 use crate::scope::Scope;
 use crate::template::Template;
 
@@ -38,7 +38,7 @@ pub(crate) async fn list_exports(
     _: ListExportsInput,
 ) -> Result<ListExportsOutput, Error> {
     let mut exports = Vec::new();
-    cx.each("", |found: Found<Stack>| {
+    cx.each("", |found: StoredDocument<Stack>| {
         let stack = found.value;
         exports.extend(stack.outputs.into_iter().filter_map(|output| {
             Some(Export {
@@ -59,7 +59,7 @@ pub(crate) async fn list_exports(
 /// are considered.
 async fn importers(cx: &Context) -> Result<BTreeMap<String, BTreeSet<String>>, Error> {
     let mut stacks = Vec::new();
-    cx.each("", |found: Found<Stack>| stacks.push(found.value))
+    cx.each("", |found: StoredDocument<Stack>| stacks.push(found.value))
         .await?;
     let mut importers: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     // A stack whose creation was rolled back has a template, but no resources.
@@ -169,12 +169,12 @@ pub(crate) async fn list_imports(
 }
 
 /// Returns the outputs of the stack.
-pub(crate) fn outputs(run: &Run<'_>) -> Result<Vec<Output>, String> {
+pub(crate) fn outputs(run: &OperationRun<'_>) -> Result<Vec<Output>, String> {
     let physical = run.physical();
     let scope = run.scope(&physical, false);
-    let failed = |error: Unresolved| match error {
-        Unresolved::Wrong(text) => text,
-        Unresolved::Waits(name) => format!(
+    let failed = |error: ResolveError| match error {
+        ResolveError::Wrong(text) => text,
+        ResolveError::Waits(name) => format!(
             "Template format error: Unresolved resource dependencies [{name}] in the Outputs block of the template"
         ),
     };

@@ -5,18 +5,18 @@
 use hearth_core::json::{ARRAY_BYTES, ELEMENT_BYTES, OBJECT_BYTES, STRING_BYTES};
 use serde_json::{Map, Value};
 
-use crate::functions::{Output, text};
+use crate::functions::{OutputBudget, text};
 
 /// The maximum number of members that loops may generate per template. The limit is Hearth's own.
 const MEMBERS_MAX: usize = 10_000;
 
 /// The remaining budget of a template's loops.
-struct Room<'a> {
+struct LoopBudget<'a> {
     members: usize,
-    output: &'a Output,
+    output: &'a OutputBudget,
 }
 
-impl Room<'_> {
+impl LoopBudget<'_> {
     fn take(&mut self, members: usize, bytes: usize) -> Result<(), String> {
         let left = self.members.checked_sub(members);
         let left = left.filter(|_| self.output.reserve(bytes).is_ok());
@@ -32,9 +32,9 @@ impl Room<'_> {
 pub(crate) fn expand(
     value: &Value,
     items: &dyn Fn(&Value) -> Result<Vec<Value>, String>,
-    output: &Output,
+    output: &OutputBudget,
 ) -> Result<Value, String> {
-    let mut room = Room {
+    let mut room = LoopBudget {
         members: MEMBERS_MAX,
         output,
     };
@@ -44,7 +44,7 @@ pub(crate) fn expand(
 fn at(
     value: &Value,
     items: &dyn Fn(&Value) -> Result<Vec<Value>, String>,
-    room: &mut Room,
+    room: &mut LoopBudget,
 ) -> Result<Value, String> {
     match value {
         Value::Array(parts) => parts.iter().map(|part| at(part, items, room)).collect(),
@@ -66,7 +66,7 @@ fn at(
 fn repeat(
     arguments: &Value,
     items: &dyn Fn(&Value) -> Result<Vec<Value>, String>,
-    room: &mut Room,
+    room: &mut LoopBudget,
 ) -> Result<Map<String, Value>, String> {
     let wrong = || {
         "Transform AWS::LanguageExtensions failed with: Fn::ForEach layout is incorrect".to_owned()
@@ -82,7 +82,7 @@ fn repeat(
         let item = text(&item);
         for (name, value) in body {
             room.take(1, 0)?;
-            let name = replaced(name, (identifier, &item), room)?;
+            let name = substitute_item(name, (identifier, &item), room)?;
             let value = substituted(value, (identifier, &item), room)?;
             let value = at(&value, items, room)?;
             match (name.starts_with("Fn::ForEach::"), value) {
@@ -95,10 +95,10 @@ fn repeat(
 }
 
 /// Replaces `${X}` by the item, and `&{X}` by its letters and digits.
-fn replaced(
+fn substitute_item(
     text: &str,
     (identifier, item): (&str, &str),
-    room: &mut Room,
+    room: &mut LoopBudget,
 ) -> Result<String, String> {
     let (whole, plain) = (format!("${{{identifier}}}"), format!("&{{{identifier}}}"));
     let places = text.matches(&whole).count() + text.matches(&plain).count();
@@ -113,9 +113,9 @@ fn replaced(
     Ok(text.replace(&whole, item).replace(&plain, &letters))
 }
 
-fn substituted(value: &Value, of: (&str, &str), room: &mut Room) -> Result<Value, String> {
+fn substituted(value: &Value, of: (&str, &str), room: &mut LoopBudget) -> Result<Value, String> {
     Ok(match value {
-        Value::String(text) => replaced(text, of, room)?.into(),
+        Value::String(text) => substitute_item(text, of, room)?.into(),
         Value::Array(parts) => {
             room.take(0, ARRAY_BYTES + parts.len() * ELEMENT_BYTES)?;
             let parts = parts.iter().map(|part| substituted(part, of, room));
@@ -131,7 +131,10 @@ fn substituted(value: &Value, of: (&str, &str), room: &mut Room) -> Result<Value
             room.take(0, OBJECT_BYTES + members.len() * ELEMENT_BYTES)?;
             let mut out = Map::new();
             for (name, value) in members {
-                out.insert(replaced(name, of, room)?, substituted(value, of, room)?);
+                out.insert(
+                    substitute_item(name, of, room)?,
+                    substituted(value, of, room)?,
+                );
             }
             match out.get("Fn::Sub") {
                 Some(Value::String(text)) if out.len() == 1 && !text.contains("${") => {
@@ -157,13 +160,23 @@ mod tests {
             {"Topic&{Name}": {"Properties": {"N": {"Ref": "Name"}, "S": "${Name}.fifo"}}}]}, "x": 1});
         let expected = json!({"Resources": {"Topica": {"Properties": {"N": "a", "S": "a.fifo"}},
             "Topicbc": {"Properties": {"N": "b-c", "S": "b-c.fifo"}}}, "x": 1});
-        assert_eq!(expand(&given, &items, &Output::default()), Ok(expected));
-        assert!(expand(&json!({"Fn::ForEach::X": [1]}), &items, &Output::default()).is_err());
+        assert_eq!(
+            expand(&given, &items, &OutputBudget::default()),
+            Ok(expected)
+        );
+        assert!(
+            expand(
+                &json!({"Fn::ForEach::X": [1]}),
+                &items,
+                &OutputBudget::default()
+            )
+            .is_err()
+        );
         // A small template must not take much memory.
         let long = ["x".repeat(100_000)];
         let many = json!({"Fn::ForEach::X": ["N", long, {"A": "${N}".repeat(100_000)}]});
         assert!(
-            expand(&many, &items, &Output::default())
+            expand(&many, &items, &OutputBudget::default())
                 .is_err_and(|error| error.contains("too large"))
         );
     }

@@ -23,33 +23,33 @@ const OUTPUT_MAX_BYTES: usize = 10 << 20;
 
 /// The remaining memory budget for the results of a template's functions.
 #[derive(Debug)]
-pub(crate) struct Output(Allowance);
+pub(crate) struct OutputBudget(Allowance);
 
-impl Default for Output {
+impl Default for OutputBudget {
     fn default() -> Self {
         Self(Allowance::new(OUTPUT_MAX_BYTES))
     }
 }
 
-impl Output {
+impl OutputBudget {
     /// Charges bytes that are about to be allocated.
-    pub(crate) fn reserve(&self, bytes: usize) -> Result<(), Unresolved> {
+    pub(crate) fn reserve(&self, bytes: usize) -> Result<(), ResolveError> {
         let spent = self.0.spend(bytes);
         spent.map_err(|_| wrong("Template error: the results of the functions are too large"))
     }
 
     /// Charges a value that exists already.
-    pub(crate) fn add(&self, value: &Value) -> Result<(), Unresolved> {
+    pub(crate) fn add(&self, value: &Value) -> Result<(), ResolveError> {
         self.reserve(json::size_of(value))
     }
 }
 
 /// A value, or `None` for `AWS::NoValue`: the member or item is left out.
-type Resolved = Result<Option<Value>, Unresolved>;
+type ResolveResult = Result<Option<Value>, ResolveError>;
 
 /// The reason why a value cannot be resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Unresolved {
+pub(crate) enum ResolveError {
     /// The resource does not exist yet.
     Waits(String),
     /// The template is invalid. The message is for the user.
@@ -57,38 +57,38 @@ pub(crate) enum Unresolved {
 }
 
 /// The values that functions refer to.
-pub(crate) trait Known {
+pub(crate) trait ResolveContext {
     /// Returns the value of `Ref` for a parameter, a pseudo parameter or a resource.
-    fn reference(&self, name: &str) -> Resolved;
+    fn reference(&self, name: &str) -> ResolveResult;
     /// Returns an attribute of a resource.
-    fn attribute(&self, resource: &str, attribute: &str) -> Result<Value, Unresolved>;
+    fn attribute(&self, resource: &str, attribute: &str) -> Result<Value, ResolveError>;
     /// Whether a condition holds.
     /// `left` is how many functions may still be nested.
-    fn condition(&self, name: &str, left: usize) -> Result<bool, Unresolved>;
+    fn condition(&self, name: &str, left: usize) -> Result<bool, ResolveError>;
     /// Returns the value that another stack exports.
-    fn import(&self, name: &str) -> Result<Value, Unresolved>;
+    fn import(&self, name: &str) -> Result<Value, ResolveError>;
     /// Returns the mappings of the template.
     fn mappings(&self) -> &Map<String, Value>;
     /// Returns the names of the region's zones.
     fn zones(&self) -> Vec<String>;
     /// Returns the limit on the results, which all functions of the template share.
-    fn output(&self) -> &Output;
+    fn output(&self) -> &OutputBudget;
 }
 
-pub(crate) fn wrong(text: impl Into<String>) -> Unresolved {
-    Unresolved::Wrong(text.into())
+pub(crate) fn wrong(text: impl Into<String>) -> ResolveError {
+    ResolveError::Wrong(text.into())
 }
 
 /// Resolves all functions in a value.
-pub(crate) fn resolve(value: &Value, known: &dyn Known) -> Resolved {
+pub(crate) fn resolve(value: &Value, known: &dyn ResolveContext) -> ResolveResult {
     at(value, known, DEPTH_MAX)
 }
 
 /// Resolves the functions in the members of a map.
 pub(crate) fn members(
     members: &Map<String, Value>,
-    known: &dyn Known,
-) -> Result<Map<String, Value>, Unresolved> {
+    known: &dyn ResolveContext,
+) -> Result<Map<String, Value>, ResolveError> {
     let mut out = Map::new();
     for (name, value) in members {
         if let Some(value) = resolve(value, known)? {
@@ -98,7 +98,7 @@ pub(crate) fn members(
     Ok(out)
 }
 
-fn at(value: &Value, known: &dyn Known, left: usize) -> Resolved {
+fn at(value: &Value, known: &dyn ResolveContext, left: usize) -> ResolveResult {
     let left = left.checked_sub(1);
     let left = left.ok_or_else(|| wrong("Template error: functions are nested too deeply"))?;
     match value {
@@ -112,7 +112,7 @@ fn at(value: &Value, known: &dyn Known, left: usize) -> Resolved {
                 known.output().reserve(1)?;
                 let result = match name {
                     "Condition" | "Fn::And" | "Fn::Or" | "Fn::Not" | "Fn::Equals" => {
-                        Some(Value::Bool(truth(value, known, left)?))
+                        Some(Value::Bool(evaluate_condition(value, known, left)?))
                     }
                     _ => call(name, argument, known, left)?,
                 };
@@ -141,10 +141,10 @@ pub(crate) fn function(members: &Map<String, Value>) -> Option<(&str, &Value)> {
     (name == "Ref" || is_condition || name.starts_with("Fn::")).then_some((name, argument))
 }
 
-fn call(name: &str, argument: &Value, known: &dyn Known, left: usize) -> Resolved {
+fn call(name: &str, argument: &Value, known: &dyn ResolveContext, left: usize) -> ResolveResult {
     let resolved = |value: &Value| {
         let value = at(value, known, left)?;
-        Ok::<_, Unresolved>(value.unwrap_or(Value::Null))
+        Ok::<_, ResolveError>(value.unwrap_or(Value::Null))
     };
     let malformed = |text: &str| wrong(format!("Template error: {text}"));
     let value = match name {
@@ -157,7 +157,7 @@ fn call(name: &str, argument: &Value, known: &dyn Known, left: usize) -> Resolve
         "Fn::If" => {
             let [condition, yes, no] = arguments(argument)
                 .ok_or_else(|| malformed("Fn::If requires a list argument with 3 elements"))?;
-            let chosen = if truth(condition, known, left)? {
+            let chosen = if evaluate_condition(condition, known, left)? {
                 yes
             } else {
                 no
@@ -208,9 +208,14 @@ fn call(name: &str, argument: &Value, known: &dyn Known, left: usize) -> Resolve
     Ok(Some(value))
 }
 
-fn select(argument: &Value, known: &dyn Known, left: usize) -> Result<Value, Unresolved> {
+fn select(
+    argument: &Value,
+    known: &dyn ResolveContext,
+    left: usize,
+) -> Result<Value, ResolveError> {
     let malformed = |text: &str| wrong(format!("Template error: {text}"));
-    let resolved = |value: &Value| Ok::<_, Unresolved>(at(value, known, left)?.unwrap_or_default());
+    let resolved =
+        |value: &Value| Ok::<_, ResolveError>(at(value, known, left)?.unwrap_or_default());
     let [index, items] = arguments(argument).ok_or_else(|| {
         malformed(
             "Fn::Select requires a list argument with two elements: an integer index and a list",
@@ -243,14 +248,18 @@ fn list(value: Value) -> Vec<Value> {
     }
 }
 
-fn not_boolean() -> Unresolved {
+fn not_boolean() -> ResolveError {
     wrong(
         "Template format error: Conditions can only be boolean operations on parameters and other conditions",
     )
 }
 
 /// Evaluates a condition.
-pub(crate) fn truth(value: &Value, known: &dyn Known, left: usize) -> Result<bool, Unresolved> {
+pub(crate) fn evaluate_condition(
+    value: &Value,
+    known: &dyn ResolveContext,
+    left: usize,
+) -> Result<bool, ResolveError> {
     let left = left.checked_sub(1);
     let left = left.ok_or_else(|| wrong("Template error: conditions are nested too deeply"))?;
     if let Value::String(name) = value {
@@ -267,7 +276,9 @@ pub(crate) fn truth(value: &Value, known: &dyn Known, left: usize) -> Result<boo
                 "Template error: {name} requires a list of conditions"
             ))
         })?;
-        let parts = parts.iter().map(|part| truth(part, known, left));
+        let parts = parts
+            .iter()
+            .map(|part| evaluate_condition(part, known, left));
         parts.collect::<Result<Vec<bool>, _>>()
     };
     match name {
@@ -297,7 +308,11 @@ pub(crate) fn truth(value: &Value, known: &dyn Known, left: usize) -> Result<boo
     }
 }
 
-fn attribute(argument: &Value, known: &dyn Known, left: usize) -> Result<Value, Unresolved> {
+fn attribute(
+    argument: &Value,
+    known: &dyn ResolveContext,
+    left: usize,
+) -> Result<Value, ResolveError> {
     let text = "Template error: every Fn::GetAtt object requires two non-empty parameters, the \
                 resource name and the resource attribute";
     let (resource, attribute) = match argument {
@@ -314,7 +329,11 @@ fn attribute(argument: &Value, known: &dyn Known, left: usize) -> Result<Value, 
     known.attribute(&resource, &attribute)
 }
 
-fn substitute(argument: &Value, known: &dyn Known, left: usize) -> Result<String, Unresolved> {
+fn substitute(
+    argument: &Value,
+    known: &dyn ResolveContext,
+    left: usize,
+) -> Result<String, ResolveError> {
     let malformed = "Template error: One or more Fn::Sub intrinsic functions don't specify expected \
                      arguments. Specify a string as first argument, and an optional second argument \
                      to specify a mapping of values to replace in the string";
@@ -366,16 +385,17 @@ fn substitute(argument: &Value, known: &dyn Known, left: usize) -> Result<String
 }
 
 /// Rejects a string that nested functions made too long.
-fn check_length(text: &str) -> Result<(), Unresolved> {
-    match text.len() > TEXT_MAX_BYTES {
-        true => Err(wrong(
+fn check_length(text: &str) -> Result<(), ResolveError> {
+    if text.len() > TEXT_MAX_BYTES {
+        Err(wrong(
             "Template error: Fn::Sub makes a text that is too long",
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 
-fn find_in_map(argument: &Value, known: &dyn Known, left: usize) -> Resolved {
+fn find_in_map(argument: &Value, known: &dyn ResolveContext, left: usize) -> ResolveResult {
     let malformed = "Template error: every Fn::FindInMap object requires three parameters, the map \
                      name, map key and the attribute for return value";
     let parts = argument.as_array().map(Vec::as_slice).unwrap_or_default();
@@ -471,7 +491,7 @@ fn substituted(argument: &Value, found: &mut Vec<(String, Option<String>)>) {
 }
 
 /// Evaluates `Fn::Contains`, `Fn::EachMemberEquals` or `Fn::EachMemberIn` with resolved arguments.
-fn compare(function: &str, arguments: Option<&Value>) -> Result<bool, Unresolved> {
+fn compare(function: &str, arguments: Option<&Value>) -> Result<bool, ResolveError> {
     let set = |items: &[Value]| items.iter().map(text).collect::<BTreeSet<_>>();
     let arguments = arguments.and_then(Value::as_array).map(Vec::as_slice);
     match (function, arguments) {

@@ -4,30 +4,30 @@ use serde_json::json;
 
 use super::*;
 
-struct Example(Map<String, Value>, Output);
+struct FakeResolveContext(Map<String, Value>, OutputBudget);
 
-impl Known for Example {
-    fn reference(&self, name: &str) -> Resolved {
+impl ResolveContext for FakeResolveContext {
+    fn reference(&self, name: &str) -> ResolveResult {
         match name {
             "AWS::NoValue" => Ok(None),
             "Names" => Ok(Some(json!(["a", "b"]))),
-            "Later" => Err(Unresolved::Waits(name.to_owned())),
+            "Later" => Err(ResolveError::Waits(name.to_owned())),
             _ => Ok(Some(json!(format!("<{name}>")))),
         }
     }
-    fn attribute(&self, resource: &str, attribute: &str) -> Result<Value, Unresolved> {
+    fn attribute(&self, resource: &str, attribute: &str) -> Result<Value, ResolveError> {
         Ok(json!(format!("<{resource}.{attribute}>")))
     }
-    fn condition(&self, name: &str, _: usize) -> Result<bool, Unresolved> {
+    fn condition(&self, name: &str, _: usize) -> Result<bool, ResolveError> {
         Ok(name == "Yes")
     }
-    fn import(&self, name: &str) -> Result<Value, Unresolved> {
+    fn import(&self, name: &str) -> Result<Value, ResolveError> {
         Ok(json!(format!("imported {name}")))
     }
     fn mappings(&self) -> &Map<String, Value> {
         &self.0
     }
-    fn output(&self) -> &Output {
+    fn output(&self) -> &OutputBudget {
         &self.1
     }
     fn zones(&self) -> Vec<String> {
@@ -35,9 +35,12 @@ impl Known for Example {
     }
 }
 
-fn example() -> Example {
+fn example() -> FakeResolveContext {
     let mappings = json!({"M": {"one": {"two": 2}}});
-    Example(mappings.as_object().unwrap().clone(), Output::default())
+    FakeResolveContext(
+        mappings.as_object().unwrap().clone(),
+        OutputBudget::default(),
+    )
 }
 
 #[test]
@@ -109,12 +112,12 @@ fn wrong_arguments_are_named() {
     ] {
         let error = resolve(&given, &example()).unwrap_err();
         assert!(
-            matches!(error, Unresolved::Wrong(text) if text.starts_with("Template error")),
+            matches!(error, ResolveError::Wrong(text) if text.starts_with("Template error")),
             "{given}"
         );
     }
     let waits = resolve(&json!([{"Ref": "Later"}]), &example());
-    assert_eq!(waits, Err(Unresolved::Waits("Later".to_owned())));
+    assert_eq!(waits, Err(ResolveError::Waits("Later".to_owned())));
 }
 
 #[test]
@@ -138,6 +141,6 @@ fn functions_that_multiply_text_end_with_an_error() {
         json!({"Fn::Split": ["", "a".repeat(1_000_000)]}),
     ] {
         let error = resolve(&bomb, &example()).unwrap_err();
-        assert!(matches!(error, Unresolved::Wrong(text) if text.ends_with("too large")));
+        assert!(matches!(error, ResolveError::Wrong(text) if text.ends_with("too large")));
     }
 }

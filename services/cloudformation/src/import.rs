@@ -3,18 +3,18 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, Failure, Found};
+use hearth_kit::{CallError, Context, Error, StoredDocument};
 use serde_json::{Map, Value};
 
 use hearth_kit::cloudformation::ResourceType;
 
-use crate::documents::{Physical, Resource, Stack};
+use crate::documents::{PhysicalResource, Resource, Stack};
 use crate::invalid;
 use crate::model::ResourceToImport;
 use crate::preview::Change;
 use crate::template::Template;
 use hearth_kit::cloudformation::Schema;
-use hearth_kit::cloudformation::{Job, ResourceFuture};
+use hearth_kit::cloudformation::{ResourceFuture, ResourceJob};
 
 /// Returns a type whose resources can be read without a stack.
 pub(crate) fn importable(cx: &Context, kind: &str) -> Option<&'static ResourceType> {
@@ -23,7 +23,7 @@ pub(crate) fn importable(cx: &Context, kind: &str) -> Option<&'static ResourceTy
 }
 
 /// Reads the resource that the properties of a job identify.
-pub(crate) fn adopt<'a>(job: &'a Job<'a>) -> ResourceFuture<'a, Physical> {
+pub(crate) fn adopt<'a>(job: &'a ResourceJob<'a>) -> ResourceFuture<'a, PhysicalResource> {
     Box::pin(async move {
         let of = importable(job.cx, job.kind).ok_or_else(|| unsupported(job.kind))?;
         let identifier = identifier(&of.schema, &job.properties);
@@ -34,7 +34,7 @@ pub(crate) fn adopt<'a>(job: &'a Job<'a>) -> ResourceFuture<'a, Physical> {
                 job.kind,
                 of.schema.identifier(&identifier)
             );
-            Failure::new("NotFound", text, 404)
+            CallError::new("NotFound", text, 404)
         };
         Ok(found.ok_or_else(missing)?.physical)
     })
@@ -90,9 +90,9 @@ pub(crate) async fn check_free(cx: &Context, changes: &[Change]) -> Result<(), E
     Ok(())
 }
 
-fn unsupported(kind: &str) -> Failure {
+fn unsupported(kind: &str) -> CallError {
     let text = format!("ResourceTypes [{kind}] are not supported for Import");
-    Failure::new("ValidationError", text, 400)
+    CallError::new("ValidationError", text, 400)
 }
 
 /// Returns the identifiers of the resources that a request names, by logical id.
@@ -149,7 +149,7 @@ pub(crate) fn identifiers(
 /// Checks that a resource belongs to no stack.
 async fn check_unowned(cx: &Context, kind: &str, id: &str) -> Result<(), Error> {
     let mut owners = Vec::new();
-    cx.each("", |found: Found<Resource>| {
+    cx.each("", |found: StoredDocument<Resource>| {
         if found.value.kind == kind && found.value.physical.is_some_and(|one| one.id == id) {
             owners.push(found.name);
         }

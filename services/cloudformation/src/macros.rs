@@ -9,16 +9,16 @@ use std::sync::LazyLock;
 
 use hearth_core::bounded::yaml::{self, Dialect};
 use hearth_kit::requests::Invoke;
-use hearth_kit::{Context, Error, Failure, New, Stored};
+use hearth_kit::{CallError, Context, DocumentType, Error, NewDocument};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::documents::Physical;
-use crate::functions::{Known, Output, Unresolved, resolve, text};
+use crate::documents::PhysicalResource;
+use crate::functions::{OutputBudget, ResolveContext, ResolveError, resolve, text};
 use crate::parameters::Parameter;
 use crate::template::Template;
 use crate::{foreach, invalid, serverless, source};
-use hearth_kit::cloudformation::Job;
+use hearth_kit::cloudformation::ResourceJob;
 
 /// The transform of SAM.
 pub(crate) const SERVERLESS: &str = "AWS::Serverless-2016-10-31";
@@ -38,17 +38,17 @@ struct Macro {
     owner: String,
 }
 
-impl Stored for Macro {
+impl DocumentType for Macro {
     const KIND: &'static str = "cloudformation/macro";
 }
 
-fn owner(job: &Job<'_>) -> String {
+fn owner(job: &ResourceJob<'_>) -> String {
     format!("{}/{}", job.stack.id, job.logical_id)
 }
 
 /// Creates or updates a macro. It never replaces the macro of another resource, since other users'
 /// stacks would then be created from this function's output.
-pub(crate) async fn create(job: &Job<'_>) -> Result<Physical, Failure> {
+pub(crate) async fn create(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.text("Name").unwrap_or_default();
     if name.starts_with(RESERVED_PREFIX) {
         let text = format!("Names of macros must not begin with {RESERVED_PREFIX}");
@@ -58,14 +58,14 @@ pub(crate) async fn create(job: &Job<'_>) -> Result<Physical, Failure> {
         function: job.text("FunctionName").unwrap_or_default(),
         owner: owner(job),
     };
-    let new = New {
+    let new = NewDocument {
         name: &name,
         value: &value,
         tags: &BTreeMap::new(),
         secret: None,
     };
     let exists = || {
-        Failure::new(
+        CallError::new(
             "AlreadyExistsException",
             format!("Macro {name} already exists."),
             400,
@@ -86,13 +86,13 @@ pub(crate) async fn create(job: &Job<'_>) -> Result<Physical, Failure> {
     if !job.cx.commit(plan).await? {
         return Err(exists());
     }
-    Ok(Physical {
+    Ok(PhysicalResource {
         id: name,
-        ..Physical::default()
+        ..PhysicalResource::default()
     })
 }
 
-pub(crate) async fn delete(job: &Job<'_>) -> Result<(), Failure> {
+pub(crate) async fn delete(job: &ResourceJob<'_>) -> Result<(), CallError> {
     let found = job.cx.get::<Macro>(job.id()).await?;
     let is_own = |owned_by: &str| owned_by.is_empty() || owned_by == owner(job);
     if let Some(found) = found.filter(|found| is_own(&found.value.owner)) {
@@ -130,12 +130,12 @@ pub(crate) async fn process(
     let values: Map<String, Value> = values
         .map(|(name, one)| (name.clone(), one.reference()))
         .collect();
-    let run = Run {
+    let run = TransformRun {
         cx,
         values: &values,
-        output: Output::default(),
+        output: OutputBudget::default(),
     };
-    let mut root = run.inside(template.root().clone(), DEPTH_MAX).await?;
+    let mut root = run.apply_nested(template.root().clone(), DEPTH_MAX).await?;
     let declared = match root.get("Transform").cloned() {
         Some(Value::Array(all)) => all,
         Some(one) => vec![one],
@@ -158,20 +158,20 @@ pub(crate) async fn process(
                 other.get("Parameters").cloned().unwrap_or_default(),
             ),
         };
-        root = run.one(&name, own, root).await?;
+        root = run.apply_transform(&name, own, root).await?;
     }
     Ok(template.with_root(root))
 }
 
-struct Run<'a> {
+struct TransformRun<'a> {
     cx: &'a Context,
     values: &'a Map<String, Value>,
-    output: Output,
+    output: OutputBudget,
 }
 
 /// Transforms run before the resources exist, so they can only resolve parameters.
-impl Known for Run<'_> {
-    fn reference(&self, name: &str) -> Result<Option<Value>, Unresolved> {
+impl ResolveContext for TransformRun<'_> {
+    fn reference(&self, name: &str) -> Result<Option<Value>, ResolveError> {
         let value = match name {
             "AWS::AccountId" => Some(self.cx.account().as_str().into()),
             "AWS::Partition" => Some("aws".into()),
@@ -181,19 +181,19 @@ impl Known for Run<'_> {
         };
         value
             .map(Some)
-            .ok_or_else(|| Unresolved::Waits(name.to_owned()))
+            .ok_or_else(|| ResolveError::Waits(name.to_owned()))
     }
 
-    fn attribute(&self, resource: &str, _: &str) -> Result<Value, Unresolved> {
-        Err(Unresolved::Waits(resource.to_owned()))
+    fn attribute(&self, resource: &str, _: &str) -> Result<Value, ResolveError> {
+        Err(ResolveError::Waits(resource.to_owned()))
     }
 
-    fn condition(&self, name: &str, _: usize) -> Result<bool, Unresolved> {
-        Err(Unresolved::Waits(name.to_owned()))
+    fn condition(&self, name: &str, _: usize) -> Result<bool, ResolveError> {
+        Err(ResolveError::Waits(name.to_owned()))
     }
 
-    fn import(&self, name: &str) -> Result<Value, Unresolved> {
-        Err(Unresolved::Waits(name.to_owned()))
+    fn import(&self, name: &str) -> Result<Value, ResolveError> {
+        Err(ResolveError::Waits(name.to_owned()))
     }
 
     fn mappings(&self) -> &Map<String, Value> {
@@ -205,14 +205,14 @@ impl Known for Run<'_> {
         Vec::new()
     }
 
-    fn output(&self) -> &Output {
+    fn output(&self) -> &OutputBudget {
         &self.output
     }
 }
 
-impl Run<'_> {
+impl TransformRun<'_> {
     /// Applies the transforms inside a value, innermost first.
-    fn inside(
+    fn apply_nested(
         &self,
         value: Value,
         left: usize,
@@ -225,17 +225,18 @@ impl Run<'_> {
                 Value::Array(items) => {
                     let mut out = Vec::with_capacity(items.len());
                     for item in items {
-                        out.push(self.inside(item, left).await?);
+                        out.push(self.apply_nested(item, left).await?);
                     }
                     Ok(Value::Array(out))
                 }
                 Value::Object(members) => {
                     let (mut out, mut transform) = (Map::new(), None);
                     for (name, value) in members {
-                        let value = self.inside(value, left).await?;
-                        match name == "Fn::Transform" {
-                            true => transform = Some(value),
-                            false => drop(out.insert(name, value)),
+                        let value = self.apply_nested(value, left).await?;
+                        if name == "Fn::Transform" {
+                            transform = Some(value)
+                        } else {
+                            drop(out.insert(name, value))
                         }
                     }
                     let Some(transform) = transform else {
@@ -250,7 +251,7 @@ impl Run<'_> {
                         // The name alone is enough for a transform without parameters.
                         let name = transform.get("Name").unwrap_or(&transform);
                         let own = transform.get("Parameters").cloned().unwrap_or_default();
-                        fragment = self.one(&text(name), own, fragment).await?;
+                        fragment = self.apply_transform(&text(name), own, fragment).await?;
                     }
                     Ok(fragment)
                 }
@@ -268,9 +269,12 @@ impl Run<'_> {
     }
 
     /// Resolves the functions that `AWS::LanguageExtensions` adds, wherever they appear.
-    fn extended(&self, value: Value) -> Value {
+    fn resolve_extensions(&self, value: Value) -> Value {
         match value {
-            Value::Array(items) => items.into_iter().map(|item| self.extended(item)).collect(),
+            Value::Array(items) => items
+                .into_iter()
+                .map(|item| self.resolve_extensions(item))
+                .collect(),
             Value::Object(members) => {
                 let new = ["Fn::Length", "Fn::ToJsonString"];
                 if members.len() == 1 && members.keys().all(|name| new.contains(&name.as_str())) {
@@ -278,7 +282,7 @@ impl Run<'_> {
                 }
                 let members = members.into_iter();
                 members
-                    .map(|(name, value)| (name, self.extended(value)))
+                    .map(|(name, value)| (name, self.resolve_extensions(value)))
                     .collect()
             }
             other => other,
@@ -286,7 +290,12 @@ impl Run<'_> {
     }
 
     /// Applies one transform to a template fragment.
-    async fn one(&self, name: &str, own: Value, fragment: Value) -> Result<Value, Error> {
+    async fn apply_transform(
+        &self,
+        name: &str,
+        own: Value,
+        fragment: Value,
+    ) -> Result<Value, Error> {
         match name {
             "AWS::Include" => self.include(&own, fragment).await,
             "AWS::LanguageExtensions" => {
@@ -300,7 +309,7 @@ impl Run<'_> {
                     ),
                 };
                 let expanded = foreach::expand(&fragment, &items, &self.output).map_err(invalid)?;
-                Ok(self.extended(expanded))
+                Ok(self.resolve_extensions(expanded))
             }
             SERVERLESS => serverless::translate(self.cx, fragment, self.values).await,
             _ => self.custom(name, own, fragment).await,
@@ -313,7 +322,7 @@ impl Run<'_> {
             .map(|location| text(&self.resolved(location)));
         let location = location.unwrap_or_default();
         let included = yaml::parse(
-            &source::at(self.cx, &location).await?,
+            &source::read_url(self.cx, &location).await?,
             Dialect::CloudFormation,
         );
         let included = included
@@ -355,19 +364,19 @@ impl Run<'_> {
                 self.cx.account()
             ))
         };
-        let answer = invoke(self.cx, &found.value.function, None, &event)
+        let response = invoke(self.cx, &found.value.function, None, &event)
             .await
             .map_err(|failure| failed(failure.message))?;
-        let status = answer.get("status").map(text).unwrap_or_default();
+        let status = response.get("status").map(text).unwrap_or_default();
         if !status.eq_ignore_ascii_case("success") {
-            let own = answer.get("errorMessage").map(text);
+            let own = response.get("errorMessage").map(text);
             return Err(failed(own.unwrap_or_else(|| {
                 format!(
                     "failed without an error message. Rollback requested by user. Status: {status}"
                 )
             })));
         }
-        Ok(answer.get("fragment").cloned().unwrap_or_default())
+        Ok(response.get("fragment").cloned().unwrap_or_default())
     }
 }
 
@@ -380,7 +389,7 @@ pub(crate) async fn invoke(
     function: &str,
     tenant: Option<&str>,
     event: &Value,
-) -> Result<Value, Failure> {
+) -> Result<Value, CallError> {
     let event = event.to_string();
     let request = Invoke {
         tenant_id: tenant,
@@ -390,7 +399,7 @@ pub(crate) async fn invoke(
     let payload: Value = hearth_core::json::from_str(&response.payload).unwrap_or_default();
     if response.function_error.is_some() {
         let message = payload.get("errorMessage").map(text).unwrap_or_default();
-        return Err(Failure::new("FunctionError", message, 400));
+        return Err(CallError::new("FunctionError", message, 400));
     }
     Ok(payload)
 }

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use hearth_kit::{Context, Error, Failure};
+use hearth_kit::{CallError, Context, Error};
 use serde_json::{Map, Value, json};
 
-use crate::documents::{Event, Kind, Output, Physical, Stack};
+use crate::documents::{Event, OperationKind, Output, PhysicalResource, Stack};
 use crate::functions::text;
 use crate::model::{
     ContinueUpdateRollbackInput, CreateStackInput, DeleteStackInput, Parameter, Tag,
     UpdateStackInput,
 };
-use crate::stacks::{self, Cleanup};
-use hearth_kit::cloudformation::Job;
+use crate::stacks::{self, CleanupTiming};
+use hearth_kit::cloudformation::ResourceJob;
 
 pub(crate) const TYPE: &str = "AWS::CloudFormation::Stack";
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -26,7 +26,7 @@ const CAPABILITIES: [&str; 3] = [
     "CAPABILITY_AUTO_EXPAND",
 ];
 
-fn parameters(job: &Job<'_>) -> Vec<Parameter> {
+fn parameters(job: &ResourceJob<'_>) -> Vec<Parameter> {
     let given = job.property("Parameters").and_then(Value::as_object);
     let one = |(key, value): (&String, &Value)| Parameter {
         parameter_key: Some(key.clone()),
@@ -39,12 +39,12 @@ fn parameters(job: &Job<'_>) -> Vec<Parameter> {
     given.into_iter().flatten().map(one).collect()
 }
 
-fn tags(job: &Job<'_>) -> Vec<Tag> {
+fn tags(job: &ResourceJob<'_>) -> Vec<Tag> {
     let tags = job.tags().into_iter();
     tags.map(|(key, value)| Tag { key, value }).collect()
 }
 
-pub(crate) async fn create(job: &Job<'_>) -> Result<Physical, Failure> {
+pub(crate) async fn create(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.name("", 128);
     let input = CreateStackInput {
         stack_name: name.clone(),
@@ -61,15 +61,15 @@ pub(crate) async fn create(job: &Job<'_>) -> Result<Physical, Failure> {
         made => drop(made?),
     }
     let handle = json!({ "Name": name });
-    job.note(&Physical {
+    job.record_partial(&PhysicalResource {
         id: name.clone(),
         handle: handle.as_object().cloned().unwrap_or_default(),
-        ..Physical::default()
+        ..PhysicalResource::default()
     });
-    settled(job, &name, "CREATE_COMPLETE").await
+    wait_for_outputs(job, &name, "CREATE_COMPLETE").await
 }
 
-pub(crate) async fn update(job: &Job<'_>) -> Result<Physical, Failure> {
+pub(crate) async fn update(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = text(&job.handle("Name"));
     let input = UpdateStackInput {
         stack_name: name.clone(),
@@ -80,44 +80,44 @@ pub(crate) async fn update(job: &Job<'_>) -> Result<Physical, Failure> {
         ..UpdateStackInput::default()
     };
     // A gateway that died may have started the same update.
-    let current = idle(job.cx, &name).await?;
+    let current = wait_until_idle(job.cx, &name).await?;
     if current.is_some_and(|stack| stack.status == "UPDATE_ROLLBACK_FAILED") {
         let input = ContinueUpdateRollbackInput {
             stack_name: name.clone(),
             ..ContinueUpdateRollbackInput::default()
         };
         stacks::continue_update_rollback(job.cx, input).await?;
-        idle(job.cx, &name).await?;
+        wait_until_idle(job.cx, &name).await?;
     }
     if job.stack.is_rollback {
         return roll_back(job, &name).await;
     }
-    match stacks::update(job.cx, input, Cleanup::Deferred).await {
+    match stacks::update(job.cx, input, CleanupTiming::Deferred).await {
         // The nested stack may have rolled back by itself.
         Err(error) if error.message().contains("No updates are to be performed") => {
-            settled(job, &name, "UPDATE_ROLLBACK_COMPLETE").await
+            wait_for_outputs(job, &name, "UPDATE_ROLLBACK_COMPLETE").await
         }
         Err(error) => Err(error.into()),
-        Ok(_) => settled(job, &name, "UPDATE_COMPLETE").await,
+        Ok(_) => wait_for_outputs(job, &name, "UPDATE_COMPLETE").await,
     }
 }
 
 /// Restores a nested stack's stored definition. The object at its URL may have changed since.
-async fn roll_back(job: &Job<'_>, name: &str) -> Result<Physical, Failure> {
-    let updated = idle(job.cx, name).await?;
+async fn roll_back(job: &ResourceJob<'_>, name: &str) -> Result<PhysicalResource, CallError> {
+    let updated = wait_until_idle(job.cx, name).await?;
     if let Some(stack) = updated.filter(|stack| stack.status == "UPDATE_COMPLETE")
         && let Some(previous) = &stack.settings.previous
     {
-        let mut operation = stacks::operation(job.cx, Kind::Update, None);
+        let mut operation = stacks::operation(job.cx, OperationKind::Update, None);
         operation.target = previous.clone();
         let mark = |stack: &mut Stack| {
             stack.settings.is_cleanup_deferred = true;
             stack.settings.is_parent_rollback = true;
         };
         stacks::begin(job.cx, &stack, operation, mark).await?;
-        return settled(job, name, "UPDATE_COMPLETE").await;
+        return wait_for_outputs(job, name, "UPDATE_COMPLETE").await;
     }
-    settled(job, name, "UPDATE_ROLLBACK_COMPLETE").await
+    wait_for_outputs(job, name, "UPDATE_ROLLBACK_COMPLETE").await
 }
 
 /// Lets a nested stack delete the resources that it has kept for a rollback of its parent.
@@ -129,8 +129,8 @@ pub(crate) async fn clean_up(cx: &Context, id: &str) -> Result<(), Error> {
     let is_waiting = |stack: &Stack| {
         stack.settings.is_cleanup_deferred && stack.status.ends_with("_COMPLETE") && stack.id == id
     };
-    if let Some(stack) = idle(cx, name).await?.filter(is_waiting) {
-        let mut operation = stacks::operation(cx, Kind::Update, None);
+    if let Some(stack) = wait_until_idle(cx, name).await?.filter(is_waiting) {
+        let mut operation = stacks::operation(cx, OperationKind::Update, None);
         operation.is_rollback = stack.status == "UPDATE_ROLLBACK_COMPLETE";
         operation.target = stack.current.clone();
         let is_parent_rollback = stack.settings.is_parent_rollback;
@@ -140,14 +140,14 @@ pub(crate) async fn clean_up(cx: &Context, id: &str) -> Result<(), Error> {
             stack.settings.previous = None;
         };
         stacks::begin(cx, &stack, operation, release).await?;
-        idle(cx, name).await?;
+        wait_until_idle(cx, name).await?;
     }
     Ok(())
 }
 
 /// Waits until a stack has no operation, and returns it. On timeout, the returned stack is still
 /// busy.
-async fn idle(cx: &Context, name: &str) -> Result<Option<Stack>, Error> {
+async fn wait_until_idle(cx: &Context, name: &str) -> Result<Option<Stack>, Error> {
     let mut stack = None;
     for _ in 0..LOOKS_MAX {
         stack = cx.get::<Stack>(name).await?.map(|found| found.value);
@@ -159,7 +159,7 @@ async fn idle(cx: &Context, name: &str) -> Result<Option<Stack>, Error> {
     Ok(stack)
 }
 
-pub(crate) async fn delete(job: &Job<'_>) -> Result<(), Failure> {
+pub(crate) async fn delete(job: &ResourceJob<'_>) -> Result<(), CallError> {
     let name = text(&job.handle("Name"));
     let input = DeleteStackInput {
         stack_name: name.clone(),
@@ -170,14 +170,14 @@ pub(crate) async fn delete(job: &Job<'_>) -> Result<(), Failure> {
         settings.is_parent_rollback = is_rollback
     })
     .await?;
-    match idle(job.cx, &name).await? {
+    match wait_until_idle(job.cx, &name).await? {
         None => Ok(()),
         Some(stack) => Err(failed(job.cx, &stack).await),
     }
 }
 
 /// Returns the failure of a nested stack, with the reason of the first resource that failed.
-async fn failed(cx: &Context, stack: &Stack) -> Failure {
+async fn failed(cx: &Context, stack: &Stack) -> CallError {
     let (prefix, id) = (format!("{}/", stack.unique()), &stack.id);
     let (events, _) = cx
         .scan::<Event>(&prefix, None, EVENTS_MAX)
@@ -196,24 +196,28 @@ async fn failed(cx: &Context, stack: &Stack) -> Failure {
         _ => "created",
     };
     let text = format!("Embedded stack {id} was not successfully {verb}: {reason}");
-    Failure::new("NotStabilized", text, 400)
+    CallError::new("NotStabilized", text, 400)
 }
 
 /// Waits until the nested stack is complete or has the status `accepted`, and returns its outputs as
 /// attributes.
-async fn settled(job: &Job<'_>, name: &str, accepted: &str) -> Result<Physical, Failure> {
-    let Some(stack) = idle(job.cx, name).await? else {
+async fn wait_for_outputs(
+    job: &ResourceJob<'_>,
+    name: &str,
+    accepted: &str,
+) -> Result<PhysicalResource, CallError> {
+    let Some(stack) = wait_until_idle(job.cx, name).await? else {
         let text = format!("The nested stack {name} no longer exists.");
-        return Err(Failure::new("NotFound", text, 404));
+        return Err(CallError::new("NotFound", text, 404));
     };
     if !["CREATE_COMPLETE", "UPDATE_COMPLETE", accepted].contains(&stack.status.as_str()) {
         return Err(failed(job.cx, &stack).await);
     }
     let attribute = |output: Output| (format!("Outputs.{}", output.name), output.value.into());
-    Ok(Physical {
+    Ok(PhysicalResource {
         id: stack.id,
         attributes: stack.outputs.into_iter().map(attribute).collect(),
         handle: Map::from_iter([("Name".to_owned(), name.into())]),
-        ..Physical::default()
+        ..PhysicalResource::default()
     })
 }

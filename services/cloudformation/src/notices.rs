@@ -9,7 +9,7 @@ use crate::documents::{Event, Stack};
 
 /// Publishes a stored stack event to the default bus. If the bus rejects it, the operation
 /// continues without the notification.
-pub(crate) async fn announce(cx: &Context, stack: &Stack, event: &Event) {
+pub(crate) async fn publish_event(cx: &Context, stack: &Stack, event: &Event) {
     // Requests of the Cloud Control API have no stack of their own.
     if stack.request.is_some() {
         return;
@@ -36,6 +36,6 @@ pub(crate) async fn announce(cx: &Context, stack: &Stack, event: &Event) {
         resources: vec![stack.id.clone()],
         ..BusEvent::default()
     };
-    let service = cx.of_service("cloudformation.amazonaws.com", &stack.id);
+    let service = cx.as_service_principal("cloudformation.amazonaws.com", &stack.id);
     drop(service.put_event(event).await);
 }

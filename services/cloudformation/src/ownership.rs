@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
-use crate::documents::Physical;
+use crate::documents::PhysicalResource;
 use crate::functions::text;
-use hearth_kit::cloudformation::{Entries, ResourceType};
+use hearth_kit::cloudformation::{ResourceType, SharedListEntries};
 
 /// The properties to which other resources and clients add entries too, each with the member that
 /// names an entry.
@@ -24,8 +24,8 @@ const SHARED: [(&str, &str); 5] = [
 pub(crate) fn entries(
     properties: &Map<String, Value>,
     stack_tags: &BTreeMap<String, String>,
-) -> Entries {
-    let mut all = Entries::new();
+) -> SharedListEntries {
+    let mut all = SharedListEntries::new();
     for (property, key) in SHARED {
         let name = |item: &Value| text(item.get(key).unwrap_or(item));
         // A global table has its tags in the replica.
@@ -48,9 +48,9 @@ pub(crate) fn entries(
 /// Returns the part of a physical resource that another one of its type does not own too.
 pub(crate) fn without(
     kind: &ResourceType,
-    mut own: Physical,
-    other: &Physical,
-) -> Option<Physical> {
+    mut own: PhysicalResource,
+    other: &PhysicalResource,
+) -> Option<PhysicalResource> {
     if kind.is_custom() {
         return Some(own);
     }

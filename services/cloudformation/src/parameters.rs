@@ -48,10 +48,11 @@ impl Parameter {
     }
 
     /// Returns the value as displayed in responses.
-    pub(crate) fn shown(&self) -> String {
-        match self.is_hidden {
-            true => "****".to_owned(),
-            false => self.value.clone(),
+    pub(crate) fn display_value(&self) -> String {
+        if self.is_hidden {
+            "****".to_owned()
+        } else {
+            self.value.clone()
         }
     }
 }
@@ -167,14 +168,15 @@ fn default(value: &Value) -> String {
 fn check(name: &str, kind: &str, rules: &Value, value: &str) -> Result<(), Error> {
     let rule = |member: &str| rules.get(member);
     let number = |member: &str| rule(member).and_then(|value| text(value).parse::<f64>().ok());
-    let refused = |problem: String| {
+    let rejected = |problem: String| {
         let own = rule("ConstraintDescription").map(text);
         let own = own.map(|own| format!("Parameter {name} failed to satisfy constraint: {own}"));
         Err(invalid(own.unwrap_or(problem)))
     };
-    let items: Vec<&str> = match kind.contains("List") {
-        true => value.split(',').map(str::trim).collect(),
-        false => vec![value],
+    let items: Vec<&str> = if kind.contains("List") {
+        value.split(',').map(str::trim).collect()
+    } else {
+        vec![value]
     };
     if let Some(Value::Array(allowed)) = rule("AllowedValues") {
         let allowed: Vec<String> = allowed.iter().map(text).collect();
@@ -182,31 +184,31 @@ fn check(name: &str, kind: &str, rules: &Value, value: &str) -> Result<(), Error
             .iter()
             .all(|item| allowed.iter().any(|one| one == item))
         {
-            return refused(format!("Parameter '{name}' must be one of AllowedValues"));
+            return rejected(format!("Parameter '{name}' must be one of AllowedValues"));
         }
     }
     if let Some(pattern) = rule("AllowedPattern").and_then(Value::as_str) {
         let Ok(regex) = JavaRegex::whole(pattern) else {
-            return refused(format!(
+            return rejected(format!(
                 "Parameter '{name}' has an invalid AllowedPattern: {pattern}"
             ));
         };
         if !items.iter().all(|item| regex.is_match(item) == Ok(true)) {
-            return refused(format!("Parameter '{name}' must match pattern {pattern}"));
+            return rejected(format!("Parameter '{name}' must match pattern {pattern}"));
         }
     }
     if kind.contains("Number") {
         let parsed: Result<Vec<f64>, _> = items.iter().map(|item| item.parse()).collect();
         let Ok(parsed) = parsed else {
-            return refused(format!("Parameter '{name}' must be a number."));
+            return rejected(format!("Parameter '{name}' must be a number."));
         };
         if let Some(min) = number("MinValue").filter(|min| parsed.iter().any(|value| value < min)) {
-            return refused(format!(
+            return rejected(format!(
                 "Parameter '{name}' must be a number not less than {min}"
             ));
         }
         if let Some(max) = number("MaxValue").filter(|max| parsed.iter().any(|value| value > max)) {
-            return refused(format!(
+            return rejected(format!(
                 "Parameter '{name}' must be a number not greater than {max}"
             ));
         }
@@ -214,12 +216,12 @@ fn check(name: &str, kind: &str, rules: &Value, value: &str) -> Result<(), Error
     }
     let length = u32::try_from(value.chars().count()).map_or(f64::MAX, f64::from);
     if let Some(min) = number("MinLength").filter(|min| length < *min) {
-        return refused(format!(
+        return rejected(format!(
             "Parameter '{name}' must contain at least {min} characters"
         ));
     }
     if let Some(max) = number("MaxLength").filter(|max| length > *max) {
-        return refused(format!(
+        return rejected(format!(
             "Parameter '{name}' must contain at most {max} characters"
         ));
     }
@@ -248,7 +250,7 @@ mod tests {
         let first = values(declared, &[given("A", "1")], &BTreeMap::new()).unwrap();
         assert_eq!(first["B"].reference(), json!(["x", "y"]));
         assert_eq!(
-            (first["C"].reference(), first["C"].shown()),
+            (first["C"].reference(), first["C"].display_value()),
             (json!("5"), "****".to_owned())
         );
         let kept = Given {
@@ -285,13 +287,13 @@ mod tests {
             ),
         ] {
             let declared = json!({"P": rules});
-            let refused = values(
+            let rejected = values(
                 declared.as_object().unwrap(),
                 &[given("P", value)],
                 &BTreeMap::new(),
             );
-            let refused = refused.unwrap_err();
-            assert!(refused.message().contains(expected), "{refused}");
+            let rejected = rejected.unwrap_err();
+            assert!(rejected.message().contains(expected), "{rejected}");
         }
         let declared = json!({"P": {"Type": "String"}});
         let declared = declared.as_object().unwrap();

@@ -3,19 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
-use hearth_kit::{Context, Error, Found};
+use hearth_kit::{Context, Error, StoredDocument};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::definition::Prepared;
-use crate::documents::{Definition, Operation, Physical, Resource, Stack};
+use crate::definition::PreparedDefinition;
+use crate::documents::{Definition, Operation, PhysicalResource, Resource, Stack};
 use crate::functions::{references, resolve, strings, text};
-use crate::run::Run;
+use crate::run::OperationRun;
 use crate::scope::Scope;
-use crate::steps::{Wanted, ready, wanted};
-use crate::template::{Declared, Template, resolve_properties};
+use crate::steps::{ResourceAction, ready, required_action};
+use crate::template::{DeclaredResource, Template, resolve_properties};
 use crate::{exports, invalid};
-use hearth_kit::cloudformation::{ResourceType, StackFacts};
+use hearth_kit::cloudformation::{ResourceType, StackInfo};
 
 /// The placeholder for a value that is only known after the change.
 pub(crate) const UNKNOWN: &str = "{{changeSet:KNOWN_AFTER_APPLY}}";
@@ -30,9 +30,9 @@ pub(crate) struct Change {
     pub(crate) physical_id: Option<String>,
     /// `True` or `False`, for a modification.
     pub(crate) replacement: Option<String>,
-    /// What happens to the physical resource: `Delete` or `ReplaceAndDelete`, for example.
+    /// The action on the physical resource: `Delete` or `ReplaceAndDelete`, for example.
     pub(crate) policy: Option<String>,
-    pub(crate) details: Vec<Detail>,
+    pub(crate) details: Vec<PropertyChange>,
     /// The properties before and after the change.
     pub(crate) before: Option<Value>,
     pub(crate) after: Option<Value>,
@@ -42,7 +42,7 @@ pub(crate) struct Change {
 
 /// The change of a property with one of its sources.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Detail {
+pub(crate) struct PropertyChange {
     pub(crate) name: String,
     pub(crate) is_replacing: bool,
     /// `DirectModification`, for example.
@@ -62,12 +62,12 @@ pub(crate) struct Detail {
 pub(crate) async fn is_new(
     cx: &Context,
     stack: &Stack,
-    prepared: &Prepared,
+    prepared: &PreparedDefinition,
 ) -> Result<bool, Error> {
     if stack.current.tags != prepared.definition.tags {
         return Ok(true);
     }
-    let old = Template::of(cx, stack, &stack.current).await?;
+    let old = Template::from_definition(cx, stack, &stack.current).await?;
     let rest = |template: &Template| -> Vec<Value> {
         let resources = template.section("Resources").values().cloned();
         let rest = resources.map(|mut body| {
@@ -103,16 +103,16 @@ pub(crate) async fn is_new(
 pub(crate) async fn changes(
     cx: &Context,
     stack: &Stack,
-    prepared: &Prepared,
+    prepared: &PreparedDefinition,
 ) -> Result<Vec<Change>, Error> {
     let mut resources = BTreeMap::new();
     let prefix = format!("{}/", stack.unique());
-    cx.each(&prefix, |found: Found<Resource>| {
+    cx.each(&prefix, |found: StoredDocument<Resource>| {
         resources.insert(found.name[prefix.len()..].to_owned(), found.value);
     })
     .await?;
     let exports = exports::all(cx).await?;
-    let old = Template::of(cx, stack, &stack.current).await?;
+    let old = Template::from_definition(cx, stack, &stack.current).await?;
     let (to, back) = (
         Operation {
             target: prepared.definition.clone(),
@@ -123,13 +123,13 @@ pub(crate) async fn changes(
             ..Operation::default()
         },
     );
-    let run = |operation, template| Run {
+    let run = |operation, template| OperationRun {
         cx,
         stack,
         operation,
         template,
         exports: exports.clone(),
-        facts: StackFacts::default(),
+        facts: StackInfo::default(),
         resources: Mutex::new(resources.clone()),
         last_event: Default::default(),
     };
@@ -156,7 +156,7 @@ pub(crate) async fn changes(
 
 /// Checks that no existing resource gets another type.
 fn check_types(template: &Template, resources: &BTreeMap<String, Resource>) -> Result<(), Error> {
-    let is_modified = |declared: &Declared<'_>| {
+    let is_modified = |declared: &DeclaredResource<'_>| {
         let resource = resources.get(declared.name);
         resource.is_some_and(|one| one.physical.is_some() && one.kind != declared.kind)
     };
@@ -175,16 +175,16 @@ fn check_types(template: &Template, resources: &BTreeMap<String, Resource>) -> R
 pub(crate) fn without_secrets(definition: &Definition) -> Definition {
     let mut shown = definition.clone();
     for parameter in shown.parameters.values_mut().filter(|one| one.is_hidden) {
-        (parameter.value, parameter.resolved) = (parameter.shown(), None);
+        (parameter.value, parameter.resolved) = (parameter.display_value(), None);
     }
     shown
 }
 
 /// The two definitions that are compared: the one that the stack has, and the new one.
 struct Preview<'a> {
-    old: Run<'a>,
-    new: Run<'a>,
-    physical: BTreeMap<String, Physical>,
+    old: OperationRun<'a>,
+    new: OperationRun<'a>,
+    physical: BTreeMap<String, PhysicalResource>,
     parameters: [&'a Definition; 2],
     /// The definitions without secret values.
     shown: [Definition; 2],
@@ -208,7 +208,7 @@ impl Preview<'_> {
             for name in next {
                 if let Some(declared) = self.new.template.resource(&name) {
                     let resource = resources.get(&name).filter(|one| one.physical.is_some());
-                    let change = self.change(&declared, resource, (&fresh, &changed))?;
+                    let change = self.change(&declared, resource, &fresh, &changed)?;
                     match &change {
                         Some(one) if one.action == "Add" => drop(fresh.insert(name.clone())),
                         Some(one) if one.replacement.as_deref() == Some("True") => {
@@ -227,7 +227,7 @@ impl Preview<'_> {
     /// Returns the properties of a resource with the values of one definition.
     fn properties(
         &self,
-        run: &Run<'_>,
+        run: &OperationRun<'_>,
         definition: &Definition,
         given: &Value,
     ) -> Result<Map<String, Value>, Error> {
@@ -241,9 +241,10 @@ impl Preview<'_> {
     /// Returns the change of a declared resource, if it has one.
     fn change(
         &self,
-        declared: &Declared<'_>,
+        declared: &DeclaredResource<'_>,
         resource: Option<&Resource>,
-        (fresh, changed): (&BTreeSet<String>, &BTreeSet<String>),
+        fresh: &BTreeSet<String>,
+        changed: &BTreeSet<String>,
     ) -> Result<Option<Change>, Error> {
         let Some(kind) = self.new.cx.platform.resource_types().get(declared.kind) else {
             return Ok(None);
@@ -252,7 +253,7 @@ impl Preview<'_> {
         let [_, definition] = self.parameters;
         let properties = self.properties(&self.new, definition, &given)?;
         let digests = kind.digests(&properties, &definition.tags);
-        let wanted = wanted(resource, kind, &digests);
+        let wanted = required_action(resource, kind, &digests);
         let [before, after] = &self.shown;
         let after = strings(&self.properties(&self.new, after, &given)?);
         let Some(resource) = resource else {
@@ -271,18 +272,18 @@ impl Preview<'_> {
         let physical = resource.physical.clone().unwrap_or_default();
         let mut details = Vec::new();
         for name in &kind.changed(&physical.digests, &digests) {
-            let causes = self.causes(declared, name, (fresh, changed));
+            let causes = self.causes(declared, name, fresh, changed);
             let is_replacing = kind.needs_replacement(name, &physical.digests, &digests);
-            details.extend(detail(is_replacing, name, (&before, &after), causes));
+            details.extend(detail(is_replacing, name, &before, &after, causes));
         }
-        let is_possible = wanted == Wanted::Nothing;
+        let is_possible = wanted == ResourceAction::Nothing;
         if is_possible {
-            details = possible(declared, kind, changed);
+            details = possible_changes(declared, kind, changed);
             if details.is_empty() {
                 return Ok(None);
             }
         }
-        let is_replaced = wanted == Wanted::Replace;
+        let is_replaced = wanted == ResourceAction::Replace;
         let policy =
             declared.policy("UpdateReplacePolicy", &self.new.scope(&self.physical, true))?;
         Ok(Some(Change {
@@ -302,10 +303,11 @@ impl Preview<'_> {
     /// Returns the parameters and resources that cause a property's value to change.
     fn causes(
         &self,
-        declared: &Declared<'_>,
+        declared: &DeclaredResource<'_>,
         property: &str,
-        (fresh, changed): (&BTreeSet<String>, &BTreeSet<String>),
-    ) -> Vec<Detail> {
+        fresh: &BTreeSet<String>,
+        changed: &BTreeSet<String>,
+    ) -> Vec<PropertyChange> {
         let value = declared.properties().get(property);
         let references = value.map(references).unwrap_or_default();
         let cause = |(name, attribute): (String, Option<String>)| {
@@ -317,14 +319,14 @@ impl Preview<'_> {
                 Some(_) if fresh.contains(&name) || changed.contains(&name) => "ResourceAttribute",
                 _ => return None,
             };
-            Some(Detail {
+            Some(PropertyChange {
                 source: source.to_owned(),
                 is_static: true,
                 cause: Some(match attribute {
                     Some(attribute) => format!("{name}.{attribute}"),
                     None => name,
                 }),
-                ..Detail::default()
+                ..PropertyChange::default()
             })
         };
         references.into_iter().filter_map(cause).collect()
@@ -384,13 +386,14 @@ fn masked(value: &Value, fresh: &BTreeSet<String>) -> Value {
 fn detail(
     is_replacing: bool,
     name: &str,
-    (before, after): (&Map<String, Value>, &Map<String, Value>),
-    mut sources: Vec<Detail>,
-) -> Vec<Detail> {
-    sources.push(Detail {
+    before: &Map<String, Value>,
+    after: &Map<String, Value>,
+    mut sources: Vec<PropertyChange>,
+) -> Vec<PropertyChange> {
+    sources.push(PropertyChange {
         source: "DirectModification".to_owned(),
         is_static: sources.is_empty(),
-        ..Detail::default()
+        ..PropertyChange::default()
     });
     for source in &mut sources {
         name.clone_into(&mut source.name);
@@ -402,28 +405,28 @@ fn detail(
 }
 
 /// Returns the properties that may get another attribute of a resource that changes in place.
-fn possible(
-    declared: &Declared<'_>,
+fn possible_changes(
+    declared: &DeclaredResource<'_>,
     kind: &ResourceType,
     changed: &BTreeSet<String>,
-) -> Vec<Detail> {
+) -> Vec<PropertyChange> {
     let properties = declared.properties().as_object();
     let one = |(property, value): (&String, &Value)| {
         let found = references(value).into_iter();
         let mut found = found.filter(|(name, _)| changed.contains(name));
         let (name, attribute) = found.find_map(|(name, attribute)| Some((name, attribute?)))?;
-        Some(Detail {
+        Some(PropertyChange {
             name: property.clone(),
             is_replacing: kind.is_replaced_by(property),
             source: "ResourceAttribute".to_owned(),
             cause: Some(format!("{name}.{attribute}")),
-            ..Detail::default()
+            ..PropertyChange::default()
         })
     };
     properties.into_iter().flatten().filter_map(one).collect()
 }
 
 /// Serializes changes for storage in a change set.
-pub(crate) fn stored(changes: &[Change]) -> String {
+pub(crate) fn serialize_changes(changes: &[Change]) -> String {
     json!(changes).to_string()
 }

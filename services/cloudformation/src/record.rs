@@ -2,16 +2,16 @@
 
 use std::sync::atomic::Ordering;
 
-use hearth_kit::{Context, Error, Failure};
+use hearth_kit::{CallError, Context, Error};
 use serde_json::{Map, Value};
 
-use crate::documents::{Event, Physical, Resource};
+use crate::documents::{Event, PhysicalResource, Resource};
 use crate::events;
 use crate::functions::text;
 use crate::notices;
 use crate::ownership;
-use crate::run::{Change, Run, new};
-use crate::steps::Wanted;
+use crate::run::{OperationRun, PendingChange, new};
+use crate::steps::ResourceAction;
 use hearth_kit::cloudformation::ResourceType;
 
 /// The longest property that is kept as an attribute. The limit is Hearth's own.
@@ -25,12 +25,12 @@ const CODE: &str = "HandlerErrorCode: ";
 
 /// Returns the resource handler error code for a failure. Source:
 /// <https://docs.aws.amazon.com/cloudformation-cli/latest/userguide/resource-type-test-contract-errors.html>
-fn handler_code(failure: &Failure) -> &'static str {
+fn handler_code(failure: &CallError) -> &'static str {
     let has = |part: &str| failure.code.contains(part);
     match failure.status {
         _ if has("AlreadyExists") || has("AlreadyOwnedByYou") => "AlreadyExists",
         _ if has("Conflict") || has("InUse") => "ResourceConflict",
-        _ if failure.is_missing() => "NotFound",
+        _ if failure.is_not_found() => "NotFound",
         _ if has("AccessDenied") || has("Unauthorized") => "AccessDenied",
         _ if has("Throttl") || has("TooManyRequests") => "Throttling",
         _ if has("LimitExceeded") => "ServiceLimitExceeded",
@@ -42,13 +42,13 @@ fn handler_code(failure: &Failure) -> &'static str {
 }
 
 /// Truncates a failure message to the stored length.
-pub(crate) fn cut(mut text: String) -> String {
+pub(crate) fn truncate_reason(mut text: String) -> String {
     text.truncate(text.floor_char_boundary(REASON_MAX_BYTES));
     text
 }
 
 /// Returns the message and the code of a reason.
-pub(crate) fn parts_of(reason: &str) -> (&str, &str) {
+pub(crate) fn split_reason(reason: &str) -> (&str, &str) {
     let whole = (reason, "GeneralServiceException");
     let parts = reason.strip_prefix(RETURNED).and_then(|rest| {
         let (message, code) = rest.rsplit_once(CODE)?;
@@ -59,7 +59,10 @@ pub(crate) fn parts_of(reason: &str) -> (&str, &str) {
 }
 
 /// Adds the short properties of a resource to its attributes, since `Fn::GetAtt` can read both.
-fn with_properties(mut made: Physical, properties: &Map<String, Value>) -> Physical {
+fn with_properties(
+    mut made: PhysicalResource,
+    properties: &Map<String, Value>,
+) -> PhysicalResource {
     for (name, value) in properties {
         let given = text(value);
         let is_short =
@@ -73,7 +76,7 @@ fn with_properties(mut made: Physical, properties: &Map<String, Value>) -> Physi
     made
 }
 
-impl Run<'_> {
+impl OperationRun<'_> {
     /// Returns the context for a change of a resource. The journal records everything that the
     /// change creates. Another gateway can then delete those things and start over. The types of
     /// CloudFormation itself have their own methods.
@@ -102,14 +105,14 @@ impl Run<'_> {
     /// Records a physical resource that was created or updated.
     pub(crate) async fn complete(
         &self,
-        change: Change,
+        change: PendingChange,
         verb: &str,
-        mut physical: Physical,
+        mut physical: PhysicalResource,
     ) -> Result<(), Error> {
         let (name, kind, mut resource) = (&change.name, change.kind, change.resource);
         // A custom resource's attributes come only from its function.
         if !kind.handlers.attributes.contains(&"*") {
-            if let Wanted::Update(changed) = &change.wanted {
+            if let ResourceAction::Update(changed) = &change.wanted {
                 let is_removed =
                     |name: &String| changed.contains(name) && !change.properties.contains_key(name);
                 let attributes = &mut physical.attributes;
@@ -124,7 +127,7 @@ impl Run<'_> {
         physical.attempts.clear();
         self.invalidate_predecessors(name, kind, &physical).await?;
         // An update may return another physical resource, and a replacement may have the same id.
-        let is_replacement = change.wanted == Wanted::Replace && !kind.is_custom();
+        let is_replacement = change.wanted == ResourceAction::Replace && !kind.is_custom();
         let before = resource.physical.take();
         if let Some(before) = before.filter(|one| is_replacement || one.id != physical.id)
             && ownership::without(kind, before.clone(), &physical).is_some()
@@ -150,10 +153,10 @@ impl Run<'_> {
         &self,
         name: &str,
         kind: &ResourceType,
-        new: &Physical,
+        new: &PhysicalResource,
     ) -> Result<(), Error> {
         let is_overwritten = |(other, resource): &(&String, &Resource)| {
-            let is_shared = |old: &Physical| {
+            let is_shared = |old: &PhysicalResource| {
                 let predecessor = new.handle.get(hearth_kit::cloudformation::PREDECESSOR);
                 predecessor.is_some_and(|id| *id == old.id)
                     || ownership::without(kind, old.clone(), new).is_none_or(|left| left != *old)
@@ -175,7 +178,7 @@ impl Run<'_> {
                 let changed = kind.changed(&old.digests, &new.digests).into_iter();
                 old.invalidate(changed.filter(|name| !kind.is_replaced_by(name)));
             }
-            self.note(&other, resource).await?;
+            self.store_without_event(&other, resource).await?;
         }
         Ok(())
     }
@@ -196,20 +199,23 @@ impl Run<'_> {
         plan.write(new(&document, resource))?;
         plan.write(new(&self.event_name(), &event))?;
         self.cx.commit(plan).await?;
-        notices::announce(self.cx, self.stack, &event).await;
+        notices::publish_event(self.cx, self.stack, &event).await;
         self.resources().insert(name.to_owned(), resource.clone());
         Ok(())
     }
 
     /// Formats a failure reason as AWS does.
-    pub(crate) fn reason(&self, failure: &Failure) -> String {
-        let (message, code) = (cut(failure.message.clone()), handler_code(failure));
+    pub(crate) fn reason(&self, failure: &CallError) -> String {
+        let (message, code) = (
+            truncate_reason(failure.message.clone()),
+            handler_code(failure),
+        );
         let id = &self.operation.id;
         format!("{RETURNED}\"{message}\" (RequestToken: {id}, {CODE}{code})")
     }
 
     /// Records that a resource's change cannot even be started.
-    pub(crate) async fn refuse(&self, name: &str, reason: &str) -> Result<(), Error> {
+    pub(crate) async fn record_rejection(&self, name: &str, reason: &str) -> Result<(), Error> {
         let mut resource = self.resources().get(name).cloned().unwrap_or_default();
         let verb = if resource.physical.is_some() {
             "UPDATE"
@@ -230,7 +236,11 @@ impl Run<'_> {
     }
 
     /// Stores a resource without an event.
-    pub(crate) async fn note(&self, name: &str, resource: Resource) -> Result<(), Error> {
+    pub(crate) async fn store_without_event(
+        &self,
+        name: &str,
+        resource: Resource,
+    ) -> Result<(), Error> {
         let mut plan = self.cx.plan();
         plan.write(new(&format!("{}/{name}", self.stack.unique()), &resource))?;
         self.cx.commit(plan).await?;
@@ -249,7 +259,7 @@ impl Run<'_> {
         let mut plan = self.cx.plan();
         plan.write(new(&self.event_name(), &event))?;
         self.cx.commit(plan).await?;
-        notices::announce(self.cx, self.stack, &event).await;
+        notices::publish_event(self.cx, self.stack, &event).await;
         Ok(())
     }
 
@@ -309,8 +319,8 @@ mod tests {
 
     #[test]
     fn a_long_text_of_a_failure_is_cut() {
-        assert_eq!(cut("short".to_owned()), "short");
+        assert_eq!(truncate_reason("short".to_owned()), "short");
         let text = "a".to_owned() + &"é".repeat(REASON_MAX_BYTES);
-        assert_eq!(cut(text).len(), REASON_MAX_BYTES - 1);
+        assert_eq!(truncate_reason(text).len(), REASON_MAX_BYTES - 1);
     }
 }

@@ -4,18 +4,21 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, Failure, Found as Document, page};
+use hearth_kit::{CallError, Context, Error, StoredDocument as Document, page};
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 
-use crate::definition::{Asked, prepare};
-use crate::documents::{Deleted, Event, Kind, Physical, Request, Resource, Settings, Stack, Times};
+use crate::definition::{DefinitionInput, prepare};
+use crate::documents::{
+    CloudControlRequest, DeletedStack, Event, OperationKind, PhysicalResource, Resource, Settings,
+    Stack, StackTimestamps,
+};
 use crate::import::importable;
-use crate::record::parts_of;
-use crate::run::{Run, new};
+use crate::record::split_reason;
+use crate::run::{OperationRun, new};
 use crate::stacks::{check_role, operation};
 use crate::steps::Phase;
-use crate::text::Text;
+use crate::text::StoredText;
 pub use hearth_kit::cloudformation::{ResourceState, Schema};
 
 /// The prefix of the stack names. Generated resource names start with it too.
@@ -40,7 +43,7 @@ pub enum Change {
 
 /// The progress of a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Progress {
+pub struct RequestProgress {
     /// The id of the request.
     pub token: String,
     /// The type of the resource.
@@ -59,14 +62,14 @@ pub struct Progress {
 
 /// Why a request is rejected.
 #[derive(Debug)]
-pub enum Refusal {
+pub enum RequestRejection {
     /// The request's token was already used for a different request.
     TokenConflict,
     /// Another error.
     Other(Error),
 }
 
-impl From<Error> for Refusal {
+impl From<Error> for RequestRejection {
     fn from(error: Error) -> Self {
         Self::Other(error)
     }
@@ -76,7 +79,7 @@ impl From<Error> for Refusal {
 ///
 /// # Errors
 /// The role does not trust CloudFormation.
-pub fn acting(cx: &Context, role: Option<&String>) -> Result<Context, Error> {
+pub fn role_or_caller_context(cx: &Context, role: Option<&String>) -> Result<Context, Error> {
     check_role(cx, role)?;
     match role {
         Some(role) => {
@@ -89,7 +92,7 @@ pub fn acting(cx: &Context, role: Option<&String>) -> Result<Context, Error> {
 
 /// Whether Hearth supports a type, and whether its resources can be read. Only those can be changed
 /// without a stack.
-pub fn knows(cx: &Context, kind: &str) -> (bool, Option<&'static Schema>) {
+pub fn lookup_type(cx: &Context, kind: &str) -> (bool, Option<&'static Schema>) {
     let schema = importable(cx, kind).map(|kind| &kind.schema);
     (cx.platform.resource_types().get(kind).is_some(), schema)
 }
@@ -102,7 +105,7 @@ pub async fn read(
     cx: &Context,
     kind: &str,
     identifier: &Map<String, Value>,
-) -> Result<Option<ResourceState>, Failure> {
+) -> Result<Option<ResourceState>, CallError> {
     match importable(cx, kind) {
         Some(kind) => kind.read(cx, identifier).await,
         None => Ok(None),
@@ -118,7 +121,7 @@ pub async fn list(
     cx: &Context,
     kind: &str,
     (model, token): (&Map<String, Value>, Option<&str>),
-) -> Result<(Vec<Map<String, Value>>, Option<String>), Failure> {
+) -> Result<(Vec<Map<String, Value>>, Option<String>), CallError> {
     match importable(cx, kind) {
         Some(of) => of.list(cx, model, token).await,
         None => Ok((Vec::new(), None)),
@@ -126,7 +129,7 @@ pub async fn list(
 }
 
 /// Whether changing a property requires replacing the resource.
-pub fn is_fixed(cx: &Context, kind: &str, property: &str) -> bool {
+pub fn requires_replacement(cx: &Context, kind: &str, property: &str) -> bool {
     let fixed = cx.platform.resource_types().get(kind);
     fixed.is_some_and(|kind| kind.is_replaced_by(property))
 }
@@ -138,37 +141,39 @@ pub fn is_fixed(cx: &Context, kind: &str, property: &str) -> bool {
 /// The properties are invalid, or the controllers do not respond.
 pub async fn begin(
     cx: &Context,
-    (kind, change): (&str, Change),
+    kind: &str,
+    change: Change,
     (role, token): (Option<String>, Option<String>),
-) -> Result<Progress, Refusal> {
+) -> Result<RequestProgress, RequestRejection> {
     let digest = digest(&format!("{kind} {change:?}"));
     let unique = match &token {
         Some(token) => self::digest(&format!("{} {token}", cx.account())),
         None => cx.uuid(),
     };
     let (action, found, properties) = match change {
-        Change::Create(properties) => (Kind::Create, None, properties),
-        Change::Update(found, properties) => (Kind::Update, Some(found), properties),
-        Change::Delete(found) => (Kind::Delete, Some(found), Map::new()),
+        Change::Create(properties) => (OperationKind::Create, None, properties),
+        Change::Update(found, properties) => (OperationKind::Update, Some(found), properties),
+        Change::Delete(found) => (OperationKind::Delete, Some(found), Map::new()),
     };
     let known = found.as_ref().zip(schema(cx, kind));
     let identifier = known.map(|(found, schema)| schema.identifier(&found.properties));
-    let request = Request {
+    let request = CloudControlRequest {
         kind: kind.to_owned(),
         action,
         identifier: identifier.unwrap_or_default(),
         digest,
-        ..Request::default()
+        ..CloudControlRequest::default()
     };
     if let Some(known) = stack(cx, &unique).await? {
         let known_digest = known.request.as_ref().map(|one| &one.digest);
-        return match known_digest == Some(&request.digest) {
-            true => Ok(shown(&known)),
-            false => Err(Refusal::TokenConflict),
+        return if known_digest == Some(&request.digest) {
+            Ok(shown(&known))
+        } else {
+            Err(RequestRejection::TokenConflict)
         };
     }
     let noun = kind.rsplit("::").next().unwrap_or_default();
-    let mut stack = new_stack(cx, (&unique, role), request);
+    let mut stack = new_stack(cx, &unique, role, request);
     let mut running = operation(cx, action, token);
     let mut plan = cx.plan();
     if let Some(found) = found {
@@ -179,38 +184,44 @@ pub async fn begin(
             kind: kind.to_owned(),
             status: "CREATE_COMPLETE".to_owned(),
             token: cx.uuid(),
-            physical: Some(Physical {
+            physical: Some(PhysicalResource {
                 digests: digests.unwrap_or_default(),
                 ..found.physical
             }),
             ..Resource::default()
         };
         plan.write(new(&format!("{unique}/{noun}"), &resource))?;
-        if action == Kind::Update {
+        if action == OperationKind::Update {
             stack.current = template(cx, (kind, noun), before, &unique).await?;
         }
     }
-    if action != Kind::Delete {
+    if action != OperationKind::Delete {
         let after = writable(cx, kind, properties);
         running.target = template(cx, (kind, noun), after, &unique).await?;
     }
-    crate::steps::running(&running, Phase::Bring).clone_into(&mut stack.status);
+    crate::steps::in_progress_status(&running, Phase::Bring).clone_into(&mut stack.status);
     stack.operation = Some(running);
     plan.create(new(&stack.name, &stack))?;
-    match cx.commit(plan).await? {
-        true => Ok(shown(&stack)),
-        false => Err(Refusal::Other(hearth_kit::too_many_writers())),
+    if cx.commit(plan).await? {
+        Ok(shown(&stack))
+    } else {
+        Err(RequestRejection::Other(hearth_kit::too_many_writers()))
     }
 }
 
 /// Builds the stack that represents a request.
-fn new_stack(cx: &Context, (unique, role): (&str, Option<String>), request: Request) -> Stack {
+fn new_stack(
+    cx: &Context,
+    unique: &str,
+    role: Option<String>,
+    request: CloudControlRequest,
+) -> Stack {
     Stack {
         id: cx.arn("cloudformation", &format!("request/{PREFIX}/{unique}")),
         name: format!("{PREFIX}/{unique}"),
-        times: Times {
+        times: StackTimestamps {
             created_ms: cx.platform.unix_ms(),
-            ..Times::default()
+            ..StackTimestamps::default()
         },
         settings: Settings {
             role_arn: role,
@@ -257,17 +268,17 @@ async fn template(
     unique: &str,
 ) -> Result<crate::documents::Definition, Error> {
     let template = json!({ "Resources": { noun: { "Type": kind, "Properties": properties } } });
-    let asked = Asked {
+    let request = DefinitionInput {
         body: Some(template.to_string()),
         tags: Some(Vec::new()),
         capabilities: vec!["CAPABILITY_NAMED_IAM".to_owned()],
-        ..Asked::default()
+        ..DefinitionInput::default()
     };
-    prepare(cx, asked, None).await?.store(cx, unique).await
+    prepare(cx, request, None).await?.store(cx, unique).await
 }
 
 /// Returns the identifier of the resource that an operation created.
-pub(crate) fn identifier(run: &Run<'_>) -> String {
+pub(crate) fn identifier(run: &OperationRun<'_>) -> String {
     let Some(request) = &run.stack.request else {
         return String::new();
     };
@@ -299,12 +310,15 @@ async fn stack(cx: &Context, token: &str) -> Result<Option<Stack>, Error> {
     let running = cx.get::<Stack>(&format!("{PREFIX}/{token}")).await?;
     let found = match running {
         Some(found) => Some(found.value),
-        None => cx.get::<Deleted>(token).await?.map(|found| found.value.0),
+        None => cx
+            .get::<DeletedStack>(token)
+            .await?
+            .map(|found| found.value.0),
     };
     Ok(found.filter(|stack| stack.request.is_some()))
 }
 
-fn shown(stack: &Stack) -> Progress {
+fn shown(stack: &Stack) -> RequestProgress {
     let request = stack.request.clone().unwrap_or_default();
     let is_complete = stack.status.ends_with("COMPLETE") && request.failure.is_none();
     let status = match (stack.is_busy(), request.is_cancelled) {
@@ -315,17 +329,17 @@ fn shown(stack: &Stack) -> Progress {
         (false, false) => "FAILED",
     };
     let failure = request.failure.as_deref().map(|reason| {
-        let (message, code) = parts_of(reason);
+        let (message, code) = split_reason(reason);
         (message.to_owned(), code.to_owned())
     });
-    Progress {
+    RequestProgress {
         token: stack.unique().to_owned(),
         kind: request.kind,
         identifier: Some(request.identifier).filter(|identifier| !identifier.is_empty()),
         action: match request.action {
-            Kind::Create => "CREATE",
-            Kind::Update => "UPDATE",
-            Kind::Delete => "DELETE",
+            OperationKind::Create => "CREATE",
+            OperationKind::Update => "UPDATE",
+            OperationKind::Delete => "DELETE",
         },
         status,
         started_ms: stack.times.created_ms,
@@ -337,7 +351,7 @@ fn shown(stack: &Stack) -> Progress {
 ///
 /// # Errors
 /// The controllers do not respond.
-pub async fn progress(cx: &Context, token: &str) -> Result<Option<Progress>, Error> {
+pub async fn progress(cx: &Context, token: &str) -> Result<Option<RequestProgress>, Error> {
     Ok(stack(cx, token).await?.as_ref().map(shown))
 }
 
@@ -349,9 +363,9 @@ pub async fn progress(cx: &Context, token: &str) -> Result<Option<Progress>, Err
 pub async fn requests(
     cx: &Context,
     (token, limit): (Option<&str>, usize),
-    is_wanted: impl Fn(&Progress) -> bool + Send + Sync,
-) -> Result<Option<(Vec<Progress>, Option<String>)>, Error> {
-    let Some(mut page) = page::Sorted::new(token, true, limit) else {
+    is_wanted: impl Fn(&RequestProgress) -> bool + Send + Sync,
+) -> Result<Option<(Vec<RequestProgress>, Option<String>)>, Error> {
+    let Some(mut page) = page::SortedPage::new(token, true, limit) else {
         return Ok(None);
     };
     let mut take = |stack: &Stack| {
@@ -364,7 +378,7 @@ pub async fn requests(
     let prefix = format!("{PREFIX}/");
     cx.each(&prefix, |found: Document<Stack>| take(&found.value))
         .await?;
-    cx.each("", |found: Document<Deleted>| take(&found.value.0))
+    cx.each("", |found: Document<DeletedStack>| take(&found.value.0))
         .await?;
     Ok(Some(page.finish()))
 }
@@ -373,7 +387,7 @@ pub async fn requests(
 ///
 /// # Errors
 /// The controllers do not respond.
-pub async fn cancel(cx: &Context, token: &str) -> Result<Option<Progress>, Error> {
+pub async fn cancel(cx: &Context, token: &str) -> Result<Option<RequestProgress>, Error> {
     let name = format!("{PREFIX}/{token}");
     cx.update::<Stack, _>(&name, |found| {
         if let (Some(operation), Some(request)) =
@@ -391,10 +405,10 @@ pub async fn cancel(cx: &Context, token: &str) -> Result<Option<Progress>, Error
 ///
 /// # Errors
 /// The controllers do not respond.
-pub(crate) async fn forget(cx: &Context) -> Result<(), Error> {
+pub(crate) async fn delete_expired(cx: &Context) -> Result<(), Error> {
     let now = cx.platform.unix_ms();
     let mut old = Vec::new();
-    cx.each("", |found: Document<Deleted>| {
+    cx.each("", |found: Document<DeletedStack>| {
         let stack = found.value.0;
         let kept = if stack.request.is_some() {
             REQUEST_KEPT_MS
@@ -408,7 +422,7 @@ pub(crate) async fn forget(cx: &Context) -> Result<(), Error> {
     })
     .await?;
     for unique in old {
-        Text::forget(cx, &unique, &[]).await?;
+        StoredText::delete_unused(cx, &unique, &[]).await?;
         let mut events = Vec::new();
         cx.each(&format!("{unique}/"), |found: Document<Event>| {
             events.push(found.name)
@@ -420,7 +434,7 @@ pub(crate) async fn forget(cx: &Context) -> Result<(), Error> {
             cx.commit(plan).await?;
         }
         let mut plan = cx.plan();
-        plan.remove::<Deleted>(&unique);
+        plan.remove::<DeletedStack>(&unique);
         cx.commit(plan).await?;
     }
     Ok(())

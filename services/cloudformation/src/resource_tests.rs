@@ -5,12 +5,14 @@ use std::sync::{Arc, LazyLock, Mutex};
 use bytes::Bytes;
 use futures::executor::block_on;
 use hearth_aws_protocol::model::Model;
-use hearth_core::store::{DocumentQuery, Prefix};
-use hearth_kit::{Answer, Context, Found, Memory, Service, Stored as _};
+use hearth_core::store::{DocumentQuery, KeyPrefix};
+use hearth_kit::{
+    Context, DocumentType as _, InMemoryPlatform, SerializedOutput, Service, StoredDocument,
+};
 use http::{Method, Request, Response};
 use serde_json::{Value, json};
 
-use crate::documents::{ChangeSet, Deleted, Event, Resource, Stack};
+use crate::documents::{ChangeSet, DeletedStack, Event, Resource, Stack};
 use crate::functions::text;
 use crate::signals;
 use crate::tests::{call, settle};
@@ -30,19 +32,19 @@ fn platform() -> (Context, Requests) {
     let lambda = Service::new(&LAMBDA, |_, _, _| Vec::new()).on_each(&["Invoke"], |cx, _, input| {
         Box::pin(async move {
             let event: Value = serde_json::from_str(&text(&input.named["Payload"])).unwrap();
-            let answer = json!({ "Status": "SUCCESS", "PhysicalResourceId": "x", "RequestId": event["RequestId"], "Data": event["ResourceProperties"] });
+            let response = json!({ "Status": "SUCCESS", "PhysicalResourceId": "x", "RequestId": event["RequestId"], "Data": event["ResourceProperties"] });
             let request = Request::put(text(&event["ResponseURL"]));
-            let request = request.body(Bytes::from(answer.to_string())).unwrap();
+            let request = request.body(Bytes::from(response.to_string())).unwrap();
             assert!((signals::FRONT.serve)(cx, request).await.status().is_success());
-            Ok(Answer::default())
+            Ok(SerializedOutput::default())
         })
     });
-    let lambda = lambda.providing(&hearth_storage_resources::PROVIDER);
+    let lambda = lambda.with_provider(&hearth_storage_resources::PROVIDER);
     let services = vec![crate::service(), hearth_ssm::service(), lambda];
     let requests = Requests::default();
     let seen = Arc::clone(&requests);
     // The server has a bucket already, whatever its name is.
-    let memory = Memory::serving(1_000_000, services, move |_, request| {
+    let memory = InMemoryPlatform::serving(1_000_000, services, move |_, request| {
         let place = (request.method().clone(), request.uri().to_string());
         seen.lock().unwrap().push(place);
         Response::new(Bytes::new())
@@ -77,8 +79,8 @@ fn a_setting_that_the_server_lacks_is_named_and_leaves_no_bucket() {
     block_on(async {
         let exists = Arc::new(Mutex::new(false));
         let state = Arc::clone(&exists);
-        let service = crate::service().providing(&hearth_storage_resources::PROVIDER);
-        let memory = Memory::serving(1_000_000, vec![service], move |_, request| {
+        let service = crate::service().with_provider(&hearth_storage_resources::PROVIDER);
+        let memory = InMemoryPlatform::serving(1_000_000, vec![service], move |_, request| {
             let mut exists = state.lock().unwrap();
             let status = match (request.method().as_str(), request.uri().query()) {
                 (_, Some("cors")) => 501,
@@ -113,9 +115,11 @@ fn a_custom_resource_gets_a_secret_that_is_not_stored() {
             "ServiceToken": "arn:aws:lambda:us-east-1:123456789012:function:f", "Password": "{{resolve:ssm:secret}}" } } });
         assert_eq!(create(&cx, custom).await, "CREATE_COMPLETE");
         let mut stored = Vec::new();
-        cx.each("", |found: Found<Resource>| stored.push(found.value))
-            .await
-            .unwrap();
+        cx.each("", |found: StoredDocument<Resource>| {
+            stored.push(found.value)
+        })
+        .await
+        .unwrap();
         let physical = stored[0].physical.as_ref().unwrap();
         assert_eq!(
             physical.attributes["Password"], "hunter2",
@@ -130,11 +134,11 @@ fn a_custom_resource_gets_a_secret_that_is_not_stored() {
 }
 
 /// Returns the stored documents without their encrypted parts.
-async fn in_clear(cx: &Context) -> String {
+async fn plaintext_documents(cx: &Context) -> String {
     let mut found = String::new();
     for kind in [
         Stack::KIND,
-        Deleted::KIND,
+        DeletedStack::KIND,
         Resource::KIND,
         Event::KIND,
         ChangeSet::KIND,
@@ -142,7 +146,7 @@ async fn in_clear(cx: &Context) -> String {
         "cloudformation/text",
     ] {
         let query = DocumentQuery::Scan {
-            prefix: Prefix::new(kind, ""),
+            prefix: KeyPrefix::new(kind, ""),
             after: None,
             limit: 1_000,
         };
@@ -159,7 +163,7 @@ fn stored_documents_have_no_secret_in_clear() {
     block_on(async {
         let (cx, _) = platform();
         let check = async |step: &str| {
-            let found = in_clear(&cx).await;
+            let found = plaintext_documents(&cx).await;
             assert!(found.contains("\"schema\""), "{step}: no documents");
             // Long texts are compressed, and start with this.
             for secret in ["hunter2", "H4sI"] {

@@ -10,17 +10,19 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use hearth_kit::{Context, Error, Failure, New};
+use hearth_kit::{CallError, Context, Error, NewDocument};
 use serde_json::{Map, Value};
 
-use crate::documents::{Kind, Operation, Physical, Resource, Stack};
-use crate::functions::Unresolved;
-use crate::record::cut;
+use crate::documents::{Operation, OperationKind, PhysicalResource, Resource, Stack};
+use crate::functions::ResolveError;
+use crate::record::truncate_reason;
 use crate::scope::Scope;
-use crate::steps::{Phase, Wanted, ready, running, wanted};
+use crate::steps::{Phase, ResourceAction, in_progress_status, ready, required_action};
 use crate::template::Template;
 use crate::{dynamic, import, nested, ownership};
-use hearth_kit::cloudformation::{Job, ResourceFuture, ResourceType, StackFacts, reconcile_tags};
+use hearth_kit::cloudformation::{
+    ResourceFuture, ResourceJob, ResourceType, StackInfo, reconcile_tags,
+};
 
 /// The maximum number of concurrent changes.
 pub(crate) const CONCURRENT_MAX: usize = 24;
@@ -32,13 +34,13 @@ const REPLACING: &str =
     "Requested update requires the creation of a new physical resource; hence creating one.";
 
 /// A running operation.
-pub(crate) struct Run<'a> {
+pub(crate) struct OperationRun<'a> {
     pub(crate) cx: &'a Context,
     pub(crate) stack: &'a Stack,
     pub(crate) operation: &'a Operation,
     pub(crate) template: &'a Template,
     pub(crate) exports: BTreeMap<String, String>,
-    pub(crate) facts: StackFacts,
+    pub(crate) facts: StackInfo,
     pub(crate) resources: Mutex<BTreeMap<String, Resource>>,
     /// The time and number of the last event, so that events have an order.
     pub(crate) last_event: AtomicU64,
@@ -50,21 +52,21 @@ pub(crate) type Step<'a> =
     Pin<Box<dyn Future<Output = (String, Result<(), Error>, Option<String>)> + Send + 'a>>;
 
 /// The change of one resource, with everything that it needs.
-pub(crate) struct Change {
+pub(crate) struct PendingChange {
     pub(crate) name: String,
     /// Whether another gateway has started the change.
     pub(crate) is_interrupted: bool,
     pub(crate) kind: &'static ResourceType,
     declared_kind: String,
     pub(crate) resource: Resource,
-    pub(crate) wanted: Wanted,
+    pub(crate) wanted: ResourceAction,
     pub(crate) properties: Map<String, Value>,
     pub(crate) digests: BTreeMap<String, String>,
 }
 
-impl Run<'_> {
+impl OperationRun<'_> {
     /// Creates and updates the resources of the template. Returns those that failed.
-    pub(crate) async fn bring(&self) -> Result<Failures, Error> {
+    pub(crate) async fn apply_template(&self) -> Result<Failures, Error> {
         let scope_error = |error| vec![(String::new(), reason(error))];
         let dependencies = match self.dependencies() {
             Ok(dependencies) => dependencies,
@@ -88,10 +90,10 @@ impl Run<'_> {
                 busy.insert(name.clone());
                 match self.change(&name) {
                     Ok(None) => drop(done.insert(name)),
-                    Ok(Some(change)) => steps.push(Box::pin(self.carry_out(change))),
+                    Ok(Some(change)) => steps.push(Box::pin(self.apply_change(change))),
                     Err(error) => {
                         let reason = reason(error);
-                        self.refuse(&name, &reason).await?;
+                        self.record_rejection(&name, &reason).await?;
                         failures.push((name, reason));
                     }
                 }
@@ -130,7 +132,7 @@ impl Run<'_> {
     }
 
     /// Returns the resources whose conditions hold, each with its dependencies.
-    pub(crate) fn dependencies(&self) -> Result<BTreeMap<String, BTreeSet<String>>, Unresolved> {
+    pub(crate) fn dependencies(&self) -> Result<BTreeMap<String, BTreeSet<String>>, ResolveError> {
         let physical = BTreeMap::new();
         let scope = self.scope(&physical, false);
         let mut dependencies = self.template.dependencies();
@@ -148,7 +150,7 @@ impl Run<'_> {
 
     pub(crate) fn scope<'s>(
         &'s self,
-        physical: &'s BTreeMap<String, Physical>,
+        physical: &'s BTreeMap<String, PhysicalResource>,
         is_preview: bool,
     ) -> Scope<'s> {
         Scope {
@@ -170,7 +172,7 @@ impl Run<'_> {
     }
 
     /// Returns the physical resources that exist.
-    pub(crate) fn physical(&self) -> BTreeMap<String, Physical> {
+    pub(crate) fn physical(&self) -> BTreeMap<String, PhysicalResource> {
         let resources = self.resources();
         let made = resources
             .iter()
@@ -179,7 +181,7 @@ impl Run<'_> {
     }
 
     /// Returns the change that a resource needs. Returns `None` if it is up to date.
-    fn change(&self, name: &str) -> Result<Option<Change>, Unresolved> {
+    fn change(&self, name: &str) -> Result<Option<PendingChange>, ResolveError> {
         let Some(declared) = self.template.resource(name) else {
             return Ok(None);
         };
@@ -192,8 +194,11 @@ impl Run<'_> {
         let properties = crate::template::resolve_properties(declared.properties(), &scope)?;
         let digests = kind.digests(&properties, &self.facts.tags);
         let mut resource = self.resources().get(name).cloned().unwrap_or_default();
-        let wanted =
-            self.with_external_changes(wanted(Some(&resource), kind, &digests), kind, &properties);
+        let wanted = self.with_external_changes(
+            required_action(Some(&resource), kind, &digests),
+            kind,
+            &properties,
+        );
         let depends_on: Vec<String> = declared.depends_on().into_iter().collect();
         let rules = (
             depends_on,
@@ -206,16 +211,19 @@ impl Run<'_> {
             &resource.on_replace,
         );
         let is_settled = resource.status != "UPDATE_FAILED";
-        if wanted == Wanted::Nothing && is_settled && known == (&rules.0, &rules.1, &rules.2) {
+        if wanted == ResourceAction::Nothing
+            && is_settled
+            && known == (&rules.0, &rules.1, &rules.2)
+        {
             return Ok(None);
         }
         (resource.depends_on, resource.on_delete, resource.on_replace) = rules;
         let is_interrupted =
             resource.status.ends_with("_IN_PROGRESS") && !resource.token.is_empty();
-        if matches!(wanted, Wanted::Create | Wanted::Replace) && !is_interrupted {
+        if matches!(wanted, ResourceAction::Create | ResourceAction::Replace) && !is_interrupted {
             resource.token = self.cx.uuid();
         }
-        Ok(Some(Change {
+        Ok(Some(PendingChange {
             name: name.to_owned(),
             is_interrupted,
             kind,
@@ -231,18 +239,18 @@ impl Run<'_> {
     /// the values of dynamic references.
     fn with_external_changes(
         &self,
-        wanted: Wanted,
+        wanted: ResourceAction,
         kind: &ResourceType,
         properties: &Map<String, Value>,
-    ) -> Wanted {
+    ) -> ResourceAction {
         let settings = &self.stack.settings;
         let is_cleanup = settings.parent.is_some() && !settings.is_cleanup_deferred;
-        let is_update = self.operation.kind == Kind::Update && !self.operation.is_import();
+        let is_update = self.operation.kind == OperationKind::Update && !self.operation.is_import();
         match wanted {
-            Wanted::Nothing if kind.name == nested::TYPE && is_update && !is_cleanup => {
-                Wanted::Update(BTreeSet::new())
+            ResourceAction::Nothing if kind.name == nested::TYPE && is_update && !is_cleanup => {
+                ResourceAction::Update(BTreeSet::new())
             }
-            Wanted::Update(mut changed) => {
+            ResourceAction::Update(mut changed) => {
                 let is_dynamic = |(name, value): &(&String, &Value)| {
                     !kind.is_replaced_by(name)
                         && !kind.is_immutable(name)
@@ -254,7 +262,7 @@ impl Run<'_> {
                         .filter(is_dynamic)
                         .map(|(name, _)| name.clone()),
                 );
-                Wanted::Update(changed)
+                ResourceAction::Update(changed)
             }
             other => other,
         }
@@ -262,7 +270,10 @@ impl Run<'_> {
 
     /// Applies a change. Returns the name, whether the steps could be stored, and the reason for a
     /// failure.
-    async fn carry_out(&self, change: Change) -> (String, Result<(), Error>, Option<String>) {
+    async fn apply_change(
+        &self,
+        change: PendingChange,
+    ) -> (String, Result<(), Error>, Option<String>) {
         let name = change.name.clone();
         match self.try_change(change).await {
             Ok(failure) => (name, Ok(()), failure),
@@ -270,27 +281,27 @@ impl Run<'_> {
         }
     }
 
-    async fn try_change(&self, mut change: Change) -> Result<Option<String>, Error> {
+    async fn try_change(&self, mut change: PendingChange) -> Result<Option<String>, Error> {
         let name = change.name.clone();
-        if change.wanted == Wanted::Nothing {
+        if change.wanted == ResourceAction::Nothing {
             if change.resource.status == "UPDATE_FAILED" {
                 let about = ("UPDATE_COMPLETE", None);
                 self.store(&name, &mut change.resource, about).await?;
             } else {
                 // Only the dependencies or the policies are new.
-                self.note(&name, change.resource).await?;
+                self.store_without_event(&name, change.resource).await?;
             }
             return Ok(None);
         }
         let verb = match change.wanted {
-            Wanted::Create if self.import(&change).is_some() => "IMPORT",
-            Wanted::Create => "CREATE",
+            ResourceAction::Create if self.import(&change).is_some() => "IMPORT",
+            ResourceAction::Create => "CREATE",
             _ => "UPDATE",
         };
         change.resource.kind.clone_from(&change.declared_kind);
-        let why = (change.wanted == Wanted::Replace).then(|| REPLACING.to_owned());
+        let why = (change.wanted == ResourceAction::Replace).then(|| REPLACING.to_owned());
         let started = (&*format!("{verb}_IN_PROGRESS"), why);
-        if change.wanted == Wanted::Restore {
+        if change.wanted == ResourceAction::Restore {
             let resource = &mut change.resource;
             self.store(&name, resource, started).await?;
             std::mem::swap(&mut resource.physical, &mut resource.replaced);
@@ -306,7 +317,7 @@ impl Run<'_> {
         match (&change.wanted, &mut change.resource.physical, &desired) {
             (_, _, Err(_)) => {}
             // From here on the service may have the old or the new values.
-            (Wanted::Update(changed), Some(physical), _) => {
+            (ResourceAction::Update(changed), Some(physical), _) => {
                 physical.invalidate(changed.iter().cloned());
                 physical.add_entries(ownership::entries(&change.properties, &self.facts.tags));
             }
@@ -318,7 +329,7 @@ impl Run<'_> {
         }
         self.store(&name, &mut change.resource, started).await?;
         let result = match desired {
-            Ok(desired) => self.act(cx, &mut change, desired).await,
+            Ok(desired) => self.create_or_update(cx, &mut change, desired).await,
             Err(failure) => Err(failure),
         };
         match result {
@@ -336,24 +347,24 @@ impl Run<'_> {
     }
 
     /// Returns the identifier of an existing resource that the change imports into the stack.
-    pub(crate) fn import(&self, change: &Change) -> Option<&Map<String, Value>> {
+    pub(crate) fn import(&self, change: &PendingChange) -> Option<&Map<String, Value>> {
         let import = self.operation.target.imports.get(&change.name);
-        import.filter(|_| change.wanted == Wanted::Create && !self.operation.is_rollback)
+        import.filter(|_| change.wanted == ResourceAction::Create && !self.operation.is_rollback)
     }
 
     /// Calls a resource's service to create or update it. After a failure, the resource records
     /// what the service may have by now.
-    async fn act(
+    async fn create_or_update(
         &self,
         cx: &Context,
-        change: &mut Change,
+        change: &mut PendingChange,
         desired: Map<String, Value>,
-    ) -> Result<Physical, Failure> {
+    ) -> Result<PhysicalResource, CallError> {
         let (before, changed) = match &change.wanted {
-            Wanted::Update(changed) => (change.resource.physical.as_ref(), changed.clone()),
+            ResourceAction::Update(changed) => (change.resource.physical.as_ref(), changed.clone()),
             _ => (None, BTreeSet::new()),
         };
-        let job = Job {
+        let job = ResourceJob {
             cx,
             stack: &self.facts,
             logical_id: &change.name,
@@ -371,13 +382,13 @@ impl Run<'_> {
             None => reconcile,
         };
         let result = self.attempt(&job, act).await;
-        let Some(mut begun) = job.take_begun().filter(|_| result.is_err()) else {
+        let Some(mut begun) = job.take_partial().filter(|_| result.is_err()) else {
             return result;
         };
         let resource = &mut change.resource;
         match (&change.wanted, &mut resource.physical) {
             (_, None) => resource.physical = Some(begun),
-            (Wanted::Update(_), Some(physical))
+            (ResourceAction::Update(_), Some(physical))
                 if physical.id == begun.id || change.kind.is_custom() =>
             {
                 physical.add_attempt(begun.handle);
@@ -394,14 +405,14 @@ impl Run<'_> {
     /// Runs a change, and retries it after transient failures.
     pub(crate) async fn attempt<'j, T>(
         &self,
-        job: &'j Job<'j>,
-        act: for<'a> fn(&'a Job<'a>) -> ResourceFuture<'a, T>,
-    ) -> Result<T, Failure> {
+        job: &'j ResourceJob<'j>,
+        act: for<'a> fn(&'a ResourceJob<'a>) -> ResourceFuture<'a, T>,
+    ) -> Result<T, CallError> {
         let mut pause = FIRST_PAUSE;
         for _ in 1..ATTEMPTS {
             match act(job).await {
                 // Retrying does not help if the server lacks the feature.
-                Err(failure) if failure.is_passing() && failure.status != 501 => {
+                Err(failure) if failure.is_retryable() && failure.status != 501 => {
                     self.cx.platform.wait(pause).await;
                     if let Some(journal) = &job.cx.journal {
                         self.cx.undo(journal).await?;
@@ -416,14 +427,14 @@ impl Run<'_> {
 
     /// Returns the status of the stack during a phase.
     pub(crate) fn status(&self, phase: Phase) -> &'static str {
-        running(self.operation, phase)
+        in_progress_status(self.operation, phase)
     }
 }
 
 /// Builds a document without tags.
-pub(crate) fn new<'a, T>(name: &'a str, value: &'a T) -> New<'a, T> {
+pub(crate) fn new<'a, T>(name: &'a str, value: &'a T) -> NewDocument<'a, T> {
     static NO_TAGS: BTreeMap<String, String> = BTreeMap::new();
-    New {
+    NewDocument {
         name,
         value,
         tags: &NO_TAGS,
@@ -431,23 +442,23 @@ pub(crate) fn new<'a, T>(name: &'a str, value: &'a T) -> New<'a, T> {
     }
 }
 
-pub(crate) fn reason(error: Unresolved) -> String {
+pub(crate) fn reason(error: ResolveError) -> String {
     match error {
-        Unresolved::Wrong(text) => cut(text),
-        Unresolved::Waits(name) => format!("Resource {name} does not exist"),
+        ResolveError::Wrong(text) => truncate_reason(text),
+        ResolveError::Waits(name) => format!("Resource {name} does not exist"),
     }
 }
 
 /// Creates or updates the resource of a job, with its tags.
-fn reconcile<'a>(job: &'a Job<'a>) -> ResourceFuture<'a, Physical> {
+fn reconcile<'a>(job: &'a ResourceJob<'a>) -> ResourceFuture<'a, PhysicalResource> {
     Box::pin(async move {
         let kind = job.cx.platform.resource_types().get(job.kind);
-        let kind = kind.ok_or_else(|| Failure::new("TypeNotFound", job.kind, 400))?;
+        let kind = kind.ok_or_else(|| CallError::new("TypeNotFound", job.kind, 400))?;
         let physical = match job.before {
             Some(_) => (kind.handlers.update)(job).await?,
             None => (kind.handlers.create)(job).await?,
         };
-        job.note(&physical);
+        job.record_partial(&physical);
         reconcile_tags(job, &physical).await?;
         Ok(physical)
     })

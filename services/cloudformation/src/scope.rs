@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use hearth_kit::Context;
 use serde_json::{Map, Value};
 
-use crate::documents::{Definition, Physical, Stack};
-use crate::functions::{Known, Output, Unresolved, truth, wrong};
+use crate::documents::{Definition, PhysicalResource, Stack};
+use crate::functions::{OutputBudget, ResolveContext, ResolveError, evaluate_condition, wrong};
 use crate::template::Template;
 
 /// The maximum nesting depth of functions in a condition.
@@ -22,14 +22,14 @@ pub(crate) struct Scope<'a> {
     pub(crate) template: &'a Template,
     pub(crate) definition: &'a Definition,
     /// The physical resources that exist, by logical id.
-    pub(crate) physical: &'a BTreeMap<String, Physical>,
+    pub(crate) physical: &'a BTreeMap<String, PhysicalResource>,
     /// The exports of all stacks.
     pub(crate) exports: &'a BTreeMap<String, String>,
     /// Whether resources that do not exist yet have a placeholder value, to compare two templates.
     pub(crate) is_preview: bool,
     /// The evaluated conditions. `None` marks one that is being evaluated, to detect cycles.
     pub(crate) conditions: RefCell<BTreeMap<String, Option<bool>>>,
-    pub(crate) output: Output,
+    pub(crate) output: OutputBudget,
 }
 
 impl<'a> Scope<'a> {
@@ -40,7 +40,7 @@ impl<'a> Scope<'a> {
         template: &'a Template,
         definition: &'a Definition,
     ) -> Self {
-        static NO_RESOURCES: BTreeMap<String, Physical> = BTreeMap::new();
+        static NO_RESOURCES: BTreeMap<String, PhysicalResource> = BTreeMap::new();
         static NO_EXPORTS: BTreeMap<String, String> = BTreeMap::new();
         Self {
             stack,
@@ -52,7 +52,7 @@ impl<'a> Scope<'a> {
             exports: &NO_EXPORTS,
             is_preview: true,
             conditions: RefCell::default(),
-            output: Output::default(),
+            output: OutputBudget::default(),
         }
     }
 
@@ -60,7 +60,7 @@ impl<'a> Scope<'a> {
     ///
     /// # Errors
     /// The condition is invalid.
-    pub(crate) fn holds(&self, condition: Option<&str>) -> Result<bool, Unresolved> {
+    pub(crate) fn holds(&self, condition: Option<&str>) -> Result<bool, ResolveError> {
         condition.map_or(Ok(true), |name| self.condition(name, DEPTH_MAX))
     }
 
@@ -77,17 +77,17 @@ impl<'a> Scope<'a> {
         })
     }
 
-    fn made(&self, name: &str) -> Result<Option<&Physical>, Unresolved> {
+    fn made(&self, name: &str) -> Result<Option<&PhysicalResource>, ResolveError> {
         match self.physical.get(name) {
             Some(physical) => Ok(Some(physical)),
             None if self.is_preview => Ok(None),
-            None => Err(Unresolved::Waits(name.to_owned())),
+            None => Err(ResolveError::Waits(name.to_owned())),
         }
     }
 }
 
-impl Known for Scope<'_> {
-    fn reference(&self, name: &str) -> Result<Option<Value>, Unresolved> {
+impl ResolveContext for Scope<'_> {
+    fn reference(&self, name: &str) -> Result<Option<Value>, ResolveError> {
         if name == "AWS::NoValue" {
             return Ok(None);
         }
@@ -111,7 +111,7 @@ impl Known for Scope<'_> {
         )))
     }
 
-    fn attribute(&self, resource: &str, attribute: &str) -> Result<Value, Unresolved> {
+    fn attribute(&self, resource: &str, attribute: &str) -> Result<Value, ResolveError> {
         let Some(made) = self.made(resource)? else {
             return Ok(format!("{{{{{resource}.{attribute}}}}}").into());
         };
@@ -131,7 +131,7 @@ impl Known for Scope<'_> {
         })
     }
 
-    fn condition(&self, name: &str, left: usize) -> Result<bool, Unresolved> {
+    fn condition(&self, name: &str, left: usize) -> Result<bool, ResolveError> {
         let condition = self.template.section("Conditions").get(name);
         let condition = condition.ok_or_else(|| {
             wrong(format!(
@@ -149,13 +149,13 @@ impl Known for Scope<'_> {
             None => {}
         }
         self.conditions.borrow_mut().insert(name.to_owned(), None);
-        let holds = truth(condition, self, left)?;
+        let holds = evaluate_condition(condition, self, left)?;
         let mut known = self.conditions.borrow_mut();
         known.insert(name.to_owned(), Some(holds));
         Ok(holds)
     }
 
-    fn import(&self, name: &str) -> Result<Value, Unresolved> {
+    fn import(&self, name: &str) -> Result<Value, ResolveError> {
         let found = self.exports.get(name).map(String::as_str);
         // The export may exist by the time of the change.
         let found = found.or_else(|| self.is_preview.then_some(crate::preview::UNKNOWN));
@@ -167,7 +167,7 @@ impl Known for Scope<'_> {
         self.template.section("Mappings")
     }
 
-    fn output(&self) -> &Output {
+    fn output(&self) -> &OutputBudget {
         &self.output
     }
 

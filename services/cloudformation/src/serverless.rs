@@ -16,7 +16,7 @@ use hearth_kit::requests::{
     CreateFunction, CreateRole, DeleteFunction, FunctionCode, GetFunctionConfiguration,
     TenancyConfig,
 };
-use hearth_kit::{Context, Error, Failure};
+use hearth_kit::{CallError, Context, Error};
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -51,25 +51,25 @@ pub(crate) async fn translate(
         .map(|(arn, policy)| (policy.name, arn.into()))
         .collect();
     let event = json!({ "fragment": fragment, "parameters": parameters, "policies": policies });
-    let answer = match macros::invoke(cx, name, tenant, &event).await {
+    let response = match macros::invoke(cx, name, tenant, &event).await {
         // A conflict: another request is installing the function, or its installation failed.
-        Err(failure) if failure.is_missing() || failure.is_taken() => {
+        Err(failure) if failure.is_not_found() || failure.is_already_exists() => {
             install(cx, name).await.map_err(unavailable)?;
             macros::invoke(cx, name, tenant, &event).await
         }
-        answer => answer,
+        response => response,
     };
-    let answer = answer.map_err(unavailable)?;
-    match answer.get("error").map(text) {
+    let response = response.map_err(unavailable)?;
+    match response.get("error").map(text) {
         Some(error) => {
             let text = format!("Transform {} failed with: {error}", macros::SERVERLESS);
             Err(invalid(text))
         }
-        None => Ok(answer.get("fragment").cloned().unwrap_or_default()),
+        None => Ok(response.get("fragment").cloned().unwrap_or_default()),
     }
 }
 
-fn unavailable(failure: Failure) -> Error {
+fn unavailable(failure: CallError) -> Error {
     let text = format!(
         "Transform {} cannot run: {failure}. The transform needs the runtime {RUNTIME}.",
         macros::SERVERLESS
@@ -86,20 +86,20 @@ fn function_name() -> String {
 }
 
 /// Returns the state of the function, or `None` if it does not exist.
-async fn state(cx: &Context, name: &str) -> Result<Option<String>, Failure> {
+async fn state(cx: &Context, name: &str) -> Result<Option<String>, CallError> {
     match cx
         .send(&GetFunctionConfiguration {
             function_name: name,
         })
         .await
     {
-        Err(failure) if failure.is_missing() => Ok(None),
+        Err(failure) if failure.is_not_found() => Ok(None),
         found => Ok(found?.state),
     }
 }
 
 /// Creates the function with a role that has no permissions, and waits until it is ready.
-async fn install(cx: &Context, name: &str) -> Result<(), Failure> {
+async fn install(cx: &Context, name: &str) -> Result<(), CallError> {
     // No user can repair the function, for example after the runtime was missing.
     if state(cx, name).await?.as_deref() == Some("Failed") {
         match cx
@@ -108,7 +108,7 @@ async fn install(cx: &Context, name: &str) -> Result<(), Failure> {
             })
             .await
         {
-            Err(failure) if failure.is_missing() => {}
+            Err(failure) if failure.is_not_found() => {}
             deleted => deleted.map(drop)?,
         }
     }
@@ -118,11 +118,11 @@ async fn install(cx: &Context, name: &str) -> Result<(), Failure> {
         assume_role_policy_document: &trust.to_string(),
     };
     match cx.send(&role).await {
-        Err(failure) if failure.is_taken() => {}
+        Err(failure) if failure.is_already_exists() => {}
         created => created.map(drop)?,
     }
     let archive =
-        archive().map_err(|error| Failure::new("InternalFailure", error.to_string(), 500))?;
+        archive().map_err(|error| CallError::new("InternalFailure", error.to_string(), 500))?;
     let function = CreateFunction {
         function_name: name,
         description: "Translates templates of the Serverless Application Model for CloudFormation",
@@ -137,7 +137,7 @@ async fn install(cx: &Context, name: &str) -> Result<(), Failure> {
         code: FunctionCode { zip_file: &archive },
     };
     match cx.send(&function).await {
-        Err(failure) if failure.is_taken() => {}
+        Err(failure) if failure.is_already_exists() => {}
         created => created.map(drop)?,
     }
     for _ in 0..LOOKS_MAX {

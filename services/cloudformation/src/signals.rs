@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hearth_core::ids::AccountId;
-use hearth_kit::{Context, Error, Failure, Front, Mirror, New, Served, Stored, too_many_writers};
+use hearth_kit::{
+    CallError, Context, DocumentType, Error, FrontendFuture, HttpFrontend, Mirror, NewDocument,
+    too_many_writers,
+};
 use http::request::Parts;
 use http::{Request, Response, StatusCode};
 use serde::{Deserialize, Serialize};
@@ -19,9 +22,9 @@ const PATH: &str = "/_aws/cloudformation/";
 /// The cluster's endpoint as seen from inside functions.
 const ENDPOINT: &str = "http://127.0.0.1:9100";
 /// "The total size of the response can't exceed 4096 bytes."
-const ANSWER_MAX_BYTES: usize = 4_096;
+const RESPONSE_MAX_BYTES: usize = 4_096;
 /// The maximum number of responses per wait condition.
-const ANSWERS_MAX: usize = 100;
+const RESPONSES_MAX: usize = 100;
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// The responses to one request. The document is named by the URL's random token.
@@ -33,17 +36,17 @@ struct Signal {
     answers: BTreeMap<String, Value>,
 }
 
-impl Stored for Signal {
+impl DocumentType for Signal {
     const KIND: &'static str = "cloudformation/signal";
     const SECRET: &'static [&'static str] = &["answers"];
 }
 
 /// The HTTP frontend for the response URLs.
-pub(crate) const FRONT: Front = Front {
+pub(crate) const FRONT: HttpFrontend = HttpFrontend {
     name: "PutSignal",
-    body_max_bytes: Front::SMALL_BODY_MAX_BYTES,
+    body_max_bytes: HttpFrontend::SMALL_BODY_MAX_BYTES,
     owner,
-    serve: |cx, request| Box::pin(serve(cx, request)) as Served<'_>,
+    serve: |cx, request| Box::pin(serve(cx, request)) as FrontendFuture<'_>,
 };
 
 fn owner(_: &Mirror, parts: &Parts) -> Option<AccountId> {
@@ -63,7 +66,7 @@ pub(crate) fn url(cx: &Context, token: &str) -> String {
 /// The controllers do not respond.
 pub(crate) async fn open(cx: &Context, token: &str) -> Result<bool, Error> {
     let mut plan = cx.plan();
-    plan.create(New {
+    plan.create(NewDocument {
         name: token,
         value: &Signal::default(),
         tags: &BTreeMap::new(),
@@ -78,7 +81,7 @@ pub(crate) async fn open(cx: &Context, token: &str) -> Result<bool, Error> {
 ///
 /// # Errors
 /// The controllers do not respond.
-pub(crate) async fn asked(cx: &Context, token: &str) -> Result<(), Error> {
+pub(crate) async fn mark_invoked(cx: &Context, token: &str) -> Result<(), Error> {
     cx.update::<Signal, _>(token, |found| {
         found.value.is_asked = true;
         Ok(())
@@ -91,7 +94,7 @@ pub(crate) async fn asked(cx: &Context, token: &str) -> Result<(), Error> {
 ///
 /// # Errors
 /// The controllers do not respond.
-pub(crate) async fn close(cx: &Context, token: &str) -> Result<(), Failure> {
+pub(crate) async fn close(cx: &Context, token: &str) -> Result<(), CallError> {
     let mut plan = cx.plan();
     plan.remove::<Signal>(token);
     cx.commit(plan).await?;
@@ -105,22 +108,23 @@ pub(crate) async fn close(cx: &Context, token: &str) -> Result<(), Failure> {
 pub(crate) async fn wait(
     cx: &Context,
     token: &str,
-    (count, timeout): (usize, Duration),
-) -> Result<Vec<Value>, Failure> {
+    count: usize,
+    timeout: Duration,
+) -> Result<Vec<Value>, CallError> {
     let until = cx.platform.unix_ms() + u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX / 2);
     loop {
         let found = cx.get::<Signal>(token).await?;
-        let answers = found.map(|found| found.value.answers).unwrap_or_default();
+        let responses = found.map(|found| found.value.answers).unwrap_or_default();
         let is_failed =
-            |answer: &Value| answer.get("Status").map(text).as_deref() != Some("SUCCESS");
-        if answers.len() >= count || answers.values().any(is_failed) {
-            return Ok(answers.into_values().collect());
+            |response: &Value| response.get("Status").map(text).as_deref() != Some("SUCCESS");
+        if responses.len() >= count || responses.values().any(is_failed) {
+            return Ok(responses.into_values().collect());
         }
         if cx.platform.unix_ms() >= until {
             let text = format!(
                 "CloudFormation did not receive a response from your Custom Resource. Please check your logs for requestId [{token}]. If you are using the Python cfn-response module, you may need to update your Lambda function code so that CloudFormation can attach the updated version."
             );
-            return Err(Failure::new("NotStabilized", text, 400));
+            return Err(CallError::new("NotStabilized", text, 400));
         }
         cx.platform.wait(LOOK_EVERY).await;
     }
@@ -131,8 +135,8 @@ async fn serve(cx: &Context, request: Request<Bytes>) -> Response<Bytes> {
     let (parts, body) = request.into_parts();
     let token = parts.uri.path().rsplit('/').next().unwrap_or_default();
     let status = match hearth_core::json::from_slice::<Value>(&body) {
-        _ if body.len() > ANSWER_MAX_BYTES => StatusCode::PAYLOAD_TOO_LARGE,
-        Ok(answer) if answer.is_object() => match take(cx, token, &answer).await {
+        _ if body.len() > RESPONSE_MAX_BYTES => StatusCode::PAYLOAD_TOO_LARGE,
+        Ok(reply) if reply.is_object() => match store_response(cx, token, &reply).await {
             Ok(true) => StatusCode::OK,
             Ok(false) => StatusCode::FORBIDDEN,
             Err(_) => StatusCode::SERVICE_UNAVAILABLE,
@@ -145,17 +149,19 @@ async fn serve(cx: &Context, request: Request<Bytes>) -> Response<Bytes> {
 }
 
 /// Stores a response. Returns `false` if none is expected.
-async fn take(cx: &Context, token: &str, answer: &Value) -> Result<bool, Error> {
-    let id = answer
+async fn store_response(cx: &Context, token: &str, response: &Value) -> Result<bool, Error> {
+    let id = response
         .get("UniqueId")
-        .or_else(|| answer.get("RequestId"))
+        .or_else(|| response.get("RequestId"))
         .map(text)
         .unwrap_or_default();
     let taken = cx.update::<Signal, _>(token, |found| {
-        let answers = &mut found.value.answers;
-        if answers.len() < ANSWERS_MAX {
+        let responses = &mut found.value.answers;
+        if responses.len() < RESPONSES_MAX {
             // The first response wins.
-            answers.entry(id.clone()).or_insert_with(|| answer.clone());
+            responses
+                .entry(id.clone())
+                .or_insert_with(|| response.clone());
             return Ok(());
         }
         Err(too_many_writers())

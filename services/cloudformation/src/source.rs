@@ -30,8 +30,8 @@ pub(crate) async fn template(
         ))),
         (Some(body), None) => Ok(Some(body.to_owned())),
         (None, Some(url)) => {
-            let (bucket, key) =
-                place(url).ok_or_else(|| invalid("TemplateURL must be a supported URL."))?;
+            let (bucket, key) = bucket_and_key(url)
+                .ok_or_else(|| invalid("TemplateURL must be a supported URL."))?;
             if url.starts_with("s3://") {
                 return Err(invalid(format!(
                     "S3 error: Domain name specified in {bucket} is not a valid S3 domain"
@@ -51,7 +51,7 @@ pub(crate) async fn template(
 }
 
 /// Returns bucket and key of a URL with the bucket in the path or in the host.
-pub(crate) fn place(url: &str) -> Option<(String, String)> {
+pub(crate) fn bucket_and_key(url: &str) -> Option<(String, String)> {
     if let Some(rest) = url.strip_prefix("s3://") {
         let (bucket, key) = rest.split_once('/')?;
         return Some((bucket.to_owned(), key.to_owned()));
@@ -74,9 +74,9 @@ pub(crate) fn place(url: &str) -> Option<(String, String)> {
 ///
 /// # Errors
 /// The URL names no object, or the object cannot be read.
-pub(crate) async fn at(cx: &Context, url: &str) -> Result<String, Error> {
+pub(crate) async fn read_url(cx: &Context, url: &str) -> Result<String, Error> {
     let wrong = |text: String| invalid(format!("Transform AWS::Include failed with: {text}"));
-    let (bucket, key) = place(url)
+    let (bucket, key) = bucket_and_key(url)
         .ok_or_else(|| wrong("The location parameter is not a valid S3 uri.".to_owned()))?;
     get_s3(cx, &format!("/{bucket}/{key}"))
         .await
@@ -86,7 +86,7 @@ pub(crate) async fn at(cx: &Context, url: &str) -> Result<String, Error> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use hearth_kit::{Memory, run};
+    use hearth_kit::{InMemoryPlatform, run};
     use http::Response;
 
     use super::*;
@@ -95,11 +95,12 @@ mod tests {
     #[test]
     fn a_template_that_is_too_large_is_not_quoted() {
         let object = Bytes::from(vec![b'a'; OBJECT_MAX_BYTES + 1]);
-        let memory = Memory::serving(0, Vec::new(), move |_, _| Response::new(object.clone()));
+        let memory =
+            InMemoryPlatform::serving(0, Vec::new(), move |_, _| Response::new(object.clone()));
         let cx = memory.context(&"123456789012".parse().unwrap());
-        let refused = run(template(&cx, None, Some("http://h/b/t"))).unwrap_err();
+        let rejected = run(template(&cx, None, Some("http://h/b/t"))).unwrap_err();
         let text = "Template may not exceed 1000000 bytes in size.";
-        assert_eq!(refused.message(), text);
+        assert_eq!(rejected.message(), text);
     }
 
     #[test]
@@ -117,13 +118,13 @@ mod tests {
             ("s3://b/a/t", "b", "a/t"),
         ] {
             assert_eq!(
-                place(url),
+                bucket_and_key(url),
                 Some((bucket.to_owned(), key.to_owned())),
                 "{url}"
             );
         }
         for url in ["", "http://127.0.0.1/b", "nothing", "s3://b"] {
-            assert_eq!(place(url), None, "{url}");
+            assert_eq!(bucket_and_key(url), None, "{url}");
         }
     }
 }

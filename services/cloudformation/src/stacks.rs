@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, Identity, New, too_many_writers};
+use hearth_kit::{Context, Error, Identity, NewDocument, too_many_writers};
 
-use crate::definition::{Asked, prepare};
-use crate::documents::{Deleted, Kind, Operation, Settings, Stack, Times};
+use crate::definition::{DefinitionInput, prepare};
+use crate::documents::{DeletedStack, Operation, OperationKind, Settings, Stack, StackTimestamps};
 use crate::model::{
     CancelUpdateStackInput, ContinueUpdateRollbackInput, ContinueUpdateRollbackOutput,
     CreateStackInput, CreateStackOutput, DeleteStackInput, RollbackStackInput, RollbackStackOutput,
@@ -15,7 +15,7 @@ use crate::model::{
 };
 use crate::names::check_stack;
 use crate::run::new;
-use crate::steps::{Phase, running};
+use crate::steps::{Phase, in_progress_status};
 use crate::work::{check_idle, event};
 use crate::{events, exports, invalid, preview};
 
@@ -39,7 +39,7 @@ pub(crate) async fn find(cx: &Context, name: &str) -> Result<Option<Stack>, Erro
     {
         return Ok(Some(found.value));
     }
-    let deleted = cx.get::<Deleted>(unique).await?;
+    let deleted = cx.get::<DeletedStack>(unique).await?;
     Ok(deleted.map(|found| found.value.0).filter(is_own))
 }
 
@@ -80,14 +80,15 @@ pub(crate) fn check_role(cx: &Context, role: Option<&String>) -> Result<(), Erro
 }
 
 /// Builds an operation on behalf of the caller.
-pub(crate) fn operation(cx: &Context, kind: Kind, token: Option<String>) -> Operation {
+pub(crate) fn operation(cx: &Context, kind: OperationKind, token: Option<String>) -> Operation {
     Operation {
         id: cx.uuid(),
         kind,
         token,
-        caller: match cx.caller.is_root() {
-            true => String::new(),
-            false => cx.caller.role_arn().unwrap_or_else(|| cx.caller.arn()),
+        caller: if cx.caller.is_root() {
+            String::new()
+        } else {
+            cx.caller.role_arn().unwrap_or_else(|| cx.caller.arn())
         },
         session: match &cx.caller.identity {
             Identity::Role { attributes, .. } => attributes.as_ref().clone(),
@@ -117,20 +118,20 @@ pub(crate) async fn create(
     if cx.get::<Stack>(&name).await?.is_some() {
         return Err(exists(&name));
     }
-    let asked = Asked {
+    let request = DefinitionInput {
         body: input.template_body,
         url: input.template_url,
         parameters: input.parameters.unwrap_or_default(),
         tags: Some(input.tags.unwrap_or_default()),
         capabilities: input.capabilities.unwrap_or_default(),
         needs_expand: true,
-        ..Asked::default()
+        ..DefinitionInput::default()
     };
-    let prepared = prepare(cx, asked, None).await?;
+    let prepared = prepare(cx, request, None).await?;
     let id = new_id(cx, &name);
     let unique = id.rsplit('/').next().unwrap_or_default().to_owned();
     let on_failure = input.on_failure;
-    let mut operation = operation(cx, Kind::Create, input.client_request_token);
+    let mut operation = operation(cx, OperationKind::Create, input.client_request_token);
     operation.target = prepared.store(cx, &unique).await?;
     operation.disable_rollback =
         input.disable_rollback == Some(true) || on_failure.as_deref() == Some("DO_NOTHING");
@@ -150,9 +151,9 @@ pub(crate) async fn create(
         id: id.clone(),
         name: name.clone(),
         status: "CREATE_IN_PROGRESS".to_owned(),
-        times: Times {
+        times: StackTimestamps {
             created_ms: cx.platform.unix_ms(),
-            ..Times::default()
+            ..StackTimestamps::default()
         },
         settings: Settings {
             role_arn: input.role_arn,
@@ -188,7 +189,7 @@ fn exists(name: &str) -> Error {
 pub(crate) async fn store_new(cx: &Context, stack: &Stack, reason: &str) -> Result<(), Error> {
     let mut plan = cx.plan();
     let text = format!("Limit for stack has been exceeded ({STACKS_MAX}).");
-    plan.fewer::<Stack>("", STACKS_MAX, Error::new(codes::LIMIT_EXCEEDED, text));
+    plan.require_fewer_than::<Stack>("", STACKS_MAX, Error::new(codes::LIMIT_EXCEEDED, text));
     plan.create(new(&stack.name, stack))?;
     let about = (stack.status.as_str(), Some(reason.to_owned()));
     let token = stack
@@ -196,15 +197,16 @@ pub(crate) async fn store_new(cx: &Context, stack: &Stack, reason: &str) -> Resu
         .as_ref()
         .and_then(|operation| operation.token.clone());
     let number = cx.platform.unix_ms() * events::PER_MS;
-    plan.write(New {
+    plan.write(NewDocument {
         name: &events::document(stack.unique(), number),
         value: &event(cx, stack, about, token),
         tags: &BTreeMap::new(),
         secret: None,
     })?;
-    match cx.commit(plan).await? {
-        true => Ok(()),
-        false => Err(exists(&stack.name)),
+    if cx.commit(plan).await? {
+        Ok(())
+    } else {
+        Err(exists(&stack.name))
     }
 }
 
@@ -212,12 +214,12 @@ pub(crate) async fn update_stack(
     cx: &Context,
     input: UpdateStackInput,
 ) -> Result<UpdateStackOutput, Error> {
-    update(cx, input, Cleanup::Immediate).await
+    update(cx, input, CleanupTiming::Immediate).await
 }
 
 /// When an update deletes old resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cleanup {
+pub(crate) enum CleanupTiming {
     Immediate,
     /// The parent stack starts the cleanup when it can no longer roll back.
     Deferred,
@@ -227,13 +229,13 @@ pub(crate) enum Cleanup {
 pub(crate) async fn update(
     cx: &Context,
     input: UpdateStackInput,
-    cleanup: Cleanup,
+    cleanup: CleanupTiming,
 ) -> Result<UpdateStackOutput, Error> {
     let name = input.stack_name;
     let stack = live(cx, &name).await?;
     check_updatable(&stack)?;
     check_role(cx, input.role_arn.as_ref())?;
-    let asked = Asked {
+    let request = DefinitionInput {
         body: input.template_body,
         url: input.template_url,
         use_previous: input.use_previous_template == Some(true),
@@ -242,7 +244,7 @@ pub(crate) async fn update(
         capabilities: input.capabilities.unwrap_or_default(),
         needs_expand: true,
     };
-    let prepared = prepare(cx, asked, Some(&stack)).await?;
+    let prepared = prepare(cx, request, Some(&stack)).await?;
     // AWS updates a stack with a transform even without changes.
     let has_transform = prepared.is_transformed() && stack.settings.parent.is_none();
     // The object at the URL of a nested stack may have changed.
@@ -257,20 +259,20 @@ pub(crate) async fn update(
     {
         return Err(invalid("No updates are to be performed."));
     }
-    let mut operation = operation(cx, Kind::Update, input.client_request_token);
+    let mut operation = operation(cx, OperationKind::Update, input.client_request_token);
     operation.disable_rollback = input.disable_rollback == Some(true);
     operation.target = prepared.store(cx, stack.unique()).await?;
     begin(cx, &stack, operation, |stack| {
         if input.role_arn.is_some() {
             stack.settings.role_arn.clone_from(&input.role_arn);
         }
-        stack.settings.is_cleanup_deferred = cleanup == Cleanup::Deferred;
+        stack.settings.is_cleanup_deferred = cleanup == CleanupTiming::Deferred;
         let previous = stack
             .settings
             .previous
             .take()
             .unwrap_or_else(|| stack.current.clone());
-        stack.settings.previous = (cleanup == Cleanup::Deferred).then_some(previous);
+        stack.settings.previous = (cleanup == CleanupTiming::Deferred).then_some(previous);
         if let Some(arns) = &input.notification_ar_ns {
             stack.settings.notification_arns.clone_from(arns);
         }
@@ -308,19 +310,19 @@ pub(crate) async fn begin(
     operation: Operation,
     change: impl Fn(&mut Stack),
 ) -> Result<(), Error> {
-    let phase = if operation.kind == Kind::Delete {
+    let phase = if operation.kind == OperationKind::Delete {
         Phase::CleanUp
     } else {
         Phase::Bring
     };
-    let status = running(&operation, phase);
+    let status = in_progress_status(&operation, phase);
     for mut plan in cx.attempts() {
         let found = cx.get::<Stack>(&stack.name).await?;
         let mut found =
             found.ok_or_else(|| invalid(format!("Stack [{}] does not exist", stack.name)))?;
         // A creation may be abandoned. Its gateway notices that the operation has changed.
-        let is_creation = |running: &Operation| running.kind == Kind::Create;
-        let is_given_up = operation.kind == Kind::Delete
+        let is_creation = |running: &Operation| running.kind == OperationKind::Create;
+        let is_given_up = operation.kind == OperationKind::Delete
             && found.value.operation.as_ref().is_some_and(is_creation);
         if !is_given_up {
             check_idle(&found.value)?;
@@ -377,15 +379,15 @@ pub(crate) async fn delete(
         stack
             .operation
             .as_ref()
-            .is_some_and(|operation| operation.kind == Kind::Delete)
+            .is_some_and(|operation| operation.kind == OperationKind::Delete)
     };
     if is_deleting(&stack) {
         return Ok(());
     }
     if stack.status == "REVIEW_IN_PROGRESS" {
-        return events::bury(cx, &stack.name, None, |_| {}).await;
+        return events::archive_deleted_stack(cx, &stack.name, None, |_| {}).await;
     }
-    let mut operation = operation(cx, Kind::Delete, input.client_request_token);
+    let mut operation = operation(cx, OperationKind::Delete, input.client_request_token);
     operation.skipped = input.retain_resources.unwrap_or_default();
     if input.deletion_mode.as_deref() == Some("FORCE_DELETE_STACK") {
         let resources = crate::work::resources(cx, &stack).await?.into_iter();
@@ -411,8 +413,8 @@ pub(crate) async fn cancel_update_stack(
         // The cleanup has deleted resources that a rollback would need.
         let is_cleaning = found.value.status.ends_with("CLEANUP_IN_PROGRESS");
         let operation = found.value.operation.as_mut().filter(|_| !is_cleaning);
-        let updating =
-            operation.filter(|operation| operation.kind == Kind::Update && !operation.is_rollback);
+        let updating = operation
+            .filter(|operation| operation.kind == OperationKind::Update && !operation.is_rollback);
         let updating = updating.ok_or_else(|| {
             invalid("CancelUpdateStack cannot be called from current stack status")
         })?;
@@ -426,7 +428,8 @@ pub(crate) async fn cancel_update_stack(
 async fn roll_back(
     cx: &Context,
     (name, statuses, what): (&str, &[&str], &str),
-    (skipped, token): (Vec<String>, Option<String>),
+    skipped: Vec<String>,
+    token: Option<String>,
 ) -> Result<String, Error> {
     let stack = live(cx, name).await?;
     if !statuses.contains(&stack.status.as_str()) {
@@ -437,9 +440,9 @@ async fn roll_back(
         return Err(invalid(text));
     }
     let kind = if stack.status == "CREATE_FAILED" {
-        Kind::Create
+        OperationKind::Create
     } else {
-        Kind::Update
+        OperationKind::Update
     };
     let mut operation = operation(cx, kind, token);
     operation.is_rollback = true;
@@ -459,7 +462,7 @@ pub(crate) async fn continue_update_rollback(
         "continue update rollback",
     );
     let skipped = input.resources_to_skip.unwrap_or_default();
-    roll_back(cx, about, (skipped, input.client_request_token)).await?;
+    roll_back(cx, about, skipped, input.client_request_token).await?;
     Ok(ContinueUpdateRollbackOutput::default())
 }
 
@@ -473,7 +476,7 @@ pub(crate) async fn rollback_stack(
         ["CREATE_FAILED", "UPDATE_FAILED"].as_slice(),
         "be rolled back",
     );
-    let id = roll_back(cx, about, (Vec::new(), input.client_request_token)).await?;
+    let id = roll_back(cx, about, Vec::new(), input.client_request_token).await?;
     Ok(RollbackStackOutput {
         stack_id: Some(id),
         ..RollbackStackOutput::default()

@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::documents::{Kind, Operation, Resource};
+use crate::documents::{Operation, OperationKind, Resource};
 use hearth_kit::cloudformation::Digests;
 use hearth_kit::cloudformation::ResourceType;
 
@@ -26,50 +26,53 @@ pub(crate) enum Phase {
 
 /// The result of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum OperationOutcome {
     Complete,
     Failed,
 }
 
 /// Returns the status of the stack during a phase.
-pub(crate) fn running(operation: &Operation, phase: Phase) -> &'static str {
+pub(crate) fn in_progress_status(operation: &Operation, phase: Phase) -> &'static str {
     if operation.is_import() {
-        return match operation.is_rollback {
-            true => "IMPORT_ROLLBACK_IN_PROGRESS",
-            false => "IMPORT_IN_PROGRESS",
+        return if operation.is_rollback {
+            "IMPORT_ROLLBACK_IN_PROGRESS"
+        } else {
+            "IMPORT_IN_PROGRESS"
         };
     }
     match (operation.kind, operation.is_rollback, phase) {
-        (Kind::Create, false, _) => "CREATE_IN_PROGRESS",
-        (Kind::Create, true, _) => "ROLLBACK_IN_PROGRESS",
-        (Kind::Update, false, Phase::Bring) => "UPDATE_IN_PROGRESS",
-        (Kind::Update, false, Phase::CleanUp) => "UPDATE_COMPLETE_CLEANUP_IN_PROGRESS",
-        (Kind::Update, true, Phase::Bring) => "UPDATE_ROLLBACK_IN_PROGRESS",
-        (Kind::Update, true, Phase::CleanUp) => "UPDATE_ROLLBACK_COMPLETE_CLEANUP_IN_PROGRESS",
-        (Kind::Delete, ..) => "DELETE_IN_PROGRESS",
+        (OperationKind::Create, false, _) => "CREATE_IN_PROGRESS",
+        (OperationKind::Create, true, _) => "ROLLBACK_IN_PROGRESS",
+        (OperationKind::Update, false, Phase::Bring) => "UPDATE_IN_PROGRESS",
+        (OperationKind::Update, false, Phase::CleanUp) => "UPDATE_COMPLETE_CLEANUP_IN_PROGRESS",
+        (OperationKind::Update, true, Phase::Bring) => "UPDATE_ROLLBACK_IN_PROGRESS",
+        (OperationKind::Update, true, Phase::CleanUp) => {
+            "UPDATE_ROLLBACK_COMPLETE_CLEANUP_IN_PROGRESS"
+        }
+        (OperationKind::Delete, ..) => "DELETE_IN_PROGRESS",
     }
 }
 
 /// Returns the status of the stack after an operation.
-pub(crate) fn ended(operation: &Operation, end: End) -> &'static str {
+pub(crate) fn final_status(operation: &Operation, end: OperationOutcome) -> &'static str {
     if operation.is_import() {
         return match (operation.is_rollback, end) {
-            (false, End::Complete) => "IMPORT_COMPLETE",
-            (true, End::Complete) => "IMPORT_ROLLBACK_COMPLETE",
-            (_, End::Failed) => "IMPORT_ROLLBACK_FAILED",
+            (false, OperationOutcome::Complete) => "IMPORT_COMPLETE",
+            (true, OperationOutcome::Complete) => "IMPORT_ROLLBACK_COMPLETE",
+            (_, OperationOutcome::Failed) => "IMPORT_ROLLBACK_FAILED",
         };
     }
     match (operation.kind, operation.is_rollback, end) {
-        (Kind::Create, false, End::Complete) => "CREATE_COMPLETE",
-        (Kind::Create, false, End::Failed) => "CREATE_FAILED",
-        (Kind::Create, true, End::Complete) => "ROLLBACK_COMPLETE",
-        (Kind::Create, true, End::Failed) => "ROLLBACK_FAILED",
-        (Kind::Update, false, End::Complete) => "UPDATE_COMPLETE",
-        (Kind::Update, false, End::Failed) => "UPDATE_FAILED",
-        (Kind::Update, true, End::Complete) => "UPDATE_ROLLBACK_COMPLETE",
-        (Kind::Update, true, End::Failed) => "UPDATE_ROLLBACK_FAILED",
-        (Kind::Delete, _, End::Complete) => "DELETE_COMPLETE",
-        (Kind::Delete, _, End::Failed) => "DELETE_FAILED",
+        (OperationKind::Create, false, OperationOutcome::Complete) => "CREATE_COMPLETE",
+        (OperationKind::Create, false, OperationOutcome::Failed) => "CREATE_FAILED",
+        (OperationKind::Create, true, OperationOutcome::Complete) => "ROLLBACK_COMPLETE",
+        (OperationKind::Create, true, OperationOutcome::Failed) => "ROLLBACK_FAILED",
+        (OperationKind::Update, false, OperationOutcome::Complete) => "UPDATE_COMPLETE",
+        (OperationKind::Update, false, OperationOutcome::Failed) => "UPDATE_FAILED",
+        (OperationKind::Update, true, OperationOutcome::Complete) => "UPDATE_ROLLBACK_COMPLETE",
+        (OperationKind::Update, true, OperationOutcome::Failed) => "UPDATE_ROLLBACK_FAILED",
+        (OperationKind::Delete, _, OperationOutcome::Complete) => "DELETE_COMPLETE",
+        (OperationKind::Delete, _, OperationOutcome::Failed) => "DELETE_FAILED",
     }
 }
 
@@ -135,7 +138,7 @@ pub(crate) fn removable(
 
 /// The change that a resource's properties require.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Wanted {
+pub(crate) enum ResourceAction {
     /// The resource is up to date.
     Nothing,
     Create,
@@ -148,35 +151,35 @@ pub(crate) enum Wanted {
 }
 
 /// Decides how a resource gets the properties with these digests.
-pub(crate) fn wanted(
+pub(crate) fn required_action(
     resource: Option<&Resource>,
     kind: &ResourceType,
     digests: &Digests,
-) -> Wanted {
+) -> ResourceAction {
     let Some((resource, physical)) = resource.and_then(|one| Some((one, one.physical.as_ref()?)))
     else {
-        return Wanted::Create;
+        return ResourceAction::Create;
     };
     let changed = kind.changed(&physical.digests, digests);
     if changed.is_empty() {
-        return Wanted::Nothing;
+        return ResourceAction::Nothing;
     }
     let replaced = resource.replaced.as_ref();
     if replaced.is_some_and(|replaced| kind.changed(&replaced.digests, digests).is_empty()) {
-        return Wanted::Restore;
+        return ResourceAction::Restore;
     }
     let is_replacing = |name: &String| kind.needs_replacement(name, &physical.digests, digests);
     if changed.iter().any(is_replacing) {
-        Wanted::Replace
+        ResourceAction::Replace
     } else {
-        Wanted::Update(changed)
+        ResourceAction::Update(changed)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::documents::Physical;
+    use crate::documents::PhysicalResource;
 
     fn names(names: &[&str]) -> BTreeSet<String> {
         names.iter().map(|name| (*name).to_owned()).collect()
@@ -193,9 +196,9 @@ mod tests {
         Resource {
             kind: "K".to_owned(),
             depends_on: names(depends_on).into_iter().collect(),
-            physical: Some(Physical {
+            physical: Some(PhysicalResource {
                 digests: digests(pairs),
-                ..Physical::default()
+                ..PhysicalResource::default()
             }),
             ..Resource::default()
         }
@@ -233,23 +236,26 @@ mod tests {
         let kind = crate::tests::resource_types().get("AWS::SSM::Parameter");
         let kind = kind.unwrap();
         let decide = |resource: &Resource, pairs: &[(&str, &str)]| {
-            wanted(Some(resource), kind, &digests(pairs))
+            required_action(Some(resource), kind, &digests(pairs))
         };
         let mut one = resource(&[], &[("Name", "1"), ("Size", "1")]);
-        assert_eq!(wanted(None, kind, &digests(&[])), Wanted::Create);
+        assert_eq!(
+            required_action(None, kind, &digests(&[])),
+            ResourceAction::Create
+        );
         assert_eq!(
             decide(&one, &[("Name", "1"), ("Size", "1")]),
-            Wanted::Nothing
+            ResourceAction::Nothing
         );
         assert_eq!(
             decide(&one, &[("Name", "1"), ("Size", "2")]),
-            Wanted::Update(names(&["Size"]))
+            ResourceAction::Update(names(&["Size"]))
         );
-        assert_eq!(decide(&one, &[("Size", "1")]), Wanted::Replace);
-        one.replaced = one.physical.replace(Physical::default());
+        assert_eq!(decide(&one, &[("Size", "1")]), ResourceAction::Replace);
+        one.replaced = one.physical.replace(PhysicalResource::default());
         assert_eq!(
             decide(&one, &[("Name", "1"), ("Size", "1")]),
-            Wanted::Restore
+            ResourceAction::Restore
         );
     }
 
@@ -262,38 +268,38 @@ mod tests {
         };
         for (operation, phase, status, end) in [
             (
-                of(Kind::Create, false),
+                of(OperationKind::Create, false),
                 Phase::Bring,
                 "CREATE_IN_PROGRESS",
                 "CREATE_COMPLETE",
             ),
             (
-                of(Kind::Create, true),
+                of(OperationKind::Create, true),
                 Phase::CleanUp,
                 "ROLLBACK_IN_PROGRESS",
                 "ROLLBACK_COMPLETE",
             ),
             (
-                of(Kind::Update, false),
+                of(OperationKind::Update, false),
                 Phase::CleanUp,
                 "UPDATE_COMPLETE_CLEANUP_IN_PROGRESS",
                 "UPDATE_COMPLETE",
             ),
             (
-                of(Kind::Update, true),
+                of(OperationKind::Update, true),
                 Phase::Bring,
                 "UPDATE_ROLLBACK_IN_PROGRESS",
                 "UPDATE_ROLLBACK_COMPLETE",
             ),
             (
-                of(Kind::Delete, false),
+                of(OperationKind::Delete, false),
                 Phase::CleanUp,
                 "DELETE_IN_PROGRESS",
                 "DELETE_COMPLETE",
             ),
         ] {
-            assert_eq!(running(&operation, phase), status);
-            assert_eq!(ended(&operation, End::Complete), end);
+            assert_eq!(in_progress_status(&operation, phase), status);
+            assert_eq!(final_status(&operation, OperationOutcome::Complete), end);
         }
     }
 }

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hearth_core::bounded::yaml::{self, Dialect, Tree};
+use hearth_core::bounded::yaml::{self, Dialect, YamlTree};
 use hearth_kit::{Context, Error};
 use serde_json::{Map, Value};
 
 use crate::documents::{Definition, Stack};
-use crate::functions::{Known, Unresolved, members, references, resolve, text, wrong};
+use crate::functions::{ResolveContext, ResolveError, members, references, resolve, text, wrong};
 use crate::invalid;
 use hearth_kit::cloudformation::ResourceTypes;
 
@@ -50,8 +50,8 @@ const MEMBERS: [&str; 11] = [
 /// A function is invalid, or the properties are not a map.
 pub(crate) fn resolve_properties(
     given: &Value,
-    known: &dyn Known,
-) -> Result<Map<String, Value>, Unresolved> {
+    known: &dyn ResolveContext,
+) -> Result<Map<String, Value>, ResolveError> {
     // A custom resource may have a single property with the name `Condition`.
     let resolved = match given.as_object() {
         Some(all) if !all.contains_key("Fn::If") => return members(all, known),
@@ -67,18 +67,18 @@ pub(crate) fn resolve_properties(
 /// A template whose functions are not resolved yet.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Template {
-    tree: Tree,
+    tree: YamlTree,
 }
 
 /// A resource as the template declares it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Declared<'t> {
+pub(crate) struct DeclaredResource<'t> {
     pub(crate) name: &'t str,
     pub(crate) kind: &'t str,
     body: &'t Value,
 }
 
-impl<'t> Declared<'t> {
+impl<'t> DeclaredResource<'t> {
     /// Returns the properties. Their functions are not resolved.
     pub(crate) fn properties(&self) -> &'t Value {
         self.body.get("Properties").unwrap_or(&Value::Null)
@@ -102,7 +102,11 @@ impl<'t> Declared<'t> {
     ///
     /// # Errors
     /// The value is not a policy, or depends on a resource.
-    pub(crate) fn policy(&self, member: &str, known: &dyn Known) -> Result<String, Unresolved> {
+    pub(crate) fn policy(
+        &self,
+        member: &str,
+        known: &dyn ResolveContext,
+    ) -> Result<String, ResolveError> {
         let value = self.body.get(member).map(|value| resolve(value, known));
         let Some(value) = value.transpose()?.flatten() else {
             return Ok("Delete".to_owned());
@@ -182,7 +186,7 @@ impl Template {
     ///
     /// # Errors
     /// The controllers do not respond.
-    pub(crate) async fn of(
+    pub(crate) async fn from_definition(
         cx: &Context,
         stack: &Stack,
         definition: &Definition,
@@ -202,7 +206,7 @@ impl Template {
     pub(crate) fn with_root(&self, root: Value) -> Self {
         let lines = self.tree.lines.clone();
         Self {
-            tree: Tree { root, lines },
+            tree: YamlTree { root, lines },
         }
     }
 
@@ -238,10 +242,10 @@ impl Template {
     }
 
     /// Returns the declared resources by name.
-    pub(crate) fn resources(&self) -> impl Iterator<Item = Declared<'_>> {
+    pub(crate) fn resources(&self) -> impl Iterator<Item = DeclaredResource<'_>> {
         self.section("Resources")
             .iter()
-            .map(|(name, body)| Declared {
+            .map(|(name, body)| DeclaredResource {
                 name,
                 kind: body.get("Type").and_then(Value::as_str).unwrap_or_default(),
                 body,
@@ -249,13 +253,13 @@ impl Template {
     }
 
     /// Returns one declared resource.
-    pub(crate) fn resource(&self, name: &str) -> Option<Declared<'_>> {
+    pub(crate) fn resource(&self, name: &str) -> Option<DeclaredResource<'_>> {
         self.resources().find(|one| one.name == name)
     }
 
     /// Returns the capabilities that a caller must grant, and AWS's reason.
     pub(crate) fn capabilities(&self) -> (Vec<String>, Option<String>) {
-        let of_iam: Vec<Declared<'_>> = self
+        let of_iam: Vec<DeclaredResource<'_>> = self
             .resources()
             .filter(|one| one.kind.starts_with("AWS::IAM::"))
             .collect();
@@ -269,14 +273,15 @@ impl Template {
             "ManagedPolicyName",
             "InstanceProfileName",
         ];
-        let is_named = |one: &Declared<'_>| {
+        let is_named = |one: &DeclaredResource<'_>| {
             named
                 .iter()
                 .any(|name| one.properties().get(name).is_some())
         };
-        let capability = match of_iam.iter().any(is_named) {
-            true => "CAPABILITY_NAMED_IAM",
-            false => "CAPABILITY_IAM",
+        let capability = if of_iam.iter().any(is_named) {
+            "CAPABILITY_NAMED_IAM"
+        } else {
+            "CAPABILITY_IAM"
         };
         let kinds: BTreeSet<&str> = of_iam.iter().map(|one| one.kind).collect();
         let kinds: Vec<&str> = kinds.into_iter().collect();
@@ -444,7 +449,7 @@ impl Template {
     /// Returns the resources that each resource depends on.
     pub(crate) fn dependencies(&self) -> BTreeMap<String, BTreeSet<String>> {
         let resources = self.section("Resources");
-        let of = |one: Declared<'_>| {
+        let of = |one: DeclaredResource<'_>| {
             let names = one.depends_on().into_iter();
             let names = names.filter(|name| resources.contains_key(name) && *name != one.name);
             (one.name.to_owned(), names.collect())

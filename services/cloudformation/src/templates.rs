@@ -22,7 +22,8 @@ pub(crate) async fn get_template(
 ) -> Result<GetTemplateOutput, Error> {
     let (stack, definition) = match (input.stack_name, input.change_set_name) {
         (name, Some(set)) => {
-            let (stack, set) = crate::change_sets::named(cx, name.as_deref(), &set).await?;
+            let (stack, set) =
+                crate::change_sets::find_change_set(cx, name.as_deref(), &set).await?;
             (stack, set.value.target)
         }
         (Some(name), None) => {
@@ -84,15 +85,14 @@ async fn read(cx: &Context, body: Option<&str>, url: Option<&str>) -> Result<Tem
 /// need them.
 fn capabilities(template: &Template) -> (Option<Vec<String>>, Option<String>) {
     let (mut needed, reason) = template.capabilities();
-    let reason = match macros::has_any(template) {
-        true => {
-            needed = vec!["CAPABILITY_AUTO_EXPAND".to_owned()];
-            Some(format!(
-                "The following resource(s) require capabilities: [{}]",
-                template.transforms().join(", ")
-            ))
-        }
-        false => reason,
+    let reason = if macros::has_any(template) {
+        needed = vec!["CAPABILITY_AUTO_EXPAND".to_owned()];
+        Some(format!(
+            "The following resource(s) require capabilities: [{}]",
+            template.transforms().join(", ")
+        ))
+    } else {
+        reason
     };
     (Some(needed).filter(|all| !all.is_empty()), reason)
 }
@@ -139,14 +139,15 @@ pub(crate) async fn validate_template(
 }
 
 /// Returns metadata as AWS writes it: like JSON with single quotes.
-fn shown(value: &Value) -> String {
+fn format_metadata(value: &Value) -> String {
     let listed = |items: Vec<String>| items.join(", ");
     match value {
         Value::String(text) => format!("'{text}'"),
-        Value::Array(items) => format!("[{}]", listed(items.iter().map(shown).collect())),
+        Value::Array(items) => format!("[{}]", listed(items.iter().map(format_metadata).collect())),
         Value::Object(members) => {
             let members = members.iter();
-            let members = members.map(|(name, value)| format!("'{name}': {}", shown(value)));
+            let members =
+                members.map(|(name, value)| format!("'{name}': {}", format_metadata(value)));
             format!("{{{}}}", listed(members.collect()))
         }
         other => other.to_string(),
@@ -220,7 +221,7 @@ pub(crate) async fn get_template_summary(
                 .collect(),
         ),
         version: Some(version.map_or_else(|| "2010-09-09".to_owned(), text)),
-        metadata: template.root().get("Metadata").map(shown),
+        metadata: template.root().get("Metadata").map(format_metadata),
         declared_transforms: Some(template.transforms()).filter(|all| !all.is_empty()),
         resource_identifier_summaries: Some(identifiers.collect()),
         ..GetTemplateSummaryOutput::default()

@@ -7,19 +7,19 @@ use bytes::Bytes;
 use futures::executor::block_on;
 use futures::future::{Either, select};
 use hearth_kit::cloudformation::ResourceTypes;
-use hearth_kit::{Context, Memory, Service};
+use hearth_kit::{Context, InMemoryPlatform, Service};
 use http::Response;
 use serde_json::{Map, Value, json};
 
 use crate::functions::text;
 
-pub(crate) fn platform() -> (Arc<Memory>, Context) {
+pub(crate) fn platform() -> (Arc<InMemoryPlatform>, Context) {
     let services = vec![
         crate::service(),
         hearth_ssm::service(),
         hearth_apigatewayv2::service(),
     ];
-    let memory = Memory::serving(1_000_000, services, |_, _| Response::new(Bytes::new()));
+    let memory = InMemoryPlatform::serving(1_000_000, services, |_, _| Response::new(Bytes::new()));
     let cx = memory.context(&"123456789012".parse().unwrap());
     (memory, cx)
 }
@@ -37,8 +37,8 @@ pub(crate) fn resource_types() -> ResourceTypes {
 }
 
 pub(crate) async fn call(cx: &Context, operation: &str, input: Value) -> Map<String, Value> {
-    let answer = cx.call("cloudformation", operation, input).await;
-    answer.unwrap_or_else(|failure| panic!("{operation}: {failure}"))
+    let response = cx.call("cloudformation", operation, input).await;
+    response.unwrap_or_else(|failure| panic!("{operation}: {failure}"))
 }
 
 /// Lets a gateway work until the stack has no operation, and returns the stack's status.
@@ -72,11 +72,11 @@ pub(crate) async fn settle(cx: &Context, name: &str) -> String {
 }
 
 pub(crate) async fn parameter(cx: &Context, name: &str) -> Option<String> {
-    let answer = cx
+    let response = cx
         .call("ssm", "GetParameter", json!({ "Name": name }))
         .await
         .ok()?;
-    Some(text(&answer["Parameter"]["Value"]))
+    Some(text(&response["Parameter"]["Value"]))
 }
 
 /// Two parameters: the second one has the name of the first one as its value.
@@ -213,7 +213,7 @@ fn another_gateway_goes_on_at_any_step() {
     for cut in 0..80 {
         block_on(async {
             let (memory, cx) = platform();
-            memory.give_way();
+            memory.yield_before_transactions();
             let stack = |template: String| json!({ "StackName": "s", "TemplateBody": template });
             let version = async |name: &str| {
                 let found = cx
@@ -301,7 +301,7 @@ fn a_change_set_names_its_changes() {
 /// The conditions of a template could otherwise exhaust the call stack or the CPU time of a
 /// gateway, and of the next one that takes the operation over.
 #[test]
-fn hostile_conditions_and_texts_end_with_an_answer() {
+fn hostile_conditions_and_texts_end_with_a_response() {
     let chain = |link: &dyn Fn(usize) -> String| -> String {
         let links = (1..900).map(|n| format!("  C{n}: {}\n", link(n - 1)));
         let links: String = links.collect();

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
-use hearth_kit::{Context, Error, New, Stored};
+use hearth_kit::{Context, DocumentType, Error, NewDocument};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -21,7 +21,7 @@ const TEXT_MAX_BYTES: u64 = 16 << 20;
 /// A reference to a stored text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Text {
+pub(crate) struct StoredText {
     /// The digest of the text, which is the name of its documents. Empty for no text.
     pub(crate) digest: String,
     parts: u32,
@@ -30,13 +30,13 @@ pub(crate) struct Text {
 /// A chunk of a text. Its name is `UNIQUE/DIGEST/NUMBER`. The text itself is the secret part of the
 /// document, and was the body of older ones.
 #[derive(Debug, Serialize, Deserialize)]
-struct Part(String);
+struct TextChunk(String);
 
-impl Stored for Part {
+impl DocumentType for TextChunk {
     const KIND: &'static str = "cloudformation/text";
 }
 
-impl Text {
+impl StoredText {
     /// Stores a text for a stack.
     ///
     /// # Errors
@@ -54,9 +54,9 @@ impl Text {
         let mut parts = 0;
         for part in packed.as_bytes().chunks(PART_BYTES) {
             let mut plan = cx.plan();
-            plan.write(New {
+            plan.write(NewDocument {
                 name: &format!("{unique}/{digest}/{parts}"),
-                value: &Part(String::new()),
+                value: &TextChunk(String::new()),
                 tags: &Default::default(),
                 secret: Some(&String::from_utf8_lossy(part)),
             })?;
@@ -74,7 +74,7 @@ impl Text {
         let mut packed = String::new();
         for number in 0..self.parts {
             let name = format!("{unique}/{}/{number}", self.digest);
-            let part = cx.get::<Part>(&name).await?;
+            let part = cx.get::<TextChunk>(&name).await?;
             let part =
                 part.ok_or_else(|| Error::internal_failure("A part of a template is missing."))?;
             packed += part.secret.as_ref().unwrap_or(&part.value.0);
@@ -99,10 +99,14 @@ impl Text {
     ///
     /// # Errors
     /// The controllers do not respond.
-    pub(crate) async fn forget(cx: &Context, unique: &str, kept: &[&Self]) -> Result<(), Error> {
+    pub(crate) async fn delete_unused(
+        cx: &Context,
+        unique: &str,
+        kept: &[&Self],
+    ) -> Result<(), Error> {
         let mut names = Vec::new();
         let prefix = format!("{unique}/");
-        cx.each(&prefix, |found: hearth_kit::Found<Part>| {
+        cx.each(&prefix, |found: hearth_kit::StoredDocument<TextChunk>| {
             names.push(found.name)
         })
         .await?;
@@ -113,7 +117,7 @@ impl Text {
         names.retain(|name| !is_kept(name));
         for some in names.chunks(50) {
             let mut plan = cx.plan();
-            some.iter().for_each(|name| plan.remove::<Part>(name));
+            some.iter().for_each(|name| plan.remove::<TextChunk>(name));
             cx.commit(plan).await?;
         }
         Ok(())

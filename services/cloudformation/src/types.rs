@@ -4,17 +4,19 @@
 use std::time::Duration;
 
 use hearth_core::Arn;
-use hearth_kit::{Context, Failure};
+use hearth_kit::{CallError, Context};
 use serde_json::{Map, Value, json};
 
-use hearth_kit::cloudformation::{CUSTOM_RESOURCE, Job, Provider, Type, physical};
+use hearth_kit::cloudformation::{
+    CUSTOM_RESOURCE, Provider, ResourceHandlers, ResourceJob, physical,
+};
 
-use crate::documents::Physical;
+use crate::documents::PhysicalResource;
 use crate::functions::{strings, text};
 use crate::{dynamic, macros, nested, requests, signals};
 
 /// The longest wait for a custom resource: "The default value is 3600 seconds (1 hour)."
-const ANSWER_TIMEOUT: Duration = Duration::from_hours(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_hours(1);
 
 pub(crate) static PROVIDER: Provider = Provider::new(
     &[TYPES],
@@ -22,30 +24,30 @@ pub(crate) static PROVIDER: Provider = Provider::new(
     include_str!("../resource-rules.json"),
 );
 
-const TYPES: &[Type] = &[
+const TYPES: &[ResourceHandlers] = &[
     // The CDK's usage statistics, which stay in the template.
-    Type {
+    ResourceHandlers {
         name: "AWS::CDK::Metadata",
         attributes: &[],
         create: |job| Box::pin(async { Ok(physical(job.name("", 128), Value::Null, Value::Null)) }),
         update: |job| Box::pin(job.unchanged()),
         delete: |_| Box::pin(async { Ok(()) }),
     },
-    Type {
+    ResourceHandlers {
         name: CUSTOM_RESOURCE,
         attributes: &["*"],
-        create: |job| Box::pin(ask(job, "Create")),
-        update: |job| Box::pin(ask(job, "Update")),
-        delete: |job| Box::pin(async move { ask(job, "Delete").await.map(drop) }),
+        create: |job| Box::pin(call_provider(job, "Create")),
+        update: |job| Box::pin(call_provider(job, "Update")),
+        delete: |job| Box::pin(async move { call_provider(job, "Delete").await.map(drop) }),
     },
-    Type {
+    ResourceHandlers {
         name: nested::TYPE,
         attributes: &["*"],
         create: |job| Box::pin(nested::create(job)),
         update: |job| Box::pin(nested::update(job)),
         delete: |job| Box::pin(nested::delete(job)),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::CloudFormation::WaitConditionHandle",
         attributes: &[],
         create: |job| Box::pin(handle(job)),
@@ -54,14 +56,14 @@ const TYPES: &[Type] = &[
             Box::pin(async move { signals::close(job.cx, &text(&job.handle("Token"))).await })
         },
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::CloudFormation::WaitCondition",
         attributes: &["Data"],
         create: |job| Box::pin(wait(job)),
         update: |job| Box::pin(wait(job)),
         delete: |_| Box::pin(async { Ok(()) }),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::CloudFormation::Macro",
         attributes: &[],
         create: |job| Box::pin(macros::create(job)),
@@ -72,7 +74,10 @@ const TYPES: &[Type] = &[
 
 /// Sends a request to the function of a custom resource, and waits for its response. Source:
 /// <https://docs.aws.amazon.com/AWSCloudFormation/latest/UserGuide/crpg-ref.html>
-async fn ask(job: &Job<'_>, request: &str) -> Result<Physical, Failure> {
+async fn call_provider(
+    job: &ResourceJob<'_>,
+    request: &str,
+) -> Result<PhysicalResource, CallError> {
     // After a failed update, the old properties are those last sent to the provider.
     let handle = job.before.and_then(|before| before.handles().last());
     let before = handle.map(|handle| handle.get("Properties").cloned().unwrap_or_default());
@@ -81,7 +86,7 @@ async fn ask(job: &Job<'_>, request: &str) -> Result<Physical, Failure> {
         (Some(before), "Delete") => before.clone(),
         _ => Value::Object(strings(&job.given)),
     };
-    let (properties, before) = with_secrets(job.cx, (&kept, before), request).await?;
+    let (properties, before) = with_secrets(job.cx, &kept, before, request).await?;
     let function = properties.get("ServiceToken").map(text).unwrap_or_default();
     let seconds = properties.get("ServiceTimeout").map(text);
     let seconds = seconds.and_then(|text| text.trim().parse().ok());
@@ -113,43 +118,43 @@ async fn ask(job: &Job<'_>, request: &str) -> Result<Physical, Failure> {
         if let Err(failure) = send(job, &function, &event).await {
             signals::close(job.cx, &token).await?;
             // Without the function there is nothing left that could delete the resource.
-            if request == "Delete" && failure.is_missing() {
-                return Ok(Physical::default());
+            if request == "Delete" && failure.is_not_found() {
+                return Ok(PhysicalResource::default());
             }
             return Err(failure);
         }
-        signals::asked(job.cx, &token).await?;
+        signals::mark_invoked(job.cx, &token).await?;
     }
     if request == "Update" {
-        job.note_handle(job.id(), json!({ "Properties": kept }));
+        job.record_handle(job.id(), json!({ "Properties": kept }));
     }
     let timeout = seconds
-        .map_or(ANSWER_TIMEOUT, Duration::from_secs)
-        .min(ANSWER_TIMEOUT);
-    let answers = signals::wait(job.cx, &token, (1, timeout)).await;
-    if !answers.as_ref().is_err_and(Failure::is_passing) {
+        .map_or(RESPONSE_TIMEOUT, Duration::from_secs)
+        .min(RESPONSE_TIMEOUT);
+    let responses = signals::wait(job.cx, &token, 1, timeout).await;
+    if !responses.as_ref().is_err_and(CallError::is_retryable) {
         signals::close(job.cx, &token).await?;
     }
-    let answer = answers?.into_iter().next().unwrap_or_default();
-    let member = |name: &str| answer.get(name).map(text).unwrap_or_default();
+    let response = responses?.into_iter().next().unwrap_or_default();
+    let member = |name: &str| response.get(name).map(text).unwrap_or_default();
     let handle = json!({ "Properties": kept });
-    job.note(&physical(member("PhysicalResourceId"), Value::Null, handle));
+    job.record_partial(&physical(member("PhysicalResourceId"), Value::Null, handle));
     if member("Status") != "SUCCESS" {
         let reason = format!(
             "Received response status [{}] from custom resource. Message returned: {}",
             member("Status"),
             member("Reason")
         );
-        return Err(Failure::new("CustomResourceFailed", reason, 400));
+        return Err(CallError::new("CustomResourceFailed", reason, 400));
     }
     let id = Some(member("PhysicalResourceId")).filter(|id| !id.is_empty());
     let id = id.unwrap_or_else(|| job.id().to_owned());
-    let data = answer.get("Data").cloned().unwrap_or_default();
+    let data = response.get("Data").cloned().unwrap_or_default();
     Ok(physical(id, data, json!({ "Properties": kept })))
 }
 
 /// Sends a request to the provider of a custom resource, which is a topic or a function.
-async fn send(job: &Job<'_>, provider: &str, event: &Value) -> Result<(), Failure> {
+async fn send(job: &ResourceJob<'_>, provider: &str, event: &Value) -> Result<(), CallError> {
     let event = event.to_string();
     let sent = if Arn::parts(provider).service == "sns" {
         let subject = "AWS CloudFormation custom resource request";
@@ -166,9 +171,10 @@ async fn send(job: &Job<'_>, provider: &str, event: &Value) -> Result<(), Failur
 /// Returns the new and the old properties with the secrets that they refer to.
 async fn with_secrets(
     cx: &Context,
-    (kept, before): (&Value, Option<Value>),
+    kept: &Value,
+    before: Option<Value>,
     request: &str,
-) -> Result<(Value, Option<Value>), Failure> {
+) -> Result<(Value, Option<Value>), CallError> {
     let Some(before) = before else {
         return Ok((dynamic::resolve(cx, kept.clone()).await?, None));
     };
@@ -181,33 +187,33 @@ async fn with_secrets(
     Ok((new, Some(old)))
 }
 
-async fn handle(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn handle(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     signals::open(job.cx, job.token).await?;
     let url = signals::url(job.cx, job.token);
     Ok(physical(url, Value::Null, json!({ "Token": job.token })))
 }
 
-async fn wait(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn wait(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let handle = job.text("Handle").unwrap_or_default();
     let token = handle.rsplit('/').next().unwrap_or_default();
     let number = |name: &str| job.text(name).and_then(|text| text.parse::<u64>().ok());
     let count = usize::try_from(number("Count").unwrap_or(1)).unwrap_or(1);
     let timeout = Duration::from_secs(number("Timeout").unwrap_or(43_200).min(43_200));
-    let answers = signals::wait(job.cx, token, (count, timeout)).await?;
+    let responses = signals::wait(job.cx, token, count, timeout).await?;
     let mut data = Map::new();
-    for answer in answers {
-        let member = |name: &str| answer.get(name).map(text).unwrap_or_default();
+    for response in responses {
+        let member = |name: &str| response.get(name).map(text).unwrap_or_default();
         if member("Status") != "SUCCESS" {
             let reason = format!(
                 "WaitCondition received failed message: '{}' for uniqueId: {}",
                 member("Reason"),
                 member("UniqueId")
             );
-            return Err(Failure::new("WaitConditionFailed", reason, 400));
+            return Err(CallError::new("WaitConditionFailed", reason, 400));
         }
         data.insert(
             member("UniqueId"),
-            answer.get("Data").cloned().unwrap_or_default(),
+            response.get("Data").cloned().unwrap_or_default(),
         );
     }
     let data = Value::Object(data).to_string();

@@ -12,17 +12,17 @@ use futures::StreamExt as _;
 use futures::future::{Either, select};
 use futures::stream::FuturesUnordered;
 use hearth_core::ids::AccountId;
-use hearth_kit::{Context, Error, Found, Working};
+use hearth_kit::{BackgroundTaskFuture, Context, Error, StoredDocument};
 
 use crate::access::PRINCIPAL;
-use crate::documents::{ChangeSet, Definition, Event, Kind, Output, Resource, Stack};
-use crate::record::cut;
-use crate::run::{Failures, Run, new};
-use crate::steps::{End, Phase, ended};
+use crate::documents::{ChangeSet, Definition, Event, OperationKind, Output, Resource, Stack};
+use crate::record::truncate_reason;
+use crate::run::{Failures, OperationRun, new};
+use crate::steps::{OperationOutcome, Phase, final_status};
 use crate::template::Template;
-use crate::text::Text;
+use crate::text::StoredText;
 use crate::{change_sets, events, exports, invalid, notices, requests};
-use hearth_kit::cloudformation::StackFacts;
+use hearth_kit::cloudformation::StackInfo;
 
 /// The interval between two scans of all stacks.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -33,19 +33,19 @@ const BEAT_EVERY: Duration = Duration::from_secs(2);
 const ATTEMPTS: u32 = 600;
 
 /// A stack of an account.
-type Key = (AccountId, String);
+type StackKey = (AccountId, String);
 
 /// Runs operations until the gateway exits.
-pub(crate) fn work(cx: Context) -> Working {
+pub(crate) fn work(cx: Context) -> BackgroundTaskFuture {
     Box::pin(async move {
         let me = cx.uuid();
-        let mut running: FuturesUnordered<Pin<Box<dyn Future<Output = Key> + Send>>> =
+        let mut running: FuturesUnordered<Pin<Box<dyn Future<Output = StackKey> + Send>>> =
             FuturesUnordered::new();
-        let mut taken: BTreeSet<Key> = BTreeSet::new();
+        let mut taken: BTreeSet<StackKey> = BTreeSet::new();
         // The number of scans since the last heartbeat of each operation's owner.
-        let mut silent: BTreeMap<Key, (u64, u32)> = BTreeMap::new();
+        let mut silent: BTreeMap<StackKey, (u64, u32)> = BTreeMap::new();
         loop {
-            let stacks = cx.platform.mirror().everywhere::<Stack>();
+            let stacks = cx.platform.mirror().all_accounts_documents::<Stack>();
             let due = stacks.into_iter().filter(|(_, stack)| stack.is_busy());
             let due: Vec<_> = due
                 .map(|(account, stack)| ((account, stack.name.clone()), stack))
@@ -66,7 +66,7 @@ pub(crate) fn work(cx: Context) -> Working {
                     continue;
                 }
                 let own = cx.in_account(&key.0);
-                if take(&own, &key.1, (&operation.owner, operation.beat), &me)
+                if claim_operation(&own, &key.1, (&operation.owner, operation.beat), &me)
                     .await
                     .unwrap_or(false)
                 {
@@ -86,7 +86,12 @@ pub(crate) fn work(cx: Context) -> Working {
 }
 
 /// Claims an operation, unless another gateway was faster.
-async fn take(cx: &Context, name: &str, seen: (&str, u64), me: &str) -> Result<bool, Error> {
+async fn claim_operation(
+    cx: &Context,
+    name: &str,
+    seen: (&str, u64),
+    me: &str,
+) -> Result<bool, Error> {
     let taken = cx.update::<Stack, _>(name, |found| {
         let Some(operation) = &mut found.value.operation else {
             return Ok(false);
@@ -101,12 +106,12 @@ async fn take(cx: &Context, name: &str, seen: (&str, u64), me: &str) -> Result<b
     Ok(taken.await?.unwrap_or(false))
 }
 
-async fn carry_out(owner: Context, key: Key, me: String) -> Key {
+async fn carry_out(owner: Context, key: StackKey, me: String) -> StackKey {
     let name = key.1.clone();
     for _ in 0..ATTEMPTS {
         let (steps, beats) = (
             pin!(steps(&owner, &name, &me)),
-            pin!(beat(&owner, &name, &me)),
+            pin!(send_heartbeats(&owner, &name, &me)),
         );
         match select(steps, beats).await {
             Either::Left((Ok(()), _)) | Either::Right(_) => return key,
@@ -118,7 +123,7 @@ async fn carry_out(owner: Context, key: Key, me: String) -> Key {
 }
 
 /// Sends heartbeats. Returns when another gateway has taken the operation over.
-async fn beat(cx: &Context, name: &str, me: &str) {
+async fn send_heartbeats(cx: &Context, name: &str, me: &str) {
     loop {
         cx.platform.wait(BEAT_EVERY).await;
         let beat = cx.update::<Stack, _>(name, |found| {
@@ -150,18 +155,18 @@ async fn steps(owner: &Context, name: &str, me: &str) -> Result<(), Error> {
         let nothing = Definition::default();
         let target = match (operation.kind, operation.is_rollback) {
             // Rolling back a creation targets an empty definition.
-            (Kind::Delete, _) | (Kind::Create, true) => &nothing,
+            (OperationKind::Delete, _) | (OperationKind::Create, true) => &nothing,
             (_, true) => &stack.current,
             (_, false) => &operation.target,
         };
-        let template = Template::of(owner, stack, target).await?;
-        let run = Run {
+        let template = Template::from_definition(owner, stack, target).await?;
+        let run = OperationRun {
             cx,
             stack,
             operation,
             template: &template,
             exports: exports::all(owner).await?,
-            facts: StackFacts {
+            facts: StackInfo {
                 id: stack.id.clone(),
                 // The stack name of a Cloud Control request includes its token.
                 name: stack.name.split('/').next().unwrap_or_default().to_owned(),
@@ -179,7 +184,7 @@ async fn steps(owner: &Context, name: &str, me: &str) -> Result<(), Error> {
             last_event: AtomicU64::new(events::last(owner, stack.unique()).await?),
         };
         if let Some((end, failures, outputs)) = phases(owner, &run).await? {
-            return finish(owner, &run, (end, &failures), outputs).await;
+            return finish(owner, &run, end, &failures, outputs).await;
         }
     }
 }
@@ -187,19 +192,19 @@ async fn steps(owner: &Context, name: &str, me: &str) -> Result<(), Error> {
 /// Runs the phases of an operation. Returns the result, or `None` if a rollback follows.
 async fn phases(
     owner: &Context,
-    run: &Run<'_>,
-) -> Result<Option<(End, Failures, Vec<Output>)>, Error> {
+    run: &OperationRun<'_>,
+) -> Result<Option<(OperationOutcome, Failures, Vec<Output>)>, Error> {
     let operation = run.operation;
     // After the cleanup has started, no gateway may roll the update back.
     let is_committed = run.stack.status == "UPDATE_COMPLETE_CLEANUP_IN_PROGRESS";
-    if operation.kind != Kind::Delete && !is_committed {
+    if operation.kind != OperationKind::Delete && !is_committed {
         status(owner, run, Phase::Bring).await?;
-        let failures = run.bring().await?;
+        let failures = run.apply_template().await?;
         if !failures.is_empty() {
             return fail(owner, run, failures).await;
         }
     }
-    let is_forward = operation.kind != Kind::Delete && !operation.is_rollback;
+    let is_forward = operation.kind != OperationKind::Delete && !operation.is_rollback;
     let outputs = match exports::outputs(run) {
         Ok(outputs) => outputs,
         Err(_) if is_committed => run.stack.outputs.clone(),
@@ -213,7 +218,7 @@ async fn phases(
         return fail(owner, run, vec![(String::new(), text)]).await;
     }
     let mut failures = Failures::new();
-    let has_cleanup = operation.kind != Kind::Create || operation.is_rollback;
+    let has_cleanup = operation.kind != OperationKind::Create || operation.is_rollback;
     if has_cleanup && !run.stack.settings.is_cleanup_deferred {
         // Other stacks must not import the values of resources that are about to be deleted.
         let publish = |stack: &mut Stack| {
@@ -225,11 +230,11 @@ async fn phases(
         failures = run.clean_up().await?;
     }
     // Resources that an update leaves behind are named in events. The update itself is complete.
-    let must_be_clean = operation.kind != Kind::Update;
+    let must_be_clean = operation.kind != OperationKind::Update;
     let end = if must_be_clean && !failures.is_empty() {
-        End::Failed
+        OperationOutcome::Failed
     } else {
-        End::Complete
+        OperationOutcome::Complete
     };
     Ok(Some((end, failures, outputs)))
 }
@@ -237,11 +242,11 @@ async fn phases(
 /// Starts the rollback after failures, or returns the result if the operation has no rollback.
 async fn fail(
     owner: &Context,
-    run: &Run<'_>,
+    run: &OperationRun<'_>,
     failures: Failures,
-) -> Result<Option<(End, Failures, Vec<Output>)>, Error> {
+) -> Result<Option<(OperationOutcome, Failures, Vec<Output>)>, Error> {
     if run.operation.is_rollback || run.operation.disable_rollback {
-        return Ok(Some((End::Failed, failures, Vec::new())));
+        return Ok(Some((OperationOutcome::Failed, failures, Vec::new())));
     }
     roll_back(owner, run, &failures).await?;
     Ok(None)
@@ -272,7 +277,7 @@ pub(crate) async fn resources(
 ) -> Result<BTreeMap<String, Resource>, Error> {
     let mut resources = BTreeMap::new();
     let prefix = format!("{}/", stack.unique());
-    cx.each(&prefix, |found: Found<Resource>| {
+    cx.each(&prefix, |found: StoredDocument<Resource>| {
         let name = found.name[prefix.len()..].to_owned();
         resources.insert(name, found.value);
     })
@@ -281,16 +286,20 @@ pub(crate) async fn resources(
 }
 
 /// Sets the status of the stack during a phase, if it is new.
-async fn status(owner: &Context, run: &Run<'_>, phase: Phase) -> Result<(), Error> {
+async fn status(owner: &Context, run: &OperationRun<'_>, phase: Phase) -> Result<(), Error> {
     let status = run.status(phase);
     change(owner, run, status, None, |_| {}).await
 }
 
-async fn roll_back(owner: &Context, run: &Run<'_>, failures: &Failures) -> Result<(), Error> {
-    let reason = cut(about(run, failures)) + " Rollback requested by user.";
+async fn roll_back(
+    owner: &Context,
+    run: &OperationRun<'_>,
+    failures: &Failures,
+) -> Result<(), Error> {
+    let reason = truncate_reason(failure_summary(run, failures)) + " Rollback requested by user.";
     let mut operation = run.operation.clone();
     operation.is_rollback = true;
-    let status = crate::steps::running(&operation, Phase::Bring);
+    let status = crate::steps::in_progress_status(&operation, Phase::Bring);
     change(owner, run, status, Some(reason), |stack| {
         if let Some(operation) = &mut stack.operation {
             operation.is_rollback = true;
@@ -304,7 +313,7 @@ async fn roll_back(owner: &Context, run: &Run<'_>, failures: &Failures) -> Resul
 }
 
 /// Returns the message that summarizes an operation's failures.
-fn about(run: &Run<'_>, failures: &Failures) -> String {
+fn failure_summary(run: &OperationRun<'_>, failures: &Failures) -> String {
     let names: Vec<&str> = failures
         .iter()
         .map(|(name, _)| name.as_str())
@@ -318,9 +327,9 @@ fn about(run: &Run<'_>, failures: &Failures) -> String {
             .join(" ");
     }
     let verb = match run.operation.kind {
-        Kind::Create => "create",
-        Kind::Update => "update",
-        Kind::Delete => "delete",
+        OperationKind::Create => "create",
+        OperationKind::Update => "update",
+        OperationKind::Delete => "delete",
     };
     format!(
         "The following resource(s) failed to {verb}: [{}].",
@@ -331,7 +340,7 @@ fn about(run: &Run<'_>, failures: &Failures) -> String {
 /// Changes the stack and stores an event about its status.
 async fn change(
     owner: &Context,
-    run: &Run<'_>,
+    run: &OperationRun<'_>,
     status: &str,
     reason: Option<String>,
     mut change: impl FnMut(&mut Stack) + Send,
@@ -353,7 +362,7 @@ async fn change(
         let mut plan = owner.plan();
         plan.write(new(&run.event_name(), &event))?;
         owner.commit(plan).await?;
-        notices::announce(owner, run.stack, &event).await;
+        notices::publish_event(owner, run.stack, &event).await;
     }
     Ok(())
 }
@@ -377,14 +386,19 @@ pub(crate) fn event(
 }
 
 /// Records the outcome of the change set that the operation executed.
-async fn note_execution(owner: &Context, stack: &Stack, is_done: bool) -> Result<(), Error> {
+async fn record_execution_result(
+    owner: &Context,
+    stack: &Stack,
+    is_done: bool,
+) -> Result<(), Error> {
     let id = stack.change_set.as_ref();
     let Some(name) = id.and_then(|id| id.split('/').nth(1)) else {
         return Ok(());
     };
-    let execution = match is_done {
-        true => "EXECUTE_COMPLETE",
-        false => "EXECUTE_FAILED",
+    let execution = if is_done {
+        "EXECUTE_COMPLETE"
+    } else {
+        "EXECUTE_FAILED"
     };
     let document = format!("{}/{name}", stack.unique());
     let noted = owner.update::<ChangeSet, _>(&document, |found| {
@@ -400,15 +414,17 @@ async fn note_execution(owner: &Context, stack: &Stack, is_done: bool) -> Result
 /// Completes the operation.
 async fn finish(
     owner: &Context,
-    run: &Run<'_>,
-    (end, failures): (End, &Failures),
+    run: &OperationRun<'_>,
+    end: OperationOutcome,
+    failures: &Failures,
     outputs: Vec<Output>,
 ) -> Result<(), Error> {
     let (stack, operation) = (run.stack, run.operation);
-    let status = ended(operation, end);
-    let reason = (end == End::Failed).then(|| cut(about(run, failures)));
-    let is_done = end == End::Complete && !operation.is_rollback;
-    note_execution(owner, stack, is_done).await?;
+    let status = final_status(operation, end);
+    let reason =
+        (end == OperationOutcome::Failed).then(|| truncate_reason(failure_summary(run, failures)));
+    let is_done = end == OperationOutcome::Complete && !operation.is_rollback;
+    record_execution_result(owner, stack, is_done).await?;
     let now = owner.platform.unix_ms();
     let is_deleted = status == "DELETE_COMPLETE"
         || status == "ROLLBACK_COMPLETE" && stack.settings.on_failure.as_deref() == Some("DELETE")
@@ -424,32 +440,33 @@ async fn finish(
             stack.times.deleted_ms = Some(now);
             return;
         }
-        if operation.kind == Kind::Delete {
+        if operation.kind == OperationKind::Delete {
             stack.times.deleted_ms = Some(now);
             return;
         }
         // A stack that could not be created keeps its template for inspection.
-        let is_kept = operation.kind == Kind::Create && operation.target != Definition::default();
-        if end == End::Complete && !operation.is_rollback || is_kept {
+        let is_kept =
+            operation.kind == OperationKind::Create && operation.target != Definition::default();
+        if end == OperationOutcome::Complete && !operation.is_rollback || is_kept {
             stack.current = operation.target.clone();
             stack.current.imports.clear();
             stack.outputs.clone_from(&outputs);
         }
-        if operation.kind == Kind::Update || operation.is_rollback {
+        if operation.kind == OperationKind::Update || operation.is_rollback {
             stack.times.updated_ms = Some(now);
         }
     };
     if is_deleted {
         let about = (status, reason.clone());
         let event = event(owner, stack, about, operation.token.clone());
-        notices::announce(owner, stack, &event).await;
+        notices::publish_event(owner, stack, &event).await;
         let event = Some((run.event_name(), event));
         let end = |stack: &mut Stack| {
             status.clone_into(&mut stack.status);
             stack.reason.clone_from(&reason);
             settle(stack);
         };
-        return events::bury(owner, &stack.name, event, end).await;
+        return events::archive_deleted_stack(owner, &stack.name, event, end).await;
     }
     // This must run while the stack is busy: as soon as it is idle, the next update may store its
     // template.
@@ -458,8 +475,8 @@ async fn finish(
         .into_iter()
         .chain(&stack.settings.previous);
     let kept = kept.flat_map(|one| [&one.original, &one.processed]);
-    let kept: Vec<&Text> = kept.chain(&planned).collect();
-    Text::forget(owner, stack.unique(), &kept).await?;
+    let kept: Vec<&StoredText> = kept.chain(&planned).collect();
+    StoredText::delete_unused(owner, stack.unique(), &kept).await?;
     change(owner, run, status, reason, settle).await
 }
 

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use hearth_core::Arn;
-use hearth_kit::{Context, Error, Found, New, Sent, too_many_writers};
+use hearth_kit::{Context, Error, InputWithMembers, NewDocument, StoredDocument, too_many_writers};
 use serde_json::{Map, Value, json};
 
-use crate::changes::{self, New as NewState};
+use crate::changes::{self, NewAlarmState as NewState};
 use crate::dashboards::TAGS;
-use crate::documents::{Alarm, INSUFFICIENT, State};
-use crate::evaluate::{Comparison, Missing, Terms};
+use crate::documents::{Alarm, AlarmState, INSUFFICIENT};
+use crate::evaluate::{AlarmCondition, Comparison, MissingDataTreatment};
 use crate::model::{
     DeleteAlarmsInput, DisableAlarmActionsInput, EnableAlarmActionsInput, PutCompositeAlarmInput,
     PutMetricAlarmInput, SetAlarmStateInput, Tag, codes,
@@ -28,7 +28,7 @@ const DAY_S: u64 = 86_400;
 ///
 /// # Errors
 /// A member is missing or has no valid value.
-pub(crate) fn terms(input: &PutMetricAlarmInput) -> Result<Terms, Error> {
+pub(crate) fn alarm_condition(input: &PutMetricAlarmInput) -> Result<AlarmCondition, Error> {
     let required = |name: &str| invalid(format!("The parameter {name} is required."));
     let name = input.comparison_operator.as_deref();
     let name = name.ok_or_else(|| required("ComparisonOperator"))?;
@@ -39,7 +39,7 @@ pub(crate) fn terms(input: &PutMetricAlarmInput) -> Result<Terms, Error> {
         ))
     })?;
     let name = input.treat_missing_data.as_deref().unwrap_or("missing");
-    let missing = Missing::parse(name).ok_or_else(|| {
+    let missing = MissingDataTreatment::parse(name).ok_or_else(|| {
         invalid(format!(
             "Option {name} is not supported. Supported options for parameter TreatMissingData are [breaching, notBreaching, ignore, missing]."
         ))
@@ -54,7 +54,7 @@ pub(crate) fn terms(input: &PutMetricAlarmInput) -> Result<Terms, Error> {
         ));
     }
     let threshold = input.threshold;
-    Ok(Terms {
+    Ok(AlarmCondition {
         comparison,
         threshold: threshold.ok_or_else(|| required("Threshold"))?,
         periods,
@@ -122,7 +122,7 @@ fn check_queries(input: &PutMetricAlarmInput) -> Result<(), Error> {
 }
 
 /// Rejects members that Hearth does not support.
-fn refuse(members: &Map<String, Value>, names: &[&str]) -> Result<(), Error> {
+fn reject_unsupported(members: &Map<String, Value>, names: &[&str]) -> Result<(), Error> {
     let found = names.iter().find(|name| members.contains_key(**name));
     match found {
         Some(name) => Err(invalid(format!("Hearth does not have {name} for alarms."))),
@@ -166,13 +166,13 @@ async fn put(
         if let Some(mut found) = found {
             found.value.members.clone_from(&members);
             found.value.updated_ms = now_ms;
-            history::note(&mut plan, (name, &mut found.value), now_ms, item)?;
+            history::record_item(&mut plan, name, &mut found.value, now_ms, item)?;
             plan.replace(&found)?;
         } else {
             let mut alarm = Alarm {
                 members: members.clone(),
                 updated_ms: now_ms,
-                state: State {
+                state: AlarmState {
                     value: INSUFFICIENT.to_owned(),
                     reason: "Unchecked: Initial alarm creation".to_owned(),
                     data: None,
@@ -181,14 +181,14 @@ async fn put(
                 },
                 ..Alarm::default()
             };
-            history::note(&mut plan, (name, &mut alarm), now_ms, item)?;
+            history::record_item(&mut plan, name, &mut alarm, now_ms, item)?;
             let full = "The maximum number of alarms for this account has been reached.";
-            plan.fewer::<Alarm>(
+            plan.require_fewer_than::<Alarm>(
                 "",
                 ALARMS_MAX,
                 Error::new(codes::LIMIT_EXCEEDED_FAULT, full),
             );
-            plan.create(New {
+            plan.create(NewDocument {
                 name,
                 value: &alarm,
                 tags: &new_tags,
@@ -196,7 +196,7 @@ async fn put(
             })?;
         }
         if cx.commit(plan).await? {
-            return ticks::begin(cx).await;
+            return ticks::schedule_soon(cx).await;
         }
     }
     Err(too_many_writers())
@@ -204,16 +204,16 @@ async fn put(
 
 pub(crate) async fn put_metric_alarm(
     cx: &Context,
-    sent: Sent<PutMetricAlarmInput>,
+    sent: InputWithMembers<PutMetricAlarmInput>,
 ) -> Result<(), Error> {
-    let Sent { input, members } = sent;
+    let InputWithMembers { input, members } = sent;
     let others = [
         "ThresholdMetricId",
         "EvaluationCriteria",
         "EvaluationWindow",
     ];
-    refuse(&members, &others)?;
-    terms(&input)?;
+    reject_unsupported(&members, &others)?;
+    alarm_condition(&input)?;
     check_metric(&input)?;
     check_queries(&input)?;
     let name = input.alarm_name;
@@ -222,10 +222,10 @@ pub(crate) async fn put_metric_alarm(
 
 pub(crate) async fn put_composite_alarm(
     cx: &Context,
-    sent: Sent<PutCompositeAlarmInput>,
+    sent: InputWithMembers<PutCompositeAlarmInput>,
 ) -> Result<(), Error> {
-    let Sent { input, members } = sent;
-    refuse(&members, &["ActionsSuppressor"])?;
+    let InputWithMembers { input, members } = sent;
+    reject_unsupported(&members, &["ActionsSuppressor"])?;
     let name = input.alarm_name;
     let rule = Rule::parse(&input.alarm_rule);
     let rule = rule.ok_or_else(|| invalid("AlarmRule contains invalid syntax"))?;
@@ -272,7 +272,7 @@ pub(crate) async fn delete_alarms(cx: &Context, input: DeleteAlarmsInput) -> Res
             let Some(found) = cx.get::<Alarm>(name).await? else {
                 break;
             };
-            history::forget(cx, name, &found.value).await?;
+            history::delete_history(cx, name, &found.value).await?;
             plan.delete(&found);
             if cx.commit(plan).await? {
                 break;
@@ -283,17 +283,18 @@ pub(crate) async fn delete_alarms(cx: &Context, input: DeleteAlarmsInput) -> Res
 }
 
 fn names(names: Vec<String>) -> Result<Vec<String>, Error> {
-    match names.len() > NAMES_MAX {
-        true => Err(invalid(format!(
+    if names.len() > NAMES_MAX {
+        Err(invalid(format!(
             "A request has at most {NAMES_MAX} names of alarms."
-        ))),
-        false => Ok(names),
+        )))
+    } else {
+        Ok(names)
     }
 }
 
 async fn set_actions(cx: &Context, given: Vec<String>, is_enabled: bool) -> Result<(), Error> {
     for name in names(given)? {
-        let set = |found: &mut Found<Alarm>| {
+        let set = |found: &mut StoredDocument<Alarm>| {
             let members = &mut found.value.members;
             members.insert("ActionsEnabled".to_owned(), is_enabled.into());
             Ok(())

@@ -39,12 +39,12 @@ pub(crate) enum Value {
 }
 
 /// The reason why an expression has no value.
-pub(crate) type Fault = String;
-type Outcome = Result<Value, Fault>;
+pub(crate) type MathError = String;
+type MathResult = Result<Value, MathError>;
 
 /// The inputs that expressions are evaluated against.
 #[derive(Debug)]
-pub(crate) struct Scope<'a> {
+pub(crate) struct EvaluationScope<'a> {
     /// The expressions by the ids of their queries.
     expressions: &'a BTreeMap<String, Expression>,
     /// The metrics by the ids of their queries.
@@ -60,11 +60,11 @@ pub(crate) struct Scope<'a> {
     room: usize,
 }
 
-fn fault<T>(text: impl Into<Fault>) -> Result<T, Fault> {
+fn fault<T>(text: impl Into<MathError>) -> Result<T, MathError> {
     Err(text.into())
 }
 
-impl<'a> Scope<'a> {
+impl<'a> EvaluationScope<'a> {
     pub(crate) fn new(
         expressions: &'a BTreeMap<String, Expression>,
         metrics: &'a BTreeMap<String, Series>,
@@ -88,7 +88,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Returns the result of a query.
-    pub(crate) fn result(&mut self, id: &str) -> Outcome {
+    pub(crate) fn result(&mut self, id: &str) -> MathResult {
         if let Some(series) = self.metrics.get(id) {
             return Ok(Value::One(series.clone()));
         }
@@ -109,7 +109,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Returns the result of a query as time series.
-    pub(crate) fn series(&mut self, id: &str) -> Result<Vec<Series>, Fault> {
+    pub(crate) fn series(&mut self, id: &str) -> Result<Vec<Series>, MathError> {
         match self.result(id)? {
             Value::One(series) => Ok(vec![series]),
             Value::Many(all) => Ok(all),
@@ -120,27 +120,28 @@ impl<'a> Scope<'a> {
     }
 
     /// Evaluates an expression within the limits. An error fails the whole request.
-    fn value(&mut self, expression: &Expression) -> Outcome {
+    fn value(&mut self, expression: &Expression) -> MathResult {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
             return fault("The expressions have too many operations in one another.");
         }
         let value = self.unlimited(expression)?;
         self.depth -= 1;
-        self.check_room(value.size())?;
+        self.check_value_budget(value.size())?;
         self.room -= value.size();
         Ok(value)
     }
 
     /// Fails if this many more values would exceed the limit.
-    fn check_room(&self, values: usize) -> Result<(), Fault> {
-        match values > self.room {
-            true => fault("The expressions have too many values."),
-            false => Ok(()),
+    fn check_value_budget(&self, values: usize) -> Result<(), MathError> {
+        if values > self.room {
+            fault("The expressions have too many values.")
+        } else {
+            Ok(())
         }
     }
 
-    fn unlimited(&mut self, expression: &Expression) -> Outcome {
+    fn unlimited(&mut self, expression: &Expression) -> MathResult {
         match expression {
             Expression::Number(number) => Ok(Value::Number(*number)),
             Expression::Text(text) => Ok(Value::Text(text.clone())),
@@ -148,14 +149,14 @@ impl<'a> Scope<'a> {
                 Ok(Value::Text(word.clone()))
             }
             Expression::Name(id) => self.result(id),
-            Expression::Negative(inner) => self.value(inner)?.each(&|value| -value),
+            Expression::Negative(inner) => self.value(inner)?.map_numbers(&|value| -value),
             Expression::Binary(operator, left, right) => {
                 let (left, right) = (self.value(left)?, self.value(right)?);
                 // A series is combined with each series of an array.
                 if let (Value::One(one), Value::Many(all)) | (Value::Many(all), Value::One(one)) =
                     (&left, &right)
                 {
-                    self.check_room(one.size().saturating_mul(all.len()))?;
+                    self.check_value_budget(one.size().saturating_mul(all.len()))?;
                 }
                 binary(*operator, left, right)
             }
@@ -170,7 +171,7 @@ impl<'a> Scope<'a> {
         }
     }
 
-    fn call(&mut self, name: &str, parts: &[Expression]) -> Outcome {
+    fn call(&mut self, name: &str, parts: &[Expression]) -> MathResult {
         if name == "SEARCH" {
             let found = self.found.iter().find(|(known, _)| known == parts);
             return Ok(Value::Many(
@@ -202,14 +203,14 @@ impl<'a> Scope<'a> {
     }
 
     /// Fills series so that every period has a value.
-    fn fill(&self, value: Value, filler: &Value) -> Outcome {
+    fn fill(&self, value: Value, filler: &Value) -> MathResult {
         let length_s = self.span.to_s.saturating_sub(self.span.from_s);
         let periods = |series: &Series| {
             let periods = usize::try_from(length_s / series.period_s.max(1));
             periods.map_or(PERIODS_MAX, |periods| periods.min(PERIODS_MAX))
         };
         if let Value::Many(all) = &value {
-            self.check_room(all.iter().map(periods).sum())?;
+            self.check_value_budget(all.iter().map(periods).sum())?;
         }
         value.map(&|series| {
             let mut filled = series.clone();
@@ -261,7 +262,7 @@ impl Value {
         }
     }
 
-    fn many(self) -> Result<Vec<Series>, Fault> {
+    fn many(self) -> Result<Vec<Series>, MathError> {
         match self {
             Self::One(series) => Ok(vec![series]),
             Self::Many(all) => Ok(all),
@@ -270,7 +271,7 @@ impl Value {
     }
 
     /// Maps each series.
-    fn map(self, change: &dyn Fn(&Series) -> Series) -> Outcome {
+    fn map(self, change: &dyn Fn(&Series) -> Series) -> MathResult {
         match self {
             Self::One(series) => Ok(Self::One(change(&series))),
             Self::Many(all) => Ok(Self::Many(all.iter().map(change).collect())),
@@ -279,7 +280,7 @@ impl Value {
     }
 
     /// Maps each number. Results that are not numbers are dropped.
-    fn each(self, change: &dyn Fn(f64) -> f64) -> Outcome {
+    fn map_numbers(self, change: &dyn Fn(f64) -> f64) -> MathResult {
         match self {
             Self::Number(number) => Ok(Self::Number(change(number))),
             other => other.map(&|series| {
@@ -313,10 +314,10 @@ fn apply(operator: Operator, left: f64, right: f64) -> f64 {
     }
 }
 
-fn binary(operator: Operator, left: Value, right: Value) -> Outcome {
+fn binary(operator: Operator, left: Value, right: Value) -> MathResult {
     match (left, right) {
-        (Value::Number(left), right) => right.each(&|right| apply(operator, left, right)),
-        (left, Value::Number(right)) => left.each(&|left| apply(operator, left, right)),
+        (Value::Number(left), right) => right.map_numbers(&|right| apply(operator, left, right)),
+        (left, Value::Number(right)) => left.map_numbers(&|left| apply(operator, left, right)),
         (Value::One(left), right) => right.map(&|right| combined(operator, &left, right)),
         (left, Value::One(right)) => left.map(&|left| combined(operator, left, &right)),
         _ => fault("Two arrays cannot be combined."),
@@ -351,7 +352,7 @@ fn at(value: &Value, time: u64) -> Option<f64> {
 }
 
 /// Chooses between two values at each time.
-fn choose(condition: &Value, yes: &Value, no: Option<&Value>) -> Outcome {
+fn choose(condition: &Value, yes: &Value, no: Option<&Value>) -> MathResult {
     let all = [Some(condition), Some(yes), no];
     let series = all.into_iter().flatten().filter_map(|value| match value {
         Value::One(series) => Some(series),
@@ -419,16 +420,16 @@ fn running_sum(series: &Series) -> Series {
 }
 
 /// Returns the result of a function with one parameter.
-fn function(name: &str, value: Value) -> Outcome {
+fn function(name: &str, value: Value) -> MathResult {
     if summary(name, &[0.0]).is_some() {
-        return summarized(name, value);
+        return summarize(name, value);
     }
     match name {
-        "ABS" => value.each(&f64::abs),
-        "CEIL" => value.each(&f64::ceil),
-        "FLOOR" => value.each(&f64::floor),
-        "LOG" => value.each(&f64::ln),
-        "LOG10" => value.each(&f64::log10),
+        "ABS" => value.map_numbers(&f64::abs),
+        "CEIL" => value.map_numbers(&f64::ceil),
+        "FLOOR" => value.map_numbers(&f64::floor),
+        "LOG" => value.map_numbers(&f64::ln),
+        "LOG10" => value.map_numbers(&f64::log10),
         "DIFF" => value.map(&|series| steps(series, &|difference, _| difference)),
         "DIFF_TIME" => value.map(&|series| steps(series, &|_, time| time)),
         "RATE" => value.map(&|series| steps(series, &|difference, time| difference / time)),
@@ -458,13 +459,14 @@ fn function(name: &str, value: Value) -> Outcome {
 }
 
 /// Returns one number for a series, or one series for several.
-fn summarized(name: &str, value: Value) -> Outcome {
+fn summarize(name: &str, value: Value) -> MathResult {
     let all = match value {
         Value::One(series) => {
             let values: Vec<f64> = series.values.values().copied().collect();
-            let number = match values.is_empty() {
-                true => 0.0,
-                false => summary(name, &values).unwrap_or_default(),
+            let number = if values.is_empty() {
+                0.0
+            } else {
+                summary(name, &values).unwrap_or_default()
             };
             return Ok(Value::Number(number));
         }

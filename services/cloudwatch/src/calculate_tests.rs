@@ -49,7 +49,7 @@ fn expressions_have_the_results_of_aws() {
         let expressions = [("e", parse(text)), ("other", parse("a + 1"))];
         let expressions = expressions.map(|(id, one)| (id.to_owned(), one));
         let expressions = BTreeMap::from(expressions);
-        let mut scope = Scope::new(&expressions, &metrics, &[], &span);
+        let mut scope = EvaluationScope::new(&expressions, &metrics, &[], &span);
         let all = scope.series("e").unwrap();
         let values: Vec<f64> = all[0].values.values().copied().collect();
         assert_eq!(values, expected, "{text}");
@@ -57,14 +57,14 @@ fn expressions_have_the_results_of_aws() {
     for wrong in ["5", "e", "c", "NONE(a)", "FILL(a)", "[a, 1]"] {
         let expression = Expression::parse(wrong).unwrap();
         let expressions = BTreeMap::from([("e".to_owned(), expression)]);
-        let mut scope = Scope::new(&expressions, &metrics, &[], &span);
+        let mut scope = EvaluationScope::new(&expressions, &metrics, &[], &span);
         assert!(scope.series("e").is_err(), "{wrong}");
     }
 }
 
 /// Short requests must not exhaust the stack or the memory of a gateway.
 #[test]
-fn long_and_growing_expressions_are_refused() {
+fn long_and_growing_expressions_are_rejected() {
     let span = Query {
         to_s: 240,
         ..Query::default()
@@ -84,8 +84,8 @@ fn long_and_growing_expressions_are_refused() {
         let expressions =
             expressions.map(|(id, text)| (id.clone(), Expression::parse(text).unwrap()));
         let expressions: BTreeMap<String, Expression> = expressions.collect();
-        let mut scope = Scope::new(&expressions, &metrics, &[], &span);
-        let refused = scope.series("e0").unwrap_err();
-        assert!(refused.contains("too"), "{refused}");
+        let mut scope = EvaluationScope::new(&expressions, &metrics, &[], &span);
+        let rejected = scope.series("e0").unwrap_err();
+        assert!(rejected.contains("too"), "{rejected}");
     }
 }

@@ -6,7 +6,7 @@ use hearth_kit::{Context, Error, too_many_writers};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::documents::{Alarm, State};
+use crate::documents::{Alarm, AlarmState};
 use crate::{history, notices};
 
 /// The number of changes per alarm whose notifications may still be in flight.
@@ -14,7 +14,7 @@ const CHANGES_MAX: usize = 10;
 
 /// A new state.
 #[derive(Clone, Debug)]
-pub(crate) struct New {
+pub(crate) struct NewAlarmState {
     pub(crate) value: String,
     pub(crate) reason: String,
     pub(crate) data: Option<String>,
@@ -22,15 +22,15 @@ pub(crate) struct New {
 
 /// A change from one state to another.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Change {
+pub(crate) struct AlarmStateChange {
     pub(crate) id: String,
     pub(crate) name: String,
     /// The alarm in its new state.
     pub(crate) alarm: Alarm,
-    pub(crate) old: State,
+    pub(crate) old: AlarmState,
 }
 
-fn shown(state: &State) -> Value {
+fn shown(state: &AlarmState) -> Value {
     let mut shown = json!({ "stateValue": state.value, "stateReason": state.reason });
     if let Some(data) = &state.data {
         shown["stateReasonData"] = hearth_core::json::from_str(data).unwrap_or_default();
@@ -46,7 +46,7 @@ fn shown(state: &State) -> Value {
 pub(crate) async fn change(
     cx: &Context,
     name: &str,
-    decide: impl Fn(&Alarm) -> Option<New>,
+    decide: impl Fn(&Alarm) -> Option<NewAlarmState>,
 ) -> Result<Option<()>, Error> {
     for mut plan in cx.attempts() {
         let Some(mut found) = cx.get::<Alarm>(name).await? else {
@@ -57,14 +57,15 @@ pub(crate) async fn change(
         };
         let (alarm, now_ms) = (&mut found.value, cx.platform.unix_ms());
         let is_other = alarm.state.value != new.value;
-        let state = State {
+        let state = AlarmState {
             value: new.value,
             reason: new.reason,
             data: new.data,
             updated_ms: now_ms,
-            transitioned_ms: match is_other {
-                true => now_ms,
-                false => alarm.state.transitioned_ms,
+            transitioned_ms: if is_other {
+                now_ms
+            } else {
+                alarm.state.transitioned_ms
             },
         };
         let old = std::mem::replace(&mut alarm.state, state);
@@ -79,19 +80,20 @@ pub(crate) async fn change(
                 "oldState": shown(&old),
                 "newState": shown(&alarm.state),
             });
-            history::note(
+            history::record_item(
                 &mut plan,
-                (name, &mut *alarm),
+                name,
+                &mut *alarm,
                 now_ms,
                 ("StateUpdate", text, data),
             )?;
-            let change = Change {
+            let change = AlarmStateChange {
                 id,
                 name: name.to_owned(),
                 alarm: alarm.clone(),
                 old,
             };
-            notices::promise(cx, &change).await?;
+            notices::enqueue_notifications(cx, &change).await?;
         }
         plan.replace(&found)?;
         if cx.commit(plan).await? {

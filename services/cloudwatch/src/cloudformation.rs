@@ -1,8 +1,9 @@
 //! CloudFormation's resource types of CloudWatch.
 
-use hearth_kit::Failure;
+use hearth_kit::CallError;
 use hearth_kit::cloudformation::{
-    Job, Physical, Provider, Reader, TagOperations, TagTarget, Type, physical,
+    PhysicalResource, Provider, ReadPropertiesFn, ResourceHandlers, ResourceJob, TagOperations,
+    TagTarget, physical,
 };
 use serde_json::{Value, json};
 
@@ -18,22 +19,22 @@ pub(crate) static PROVIDER: Provider = Provider::new(
 .with_readers(READERS)
 .with_tags(tags);
 
-const TYPES: &[Type] = &[
-    Type {
+const TYPES: &[ResourceHandlers] = &[
+    ResourceHandlers {
         name: "AWS::CloudWatch::Alarm",
         attributes: &["Arn"],
         create: |job| Box::pin(alarm(job, "PutMetricAlarm")),
         update: |job| Box::pin(alarm(job, "PutMetricAlarm")),
         delete: |job| Box::pin(delete_alarm(job)),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::CloudWatch::CompositeAlarm",
         attributes: &["Arn"],
         create: |job| Box::pin(alarm(job, "PutCompositeAlarm")),
         update: |job| Box::pin(alarm(job, "PutCompositeAlarm")),
         delete: |job| Box::pin(delete_alarm(job)),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::CloudWatch::Dashboard",
         attributes: &[],
         create: |job| Box::pin(dashboard(job)),
@@ -49,7 +50,7 @@ const TYPES: &[Type] = &[
 
 /// Rejects the name of an alarm that does not belong to the stack. The operation itself would
 /// overwrite it.
-async fn refuse_other(job: &Job<'_>, name: &str) -> Result<(), Failure> {
+async fn reject_foreign_alarm(job: &ResourceJob<'_>, name: &str) -> Result<(), CallError> {
     if job.before.is_some() || job.is_own("AlarmName") {
         return Ok(());
     }
@@ -61,19 +62,18 @@ async fn refuse_other(job: &Job<'_>, name: &str) -> Result<(), Failure> {
         let list = found.get(*list).and_then(Value::as_array);
         list.is_some_and(|list| !list.is_empty())
     });
-    match is_taken {
-        true => {
-            let text = format!("The alarm {name} already exists.");
-            Err(Failure::new("AlreadyExists", text, 400))
-        }
-        false => Ok(()),
+    if is_taken {
+        let text = format!("The alarm {name} already exists.");
+        Err(CallError::new("AlreadyExists", text, 400))
+    } else {
+        Ok(())
     }
 }
 
 /// Creates or updates an alarm. The operations accept all of its properties.
-async fn alarm(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
+async fn alarm(job: &ResourceJob<'_>, operation: &str) -> Result<PhysicalResource, CallError> {
     let name = job.id_or_name("AlarmName", NAME_MAX);
-    refuse_other(job, &name).await?;
+    reject_foreign_alarm(job, &name).await?;
     let mut input = job.properties.clone();
     input.insert("AlarmName".to_owned(), name.as_str().into());
     input.insert("Tags".to_owned(), job.tag_list());
@@ -82,19 +82,19 @@ async fn alarm(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
     Ok(physical(name, json!({ "Arn": arn }), Value::Null))
 }
 
-async fn delete_alarm(job: &Job<'_>) -> Result<(), Failure> {
+async fn delete_alarm(job: &ResourceJob<'_>) -> Result<(), CallError> {
     let input = json!({ "AlarmNames": [job.id()] });
     job.remove(SERVICE, "DeleteAlarms", input).await
 }
 
-async fn dashboard(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn dashboard(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.id_or_name("DashboardName", NAME_MAX);
     let input = json!({ "DashboardName": name, "DashboardBody": job.text("DashboardBody") });
     job.call(SERVICE, "PutDashboard", input).await?;
     Ok(physical(name, Value::Null, Value::Null))
 }
 
-const READERS: &[(&str, Reader)] = &[
+const READERS: &[(&str, ReadPropertiesFn)] = &[
     ("AWS::CloudWatch::Alarm", |job| {
         Box::pin(read_alarm(job, "MetricAlarm"))
     }),
@@ -111,12 +111,12 @@ const READERS: &[(&str, Reader)] = &[
     }),
 ];
 
-fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
-    let target = TagOperations::usual(SERVICE).of(&physical.attribute("Arn"));
+fn tags(job: &ResourceJob<'_>, physical: &PhysicalResource) -> Option<TagTarget> {
+    let target = TagOperations::standard(SERVICE).for_resource(&physical.attribute("Arn"));
     job.kind.ends_with("Alarm").then_some(target)
 }
 
-async fn read_alarm(job: &Job<'_>, kind: &str) -> Result<Value, Failure> {
+async fn read_alarm(job: &ResourceJob<'_>, kind: &str) -> Result<Value, CallError> {
     let input = json!({ "AlarmNames": [job.id()], "AlarmTypes": [kind] });
     job.fetch(SERVICE, "DescribeAlarms", input, &format!("/{kind}s/0"))
         .await

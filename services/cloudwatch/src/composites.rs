@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hearth_kit::{Context, Error};
 use serde_json::json;
 
-use crate::changes::{self, New};
+use crate::changes::{self, NewAlarmState};
 use crate::documents::{ALARM, Alarm, OK, arn};
 use crate::rule::Rule;
 use crate::times;
@@ -14,7 +14,7 @@ use crate::times;
 ///
 /// # Errors
 /// The store or the message log does not respond.
-pub(crate) async fn follow(cx: &Context, changed: &str) -> Result<(), Error> {
+pub(crate) async fn evaluate_dependents(cx: &Context, changed: &str) -> Result<(), Error> {
     let mut parents = Vec::new();
     cx.each::<Alarm>("", |found| {
         let rule = found.value.text("AlarmRule").and_then(Rule::parse);
@@ -75,7 +75,7 @@ pub(crate) async fn evaluate(cx: &Context, name: &str) -> Result<(), Error> {
     };
     let decide = |alarm: &Alarm| {
         let is_same = alarm.text("AlarmRule") == found.value.text("AlarmRule");
-        (is_same && alarm.state.value != value).then(|| New {
+        (is_same && alarm.state.value != value).then(|| NewAlarmState {
             value: value.to_owned(),
             reason: reason.clone(),
             data: Some(data.to_string()),

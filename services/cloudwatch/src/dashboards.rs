@@ -1,7 +1,7 @@
 //! Dashboards, which are stored as they are. Hearth does not render them: other tools read them.
 
 use hearth_core::Arn;
-use hearth_kit::{Context, Error, New, TagRequest, TagRules, Tags, page, timestamp};
+use hearth_kit::{Context, Error, NewDocument, TagRequest, TagRules, Tags, page, timestamp};
 use serde_json::Value;
 
 use crate::documents::{Alarm, Dashboard};
@@ -9,7 +9,7 @@ use crate::model::{
     DashboardEntry, DeleteDashboardsInput, GetDashboardInput, GetDashboardOutput,
     ListDashboardsInput, ListDashboardsOutput, PutDashboardInput, PutDashboardOutput, codes,
 };
-use crate::{invalid, unfit};
+use crate::{invalid, invalid_value};
 
 /// The maximum number of dashboards per account. The limit is Hearth's own.
 const DASHBOARDS_MAX: u32 = 5_000;
@@ -58,8 +58,8 @@ pub(crate) async fn put_dashboard(
         } else {
             let full = "The maximum number of dashboards has been reached.";
             let full = Error::new(codes::LIMIT_EXCEEDED, full);
-            plan.fewer::<Dashboard>("", DASHBOARDS_MAX, full);
-            plan.create(New {
+            plan.require_fewer_than::<Dashboard>("", DASHBOARDS_MAX, full);
+            plan.create(NewDocument {
                 name: &name,
                 value: &dashboard,
                 tags: &new_tags,
@@ -138,7 +138,7 @@ pub(crate) const TAGS: TagRules = TagRules::new(|error| invalid(error.to_string(
 pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Error> {
     let given = &request.resource;
     // Policies were evaluated for this ARN, so it must be the resource's own.
-    let (name, tags) = match Arn::parts(given).typed() {
+    let (name, tags) = match Arn::parts(given).type_and_id() {
         ("alarm", name) if *given == crate::documents::arn(cx, name) => {
             (name, cx.apply_tags::<Alarm>(name, &request).await?)
         }
@@ -146,7 +146,7 @@ pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Erro
             (name, cx.apply_tags::<Dashboard>(name, &request).await?)
         }
         _ => {
-            return Err(unfit(format!(
+            return Err(invalid_value(format!(
                 "The ARN {given} names no alarm or dashboard."
             )));
         }

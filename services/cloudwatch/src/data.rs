@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hearth_core::metrics::{Listing, Metric, Query, Row, Stats, Wanted};
+use hearth_core::metrics::{Metric, MetricListQuery, MetricRow, Query, RequestedMetric, Stats};
 use hearth_kit::{Context, Error, page, timestamp};
 
-use crate::calculate::{Scope, Series};
+use crate::calculate::{EvaluationScope, Series};
 use crate::labels::labels;
 use crate::math::Expression;
 use crate::model::{
@@ -36,14 +36,14 @@ const FOUND_S: u64 = 14 * 86_400;
 
 /// The metric of a query, with the requested statistic.
 #[derive(Clone, Debug)]
-struct Source {
-    wanted: Wanted,
+struct MetricSource {
+    wanted: RequestedMetric,
     statistic: Statistic,
     unit: Option<String>,
     label: String,
 }
 
-impl Source {
+impl MetricSource {
     fn of(stat: &MetricStat, label: String) -> Result<Self, Error> {
         let metric = stat.metric.clone();
         let name = stat.stat.as_str();
@@ -60,7 +60,7 @@ impl Source {
             return Err(invalid(text));
         }
         Ok(Self {
-            wanted: Wanted {
+            wanted: RequestedMetric {
                 metric: Metric {
                     namespace: metric.namespace.unwrap_or_default(),
                     name: metric.metric_name.unwrap_or_default(),
@@ -76,17 +76,17 @@ impl Source {
     }
 
     /// Returns the series of the source, whose position in the query is `index`.
-    fn series(&self, rows: &[Row], index: usize) -> Series {
+    fn series(&self, rows: &[MetricRow], index: usize) -> Series {
         let mut by_time: BTreeMap<u64, Stats> = BTreeMap::new();
         // The rows are sorted by their index.
         let begin = rows.partition_point(|row| row.index < index);
         let own = rows[begin..].iter().take_while(|row| row.index == index);
-        let has_unit = |row: &&Row| self.unit.as_ref().is_none_or(|unit| *unit == row.unit);
+        let has_unit = |row: &&MetricRow| self.unit.as_ref().is_none_or(|unit| *unit == row.unit);
         for row in own.filter(has_unit) {
             by_time.entry(row.at_s).or_default().merge(&row.stats);
         }
         let values = by_time.into_iter();
-        let values = values.filter_map(|(at, stats)| Some((at, self.statistic.of(&stats)?)));
+        let values = values.filter_map(|(at, stats)| Some((at, self.statistic.compute(&stats)?)));
         Series {
             label: self.label.clone(),
             period_s: self.wanted.period_s,
@@ -96,9 +96,9 @@ impl Source {
 }
 
 /// The queries of a request, parsed and validated.
-struct Plan {
+struct QueryPlan {
     /// The sources of metrics by the ids of their queries.
-    sources: Vec<(String, Source)>,
+    sources: Vec<(String, MetricSource)>,
     expressions: BTreeMap<String, Expression>,
     /// The arguments of `SEARCH`, with the index of each result among the sources.
     found: Vec<(Vec<Expression>, Vec<usize>)>,
@@ -112,7 +112,7 @@ pub(crate) fn check(queries: &[MetricDataQuery]) -> Result<(), Error> {
     read(queries).map(drop)
 }
 
-fn read(queries: &[MetricDataQuery]) -> Result<Plan, Error> {
+fn read(queries: &[MetricDataQuery]) -> Result<QueryPlan, Error> {
     if queries.is_empty() || queries.len() > QUERIES_MAX {
         let text =
             format!("The collection MetricDataQueries must have 1 to {QUERIES_MAX} queries.");
@@ -135,7 +135,7 @@ fn read(queries: &[MetricDataQuery]) -> Result<Plan, Error> {
             return Err(invalid(format!("The id {id} is used by several queries.")));
         }
         match (&query.metric_stat, &query.expression) {
-            (Some(stat), None) => sources.push((id, Source::of(stat, label)?)),
+            (Some(stat), None) => sources.push((id, MetricSource::of(stat, label)?)),
             (None, Some(text)) => {
                 let expression = Expression::parse(text).ok_or_else(|| {
                     invalid(format!("Error in expression '{id}': Invalid syntax"))
@@ -150,14 +150,14 @@ fn read(queries: &[MetricDataQuery]) -> Result<Plan, Error> {
             }
         }
     }
-    Ok(Plan {
+    Ok(QueryPlan {
         sources,
         expressions,
         found: Vec::new(),
     })
 }
 
-impl Plan {
+impl QueryPlan {
     /// Adds the metrics that `SEARCH` finds.
     async fn search(&mut self, cx: &Context) -> Result<(), Error> {
         let mut calls: Vec<Vec<Expression>> = Vec::new();
@@ -173,8 +173,8 @@ impl Plan {
             return Err(invalid(text));
         }
         for call in calls {
-            let search = search::Search::read(&call).map_err(invalid)?;
-            let mut listing = Listing {
+            let search = search::MetricSearch::read(&call).map_err(invalid)?;
+            let mut listing = MetricListQuery {
                 since_s: (cx.platform.unix_ms() / 1_000).saturating_sub(FOUND_S),
                 limit: 10 * FOUND_MAX,
                 ..search.listing()
@@ -184,15 +184,18 @@ impl Plan {
                 let page = store::list(cx, &listing).await;
                 is_last = page.len() < listing.limit;
                 listing.after = page.last().map(Metric::key).unwrap_or_default();
-                metrics.extend(page.into_iter().filter(|metric| search.finds(metric)));
+                metrics.extend(
+                    page.into_iter()
+                        .filter(|metric| search.matches_metric(metric)),
+                );
             }
             let mut places = Vec::new();
             for metric in metrics.into_iter().take(FOUND_MAX) {
                 places.push(self.sources.len());
                 let values = metric.dimensions.values().cloned();
                 let label: Vec<String> = values.chain([metric.name.clone()]).collect();
-                let source = Source {
-                    wanted: Wanted {
+                let source = MetricSource {
+                    wanted: RequestedMetric {
                         metric,
                         period_s: search.period_s,
                         has_distribution: search.statistic.needs_distribution(),
@@ -251,7 +254,7 @@ pub(crate) async fn evaluate(
         (call.clone(), series.collect())
     });
     let found: Vec<(Vec<Expression>, Vec<Series>)> = found.collect();
-    let mut scope = Scope::new(&plan.expressions, &metrics, &found, &span);
+    let mut scope = EvaluationScope::new(&plan.expressions, &metrics, &found, &span);
     let mut results = Vec::new();
     for (index, query) in queries.iter().enumerate() {
         if query.return_data == Some(false) {

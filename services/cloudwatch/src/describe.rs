@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hearth_aws_protocol::model::Output;
-use hearth_kit::{Context, Error, Found, page};
+use hearth_kit::{Context, Error, StoredDocument, page};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
@@ -16,32 +16,32 @@ use crate::rule::Rule;
 /// The default page size.
 const PAGE: usize = 50;
 
-type Shown = Map<String, Value>;
+type AlarmDescription = Map<String, Value>;
 
 /// The response of DescribeAlarms.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct Alarms {
-    composite_alarms: Vec<Shown>,
-    metric_alarms: Vec<Shown>,
+pub(crate) struct DescribeAlarmsBody {
+    composite_alarms: Vec<AlarmDescription>,
+    metric_alarms: Vec<AlarmDescription>,
     /// Hearth has no alarms on logs.
-    log_alarms: Vec<Shown>,
+    log_alarms: Vec<AlarmDescription>,
     #[serde(skip_serializing_if = "Option::is_none")]
     next_token: Option<String>,
 }
 
-impl Output for Alarms {
+impl Output for DescribeAlarmsBody {
     const SHAPE: &'static str = "DescribeAlarmsOutput";
 }
 
 /// The response of DescribeAlarmsForMetric.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct AlarmsForMetric {
-    metric_alarms: Vec<Shown>,
+pub(crate) struct AlarmsForMetricBody {
+    metric_alarms: Vec<AlarmDescription>,
 }
 
-impl Output for AlarmsForMetric {
+impl Output for AlarmsForMetricBody {
     const SHAPE: &'static str = "DescribeAlarmsForMetricOutput";
 }
 
@@ -79,12 +79,13 @@ fn has_child(alarm: &Alarm, child: &str) -> bool {
 }
 
 impl Filter {
-    fn has(&self, found: &Found<Alarm>) -> bool {
+    fn has(&self, found: &StoredDocument<Alarm>) -> bool {
         let alarm = &found.value;
-        let has_kind = match self.kinds.is_empty() {
-            false => self.kinds.iter().any(|kind| kind == alarm.kind()),
+        let has_kind = if self.kinds.is_empty() {
             // "If you omit this parameter, only metric alarms are returned".
-            true => self.children.is_some() || self.child.is_some() || !alarm.is_composite(),
+            self.children.is_some() || self.child.is_some() || !alarm.is_composite()
+        } else {
+            self.kinds.iter().any(|kind| kind == alarm.kind())
         };
         let (children, child) = (self.children.as_ref(), self.child.as_ref());
         let is_related = children.is_none_or(|names| names.contains(&found.name))
@@ -105,13 +106,13 @@ impl Filter {
 pub(crate) async fn describe_alarms(
     cx: &Context,
     input: DescribeAlarmsInput,
-) -> Result<Alarms, Error> {
+) -> Result<DescribeAlarmsBody, Error> {
     let after = match input.next_token.as_deref() {
         None => None,
         Some(token) => {
             let name = page::after(token);
-            let refused = || Error::new(codes::INVALID_NEXT_TOKEN, "The NextToken is invalid.");
-            Some(name.ok_or_else(refused)?)
+            let rejected = || Error::new(codes::INVALID_NEXT_TOKEN, "The NextToken is invalid.");
+            Some(name.ok_or_else(rejected)?)
         }
     };
     let filter = Filter {
@@ -124,12 +125,12 @@ pub(crate) async fn describe_alarms(
         state: input.state_value,
         action: input.action_prefix,
     };
-    let take = |found: Found<Alarm>| {
+    let take = |found: StoredDocument<Alarm>| {
         let alarm = &found.value;
-        let shown = || (alarm.is_composite(), alarm.shown(cx, &found.name));
+        let shown = || (alarm.is_composite(), alarm.describe(cx, &found.name));
         filter.has(&found).then(shown)
     };
-    let (found, next_token): (Vec<(bool, Shown)>, _) = match input.alarm_names {
+    let (found, next_token): (Vec<(bool, AlarmDescription)>, _) = match input.alarm_names {
         Some(names) if !names.is_empty() => {
             let mut names: Vec<&str> = names.iter().map(String::as_str).collect();
             names.sort_unstable();
@@ -147,8 +148,9 @@ pub(crate) async fn describe_alarms(
     let (composite, metric): (Vec<_>, Vec<_>) = found
         .into_iter()
         .partition(|(is_composite, _)| *is_composite);
-    let shown = |all: Vec<(bool, Shown)>| all.into_iter().map(|(_, shown)| shown).collect();
-    Ok(Alarms {
+    let shown =
+        |all: Vec<(bool, AlarmDescription)>| all.into_iter().map(|(_, shown)| shown).collect();
+    Ok(DescribeAlarmsBody {
         composite_alarms: shown(composite),
         metric_alarms: shown(metric),
         log_alarms: Vec::new(),
@@ -159,7 +161,7 @@ pub(crate) async fn describe_alarms(
 pub(crate) async fn describe_alarms_for_metric(
     cx: &Context,
     input: DescribeAlarmsForMetricInput,
-) -> Result<AlarmsForMetric, Error> {
+) -> Result<AlarmsForMetricBody, Error> {
     let wanted = dimensions(input.dimensions.as_deref());
     let texts = [
         ("MetricName", Some(&input.metric_name)),
@@ -185,9 +187,9 @@ pub(crate) async fn describe_alarms_for_metric(
         });
         let own: BTreeMap<String, String> = own.collect();
         if has_texts && has_period && own == wanted && !alarm.is_composite() {
-            metric_alarms.push(alarm.shown(cx, &found.name));
+            metric_alarms.push(alarm.describe(cx, &found.name));
         }
     })
     .await?;
-    Ok(AlarmsForMetric { metric_alarms })
+    Ok(AlarmsForMetricBody { metric_alarms })
 }

@@ -1,6 +1,6 @@
 //! The stored types.
 
-use hearth_core::store::Stored;
+use hearth_core::store::DocumentType;
 use hearth_kit::{Context, timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -12,7 +12,7 @@ pub(crate) const ALARM: &str = "ALARM";
 
 /// The state of an alarm.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct State {
+pub(crate) struct AlarmState {
     /// `OK`, `ALARM` or `INSUFFICIENT_DATA`.
     pub(crate) value: String,
     pub(crate) reason: String,
@@ -29,14 +29,14 @@ pub(crate) struct Alarm {
     /// The members of the request that created the alarm, without its tags.
     pub(crate) members: Map<String, Value>,
     pub(crate) updated_ms: u64,
-    pub(crate) state: State,
+    pub(crate) state: AlarmState,
     /// The ids of the latest state changes, newest last. Actions of other changes are discarded.
     pub(crate) changes: Vec<String>,
     /// The number of items added to the history so far.
     pub(crate) items: u64,
 }
 
-impl Stored for Alarm {
+impl DocumentType for Alarm {
     const KIND: &'static str = "cloudwatch/alarm";
 }
 
@@ -47,9 +47,10 @@ impl Alarm {
 
     /// Returns the type as AWS's API names it.
     pub(crate) fn kind(&self) -> &'static str {
-        match self.is_composite() {
-            true => "CompositeAlarm",
-            false => "MetricAlarm",
+        if self.is_composite() {
+            "CompositeAlarm"
+        } else {
+            "MetricAlarm"
         }
     }
 
@@ -76,7 +77,7 @@ impl Alarm {
     }
 
     /// Returns the alarm as DescribeAlarms returns it.
-    pub(crate) fn shown(&self, cx: &Context, name: &str) -> Map<String, Value> {
+    pub(crate) fn describe(&self, cx: &Context, name: &str) -> Map<String, Value> {
         let mut all = self.members.clone();
         let mut add = |member: &str, value: Value| all.insert(member.to_owned(), value);
         add("AlarmArn", arn(cx, name).into());
@@ -108,7 +109,7 @@ pub(crate) fn arn(cx: &Context, name: &str) -> String {
 /// An item of an alarm's history. Its document is named by the alarm's name and a number that wraps
 /// around, so that new items replace the oldest ones.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Item {
+pub(crate) struct HistoryRecord {
     pub(crate) alarm: String,
     /// The type of the alarm.
     pub(crate) kind: String,
@@ -119,7 +120,7 @@ pub(crate) struct Item {
     pub(crate) data: String,
 }
 
-impl Stored for Item {
+impl DocumentType for HistoryRecord {
     const KIND: &'static str = "cloudwatch/history";
 }
 
@@ -130,6 +131,6 @@ pub(crate) struct Dashboard {
     pub(crate) modified_ms: u64,
 }
 
-impl Stored for Dashboard {
+impl DocumentType for Dashboard {
     const KIND: &'static str = "cloudwatch/dashboard";
 }

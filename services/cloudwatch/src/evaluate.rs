@@ -10,14 +10,14 @@ const SHOWN_MAX: usize = 5;
 
 /// The treatment of missing values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Missing {
+pub(crate) enum MissingDataTreatment {
     Breaching,
     NotBreaching,
     Ignore,
     Unknown,
 }
 
-impl Missing {
+impl MissingDataTreatment {
     /// Parses the name of a treatment.
     pub(crate) fn parse(name: &str) -> Option<Self> {
         Some(match name {
@@ -72,26 +72,26 @@ impl Comparison {
 
 /// The evaluation settings of a metric alarm.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Terms {
+pub(crate) struct AlarmCondition {
     pub(crate) comparison: Comparison,
     pub(crate) threshold: f64,
     /// The number of evaluated values.
     pub(crate) periods: usize,
     /// The number of breaching values that cause an alarm. `None`: all of them.
     pub(crate) needed: Option<usize>,
-    pub(crate) missing: Missing,
+    pub(crate) missing: MissingDataTreatment,
 }
 
 /// The value of one period, with its start time in seconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Slot {
+pub(crate) struct PeriodValue {
     pub(crate) at_s: u64,
     pub(crate) value: Option<f64>,
 }
 
 /// The result of an evaluation.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Verdict {
+pub(crate) struct AlarmEvaluation {
     pub(crate) state: &'static str,
     /// The evaluated values, the newest first.
     pub(crate) used: Vec<(u64, f64)>,
@@ -99,7 +99,7 @@ pub(crate) struct Verdict {
     pub(crate) filled: usize,
 }
 
-impl Terms {
+impl AlarmCondition {
     fn needed(&self) -> usize {
         self.needed.unwrap_or(self.periods)
     }
@@ -116,7 +116,7 @@ impl Terms {
 
     /// Determines the alarm state. The slots are in chronological order. `None`: the state is
     /// unchanged.
-    pub(crate) fn decide(&self, slots: &[Slot]) -> Option<Verdict> {
+    pub(crate) fn decide(&self, slots: &[PeriodValue]) -> Option<AlarmEvaluation> {
         let newest = slots.iter().rev();
         let known = newest.filter_map(|slot| Some((slot.at_s, slot.value?)));
         let used: Vec<(u64, f64)> = known.take(self.periods).collect();
@@ -125,23 +125,23 @@ impl Terms {
         let breaching = breaching.count();
         let is_alarm = match self.missing {
             _ if filled == 0 => breaching >= self.needed(),
-            Missing::Breaching => breaching + filled >= self.needed(),
-            Missing::NotBreaching => breaching >= self.needed(),
-            Missing::Ignore if used.is_empty() => return None,
-            Missing::Unknown if used.is_empty() => {
-                return Some(Verdict {
+            MissingDataTreatment::Breaching => breaching + filled >= self.needed(),
+            MissingDataTreatment::NotBreaching => breaching >= self.needed(),
+            MissingDataTreatment::Ignore if used.is_empty() => return None,
+            MissingDataTreatment::Unknown if used.is_empty() => {
+                return Some(AlarmEvaluation {
                     state: INSUFFICIENT,
                     used,
                     filled,
                 });
             }
-            Missing::Ignore | Missing::Unknown => {
+            MissingDataTreatment::Ignore | MissingDataTreatment::Unknown => {
                 if breaching < self.needed() && breaching == used.len() {
                     // All known values breach, but they are too few. An alarm waits until the
                     // oldest of them is as old as the needed number of periods.
                     let oldest = slots.iter().position(|slot| slot.value.is_some());
                     let age = slots.len() - oldest.unwrap_or(slots.len());
-                    if self.missing == Missing::Ignore || age < self.needed() {
+                    if self.missing == MissingDataTreatment::Ignore || age < self.needed() {
                         return None;
                     }
                     true
@@ -150,7 +150,7 @@ impl Terms {
                 }
             }
         };
-        Some(Verdict {
+        Some(AlarmEvaluation {
             state: if is_alarm { ALARM } else { OK },
             used,
             filled,
@@ -158,7 +158,7 @@ impl Terms {
     }
 
     /// Returns the reason for a result, in AWS's wording. `time` formats the time of a value.
-    pub(crate) fn reason(&self, verdict: &Verdict, time: impl Fn(u64) -> String) -> String {
+    pub(crate) fn reason(&self, verdict: &AlarmEvaluation, time: impl Fn(u64) -> String) -> String {
         let count = |count: usize, one: &str, many: &str| match count {
             1 => format!("1 {one}"),
             count => format!("{count} {many}"),
@@ -204,9 +204,10 @@ impl Terms {
             let shown = count(shown.len(), "datapoint", "datapoints");
             return format!("Threshold Crossed: {shown} {crossed}.");
         };
-        let (least, change) = match is_alarm {
-            true => (needed, "OK -> ALARM"),
-            false => (self.periods - needed + 1, "ALARM -> OK"),
+        let (least, change) = if is_alarm {
+            (needed, "OK -> ALARM")
+        } else {
+            (self.periods - needed + 1, "ALARM -> OK")
         };
         let least = count(least, "datapoint", "datapoints");
         format!(
@@ -221,9 +222,9 @@ impl Terms {
 mod tests {
     use super::*;
 
-    fn slots(text: &str) -> Vec<Slot> {
+    fn slots(text: &str) -> Vec<PeriodValue> {
         let values = text.split(' ').zip(0..);
-        let values = values.map(|(value, at_s)| Slot {
+        let values = values.map(|(value, at_s)| PeriodValue {
             at_s,
             value: match value {
                 "X" => Some(9.0),
@@ -234,8 +235,12 @@ mod tests {
         values.collect()
     }
 
-    fn terms(needed: Option<usize>, periods: usize, missing: Missing) -> Terms {
-        Terms {
+    fn terms(
+        needed: Option<usize>,
+        periods: usize,
+        missing: MissingDataTreatment,
+    ) -> AlarmCondition {
+        AlarmCondition {
             comparison: Comparison::Above,
             threshold: 5.0,
             periods,
@@ -263,7 +268,7 @@ mod tests {
         ] {
             let treatments = ["missing", "ignore", "breaching", "notBreaching"];
             for (name, expected) in treatments.iter().zip(expected) {
-                let terms = terms(Some(needed), 3, Missing::parse(name).unwrap());
+                let terms = terms(Some(needed), 3, MissingDataTreatment::parse(name).unwrap());
                 let verdict = terms.decide(&slots(values));
                 let state = verdict.map(|verdict| verdict.state);
                 assert_eq!(state, expected, "{needed} of 3: {values}, {name}");
@@ -317,7 +322,11 @@ mod tests {
                 "Threshold Crossed: no datapoints were received for 1 period and 1 missing datapoint was treated as [NonBreaching].",
             ),
         ] {
-            let terms = terms(needed, periods, Missing::parse(missing).unwrap());
+            let terms = terms(
+                needed,
+                periods,
+                MissingDataTreatment::parse(missing).unwrap(),
+            );
             let verdict = terms.decide(&slots(values)).unwrap();
             assert_eq!(terms.reason(&verdict, |at| at.to_string()), expected);
         }

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use hearth_aws_protocol::Timestamp;
 use hearth_core::store::TRANSACTION_MAX;
-use hearth_kit::{Context, Error, New, Plan, page, timestamp, too_many_writers};
+use hearth_kit::{
+    Context, Error, NewDocument, TransactionBuilder, page, timestamp, too_many_writers,
+};
 use serde_json::Value;
 
-use crate::documents::{Alarm, Item};
+use crate::documents::{Alarm, HistoryRecord};
 use crate::model::{
     AlarmHistoryItem, DescribeAlarmHistoryInput, DescribeAlarmHistoryOutput, codes,
 };
@@ -18,13 +20,14 @@ const ITEMS_MAX: u64 = 200;
 
 /// Adds an item to a transaction that also writes the alarm. The item has its kind, its summary and
 /// its data.
-pub(crate) fn note(
-    plan: &mut Plan,
-    (name, alarm): (&str, &mut Alarm),
+pub(crate) fn record_item(
+    plan: &mut TransactionBuilder,
+    name: &str,
+    alarm: &mut Alarm,
     at_ms: u64,
     (about, summary, data): (&str, String, Value),
 ) -> Result<(), Error> {
-    let item = Item {
+    let item = HistoryRecord {
         alarm: name.to_owned(),
         kind: alarm.kind().to_owned(),
         at_ms,
@@ -34,7 +37,7 @@ pub(crate) fn note(
     };
     let place = alarm.items % ITEMS_MAX;
     alarm.items += 1;
-    plan.write(New {
+    plan.write(NewDocument {
         name: &item_name(name, place),
         value: &item,
         tags: &BTreeMap::new(),
@@ -43,12 +46,12 @@ pub(crate) fn note(
 }
 
 /// Removes the items of an alarm that is about to be deleted.
-pub(crate) async fn forget(cx: &Context, name: &str, alarm: &Alarm) -> Result<(), Error> {
+pub(crate) async fn delete_history(cx: &Context, name: &str, alarm: &Alarm) -> Result<(), Error> {
     let places: Vec<u64> = (0..alarm.items.min(ITEMS_MAX)).collect();
     for part in places.chunks(TRANSACTION_MAX) {
         let mut plan = cx.plan();
         for place in part {
-            plan.remove::<Item>(&item_name(name, *place));
+            plan.remove::<HistoryRecord>(&item_name(name, *place));
         }
         cx.commit(plan).await?;
     }
@@ -60,18 +63,14 @@ fn item_name(alarm: &str, place: u64) -> String {
 }
 
 /// Adds an item about an action of an alarm that may not exist any more.
-pub(crate) async fn add(
-    cx: &Context,
-    name: &str,
-    (summary, data): (&str, Value),
-) -> Result<(), Error> {
+pub(crate) async fn add(cx: &Context, name: &str, summary: &str, data: Value) -> Result<(), Error> {
     for mut plan in cx.attempts() {
         let Some(mut found) = cx.get::<Alarm>(name).await? else {
             return Ok(());
         };
         let item = ("Action", summary.to_owned(), data.clone());
         let now_ms = cx.platform.unix_ms();
-        note(&mut plan, (name, &mut found.value), now_ms, item)?;
+        record_item(&mut plan, name, &mut found.value, now_ms, item)?;
         plan.replace(&found)?;
         if cx.commit(plan).await? {
             return Ok(());
@@ -89,7 +88,7 @@ pub(crate) async fn describe_alarm_history(
         .and_then(|most| usize::try_from(most).ok());
     let is_descending = input.scan_by.as_deref() != Some("TimestampAscending");
     let token = input.next_token.as_deref();
-    let sorted = page::Sorted::new(token, is_descending, limit.unwrap_or(100));
+    let sorted = page::SortedPage::new(token, is_descending, limit.unwrap_or(100));
     let mut sorted =
         sorted.ok_or_else(|| Error::new(codes::INVALID_NEXT_TOKEN, "The NextToken is invalid."))?;
     let ms = |time: Option<Timestamp>| time.map(|at| seconds(at) * 1_000);
@@ -98,7 +97,7 @@ pub(crate) async fn describe_alarm_history(
     let kinds = input.alarm_types.unwrap_or_default();
     let prefix = input.alarm_name.as_ref();
     let prefix = prefix.map_or_else(String::new, |name| format!("{name}:"));
-    cx.each::<Item>(&prefix, |found| {
+    cx.each::<HistoryRecord>(&prefix, |found| {
         let item = found.value;
         let is_wanted = is(&input.alarm_name, &item.alarm)
             && is(&input.history_item_type, &item.about)

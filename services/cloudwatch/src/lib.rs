@@ -39,12 +39,12 @@ use std::sync::LazyLock;
 
 use hearth_aws_protocol::Timestamp;
 use hearth_aws_protocol::model::Model;
-use hearth_kit::{Error, Scope, Service};
+use hearth_kit::{ArnScope, Error, Service};
 use serde_json::{Map, Value};
 
 use crate::model::codes;
 
-pub use store::{Client, collect, within, workers};
+pub use store::{Client, collect, with_deadline, workers};
 
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));
@@ -53,7 +53,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 /// `Counters`, and `LogReaders` if it has workers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources)
-        .providing(&cloudformation::PROVIDER)
+        .with_provider(&cloudformation::PROVIDER)
         .tagging_on_create(
             "TagResource",
             &["PutCompositeAlarm", "PutDashboard", "PutMetricAlarm"],
@@ -64,7 +64,7 @@ pub fn service() -> Service {
             ("cloudwatch:alarmactions", "OKActions"),
             ("cloudwatch:namespace", "Namespace"),
         ])
-        .tagged(|cx, arn| match arn.typed() {
+        .with_resource_tags(|cx, arn| match arn.type_and_id() {
             ("dashboard", name) => Box::pin(cx.tags::<documents::Dashboard>(name)),
             (_, name) => Box::pin(cx.tags::<documents::Alarm>(name)),
         })
@@ -90,10 +90,10 @@ pub fn service() -> Service {
             dashboards::TAGS,
             |cx, request| Box::pin(dashboards::tags(cx, request)),
         )
-        .working(store::work)
-        .delivering(notices::attempt)
-        .every_few_minutes(ticks::keep_up)
-        .lacking(
+        .with_background_task(store::write_periodically)
+        .with_delivery_handler(notices::attempt)
+        .with_periodic_task(ticks::keep_up)
+        .with_unsupported(
             "it detects no anomalies",
             &[
                 "DeleteAnomalyDetector",
@@ -101,11 +101,11 @@ pub fn service() -> Service {
                 "PutAnomalyDetector",
             ],
         )
-        .lacking("it draws no graphs", &["GetMetricWidgetImage"])
+        .with_unsupported("it draws no graphs", &["GetMetricWidgetImage"])
 }
 
 /// Returns the ARNs that policies are evaluated for. Metrics have none.
-fn resources(scope: Scope<'_>, operation: &str, members: &Map<String, Value>) -> Vec<String> {
+fn resources(scope: ArnScope<'_>, operation: &str, members: &Map<String, Value>) -> Vec<String> {
     let text = |member: &str| members.get(member).and_then(Value::as_str);
     let texts = |member: &str| {
         let all = members.get(member).and_then(Value::as_array);
@@ -141,12 +141,12 @@ fn invalid(text: impl Into<String>) -> Error {
 }
 
 /// Returns the error for an invalid value.
-fn unfit(text: impl Into<String>) -> Error {
+fn invalid_value(text: impl Into<String>) -> Error {
     Error::new(codes::INVALID_PARAMETER_VALUE, text)
 }
 
 /// Returns the error for an invalid combination of members.
-fn unfit_together(text: impl Into<String>) -> Error {
+fn invalid_combination(text: impl Into<String>) -> Error {
     Error::new(codes::INVALID_PARAMETER_COMBINATION, text)
 }
 

@@ -1,6 +1,6 @@
 //! ListMetrics: the metrics with values from the last two weeks.
 
-use hearth_core::metrics::{Listing, Metric as Found};
+use hearth_core::metrics::{Metric as Found, MetricListQuery};
 use hearth_kit::{Context, Error, page};
 
 use crate::model::{Dimension, ListMetricsInput, ListMetricsOutput, Metric, codes};
@@ -28,7 +28,7 @@ pub(crate) async fn list_metrics(
         Some(_) => return Err(invalid("The only valid value of RecentlyActive is PT3H.")),
     };
     let dimensions = input.dimensions.unwrap_or_default().into_iter();
-    let listing = Listing {
+    let listing = MetricListQuery {
         namespace: input.namespace,
         name: input.metric_name,
         dimensions: dimensions.map(|one| (one.name, one.value)).collect(),

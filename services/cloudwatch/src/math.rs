@@ -178,9 +178,10 @@ impl<'a> Parser<'a> {
         if name.is_empty() {
             return None;
         }
-        match self.take("(") {
-            true => Some(Expression::Call(name, self.list(")")?)),
-            false => Some(Expression::Name(name)),
+        if self.take("(") {
+            Some(Expression::Call(name, self.list(")")?))
+        } else {
+            Some(Expression::Name(name))
         }
     }
 

@@ -5,8 +5,8 @@
 use hearth_kit::Context;
 use serde_json::{Map, Value, json};
 
-use crate::changes::Change;
-use crate::documents::{Alarm, State, arn};
+use crate::changes::AlarmStateChange;
+use crate::documents::{Alarm, AlarmState, arn};
 use crate::times::exact;
 
 /// The names of regions in messages to topics.
@@ -41,7 +41,7 @@ fn region(cx: &Context) -> &str {
     }
 }
 
-fn state(state: &State) -> Value {
+fn state(state: &AlarmState) -> Value {
     let mut shown = json!({
         "value": state.value,
         "reason": state.reason,
@@ -54,7 +54,7 @@ fn state(state: &State) -> Value {
 }
 
 /// Returns the name with a lowercase first letter.
-fn small(name: &str) -> String {
+fn lowercase_first(name: &str) -> String {
     let mut letters = name.chars();
     let first = letters.next().map(|first| first.to_ascii_lowercase());
     first.into_iter().chain(letters).collect()
@@ -85,13 +85,13 @@ fn query(query: &Value) -> Value {
                         Some(own) if name == "Metric" => metric(own),
                         _ => value.clone(),
                     };
-                    (small(name), value)
+                    (lowercase_first(name), value)
                 });
                 Value::Object(parts.collect())
             }
             _ => value.clone(),
         };
-        (small(name), value)
+        (lowercase_first(name), value)
     });
     let mut members: Map<String, Value> = members.collect();
     members.entry("returnData").or_insert(Value::Bool(true));
@@ -130,7 +130,7 @@ fn configuration(alarm: &Alarm, id: &str) -> Value {
 }
 
 /// Returns the detail of the event on the default bus.
-pub(crate) fn detail(change: &Change) -> Value {
+pub(crate) fn detail(change: &AlarmStateChange) -> Value {
     json!({
         "alarmName": change.name,
         "state": state(&change.alarm.state),
@@ -140,7 +140,7 @@ pub(crate) fn detail(change: &Change) -> Value {
 }
 
 /// Returns the event for a function.
-pub(crate) fn invocation(cx: &Context, change: &Change) -> Value {
+pub(crate) fn invocation(cx: &Context, change: &AlarmStateChange) -> Value {
     json!({
         "source": "aws.cloudwatch",
         "alarmArn": arn(cx, &change.name),
@@ -202,7 +202,7 @@ fn trigger(alarm: &Alarm) -> Value {
 }
 
 /// Returns the subject and the message for a topic.
-pub(crate) fn notification(cx: &Context, change: &Change) -> (String, Value) {
+pub(crate) fn notification(cx: &Context, change: &AlarmStateChange) -> (String, Value) {
     let (name, alarm) = (&change.name, &change.alarm);
     let (region, new) = (region(cx), &alarm.state);
     let mut message = json!({

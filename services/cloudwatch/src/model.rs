@@ -916,43 +916,46 @@ pub mod codes {
         "ConcurrentModificationException",
         429,
     )
-    .shared(400, "ConcurrentModificationException", 429);
-    pub const CONFLICT: ErrorCode =
-        ErrorCode::new("ConflictException", 409).shared(400, "ConflictException", 409);
-    pub const DASHBOARD_INVALID_INPUT_ERROR: ErrorCode =
-        ErrorCode::new("DashboardInvalidInputError", 400).shared(400, "InvalidParameterInput", 400);
-    pub const DASHBOARD_NOT_FOUND_ERROR: ErrorCode =
-        ErrorCode::new("DashboardNotFoundError", 404).shared(400, "ResourceNotFound", 404);
-    pub const INTERNAL_SERVICE_FAULT: ErrorCode =
-        ErrorCode::new("InternalServiceFault", 500).shared(500, "InternalServiceError", 500);
-    pub const INVALID_FORMAT_FAULT: ErrorCode =
-        ErrorCode::new("InvalidFormatFault", 400).shared(400, "InvalidFormat", 400);
-    pub const INVALID_NEXT_TOKEN: ErrorCode =
-        ErrorCode::new("InvalidNextToken", 400).shared(400, "InvalidNextToken", 400);
+    .with_protocol_overrides(400, "ConcurrentModificationException", 429);
+    pub const CONFLICT: ErrorCode = ErrorCode::new("ConflictException", 409)
+        .with_protocol_overrides(400, "ConflictException", 409);
+    pub const DASHBOARD_INVALID_INPUT_ERROR: ErrorCode = ErrorCode::new(
+        "DashboardInvalidInputError",
+        400,
+    )
+    .with_protocol_overrides(400, "InvalidParameterInput", 400);
+    pub const DASHBOARD_NOT_FOUND_ERROR: ErrorCode = ErrorCode::new("DashboardNotFoundError", 404)
+        .with_protocol_overrides(400, "ResourceNotFound", 404);
+    pub const INTERNAL_SERVICE_FAULT: ErrorCode = ErrorCode::new("InternalServiceFault", 500)
+        .with_protocol_overrides(500, "InternalServiceError", 500);
+    pub const INVALID_FORMAT_FAULT: ErrorCode = ErrorCode::new("InvalidFormatFault", 400)
+        .with_protocol_overrides(400, "InvalidFormat", 400);
+    pub const INVALID_NEXT_TOKEN: ErrorCode = ErrorCode::new("InvalidNextToken", 400)
+        .with_protocol_overrides(400, "InvalidNextToken", 400);
     pub const INVALID_PARAMETER_COMBINATION: ErrorCode = ErrorCode::new(
         "InvalidParameterCombinationException",
         400,
     )
-    .shared(400, "InvalidParameterCombination", 400);
+    .with_protocol_overrides(400, "InvalidParameterCombination", 400);
     pub const INVALID_PARAMETER_VALUE: ErrorCode = ErrorCode::new(
         "InvalidParameterValueException",
         400,
     )
-    .shared(400, "InvalidParameterValue", 400);
-    pub const LIMIT_EXCEEDED_FAULT: ErrorCode =
-        ErrorCode::new("LimitExceededFault", 400).shared(400, "LimitExceeded", 400);
+    .with_protocol_overrides(400, "InvalidParameterValue", 400);
+    pub const LIMIT_EXCEEDED_FAULT: ErrorCode = ErrorCode::new("LimitExceededFault", 400)
+        .with_protocol_overrides(400, "LimitExceeded", 400);
     pub const MISSING_REQUIRED_PARAMETER: ErrorCode = ErrorCode::new(
         "MissingRequiredParameterException",
         400,
     )
-    .shared(400, "MissingParameter", 400);
-    pub const RESOURCE_CONFLICT: ErrorCode =
-        ErrorCode::new("ResourceConflict", 409).shared(400, "ResourceConflict", 409);
-    pub const RESOURCE_NOT_FOUND: ErrorCode =
-        ErrorCode::new("ResourceNotFound", 404).shared(400, "ResourceNotFound", 404);
+    .with_protocol_overrides(400, "MissingParameter", 400);
+    pub const RESOURCE_CONFLICT: ErrorCode = ErrorCode::new("ResourceConflict", 409)
+        .with_protocol_overrides(400, "ResourceConflict", 409);
+    pub const RESOURCE_NOT_FOUND: ErrorCode = ErrorCode::new("ResourceNotFound", 404)
+        .with_protocol_overrides(400, "ResourceNotFound", 404);
     pub const RESOURCE_NOT_FOUND_EXCEPTION: ErrorCode = ErrorCode::new(
         "ResourceNotFoundException",
         404,
     )
-    .shared(400, "ResourceNotFoundException", 404);
+    .with_protocol_overrides(400, "ResourceNotFoundException", 404);
 }

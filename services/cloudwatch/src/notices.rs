@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hearth_core::Arn;
-use hearth_core::store::Body;
-use hearth_kit::deliveries::{Attempt, Delivering, Delivery, Outcome};
+use hearth_core::store::JsonBody;
+use hearth_kit::deliveries::{Delivery, DeliveryAttempt, DeliveryFuture, DeliveryOutcome};
 use hearth_kit::requests::BusEvent;
-use hearth_kit::{Context, Error, Failure, Target, TargetMessage};
+use hearth_kit::{CallError, Context, Error, Target, TargetMessage};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::changes::Change;
+use crate::changes::AlarmStateChange;
 use crate::documents::{Alarm, arn};
 use crate::{composites, history, messages, ticks};
 
@@ -34,25 +34,25 @@ const PRINCIPAL: &str = "cloudwatch.amazonaws.com";
 
 /// The details of a delivery.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Owed {
+pub(crate) enum AlarmDelivery {
     /// An evaluation of the account's alarms.
     Tick {
         /// The time that is evaluated, seconds since 1970.
         at_s: u64,
     },
     /// The event about a change. It also re-evaluates the dependent composite alarms.
-    Event(Box<Change>),
+    Event(Box<AlarmStateChange>),
     /// An action of a change.
     Action {
         /// The ARN of the target.
         action: String,
-        change: Box<Change>,
+        change: Box<AlarmStateChange>,
     },
 }
 
 /// Returns a delivery to a target.
-pub(crate) fn delivery(to: &str, owed: &Owed) -> Result<Delivery, Error> {
-    let details = Body::of(owed);
+pub(crate) fn delivery(to: &str, owed: &AlarmDelivery) -> Result<Delivery, Error> {
+    let details = JsonBody::from_value(owed);
     Ok(Delivery {
         service: "cloudwatch",
         to: to.to_owned(),
@@ -65,65 +65,71 @@ pub(crate) fn delivery(to: &str, owed: &Owed) -> Result<Delivery, Error> {
 ///
 /// # Errors
 /// The log does not accept the notifications.
-pub(crate) async fn promise(cx: &Context, change: &Change) -> Result<(), Error> {
-    let event = delivery("event", &Owed::Event(Box::new(change.clone())))?;
-    cx.promise_once(change.id.clone(), Duration::ZERO, event)
+pub(crate) async fn enqueue_notifications(
+    cx: &Context,
+    change: &AlarmStateChange,
+) -> Result<(), Error> {
+    let event = delivery("event", &AlarmDelivery::Event(Box::new(change.clone())))?;
+    cx.enqueue_delivery_once(change.id.clone(), Duration::ZERO, event)
         .await?;
     let alarm = &change.alarm;
-    let actions = match alarm.has_actions() {
-        true => alarm.actions(&alarm.state.value),
-        false => Vec::new(),
+    let actions = if alarm.has_actions() {
+        alarm.actions(&alarm.state.value)
+    } else {
+        Vec::new()
     };
     for (index, action) in actions.into_iter().enumerate() {
         let to = action.clone();
         let change = Box::new(change.clone());
         let id = format!("{}/{index}", change.id);
-        let notice = delivery(&to, &Owed::Action { action, change })?;
-        cx.promise_once(id, Duration::ZERO, notice).await?;
+        let notice = delivery(&to, &AlarmDelivery::Action { action, change })?;
+        cx.enqueue_delivery_once(id, Duration::ZERO, notice).await?;
     }
     Ok(())
 }
 
 /// Attempts a delivery.
-pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'a> {
+pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> DeliveryFuture<'a> {
     Box::pin(async move {
-        let owed = match attempt.details.read::<Owed>() {
+        let owed = match attempt.details.read::<AlarmDelivery>() {
             Ok(owed) => owed,
             Err(error) => {
-                return Outcome::Failed {
+                return DeliveryOutcome::Failed {
                     reason: error.to_string(),
                 };
             }
         };
         match owed {
-            Owed::Tick { at_s } => match ticks::tick(cx, at_s).await {
-                Ok(()) => Outcome::Done,
-                Err(_) => Outcome::Again {
+            AlarmDelivery::Tick { at_s } => match ticks::tick(cx, at_s).await {
+                Ok(()) => DeliveryOutcome::Done,
+                Err(_) => DeliveryOutcome::Again {
                     after: AFTER_FAILURE,
                 },
             },
-            Owed::Event(change) => match wait(cx, &change, attempt.age).await {
+            AlarmDelivery::Event(change) => match wait(cx, &change, attempt.age).await {
                 Some(outcome) => outcome,
                 None => {
                     // The next tick evaluates those composite alarms that fail now.
-                    drop(composites::follow(cx, &change.name).await);
+                    drop(composites::evaluate_dependents(cx, &change.name).await);
                     ended(put_event(cx, &change).await, attempt.number)
                 }
             },
-            Owed::Action { action, change } => match wait(cx, &change, attempt.age).await {
-                Some(outcome) => outcome,
-                None => act(cx, &action, &change, attempt.number).await,
-            },
+            AlarmDelivery::Action { action, change } => {
+                match wait(cx, &change, attempt.age).await {
+                    Some(outcome) => outcome,
+                    None => run_action(cx, &action, &change, attempt.number).await,
+                }
+            }
         }
     })
 }
 
 /// Returns the outcome of a notification whose change is not stored. `None`: the change is stored.
-async fn wait(cx: &Context, change: &Change, age: Duration) -> Option<Outcome> {
+async fn wait(cx: &Context, change: &AlarmStateChange, age: Duration) -> Option<DeliveryOutcome> {
     let found = match cx.get::<Alarm>(&change.name).await {
         Ok(found) => found,
         Err(_) => {
-            return Some(Outcome::Again {
+            return Some(DeliveryOutcome::Again {
                 after: AFTER_FAILURE,
             });
         }
@@ -132,26 +138,27 @@ async fn wait(cx: &Context, change: &Change, age: Duration) -> Option<Outcome> {
         return None;
     }
     let after = age.clamp(SOON, AFTER_FAILURE);
-    Some(match age < STORED_WITHIN {
-        true => Outcome::Again { after },
-        false => Outcome::Done,
+    Some(if age < STORED_WITHIN {
+        DeliveryOutcome::Again { after }
+    } else {
+        DeliveryOutcome::Done
     })
 }
 
-fn ended(result: Result<(), Failure>, number: u32) -> Outcome {
+fn ended(result: Result<(), CallError>, number: u32) -> DeliveryOutcome {
     match result {
-        Ok(()) => Outcome::Done,
-        Err(failure) if failure.is_passing() && number < ATTEMPTS_MAX => Outcome::Retry {
+        Ok(()) => DeliveryOutcome::Done,
+        Err(failure) if failure.is_retryable() && number < ATTEMPTS_MAX => DeliveryOutcome::Retry {
             after: Duration::from_secs(PAUSE_MAX_S.min(1_u64 << number.min(16))),
             reason: failure.to_string(),
         },
-        Err(failure) => Outcome::Failed {
+        Err(failure) => DeliveryOutcome::Failed {
             reason: failure.to_string(),
         },
     }
 }
 
-async fn put_event(cx: &Context, change: &Change) -> Result<(), Failure> {
+async fn put_event(cx: &Context, change: &AlarmStateChange) -> Result<(), CallError> {
     let arn = arn(cx, &change.name);
     let event = BusEvent {
         source: "aws.cloudwatch".to_owned(),
@@ -160,12 +167,17 @@ async fn put_event(cx: &Context, change: &Change) -> Result<(), Failure> {
         resources: vec![arn.clone()],
         ..BusEvent::default()
     };
-    let service = cx.of_service(PRINCIPAL, &arn);
+    let service = cx.as_service_principal(PRINCIPAL, &arn);
     service.put_event(event).await
 }
 
 /// Runs an action, and records its outcome in the history.
-async fn act(cx: &Context, action: &str, change: &Change, number: u32) -> Outcome {
+async fn run_action(
+    cx: &Context,
+    action: &str,
+    change: &AlarmStateChange,
+    number: u32,
+) -> DeliveryOutcome {
     let (service, target) = (Arn::parts(action).service, Target::new(action));
     let alarm = arn(cx, &change.name);
     let done = match service {
@@ -184,7 +196,7 @@ async fn act(cx: &Context, action: &str, change: &Change, number: u32) -> Outcom
         _ => {
             let text = format!("Hearth has no actions of the service {service}.");
             // This status makes the failure non-retryable.
-            Err(Failure::new("NotImplemented", text, 400))
+            Err(CallError::new("NotImplemented", text, 400))
         }
     };
     let (state, verb, error) = match &done {
@@ -192,7 +204,7 @@ async fn act(cx: &Context, action: &str, change: &Change, number: u32) -> Outcom
         Err(failure) => ("Failed", "Failed to execute", failure.to_string().into()),
     };
     let outcome = ended(done, number);
-    if !matches!(outcome, Outcome::Retry { .. }) {
+    if !matches!(outcome, DeliveryOutcome::Retry { .. }) {
         let data = json!({
             "actionState": state,
             "notificationResource": action,
@@ -200,7 +212,7 @@ async fn act(cx: &Context, action: &str, change: &Change, number: u32) -> Outcom
             "error": error,
         });
         let text = format!("{verb} action {action}");
-        drop(history::add(cx, &change.name, (text.as_str(), data)).await);
+        drop(history::add(cx, &change.name, text.as_str(), data).await);
     }
     outcome
 }

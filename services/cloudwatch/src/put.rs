@@ -7,7 +7,7 @@ use hearth_core::metrics::{MINUTE_S, Metric, NO_UNIT, Point, Stats};
 use hearth_kit::{Context, Error};
 
 use crate::model::{Dimension, MetricDatum, PutMetricDataInput, codes};
-use crate::{missing, seconds, store, unfit, unfit_together};
+use crate::{invalid_combination, invalid_value, missing, seconds, store};
 
 /// "Each PutMetricData request [...] can include no more than 1000 different metrics."
 const METRICS_MAX: usize = 1_000;
@@ -28,7 +28,9 @@ pub(crate) fn dimensions(given: Option<&[Dimension]>) -> BTreeMap<String, String
 pub(crate) async fn put_metric_data(cx: &Context, input: PutMetricDataInput) -> Result<(), Error> {
     let namespace = input.namespace;
     if namespace.starts_with("AWS/") {
-        return Err(unfit("The value AWS/ for parameter Namespace is invalid."));
+        return Err(invalid_value(
+            "The value AWS/ for parameter Namespace is invalid.",
+        ));
     }
     let entities = input.entity_metric_data.unwrap_or_default().into_iter();
     let of_entities = entities.flat_map(|entity| entity.metric_data.unwrap_or_default());
@@ -40,7 +42,7 @@ pub(crate) async fn put_metric_data(cx: &Context, input: PutMetricDataInput) -> 
     if data.len() > METRICS_MAX {
         let text =
             format!("The collection MetricData must not have a size greater than {METRICS_MAX}.");
-        return Err(unfit(text));
+        return Err(invalid_value(text));
     }
     let now_s = cx.platform.unix_ms() / 1_000;
     let points = data.into_iter().enumerate().map(|(index, datum)| {
@@ -54,32 +56,33 @@ pub(crate) async fn put_metric_data(cx: &Context, input: PutMetricDataInput) -> 
 /// Returns the time of a value, by its resolution.
 fn time(
     place: &str,
-    (given, resolution): (Option<Timestamp>, Option<i32>),
+    given: Option<Timestamp>,
+    resolution: Option<i32>,
     now_s: u64,
 ) -> Result<u64, Error> {
     let at_s = given.map_or(now_s, seconds);
     let text = |rule: &str| format!("The parameter {place}.Timestamp must specify a time {rule}.");
     if at_s.saturating_add(PAST_S) < now_s {
-        return Err(unfit(text("within the past two weeks")));
+        return Err(invalid_value(text("within the past two weeks")));
     }
     if at_s > now_s.saturating_add(FUTURE_S) {
-        return Err(unfit(text("no more than two hours in the future")));
+        return Err(invalid_value(text("no more than two hours in the future")));
     }
     match resolution.unwrap_or(60) {
         1 => Ok(at_s),
         60 => Ok(at_s - at_s % MINUTE_S),
-        other => Err(unfit(format!(
+        other => Err(invalid_value(format!(
             "The value {other} for parameter {place}.StorageResolution is invalid."
         ))),
     }
 }
 
 fn point(namespace: &str, place: &str, datum: MetricDatum, now_s: u64) -> Result<Point, Error> {
-    let at_s = time(place, (datum.timestamp, datum.storage_resolution), now_s)?;
+    let at_s = time(place, datum.timestamp, datum.storage_resolution, now_s)?;
     let stats = stats(place, &datum)?;
     if !stats.is_valid() {
         let text = format!("The values of {place} must be in the range of -2^360 to 2^360.");
-        return Err(unfit(text));
+        return Err(invalid_value(text));
     }
     Ok(Point {
         stats,
@@ -98,17 +101,17 @@ fn stats(place: &str, datum: &MetricDatum) -> Result<Stats, Error> {
         let text = format!(
             "The parameters {place}.{one} and {place}.{other} are mutually exclusive and you have specified both."
         );
-        unfit_together(text)
+        invalid_combination(text)
     };
     match (datum.value, &datum.values, &datum.statistic_values) {
         (Some(_), Some(_), _) => Err(both("Value", "Values")),
         (Some(_), _, Some(_)) => Err(both("Value", "StatisticValues")),
         (_, Some(_), Some(_)) => Err(both("Values", "StatisticValues")),
-        (Some(value), None, None) => Ok(Stats::of(value, 1.0)),
+        (Some(value), None, None) => Ok(Stats::from_value(value, 1.0)),
         (None, Some(values), None) => of_values(place, values, datum.counts.as_deref()),
         (None, None, Some(set)) => {
             let limits = (set.minimum, set.maximum);
-            Ok(Stats::of_set(set.sample_count, set.sum, limits))
+            Ok(Stats::from_statistic_set(set.sample_count, set.sum, limits))
         }
         (None, None, None) => Err(missing(format!(
             "At least one of the parameters {place}.Value, {place}.Values or {place}.StatisticValues is required."
@@ -119,7 +122,7 @@ fn stats(place: &str, datum: &MetricDatum) -> Result<Stats, Error> {
 fn of_values(place: &str, values: &[f64], counts: Option<&[f64]>) -> Result<Stats, Error> {
     if values.is_empty() || values.len() > VALUES_MAX {
         let text = format!("The collection {place}.Values must have 1 to {VALUES_MAX} values.");
-        return Err(unfit(text));
+        return Err(invalid_value(text));
     }
     if counts.is_some_and(|counts| counts.len() != values.len()) {
         let text =
@@ -129,7 +132,7 @@ fn of_values(place: &str, values: &[f64], counts: Option<&[f64]>) -> Result<Stat
     let mut all = Stats::default();
     for (index, value) in values.iter().enumerate() {
         let count = counts.map_or(1.0, |counts| counts[index]);
-        all.merge(&Stats::of(*value, count));
+        all.merge(&Stats::from_value(*value, count));
     }
     Ok(all)
 }

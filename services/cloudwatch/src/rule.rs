@@ -144,9 +144,10 @@ impl Parser<'_> {
                 name.trim_end()
             }
         };
-        let name = match name.starts_with("arn:") {
-            true => Arn::parse(name)?.id("alarm")?,
-            false => name,
+        let name = if name.starts_with("arn:") {
+            Arn::parse(name)?.id("alarm")?
+        } else {
+            name
         };
         let name = name.to_owned();
         (self.take(")") && !name.is_empty()).then_some(name)

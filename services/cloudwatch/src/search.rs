@@ -4,9 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use hearth_core::metrics::{Listing, Metric};
+use hearth_core::metrics::{Metric, MetricListQuery};
 
-use crate::calculate::Fault;
+use crate::calculate::MathError;
 use crate::math::Expression;
 use crate::statistic::Statistic;
 
@@ -15,7 +15,7 @@ const PERIOD_S: u64 = 300;
 
 /// A search term that a metric must match.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Term {
+struct SearchTerm {
     /// The property with the value: `MetricName`, `Namespace` or a dimension. `None`: any.
     property: Option<String>,
     value: String,
@@ -25,18 +25,18 @@ struct Term {
 
 /// A parsed `SEARCH` expression.
 #[derive(Clone, Debug)]
-pub(crate) struct Search {
+pub(crate) struct MetricSearch {
     namespace: Option<String>,
     /// The names of the dimensions, if the search has a schema.
     dimensions: Option<BTreeSet<String>>,
-    terms: Vec<Term>,
+    terms: Vec<SearchTerm>,
     pub(crate) statistic: Statistic,
     pub(crate) period_s: u64,
 }
 
-impl Search {
+impl MetricSearch {
     /// Parses the arguments of a search.
-    pub(crate) fn read(arguments: &[Expression]) -> Result<Self, Fault> {
+    pub(crate) fn read(arguments: &[Expression]) -> Result<Self, MathError> {
         let (text, statistic, period_s) = match arguments {
             [Expression::Text(text), Expression::Text(name)] => (text, name, PERIOD_S),
             [
@@ -75,17 +75,17 @@ impl Search {
     }
 
     /// Returns the query that lists the candidate metrics for the search.
-    pub(crate) fn listing(&self) -> Listing {
+    pub(crate) fn listing(&self) -> MetricListQuery {
         let dimensions = self.dimensions.iter().flatten();
-        Listing {
+        MetricListQuery {
             namespace: self.namespace.clone(),
             dimensions: dimensions.map(|name| (name.clone(), None)).collect(),
-            ..Listing::default()
+            ..MetricListQuery::default()
         }
     }
 
     /// Whether a metric matches the search.
-    pub(crate) fn finds(&self, metric: &Metric) -> bool {
+    pub(crate) fn matches_metric(&self, metric: &Metric) -> bool {
         let has_schema = self.dimensions.as_ref().is_none_or(|names| {
             metric.dimensions.len() == names.len()
                 && names
@@ -103,14 +103,15 @@ impl Search {
     }
 }
 
-impl Term {
+impl SearchTerm {
     fn is_in(&self, properties: &[(&str, &str)]) -> bool {
         let wanted = self.value.to_ascii_lowercase();
         properties.iter().any(|(name, value)| {
             let is_own = self.property.as_ref().is_none_or(|own| own == name);
-            let has_value = match self.is_exact {
-                true => self.value == *value,
-                false => value.to_ascii_lowercase().contains(&wanted),
+            let has_value = if self.is_exact {
+                self.value == *value
+            } else {
+                value.to_ascii_lowercase().contains(&wanted)
             };
             is_own && (has_value || self.property.is_none() && self.value == *name)
         })
@@ -118,7 +119,7 @@ impl Term {
 }
 
 /// Parses the terms of a search. All of them must match.
-fn terms(text: &str) -> Result<Vec<Term>, Fault> {
+fn terms(text: &str) -> Result<Vec<SearchTerm>, MathError> {
     let mut terms = Vec::new();
     let mut rest = text.trim_start();
     while !rest.is_empty() {
@@ -135,7 +136,7 @@ fn terms(text: &str) -> Result<Vec<Term>, Fault> {
             return Err(format!("Hearth does not have {value} in SEARCH."));
         }
         if is_exact || value != "AND" {
-            terms.push(Term {
+            terms.push(SearchTerm {
                 property,
                 value,
                 is_exact,
@@ -146,7 +147,7 @@ fn terms(text: &str) -> Result<Vec<Term>, Fault> {
 }
 
 /// Returns the next word, whether it is in quotation marks, and the text after it.
-fn word(text: &str) -> Result<((String, bool), &str), Fault> {
+fn word(text: &str) -> Result<((String, bool), &str), MathError> {
     if let Some(quoted) = text.strip_prefix('"') {
         let (word, rest) = quoted
             .split_once('"')
@@ -174,7 +175,7 @@ mod tests {
         };
         let search = |query: &str| {
             let arguments = [query, "Sum"].map(|text| Expression::Text(text.to_owned()));
-            Search::read(&arguments)
+            MetricSearch::read(&arguments)
         };
         for (query, is_found) in [
             ("{AWS/Lambda,FunctionName} MetricName=\"Errors\"", true),
@@ -187,7 +188,11 @@ mod tests {
             ("MetricName=\"Error\"", false),
             ("\"cart\"", false),
         ] {
-            assert_eq!(search(query).unwrap().finds(&metric), is_found, "{query}");
+            assert_eq!(
+                search(query).unwrap().matches_metric(&metric),
+                is_found,
+                "{query}"
+            );
         }
         for wrong in ["{a", "\"a", "a OR b", "(a)"] {
             assert!(search(wrong).is_err(), "{wrong}");

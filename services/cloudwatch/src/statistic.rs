@@ -14,12 +14,12 @@ pub(crate) enum Statistic {
     /// The value below which a given fraction of the values falls.
     Percentile(f64),
     /// A statistic of the values between two limits.
-    Between(Kind, Limit, Limit),
+    Between(RangeStatistic, RangeLimit, RangeLimit),
 }
 
 /// A statistic of some of the values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum RangeStatistic {
     /// `tm`: the average.
     TrimmedMean,
     /// `tc`: the number.
@@ -34,7 +34,7 @@ pub(crate) enum Kind {
 
 /// A bound of a range of values.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Limit {
+pub(crate) enum RangeLimit {
     /// A fraction of the sorted values, from 0 to 1.
     Share(f64),
     /// A value.
@@ -48,12 +48,12 @@ fn share(text: &str) -> Option<f64> {
     (0.0..=100.0).contains(&percent).then_some(percent / 100.0)
 }
 
-fn limit(text: &str) -> Option<Limit> {
+fn limit(text: &str) -> Option<RangeLimit> {
     Some(match text.trim() {
-        "" => Limit::Open,
+        "" => RangeLimit::Open,
         text => match text.strip_suffix('%') {
-            Some(percent) => Limit::Share(share(percent)?),
-            None => Limit::Value(text.parse().ok()?),
+            Some(percent) => RangeLimit::Share(share(percent)?),
+            None => RangeLimit::Value(text.parse().ok()?),
         },
     })
 }
@@ -68,8 +68,8 @@ impl Statistic {
             "Minimum" => Some(Self::Minimum),
             "Maximum" => Some(Self::Maximum),
             "IQM" => {
-                let (from, to) = (Limit::Share(0.25), Limit::Share(0.75));
-                Some(Self::Between(Kind::TrimmedMean, from, to))
+                let (from, to) = (RangeLimit::Share(0.25), RangeLimit::Share(0.75));
+                Some(Self::Between(RangeStatistic::TrimmedMean, from, to))
             }
             _ => None,
         };
@@ -81,11 +81,11 @@ impl Statistic {
         }
         let (kind, rest) = name.split_at_checked(2)?;
         let kind = match kind.to_ascii_lowercase().as_str() {
-            "tm" => Kind::TrimmedMean,
-            "tc" => Kind::TrimmedCount,
-            "ts" => Kind::TrimmedSum,
-            "wm" => Kind::WinsorizedMean,
-            "pr" => Kind::PercentileRank,
+            "tm" => RangeStatistic::TrimmedMean,
+            "tc" => RangeStatistic::TrimmedCount,
+            "ts" => RangeStatistic::TrimmedSum,
+            "wm" => RangeStatistic::WinsorizedMean,
+            "pr" => RangeStatistic::PercentileRank,
             _ => return None,
         };
         let range = rest
@@ -97,7 +97,7 @@ impl Statistic {
                 (limit(from)?, limit(to)?)
             }
             // `tm90` covers the lowest 90 percent.
-            None => (Limit::Open, Limit::Share(share(rest)?)),
+            None => (RangeLimit::Open, RangeLimit::Share(share(rest)?)),
         };
         Some(Self::Between(kind, from, to))
     }
@@ -109,7 +109,7 @@ impl Statistic {
 
     /// Computes the statistic. `None`: it cannot be computed, because some of the individual values
     /// are unknown.
-    pub(crate) fn of(self, stats: &Stats) -> Option<f64> {
+    pub(crate) fn compute(self, stats: &Stats) -> Option<f64> {
         if stats.count <= 0.0 {
             return None;
         }
@@ -121,7 +121,7 @@ impl Statistic {
             Self::Maximum => stats.max,
             Self::Percentile(share) => percentile(&stats.distribution()?, share * stats.count),
             Self::Between(kind, from, to) => {
-                between(&stats.distribution()?, stats.count, kind, (from, to))?
+                between(&stats.distribution()?, stats.count, kind, from, to)?
             }
         })
     }
@@ -140,12 +140,18 @@ fn percentile(bins: &[Bin], place: f64) -> f64 {
 }
 
 /// Returns the distance by which a value may differ from its bin.
-fn near(value: f64) -> f64 {
+fn bin_tolerance(value: f64) -> f64 {
     value.abs() * 0.0101
 }
 
 /// Returns a statistic of the values between two limits.
-fn between(bins: &[Bin], all: f64, kind: Kind, (from, to): (Limit, Limit)) -> Option<f64> {
+fn between(
+    bins: &[Bin],
+    all: f64,
+    kind: RangeStatistic,
+    from: RangeLimit,
+    to: RangeLimit,
+) -> Option<f64> {
     let (mut passed, mut count, mut sum) = (0.0, 0.0, 0.0);
     let (mut below, mut above) = (0.0, 0.0);
     let (mut lowest, mut highest) = (None, None);
@@ -153,16 +159,16 @@ fn between(bins: &[Bin], all: f64, kind: Kind, (from, to): (Limit, Limit)) -> Op
         let (begin, end) = (passed, passed + bin.count);
         passed = end;
         let first = match from {
-            Limit::Open => begin,
-            Limit::Share(share) => begin.max(share * all),
-            Limit::Value(value) if bin.value >= value - near(value) => begin,
-            Limit::Value(_) => end,
+            RangeLimit::Open => begin,
+            RangeLimit::Share(share) => begin.max(share * all),
+            RangeLimit::Value(value) if bin.value >= value - bin_tolerance(value) => begin,
+            RangeLimit::Value(_) => end,
         };
         let last = match to {
-            Limit::Open => end,
-            Limit::Share(share) => end.min(share * all),
-            Limit::Value(value) if bin.value <= value + near(value) => end,
-            Limit::Value(_) => begin,
+            RangeLimit::Open => end,
+            RangeLimit::Share(share) => end.min(share * all),
+            RangeLimit::Value(value) if bin.value <= value + bin_tolerance(value) => end,
+            RangeLimit::Value(_) => begin,
         };
         let inside = (last - first).max(0.0);
         if inside > 0.0 {
@@ -175,11 +181,11 @@ fn between(bins: &[Bin], all: f64, kind: Kind, (from, to): (Limit, Limit)) -> Op
         above += (end - last.max(begin)).max(0.0);
     }
     let value = match kind {
-        Kind::TrimmedCount => count,
-        Kind::TrimmedSum => sum,
-        Kind::PercentileRank => 100.0 * count / all,
-        Kind::TrimmedMean => sum / count,
-        Kind::WinsorizedMean => (sum + below * lowest? + above * highest?) / all,
+        RangeStatistic::TrimmedCount => count,
+        RangeStatistic::TrimmedSum => sum,
+        RangeStatistic::PercentileRank => 100.0 * count / all,
+        RangeStatistic::TrimmedMean => sum / count,
+        RangeStatistic::WinsorizedMean => (sum + below * lowest? + above * highest?) / all,
     };
     value.is_finite().then_some(value)
 }
@@ -192,7 +198,7 @@ mod tests {
     fn statistics_have_the_meanings_of_aws() {
         let mut stats = Stats::default();
         for value in 1..=10 {
-            stats.merge(&Stats::of(f64::from(value), 1.0));
+            stats.merge(&Stats::from_value(f64::from(value), 1.0));
         }
         for (name, expected) in [
             ("SampleCount", 10.0),
@@ -211,7 +217,7 @@ mod tests {
             ("wm90", 5.4),
             ("IQM", 5.5),
         ] {
-            let value = Statistic::parse(name).unwrap().of(&stats).unwrap();
+            let value = Statistic::parse(name).unwrap().compute(&stats).unwrap();
             // Values are accurate to one percent.
             assert!(
                 (value - expected).abs() <= expected * 0.011,
@@ -221,7 +227,7 @@ mod tests {
         for name in ["", "sum", "p101", "p", "tm", "TM(1:2", "TM(12)", "é9"] {
             assert_eq!(Statistic::parse(name), None, "{name}");
         }
-        let set = Stats::of_set(4.0, 9.0, (1.0, 5.0));
-        assert_eq!(Statistic::parse("p50").unwrap().of(&set), None);
+        let set = Stats::from_statistic_set(4.0, 9.0, (1.0, 5.0));
+        assert_eq!(Statistic::parse("p50").unwrap().compute(&set), None);
     }
 }

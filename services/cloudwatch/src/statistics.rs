@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use hearth_core::metrics::{Metric, Query, Row, Wanted};
+use hearth_core::metrics::{Metric, MetricRow, Query, RequestedMetric};
 use hearth_kit::{Context, Error, timestamp};
 
 use crate::model::{Datapoint, GetMetricStatisticsInput, GetMetricStatisticsOutput};
 use crate::statistic::Statistic;
-use crate::{put, seconds, store, unfit, unfit_together};
+use crate::{invalid_combination, invalid_value, put, seconds, store};
 
 /// "The maximum number of data points returned from a single call is 1,440."
 const VALUES_MAX: u64 = 1_440;
@@ -18,18 +18,18 @@ fn span(input: &GetMetricStatisticsInput) -> Result<(u64, u64, u64), Error> {
     let to_s = seconds(input.end_time);
     let period_s = u64::try_from(input.period).unwrap_or_default();
     if from_s >= to_s {
-        return Err(unfit(
+        return Err(invalid_value(
             "The parameter StartTime must be less than the parameter EndTime.",
         ));
     }
     if !matches!(period_s, 1 | 5 | 10 | 20 | 30) && (period_s == 0 || period_s % 60 != 0) {
-        return Err(unfit(
+        return Err(invalid_value(
             "The parameter Period must be 1, 5, 10, 20, 30, or a multiple of 60.",
         ));
     }
     let count = (to_s - from_s) / period_s;
     if count > VALUES_MAX {
-        return Err(unfit_together(format!(
+        return Err(invalid_combination(format!(
             "You have requested up to {count} datapoints, which exceeds the limit of {VALUES_MAX}. You may reduce the datapoints requested by increasing Period, or decreasing the time range."
         )));
     }
@@ -46,14 +46,14 @@ pub(crate) async fn get_metric_statistics(
         input.extended_statistics.unwrap_or_default(),
     );
     if simple.is_empty() && extended.is_empty() {
-        return Err(unfit_together(
+        return Err(invalid_combination(
             "Must specify either Statistics or ExtendedStatistics",
         ));
     }
     let statistics = extended.into_iter().map(|name| {
         let statistic = Statistic::parse(&name);
         let statistic = statistic.ok_or_else(|| {
-            unfit(format!(
+            invalid_value(format!(
                 "The value {name} for parameter ExtendedStatistics is not supported."
             ))
         })?;
@@ -65,7 +65,7 @@ pub(crate) async fn get_metric_statistics(
     // The first period begins at the start of the request, in whole minutes.
     let from_s = from_s - from_s % 60;
     let query = Query {
-        wanted: vec![Wanted {
+        wanted: vec![RequestedMetric {
             metric: Metric {
                 namespace: input.namespace,
                 name: name.clone(),
@@ -86,13 +86,18 @@ pub(crate) async fn get_metric_statistics(
     })
 }
 
-fn datapoint(row: Row, simple: &[String], extended: &BTreeMap<String, Statistic>) -> Datapoint {
+fn datapoint(
+    row: MetricRow,
+    simple: &[String],
+    extended: &BTreeMap<String, Statistic>,
+) -> Datapoint {
     let of = |name: &str, statistic: Statistic| {
         let is_wanted = simple.iter().any(|wanted| wanted == name);
-        statistic.of(&row.stats).filter(|_| is_wanted)
+        statistic.compute(&row.stats).filter(|_| is_wanted)
     };
     let extended = extended.iter();
-    let extended = extended.filter_map(|(name, one)| Some((name.clone(), one.of(&row.stats)?)));
+    let extended =
+        extended.filter_map(|(name, one)| Some((name.clone(), one.compute(&row.stats)?)));
     let extended: BTreeMap<String, f64> = extended.collect();
     Datapoint {
         timestamp: Some(timestamp(row.at_s * 1_000)),

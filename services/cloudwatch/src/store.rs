@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use futures::future::{Either, join_all, select};
 use hearth_core::ids::{AccountId, NodeId};
-use hearth_core::metrics::{self, Listing, Metric, Point, Query, Row};
-use hearth_kit::{Context, Counters, Error, Working};
+use hearth_core::metrics::{self, Metric, MetricListQuery, MetricRow, Point, Query};
+use hearth_kit::{BackgroundTaskFuture, Context, Counters, Error};
 use hearth_logs::LogReaders;
 use hearth_node::grpc::ClusterChannel;
 use hearth_proto::internal::v1 as pb;
@@ -50,12 +50,12 @@ pub fn workers(cx: &Context) -> Option<Vec<(NodeId, Client)>> {
 ///
 /// # Errors
 /// The worker rejects the request, or the deadline expires.
-pub async fn within<T>(
+pub async fn with_deadline<T>(
     cx: &Context,
-    asked: impl Future<Output = Result<T, Status>>,
+    request: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
-    match select(pin!(asked), pin!(cx.platform.wait(DEADLINE))).await {
-        Either::Left((answer, _)) => answer,
+    match select(pin!(request), pin!(cx.platform.wait(DEADLINE))).await {
+        Either::Left((response, _)) => response,
         Either::Right(_) => Err(Status::deadline_exceeded("no answer in time")),
     }
 }
@@ -98,12 +98,12 @@ async fn append(cx: &Context, workers: Vec<(NodeId, Client)>, part: &[Point]) ->
         points: written(&part).into(),
     };
     for (id, mut client) in workers {
-        match within(cx, client.append(request.clone())).await {
+        match with_deadline(cx, client.append(request.clone())).await {
             Ok(reply) if reply.get_ref().refused == 0 => return Ok(()),
             Ok(reply) => {
-                let refused = reply.get_ref().refused;
+                let rejected = reply.get_ref().refused;
                 let text = format!(
-                    "There is no room for {refused} values of new metrics. Use fewer values of dimensions."
+                    "There is no room for {rejected} values of new metrics. Use fewer values of dimensions."
                 );
                 return Err(Error::new(codes::LIMIT_EXCEEDED_FAULT, text));
             }
@@ -147,7 +147,7 @@ async fn write_counters(cx: &Context) {
 }
 
 /// Periodically writes this gateway's counters.
-pub(crate) fn work(cx: Context) -> Working {
+pub(crate) fn write_periodically(cx: Context) -> BackgroundTaskFuture {
     Box::pin(async move {
         loop {
             cx.platform.wait(WRITE_EVERY).await;
@@ -161,9 +161,9 @@ pub(crate) fn work(cx: Context) -> Working {
 /// # Errors
 /// The worker rejects the request, or the response is malformed.
 pub async fn collect<T: DeserializeOwned>(
-    asked: impl Future<Output = Result<Response<Streaming<pb::MetricsPart>>, Status>>,
+    request: impl Future<Output = Result<Response<Streaming<pb::MetricsPart>>, Status>>,
 ) -> Result<Vec<T>, Status> {
-    let mut parts = asked.await?.into_inner();
+    let mut parts = request.await?.into_inner();
     let mut all = Vec::new();
     while let Some(part) = parts.message().await? {
         let part: Vec<T> = serde_json::from_slice(&part.content)
@@ -175,9 +175,9 @@ pub async fn collect<T: DeserializeOwned>(
 
 /// Merges the response chunks of all workers. A worker that does not respond is left out, as it is
 /// for logs.
-fn answered<T>(answers: Vec<(NodeId, Result<Vec<T>, Status>)>) -> impl Iterator<Item = T> {
-    answers.into_iter().flat_map(|(id, answer)| {
-        answer.unwrap_or_else(|status| {
+fn merge_responses<T>(responses: Vec<(NodeId, Result<Vec<T>, Status>)>) -> impl Iterator<Item = T> {
+    responses.into_iter().flat_map(|(id, response)| {
+        response.unwrap_or_else(|status| {
             warn!(worker = %id, %status, "an answer lacks the metrics of one worker");
             Vec::new()
         })
@@ -185,7 +185,7 @@ fn answered<T>(answers: Vec<(NodeId, Result<Vec<T>, Status>)>) -> impl Iterator<
 }
 
 /// Returns the values that match a query, by metric and time, and whether all workers responded.
-pub(crate) async fn read(cx: &Context, query: &Query) -> (Vec<Row>, bool) {
+pub(crate) async fn read(cx: &Context, query: &Query) -> (Vec<MetricRow>, bool) {
     let account = cx.account();
     let counters = cx.part::<Counters>();
     let own = counters.with(|table| table.read(account, query));
@@ -193,22 +193,25 @@ pub(crate) async fn read(cx: &Context, query: &Query) -> (Vec<Row>, bool) {
         return (own, true);
     };
     let readers = cx.platform.parts().get::<LogReaders>();
-    let are_all = readers.is_some_and(|readers| readers.are_all(workers.len()));
+    let are_all = readers.is_some_and(|readers| readers.covers_all_workers(workers.len()));
     let request = pb::ReadMetricsRequest {
         account: account.to_string(),
         query: written(query).into(),
     };
     let asked = workers.into_iter().map(|(id, mut client)| {
         let request = request.clone();
-        async move { (id, within(cx, collect(client.read(request))).await) }
+        async move { (id, with_deadline(cx, collect(client.read(request))).await) }
     });
-    let answers = join_all(asked).await;
-    let is_complete = are_all && answers.iter().all(|(_, answer)| answer.is_ok());
-    (metrics::merge(answered(answers).chain(own)), is_complete)
+    let responses = join_all(asked).await;
+    let is_complete = are_all && responses.iter().all(|(_, response)| response.is_ok());
+    (
+        metrics::merge(merge_responses(responses).chain(own)),
+        is_complete,
+    )
 }
 
 /// Returns the metrics that match a query, sorted by their keys.
-pub(crate) async fn list(cx: &Context, listing: &Listing) -> Vec<Metric> {
+pub(crate) async fn list(cx: &Context, listing: &MetricListQuery) -> Vec<Metric> {
     let account: &AccountId = cx.account();
     let counters = cx.part::<Counters>();
     let own = counters.with(|table| table.list(account, listing));
@@ -221,9 +224,9 @@ pub(crate) async fn list(cx: &Context, listing: &Listing) -> Vec<Metric> {
     };
     let asked = workers.into_iter().map(|(id, mut client)| {
         let request = request.clone();
-        async move { (id, within(cx, collect(client.list(request))).await) }
+        async move { (id, with_deadline(cx, collect(client.list(request))).await) }
     });
-    let found = answered(join_all(asked).await).chain(own);
+    let found = merge_responses(join_all(asked).await).chain(own);
     let sorted: BTreeMap<String, Metric> =
         found.map(|metric: Metric| (metric.key(), metric)).collect();
     sorted.into_values().take(listing.limit).collect()

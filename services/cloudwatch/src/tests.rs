@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use hearth_aws_protocol::model::Model;
 use hearth_core::ids::AccountId;
-use hearth_kit::{Answer, Context, ErrorCode, Memory, Service, run};
+use hearth_kit::{Context, ErrorCode, InMemoryPlatform, SerializedOutput, Service, run};
 use serde_json::{Value, json};
 
 use crate::model::codes;
@@ -16,10 +16,10 @@ const TOPIC: &str = "arn:aws:sns:us-east-1:123456789012:t";
 const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function:f";
 
 /// The inputs that the other services received.
-type Seen = Arc<Mutex<Vec<Value>>>;
+type RecordedInputs = Arc<Mutex<Vec<Value>>>;
 
 /// Creates a fake service with one operation, which records its inputs.
-fn fake(name: &str, operation: &'static str, seen: &Seen) -> Service {
+fn fake(name: &str, operation: &'static str, seen: &RecordedInputs) -> Service {
     let any = json!({"shape": "Any"});
     let model = json!({
         "metadata": {"apiVersion": "1", "endpointPrefix": name, "jsonVersion": "1.0", "protocol": "json",
@@ -39,11 +39,11 @@ fn fake(name: &str, operation: &'static str, seen: &Seen) -> Service {
         },
     });
     let model: &'static Model = Box::leak(Box::new(Model::read(&model.to_string())));
-    let seen: &'static Seen = Box::leak(Box::new(Arc::clone(seen)));
+    let seen: &'static RecordedInputs = Box::leak(Box::new(Arc::clone(seen)));
     Service::new(model, |_, _, _| Vec::new()).on_each(&[operation], move |_, _, members| {
         Box::pin(async move {
             seen.lock().unwrap().push(Value::Object(members.named));
-            Ok(Answer {
+            Ok(SerializedOutput {
                 json: r#"{"FailedEntryCount": 0}"#.into(),
                 payload: None,
             })
@@ -51,25 +51,26 @@ fn fake(name: &str, operation: &'static str, seen: &Seen) -> Service {
     })
 }
 
-struct World {
-    memory: Arc<Memory>,
+struct TestEnv {
+    memory: Arc<InMemoryPlatform>,
     service: Service,
     cx: Context,
-    topic: Seen,
-    function: Seen,
-    bus: Seen,
+    topic: RecordedInputs,
+    function: RecordedInputs,
+    bus: RecordedInputs,
 }
 
-impl World {
+impl TestEnv {
     fn new() -> Self {
-        let [topic, function, bus] = [(); 3].map(|()| Seen::default());
+        let [topic, function, bus] = [(); 3].map(|()| RecordedInputs::default());
         let services = vec![
             crate::service(),
             fake("sns", "Publish", &topic),
             fake("lambda", "Invoke", &function),
             fake("events", "PutEvents", &bus),
         ];
-        let memory = Memory::serving(NOW_S * 1_000, services, |_, _| http::Response::default());
+        let memory =
+            InMemoryPlatform::serving(NOW_S * 1_000, services, |_, _| http::Response::default());
         let account: AccountId = "123456789012".parse().unwrap();
         Self {
             service: crate::service(),
@@ -83,16 +84,16 @@ impl World {
 
     fn call(&self, operation: &str, input: Value) -> Result<Value, (ErrorCode, String)> {
         let members = input.as_object().unwrap().clone().into();
-        let answer = run(self.service.call(&self.cx, operation, members));
-        answer
-            .map(|answer| answer.members().into())
+        let response = run(self.service.call(&self.cx, operation, members));
+        response
+            .map(|response| response.members().into())
             .map_err(|error| (error.code(), error.message().to_owned()))
     }
 
     fn ok(&self, operation: &str, input: Value) -> Value {
         let shown = input.to_string();
-        let answer = self.call(operation, input);
-        answer.unwrap_or_else(|error| panic!("{operation} {shown}: {error:?}"))
+        let response = self.call(operation, input);
+        response.unwrap_or_else(|error| panic!("{operation} {shown}: {error:?}"))
     }
 
     /// Adds values to the metric `m` of the namespace `n`.
@@ -113,26 +114,26 @@ impl World {
     }
 
     /// Advances the clock by some minutes.
-    fn pass(&self, minutes: u64) {
+    fn advance_minutes(&self, minutes: u64) {
         for _ in 0..minutes * 6 {
             self.memory.advance(10_000);
-            run(self.memory.make_deliveries(self.cx.account()));
+            run(self.memory.run_deliveries(self.cx.account()));
         }
     }
 
     fn state(&self, name: &str) -> Value {
         let types = ["MetricAlarm", "CompositeAlarm"];
-        let answer = self.ok(
+        let response = self.ok(
             "DescribeAlarms",
             json!({"AlarmNames": [name], "AlarmTypes": types}),
         );
-        let all = ["MetricAlarms", "CompositeAlarms"].map(|kind| answer[kind][0].clone());
+        let all = ["MetricAlarms", "CompositeAlarms"].map(|kind| response[kind][0].clone());
         let found = all.into_iter().find(|one| !one.is_null());
         found.unwrap()["StateValue"].clone()
     }
 }
 
-fn taken(seen: &Seen) -> Vec<Value> {
+fn taken(seen: &RecordedInputs) -> Vec<Value> {
     std::mem::take(&mut *seen.lock().unwrap())
 }
 
@@ -142,7 +143,7 @@ fn read(text: &Value) -> Value {
 
 #[test]
 fn clients_read_the_metrics_that_they_sent() {
-    let world = World::new();
+    let world = TestEnv::new();
     let data = json!([
         {"MetricName": "a", "Unit": "Count", "Values": [1.0, 10.0], "Counts": [2.0, 4.0]},
         {"MetricName": "b", "Value": 3.0, "Dimensions": [{"Name": "d", "Value": "x"}]},
@@ -198,7 +199,7 @@ fn clients_read_the_metrics_that_they_sent() {
 
 #[test]
 fn wrong_requests_have_the_errors_of_aws() {
-    let world = World::new();
+    let world = TestEnv::new();
     let datum = |more: Value| json!({"Namespace": "n", "MetricData": [more]});
     let statistics = |end: u64, period: u64| {
         json!({"Namespace": "n", "MetricName": "m", "StartTime": NOW_S, "EndTime": end,
@@ -256,15 +257,15 @@ fn wrong_requests_have_the_errors_of_aws() {
         ),
     ] {
         let shown = format!("{operation} {input}");
-        let refused = world.call(operation, input).unwrap_err();
-        assert_eq!(refused.0, code, "{shown}: {}", refused.1);
+        let rejected = world.call(operation, input).unwrap_err();
+        assert_eq!(rejected.0, code, "{shown}: {}", rejected.1);
     }
 }
 
 /// Every gateway evaluates what was stored, so an alarm must not exhaust its memory.
 #[test]
-fn alarms_that_cannot_be_evaluated_are_refused() {
-    let world = World::new();
+fn alarms_that_cannot_be_evaluated_are_rejected() {
+    let world = TestEnv::new();
     let metric = json!({"Namespace": "n", "MetricName": "m"});
     let query = json!({"Id": "a", "MetricStat": {"Metric": metric, "Period": 60, "Stat": "Sum"}});
     let put = |queries: Value, periods: u64| {
@@ -287,21 +288,21 @@ fn alarms_that_cannot_be_evaluated_are_refused() {
 /// A policy that denies tags for an alarm was evaluated for the ARN of the request.
 #[test]
 fn tags_need_the_own_arn_of_a_resource() {
-    let world = World::new();
+    let world = TestEnv::new();
     world.alarm("a", TOPIC);
     let arn = "arn:aws:cloudwatch:eu-west-9:123456789012:alarm:a";
     let input = json!({"ResourceARN": arn, "Tags": [{"Key": "k", "Value": "v"}]});
-    let refused = world.call("TagResource", input).unwrap_err();
-    assert_eq!(refused.0, codes::INVALID_PARAMETER_VALUE);
+    let rejected = world.call("TagResource", input).unwrap_err();
+    assert_eq!(rejected.0, codes::INVALID_PARAMETER_VALUE);
 }
 
 #[test]
 fn an_alarm_tells_its_topic_and_the_bus_once() {
-    let world = World::new();
+    let world = TestEnv::new();
     world.alarm("a", TOPIC);
     assert_eq!(world.state("a"), "INSUFFICIENT_DATA");
     world.put(&[4.0, 5.0]);
-    world.pass(2);
+    world.advance_minutes(2);
     assert_eq!(world.state("a"), "ALARM");
     let published = taken(&world.topic);
     assert_eq!(published.len(), 1);
@@ -322,7 +323,7 @@ fn an_alarm_tells_its_topic_and_the_bus_once() {
         (Some("ALARM"), 1)
     );
     // Eventually the value is too old.
-    world.pass(10);
+    world.advance_minutes(10);
     assert_eq!(world.state("a"), "INSUFFICIENT_DATA");
     assert_eq!(taken(&world.topic).len(), 0);
     let input = json!({"AlarmName": "a", "HistoryItemType": "StateUpdate"});
@@ -344,7 +345,7 @@ fn an_alarm_tells_its_topic_and_the_bus_once() {
 
 #[test]
 fn a_composite_alarm_follows_the_alarms_of_its_rule() {
-    let world = World::new();
+    let world = TestEnv::new();
     world.alarm("a", FUNCTION);
     let input = json!({"AlarmName": "c", "AlarmRule": "ALARM(a)", "AlarmActions": [TOPIC]});
     world.ok("PutCompositeAlarm", input);
@@ -352,7 +353,7 @@ fn a_composite_alarm_follows_the_alarms_of_its_rule() {
     let set = |state: &str| {
         let input = json!({"AlarmName": "a", "StateValue": state, "StateReason": "r"});
         world.ok("SetAlarmState", input);
-        run(world.memory.make_deliveries(world.cx.account()));
+        run(world.memory.run_deliveries(world.cx.account()));
     };
     set("ALARM");
     assert_eq!(world.state("c"), "ALARM");
@@ -367,13 +368,13 @@ fn a_composite_alarm_follows_the_alarms_of_its_rule() {
     let event = read(&taken(&world.function)[0]["Payload"]);
     assert_eq!(event["alarmData"]["previousState"]["value"], "OK");
     let circular = json!({"AlarmName": "c", "AlarmRule": "ALARM(c)"});
-    let refused = world.call("PutCompositeAlarm", circular).unwrap_err();
-    assert_eq!(refused.0, codes::VALIDATION);
+    let rejected = world.call("PutCompositeAlarm", circular).unwrap_err();
+    assert_eq!(rejected.0, codes::VALIDATION);
 }
 
 #[test]
 fn dashboards_and_tags_are_stored() {
-    let world = World::new();
+    let world = TestEnv::new();
     let body = r#"{"widgets": []}"#;
     let input = json!({"DashboardName": "d", "DashboardBody": body});
     world.ok("PutDashboard", input);

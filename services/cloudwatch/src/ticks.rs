@@ -9,17 +9,17 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::future::{Either, select};
 use hearth_core::metrics::Query;
-use hearth_kit::{Context, Error, Found, Kept};
+use hearth_kit::{Context, Error, PeriodicTaskFuture, StoredDocument};
 use serde::Serialize;
 use serde_json::Value;
 use tracing::warn;
 
-use crate::alarms::terms;
-use crate::changes::{self, New};
+use crate::alarms::alarm_condition;
+use crate::changes::{self, NewAlarmState};
 use crate::documents::{Alarm, INSUFFICIENT};
-use crate::evaluate::{Comparison, Slot, Terms, Verdict};
+use crate::evaluate::{AlarmCondition, AlarmEvaluation, Comparison, PeriodValue};
 use crate::model::{Metric, MetricDataQuery, MetricStat, PutMetricAlarmInput};
-use crate::notices::{Owed, delivery};
+use crate::notices::{AlarmDelivery, delivery};
 use crate::{composites, data, times};
 
 /// The time between two evaluations, if an alarm has periods of less than a minute.
@@ -43,12 +43,12 @@ const DATA_MAX: usize = 45;
 const AT_ONCE: usize = 16;
 
 /// Schedules the evaluation for a time. Scheduling the same time again is idempotent.
-async fn promise(cx: &Context, at_s: u64) -> Result<(), Error> {
+async fn schedule_evaluation(cx: &Context, at_s: u64) -> Result<(), Error> {
     let id = format!("cw/{}/{at_s}", cx.account().as_str());
     let due_ms = (at_s + DELAY_S) * 1_000;
     let after = due_ms.saturating_sub(cx.platform.unix_ms());
-    let tick = delivery("tick", &Owed::Tick { at_s })?;
-    cx.promise_once(id, Duration::from_millis(after), tick)
+    let tick = delivery("tick", &AlarmDelivery::Tick { at_s })?;
+    cx.enqueue_delivery_once(id, Duration::from_millis(after), tick)
         .await
 }
 
@@ -56,27 +56,28 @@ async fn promise(cx: &Context, at_s: u64) -> Result<(), Error> {
 ///
 /// # Errors
 /// The log does not accept it.
-pub(crate) async fn begin(cx: &Context) -> Result<(), Error> {
+pub(crate) async fn schedule_soon(cx: &Context) -> Result<(), Error> {
     let now_s = cx.platform.unix_ms() / 1_000;
-    promise(cx, now_s - now_s % STEP_S + STEP_S).await
+    schedule_evaluation(cx, now_s - now_s % STEP_S + STEP_S).await
 }
 
 /// Restarts the schedule if the log has lost the next evaluation.
-pub(crate) fn keep_up(cx: &Context) -> Kept<'_> {
+pub(crate) fn keep_up(cx: &Context) -> PeriodicTaskFuture<'_> {
     Box::pin(async move {
         let (found, _) = cx.scan::<Alarm>("", None, 1).await?;
-        match found.is_empty() {
-            true => Ok(()),
-            false => begin(cx).await,
+        if found.is_empty() {
+            Ok(())
+        } else {
+            schedule_soon(cx).await
         }
     })
 }
 
 /// An alarm that is evaluated.
-struct Watched {
-    found: Found<Alarm>,
+struct MonitoredAlarm {
+    found: StoredDocument<Alarm>,
     input: PutMetricAlarmInput,
-    terms: Terms,
+    terms: AlarmCondition,
     period_s: u64,
 }
 
@@ -115,16 +116,16 @@ pub(crate) fn queries(input: &PutMetricAlarmInput) -> Vec<MetricDataQuery> {
     }]
 }
 
-impl Watched {
+impl MonitoredAlarm {
     /// Reads an alarm. `None`: it is a composite alarm.
-    fn of(found: Found<Alarm>) -> Option<Self> {
+    fn from_document(found: StoredDocument<Alarm>) -> Option<Self> {
         if found.value.is_composite() {
             return None;
         }
         let members = Value::Object(found.value.members.clone());
         let input: PutMetricAlarmInput = serde_json::from_value(members).ok()?;
         Some(Self {
-            terms: terms(&input).ok()?,
+            terms: alarm_condition(&input).ok()?,
             period_s: period_s(&queries(&input)),
             found,
             input,
@@ -161,9 +162,9 @@ impl Watched {
         let slots = (0_u64..).take(count).map(|index| {
             let at_s = from_s + index * self.period_s;
             let value = values.get(&at_s).copied();
-            Slot { at_s, value }
+            PeriodValue { at_s, value }
         });
-        let slots: Vec<Slot> = slots.collect();
+        let slots: Vec<PeriodValue> = slots.collect();
         let Some(verdict) = self.terms.decide(&slots) else {
             return Ok(());
         };
@@ -171,7 +172,7 @@ impl Watched {
         let data = self.reason_data(cx, &verdict);
         let decide = |alarm: &Alarm| {
             let is_same = alarm.updated_ms == self.found.value.updated_ms;
-            (is_same && alarm.state.value != verdict.state).then(|| New {
+            (is_same && alarm.state.value != verdict.state).then(|| NewAlarmState {
                 value: verdict.state.to_owned(),
                 reason: reason.clone(),
                 data: serde_json::to_string(&data).ok(),
@@ -182,10 +183,10 @@ impl Watched {
             .map(drop)
     }
 
-    fn reason_data(&self, cx: &Context, verdict: &Verdict) -> ReasonData {
+    fn reason_data(&self, cx: &Context, verdict: &AlarmEvaluation) -> ReasonData {
         // A long list would not fit in the store.
         let used = &verdict.used[..verdict.used.len().min(DATA_MAX)];
-        let evaluated = used.iter().map(|(at_s, value)| Evaluated {
+        let evaluated = used.iter().map(|(at_s, value)| EvaluatedDatapoint {
             timestamp: times::exact(at_s * 1_000),
             value: *value,
         });
@@ -216,11 +217,11 @@ struct ReasonData {
     period: u64,
     recent_datapoints: Vec<f64>,
     threshold: f64,
-    evaluated_datapoints: Vec<Evaluated>,
+    evaluated_datapoints: Vec<EvaluatedDatapoint>,
 }
 
 #[derive(Debug, Serialize)]
-struct Evaluated {
+struct EvaluatedDatapoint {
     timestamp: String,
     value: f64,
 }
@@ -236,7 +237,7 @@ pub(crate) async fn tick(cx: &Context, at_s: u64) -> Result<(), Error> {
         if found.value.is_composite() {
             composite.push(found.name);
         } else {
-            metric.extend(Watched::of(found));
+            metric.extend(MonitoredAlarm::from_document(found));
         }
     })
     .await?;
@@ -255,7 +256,7 @@ pub(crate) async fn tick(cx: &Context, at_s: u64) -> Result<(), Error> {
     };
     let evaluating = async {
         let due = futures::stream::iter(metric);
-        due.for_each_concurrent(AT_ONCE, |one: Watched| async move {
+        due.for_each_concurrent(AT_ONCE, |one: MonitoredAlarm| async move {
             note(&one.found.name, one.evaluate(cx, at_s, may_repeat).await);
         })
         .await;
@@ -272,9 +273,10 @@ pub(crate) async fn tick(cx: &Context, at_s: u64) -> Result<(), Error> {
         return Err(error);
     }
     let now_s = cx.platform.unix_ms() / 1_000;
-    let from_s = match now_s.saturating_sub(at_s) > LATE_S {
-        true => now_s,
-        false => at_s,
+    let from_s = if now_s.saturating_sub(at_s) > LATE_S {
+        now_s
+    } else {
+        at_s
     };
-    promise(cx, from_s - from_s % step_s + step_s).await
+    schedule_evaluation(cx, from_s - from_s % step_s + step_s).await
 }

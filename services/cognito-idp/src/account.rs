@@ -2,10 +2,10 @@
 
 use hearth_kit::{Context, Error};
 
-use crate::attributes::{self, named};
-use crate::documents::{Secrets, User, lists, part};
-use crate::home::{Home, invalid, unauthorized};
-use crate::messages::Notice;
+use crate::attributes::{self, to_attribute_map};
+use crate::documents::{User, UserSecrets, list_contains, read_setting};
+use crate::home::{PoolContext, invalid, unauthorized};
+use crate::messages::UserMessage;
 use crate::model::{
     ChangePasswordRequest, ChangePasswordResponse, DeleteUserAttributesRequest,
     DeleteUserAttributesResponse, DeleteUserRequest, GetTokensFromRefreshTokenRequest,
@@ -16,9 +16,9 @@ use crate::model::{
     VerifyUserAttributeRequest, VerifyUserAttributeResponse, codes,
 };
 use crate::passwords;
-use crate::signin::{Attempt, Parameters};
-use crate::tokens::{Bearer, Refresh, is_revocable};
-use crate::users::Claiming;
+use crate::signin::{AuthParams, SignInAttempt};
+use crate::tokens::{RefreshClaims, TokenBearer, is_revocable};
+use crate::users::AliasClaimMode;
 
 /// The name of the only second factor.
 const APP: &str = "SOFTWARE_TOKEN_MFA";
@@ -34,14 +34,14 @@ pub(crate) async fn get_user(
     cx: &Context,
     input: GetUserRequest,
 ) -> Result<GetUserResponse, Error> {
-    let bearer = Bearer::own(cx, &input.access_token).await?;
+    let bearer = TokenBearer::for_self_service(cx, &input.access_token).await?;
     let user = bearer.user.value;
     let (preferred_mfa_setting, user_mfa_setting_list) = factors(&user);
     let mut readable = user.attributes;
-    readable.retain(|name, _| bearer.app.reads(name));
+    readable.retain(|name, _| bearer.app.can_read(name));
     Ok(GetUserResponse {
         username: Some(user.username),
-        user_attributes: Some(attributes::listed(&readable)),
+        user_attributes: Some(attributes::to_attribute_list(&readable)),
         mfa_options: None,
         preferred_mfa_setting,
         user_mfa_setting_list,
@@ -52,25 +52,27 @@ pub(crate) async fn change_password(
     cx: &Context,
     input: ChangePasswordRequest,
 ) -> Result<ChangePasswordResponse, Error> {
-    let Bearer { home, user, .. } = Bearer::own(cx, &input.access_token).await?;
+    let TokenBearer { home, user, .. } =
+        TokenBearer::for_self_service(cx, &input.access_token).await?;
     passwords::check_wait(user.value.failures, home.now_ms())?;
-    let secrets = Secrets::of(&user)?;
+    let secrets = UserSecrets::from_document(&user)?;
     if let Some(stored) = &secrets.password {
         let previous = input.previous_password.unwrap_or_default();
-        let is_right = passwords::is_right(&home.cx, Some(stored), &previous).await?;
-        passwords::note(&home, &user, is_right).await?;
+        let is_right = passwords::is_correct(&home.cx, Some(stored), &previous).await?;
+        passwords::record_attempt(&home, &user, is_right).await?;
         if !is_right {
             return Err(unauthorized("Incorrect username or password."));
         }
     }
     let password = input.proposed_password;
     passwords::check(&passwords::policy(&home), &password)?;
-    let sealed = passwords::sealed(&home, &user.value.username, &password).await?;
-    let change = |_: &mut User, secrets: &mut Secrets| {
+    let sealed = passwords::hash_password(&home, &user.value.username, &password).await?;
+    let change = |_: &mut User, secrets: &mut UserSecrets| {
         passwords::set(secrets, sealed.clone(), None);
         Ok(())
     };
-    home.change(&user.name, Claiming::Free, change).await?;
+    home.change(&user.name, AliasClaimMode::Free, change)
+        .await?;
     Ok(ChangePasswordResponse::default())
 }
 
@@ -79,32 +81,32 @@ pub(crate) async fn update_user_attributes(
     cx: &Context,
     input: UpdateUserAttributesRequest,
 ) -> Result<UpdateUserAttributesResponse, Error> {
-    let bearer = Bearer::own(cx, &input.access_token).await?;
+    let bearer = TokenBearer::for_self_service(cx, &input.access_token).await?;
     let home = &bearer.home;
-    let mut values = named(input.user_attributes);
+    let mut values = to_attribute_map(input.user_attributes);
     attributes::check_writable(&bearer.app, &values)?;
     attributes::check(home.settings(), &values, Some(&bearer.user.value))?;
     // "When attributes require verification before update", the old value stays until then.
     let settings: UserAttributeUpdateSettingsType =
-        part(home.settings(), "UserAttributeUpdateSettings");
+        read_setting(home.settings(), "UserAttributeUpdateSettings");
     let waiting = settings.attributes_require_verification_before_update;
     let waiting = waiting.unwrap_or_default();
     let mut addressee = bearer.user.value.clone();
     attributes::apply(&mut addressee, &values);
-    let mut later = Parameters::new();
+    let mut later = AuthParams::new();
     for name in &waiting {
         later.extend(values.remove_entry(name));
     }
-    let change = |user: &mut User, _: &mut Secrets| {
+    let change = |user: &mut User, _: &mut UserSecrets| {
         attributes::apply(user, &values);
         Ok(())
     };
-    home.change(&bearer.user.name, Claiming::Free, change)
+    home.change(&bearer.user.name, AliasClaimMode::Free, change)
         .await?;
     let metadata = input.client_metadata.unwrap_or_default();
     let mut sent = Vec::new();
     for attribute in ["email", "phone_number"] {
-        let is_chosen = lists(home.settings(), "AutoVerifiedAttributes", attribute);
+        let is_chosen = list_contains(home.settings(), "AutoVerifiedAttributes", attribute);
         let is_new = addressee.attribute(attribute) != bearer.user.value.attribute(attribute);
         if !is_new || addressee.attribute(attribute).is_empty() {
             continue;
@@ -113,7 +115,7 @@ pub(crate) async fn update_user_attributes(
         if !is_chosen && value.is_none() {
             continue;
         }
-        let notice = Notice {
+        let notice = UserMessage {
             source: "UpdateUserAttribute",
             client: bearer.app.id(),
             user: &addressee,
@@ -136,29 +138,33 @@ pub(crate) async fn delete_user_attributes(
     cx: &Context,
     input: DeleteUserAttributesRequest,
 ) -> Result<DeleteUserAttributesResponse, Error> {
-    let bearer = Bearer::own(cx, &input.access_token).await?;
+    let bearer = TokenBearer::for_self_service(cx, &input.access_token).await?;
     let names = input.user_attribute_names.into_iter();
-    let values: Parameters = names.map(|name| (name, String::new())).collect();
+    let values: AuthParams = names.map(|name| (name, String::new())).collect();
     attributes::check_writable(&bearer.app, &values)?;
     write(&bearer.home, &bearer.user.name, &values).await?;
     Ok(DeleteUserAttributesResponse::default())
 }
 
 /// Changes attributes. An empty value removes one.
-pub(crate) async fn write(home: &Home, user: &str, values: &Parameters) -> Result<(), Error> {
-    let change = |user: &mut User, _: &mut Secrets| {
+pub(crate) async fn write(
+    home: &PoolContext,
+    user: &str,
+    values: &AuthParams,
+) -> Result<(), Error> {
+    let change = |user: &mut User, _: &mut UserSecrets| {
         attributes::check(home.settings(), values, Some(&*user))?;
         attributes::apply(user, values);
         Ok(())
     };
-    home.change(user, Claiming::Free, change).await
+    home.change(user, AliasClaimMode::Free, change).await
 }
 
 pub(crate) async fn get_user_attribute_verification_code(
     cx: &Context,
     input: GetUserAttributeVerificationCodeRequest,
 ) -> Result<GetUserAttributeVerificationCodeResponse, Error> {
-    let bearer = Bearer::own(cx, &input.access_token).await?;
+    let bearer = TokenBearer::for_self_service(cx, &input.access_token).await?;
     let attribute = input.attribute_name;
     let is_address = ["email", "phone_number"].contains(&attribute.as_str());
     if !is_address || bearer.user.value.attribute(&attribute).is_empty() {
@@ -166,7 +172,7 @@ pub(crate) async fn get_user_attribute_verification_code(
             "User does not have delivery config set to turn on SMS_MFA",
         ));
     }
-    let notice = Notice {
+    let notice = UserMessage {
         source: "VerifyUserAttribute",
         client: bearer.app.id(),
         user: &bearer.user.value,
@@ -183,10 +189,11 @@ pub(crate) async fn verify_user_attribute(
     cx: &Context,
     input: VerifyUserAttributeRequest,
 ) -> Result<VerifyUserAttributeResponse, Error> {
-    let Bearer { home, user, .. } = Bearer::own(cx, &input.access_token).await?;
+    let TokenBearer { home, user, .. } =
+        TokenBearer::for_self_service(cx, &input.access_token).await?;
     let attribute = input.attribute_name;
     let code = input.code;
-    let code = (attribute.as_str(), code.as_str(), Claiming::Free);
+    let code = (attribute.as_str(), code.as_str(), AliasClaimMode::Free);
     let verified = home.with_code(&user.name, code, |user, _, purpose| {
         if let Some((_, value)) = purpose.split_once('=') {
             user.attributes.insert(attribute.clone(), value.to_owned());
@@ -199,49 +206,51 @@ pub(crate) async fn verify_user_attribute(
 }
 
 pub(crate) async fn delete_user(cx: &Context, input: DeleteUserRequest) -> Result<(), Error> {
-    let bearer = Bearer::own(cx, &input.access_token).await?;
+    let bearer = TokenBearer::for_self_service(cx, &input.access_token).await?;
     bearer.home.remove(&bearer.user.name).await
 }
 
 /// Revokes all sessions of a user.
-pub(crate) async fn sign_out(home: &Home, user: &str) -> Result<(), Error> {
+pub(crate) async fn sign_out(home: &PoolContext, user: &str) -> Result<(), Error> {
     let now_ms = home.now_ms();
-    let change = |user: &mut User, _: &mut Secrets| {
+    let change = |user: &mut User, _: &mut UserSecrets| {
         user.ended.until_ms = user.ended.until_ms.max(now_ms);
         user.ended.sessions.clear();
         Ok(())
     };
-    home.change(user, Claiming::Free, change).await
+    home.change(user, AliasClaimMode::Free, change).await
 }
 
 pub(crate) async fn global_sign_out(
     cx: &Context,
     input: GlobalSignOutRequest,
 ) -> Result<GlobalSignOutResponse, Error> {
-    let bearer = Bearer::own(cx, &input.access_token).await?;
+    let bearer = TokenBearer::for_self_service(cx, &input.access_token).await?;
     sign_out(&bearer.home, &bearer.user.name).await?;
     Ok(GlobalSignOutResponse::default())
 }
 
 /// Revokes the session of a refresh token. An unknown token is not an error: "the request
 /// succeeds".
-pub(crate) async fn revoke(attempt: &Attempt, token: &str) -> Result<(), Error> {
+pub(crate) async fn revoke(attempt: &SignInAttempt, token: &str) -> Result<(), Error> {
     if !is_revocable(&attempt.app) {
         let text = "Token revocation is not enabled for the client.";
         return Err(Error::new(codes::UNSUPPORTED_OPERATION, text));
     }
-    let Some(refresh) = Refresh::read(&attempt.home, token)? else {
+    let Some(refresh) = RefreshClaims::read(&attempt.home, token)? else {
         let text = "Unsupported token type";
         return Err(Error::new(codes::UNSUPPORTED_TOKEN_TYPE, text));
     };
     if refresh.client != attempt.app.id() {
         return Err(unauthorized("Invalid Refresh Token"));
     }
-    let change = |user: &mut User, _: &mut Secrets| {
-        user.ended.end(&refresh.session);
+    let change = |user: &mut User, _: &mut UserSecrets| {
+        user.ended.revoke(&refresh.session);
         Ok(())
     };
-    let changed = attempt.home.change(&refresh.user, Claiming::Free, change);
+    let changed = attempt
+        .home
+        .change(&refresh.user, AliasClaimMode::Free, change);
     match changed.await {
         Err(error) if error.code() == codes::USER_NOT_FOUND => Ok(()),
         changed => changed,
@@ -249,15 +258,16 @@ pub(crate) async fn revoke(attempt: &Attempt, token: &str) -> Result<(), Error> 
 }
 
 /// Finds a client and authenticates it by its secret, if it has one.
-async fn proven(
+async fn authenticated_client(
     cx: &Context,
     (client, secret): (&str, Option<&str>),
-    metadata: Option<Parameters>,
-) -> Result<Attempt, Error> {
-    let attempt = Attempt::of(cx, (None, client), metadata).await?;
-    match attempt.app.check_secret(secret) {
-        true => Ok(attempt),
-        false => Err(unauthorized("Invalid client secret")),
+    metadata: Option<AuthParams>,
+) -> Result<SignInAttempt, Error> {
+    let attempt = SignInAttempt::for_client(cx, (None, client), metadata).await?;
+    if attempt.app.check_secret(secret) {
+        Ok(attempt)
+    } else {
+        Err(unauthorized("Invalid client secret"))
     }
 }
 
@@ -266,7 +276,7 @@ pub(crate) async fn revoke_token(
     input: RevokeTokenRequest,
 ) -> Result<RevokeTokenResponse, Error> {
     let client = (input.client_id.as_str(), input.client_secret.as_deref());
-    let attempt = proven(cx, client, None).await?;
+    let attempt = authenticated_client(cx, client, None).await?;
     revoke(&attempt, &input.token).await?;
     Ok(RevokeTokenResponse::default())
 }
@@ -276,7 +286,7 @@ pub(crate) async fn get_tokens_from_refresh_token(
     input: GetTokensFromRefreshTokenRequest,
 ) -> Result<GetTokensFromRefreshTokenResponse, Error> {
     let client = (input.client_id.as_str(), input.client_secret.as_deref());
-    let attempt = proven(cx, client, input.client_metadata).await?;
+    let attempt = authenticated_client(cx, client, input.client_metadata).await?;
     let token = input.refresh_token;
     let (refresh, user) = attempt.refreshed(&token).await?;
     Ok(GetTokensFromRefreshTokenResponse {

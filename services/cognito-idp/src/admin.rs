@@ -1,12 +1,12 @@
 //! The operations of administrators on users.
 
-use hearth_kit::{Context, Error, Found, page, timestamp};
+use hearth_kit::{Context, Error, StoredDocument, page, timestamp};
 
-use crate::attributes::{self, named};
-use crate::documents::{Secrets, Status, User};
+use crate::attributes::{self, to_attribute_map};
+use crate::documents::{User, UserSecrets, UserState};
 use crate::filters::Filter;
-use crate::home::{Home, invalid, unauthorized};
-use crate::messages::Notice;
+use crate::home::{PoolContext, invalid, unauthorized};
+use crate::messages::UserMessage;
 use crate::model::{
     AdminConfirmSignUpRequest, AdminConfirmSignUpResponse, AdminCreateUserRequest,
     AdminCreateUserResponse, AdminDeleteUserAttributesRequest, AdminDeleteUserAttributesResponse,
@@ -17,8 +17,8 @@ use crate::model::{
     AdminUpdateUserAttributesResponse, AdminUserGlobalSignOutRequest,
     AdminUserGlobalSignOutResponse, ListUsersRequest, ListUsersResponse, UserType, codes,
 };
-use crate::signin::Parameters;
-use crate::users::{Claiming, shown};
+use crate::signin::AuthParams;
+use crate::users::{AliasClaimMode, to_user_type};
 use crate::{account, passwords, signup, triggers};
 
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -30,7 +30,7 @@ pub(crate) const PAGE: usize = 60;
 const PARTS_MAX: usize = 100;
 
 /// Returns the expiry time of a temporary password created now.
-fn temporary_until(home: &Home) -> u64 {
+fn temporary_until(home: &PoolContext) -> u64 {
     let policy = passwords::policy(home);
     let days = policy.temporary_password_validity_days.unwrap_or(7);
     home.now_ms() + u64::try_from(days).unwrap_or_default() * DAY_MS
@@ -38,7 +38,7 @@ fn temporary_until(home: &Home) -> u64 {
 
 /// Sends or resends the invitation to a new user.
 async fn invite(
-    home: &Home,
+    home: &PoolContext,
     input: &AdminCreateUserRequest,
     user: &User,
     password: &str,
@@ -52,7 +52,7 @@ async fn invite(
     if input.message_action.as_deref() == Some("SUPPRESS") || user.attribute(attribute).is_empty() {
         return Ok(());
     }
-    let notice = Notice {
+    let notice = UserMessage {
         source: "AdminCreateUser",
         client: NO_CLIENT,
         user,
@@ -66,7 +66,7 @@ pub(crate) async fn admin_create_user(
     cx: &Context,
     input: AdminCreateUserRequest,
 ) -> Result<AdminCreateUserResponse, Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let login = input.username.clone();
     let password = match &input.temporary_password {
         Some(password) => {
@@ -78,7 +78,7 @@ pub(crate) async fn admin_create_user(
     let until_ms = Some(temporary_until(&home));
     if input.message_action.as_deref() == Some("RESEND") {
         let user = home.user(&login).await?;
-        if user.value.status != Status::ForceChangePassword {
+        if user.value.status != UserState::ForceChangePassword {
             let status = user.value.status.name();
             let text = format!("Resend not possible. {status} status is not FORCE_CHANGE_PASSWORD");
             return Err(Error::new(codes::UNSUPPORTED_USER_STATE, text));
@@ -87,30 +87,30 @@ pub(crate) async fn admin_create_user(
             &home,
             &user,
             &password,
-            (Status::ForceChangePassword, until_ms),
+            (UserState::ForceChangePassword, until_ms),
         )
         .await?;
         invite(&home, &input, &user.value, &password).await?;
-        let user = Some(shown(&user.value));
+        let user = Some(to_user_type(&user.value));
         return Ok(AdminCreateUserResponse { user });
     }
     signup::check_login(&home, &login)?;
-    let values = named(input.user_attributes.iter().flatten().cloned());
-    let user = home.new_user(&login, values, Status::ForceChangePassword);
+    let values = to_attribute_map(input.user_attributes.iter().flatten().cloned());
+    let user = home.new_user(&login, values, UserState::ForceChangePassword);
     attributes::check(home.settings(), &user.attributes, None)?;
     let metadata = input.client_metadata.clone().unwrap_or_default();
-    let validation = named(input.validation_data.iter().flatten().cloned());
+    let validation = to_attribute_map(input.validation_data.iter().flatten().cloned());
     let reason = ("PreSignUp_AdminCreateUser", NO_CLIENT);
-    signup::before(&home, reason, (&login, &user), (&validation, &metadata)).await?;
-    let secrets = Secrets {
-        password: Some(passwords::sealed(&home, &user.username, &password).await?),
+    signup::pre_sign_up(&home, reason, &login, &user, &validation, &metadata).await?;
+    let secrets = UserSecrets {
+        password: Some(passwords::hash_password(&home, &user.username, &password).await?),
         password_until_ms: until_ms,
-        ..Secrets::default()
+        ..UserSecrets::default()
     };
-    let claiming = Claiming::of(input.force_alias_creation);
+    let claiming = AliasClaimMode::from_force_flag(input.force_alias_creation);
     home.insert(&user, &secrets, claiming).await?;
     invite(&home, &input, &user, &password).await?;
-    let user = Some(shown(&user));
+    let user = Some(to_user_type(&user));
     Ok(AdminCreateUserResponse { user })
 }
 
@@ -118,11 +118,11 @@ pub(crate) async fn admin_get_user(
     cx: &Context,
     input: AdminGetUserRequest,
 ) -> Result<AdminGetUserResponse, Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let user = home.user(&input.username).await?.value;
     let (preferred_mfa_setting, user_mfa_setting_list) = account::factors(&user);
     Ok(AdminGetUserResponse {
-        user_attributes: Some(attributes::listed(&user.attributes)),
+        user_attributes: Some(attributes::to_attribute_list(&user.attributes)),
         user_create_date: Some(timestamp(user.created_ms)),
         user_last_modified_date: Some(timestamp(user.modified_ms)),
         enabled: Some(!user.is_disabled),
@@ -138,25 +138,25 @@ pub(crate) async fn admin_delete_user(
     cx: &Context,
     input: AdminDeleteUserRequest,
 ) -> Result<(), Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let user = home.user(&input.username).await?;
     home.remove(&user.name).await
 }
 
-async fn enable(home: &Home, login: &str, is_disabled: bool) -> Result<(), Error> {
+async fn enable(home: &PoolContext, login: &str, is_disabled: bool) -> Result<(), Error> {
     let user = home.user(login).await?;
-    let change = |user: &mut User, _: &mut Secrets| {
+    let change = |user: &mut User, _: &mut UserSecrets| {
         user.is_disabled = is_disabled;
         Ok(())
     };
-    home.change(&user.name, Claiming::Free, change).await
+    home.change(&user.name, AliasClaimMode::Free, change).await
 }
 
 pub(crate) async fn admin_disable_user(
     cx: &Context,
     input: AdminDisableUserRequest,
 ) -> Result<AdminDisableUserResponse, Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     enable(&home, &input.username, true).await?;
     Ok(AdminDisableUserResponse::default())
 }
@@ -165,37 +165,37 @@ pub(crate) async fn admin_enable_user(
     cx: &Context,
     input: AdminEnableUserRequest,
 ) -> Result<AdminEnableUserResponse, Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     enable(&home, &input.username, false).await?;
     Ok(AdminEnableUserResponse::default())
 }
 
 async fn set_password(
-    home: &Home,
-    user: &Found<User>,
+    home: &PoolContext,
+    user: &StoredDocument<User>,
     password: &str,
-    (status, until_ms): (Status, Option<u64>),
+    (status, until_ms): (UserState, Option<u64>),
 ) -> Result<(), Error> {
-    let sealed = passwords::sealed(home, &user.value.username, password).await?;
-    let change = |user: &mut User, secrets: &mut Secrets| {
+    let sealed = passwords::hash_password(home, &user.value.username, password).await?;
+    let change = |user: &mut User, secrets: &mut UserSecrets| {
         user.status = status;
         passwords::set(secrets, sealed.clone(), until_ms);
         Ok(())
     };
-    home.change(&user.name, Claiming::Free, change).await
+    home.change(&user.name, AliasClaimMode::Free, change).await
 }
 
 pub(crate) async fn admin_set_user_password(
     cx: &Context,
     input: AdminSetUserPasswordRequest,
 ) -> Result<AdminSetUserPasswordResponse, Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let password = input.password;
     passwords::check(&passwords::policy(&home), &password)?;
     let user = home.user(&input.username).await?;
     let state = match input.permanent {
-        Some(true) => (Status::Confirmed, None),
-        _ => (Status::ForceChangePassword, Some(temporary_until(&home))),
+        Some(true) => (UserState::Confirmed, None),
+        _ => (UserState::ForceChangePassword, Some(temporary_until(&home))),
     };
     set_password(&home, &user, &password, state).await?;
     Ok(AdminSetUserPasswordResponse::default())
@@ -205,15 +205,16 @@ pub(crate) async fn admin_reset_user_password(
     cx: &Context,
     input: AdminResetUserPasswordRequest,
 ) -> Result<AdminResetUserPasswordResponse, Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let user = home.user(&input.username).await?;
     let metadata = input.client_metadata.unwrap_or_default();
-    signup::send_reset(&home, (NO_CLIENT, &user.value), &metadata).await?;
-    let change = |user: &mut User, _: &mut Secrets| {
-        user.status = Status::ResetRequired;
+    signup::send_reset(&home, NO_CLIENT, &user.value, &metadata).await?;
+    let change = |user: &mut User, _: &mut UserSecrets| {
+        user.status = UserState::ResetRequired;
         Ok(())
     };
-    home.change(&user.name, Claiming::Free, change).await?;
+    home.change(&user.name, AliasClaimMode::Free, change)
+        .await?;
     Ok(AdminResetUserPasswordResponse::default())
 }
 
@@ -221,21 +222,23 @@ pub(crate) async fn admin_confirm_sign_up(
     cx: &Context,
     input: AdminConfirmSignUpRequest,
 ) -> Result<AdminConfirmSignUpResponse, Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let user = home.user(&input.username).await?;
-    let change = |user: &mut User, _: &mut Secrets| {
-        if user.status != Status::Unconfirmed {
+    let change = |user: &mut User, _: &mut UserSecrets| {
+        if user.status != UserState::Unconfirmed {
             let status = user.status.name();
             let text = format!("User cannot be confirmed. Current status is {status}");
             return Err(unauthorized(text));
         }
-        user.status = Status::Confirmed;
+        user.status = UserState::Confirmed;
         Ok(user.clone())
     };
-    let user = home.change(&user.name, Claiming::Free, change).await?;
+    let user = home
+        .change(&user.name, AliasClaimMode::Free, change)
+        .await?;
     let metadata = input.client_metadata.unwrap_or_default();
     let reason = ("PostConfirmation", "PostConfirmation_ConfirmSignUp");
-    triggers::tell(&home, reason, (NO_CLIENT, &user), &metadata).await?;
+    triggers::notify_trigger(&home, reason, (NO_CLIENT, &user), &metadata).await?;
     Ok(AdminConfirmSignUpResponse::default())
 }
 
@@ -243,9 +246,9 @@ pub(crate) async fn admin_update_user_attributes(
     cx: &Context,
     input: AdminUpdateUserAttributesRequest,
 ) -> Result<AdminUpdateUserAttributesResponse, Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let user = home.user(&input.username).await?;
-    let values = named(input.user_attributes);
+    let values = to_attribute_map(input.user_attributes);
     account::write(&home, &user.name, &values).await?;
     Ok(AdminUpdateUserAttributesResponse::default())
 }
@@ -254,10 +257,10 @@ pub(crate) async fn admin_delete_user_attributes(
     cx: &Context,
     input: AdminDeleteUserAttributesRequest,
 ) -> Result<AdminDeleteUserAttributesResponse, Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let user = home.user(&input.username).await?;
     let names = input.user_attribute_names.into_iter();
-    let values: Parameters = names.map(|name| (name, String::new())).collect();
+    let values: AuthParams = names.map(|name| (name, String::new())).collect();
     account::write(&home, &user.name, &values).await?;
     Ok(AdminDeleteUserAttributesResponse::default())
 }
@@ -266,7 +269,7 @@ pub(crate) async fn admin_user_global_sign_out(
     cx: &Context,
     input: AdminUserGlobalSignOutRequest,
 ) -> Result<AdminUserGlobalSignOutResponse, Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let user = home.user(&input.username).await?;
     account::sign_out(&home, &user.name).await?;
     Ok(AdminUserGlobalSignOutResponse::default())
@@ -289,14 +292,16 @@ pub(crate) fn limit(limit: Option<i32>) -> usize {
 
 /// Returns a page of matching users. A batch of the list may contain none.
 pub(crate) async fn matching(
-    home: &Home,
+    home: &PoolContext,
     (token, limit): (Option<&str>, usize),
     is_match: impl Fn(&User) -> bool + Send + Sync,
 ) -> Result<(Vec<UserType>, Option<String>), Error> {
     let mut after = after(token)?;
     let mut users = Vec::new();
     for _ in 0..PARTS_MAX {
-        let take = |found: Found<User>| is_match(&found.value).then(|| shown(&found.value));
+        let take = |found: StoredDocument<User>| {
+            is_match(&found.value).then(|| to_user_type(&found.value))
+        };
         let rest = limit - users.len();
         let (part, next) = home.cx.list(&home.name(""), after, rest, take).await?;
         users.extend(part);
@@ -312,7 +317,7 @@ pub(crate) async fn list_users(
     cx: &Context,
     input: ListUsersRequest,
 ) -> Result<ListUsersResponse, Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let filter = Filter::read(input.filter.as_deref().unwrap_or_default())?;
     let place = (input.pagination_token.as_deref(), limit(input.limit));
     let (mut users, next) = matching(&home, place, |user| filter.matches(user)).await?;

@@ -2,20 +2,22 @@
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::hmac;
-use hearth_kit::{Context, Error, Found};
+use hearth_kit::{Context, Error, StoredDocument};
 use serde_json::json;
 
-use crate::documents::{Secrets, User};
-use crate::home::{Home, invalid, unauthorized};
+use crate::documents::{User, UserSecrets};
+use crate::home::{PoolContext, invalid, unauthorized};
 use crate::model::{
     AdminSetUserMFAPreferenceRequest, AdminSetUserMFAPreferenceResponse,
     AssociateSoftwareTokenRequest, AssociateSoftwareTokenResponse, SetUserMFAPreferenceRequest,
     SetUserMFAPreferenceResponse, SoftwareTokenMfaSettingsType, VerifySoftwareTokenRequest,
     VerifySoftwareTokenResponse, codes,
 };
-use crate::signin::{Attempt, Parameters, SESSION, Session, parts_of, session_of};
-use crate::tokens::Bearer;
-use crate::users::Claiming;
+use crate::signin::{
+    AuthParams, ChallengeSession, SESSION, SignInAttempt, session_of, split_session,
+};
+use crate::tokens::TokenBearer;
+use crate::users::AliasClaimMode;
 use crate::{passwords, sealing};
 
 const SECRET_LEN: usize = 20;
@@ -25,7 +27,7 @@ const SETUP: &str = "MFA_SETUP";
 const DIGITS: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 
 /// Encodes a secret in the form that apps accept. Five bytes become eight letters.
-fn shown(secret: &[u8]) -> String {
+fn encode_secret(secret: &[u8]) -> String {
     let letters = secret.chunks_exact(5).flat_map(|chunk| {
         let number = chunk
             .iter()
@@ -50,7 +52,7 @@ pub(crate) fn code(secret: &[u8], step: u64) -> String {
 }
 
 /// Returns the time step after `used` that this code belongs to. The clocks may differ by one step.
-fn step(secret: &[u8], given: &str, (now_ms, used): (u64, u64)) -> Option<u64> {
+fn step(secret: &[u8], given: &str, now_ms: u64, used: u64) -> Option<u64> {
     let now = now_ms / STEP_MS;
     let is_given = |step: &u64| {
         verify_slices_are_equal(code(secret, *step).as_bytes(), given.as_bytes()).is_ok()
@@ -60,50 +62,58 @@ fn step(secret: &[u8], given: &str, (now_ms, used): (u64, u64)) -> Option<u64> {
 }
 
 /// Checks the code of a user's app.
-pub(crate) async fn check(home: &Home, user: &Found<User>, given: &str) -> Result<(), Error> {
+pub(crate) async fn check(
+    home: &PoolContext,
+    user: &StoredDocument<User>,
+    given: &str,
+) -> Result<(), Error> {
     let now_ms = home.now_ms();
-    let change = |user: &mut User, secrets: &mut Secrets| {
+    let change = |user: &mut User, secrets: &mut UserSecrets| {
         passwords::check_wait(user.failures, now_ms)?;
         let secret = secrets.app.clone().unwrap_or_default();
-        let step = step(&secret, given, (now_ms, secrets.app_step));
+        let step = step(&secret, given, now_ms, secrets.app_step);
         let step = step.filter(|_| !secret.is_empty());
         secrets.app_step = step.unwrap_or(secrets.app_step);
         if step.is_none() {
-            user.failures = user.failures.and_one(now_ms);
+            user.failures = user.failures.incremented(now_ms);
         }
         Ok(step.is_some())
     };
-    match home.change(&user.name, Claiming::Free, change).await? {
-        true => Ok(()),
-        false => Err(Error::new(
+    if home
+        .change(&user.name, AliasClaimMode::Free, change)
+        .await?
+    {
+        Ok(())
+    } else {
+        Err(Error::new(
             codes::CODE_MISMATCH,
             "Invalid code received for user",
-        )),
+        ))
     }
 }
 
 /// The user who sets up an app: by an access token, or during the sign-in.
-enum Owner {
-    Bearer(Box<Bearer>),
-    Session(Box<(Attempt, Found<User>)>),
+enum TotpEnrollee {
+    Bearer(Box<TokenBearer>),
+    Session(Box<(SignInAttempt, StoredDocument<User>)>),
 }
 
-impl Owner {
+impl TotpEnrollee {
     async fn of(cx: &Context, token: Option<&str>, session: Option<&str>) -> Result<Self, Error> {
         let Some(session) = session else {
             return Ok(Self::Bearer(Box::new(
-                Bearer::own(cx, token.unwrap_or_default()).await?,
+                TokenBearer::for_self_service(cx, token.unwrap_or_default()).await?,
             )));
         };
-        let (pool, sealed) = parts_of(session);
-        let home = Home::anywhere(cx, pool).await?;
-        let read = sealing::open::<Session>(&home, SESSION, &sealed)?;
+        let (pool, sealed) = split_session(session);
+        let home = PoolContext::from_any_account(cx, pool).await?;
+        let read = sealing::open::<ChallengeSession>(&home, SESSION, &sealed)?;
         let client = read.ok_or_else(|| unauthorized("Invalid session for the user."))?;
         let app = home.client(&client.client).await?;
-        let attempt = Attempt {
+        let attempt = SignInAttempt {
             home,
             app,
-            metadata: Parameters::new(),
+            metadata: AuthParams::new(),
             is_at_page: false,
         };
         let session = session_of(&attempt, SETUP, &sealed)?;
@@ -111,7 +121,7 @@ impl Owner {
         Ok(Self::Session(Box::new((attempt, user))))
     }
 
-    fn home(&self) -> (&Home, &str) {
+    fn home(&self) -> (&PoolContext, &str) {
         match self {
             Self::Bearer(bearer) => (&bearer.home, &bearer.user.name),
             Self::Session(both) => (&both.0.home, &both.1.name),
@@ -125,7 +135,7 @@ impl Owner {
         };
         let (attempt, user) = &**both;
         let parts = (json!({}), json!({ "verified": is_verified }));
-        Ok(attempt.ask(SETUP, user, parts)?.session)
+        Ok(attempt.issue_challenge(SETUP, user, parts)?.session)
     }
 }
 
@@ -134,11 +144,11 @@ pub(crate) async fn associate_software_token(
     input: AssociateSoftwareTokenRequest,
 ) -> Result<AssociateSoftwareTokenResponse, Error> {
     let (token, session) = (input.access_token.as_deref(), input.session.as_deref());
-    let owner = Owner::of(cx, token, session).await?;
+    let owner = TotpEnrollee::of(cx, token, session).await?;
     let (home, user) = owner.home();
     let mut secret = [0; SECRET_LEN];
     cx.platform.fill_random(&mut secret);
-    let change = |user: &mut User, secrets: &mut Secrets| {
+    let change = |user: &mut User, secrets: &mut UserSecrets| {
         // An older session does not replace the app that the user has set up since.
         if user.has_mfa && session.is_some() {
             return Err(unauthorized("Invalid session for the user."));
@@ -146,9 +156,9 @@ pub(crate) async fn associate_software_token(
         secrets.new_app = Some(secret.to_vec().into());
         Ok(())
     };
-    home.change(user, Claiming::Free, change).await?;
+    home.change(user, AliasClaimMode::Free, change).await?;
     Ok(AssociateSoftwareTokenResponse {
-        secret_code: Some(shown(&secret)),
+        secret_code: Some(encode_secret(&secret)),
         session: owner.next(false)?,
     })
 }
@@ -158,22 +168,22 @@ pub(crate) async fn verify_software_token(
     input: VerifySoftwareTokenRequest,
 ) -> Result<VerifySoftwareTokenResponse, Error> {
     let (token, session) = (input.access_token.as_deref(), input.session.as_deref());
-    let owner = Owner::of(cx, token, session).await?;
+    let owner = TotpEnrollee::of(cx, token, session).await?;
     let is_session = session.is_some();
     let (home, user) = owner.home();
     let now_ms = home.now_ms();
     let given = input.user_code;
-    let change = |user: &mut User, secrets: &mut Secrets| {
+    let change = |user: &mut User, secrets: &mut UserSecrets| {
         let secret = secrets.new_app.clone();
         let secret = secret.ok_or_else(|| invalid("The user has no new authenticator app."))?;
-        let step = step(&secret, &given, (now_ms, 0))
+        let step = step(&secret, &given, now_ms, 0)
             .ok_or_else(|| Error::new(codes::ENABLE_SOFTWARE_TOKEN_MFA, "Code mismatch"))?;
         secrets.app_step = step;
         secrets.app = secrets.new_app.take();
         user.has_mfa |= is_session;
         Ok(())
     };
-    home.change(user, Claiming::Free, change).await?;
+    home.change(user, AliasClaimMode::Free, change).await?;
     Ok(VerifySoftwareTokenResponse {
         status: Some("SUCCESS".to_owned()),
         session: owner.next(true)?,
@@ -181,28 +191,29 @@ pub(crate) async fn verify_software_token(
 }
 
 async fn prefer(
-    home: &Home,
+    home: &PoolContext,
     user: &str,
     settings: Option<SoftwareTokenMfaSettingsType>,
 ) -> Result<(), Error> {
     let is_on = settings.and_then(|settings| settings.enabled);
-    let change = |user: &mut User, secrets: &mut Secrets| {
+    let change = |user: &mut User, secrets: &mut UserSecrets| {
         if is_on == Some(true) && secrets.app.is_none() {
             return Err(invalid("User has not verified software token mfa"));
         }
         user.has_mfa = is_on.unwrap_or(user.has_mfa);
         Ok(())
     };
-    home.change(user, Claiming::Free, change).await
+    home.change(user, AliasClaimMode::Free, change).await
 }
 
 /// Rejects codes by telephone or e-mail as a second factor.
 fn check_kinds(is_sms: Option<bool>, is_mail: Option<bool>) -> Result<(), Error> {
-    match [is_sms, is_mail].contains(&Some(true)) {
-        true => Err(invalid(
+    if [is_sms, is_mail].contains(&Some(true)) {
+        Err(invalid(
             "Hearth has authenticator apps as the only second factor.",
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 
@@ -212,7 +223,7 @@ pub(crate) async fn set_user_mfa_preference(
 ) -> Result<SetUserMFAPreferenceResponse, Error> {
     let is_sms = input.sms_mfa_settings.and_then(|one| one.enabled);
     check_kinds(is_sms, input.email_mfa_settings.and_then(|one| one.enabled))?;
-    let bearer = Bearer::own(cx, &input.access_token).await?;
+    let bearer = TokenBearer::for_self_service(cx, &input.access_token).await?;
     let settings = input.software_token_mfa_settings;
     prefer(&bearer.home, &bearer.user.name, settings).await?;
     Ok(SetUserMFAPreferenceResponse::default())
@@ -224,7 +235,7 @@ pub(crate) async fn admin_set_user_mfa_preference(
 ) -> Result<AdminSetUserMFAPreferenceResponse, Error> {
     let is_sms = input.sms_mfa_settings.and_then(|one| one.enabled);
     check_kinds(is_sms, input.email_mfa_settings.and_then(|one| one.enabled))?;
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let user = home.user(&input.username).await?;
     prefer(&home, &user.name, input.software_token_mfa_settings).await?;
     Ok(AdminSetUserMFAPreferenceResponse::default())
@@ -238,13 +249,13 @@ mod tests {
     #[test]
     fn codes_are_those_of_the_standard() {
         let secret = b"12345678901234567890";
-        assert_eq!(shown(secret), "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ");
+        assert_eq!(encode_secret(secret), "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ");
         for (seconds, expected) in [(59, "287082"), (1_111_111_109, "081804")] {
             assert_eq!(code(secret, seconds / 30), expected);
             let now_ms = seconds * 1_000;
-            assert_eq!(step(secret, expected, (now_ms, 0)), Some(seconds / 30));
-            assert_eq!(step(secret, expected, (now_ms, seconds / 30)), None);
-            assert_eq!(step(secret, expected, (now_ms + 90_000, 0)), None);
+            assert_eq!(step(secret, expected, now_ms, 0), Some(seconds / 30));
+            assert_eq!(step(secret, expected, now_ms, seconds / 30), None);
+            assert_eq!(step(secret, expected, now_ms + 90_000, 0), None);
         }
     }
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use hearth_kit::Error;
 use serde_json::{Value, json};
 
-use crate::documents::{Object, User, lists, part};
-use crate::home::{App, Home, invalid, unauthorized};
+use crate::documents::{JsonObject, User, list_contains, read_setting};
+use crate::home::{AppClient, PoolContext, invalid, unauthorized};
 use crate::model::{AttributeType, SchemaAttributeType};
 
 /// The maximum number of custom attributes.
@@ -116,21 +116,24 @@ pub(crate) fn custom(wanted: &Value) -> Result<Value, Error> {
 
 /// Checks the number of custom attributes.
 pub(crate) fn check_custom(all: &[Value]) -> Result<(), Error> {
-    match all.len() <= STANDARD.len() + CUSTOM_MAX {
-        true => Ok(()),
-        false => Err(invalid("A user pool has at most 50 custom attributes.")),
+    if all.len() <= STANDARD.len() + CUSTOM_MAX {
+        Ok(())
+    } else {
+        Err(invalid("A user pool has at most 50 custom attributes."))
     }
 }
 
 /// Returns attributes by name. An empty value stands for no attribute.
-pub(crate) fn named(list: impl IntoIterator<Item = AttributeType>) -> BTreeMap<String, String> {
+pub(crate) fn to_attribute_map(
+    list: impl IntoIterator<Item = AttributeType>,
+) -> BTreeMap<String, String> {
     let list = list.into_iter();
     list.map(|one| (one.name, one.value.unwrap_or_default()))
         .collect()
 }
 
 /// Returns attributes as a list.
-pub(crate) fn listed(attributes: &BTreeMap<String, String>) -> Vec<AttributeType> {
+pub(crate) fn to_attribute_list(attributes: &BTreeMap<String, String>) -> Vec<AttributeType> {
     let attribute = |(name, value): (&String, &String)| AttributeType {
         name: name.clone(),
         value: Some(value.clone()),
@@ -149,7 +152,7 @@ fn is_email(value: &str) -> bool {
 }
 
 /// Returns the reason why a value is invalid for an attribute.
-fn fault(known: &SchemaAttributeType, value: &str) -> Option<String> {
+fn validation_error(known: &SchemaAttributeType, value: &str) -> Option<String> {
     let limit = |limit: Option<&String>| limit.and_then(|limit| limit.parse::<f64>().ok());
     let length = u32::try_from(value.chars().count()).unwrap_or(u32::MAX);
     let text = known.string_attribute_constraints.as_ref();
@@ -188,11 +191,11 @@ fn fault(known: &SchemaAttributeType, value: &str) -> Option<String> {
 
 /// Validates new values against the pool's schema. `before` is the user's current state.
 pub(crate) fn check(
-    settings: &Object,
+    settings: &JsonObject,
     values: &BTreeMap<String, String>,
     before: Option<&User>,
 ) -> Result<(), Error> {
-    let schema: Vec<SchemaAttributeType> = part(settings, "SchemaAttributes");
+    let schema: Vec<SchemaAttributeType> = read_setting(settings, "SchemaAttributes");
     let mut faults = Vec::new();
     for (name, value) in values {
         let known = schema.iter().find(|one| one.name.as_ref() == Some(name));
@@ -205,7 +208,7 @@ pub(crate) fn check(
                 "{name}: String must be no longer than 2048 characters"
             ));
         } else if !value.is_empty()
-            && let Some(why) = fault(known, value)
+            && let Some(why) = validation_error(known, value)
         {
             faults.push(format!("{name}: {why}"));
         }
@@ -245,8 +248,8 @@ fn conforming(faults: &[String]) -> Result<(), Error> {
 }
 
 /// Returns the required attributes that a user lacks.
-pub(crate) fn missing(settings: &Object, values: &BTreeMap<String, String>) -> Vec<String> {
-    let schema: Vec<SchemaAttributeType> = part(settings, "SchemaAttributes");
+pub(crate) fn missing(settings: &JsonObject, values: &BTreeMap<String, String>) -> Vec<String> {
+    let schema: Vec<SchemaAttributeType> = read_setting(settings, "SchemaAttributes");
     let required = schema.into_iter().filter(|one| one.required == Some(true));
     let required = required.filter_map(|one| one.name);
     let lacks = |name: &String| name != "sub" && values.get(name).is_none_or(String::is_empty);
@@ -254,8 +257,8 @@ pub(crate) fn missing(settings: &Object, values: &BTreeMap<String, String>) -> V
 }
 
 /// Checks that a user who registers has all required attributes.
-pub(crate) fn check_whole(
-    settings: &Object,
+pub(crate) fn check_required(
+    settings: &JsonObject,
     values: &BTreeMap<String, String>,
 ) -> Result<(), Error> {
     let missing = missing(settings, values);
@@ -265,20 +268,24 @@ pub(crate) fn check_whole(
 
 /// Checks that a client may write the attributes. Only administrators may mark an address as
 /// verified.
-pub(crate) fn check_writable(app: &App, values: &BTreeMap<String, String>) -> Result<(), Error> {
+pub(crate) fn check_writable(
+    app: &AppClient,
+    values: &BTreeMap<String, String>,
+) -> Result<(), Error> {
     let is_limited = app.settings().contains_key("WriteAttributes");
     let is_writable = |name: &String| {
-        let is_listed = !is_limited || lists(app.settings(), "WriteAttributes", name);
+        let is_listed = !is_limited || list_contains(app.settings(), "WriteAttributes", name);
         let is_own = ["sub", "identities"].contains(&name.as_str())
             || name.ends_with("_verified")
             || name.starts_with("dev:");
         is_listed && !is_own
     };
-    match values.keys().all(is_writable) {
-        true => Ok(()),
-        false => Err(unauthorized(
+    if values.keys().all(is_writable) {
+        Ok(())
+    } else {
+        Err(unauthorized(
             "A client attempted to write unauthorized attribute",
-        )),
+        ))
     }
 }
 
@@ -294,18 +301,19 @@ pub(crate) fn apply(user: &mut User, values: &BTreeMap<String, String>) {
         }
     }
     for (name, value) in values {
-        match value.is_empty() {
-            true => drop(user.attributes.remove(name)),
-            false => drop(user.attributes.insert(name.clone(), value.clone())),
+        if value.is_empty() {
+            drop(user.attributes.remove(name))
+        } else {
+            drop(user.attributes.insert(name.clone(), value.clone()))
         }
     }
 }
 
 /// Returns the address that the pool verifies automatically, if the user has one that is not
 /// verified.
-pub(crate) fn unverified(home: &Home, user: &User) -> Option<&'static str> {
+pub(crate) fn unverified(home: &PoolContext, user: &User) -> Option<&'static str> {
     let is_sent = |name: &&str| {
-        let is_chosen = lists(home.settings(), "AutoVerifiedAttributes", name);
+        let is_chosen = list_contains(home.settings(), "AutoVerifiedAttributes", name);
         is_chosen && !user.attribute(name).is_empty() && !user.is_verified(name)
     };
     // "Phone number takes precedence" where the pool verifies both.
@@ -324,7 +332,7 @@ mod tests {
             json!({ "Name": "age", "AttributeDataType": "Number", "Mutable": false }),
         ];
         let schema = schema(&wanted).unwrap();
-        let settings = Object::from_iter([("SchemaAttributes".to_owned(), schema.into())]);
+        let settings = JsonObject::from_iter([("SchemaAttributes".to_owned(), schema.into())]);
         for (name, value, fault) in [
             ("custom:plan", "gold", ""),
             ("custom:plan", "silver", "maximum"),
@@ -343,7 +351,7 @@ mod tests {
                 "{name} {text}"
             );
         }
-        let text = check_whole(&settings, &BTreeMap::new())
+        let text = check_required(&settings, &BTreeMap::new())
             .unwrap_err()
             .to_string();
         assert!(text.contains("The attribute email is required"), "{text}");

@@ -2,17 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, Found, Members, New, Running, timestamp, too_many_writers};
+use hearth_kit::{
+    Context, Error, HandlerFuture, InputMembers, NewDocument, StoredDocument, timestamp,
+    too_many_writers,
+};
 use serde_json::{Value, json};
 
 use crate::admin::{after, limit};
-use crate::documents::{Client, Object, lists};
-use crate::home::{App, Home, SMALL, invalid, no_client, random, text};
+use crate::documents::{Client, JsonObject, list_contains};
+use crate::home::{AppClient, PoolContext, SMALL, invalid, no_client, random, text};
 use crate::model::{
     DeleteUserPoolClientRequest, ListUserPoolClientsRequest, ListUserPoolClientsResponse,
     UserPoolClientDescription, codes,
 };
-use crate::pools::answer;
+use crate::pools::json_output;
 
 /// <https://docs.aws.amazon.com/cognito/latest/developerguide/limits.html>
 const CLIENTS_MAX: u32 = 1_000;
@@ -20,7 +23,7 @@ const ID_LEN: usize = 26;
 const SECRET_LEN: usize = 52;
 
 /// Returns the settings of a client after a request.
-fn settings(mut given: Object) -> Result<Object, Error> {
+fn settings(mut given: JsonObject) -> Result<JsonObject, Error> {
     for name in ["UserPoolId", "ClientId", "GenerateSecret", "ClientSecret"] {
         given.remove(name);
     }
@@ -32,7 +35,7 @@ fn settings(mut given: Object) -> Result<Object, Error> {
         return Err(invalid("Hearth does not rotate refresh tokens."));
     }
     let flows = given.get("AllowedOAuthFlows").and_then(Value::as_array);
-    let is_machine = lists(&given, "AllowedOAuthFlows", "client_credentials");
+    let is_machine = list_contains(&given, "AllowedOAuthFlows", "client_credentials");
     if is_machine && flows.is_some_and(|flows| flows.len() > 1) {
         let text =
             "client_credentials flow can not be selected along with code flow or implicit flow.";
@@ -50,8 +53,8 @@ fn settings(mut given: Object) -> Result<Object, Error> {
 }
 
 /// Returns the response that describes a client.
-fn shown(app: &App) -> Value {
-    let Found {
+fn client_response(app: &AppClient) -> Value {
+    let StoredDocument {
         name,
         value,
         secret,
@@ -68,9 +71,13 @@ fn shown(app: &App) -> Value {
     json!({ "UserPoolClient": shown })
 }
 
-pub(crate) fn create<'a>(cx: &'a Context, _: &'static str, members: Members) -> Running<'a> {
+pub(crate) fn create<'a>(
+    cx: &'a Context,
+    _: &'static str,
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
-        let home = Home::of(cx, text(&members.named, "UserPoolId")).await?;
+        let home = PoolContext::from_account(cx, text(&members.named, "UserPoolId")).await?;
         let given = members.named.get("ClientSecret").and_then(Value::as_str);
         let is_made = members.named.get("GenerateSecret") == Some(&Value::Bool(true));
         let secret = match given {
@@ -78,7 +85,7 @@ pub(crate) fn create<'a>(cx: &'a Context, _: &'static str, members: Members) -> 
             None => is_made.then(|| random(cx, SMALL, SECRET_LEN)),
         };
         let now_ms = home.now_ms();
-        let app = App(Found {
+        let app = AppClient(StoredDocument {
             name: home.name(&random(cx, SMALL, ID_LEN)),
             revision: 0,
             value: Client {
@@ -92,43 +99,54 @@ pub(crate) fn create<'a>(cx: &'a Context, _: &'static str, members: Members) -> 
         let mut plan = cx.plan();
         plan.unchanged(&home.pool);
         let full = Error::new(codes::LIMIT_EXCEEDED, "The user pool has too many clients.");
-        plan.fewer::<Client>(&home.name(""), CLIENTS_MAX, full);
-        plan.create(New {
+        plan.require_fewer_than::<Client>(&home.name(""), CLIENTS_MAX, full);
+        plan.create(NewDocument {
             name: &app.0.name,
             value: &app.0.value,
             tags: &app.0.tags,
             secret: app.0.secret.as_deref(),
         })?;
-        match cx.commit(plan).await? {
-            true => Ok(answer(&shown(&app))),
-            false => Err(too_many_writers()),
+        if cx.commit(plan).await? {
+            Ok(json_output(&client_response(&app)))
+        } else {
+            Err(too_many_writers())
         }
     })
 }
 
-pub(crate) fn describe<'a>(cx: &'a Context, _: &'static str, members: Members) -> Running<'a> {
+pub(crate) fn describe<'a>(
+    cx: &'a Context,
+    _: &'static str,
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
-        let home = Home::of(cx, text(&members.named, "UserPoolId")).await?;
+        let home = PoolContext::from_account(cx, text(&members.named, "UserPoolId")).await?;
         let app = home.client(text(&members.named, "ClientId")).await?;
-        Ok(answer(&shown(&app)))
+        Ok(json_output(&client_response(&app)))
     })
 }
 
-pub(crate) fn update<'a>(cx: &'a Context, _: &'static str, members: Members) -> Running<'a> {
+pub(crate) fn update<'a>(
+    cx: &'a Context,
+    _: &'static str,
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
-        let home = Home::of(cx, text(&members.named, "UserPoolId")).await?;
+        let home = PoolContext::from_account(cx, text(&members.named, "UserPoolId")).await?;
         let id = text(&members.named, "ClientId").to_owned();
         let now_ms = home.now_ms();
-        let change = |found: &mut Found<Client>| {
+        let change = |found: &mut StoredDocument<Client>| {
             let name = found.value.settings.remove("ClientName");
             found.value.settings = settings(members.named.clone())?;
             let name = name.unwrap_or_default();
             found.value.settings.entry("ClientName").or_insert(name);
             found.value.modified_ms = now_ms;
-            Ok(App(found.clone()))
+            Ok(AppClient(found.clone()))
         };
         let changed = cx.update(&home.name(&id), change).await?;
-        Ok(answer(&shown(&changed.ok_or_else(|| no_client(&id))?)))
+        Ok(json_output(&client_response(
+            &changed.ok_or_else(|| no_client(&id))?,
+        )))
     })
 }
 
@@ -136,7 +154,7 @@ pub(crate) async fn delete_user_pool_client(
     cx: &Context,
     input: DeleteUserPoolClientRequest,
 ) -> Result<(), Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     for mut plan in cx.attempts() {
         plan.delete(&home.client(&input.client_id).await?.0);
         if cx.commit(plan).await? {
@@ -150,9 +168,9 @@ pub(crate) async fn list_user_pool_clients(
     cx: &Context,
     input: ListUserPoolClientsRequest,
 ) -> Result<ListUserPoolClientsResponse, Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
-    let take = |found: Found<Client>| {
-        let app = App(found);
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
+    let take = |found: StoredDocument<Client>| {
+        let app = AppClient(found);
         Some(UserPoolClientDescription {
             client_id: Some(app.id().to_owned()),
             user_pool_id: Some(input.user_pool_id.clone()),

@@ -1,14 +1,17 @@
 //! CloudFormation's resource types of Amazon Cognito's user pools.
 
-use hearth_kit::Failure;
-use hearth_kit::cloudformation::{Job, Physical, Provider, Reader, Row, Type, member, physical};
+use hearth_kit::CallError;
+use hearth_kit::cloudformation::{
+    CrudResource, PhysicalResource, Provider, ReadPropertiesFn, ResourceHandlers, ResourceJob,
+    member, physical,
+};
 use hearth_kit::row_type;
 use serde_json::{Map, Value, json};
 
 const SERVICE: &str = "cognito-idp";
 const ADMIN_CREATE: &str = "AdminCreateUser";
 
-const CLIENT: Row = Row {
+const CLIENT: CrudResource = CrudResource {
     service: SERVICE,
     noun: "UserPoolClient",
     id: "ClientId",
@@ -23,8 +26,8 @@ pub(crate) static PROVIDER: Provider = Provider::new(
 )
 .with_readers(READERS);
 
-const TYPES: &[Type] = &[
-    Type {
+const TYPES: &[ResourceHandlers] = &[
+    ResourceHandlers {
         name: "AWS::Cognito::UserPool",
         attributes: &["Arn", "ProviderName", "ProviderURL", "UserPoolId"],
         create: |job| Box::pin(create_pool(job)),
@@ -36,7 +39,7 @@ const TYPES: &[Type] = &[
             })
         },
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::Cognito::UserPoolClient",
         attributes: &["ClientId", "ClientSecret"],
         create: |job| Box::pin(create_client(job)),
@@ -45,7 +48,7 @@ const TYPES: &[Type] = &[
     },
     row_type!(
         "AWS::Cognito::UserPoolResourceServer",
-        Row {
+        CrudResource {
             service: SERVICE,
             noun: "ResourceServer",
             id: "Identifier",
@@ -54,28 +57,28 @@ const TYPES: &[Type] = &[
         },
         []
     ),
-    Type {
+    ResourceHandlers {
         name: "AWS::Cognito::UserPoolDomain",
         attributes: &["CloudFrontDistribution"],
         create: |job| Box::pin(domain(job, "CreateUserPoolDomain")),
         update: |job| Box::pin(domain(job, "UpdateUserPoolDomain")),
         delete: |job| Box::pin(remove(job, "DeleteUserPoolDomain", "Domain")),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::Cognito::UserPoolGroup",
         attributes: &[],
-        create: |job| Box::pin(named(job, "CreateGroup", ("GroupName", 128))),
+        create: |job| Box::pin(put_named_resource(job, "CreateGroup", "GroupName", 128)),
         update: |job| Box::pin(update_group(job)),
         delete: |job| Box::pin(remove(job, "DeleteGroup", "GroupName")),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::Cognito::UserPoolUser",
         attributes: &[],
-        create: |job| Box::pin(named(job, ADMIN_CREATE, ("Username", 128))),
+        create: |job| Box::pin(put_named_resource(job, ADMIN_CREATE, "Username", 128)),
         update: |job| Box::pin(job.unchanged()),
         delete: |job| Box::pin(remove(job, "AdminDeleteUser", "Username")),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::Cognito::UserPoolUserToGroupAttachment",
         attributes: &[],
         create: |job| Box::pin(attach(job)),
@@ -91,14 +94,14 @@ const TYPES: &[Type] = &[
 ];
 
 /// Creates a client. The name is optional in a template but required by the operation.
-async fn create_client(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn create_client(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let mut input = job.properties.clone();
     input.insert("ClientName".to_owned(), job.name("ClientName", 128).into());
-    CLIENT.create_of(job, input).await
+    CLIENT.create_with(job, input).await
 }
 
 /// Updates a client. The operation resets the members that it does not receive.
-async fn update_client(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn update_client(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let mut input = job.properties.clone();
     input.insert("ClientId".to_owned(), job.id().into());
     input.insert("ClientName".to_owned(), job.name("ClientName", 128).into());
@@ -108,7 +111,7 @@ async fn update_client(job: &Job<'_>) -> Result<Physical, Failure> {
 }
 
 /// Returns the properties of a pool under the names that the operations use.
-fn pool(job: &Job<'_>) -> Map<String, Value> {
+fn pool(job: &ResourceJob<'_>) -> Map<String, Value> {
     let mut input = job.properties.clone();
     let name = job.name("UserPoolName", 128);
     input.insert("PoolName".to_owned(), name.into());
@@ -122,10 +125,10 @@ fn pool(job: &Job<'_>) -> Map<String, Value> {
     input
 }
 
-async fn create_pool(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn create_pool(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let input = Value::Object(pool(job));
-    let answer = job.call(SERVICE, "CreateUserPool", input).await?;
-    let made = answer.get("UserPool").and_then(Value::as_object);
+    let response = job.call(SERVICE, "CreateUserPool", input).await?;
+    let made = response.get("UserPool").and_then(Value::as_object);
     let made = made.cloned().unwrap_or_default();
     let id = member(&made, "Id");
     let provider = format!("cognito-idp.{}.amazonaws.com/{id}", job.cx.region);
@@ -137,11 +140,11 @@ async fn create_pool(job: &Job<'_>) -> Result<Physical, Failure> {
 }
 
 /// Updates a pool. A new pool would have no users, so no change replaces it.
-async fn update_pool(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn update_pool(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let id = json!({ "UserPoolId": job.id() });
     if job.changed.contains("Schema") {
-        let answer = job.call(SERVICE, "DescribeUserPool", id.clone()).await?;
-        let known = answer.get("UserPool").cloned().unwrap_or_default();
+        let response = job.call(SERVICE, "DescribeUserPool", id.clone()).await?;
+        let known = response.get("UserPool").cloned().unwrap_or_default();
         let known = known["SchemaAttributes"].as_array().cloned();
         let known = known.unwrap_or_default();
         let wanted = job.property("Schema").and_then(Value::as_array).cloned();
@@ -166,10 +169,10 @@ async fn update_pool(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(job.before.cloned().unwrap_or_default())
 }
 
-async fn domain(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
+async fn domain(job: &ResourceJob<'_>, operation: &str) -> Result<PhysicalResource, CallError> {
     let input = Value::Object(job.properties.clone());
-    let answer = job.call(SERVICE, operation, input).await?;
-    let host = member(&answer, "CloudFrontDomain");
+    let response = job.call(SERVICE, operation, input).await?;
+    let host = member(&response, "CloudFrontDomain");
     let domain = job.text("Domain").unwrap_or_default();
     let handle = json!({ "UserPoolId": job.text("UserPoolId") });
     let attributes = json!({ "CloudFrontDistribution": host });
@@ -177,27 +180,28 @@ async fn domain(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
 }
 
 /// Creates or updates a resource whose name is its id. A template may leave the name out.
-async fn named(
-    job: &Job<'_>,
+async fn put_named_resource(
+    job: &ResourceJob<'_>,
     operation: &str,
-    (property, most): (&str, usize),
-) -> Result<Physical, Failure> {
+    property: &str,
+    most: usize,
+) -> Result<PhysicalResource, CallError> {
     let name = match job.before {
         Some(before) if operation != ADMIN_CREATE => before.id.clone(),
         _ => job.name(property, most),
     };
     let mut input = job.properties.clone();
     input.insert(property.to_owned(), name.as_str().into());
-    let answer = job.update(SERVICE, operation, input).await?;
+    let response = job.update(SERVICE, operation, input).await?;
     // The pool may choose the username itself.
-    let user = answer.get("User").and_then(Value::as_object);
+    let user = response.get("User").and_then(Value::as_object);
     let name = user.map_or(name, |user| member(user, "Username"));
     let handle = json!({ "UserPoolId": job.text("UserPoolId") });
     Ok(physical(name, Value::Null, handle))
 }
 
 /// UpdateGroup authorizes the change, but it cannot remove a setting.
-async fn update_group(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn update_group(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let mut input = job.properties.clone();
     input.insert("GroupName".to_owned(), job.id().into());
     job.call(SERVICE, "UpdateGroup", input.into()).await?;
@@ -217,7 +221,7 @@ async fn update_group(job: &Job<'_>) -> Result<Physical, Failure> {
     job.unchanged().await
 }
 
-async fn remove(job: &Job<'_>, operation: &str, id: &str) -> Result<(), Failure> {
+async fn remove(job: &ResourceJob<'_>, operation: &str, id: &str) -> Result<(), CallError> {
     let input = json!({ "UserPoolId": job.handle("UserPoolId"), id: job.id() });
     match job.remove(SERVICE, operation, input).await {
         // "No such domain or user pool exists."
@@ -226,7 +230,7 @@ async fn remove(job: &Job<'_>, operation: &str, id: &str) -> Result<(), Failure>
     }
 }
 
-async fn attach(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn attach(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let names = ["UserPoolId", "GroupName", "Username"];
     let parts = names.map(|name| job.text(name).unwrap_or_default());
     let input: Map<String, Value> = names
@@ -240,13 +244,13 @@ async fn attach(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(physical(parts.join("|"), Value::Null, input))
 }
 
-const READERS: &[(&str, Reader)] = &[
+const READERS: &[(&str, ReadPropertiesFn)] = &[
     ("AWS::Cognito::UserPool", |job| Box::pin(read_pool(job))),
     ("AWS::Cognito::UserPoolClient", |job| {
         Box::pin(job.fetch(
             SERVICE,
             "DescribeUserPoolClient",
-            job.place(),
+            job.handle_as_input(),
             "/UserPoolClient",
         ))
     }),
@@ -262,7 +266,7 @@ const READERS: &[(&str, Reader)] = &[
         Box::pin(job.fetch(
             SERVICE,
             "DescribeResourceServer",
-            job.place(),
+            job.handle_as_input(),
             "/ResourceServer",
         ))
     }),
@@ -276,7 +280,7 @@ const READERS: &[(&str, Reader)] = &[
     }),
 ];
 
-async fn read_pool(job: &Job<'_>) -> Result<Value, Failure> {
+async fn read_pool(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let mut pool = job
         .fetch(
             SERVICE,

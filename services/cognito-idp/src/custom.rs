@@ -1,26 +1,26 @@
 //! Sign-in with custom challenges defined by the pool's Lambda functions. Source:
 //! <https://docs.aws.amazon.com/cognito/latest/developerguide/user-pool-lambda-challenge.html>
 
-use hearth_kit::{Error, Found};
+use hearth_kit::{Error, StoredDocument};
 use serde_json::{Value, json};
 
 use crate::documents::User;
 use crate::home::invalid;
 use crate::model::{InitiateAuthResponse, codes};
 use crate::passwords;
-use crate::signin::{Attempt, Parameters, Session, needed, wrong};
-use crate::triggers::{Event, attributes};
+use crate::signin::{AuthParams, ChallengeSession, SignInAttempt, required_param, wrong_password};
+use crate::triggers::{TriggerEvent, attributes};
 
 const NAME: &str = "CUSTOM_CHALLENGE";
 
 /// Asks the functions for the next step. `history` has the challenges so far.
 pub(crate) async fn next(
-    attempt: &Attempt,
-    user: &Found<User>,
+    attempt: &SignInAttempt,
+    user: &StoredDocument<User>,
     history: Vec<Value>,
 ) -> Result<InitiateAuthResponse, Error> {
     let (home, value) = (&attempt.home, &user.value);
-    let event = |trigger, source, request, response| Event {
+    let event = |trigger, source, request, response| TriggerEvent {
         trigger,
         source,
         client: attempt.app.id(),
@@ -34,12 +34,12 @@ pub(crate) async fn next(
     });
     let empty = json!({ "challengeName": null, "issueTokens": null, "failAuthentication": null });
     let source = "DefineAuthChallenge_Authentication";
-    let asked = home.ask(event("DefineAuthChallenge", source, request, empty));
+    let asked = home.invoke_trigger(event("DefineAuthChallenge", source, request, empty));
     let step = asked.await?.ok_or_else(|| {
         invalid("Custom auth lambda trigger is not configured for the user pool.")
     })?;
     if step["failAuthentication"] == true {
-        return Err(wrong());
+        return Err(wrong_password());
     }
     if step["issueTokens"] == true {
         return attempt.finish(user, "TokenGeneration_Authentication").await;
@@ -57,7 +57,7 @@ pub(crate) async fn next(
         "challengeMetadata": null,
     });
     let source = "CreateAuthChallenge_Authentication";
-    let asked = home.ask(event("CreateAuthChallenge", source, request, empty));
+    let asked = home.invoke_trigger(event("CreateAuthChallenge", source, request, empty));
     let made = asked.await?.unwrap_or_default();
     let mut parameters = made["publicChallengeParameters"].clone();
     if !parameters.is_object() {
@@ -68,18 +68,19 @@ pub(crate) async fn next(
         "history": history, "private": made["privateChallengeParameters"],
         "metadata": made["challengeMetadata"],
     });
-    attempt.ask(NAME, user, (parameters, state))
+    attempt.issue_challenge(NAME, user, (parameters, state))
 }
 
 /// Has the functions verify a challenge answer.
-pub(crate) async fn answer(
-    attempt: &Attempt,
-    (session, user): (&Session, &Found<User>),
-    responses: &Parameters,
+pub(crate) async fn verify_answer(
+    attempt: &SignInAttempt,
+    session: &ChallengeSession,
+    user: &StoredDocument<User>,
+    responses: &AuthParams,
 ) -> Result<InitiateAuthResponse, Error> {
     attempt.check_failures(user)?;
     let state = &session.state;
-    let asked = attempt.home.ask(Event {
+    let asked = attempt.home.invoke_trigger(TriggerEvent {
         trigger: "VerifyAuthChallengeResponse",
         source: "VerifyAuthChallengeResponse_Authentication",
         client: attempt.app.id(),
@@ -87,14 +88,14 @@ pub(crate) async fn answer(
         request: json!({
             "userAttributes": attributes(&user.value), "userNotFound": false,
             "privateChallengeParameters": state["private"],
-            "challengeAnswer": needed(responses, "ANSWER")?, "clientMetadata": attempt.metadata,
+            "challengeAnswer": required_param(responses, "ANSWER")?, "clientMetadata": attempt.metadata,
         }),
         response: json!({ "answerCorrect": null }),
     });
     let is_right = asked.await?.unwrap_or_default()["answerCorrect"] == true;
     // A client could send the same session with many answers. So wrong ones count as wrong
     // passwords.
-    passwords::note(&attempt.home, user, is_right).await?;
+    passwords::record_attempt(&attempt.home, user, is_right).await?;
     let mut history = state["history"].as_array().cloned().unwrap_or_default();
     history.push(json!({
         "challengeName": NAME, "challengeResult": is_right, "challengeMetadata": state["metadata"],

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hearth_aws_protocol::types::Blob;
-use hearth_kit::{Error, Found, Stored, Watched};
+use hearth_kit::{DocumentType, Error, StoredDocument, WatchedDocument};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -12,17 +12,17 @@ use serde_json::{Map, Value};
 use crate::model::codes;
 
 /// Members keyed by AWS's names.
-pub(crate) type Object = Map<String, Value>;
+pub(crate) type JsonObject = Map<String, Value>;
 
 /// Reads a member of settings. A missing one has its default.
-pub(crate) fn part<T: DeserializeOwned + Default>(settings: &Object, name: &str) -> T {
+pub(crate) fn read_setting<T: DeserializeOwned + Default>(settings: &JsonObject, name: &str) -> T {
     let part = settings.get(name).cloned();
     let part = part.and_then(|part| serde_json::from_value(part).ok());
     part.unwrap_or_default()
 }
 
 /// Whether a list in settings contains a string.
-pub(crate) fn lists(settings: &Object, name: &str, text: &str) -> bool {
+pub(crate) fn list_contains(settings: &JsonObject, name: &str, text: &str) -> bool {
     let list = settings.get(name).and_then(Value::as_array);
     list.is_some_and(|list| list.iter().any(|one| one == text))
 }
@@ -34,13 +34,13 @@ pub(crate) fn text_of(value: &Value) -> String {
         .map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// A user pool. Its document has the pool's id and tags. The secret part is [`Keys`].
+/// A user pool. Its document has the pool's id and tags. The secret part is [`PoolKeys`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Pool {
     pub(crate) created_ms: u64,
     pub(crate) modified_ms: u64,
     /// The members of AWS's `UserPoolType` that clients choose.
-    pub(crate) settings: Object,
+    pub(crate) settings: JsonObject,
     /// The id of the key that signs tokens.
     pub(crate) key_id: String,
     /// The public key, in DER (PKCS #1).
@@ -50,14 +50,14 @@ pub(crate) struct Pool {
     pub(crate) domains: BTreeSet<String>,
 }
 
-impl Stored for Pool {
+impl DocumentType for Pool {
     const KIND: &'static str = "cognito/pool";
 }
 
-impl Watched for Pool {
+impl WatchedDocument for Pool {
     type View = (String, Self);
 
-    fn view(found: Found<Self>) -> Self::View {
+    fn view(found: StoredDocument<Self>) -> Self::View {
         (found.name, found.value)
     }
 
@@ -68,7 +68,7 @@ impl Watched for Pool {
 
 /// The secret keys of a pool. They have no `Debug` form.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Keys {
+pub(crate) struct PoolKeys {
     /// The private key that signs tokens, in DER (PKCS #8).
     pub(crate) signing: Blob,
     /// The key that encrypts the data that clients hold for the pool.
@@ -81,18 +81,18 @@ pub(crate) struct Client {
     pub(crate) created_ms: u64,
     pub(crate) modified_ms: u64,
     /// The members of AWS's `UserPoolClientType` that callers choose.
-    pub(crate) settings: Object,
+    pub(crate) settings: JsonObject,
 }
 
-impl Stored for Client {
+impl DocumentType for Client {
     const KIND: &'static str = "cognito/client";
 }
 
-impl Watched for Client {
+impl WatchedDocument for Client {
     /// The name of the document.
     type View = String;
 
-    fn view(found: Found<Self>) -> String {
+    fn view(found: StoredDocument<Self>) -> String {
         found.name
     }
 
@@ -107,18 +107,18 @@ impl Watched for Client {
 pub(crate) struct Domain {
     pub(crate) pool: String,
     /// The members that callers choose.
-    pub(crate) settings: Object,
+    pub(crate) settings: JsonObject,
 }
 
-impl Stored for Domain {
+impl DocumentType for Domain {
     const KIND: &'static str = "cognito/domain";
 }
 
-impl Watched for Domain {
+impl WatchedDocument for Domain {
     /// The domain's name and the pool's id.
     type View = (String, String);
 
-    fn view(found: Found<Self>) -> Self::View {
+    fn view(found: StoredDocument<Self>) -> Self::View {
         (found.name, found.value.pool)
     }
 
@@ -139,44 +139,44 @@ pub(crate) struct Group {
     pub(crate) precedence: Option<i32>,
 }
 
-impl Stored for Group {
+impl DocumentType for Group {
     const KIND: &'static str = "cognito/group";
 }
 
 /// A resource server: a name for scopes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Server {
+pub(crate) struct ResourceServer {
     pub(crate) name: String,
     /// Descriptions by the names of scopes.
     pub(crate) scopes: BTreeMap<String, String>,
 }
 
-impl Stored for Server {
+impl DocumentType for ResourceServer {
     const KIND: &'static str = "cognito/server";
 }
 
 /// An attribute by which its user signs in: `POOL/email/a@example.com`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Alias {
+pub(crate) struct SignInAlias {
     /// The name of the user's document.
     pub(crate) user: String,
 }
 
-impl Stored for Alias {
+impl DocumentType for SignInAlias {
     const KIND: &'static str = "cognito/alias";
 }
 
 /// The state of a user, as AWS names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub(crate) enum Status {
+pub(crate) enum UserState {
     Unconfirmed,
     Confirmed,
     ResetRequired,
     ForceChangePassword,
 }
 
-impl Status {
+impl UserState {
     /// Returns AWS's name of the state.
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -188,13 +188,13 @@ impl Status {
     }
 }
 
-/// A user. The secret part is [`Secrets`].
+/// A user. The secret part is [`UserSecrets`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct User {
     pub(crate) username: String,
     pub(crate) created_ms: u64,
     pub(crate) modified_ms: u64,
-    pub(crate) status: Status,
+    pub(crate) status: UserState,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_disabled: bool,
     /// All attributes, with `sub`.
@@ -206,12 +206,12 @@ pub(crate) struct User {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_mfa: bool,
     #[serde(default)]
-    pub(crate) ended: Ended,
+    pub(crate) ended: RevokedSessions,
     #[serde(default)]
-    pub(crate) failures: Failures,
+    pub(crate) failures: FailedAttempts,
 }
 
-impl Stored for User {
+impl DocumentType for User {
     const KIND: &'static str = "cognito/user";
 }
 
@@ -229,7 +229,7 @@ impl User {
 
 /// Sessions whose tokens are no longer valid.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Ended {
+pub(crate) struct RevokedSessions {
     /// All sessions that started up to this time are revoked.
     #[serde(default)]
     pub(crate) until_ms: u64,
@@ -240,7 +240,7 @@ pub(crate) struct Ended {
 
 /// Wrong passwords and codes since the last correct one.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Failures {
+pub(crate) struct FailedAttempts {
     #[serde(default)]
     pub(crate) count: u32,
     #[serde(default)]
@@ -249,15 +249,15 @@ pub(crate) struct Failures {
 
 /// The secrets of a user. They have no `Debug` form.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Secrets {
+pub(crate) struct UserSecrets {
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) password: Option<Password>,
+    pub(crate) password: Option<StoredPassword>,
     /// The expiry time of a temporary password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) password_until_ms: Option<u64>,
     /// Codes that were sent to the user, by their purpose.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) codes: BTreeMap<String, Code>,
+    pub(crate) codes: BTreeMap<String, VerificationCode>,
     /// The secret of the user's authenticator app.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) app: Option<Blob>,
@@ -269,24 +269,25 @@ pub(crate) struct Secrets {
     pub(crate) app_step: u64,
 }
 
-impl Secrets {
+impl UserSecrets {
     /// Reads the secret part of a user's document.
-    pub(crate) fn of(found: &Found<User>) -> Result<Self, Error> {
+    pub(crate) fn from_document(found: &StoredDocument<User>) -> Result<Self, Error> {
         let text = found.secret.as_deref().unwrap_or("{}");
         // The parser's error may contain part of the secret text.
         hearth_core::json::from_str(text)
-            .map_err(|_| broken("The secrets of a user cannot be read."))
+            .map_err(|_| internal_error("The secrets of a user cannot be read."))
     }
 
     /// Returns the secret part of a document.
     pub(crate) fn text(&self) -> Result<String, Error> {
-        serde_json::to_string(self).map_err(|_| broken("The secrets of a user cannot be written."))
+        serde_json::to_string(self)
+            .map_err(|_| internal_error("The secrets of a user cannot be written."))
     }
 }
 
 /// The forms in which a password is stored.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Password {
+pub(crate) struct StoredPassword {
     pub(crate) salt: Blob,
     /// The slow hash (scrypt).
     pub(crate) hash: Blob,
@@ -296,7 +297,7 @@ pub(crate) struct Password {
 
 /// A code that was sent to a user.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Code {
+pub(crate) struct VerificationCode {
     pub(crate) text: String,
     pub(crate) until_ms: u64,
     /// The number of codes that were sent in a row, including this one.
@@ -305,6 +306,6 @@ pub(crate) struct Code {
 }
 
 /// Returns an internal error.
-pub(crate) fn broken(text: &str) -> Error {
+pub(crate) fn internal_error(text: &str) -> Error {
     Error::new(codes::INTERNAL_ERROR, text)
 }

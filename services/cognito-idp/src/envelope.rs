@@ -9,8 +9,8 @@ use hearth_kit::Error;
 use hearth_kit::requests::GenerateDataKey;
 use serde_json::Value;
 
-use crate::documents::broken;
-use crate::home::Home;
+use crate::documents::internal_error;
+use crate::home::PoolContext;
 use crate::model::codes;
 
 /// Version 1, "customer authenticated encrypted data", AES-256-GCM without derivation of keys.
@@ -69,7 +69,7 @@ pub(crate) fn message(id: [u8; 16], key: &DataKey, pool: &str, plain: &[u8]) -> 
 }
 
 /// Encrypts a code with the pool's KMS key.
-pub(crate) async fn encrypt(home: &Home, code: &str) -> Result<String, Error> {
+pub(crate) async fn encrypt(home: &PoolContext, code: &str) -> Result<String, Error> {
     let functions = home.settings().get("LambdaConfig");
     let key_id = functions.and_then(|functions| functions.get("KMSKeyID"));
     let undelivered = |text: &str| Error::new(codes::CODE_DELIVERY_FAILURE, text);
@@ -97,7 +97,7 @@ pub(crate) async fn encrypt(home: &Home, code: &str) -> Result<String, Error> {
     let mut id = [0; 16];
     home.cx.platform.fill_random(&mut id);
     let message = message(id, &key, home.id(), code.as_bytes());
-    let message = message.ok_or_else(|| broken("The code cannot be encrypted."))?;
+    let message = message.ok_or_else(|| internal_error("The code cannot be encrypted."))?;
     Ok(STANDARD.encode(message))
 }
 

@@ -70,9 +70,10 @@ impl Filter {
             "status" => state,
             name => user.attribute(name),
         };
-        match self.is_prefix {
-            true => value.starts_with(&self.value),
-            false => value == self.value,
+        if self.is_prefix {
+            value.starts_with(&self.value)
+        } else {
+            value == self.value
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use hearth_core::ids::AccountId;
-use hearth_kit::{Context, Error, Front, Mirror, Served, Service};
+use hearth_kit::{Context, Error, FrontendFuture, HttpFrontend, Mirror, Service};
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
     ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS, AUTHORIZATION, CONTENT_TYPE,
@@ -53,10 +53,10 @@ const NOBODY: &str = "000000000000";
 static SERVICE: LazyLock<Service> = LazyLock::new(crate::service);
 
 /// Returns the endpoints that the service serves itself.
-pub(crate) fn front() -> Front {
-    Front {
+pub(crate) fn front() -> HttpFrontend {
+    HttpFrontend {
         name: "UserPools",
-        body_max_bytes: Front::SMALL_BODY_MAX_BYTES,
+        body_max_bytes: HttpFrontend::SMALL_BODY_MAX_BYTES,
         owner,
         serve,
     }
@@ -70,7 +70,7 @@ fn header<'a>(parts: &'a Parts, name: &str) -> &'a str {
 }
 
 /// Whether a request is for an operation that needs no signature.
-fn is_open(parts: &Parts) -> bool {
+fn is_unsigned_operation(parts: &Parts) -> bool {
     let operation = header(parts, TARGET).strip_prefix(SERVICE_TARGET);
     operation.is_some_and(|operation| OPEN.contains(&operation))
         && !parts.headers.contains_key(AUTHORIZATION)
@@ -93,17 +93,17 @@ fn document_of(path: &str) -> Option<(&str, &str)> {
 }
 
 fn owner(mirror: &Mirror, parts: &Parts) -> Option<AccountId> {
-    if is_open(parts) || is_preflight(parts) {
+    if is_unsigned_operation(parts) || is_preflight(parts) {
         return NOBODY.parse().ok();
     }
     if let Some((pool, _)) = document_of(parts.uri.path()) {
         return mirror.by_id::<Pool>(pool).map(|(account, _)| account);
     }
-    pages::place(mirror, parts).map(|place| place.account)
+    pages::locate_page(mirror, parts).map(|place| place.account)
 }
 
 /// Returns a JSON response.
-pub(crate) fn json_answer(status: StatusCode, body: &Value) -> Response<Bytes> {
+pub(crate) fn json_response(status: StatusCode, body: &Value) -> Response<Bytes> {
     let mut response = Response::new(Bytes::from(body.to_string()));
     *response.status_mut() = status;
     let json = HeaderValue::from_static("application/json");
@@ -117,7 +117,7 @@ fn document(mirror: &Mirror, path: &str, base: &str) -> Option<Response<Bytes>> 
     let (_, known) = mirror.by_id::<Pool>(id)?;
     let (_, pool) = &*known;
     if name != CONFIGURATION {
-        return Some(json_answer(StatusCode::OK, &tokens::jwks(pool)));
+        return Some(json_response(StatusCode::OK, &tokens::jwks(pool)));
     }
     let mut document = json!({
         "issuer": tokens::issuer(id), "jwks_uri": format!("{base}/.well-known/jwks.json"),
@@ -129,9 +129,10 @@ fn document(mirror: &Mirror, path: &str, base: &str) -> Option<Response<Bytes>> 
     });
     if let Some(domain) = pool.domains.first() {
         let (region, _) = id.split_once('_').unwrap_or_default();
-        let host = match domain.contains('.') {
-            true => domain.clone(),
-            false => format!("{domain}.auth.{region}.amazoncognito.com"),
+        let host = if domain.contains('.') {
+            domain.clone()
+        } else {
+            format!("{domain}.auth.{region}.amazoncognito.com")
         };
         for (member, path) in [
             ("authorization_endpoint", "oauth2/authorize"),
@@ -143,26 +144,26 @@ fn document(mirror: &Mirror, path: &str, base: &str) -> Option<Response<Bytes>> 
             document[member] = format!("https://{host}/{path}").into();
         }
     }
-    Some(json_answer(StatusCode::OK, &document))
+    Some(json_response(StatusCode::OK, &document))
 }
 
 /// Returns an issuer's response to a cluster-internal request, if the issuer is one of the
 /// cluster's user pools. Authorizers thus avoid the network, where AWS's host name resolves to AWS.
-pub fn issued(mirror: &Mirror, request: &Parts) -> Option<Response<Bytes>> {
+pub fn issuer_response(mirror: &Mirror, request: &Parts) -> Option<Response<Bytes>> {
     let host = request.uri.host()?;
     let is_issuer = host.starts_with("cognito-idp.") && host.ends_with(".amazonaws.com");
     let (pool, _) = document_of(request.uri.path()).filter(|_| is_issuer)?;
     document(mirror, request.uri.path(), &tokens::issuer(pool))
 }
 
-fn serve(cx: &Context, request: Request<Bytes>) -> Served<'_> {
+fn serve(cx: &Context, request: Request<Bytes>) -> FrontendFuture<'_> {
     Box::pin(async move {
         let (parts, body) = request.into_parts();
         let mut response = if parts.method == Method::OPTIONS {
             preflight(&parts)
-        } else if is_open(&parts) {
-            let answer = call(cx, &parts, &body).await;
-            answer.unwrap_or_else(|error| MODEL.failure(&error, &cx.asked.id))
+        } else if is_unsigned_operation(&parts) {
+            let reply = call(cx, &parts, &body).await;
+            reply.unwrap_or_else(|error| MODEL.error_response(&error, &cx.asked.id))
         } else {
             let path = parts.uri.path();
             let pool = document_of(path).map_or("", |(pool, _)| pool);
@@ -196,8 +197,8 @@ async fn call(cx: &Context, parts: &Parts, body: &Bytes) -> Result<Response<Byte
     let route = MODEL.route(parts, body)?;
     let members = MODEL.members(&route, parts, body)?;
     let operation = route.operation;
-    let answer = SERVICE.call(cx, operation.name, members).await?;
-    Ok(MODEL.success(operation, &answer, &cx.asked.id))
+    let response = SERVICE.call(cx, operation.name, members).await?;
+    Ok(MODEL.success(operation, &response, &cx.asked.id))
 }
 
 #[cfg(test)]
@@ -220,16 +221,23 @@ mod tests {
             ("AmazonSSM.GetParameter", false),
         ] {
             let target = (TARGET, operation);
-            assert_eq!(is_open(&parts("POST", "/", &[target])), is_own);
+            assert_eq!(
+                is_unsigned_operation(&parts("POST", "/", &[target])),
+                is_own
+            );
             let signed = ("authorization", "AWS4-HMAC-SHA256 Credential=A");
-            assert!(!is_open(&parts("POST", "/", &[target, signed])));
+            assert!(!is_unsigned_operation(&parts(
+                "POST",
+                "/",
+                &[target, signed]
+            )));
         }
-        let asked = (
+        let request = (
             "access-control-request-headers",
             "content-type,x-amz-target",
         );
         let origin = ("origin", "https://a.example");
-        assert!(is_preflight(&parts("OPTIONS", "/", &[origin, asked])));
+        assert!(is_preflight(&parts("OPTIONS", "/", &[origin, request])));
         assert!(!is_preflight(&parts("OPTIONS", "/", &[origin])));
     }
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, Found, New, timestamp, too_many_writers};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, too_many_writers};
 
 use crate::admin::{after, limit, matching};
-use crate::documents::{Group, Secrets, User};
-use crate::home::Home;
+use crate::documents::{Group, User, UserSecrets};
+use crate::home::PoolContext;
 use crate::model::{
     AdminAddUserToGroupRequest, AdminListGroupsForUserRequest, AdminListGroupsForUserResponse,
     AdminRemoveUserFromGroupRequest, CreateGroupRequest, CreateGroupResponse, DeleteGroupRequest,
@@ -14,7 +14,7 @@ use crate::model::{
     ListUsersInGroupRequest, ListUsersInGroupResponse, UpdateGroupRequest, UpdateGroupResponse,
     codes,
 };
-use crate::users::Claiming;
+use crate::users::AliasClaimMode;
 
 /// <https://docs.aws.amazon.com/cognito/latest/developerguide/limits.html>
 const GROUPS_MAX: u32 = 10_000;
@@ -24,12 +24,12 @@ fn missing() -> Error {
     Error::new(codes::RESOURCE_NOT_FOUND, "Group not found.")
 }
 
-async fn find(home: &Home, name: &str) -> Result<Found<Group>, Error> {
+async fn find(home: &PoolContext, name: &str) -> Result<StoredDocument<Group>, Error> {
     let name = home.name(name);
     home.cx.get::<Group>(&name).await?.ok_or_else(missing)
 }
 
-fn shown(found: &Found<Group>) -> GroupType {
+fn shown(found: &StoredDocument<Group>) -> GroupType {
     let (pool, name) = found.name.split_once('/').unwrap_or_default();
     let group = &found.value;
     GroupType {
@@ -47,7 +47,7 @@ pub(crate) async fn create_group(
     cx: &Context,
     input: CreateGroupRequest,
 ) -> Result<CreateGroupResponse, Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let name = home.name(&input.group_name);
     let group = Group {
         id: cx.uuid(),
@@ -63,8 +63,8 @@ pub(crate) async fn create_group(
             return Err(Error::new(codes::GROUP_EXISTS, text));
         }
         let full = Error::new(codes::LIMIT_EXCEEDED, "The user pool has too many groups.");
-        plan.fewer::<Group>(&home.name(""), GROUPS_MAX, full);
-        plan.create(New {
+        plan.require_fewer_than::<Group>(&home.name(""), GROUPS_MAX, full);
+        plan.create(NewDocument {
             name: &name,
             value: &group,
             tags: &BTreeMap::new(),
@@ -84,7 +84,7 @@ pub(crate) async fn get_group(
     cx: &Context,
     input: GetGroupRequest,
 ) -> Result<GetGroupResponse, Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let group = find(&home, &input.group_name).await?;
     Ok(GetGroupResponse {
         group: Some(shown(&group)),
@@ -95,10 +95,10 @@ pub(crate) async fn update_group(
     cx: &Context,
     input: UpdateGroupRequest,
 ) -> Result<UpdateGroupResponse, Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let name = home.name(&input.group_name);
     let now_ms = home.now_ms();
-    let change = |found: &mut Found<Group>| {
+    let change = |found: &mut StoredDocument<Group>| {
         let group = &mut found.value;
         group.modified_ms = now_ms;
         let description = input.description.clone();
@@ -114,7 +114,7 @@ pub(crate) async fn update_group(
 
 /// Deletes a group. Its users keep the id, which no other group has.
 pub(crate) async fn delete_group(cx: &Context, input: DeleteGroupRequest) -> Result<(), Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     for mut plan in cx.attempts() {
         plan.delete(&find(&home, &input.group_name).await?);
         if cx.commit(plan).await? {
@@ -128,8 +128,8 @@ pub(crate) async fn list_groups(
     cx: &Context,
     input: ListGroupsRequest,
 ) -> Result<ListGroupsResponse, Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
-    let take = |found: Found<Group>| Some(shown(&found));
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
+    let take = |found: StoredDocument<Group>| Some(shown(&found));
     let after = after(input.next_token.as_deref())?;
     let limit = limit(input.limit);
     let (groups, next_token) = cx.list(&home.name(""), after, limit, take).await?;
@@ -143,40 +143,44 @@ pub(crate) async fn admin_add_user_to_group(
     cx: &Context,
     input: AdminAddUserToGroupRequest,
 ) -> Result<(), Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let group = find(&home, &input.group_name).await?;
     let user = home.user(&input.username).await?;
     let name = input.group_name;
-    let change = |user: &mut User, _: &mut Secrets| {
+    let change = |user: &mut User, _: &mut UserSecrets| {
         user.groups.insert(name.clone(), group.value.id.clone());
-        match user.groups.len() <= GROUPS_PER_USER_MAX {
-            true => Ok(()),
-            false => Err(Error::new(
+        if user.groups.len() <= GROUPS_PER_USER_MAX {
+            Ok(())
+        } else {
+            Err(Error::new(
                 codes::LIMIT_EXCEEDED,
                 "A user has at most 100 groups.",
-            )),
+            ))
         }
     };
-    home.change(&user.name, Claiming::Free, change).await
+    home.change(&user.name, AliasClaimMode::Free, change).await
 }
 
 pub(crate) async fn admin_remove_user_from_group(
     cx: &Context,
     input: AdminRemoveUserFromGroupRequest,
 ) -> Result<(), Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     find(&home, &input.group_name).await?;
     let user = home.user(&input.username).await?;
     let name = input.group_name;
-    let change = |user: &mut User, _: &mut Secrets| {
+    let change = |user: &mut User, _: &mut UserSecrets| {
         user.groups.remove(&name);
         Ok(())
     };
-    home.change(&user.name, Claiming::Free, change).await
+    home.change(&user.name, AliasClaimMode::Free, change).await
 }
 
 /// Returns the groups of a user that exist, highest precedence first.
-pub(crate) async fn of_user(home: &Home, user: &User) -> Result<Vec<Found<Group>>, Error> {
+pub(crate) async fn of_user(
+    home: &PoolContext,
+    user: &User,
+) -> Result<Vec<StoredDocument<Group>>, Error> {
     if user.groups.is_empty() {
         return Ok(Vec::new());
     }
@@ -193,7 +197,7 @@ pub(crate) async fn admin_list_groups_for_user(
     cx: &Context,
     input: AdminListGroupsForUserRequest,
 ) -> Result<AdminListGroupsForUserResponse, Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let user = home.user(&input.username).await?;
     let groups = of_user(&home, &user.value).await?;
     Ok(AdminListGroupsForUserResponse {
@@ -206,7 +210,7 @@ pub(crate) async fn list_users_in_group(
     cx: &Context,
     input: ListUsersInGroupRequest,
 ) -> Result<ListUsersInGroupResponse, Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let group = find(&home, &input.group_name).await?;
     let place = (input.next_token.as_deref(), limit(input.limit));
     let is_member = |user: &User| user.groups.values().any(|id| *id == group.value.id);

@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hearth_kit::{Context, Error, Found};
+use hearth_kit::{Context, Error, StoredDocument};
 use serde_json::Value;
 
-use crate::documents::{Client, Keys, Object, Pool, broken, lists, part};
+use crate::documents::{
+    Client, JsonObject, Pool, PoolKeys, internal_error, list_contains, read_setting,
+};
 use crate::model::codes;
 
 const HOUR_S: u64 = 3_600;
@@ -16,9 +18,9 @@ const DAY_S: u64 = 24 * HOUR_S;
 
 /// A user pool bound to its owner's context.
 #[derive(Clone, Debug)]
-pub(crate) struct Home {
+pub(crate) struct PoolContext {
     pub(crate) cx: Context,
-    pub(crate) pool: Found<Pool>,
+    pub(crate) pool: StoredDocument<Pool>,
 }
 
 /// Returns the error for a pool that does not exist.
@@ -45,44 +47,45 @@ pub(crate) fn unauthorized(text: impl Into<String>) -> Error {
 
 /// Returns the error for a resource that this gateway does not know. A gateway that has just
 /// started may not know everything yet, so it returns a failure that clients retry.
-fn unknown(cx: &Context, refusal: Error) -> Error {
-    match cx.platform.mirror().is_complete() {
-        true => refusal,
-        false => broken("The gateway is starting. Try again."),
+fn unknown(cx: &Context, rejection: Error) -> Error {
+    if cx.platform.mirror().is_complete() {
+        rejection
+    } else {
+        internal_error("The gateway is starting. Try again.")
     }
 }
 
-impl Home {
+impl PoolContext {
     /// Returns a pool of the caller's account.
-    pub(crate) async fn of(cx: &Context, id: &str) -> Result<Self, Error> {
+    pub(crate) async fn from_account(cx: &Context, id: &str) -> Result<Self, Error> {
         let pool = cx.get::<Pool>(id).await?.ok_or_else(|| no_pool(id))?;
         let cx = cx.clone();
         Ok(Self { cx, pool })
     }
 
     /// Returns any pool of the cluster, for a request that needs no signature.
-    pub(crate) async fn anywhere(cx: &Context, id: &str) -> Result<Self, Error> {
+    pub(crate) async fn from_any_account(cx: &Context, id: &str) -> Result<Self, Error> {
         let known = cx.platform.mirror().by_id::<Pool>(id);
         let (account, _) = known.ok_or_else(|| unknown(cx, no_pool(id)))?;
         let mut own = cx.in_account(&account);
         own.caller.source = cx.caller.source;
-        Self::of(&own, id).await
+        Self::from_account(&own, id).await
     }
 
     /// Returns a client and its pool, for a request that needs no signature.
-    pub(crate) async fn of_client(cx: &Context, id: &str) -> Result<(Self, App), Error> {
+    pub(crate) async fn from_client_id(cx: &Context, id: &str) -> Result<(Self, AppClient), Error> {
         let known = cx.platform.mirror().by_id::<Client>(id);
         let (_, name) = known.ok_or_else(|| unknown(cx, no_client(id)))?;
         let (pool, _) = name.split_once('/').ok_or_else(|| no_client(id))?;
-        let home = Self::anywhere(cx, pool).await?;
+        let home = Self::from_any_account(cx, pool).await?;
         let app = home.client(id).await?;
         Ok((home, app))
     }
 
     /// Returns a client of the pool.
-    pub(crate) async fn client(&self, id: &str) -> Result<App, Error> {
+    pub(crate) async fn client(&self, id: &str) -> Result<AppClient, Error> {
         let found = self.cx.get::<Client>(&self.name(id)).await?;
-        Ok(App(found.ok_or_else(|| no_client(id))?))
+        Ok(AppClient(found.ok_or_else(|| no_client(id))?))
     }
 
     /// Returns the pool's id.
@@ -102,26 +105,26 @@ impl Home {
     }
 
     /// Returns the settings of the pool.
-    pub(crate) fn settings(&self) -> &Object {
+    pub(crate) fn settings(&self) -> &JsonObject {
         &self.pool.value.settings
     }
 
     /// Returns the secret keys of the pool.
-    pub(crate) fn keys(&self) -> Result<Keys, Error> {
+    pub(crate) fn keys(&self) -> Result<PoolKeys, Error> {
         let text = self.pool.secret.as_deref().unwrap_or_default();
         // The parser's error may contain part of the secret text.
         hearth_core::json::from_str(text)
-            .map_err(|_| broken("The keys of the pool cannot be read."))
+            .map_err(|_| internal_error("The keys of the pool cannot be read."))
     }
 
     /// Returns deterministic bytes for the simulated response about a user who does not exist.
-    pub(crate) fn invented(&self, login: &str) -> Result<[u8; 32], Error> {
+    pub(crate) fn simulated_bytes(&self, login: &str) -> Result<[u8; 32], Error> {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.keys()?.sealing);
         let tag = hmac::sign(&key, self.document(login).as_bytes());
         let bytes: &[u8] = tag.as_ref();
         bytes
             .try_into()
-            .map_err(|_| broken("The answer cannot be made."))
+            .map_err(|_| internal_error("The answer cannot be made."))
     }
 
     /// Returns the current time.
@@ -132,16 +135,16 @@ impl Home {
 
 /// An app client of a pool.
 #[derive(Clone, Debug)]
-pub(crate) struct App(pub(crate) Found<Client>);
+pub(crate) struct AppClient(pub(crate) StoredDocument<Client>);
 
-impl App {
+impl AppClient {
     /// Returns the client's id.
     pub(crate) fn id(&self) -> &str {
         self.0.name.split_once('/').map_or("", |(_, id)| id)
     }
 
     /// Returns the settings of the client.
-    pub(crate) fn settings(&self) -> &Object {
+    pub(crate) fn settings(&self) -> &JsonObject {
         &self.0.value.settings
     }
 
@@ -153,15 +156,15 @@ impl App {
 
     /// Whether users can read an attribute in this client. Without a list, all attributes are
     /// readable.
-    pub(crate) fn reads(&self, name: &str) -> bool {
+    pub(crate) fn can_read(&self, name: &str) -> bool {
         let is_limited = self.settings().contains_key("ReadAttributes");
-        !is_limited || name == "sub" || lists(self.settings(), "ReadAttributes", name)
+        !is_limited || name == "sub" || list_contains(self.settings(), "ReadAttributes", name)
     }
 
     /// Returns the seconds for which a kind of token is valid: `AccessToken`.
     pub(crate) fn validity_s(&self, kind: &str) -> u64 {
-        let units: BTreeMap<String, String> = part(self.settings(), "TokenValidityUnits");
-        let count: Option<u64> = part(self.settings(), &format!("{kind}Validity"));
+        let units: BTreeMap<String, String> = read_setting(self.settings(), "TokenValidityUnits");
+        let count: Option<u64> = read_setting(self.settings(), &format!("{kind}Validity"));
         let is_refresh = kind == "RefreshToken";
         let unit_s = match units.get(kind).map(String::as_str) {
             Some("seconds") => 1,
@@ -180,8 +183,8 @@ impl App {
     /// Checks that the client may use an authentication flow. Clients without a list may use the
     /// flows that do not send the password. Names without `ALLOW_` are the legacy ones.
     pub(crate) fn check_flow(&self, flow: &str) -> Result<(), Error> {
-        let has = |name: &str| lists(self.settings(), "ExplicitAuthFlows", name);
-        let flows: Vec<String> = part(self.settings(), "ExplicitAuthFlows");
+        let has = |name: &str| list_contains(self.settings(), "ExplicitAuthFlows", name);
+        let flows: Vec<String> = read_setting(self.settings(), "ExplicitAuthFlows");
         let is_older = !flows.iter().any(|flow| flow.starts_with("ALLOW_"));
         let is_allowed = match flow {
             "ADMIN_USER_PASSWORD_AUTH" => is_older && has("ADMIN_NO_SRP_AUTH"),
@@ -190,9 +193,10 @@ impl App {
             "REFRESH_TOKEN_AUTH" | "CUSTOM_AUTH" => is_older,
             _ => false,
         };
-        match is_allowed || has(&format!("ALLOW_{flow}")) {
-            true => Ok(()),
-            false => Err(invalid(format!("{flow} flow not enabled for this client"))),
+        if is_allowed || has(&format!("ALLOW_{flow}")) {
+            Ok(())
+        } else {
+            Err(invalid(format!("{flow} flow not enabled for this client")))
         }
     }
 
@@ -211,11 +215,12 @@ impl App {
         let hash = STANDARD.decode(hash).unwrap_or_default();
         let is_of =
             |name: &&str| hmac::verify(&key, format!("{name}{id}").as_bytes(), &hash).is_ok();
-        match names.iter().any(is_of) {
-            true => Ok(()),
-            false => Err(unauthorized(format!(
+        if names.iter().any(is_of) {
+            Ok(())
+        } else {
+            Err(unauthorized(format!(
                 "Unable to verify secret hash for client {id}"
-            ))),
+            )))
         }
     }
 
@@ -244,7 +249,7 @@ pub(crate) fn random(cx: &Context, characters: &str, length: usize) -> String {
 pub(crate) const SMALL: &str = "abcdefghijklmnopqrstuvwxyz0123456789";
 
 /// Returns a string member.
-pub(crate) fn text<'a>(members: &'a Object, name: &str) -> &'a str {
+pub(crate) fn text<'a>(members: &'a JsonObject, name: &str) -> &'a str {
     members
         .get(name)
         .and_then(Value::as_str)

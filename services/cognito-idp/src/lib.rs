@@ -45,32 +45,32 @@ mod users;
 use std::sync::LazyLock;
 
 use hearth_aws_protocol::model::{Model, Operation};
-use hearth_kit::{Checked, Context, Members, Question, Scope, Service};
+use hearth_kit::{AccessQuery, ArnScope, AuthorizeFuture, Context, InputMembers, Service};
 use serde_json::{Map, Value};
 
-pub use crate::front::issued;
+pub use crate::front::issuer_response;
 use crate::model::codes;
 
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> = LazyLock::new(|| {
     let model = Model::read(include_str!("../model.json"));
-    model.refusing_with(codes::INVALID_PARAMETER)
+    model.with_validation_code(codes::INVALID_PARAMETER)
 });
 
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     let service = Service::new(&MODEL, resources)
-        .providing(&cloudformation::PROVIDER)
-        .authorizing(authorize)
-        .tagged(|cx, arn| Box::pin(cx.tags::<documents::Pool>(arn.typed().1)))
-        .validating(servers::check)
-        .serving(front::front())
-        .having::<passwords::Places>()
-        .watching::<documents::Pool>()
-        .watching::<documents::Client>()
-        .watching::<documents::Domain>();
+        .with_provider(&cloudformation::PROVIDER)
+        .with_authorizer(authorize)
+        .with_resource_tags(|cx, arn| Box::pin(cx.tags::<documents::Pool>(arn.type_and_id().1)))
+        .with_validator(servers::check)
+        .with_frontend(front::front())
+        .with_component::<passwords::HashPermits>()
+        .with_watched::<documents::Pool>()
+        .with_watched::<documents::Client>()
+        .with_watched::<documents::Domain>();
     let service = pools(service);
-    users(service).lacking(
+    users(service).with_unsupported(
         "an authenticator app is the only second factor",
         &["SetUserSettings", "AdminSetUserSettings"],
     )
@@ -159,7 +159,7 @@ fn users(service: Service) -> Service {
 }
 
 /// Returns the pool that a request names.
-fn resources(scope: Scope<'_>, _: &str, members: &Map<String, Value>) -> Vec<String> {
+fn resources(scope: ArnScope<'_>, _: &str, members: &Map<String, Value>) -> Vec<String> {
     let pool = home::text(members, "UserPoolId");
     match home::text(members, "ResourceArn") {
         "" if pool.is_empty() => Vec::new(),
@@ -174,8 +174,8 @@ fn resources(scope: Scope<'_>, _: &str, members: &Map<String, Value>) -> Vec<Str
 fn authorize<'a>(
     cx: &'a Context,
     operation: &'static Operation,
-    members: &'a Members,
-) -> Checked<'a> {
+    members: &'a InputMembers,
+) -> AuthorizeFuture<'a> {
     Box::pin(async move {
         if cx.caller.is_root() || front::OPEN.contains(&operation.name) {
             return Ok(());
@@ -186,7 +186,7 @@ fn authorize<'a>(
         let functions = members.named.get("LambdaConfig");
         match functions.and_then(|functions| functions["KMSKeyID"].as_str()) {
             Some(key) => {
-                cx.authorize(&Question::new("kms:CreateGrant", &cx.key_arn(key)))
+                cx.authorize(&AccessQuery::new("kms:CreateGrant", &cx.key_arn(key)))
                     .await
             }
             None => Ok(()),

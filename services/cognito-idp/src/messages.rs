@@ -4,16 +4,16 @@
 use std::collections::BTreeMap;
 
 use hearth_kit::requests::{CreateLogGroup, LogEvent, PutLogEvents};
-use hearth_kit::{Error, Failure};
+use hearth_kit::{CallError, Error};
 use serde_json::json;
 
-use crate::documents::{Code, Failures, Secrets, User};
+use crate::documents::{FailedAttempts, User, UserSecrets, VerificationCode};
 use crate::envelope;
-use crate::home::{Home, random};
+use crate::home::{PoolContext, random};
 use crate::model::{CodeDeliveryDetailsType, codes};
 use crate::passwords;
-use crate::triggers::{Event, attributes};
-use crate::users::Claiming;
+use crate::triggers::{TriggerEvent, attributes};
+use crate::users::AliasClaimMode;
 
 const HOUR_MS: u64 = 3_600_000;
 const CODE_LEN: usize = 6;
@@ -23,7 +23,7 @@ const SENT_MAX: u32 = 20;
 
 /// A message to a user.
 #[derive(Debug)]
-pub(crate) struct Notice<'a> {
+pub(crate) struct UserMessage<'a> {
     /// The reason as triggers name it: `SignUp`.
     pub(crate) source: &'a str,
     pub(crate) client: &'a str,
@@ -60,11 +60,11 @@ pub(crate) fn wrong_code() -> Error {
     Error::new(codes::CODE_MISMATCH, text)
 }
 
-impl Home {
+impl PoolContext {
     /// Generates a code for a user, and sends it.
     pub(crate) async fn send_code(
         &self,
-        notice: Notice<'_>,
+        notice: UserMessage<'_>,
         purpose: &str,
     ) -> Result<CodeDeliveryDetailsType, Error> {
         // "The code is valid for 24 hours" after a registration, and for one hour otherwise.
@@ -75,8 +75,8 @@ impl Home {
         let name = self.document(&notice.user.username);
         let noted = self.change(
             &name,
-            Claiming::Free,
-            |_: &mut User, secrets: &mut Secrets| {
+            AliasClaimMode::Free,
+            |_: &mut User, secrets: &mut UserSecrets| {
                 let mut known = secrets.codes.iter();
                 let known =
                     known.find(|(known, code)| is_for(known, kind) && now_ms < code.until_ms);
@@ -84,7 +84,7 @@ impl Home {
                 if sent >= SENT_MAX {
                     return Err(passwords::too_many());
                 }
-                let code = Code {
+                let code = VerificationCode {
                     text: text.clone(),
                     until_ms: now_ms + hours * HOUR_MS,
                     sent: sent + 1,
@@ -101,23 +101,24 @@ impl Home {
     /// Sends a secret to a user: a code or a temporary password.
     pub(crate) async fn send(
         &self,
-        notice: &Notice<'_>,
+        notice: &UserMessage<'_>,
         secret: &str,
     ) -> Result<CodeDeliveryDetailsType, Error> {
         let address = notice.user.attribute(notice.attribute);
         let is_mail = notice.attribute == "email";
-        let (sender, kind) = match is_mail {
-            true => ("CustomEmailSender", "customEmailSenderRequestV1"),
-            false => ("CustomSMSSender", "customSMSSenderRequestV1"),
+        let (sender, kind) = if is_mail {
+            ("CustomEmailSender", "customEmailSenderRequestV1")
+        } else {
+            ("CustomSMSSender", "customSMSSenderRequestV1")
         };
-        if !self.has(sender) {
+        if !self.has_trigger(sender) {
             let text = self.text(notice, secret, is_mail).await?;
             self.log(notice, &text).await?;
             return Ok(details(notice.attribute, address));
         }
         let source = format!("{sender}_{}", notice.source);
         let code = envelope::encrypt(self, secret).await?;
-        let asked = self.ask(Event {
+        let asked = self.invoke_trigger(TriggerEvent {
             trigger: sender,
             source: &source,
             client: notice.client,
@@ -138,12 +139,12 @@ impl Home {
     /// Returns the text for the log. The pool's trigger may supply it. Passwords are left out.
     async fn text(
         &self,
-        notice: &Notice<'_>,
+        notice: &UserMessage<'_>,
         secret: &str,
         is_mail: bool,
     ) -> Result<String, Error> {
         let source = format!("CustomMessage_{}", notice.source);
-        let response = self.ask(Event {
+        let response = self.invoke_trigger(TriggerEvent {
             trigger: "CustomMessage",
             source: &source,
             client: notice.client,
@@ -162,9 +163,10 @@ impl Home {
             "smsMessage"
         };
         let is_password = notice.source == "AdminCreateUser";
-        let default = match is_password {
-            true => "Your username is {username} and temporary password is {####}.",
-            false => "Your confirmation code is {####}.",
+        let default = if is_password {
+            "Your username is {username} and temporary password is {####}."
+        } else {
+            "Your confirmation code is {####}."
         };
         let text = response[member].as_str().unwrap_or(default);
         let text = text.replace("{username}", &notice.user.username);
@@ -172,7 +174,7 @@ impl Home {
     }
 
     /// Writes a message to the pool's log group, which is created if it is missing.
-    async fn log(&self, notice: &Notice<'_>, text: &str) -> Result<(), Error> {
+    async fn log(&self, notice: &UserMessage<'_>, text: &str) -> Result<(), Error> {
         let address = notice.user.attribute(notice.attribute);
         let line = json!({ "to": address, "reason": notice.source, "message": text });
         let group = format!("/aws/cognito/userpools/{}", self.id());
@@ -189,13 +191,13 @@ impl Home {
         let owner = self
             .cx
             .service_linked("cognito-idp.amazonaws.com", actions, &arn);
-        let refused = |failure: Failure| {
+        let rejected = |failure: CallError| {
             let text = format!("The message cannot be written to {group}: {}", failure.code);
             Error::new(codes::CODE_DELIVERY_FAILURE, text)
         };
         match owner.put_log_events(&request).await {
-            Err(failure) if failure.is_missing() => {}
-            written => return written.map_err(refused),
+            Err(failure) if failure.is_not_found() => {}
+            written => return written.map_err(rejected),
         }
         match owner
             .send(&CreateLogGroup {
@@ -203,8 +205,8 @@ impl Home {
             })
             .await
         {
-            Err(failure) if !failure.is_taken() => Err(refused(failure)),
-            _ => owner.put_log_events(&request).await.map_err(refused),
+            Err(failure) if !failure.is_already_exists() => Err(rejected(failure)),
+            _ => owner.put_log_events(&request).await.map_err(rejected),
         }
     }
 
@@ -213,23 +215,24 @@ impl Home {
     pub(crate) async fn with_code(
         &self,
         user: &str,
-        (purpose, code, claiming): (&str, &str, Claiming),
-        mut change: impl FnMut(&mut User, &mut Secrets, &str) + Send,
+        (purpose, code, claiming): (&str, &str, AliasClaimMode),
+        mut change: impl FnMut(&mut User, &mut UserSecrets, &str) + Send,
     ) -> Result<(), Error> {
         let now_ms = self.now_ms();
-        let checked = move |user: &mut User, secrets: &mut Secrets| {
+        let checked = move |user: &mut User, secrets: &mut UserSecrets| {
             passwords::check_wait(user.failures, now_ms)?;
-            let taken = take(secrets, purpose, (code, now_ms))?;
-            user.failures = user.failures.and_one(now_ms);
+            let taken = take(secrets, purpose, code, now_ms)?;
+            user.failures = user.failures.incremented(now_ms);
             if let Some(purpose) = &taken {
-                user.failures = Failures::default();
+                user.failures = FailedAttempts::default();
                 change(user, secrets, purpose);
             }
             Ok(taken.is_some())
         };
-        match self.change(user, claiming, checked).await? {
-            true => Ok(()),
-            false => Err(wrong_code()),
+        if self.change(user, claiming, checked).await? {
+            Ok(())
+        } else {
+            Err(wrong_code())
         }
     }
 }
@@ -243,9 +246,10 @@ fn is_for(purpose: &str, kind: &str) -> bool {
 
 /// Consumes a single-use code. Returns its purpose, or `None` for a wrong code.
 fn take(
-    secrets: &mut Secrets,
+    secrets: &mut UserSecrets,
     kind: &str,
-    (code, now_ms): (&str, u64),
+    code: &str,
+    now_ms: u64,
 ) -> Result<Option<String>, Error> {
     let mut known = secrets.codes.iter();
     let known = known.find(|(purpose, known)| is_for(purpose, kind) && now_ms < known.until_ms);
@@ -266,7 +270,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_hide_most_of_an_address() {
+    fn responses_hide_most_of_an_address() {
         assert_eq!(masked("email", "anna@example.com"), "a***@e***");
         assert_eq!(masked("phone_number", "+491701234567"), "+*******4567");
         assert_eq!(masked("phone_number", "1"), "+*******1");

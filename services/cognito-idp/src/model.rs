@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use hearth_aws_protocol::model::{Input, Output};
-use hearth_aws_protocol::types::{Shown, Timestamp};
+use hearth_aws_protocol::types::{RedactedMember, Timestamp};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
@@ -49,7 +49,7 @@ impl fmt::Debug for AdminAddUserToGroupRequest {
         formatter
             .debug_struct("AdminAddUserToGroupRequest")
             .field("user_pool_id", &self.user_pool_id)
-            .field("username", &Shown(true))
+            .field("username", &RedactedMember(true))
             .field("group_name", &self.group_name)
             .finish()
     }
@@ -68,7 +68,7 @@ impl fmt::Debug for AdminConfirmSignUpRequest {
         formatter
             .debug_struct("AdminConfirmSignUpRequest")
             .field("user_pool_id", &self.user_pool_id)
-            .field("username", &Shown(true))
+            .field("username", &RedactedMember(true))
             .field("client_metadata", &self.client_metadata)
             .finish()
     }
@@ -108,12 +108,12 @@ impl fmt::Debug for AdminCreateUserRequest {
         formatter
             .debug_struct("AdminCreateUserRequest")
             .field("user_pool_id", &self.user_pool_id)
-            .field("username", &Shown(true))
+            .field("username", &RedactedMember(true))
             .field("user_attributes", &self.user_attributes)
             .field("validation_data", &self.validation_data)
             .field(
                 "temporary_password",
-                &Shown(self.temporary_password.is_some()),
+                &RedactedMember(self.temporary_password.is_some()),
             )
             .field("force_alias_creation", &self.force_alias_creation)
             .field("message_action", &self.message_action)
@@ -143,7 +143,7 @@ impl fmt::Debug for AdminDeleteUserAttributesRequest {
         formatter
             .debug_struct("AdminDeleteUserAttributesRequest")
             .field("user_pool_id", &self.user_pool_id)
-            .field("username", &Shown(true))
+            .field("username", &RedactedMember(true))
             .field("user_attribute_names", &self.user_attribute_names)
             .finish()
     }
@@ -165,7 +165,7 @@ impl fmt::Debug for AdminDeleteUserRequest {
         formatter
             .debug_struct("AdminDeleteUserRequest")
             .field("user_pool_id", &self.user_pool_id)
-            .field("username", &Shown(true))
+            .field("username", &RedactedMember(true))
             .finish()
     }
 }
@@ -182,7 +182,7 @@ impl fmt::Debug for AdminDisableUserRequest {
         formatter
             .debug_struct("AdminDisableUserRequest")
             .field("user_pool_id", &self.user_pool_id)
-            .field("username", &Shown(true))
+            .field("username", &RedactedMember(true))
             .finish()
     }
 }
@@ -203,7 +203,7 @@ impl fmt::Debug for AdminEnableUserRequest {
         formatter
             .debug_struct("AdminEnableUserRequest")
             .field("user_pool_id", &self.user_pool_id)
-            .field("username", &Shown(true))
+            .field("username", &RedactedMember(true))
             .finish()
     }
 }
@@ -224,7 +224,7 @@ impl fmt::Debug for AdminGetUserRequest {
         formatter
             .debug_struct("AdminGetUserRequest")
             .field("user_pool_id", &self.user_pool_id)
-            .field("username", &Shown(true))
+            .field("username", &RedactedMember(true))
             .finish()
     }
 }
@@ -256,7 +256,7 @@ impl fmt::Debug for AdminGetUserResponse {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("AdminGetUserResponse")
-            .field("username", &Shown(self.username.is_some()))
+            .field("username", &RedactedMember(self.username.is_some()))
             .field("user_attributes", &self.user_attributes)
             .field("user_create_date", &self.user_create_date)
             .field("user_last_modified_date", &self.user_last_modified_date)
@@ -287,13 +287,16 @@ impl fmt::Debug for AdminInitiateAuthRequest {
         formatter
             .debug_struct("AdminInitiateAuthRequest")
             .field("user_pool_id", &self.user_pool_id)
-            .field("client_id", &Shown(true))
+            .field("client_id", &RedactedMember(true))
             .field("auth_flow", &self.auth_flow)
-            .field("auth_parameters", &Shown(self.auth_parameters.is_some()))
+            .field(
+                "auth_parameters",
+                &RedactedMember(self.auth_parameters.is_some()),
+            )
             .field("client_metadata", &self.client_metadata)
             .field("analytics_metadata", &self.analytics_metadata)
             .field("context_data", &self.context_data)
-            .field("session", &Shown(self.session.is_some()))
+            .field("session", &RedactedMember(self.session.is_some()))
             .finish()
     }
 }
@@ -318,7 +321,7 @@ impl fmt::Debug for AdminInitiateAuthResponse {
         formatter
             .debug_struct("AdminInitiateAuthResponse")
             .field("challenge_name", &self.challenge_name)
-            .field("session", &Shown(self.session.is_some()))
+            .field("session", &RedactedMember(self.session.is_some()))
             .field("challenge_parameters", &self.challenge_parameters)
             .field("authentication_result", &self.authentication_result)
             .field("available_challenges", &self.available_challenges)
@@ -339,7 +342,7 @@ impl fmt::Debug for AdminListGroupsForUserRequest {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("AdminListGroupsForUserRequest")
-            .field("username", &Shown(true))
+            .field("username", &RedactedMember(true))
             .field("user_pool_id", &self.user_pool_id)
             .field("limit", &self.limit)
             .field("next_token", &self.next_token)
@@ -369,7 +372,7 @@ impl fmt::Debug for AdminRemoveUserFromGroupRequest {
         formatter
             .debug_struct("AdminRemoveUserFromGroupRequest")
             .field("user_pool_id", &self.user_pool_id)
-            .field("username", &Shown(true))
+            .field("username", &RedactedMember(true))
             .field("group_name", &self.group_name)
             .finish()
     }
@@ -389,7 +392,7 @@ impl fmt::Debug for AdminResetUserPasswordRequest {
         formatter
             .debug_struct("AdminResetUserPasswordRequest")
             .field("user_pool_id", &self.user_pool_id)
-            .field("username", &Shown(true))
+            .field("username", &RedactedMember(true))
             .field("client_metadata", &self.client_metadata)
             .field("message_action", &self.message_action)
             .finish()
@@ -418,13 +421,13 @@ impl fmt::Debug for AdminRespondToAuthChallengeRequest {
         formatter
             .debug_struct("AdminRespondToAuthChallengeRequest")
             .field("user_pool_id", &self.user_pool_id)
-            .field("client_id", &Shown(true))
+            .field("client_id", &RedactedMember(true))
             .field("challenge_name", &self.challenge_name)
             .field(
                 "challenge_responses",
-                &Shown(self.challenge_responses.is_some()),
+                &RedactedMember(self.challenge_responses.is_some()),
             )
-            .field("session", &Shown(self.session.is_some()))
+            .field("session", &RedactedMember(self.session.is_some()))
             .field("analytics_metadata", &self.analytics_metadata)
             .field("context_data", &self.context_data)
             .field("client_metadata", &self.client_metadata)
@@ -452,7 +455,7 @@ impl fmt::Debug for AdminRespondToAuthChallengeResponse {
         formatter
             .debug_struct("AdminRespondToAuthChallengeResponse")
             .field("challenge_name", &self.challenge_name)
-            .field("session", &Shown(self.session.is_some()))
+            .field("session", &RedactedMember(self.session.is_some()))
             .field("challenge_parameters", &self.challenge_parameters)
             .field("authentication_result", &self.authentication_result)
             .field("available_challenges", &self.available_challenges)
@@ -483,7 +486,7 @@ impl fmt::Debug for AdminSetUserMFAPreferenceRequest {
             )
             .field("email_mfa_settings", &self.email_mfa_settings)
             .field("web_authn_mfa_settings", &self.web_authn_mfa_settings)
-            .field("username", &Shown(true))
+            .field("username", &RedactedMember(true))
             .field("user_pool_id", &self.user_pool_id)
             .finish()
     }
@@ -507,8 +510,8 @@ impl fmt::Debug for AdminSetUserPasswordRequest {
         formatter
             .debug_struct("AdminSetUserPasswordRequest")
             .field("user_pool_id", &self.user_pool_id)
-            .field("username", &Shown(true))
-            .field("password", &Shown(true))
+            .field("username", &RedactedMember(true))
+            .field("password", &RedactedMember(true))
             .field("permanent", &self.permanent)
             .finish()
     }
@@ -532,7 +535,7 @@ impl fmt::Debug for AdminUpdateUserAttributesRequest {
         formatter
             .debug_struct("AdminUpdateUserAttributesRequest")
             .field("user_pool_id", &self.user_pool_id)
-            .field("username", &Shown(true))
+            .field("username", &RedactedMember(true))
             .field("user_attributes", &self.user_attributes)
             .field("client_metadata", &self.client_metadata)
             .finish()
@@ -555,7 +558,7 @@ impl fmt::Debug for AdminUserGlobalSignOutRequest {
         formatter
             .debug_struct("AdminUserGlobalSignOutRequest")
             .field("user_pool_id", &self.user_pool_id)
-            .field("username", &Shown(true))
+            .field("username", &RedactedMember(true))
             .finish()
     }
 }
@@ -603,8 +606,8 @@ impl fmt::Debug for AssociateSoftwareTokenRequest {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("AssociateSoftwareTokenRequest")
-            .field("access_token", &Shown(self.access_token.is_some()))
-            .field("session", &Shown(self.session.is_some()))
+            .field("access_token", &RedactedMember(self.access_token.is_some()))
+            .field("session", &RedactedMember(self.session.is_some()))
             .finish()
     }
 }
@@ -622,8 +625,8 @@ impl fmt::Debug for AssociateSoftwareTokenResponse {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("AssociateSoftwareTokenResponse")
-            .field("secret_code", &Shown(self.secret_code.is_some()))
-            .field("session", &Shown(self.session.is_some()))
+            .field("secret_code", &RedactedMember(self.secret_code.is_some()))
+            .field("session", &RedactedMember(self.session.is_some()))
             .finish()
     }
 }
@@ -642,7 +645,7 @@ impl fmt::Debug for AttributeType {
         formatter
             .debug_struct("AttributeType")
             .field("name", &self.name)
-            .field("value", &Shown(self.value.is_some()))
+            .field("value", &RedactedMember(self.value.is_some()))
             .finish()
     }
 }
@@ -668,11 +671,14 @@ impl fmt::Debug for AuthenticationResultType {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("AuthenticationResultType")
-            .field("access_token", &Shown(self.access_token.is_some()))
+            .field("access_token", &RedactedMember(self.access_token.is_some()))
             .field("expires_in", &self.expires_in)
             .field("token_type", &self.token_type)
-            .field("refresh_token", &Shown(self.refresh_token.is_some()))
-            .field("id_token", &Shown(self.id_token.is_some()))
+            .field(
+                "refresh_token",
+                &RedactedMember(self.refresh_token.is_some()),
+            )
+            .field("id_token", &RedactedMember(self.id_token.is_some()))
             .field("new_device_metadata", &self.new_device_metadata)
             .finish()
     }
@@ -692,10 +698,10 @@ impl fmt::Debug for ChangePasswordRequest {
             .debug_struct("ChangePasswordRequest")
             .field(
                 "previous_password",
-                &Shown(self.previous_password.is_some()),
+                &RedactedMember(self.previous_password.is_some()),
             )
-            .field("proposed_password", &Shown(true))
-            .field("access_token", &Shown(true))
+            .field("proposed_password", &RedactedMember(true))
+            .field("access_token", &RedactedMember(true))
             .finish()
     }
 }
@@ -732,15 +738,15 @@ impl fmt::Debug for ConfirmForgotPasswordRequest {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("ConfirmForgotPasswordRequest")
-            .field("client_id", &Shown(true))
-            .field("secret_hash", &Shown(self.secret_hash.is_some()))
-            .field("username", &Shown(true))
+            .field("client_id", &RedactedMember(true))
+            .field("secret_hash", &RedactedMember(self.secret_hash.is_some()))
+            .field("username", &RedactedMember(true))
             .field("confirmation_code", &self.confirmation_code)
-            .field("password", &Shown(true))
+            .field("password", &RedactedMember(true))
             .field("analytics_metadata", &self.analytics_metadata)
             .field(
                 "user_context_data",
-                &Shown(self.user_context_data.is_some()),
+                &RedactedMember(self.user_context_data.is_some()),
             )
             .field("client_metadata", &self.client_metadata)
             .finish()
@@ -769,18 +775,18 @@ impl fmt::Debug for ConfirmSignUpRequest {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("ConfirmSignUpRequest")
-            .field("client_id", &Shown(true))
-            .field("secret_hash", &Shown(self.secret_hash.is_some()))
-            .field("username", &Shown(true))
+            .field("client_id", &RedactedMember(true))
+            .field("secret_hash", &RedactedMember(self.secret_hash.is_some()))
+            .field("username", &RedactedMember(true))
             .field("confirmation_code", &self.confirmation_code)
             .field("force_alias_creation", &self.force_alias_creation)
             .field("analytics_metadata", &self.analytics_metadata)
             .field(
                 "user_context_data",
-                &Shown(self.user_context_data.is_some()),
+                &RedactedMember(self.user_context_data.is_some()),
             )
             .field("client_metadata", &self.client_metadata)
-            .field("session", &Shown(self.session.is_some()))
+            .field("session", &RedactedMember(self.session.is_some()))
             .finish()
     }
 }
@@ -796,7 +802,7 @@ impl fmt::Debug for ConfirmSignUpResponse {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("ConfirmSignUpResponse")
-            .field("session", &Shown(self.session.is_some()))
+            .field("session", &RedactedMember(self.session.is_some()))
             .finish()
     }
 }
@@ -885,7 +891,10 @@ impl fmt::Debug for CreateUserPoolClientRequest {
             .field("user_pool_id", &self.user_pool_id)
             .field("client_name", &self.client_name)
             .field("generate_secret", &self.generate_secret)
-            .field("client_secret", &Shown(self.client_secret.is_some()))
+            .field(
+                "client_secret",
+                &RedactedMember(self.client_secret.is_some()),
+            )
             .field("refresh_token_validity", &self.refresh_token_validity)
             .field("access_token_validity", &self.access_token_validity)
             .field("id_token_validity", &self.id_token_validity)
@@ -1062,7 +1071,7 @@ impl fmt::Debug for DeleteUserAttributesRequest {
         formatter
             .debug_struct("DeleteUserAttributesRequest")
             .field("user_attribute_names", &self.user_attribute_names)
-            .field("access_token", &Shown(true))
+            .field("access_token", &RedactedMember(true))
             .finish()
     }
 }
@@ -1083,7 +1092,7 @@ impl fmt::Debug for DeleteUserPoolClientRequest {
         formatter
             .debug_struct("DeleteUserPoolClientRequest")
             .field("user_pool_id", &self.user_pool_id)
-            .field("client_id", &Shown(true))
+            .field("client_id", &RedactedMember(true))
             .finish()
     }
 }
@@ -1115,7 +1124,7 @@ impl fmt::Debug for DeleteUserRequest {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("DeleteUserRequest")
-            .field("access_token", &Shown(true))
+            .field("access_token", &RedactedMember(true))
             .finish()
     }
 }
@@ -1146,7 +1155,7 @@ impl fmt::Debug for DescribeUserPoolClientRequest {
         formatter
             .debug_struct("DescribeUserPoolClientRequest")
             .field("user_pool_id", &self.user_pool_id)
-            .field("client_id", &Shown(true))
+            .field("client_id", &RedactedMember(true))
             .finish()
     }
 }
@@ -1292,13 +1301,13 @@ impl fmt::Debug for ForgotPasswordRequest {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("ForgotPasswordRequest")
-            .field("client_id", &Shown(true))
-            .field("secret_hash", &Shown(self.secret_hash.is_some()))
+            .field("client_id", &RedactedMember(true))
+            .field("secret_hash", &RedactedMember(self.secret_hash.is_some()))
             .field(
                 "user_context_data",
-                &Shown(self.user_context_data.is_some()),
+                &RedactedMember(self.user_context_data.is_some()),
             )
-            .field("username", &Shown(true))
+            .field("username", &RedactedMember(true))
             .field("analytics_metadata", &self.analytics_metadata)
             .field("client_metadata", &self.client_metadata)
             .finish()
@@ -1340,9 +1349,12 @@ impl fmt::Debug for GetTokensFromRefreshTokenRequest {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("GetTokensFromRefreshTokenRequest")
-            .field("refresh_token", &Shown(true))
-            .field("client_id", &Shown(true))
-            .field("client_secret", &Shown(self.client_secret.is_some()))
+            .field("refresh_token", &RedactedMember(true))
+            .field("client_id", &RedactedMember(true))
+            .field(
+                "client_secret",
+                &RedactedMember(self.client_secret.is_some()),
+            )
             .field("device_key", &self.device_key)
             .field("client_metadata", &self.client_metadata)
             .finish()
@@ -1368,7 +1380,7 @@ impl fmt::Debug for GetUserAttributeVerificationCodeRequest {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("GetUserAttributeVerificationCodeRequest")
-            .field("access_token", &Shown(true))
+            .field("access_token", &RedactedMember(true))
             .field("attribute_name", &self.attribute_name)
             .field("client_metadata", &self.client_metadata)
             .finish()
@@ -1413,7 +1425,7 @@ impl fmt::Debug for GetUserRequest {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("GetUserRequest")
-            .field("access_token", &Shown(true))
+            .field("access_token", &RedactedMember(true))
             .finish()
     }
 }
@@ -1437,7 +1449,7 @@ impl fmt::Debug for GetUserResponse {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("GetUserResponse")
-            .field("username", &Shown(self.username.is_some()))
+            .field("username", &RedactedMember(self.username.is_some()))
             .field("user_attributes", &self.user_attributes)
             .field("mfa_options", &self.mfa_options)
             .field("preferred_mfa_setting", &self.preferred_mfa_setting)
@@ -1456,7 +1468,7 @@ impl fmt::Debug for GlobalSignOutRequest {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("GlobalSignOutRequest")
-            .field("access_token", &Shown(true))
+            .field("access_token", &RedactedMember(true))
             .finish()
     }
 }
@@ -1519,15 +1531,18 @@ impl fmt::Debug for InitiateAuthRequest {
         formatter
             .debug_struct("InitiateAuthRequest")
             .field("auth_flow", &self.auth_flow)
-            .field("auth_parameters", &Shown(self.auth_parameters.is_some()))
+            .field(
+                "auth_parameters",
+                &RedactedMember(self.auth_parameters.is_some()),
+            )
             .field("client_metadata", &self.client_metadata)
-            .field("client_id", &Shown(true))
+            .field("client_id", &RedactedMember(true))
             .field("analytics_metadata", &self.analytics_metadata)
             .field(
                 "user_context_data",
-                &Shown(self.user_context_data.is_some()),
+                &RedactedMember(self.user_context_data.is_some()),
             )
-            .field("session", &Shown(self.session.is_some()))
+            .field("session", &RedactedMember(self.session.is_some()))
             .finish()
     }
 }
@@ -1552,7 +1567,7 @@ impl fmt::Debug for InitiateAuthResponse {
         formatter
             .debug_struct("InitiateAuthResponse")
             .field("challenge_name", &self.challenge_name)
-            .field("session", &Shown(self.session.is_some()))
+            .field("session", &RedactedMember(self.session.is_some()))
             .field("challenge_parameters", &self.challenge_parameters)
             .field("authentication_result", &self.authentication_result)
             .field("available_challenges", &self.available_challenges)
@@ -1828,13 +1843,13 @@ impl fmt::Debug for ResendConfirmationCodeRequest {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("ResendConfirmationCodeRequest")
-            .field("client_id", &Shown(true))
-            .field("secret_hash", &Shown(self.secret_hash.is_some()))
+            .field("client_id", &RedactedMember(true))
+            .field("secret_hash", &RedactedMember(self.secret_hash.is_some()))
             .field(
                 "user_context_data",
-                &Shown(self.user_context_data.is_some()),
+                &RedactedMember(self.user_context_data.is_some()),
             )
-            .field("username", &Shown(true))
+            .field("username", &RedactedMember(true))
             .field("analytics_metadata", &self.analytics_metadata)
             .field("client_metadata", &self.client_metadata)
             .finish()
@@ -1888,17 +1903,17 @@ impl fmt::Debug for RespondToAuthChallengeRequest {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("RespondToAuthChallengeRequest")
-            .field("client_id", &Shown(true))
+            .field("client_id", &RedactedMember(true))
             .field("challenge_name", &self.challenge_name)
-            .field("session", &Shown(self.session.is_some()))
+            .field("session", &RedactedMember(self.session.is_some()))
             .field(
                 "challenge_responses",
-                &Shown(self.challenge_responses.is_some()),
+                &RedactedMember(self.challenge_responses.is_some()),
             )
             .field("analytics_metadata", &self.analytics_metadata)
             .field(
                 "user_context_data",
-                &Shown(self.user_context_data.is_some()),
+                &RedactedMember(self.user_context_data.is_some()),
             )
             .field("client_metadata", &self.client_metadata)
             .finish()
@@ -1925,7 +1940,7 @@ impl fmt::Debug for RespondToAuthChallengeResponse {
         formatter
             .debug_struct("RespondToAuthChallengeResponse")
             .field("challenge_name", &self.challenge_name)
-            .field("session", &Shown(self.session.is_some()))
+            .field("session", &RedactedMember(self.session.is_some()))
             .field("challenge_parameters", &self.challenge_parameters)
             .field("authentication_result", &self.authentication_result)
             .field("available_challenges", &self.available_challenges)
@@ -1946,9 +1961,12 @@ impl fmt::Debug for RevokeTokenRequest {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("RevokeTokenRequest")
-            .field("token", &Shown(true))
-            .field("client_id", &Shown(true))
-            .field("client_secret", &Shown(self.client_secret.is_some()))
+            .field("token", &RedactedMember(true))
+            .field("client_id", &RedactedMember(true))
+            .field(
+                "client_secret",
+                &RedactedMember(self.client_secret.is_some()),
+            )
             .field(
                 "revoke_associated_sessions",
                 &self.revoke_associated_sessions,
@@ -2016,7 +2034,7 @@ impl fmt::Debug for SetUserMFAPreferenceRequest {
             )
             .field("email_mfa_settings", &self.email_mfa_settings)
             .field("web_authn_mfa_settings", &self.web_authn_mfa_settings)
-            .field("access_token", &Shown(true))
+            .field("access_token", &RedactedMember(true))
             .finish()
     }
 }
@@ -2076,16 +2094,16 @@ impl fmt::Debug for SignUpRequest {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("SignUpRequest")
-            .field("client_id", &Shown(true))
-            .field("secret_hash", &Shown(self.secret_hash.is_some()))
-            .field("username", &Shown(true))
-            .field("password", &Shown(self.password.is_some()))
+            .field("client_id", &RedactedMember(true))
+            .field("secret_hash", &RedactedMember(self.secret_hash.is_some()))
+            .field("username", &RedactedMember(true))
+            .field("password", &RedactedMember(self.password.is_some()))
             .field("user_attributes", &self.user_attributes)
             .field("validation_data", &self.validation_data)
             .field("analytics_metadata", &self.analytics_metadata)
             .field(
                 "user_context_data",
-                &Shown(self.user_context_data.is_some()),
+                &RedactedMember(self.user_context_data.is_some()),
             )
             .field("client_metadata", &self.client_metadata)
             .finish()
@@ -2112,7 +2130,7 @@ impl fmt::Debug for SignUpResponse {
             .field("user_confirmed", &self.user_confirmed)
             .field("code_delivery_details", &self.code_delivery_details)
             .field("user_sub", &self.user_sub)
-            .field("session", &Shown(self.session.is_some()))
+            .field("session", &RedactedMember(self.session.is_some()))
             .finish()
     }
 }
@@ -2241,7 +2259,7 @@ impl fmt::Debug for UpdateUserAttributesRequest {
         formatter
             .debug_struct("UpdateUserAttributesRequest")
             .field("user_attributes", &self.user_attributes)
-            .field("access_token", &Shown(true))
+            .field("access_token", &RedactedMember(true))
             .field("client_metadata", &self.client_metadata)
             .finish()
     }
@@ -2292,7 +2310,7 @@ impl fmt::Debug for UpdateUserPoolClientRequest {
         formatter
             .debug_struct("UpdateUserPoolClientRequest")
             .field("user_pool_id", &self.user_pool_id)
-            .field("client_id", &Shown(true))
+            .field("client_id", &RedactedMember(true))
             .field("client_name", &self.client_name)
             .field("refresh_token_validity", &self.refresh_token_validity)
             .field("access_token_validity", &self.access_token_validity)
@@ -2434,7 +2452,7 @@ impl fmt::Debug for UserPoolClientDescription {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("UserPoolClientDescription")
-            .field("client_id", &Shown(self.client_id.is_some()))
+            .field("client_id", &RedactedMember(self.client_id.is_some()))
             .field("user_pool_id", &self.user_pool_id)
             .field("client_name", &self.client_name)
             .finish()
@@ -2508,8 +2526,11 @@ impl fmt::Debug for UserPoolClientType {
             .debug_struct("UserPoolClientType")
             .field("user_pool_id", &self.user_pool_id)
             .field("client_name", &self.client_name)
-            .field("client_id", &Shown(self.client_id.is_some()))
-            .field("client_secret", &Shown(self.client_secret.is_some()))
+            .field("client_id", &RedactedMember(self.client_id.is_some()))
+            .field(
+                "client_secret",
+                &RedactedMember(self.client_secret.is_some()),
+            )
             .field("client_secret_arn", &self.client_secret_arn)
             .field("last_modified_date", &self.last_modified_date)
             .field("creation_date", &self.creation_date)
@@ -2682,7 +2703,7 @@ impl fmt::Debug for UserType {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("UserType")
-            .field("username", &Shown(self.username.is_some()))
+            .field("username", &RedactedMember(self.username.is_some()))
             .field("attributes", &self.attributes)
             .field("user_create_date", &self.user_create_date)
             .field("user_last_modified_date", &self.user_last_modified_date)
@@ -2730,9 +2751,9 @@ impl fmt::Debug for VerifySoftwareTokenRequest {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("VerifySoftwareTokenRequest")
-            .field("access_token", &Shown(self.access_token.is_some()))
-            .field("session", &Shown(self.session.is_some()))
-            .field("user_code", &Shown(true))
+            .field("access_token", &RedactedMember(self.access_token.is_some()))
+            .field("session", &RedactedMember(self.session.is_some()))
+            .field("user_code", &RedactedMember(true))
             .field("friendly_device_name", &self.friendly_device_name)
             .finish()
     }
@@ -2752,7 +2773,7 @@ impl fmt::Debug for VerifySoftwareTokenResponse {
         formatter
             .debug_struct("VerifySoftwareTokenResponse")
             .field("status", &self.status)
-            .field("session", &Shown(self.session.is_some()))
+            .field("session", &RedactedMember(self.session.is_some()))
             .finish()
     }
 }
@@ -2769,7 +2790,7 @@ impl fmt::Debug for VerifyUserAttributeRequest {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("VerifyUserAttributeRequest")
-            .field("access_token", &Shown(true))
+            .field("access_token", &RedactedMember(true))
             .field("attribute_name", &self.attribute_name)
             .field("code", &self.code)
             .finish()

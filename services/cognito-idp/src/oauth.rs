@@ -13,28 +13,28 @@ use http::{Response, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::documents::{Object, Secrets, User, lists, part};
-use crate::front::json_answer;
-use crate::home::{App, Home, invalid, text};
+use crate::documents::{JsonObject, User, UserSecrets, list_contains, read_setting};
+use crate::front::json_response;
+use crate::home::{AppClient, PoolContext, invalid, text};
 use crate::model::AuthenticationResultType;
-use crate::signin::{Attempt, Parameters};
-use crate::tokens::{self, Bearer, Grant, Refresh};
-use crate::users::Claiming;
+use crate::signin::{AuthParams, SignInAttempt};
+use crate::tokens::{self, RefreshClaims, TokenBearer, TokenGrant};
+use crate::users::AliasClaimMode;
 use crate::{account, sealing};
 
 const CODE: &str = "authorization code";
 
 /// The content of a code that an application exchanges for tokens.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Granted {
-    pub(crate) refresh: Refresh,
+pub(crate) struct AuthorizationCode {
+    pub(crate) refresh: RefreshClaims,
     pub(crate) redirect_uri: String,
     pub(crate) nonce: Option<String>,
     /// The digest of a secret of the application (RFC 7636).
     pub(crate) challenge: String,
 }
 
-impl Granted {
+impl AuthorizationCode {
     /// The prefix of the names under which codes are recorded.
     pub(crate) const KIND: &'static str = "page ";
 
@@ -45,8 +45,8 @@ impl Granted {
 }
 
 /// Returns the scopes that a client gets. An empty request stands for all of them.
-pub(crate) fn scopes(app: &App, wanted: &str) -> Option<Vec<String>> {
-    let own: Vec<String> = part(app.settings(), "AllowedOAuthScopes");
+pub(crate) fn scopes(app: &AppClient, wanted: &str) -> Option<Vec<String>> {
+    let own: Vec<String> = read_setting(app.settings(), "AllowedOAuthScopes");
     let wanted: Vec<String> = wanted.split_whitespace().map(str::to_owned).collect();
     if wanted.is_empty() {
         return Some(own);
@@ -55,27 +55,31 @@ pub(crate) fn scopes(app: &App, wanted: &str) -> Option<Vec<String>> {
 }
 
 /// Encodes an authorization code.
-pub(crate) fn code(home: &Home, granted: &Granted) -> Result<String, Error> {
+pub(crate) fn code(home: &PoolContext, granted: &AuthorizationCode) -> Result<String, Error> {
     Ok(URL_SAFE_NO_PAD.encode(sealing::seal(home, CODE, granted)?))
 }
 
 /// Returns an OAuth error response: `{"error":"invalid_grant"}`.
-fn refused(error: &str) -> Response<Bytes> {
-    json_answer(StatusCode::BAD_REQUEST, &json!({ "error": error }))
+fn oauth_error(error: &str) -> Response<Bytes> {
+    json_response(StatusCode::BAD_REQUEST, &json!({ "error": error }))
 }
 
 /// Converts an error to a response. Applications terminate the session after a rejection, so a
 /// cluster failure gets a different response.
-fn refused_after(error: &Error, code: &str) -> Response<Bytes> {
+fn oauth_error_for(error: &Error, code: &str) -> Response<Bytes> {
     if error.status().is_server_error() {
         let body = json!({ "error": "server_error" });
-        return json_answer(StatusCode::SERVICE_UNAVAILABLE, &body);
+        return json_response(StatusCode::SERVICE_UNAVAILABLE, &body);
     }
-    refused(code)
+    oauth_error(code)
 }
 
 /// Finds the client of a request. Its secret is in a header or in the form.
-async fn client(home: &Home, parts: &Parts, given: &Parameters) -> Result<Attempt, Error> {
+async fn client(
+    home: &PoolContext,
+    parts: &Parts,
+    given: &AuthParams,
+) -> Result<SignInAttempt, Error> {
     let header = parts.headers.get(AUTHORIZATION);
     let header = header.and_then(|value| value.to_str().ok()?.strip_prefix("Basic "));
     let header = header.and_then(|value| String::from_utf8(STANDARD.decode(value).ok()?).ok());
@@ -90,16 +94,16 @@ async fn client(home: &Home, parts: &Parts, given: &Parameters) -> Result<Attemp
     if !app.check_secret(secret) {
         return Err(invalid("invalid_client"));
     }
-    Ok(Attempt {
+    Ok(SignInAttempt {
         home: home.clone(),
         app,
-        metadata: Parameters::new(),
+        metadata: AuthParams::new(),
         is_at_page: true,
     })
 }
 
 /// Returns the token response.
-fn shown(result: AuthenticationResultType) -> Response<Bytes> {
+fn token_response(result: AuthenticationResultType) -> Response<Bytes> {
     let mut body = json!({
         "access_token": result.access_token, "expires_in": result.expires_in,
         "token_type": "Bearer",
@@ -112,38 +116,45 @@ fn shown(result: AuthenticationResultType) -> Response<Bytes> {
             body[name] = token.into();
         }
     }
-    json_answer(StatusCode::OK, &body)
+    json_response(StatusCode::OK, &body)
 }
 
-pub(crate) async fn token(home: &Home, parts: &Parts, given: &Parameters) -> Response<Bytes> {
+pub(crate) async fn token(
+    home: &PoolContext,
+    parts: &Parts,
+    given: &AuthParams,
+) -> Response<Bytes> {
     let attempt = match client(home, parts, given).await {
         Ok(attempt) => attempt,
-        Err(error) => return refused_after(&error, "invalid_client"),
+        Err(error) => return oauth_error_for(&error, "invalid_client"),
     };
     let get = |name: &str| given.get(name).map_or("", String::as_str);
     let result = match get("grant_type") {
-        "client_credentials" => machine(&attempt, get("scope")).await,
+        "client_credentials" => client_credentials(&attempt, get("scope")).await,
         "authorization_code" => by_code(&attempt, given).await,
         "refresh_token" => match attempt.refreshed(get("refresh_token")).await {
             Ok((refresh, user)) => attempt.renew(refresh, &user).await,
             Err(error) => Err(error),
         },
-        _ => return refused("unsupported_grant_type"),
+        _ => return oauth_error("unsupported_grant_type"),
     };
     match result {
-        Ok(result) => shown(result),
+        Ok(result) => token_response(result),
         // These error codes, raised in this module, are OAuth's.
         Err(error) if ["unauthorized_client", "invalid_scope"].contains(&error.message()) => {
-            refused(error.message())
+            oauth_error(error.message())
         }
-        Err(error) => refused_after(&error, "invalid_grant"),
+        Err(error) => oauth_error_for(&error, "invalid_grant"),
     }
 }
 
 /// Returns the token of an application that acts on its own behalf.
-async fn machine(attempt: &Attempt, wanted: &str) -> Result<AuthenticationResultType, Error> {
+async fn client_credentials(
+    attempt: &SignInAttempt,
+    wanted: &str,
+) -> Result<AuthenticationResultType, Error> {
     let (home, app) = (&attempt.home, &attempt.app);
-    let is_allowed = lists(app.settings(), "AllowedOAuthFlows", "client_credentials");
+    let is_allowed = list_contains(app.settings(), "AllowedOAuthFlows", "client_credentials");
     if !is_allowed || app.0.secret.is_none() {
         return Err(invalid("unauthorized_client"));
     }
@@ -155,7 +166,7 @@ async fn machine(attempt: &Attempt, wanted: &str) -> Result<AuthenticationResult
         "iss": tokens::issuer(home.id()), "auth_time": now_s, "iat": now_s,
         "exp": now_s + validity_s, "version": 2, "jti": home.cx.uuid(),
     });
-    let claims: Object = claims.as_object().cloned().unwrap_or_default();
+    let claims: JsonObject = claims.as_object().cloned().unwrap_or_default();
     Ok(AuthenticationResultType {
         access_token: Some(tokens::sign(home, claims).await?),
         expires_in: i32::try_from(validity_s).ok(),
@@ -164,11 +175,14 @@ async fn machine(attempt: &Attempt, wanted: &str) -> Result<AuthenticationResult
 }
 
 /// Exchanges a code for tokens.
-async fn by_code(attempt: &Attempt, given: &Parameters) -> Result<AuthenticationResultType, Error> {
+async fn by_code(
+    attempt: &SignInAttempt,
+    given: &AuthParams,
+) -> Result<AuthenticationResultType, Error> {
     let get = |name: &str| given.get(name).map_or("", String::as_str);
     let home = &attempt.home;
     let sealed = URL_SAFE_NO_PAD.decode(get("code")).unwrap_or_default();
-    let granted: Option<Granted> = sealing::open(home, CODE, &sealed)?;
+    let granted: Option<AuthorizationCode> = sealing::open(home, CODE, &sealed)?;
     let fault = || invalid("invalid_grant");
     let granted = granted.ok_or_else(fault)?;
     let proof = URL_SAFE_NO_PAD.encode(digest(&SHA256, get("code_verifier").as_bytes()));
@@ -178,24 +192,24 @@ async fn by_code(attempt: &Attempt, given: &Parameters) -> Result<Authentication
     if !is_proven || !is_own || granted.redirect_uri != get("redirect_uri") {
         return Err(fault());
     }
-    let change = |_: &mut User, secrets: &mut Secrets| {
+    let change = |_: &mut User, secrets: &mut UserSecrets| {
         let noted = secrets.codes.remove(&granted.purpose());
         noted.map(drop).ok_or_else(fault)
     };
-    home.change(&granted.refresh.user, Claiming::Free, change)
+    home.change(&granted.refresh.user, AliasClaimMode::Free, change)
         .await?;
     exchange(attempt, &granted, true).await
 }
 
 /// Issues the tokens of a user who signed in on a hosted page.
 pub(crate) async fn exchange(
-    attempt: &Attempt,
-    granted: &Granted,
+    attempt: &SignInAttempt,
+    granted: &AuthorizationCode,
     with_refresh: bool,
 ) -> Result<AuthenticationResultType, Error> {
     let refresh = &granted.refresh;
     let user = attempt.user_in(refresh).await?;
-    let grant = Grant {
+    let grant = TokenGrant {
         home: &attempt.home,
         app: &attempt.app,
         user: &user,
@@ -209,34 +223,38 @@ pub(crate) async fn exchange(
     grant.issue(with_refresh).await
 }
 
-pub(crate) async fn revoke(home: &Home, parts: &Parts, given: &Parameters) -> Response<Bytes> {
+pub(crate) async fn revoke(
+    home: &PoolContext,
+    parts: &Parts,
+    given: &AuthParams,
+) -> Response<Bytes> {
     let attempt = match client(home, parts, given).await {
         Ok(attempt) => attempt,
-        Err(error) => return refused_after(&error, "invalid_client"),
+        Err(error) => return oauth_error_for(&error, "invalid_client"),
     };
     let token = given.get("token").map_or("", String::as_str);
     match account::revoke(&attempt, token).await {
-        Ok(()) => json_answer(StatusCode::OK, &json!({})),
-        Err(error) => refused_after(&error, "invalid_request"),
+        Ok(()) => json_response(StatusCode::OK, &json!({})),
+        Err(error) => oauth_error_for(&error, "invalid_request"),
     }
 }
 
 /// Returns the attributes of the user whose access token is in the request.
-pub(crate) async fn user_info(home: &Home, parts: &Parts) -> Response<Bytes> {
+pub(crate) async fn user_info(home: &PoolContext, parts: &Parts) -> Response<Bytes> {
     let token = parts.headers.get(AUTHORIZATION);
     let token = token.and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
-    match Bearer::of(&home.cx, token.unwrap_or_default(), "openid").await {
+    match TokenBearer::from_access_token(&home.cx, token.unwrap_or_default(), "openid").await {
         Ok(bearer) if bearer.home.id() == home.id() => {
             let mut attributes = bearer.user.value.attributes;
-            attributes.retain(|name, _| bearer.app.reads(name));
+            attributes.retain(|name, _| bearer.app.can_read(name));
             let mut attributes = json!(attributes);
             attributes["username"] = text(&bearer.claims, "username").into();
-            json_answer(StatusCode::OK, &attributes)
+            json_response(StatusCode::OK, &attributes)
         }
-        Err(error) if error.status().is_server_error() => refused_after(&error, ""),
+        Err(error) if error.status().is_server_error() => oauth_error_for(&error, ""),
         _ => {
             let body = json!({ "error": "invalid_token" });
-            json_answer(StatusCode::UNAUTHORIZED, &body)
+            json_response(StatusCode::UNAUTHORIZED, &body)
         }
     }
 }

@@ -14,14 +14,14 @@ use http::request::Parts;
 use http::{Method, Response, StatusCode};
 use serde_json::json;
 
-use crate::documents::{Code, Domain, Secrets, User, lists};
-use crate::front::json_answer;
-use crate::home::{App, Home, invalid};
+use crate::documents::{Domain, User, UserSecrets, VerificationCode, list_contains};
+use crate::front::json_response;
+use crate::home::{AppClient, PoolContext, invalid};
 use crate::model::InitiateAuthResponse;
-use crate::oauth::{self, Granted};
-use crate::signin::{Attempt, Parameters};
-use crate::tokens::Refresh;
-use crate::users::Claiming;
+use crate::oauth::{self, AuthorizationCode};
+use crate::signin::{AuthParams, SignInAttempt};
+use crate::tokens::RefreshClaims;
+use crate::users::AliasClaimMode;
 
 /// The path prefix that serves the pages on any host, for gateways without DNS records.
 const PREFIX: &str = "/_aws/cognito-idp/";
@@ -30,7 +30,7 @@ const CODES_MAX: usize = 20;
 const CODE_MS: u64 = 300_000;
 
 /// The target of a request: a pool's domain, and the path within it.
-pub(crate) struct Place {
+pub(crate) struct PageLocation {
     pub(crate) account: AccountId,
     pub(crate) pool: String,
     path: String,
@@ -39,11 +39,11 @@ pub(crate) struct Place {
 }
 
 /// Finds the pool whose domain a request is for: `shop.auth.us-east-1.example.com`.
-pub(crate) fn place(mirror: &Mirror, parts: &Parts) -> Option<Place> {
+pub(crate) fn locate_page(mirror: &Mirror, parts: &Parts) -> Option<PageLocation> {
     let path = parts.uri.path();
     let found = |domain: &str, path: &str, base: String| {
         let (account, known) = mirror.by_id::<Domain>(domain)?;
-        Some(Place {
+        Some(PageLocation {
             account,
             pool: known.1.clone(),
             path: path.to_owned(),
@@ -85,12 +85,12 @@ fn escaped(text: &str) -> String {
         .replace('\'', "&#39;")
 }
 
-fn form(bytes: &[u8]) -> Parameters {
+fn form(bytes: &[u8]) -> AuthParams {
     parse(bytes).into_owned().collect()
 }
 
 /// Appends parameters to a URL's query.
-fn with(address: &str, separator: char, more: &[(&str, &str)]) -> String {
+fn append_params(address: &str, separator: char, more: &[(&str, &str)]) -> String {
     let mut query = Serializer::new(String::new());
     query.extend_pairs(more.iter().filter(|(_, value)| !value.is_empty()));
     let separator = if address.contains(separator) {
@@ -153,25 +153,25 @@ fn first(message: &str) -> Response<Bytes> {
 }
 
 /// An application's request to sign a user in.
-pub(crate) struct Wish {
+pub(crate) struct AuthorizeRequest {
     redirect_uri: String,
     is_implicit: bool,
     scopes: Vec<String>,
-    query: Parameters,
+    query: AuthParams,
 }
 
-impl Wish {
+impl AuthorizeRequest {
     /// Validates an application's query. Only a registered URL gets a redirect response.
-    fn read(app: &App, query: Parameters) -> Result<Self, Error> {
+    fn read(app: &AppClient, query: AuthParams) -> Result<Self, Error> {
         let get = |name: &str| query.get(name).map_or("", String::as_str);
         let redirect_uri = get("redirect_uri").to_owned();
-        if !lists(app.settings(), "CallbackURLs", &redirect_uri) {
+        if !list_contains(app.settings(), "CallbackURLs", &redirect_uri) {
             return Err(invalid("redirect_mismatch"));
         }
         let is_implicit = get("response_type") == "token";
         let flow = if is_implicit { "implicit" } else { "code" };
         let is_on = app.settings().get("AllowedOAuthFlowsUserPoolClient") == Some(&true.into());
-        if !is_on || !lists(app.settings(), "AllowedOAuthFlows", flow) {
+        if !is_on || !list_contains(app.settings(), "AllowedOAuthFlows", flow) {
             return Err(invalid("unauthorized_client"));
         }
         if get("code_challenge_method") == "plain" {
@@ -193,11 +193,11 @@ impl Wish {
 
 /// Handles a request to a pool's domain.
 pub(crate) async fn serve(cx: &Context, parts: &Parts, body: &Bytes) -> Response<Bytes> {
-    let missing = || json_answer(StatusCode::NOT_FOUND, &json!({ "error": "not_found" }));
-    let Some(place) = place(cx.platform.mirror(), parts) else {
+    let missing = || json_response(StatusCode::NOT_FOUND, &json!({ "error": "not_found" }));
+    let Some(place) = locate_page(cx.platform.mirror(), parts) else {
         return missing();
     };
-    let Ok(home) = Home::of(cx, &place.pool).await else {
+    let Ok(home) = PoolContext::from_account(cx, &place.pool).await else {
         return missing();
     };
     let query = parts.uri.query().unwrap_or_default();
@@ -208,7 +208,7 @@ pub(crate) async fn serve(cx: &Context, parts: &Parts, body: &Bytes) -> Response
         (&Method::GET, "/oauth2/authorize") => redirect(&format!("{}/login?{query}", place.base)),
         (&Method::GET, "/logout") => logout(&home, &place, query).await,
         (&Method::GET | &Method::POST, "/login") => {
-            let signed_in = login(home, form(query.as_bytes()), (parts, body)).await;
+            let signed_in = login(home, form(query.as_bytes()), parts, body).await;
             signed_in.unwrap_or_else(|error| {
                 let mut response = page("Error", error.message(), &[]);
                 *response.status_mut() = StatusCode::BAD_REQUEST;
@@ -220,13 +220,13 @@ pub(crate) async fn serve(cx: &Context, parts: &Parts, body: &Bytes) -> Response
 }
 
 /// Redirects back to the application. Browsers have no session here, so nothing else is to be done.
-async fn logout(home: &Home, place: &Place, query: &str) -> Response<Bytes> {
+async fn logout(home: &PoolContext, place: &PageLocation, query: &str) -> Response<Bytes> {
     let given = form(query.as_bytes());
     let get = |name: &str| given.get(name).map_or("", String::as_str);
     let app = home.client(get("client_id")).await;
     let uri = get("logout_uri");
     match app {
-        Ok(app) if lists(app.settings(), "LogoutURLs", uri) => redirect(uri),
+        Ok(app) if list_contains(app.settings(), "LogoutURLs", uri) => redirect(uri),
         Ok(_) if !get("redirect_uri").is_empty() => {
             redirect(&format!("{}/login?{query}", place.base))
         }
@@ -236,21 +236,22 @@ async fn logout(home: &Home, place: &Place, query: &str) -> Response<Bytes> {
 
 /// Shows the form, or signs the user in.
 async fn login(
-    home: Home,
-    query: Parameters,
-    (parts, body): (&Parts, &Bytes),
+    home: PoolContext,
+    query: AuthParams,
+    parts: &Parts,
+    body: &Bytes,
 ) -> Result<Response<Bytes>, Error> {
     let app = home
         .client(query.get("client_id").map_or("", String::as_str))
         .await?;
-    let wish = Wish::read(&app, query)?;
+    let wish = AuthorizeRequest::read(&app, query)?;
     if parts.method == Method::GET {
         return Ok(first(""));
     }
-    let attempt = Attempt {
+    let attempt = SignInAttempt {
         home,
         app,
-        metadata: Parameters::new(),
+        metadata: AuthParams::new(),
         is_at_page: true,
     };
     let given = form(body);
@@ -259,16 +260,16 @@ async fn login(
     let step = if challenge.is_empty() {
         let pairs = [("USERNAME", get("username")), ("PASSWORD", get("password"))];
         let pairs = pairs.map(|(name, value)| (name.to_owned(), value));
-        attempt.by_password(&Parameters::from(pairs)).await
+        attempt.by_password(&AuthParams::from(pairs)).await
     } else {
         let member = match challenge.as_str() {
             "NEW_PASSWORD_REQUIRED" => "NEW_PASSWORD",
             "CUSTOM_CHALLENGE" => "ANSWER",
             _ => "SOFTWARE_TOKEN_MFA_CODE",
         };
-        let responses = Parameters::from([(member.to_owned(), get("answer"))]);
+        let responses = AuthParams::from([(member.to_owned(), get("answer"))]);
         let session = get("session");
-        attempt.respond(&challenge, (&session, &responses)).await
+        attempt.respond(&challenge, &session, &responses).await
     };
     match step {
         Ok(step) => next(&attempt, &wish, step).await,
@@ -278,8 +279,8 @@ async fn login(
 
 /// Prompts for the next credential, or redirects back to the application.
 async fn next(
-    attempt: &Attempt,
-    wish: &Wish,
+    attempt: &SignInAttempt,
+    wish: &AuthorizeRequest,
     step: InitiateAuthResponse,
 ) -> Result<Response<Bytes>, Error> {
     if let Some(challenge) = &step.challenge_name {
@@ -302,11 +303,11 @@ async fn next(
     }
     let result = step.authentication_result.unwrap_or_default();
     let token = result.refresh_token.unwrap_or_default();
-    let refresh = Refresh::read(&attempt.home, &token)?;
+    let refresh = RefreshClaims::read(&attempt.home, &token)?;
     let mut refresh = refresh.ok_or_else(|| invalid("server_error"))?;
     refresh.scopes.clone_from(&wish.scopes);
     let nonce = Some(wish.get("nonce")).filter(|nonce| !nonce.is_empty());
-    let mut granted = Granted {
+    let mut granted = AuthorizationCode {
         refresh,
         redirect_uri: wish.redirect_uri.clone(),
         nonce: nonce.map(str::to_owned),
@@ -326,28 +327,28 @@ async fn next(
             ("expires_in", expires.as_str()),
             ("state", state),
         ];
-        return Ok(redirect(&with(&wish.redirect_uri, '#', &more)));
+        return Ok(redirect(&append_params(&wish.redirect_uri, '#', &more)));
     }
     granted.refresh.until_s = (attempt.home.now_ms() + CODE_MS) / 1_000;
     let code = oauth::code(&attempt.home, &granted)?;
-    note(&attempt.home, &granted).await?;
+    record_code(&attempt.home, &granted).await?;
     let more = [("code", code.as_str()), ("state", state)];
-    Ok(redirect(&with(&wish.redirect_uri, '?', &more)))
+    Ok(redirect(&append_params(&wish.redirect_uri, '?', &more)))
 }
 
 /// Records that a code was issued to an application, since codes are single-use.
-async fn note(home: &Home, granted: &Granted) -> Result<(), Error> {
+async fn record_code(home: &PoolContext, granted: &AuthorizationCode) -> Result<(), Error> {
     let now_ms = home.now_ms();
     let name = granted.purpose();
-    let change = |_: &mut User, secrets: &mut Secrets| {
+    let change = |_: &mut User, secrets: &mut UserSecrets| {
         secrets.codes.retain(|_, code| now_ms < code.until_ms);
-        let is_page = |name: &&String| name.starts_with(Granted::KIND);
+        let is_page = |name: &&String| name.starts_with(AuthorizationCode::KIND);
         if secrets.codes.keys().filter(is_page).count() >= CODES_MAX {
             secrets
                 .codes
-                .retain(|name, _| !name.starts_with(Granted::KIND));
+                .retain(|name, _| !name.starts_with(AuthorizationCode::KIND));
         }
-        let code = Code {
+        let code = VerificationCode {
             text: String::new(),
             until_ms: now_ms + CODE_MS,
             sent: 0,
@@ -355,7 +356,7 @@ async fn note(home: &Home, granted: &Granted) -> Result<(), Error> {
         secrets.codes.insert(name.clone(), code);
         Ok(())
     };
-    home.change(&granted.refresh.user, Claiming::Free, change)
+    home.change(&granted.refresh.user, AliasClaimMode::Free, change)
         .await
 }
 
@@ -366,9 +367,12 @@ mod tests {
     #[test]
     fn addresses_keep_their_own_query() {
         let more = [("code", "a b"), ("state", "")];
-        assert_eq!(with("https://a/b", '?', &more), "https://a/b?code=a+b");
         assert_eq!(
-            with("https://a/b?c=d", '?', &more),
+            append_params("https://a/b", '?', &more),
+            "https://a/b?code=a+b"
+        );
+        assert_eq!(
+            append_params("https://a/b?c=d", '?', &more),
             "https://a/b?c=d&code=a+b"
         );
         assert_eq!(

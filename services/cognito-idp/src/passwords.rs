@@ -4,13 +4,15 @@ use std::sync::Arc;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use hearth_aws_protocol::types::Blob;
-use hearth_kit::{Context, Error, Found};
+use hearth_kit::{Context, Error, StoredDocument};
 use hearth_node::blocking;
 use scrypt::Params;
 use tokio::sync::Semaphore;
 
-use crate::documents::{Failures, Password, Secrets, User, broken, part};
-use crate::home::{Home, SMALL, random, unauthorized};
+use crate::documents::{
+    FailedAttempts, StoredPassword, User, UserSecrets, internal_error, read_setting,
+};
+use crate::home::{PoolContext, SMALL, random, unauthorized};
 use crate::model::{PasswordPolicyType, UserPoolPolicyType, codes};
 use crate::srp;
 
@@ -33,20 +35,22 @@ const SYMBOLS: &str = "^$*.[]{}()?\"!@#%&/\\,><':;|_~`=+- ";
 
 /// The permits that limit concurrent password hashing on a gateway.
 #[derive(Debug)]
-pub(crate) struct Places(Arc<Semaphore>);
+pub(crate) struct HashPermits(Arc<Semaphore>);
 
-impl Default for Places {
+impl Default for HashPermits {
     fn default() -> Self {
         Self(Arc::new(Semaphore::new(AT_A_TIME)))
     }
 }
 
 /// Runs slow work on a blocking thread.
-pub(crate) async fn slowly<T: Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static>(
     cx: &Context,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Error> {
-    let place = Arc::clone(&cx.part::<Places>().0).acquire_owned().await;
+    let place = Arc::clone(&cx.part::<HashPermits>().0)
+        .acquire_owned()
+        .await;
     // The work holds the permit until it completes, even if its client disconnects first.
     let done = blocking::run(move || {
         let done = work();
@@ -54,7 +58,7 @@ pub(crate) async fn slowly<T: Send + 'static>(
         done
     });
     done.await
-        .map_err(|_| broken("The password cannot be checked."))
+        .map_err(|_| internal_error("The password cannot be checked."))
 }
 
 fn hash(password: &str, salt: &[u8]) -> Option<Vec<u8>> {
@@ -65,8 +69,8 @@ fn hash(password: &str, salt: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Returns the policy of a pool.
-pub(crate) fn policy(home: &Home) -> PasswordPolicyType {
-    let policies: UserPoolPolicyType = part(home.settings(), "Policies");
+pub(crate) fn policy(home: &PoolContext) -> PasswordPolicyType {
+    let policies: UserPoolPolicyType = read_setting(home.settings(), "Policies");
     policies.password_policy.unwrap_or_default()
 }
 
@@ -94,7 +98,7 @@ pub(crate) fn check(policy: &PasswordPolicyType, password: &str) -> Result<(), E
 }
 
 /// Generates a password that satisfies any policy that requires at most 20 characters.
-pub(crate) fn temporary(home: &Home) -> String {
+pub(crate) fn temporary(home: &PoolContext) -> String {
     let least = usize::try_from(policy(home).minimum_length.unwrap_or(8)).unwrap_or_default();
     let rest = random(&home.cx, SMALL, least.max(20) - 4);
     format!(
@@ -105,22 +109,26 @@ pub(crate) fn temporary(home: &Home) -> String {
 }
 
 /// Returns the stored forms of a password.
-pub(crate) async fn sealed(home: &Home, username: &str, password: &str) -> Result<Password, Error> {
+pub(crate) async fn hash_password(
+    home: &PoolContext,
+    username: &str,
+    password: &str,
+) -> Result<StoredPassword, Error> {
     let mut salt = [0; SALT_LEN];
     home.cx.platform.fill_random(&mut salt);
     // Clients read the salt as a number. This one has the same bytes as a number and as text.
     salt[0] = (salt[0] & 0x3f) | 0x40;
     let identity = srp_identity(home, username);
     let password = password.to_owned();
-    let made = slowly(&home.cx, move || {
+    let made = run_blocking(&home.cx, move || {
         let verifier = srp::verifier(&identity, &password, &salt);
         let hash = hash(&password, &salt)?;
         Some((hash, verifier))
     });
     let (hash, verifier) = made
         .await?
-        .ok_or_else(|| broken("The password cannot be stored."))?;
-    Ok(Password {
+        .ok_or_else(|| internal_error("The password cannot be stored."))?;
+    Ok(StoredPassword {
         salt: salt.to_vec().into(),
         hash: hash.into(),
         verifier: verifier.into(),
@@ -128,27 +136,27 @@ pub(crate) async fn sealed(home: &Home, username: &str, password: &str) -> Resul
 }
 
 /// Returns the identity of a user in SRP: the pool's name without the region, and the username.
-pub(crate) fn srp_identity(home: &Home, username: &str) -> String {
+pub(crate) fn srp_identity(home: &PoolContext, username: &str) -> String {
     let pool = home.id().split_once('_').map_or("", |(_, name)| name);
     format!("{pool}{username}")
 }
 
 /// Whether a password is the user's. It does the same work when no password is stored.
-pub(crate) async fn is_right(
+pub(crate) async fn is_correct(
     cx: &Context,
-    stored: Option<&Password>,
+    stored: Option<&StoredPassword>,
     password: &str,
 ) -> Result<bool, Error> {
     let salt = stored.map_or_else(Blob::default, |stored| stored.salt.clone());
     let password = password.to_owned();
-    let hashed = slowly(cx, move || hash(&password, &salt)).await?;
+    let hashed = run_blocking(cx, move || hash(&password, &salt)).await?;
     let expected = stored.map_or(&[][..], |stored| &stored.hash.0[..]);
     let hashed = hashed.unwrap_or_default();
     Ok(verify_slices_are_equal(&hashed, expected).is_ok())
 }
 
 /// Whether the user is locked out after wrong passwords.
-pub(crate) fn must_wait(failures: Failures, now_ms: u64) -> bool {
+pub(crate) fn is_locked_out(failures: FailedAttempts, now_ms: u64) -> bool {
     let more = failures.count.saturating_sub(FREE_FAILURES);
     let wait_ms = 1_000_u64.saturating_mul(1 << more.min(20));
     let wait_ms = wait_ms.min(WAIT_MAX_MS);
@@ -156,10 +164,11 @@ pub(crate) fn must_wait(failures: Failures, now_ms: u64) -> bool {
 }
 
 /// Rejects a password from a user who is locked out.
-pub(crate) fn check_attempts(failures: Failures, now_ms: u64) -> Result<(), Error> {
-    match must_wait(failures, now_ms) {
-        true => Err(unauthorized("Password attempts exceeded")),
-        false => Ok(()),
+pub(crate) fn check_attempts(failures: FailedAttempts, now_ms: u64) -> Result<(), Error> {
+    if is_locked_out(failures, now_ms) {
+        Err(unauthorized("Password attempts exceeded"))
+    } else {
+        Ok(())
     }
 }
 
@@ -170,16 +179,17 @@ pub(crate) fn too_many() -> Error {
 }
 
 /// Rejects a code from a user who is locked out.
-pub(crate) fn check_wait(failures: Failures, now_ms: u64) -> Result<(), Error> {
-    match must_wait(failures, now_ms) {
-        true => Err(too_many()),
-        false => Ok(()),
+pub(crate) fn check_wait(failures: FailedAttempts, now_ms: u64) -> Result<(), Error> {
+    if is_locked_out(failures, now_ms) {
+        Err(too_many())
+    } else {
+        Ok(())
     }
 }
 
-impl Failures {
+impl FailedAttempts {
     /// Returns the failures after one more wrong password or code.
-    pub(crate) fn and_one(self, now_ms: u64) -> Self {
+    pub(crate) fn incremented(self, now_ms: u64) -> Self {
         Self {
             count: self.count.saturating_add(1),
             last_ms: now_ms,
@@ -189,37 +199,48 @@ impl Failures {
 
 /// Records a user's wrong credential. Also rejects a correct one if the user is locked out by now,
 /// so that concurrent guesses cannot bypass the lockout. A correct credential does not reset the
-/// count, because guesses at the next factor may follow. [`forget`] does that when the sign-in
-/// completes.
-pub(crate) async fn note(home: &Home, user: &Found<User>, is_right: bool) -> Result<(), Error> {
+/// count, because guesses at the next factor may follow. [`clear_failures`] does that when the
+/// sign-in completes.
+pub(crate) async fn record_attempt(
+    home: &PoolContext,
+    user: &StoredDocument<User>,
+    is_right: bool,
+) -> Result<(), Error> {
     let now_ms = home.now_ms();
     if is_right {
         let found = home.cx.get::<User>(&user.name).await?;
         let failures = found.map(|found| found.value.failures);
         return check_attempts(failures.unwrap_or_default(), now_ms);
     }
-    let noted = home.cx.update(&user.name, |found: &mut Found<User>| {
-        check_attempts(found.value.failures, now_ms)?;
-        found.value.failures = found.value.failures.and_one(now_ms);
-        Ok(())
-    });
+    let noted = home
+        .cx
+        .update(&user.name, |found: &mut StoredDocument<User>| {
+            check_attempts(found.value.failures, now_ms)?;
+            found.value.failures = found.value.failures.incremented(now_ms);
+            Ok(())
+        });
     noted.await.map(drop)
 }
 
 /// Clears the failed attempts of a user who has signed in.
-pub(crate) async fn forget(home: &Home, user: &Found<User>) -> Result<(), Error> {
+pub(crate) async fn clear_failures(
+    home: &PoolContext,
+    user: &StoredDocument<User>,
+) -> Result<(), Error> {
     if user.value.failures.count == 0 {
         return Ok(());
     }
-    let forgotten = home.cx.update(&user.name, |found: &mut Found<User>| {
-        found.value.failures = Failures::default();
-        Ok(())
-    });
+    let forgotten = home
+        .cx
+        .update(&user.name, |found: &mut StoredDocument<User>| {
+            found.value.failures = FailedAttempts::default();
+            Ok(())
+        });
     forgotten.await.map(drop)
 }
 
 /// Sets a user's password.
-pub(crate) fn set(secrets: &mut Secrets, password: Password, until_ms: Option<u64>) {
+pub(crate) fn set(secrets: &mut UserSecrets, password: StoredPassword, until_ms: Option<u64>) {
     secrets.password = Some(password);
     secrets.password_until_ms = until_ms;
     secrets.codes.remove("password");
@@ -256,9 +277,9 @@ mod tests {
     #[test]
     fn the_wait_after_wrong_passwords_doubles() {
         for (count, wait_ms) in [(4, 0), (5, 1_000), (6, 2_000), (40, WAIT_MAX_MS)] {
-            let failures = Failures { count, last_ms: 10 };
-            assert!(!must_wait(failures, 10 + wait_ms), "{count}");
-            assert_eq!(must_wait(failures, 9 + wait_ms), wait_ms > 0, "{count}");
+            let failures = FailedAttempts { count, last_ms: 10 };
+            assert!(!is_locked_out(failures, 10 + wait_ms), "{count}");
+            assert_eq!(is_locked_out(failures, 9 + wait_ms), wait_ms > 0, "{count}");
         }
     }
 }

@@ -8,16 +8,19 @@ use aws_lc_rs::signature::KeyPair as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hearth_kit::{
-    Answer, Context, Error, Found, Members, New, Running, Stored, TagError, TagRequest, TagRules,
-    Tags, timestamp, too_many_writers,
+    Context, DocumentType, Error, HandlerFuture, InputMembers, NewDocument, SerializedOutput,
+    StoredDocument, TagError, TagRequest, TagRules, Tags, timestamp, too_many_writers,
 };
 use hearth_node::blocking;
 use serde_json::{Value, json};
 
 use crate::admin::{after, limit};
 use crate::attributes::{check_custom, custom, schema};
-use crate::documents::{Alias, Client, Group, Keys, Object, Pool, Server, User, broken, part};
-use crate::home::{Home, invalid, no_pool, random, text};
+use crate::documents::{
+    Client, Group, JsonObject, Pool, PoolKeys, ResourceServer, SignInAlias, User, internal_error,
+    read_setting,
+};
+use crate::home::{PoolContext, invalid, no_pool, random, text};
 use crate::model::{
     AddCustomAttributesRequest, AddCustomAttributesResponse, DeleteUserPoolRequest,
     GetUserPoolMfaConfigRequest, GetUserPoolMfaConfigResponse, ListUserPoolsRequest,
@@ -70,7 +73,7 @@ fn defaults() -> Value {
 
 /// Returns the settings of a pool after a request. "If you don't provide a value for an attribute,
 /// Amazon Cognito sets it to its default value".
-fn settings(mut given: Object, before: Option<&Object>) -> Result<Object, Error> {
+fn settings(mut given: JsonObject, before: Option<&JsonObject>) -> Result<JsonObject, Error> {
     for name in ["UserPoolId", "UserPoolTags"] {
         given.remove(name);
     }
@@ -117,7 +120,7 @@ fn settings(mut given: Object, before: Option<&Object>) -> Result<Object, Error>
 }
 
 /// Returns a pool in the response format.
-fn shown(cx: &Context, found: &Found<Pool>) -> Value {
+fn describe_pool(cx: &Context, found: &StoredDocument<Pool>) -> Value {
     let pool = &found.value;
     let mut shown = Value::Object(pool.settings.clone());
     shown["Id"] = found.name.as_str().into();
@@ -141,15 +144,15 @@ fn arn(cx: &Context, id: &str) -> String {
 }
 
 /// Builds a response from its members.
-pub(crate) fn answer(members: &Value) -> Answer {
-    Answer {
+pub(crate) fn json_output(members: &Value) -> SerializedOutput {
+    SerializedOutput {
         json: members.to_string().into(),
         payload: None,
     }
 }
 
 /// Generates a pool's keys. RSA is slow, so this runs on a blocking thread.
-async fn keys(cx: &Context) -> Result<(Keys, Vec<u8>), Error> {
+async fn keys(cx: &Context) -> Result<(PoolKeys, Vec<u8>), Error> {
     let made = blocking::run(|| {
         let pair = KeyPair::generate(KeySize::Rsa2048).ok()?;
         let private = AsDer::<Pkcs8V1Der<'_>>::as_der(&pair).ok()?;
@@ -159,24 +162,29 @@ async fn keys(cx: &Context) -> Result<(Keys, Vec<u8>), Error> {
         ))
     });
     let made = made.await.ok().flatten();
-    let (signing, public) = made.ok_or_else(|| broken("The keys of the pool cannot be made."))?;
+    let (signing, public) =
+        made.ok_or_else(|| internal_error("The keys of the pool cannot be made."))?;
     let mut sealing = vec![0; 32];
     cx.platform.fill_random(&mut sealing);
-    let keys = Keys {
+    let keys = PoolKeys {
         signing: signing.into(),
         sealing: sealing.into(),
     };
     Ok((keys, public))
 }
 
-pub(crate) fn create<'a>(cx: &'a Context, _: &'static str, members: Members) -> Running<'a> {
+pub(crate) fn create<'a>(
+    cx: &'a Context,
+    _: &'static str,
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
-        let tags = TAGS.create(part::<Option<Tags>>(&members.named, "UserPoolTags"))?;
+        let tags = TAGS.create(read_setting::<Option<Tags>>(&members.named, "UserPoolTags"))?;
         let (keys, public) = keys(cx).await?;
         let mut key_id = [0; 32];
         cx.platform.fill_random(&mut key_id);
         let now_ms = cx.platform.unix_ms();
-        let found = Found {
+        let found = StoredDocument {
             name: format!("{}_{}", cx.region, random(cx, LETTERS, 9)),
             revision: 0,
             value: Pool {
@@ -191,49 +199,64 @@ pub(crate) fn create<'a>(cx: &'a Context, _: &'static str, members: Members) -> 
             secret: None,
         };
         let secret = serde_json::to_string(&keys);
-        let secret = secret.map_err(|_| broken("The keys of the pool cannot be written."))?;
+        let secret =
+            secret.map_err(|_| internal_error("The keys of the pool cannot be written."))?;
         let mut plan = cx.plan();
         let full = Error::new(
             codes::LIMIT_EXCEEDED,
             "The account has too many user pools.",
         );
-        plan.fewer::<Pool>("", POOLS_MAX, full);
-        plan.create(New {
+        plan.require_fewer_than::<Pool>("", POOLS_MAX, full);
+        plan.create(NewDocument {
             name: &found.name,
             value: &found.value,
             tags: &found.tags,
             secret: Some(&secret),
         })?;
-        match cx.commit(plan).await? {
-            true => Ok(answer(&json!({ "UserPool": shown(cx, &found) }))),
-            false => Err(too_many_writers()),
+        if cx.commit(plan).await? {
+            Ok(json_output(
+                &json!({ "UserPool": describe_pool(cx, &found) }),
+            ))
+        } else {
+            Err(too_many_writers())
         }
     })
 }
 
-pub(crate) fn describe<'a>(cx: &'a Context, _: &'static str, members: Members) -> Running<'a> {
+pub(crate) fn describe<'a>(
+    cx: &'a Context,
+    _: &'static str,
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
-        let home = Home::of(cx, text(&members.named, "UserPoolId")).await?;
-        Ok(answer(&json!({ "UserPool": shown(cx, &home.pool) })))
+        let home = PoolContext::from_account(cx, text(&members.named, "UserPoolId")).await?;
+        Ok(json_output(
+            &json!({ "UserPool": describe_pool(cx, &home.pool) }),
+        ))
     })
 }
 
-pub(crate) fn update<'a>(cx: &'a Context, _: &'static str, members: Members) -> Running<'a> {
+pub(crate) fn update<'a>(
+    cx: &'a Context,
+    _: &'static str,
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let id = text(&members.named, "UserPoolId").to_owned();
         let now_ms = cx.platform.unix_ms();
-        let change = |found: &mut Found<Pool>| {
+        let change = |found: &mut StoredDocument<Pool>| {
             let before = std::mem::take(&mut found.value.settings);
             found.value.settings = settings(members.named.clone(), Some(&before))?;
             found.value.modified_ms = now_ms;
             if members.named.contains_key("UserPoolTags") {
-                found.tags = TAGS.create(part::<Option<Tags>>(&members.named, "UserPoolTags"))?;
+                found.tags =
+                    TAGS.create(read_setting::<Option<Tags>>(&members.named, "UserPoolTags"))?;
             }
             Ok(())
         };
         let changed = cx.update(&id, change).await?;
         changed.ok_or_else(|| no_pool(&id))?;
-        Ok(answer(&json!({})))
+        Ok(json_output(&json!({})))
     })
 }
 
@@ -241,10 +264,10 @@ pub(crate) async fn list_user_pools(
     cx: &Context,
     input: ListUserPoolsRequest,
 ) -> Result<ListUserPoolsResponse, Error> {
-    let take = |found: Found<Pool>| {
+    let take = |found: StoredDocument<Pool>| {
         Some(UserPoolDescriptionType {
             name: Some(text(&found.value.settings, "Name").to_owned()),
-            lambda_config: part(&found.value.settings, "LambdaConfig"),
+            lambda_config: read_setting(&found.value.settings, "LambdaConfig"),
             last_modified_date: Some(timestamp(found.value.modified_ms)),
             creation_date: Some(timestamp(found.value.created_ms)),
             id: Some(found.name),
@@ -262,7 +285,7 @@ pub(crate) async fn list_user_pools(
 }
 
 /// Deletes all documents of a kind that belong to a pool.
-async fn empty<T: Stored>(home: &Home) -> Result<(), Error> {
+async fn delete_all<T: DocumentType>(home: &PoolContext) -> Result<(), Error> {
     for _ in 0..ROUNDS_MAX {
         let (found, _) = home.cx.scan::<T>(&home.name(""), None, DELETED).await?;
         if found.is_empty() {
@@ -289,7 +312,7 @@ pub(crate) async fn delete_user_pool(
     cx: &Context,
     input: DeleteUserPoolRequest,
 ) -> Result<(), Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     if text(home.settings(), "DeletionProtection") == "ACTIVE" {
         return Err(invalid(
             "The user pool cannot be deleted because deletion protection is activated. Deletion protection must be inactivated first.",
@@ -300,20 +323,21 @@ pub(crate) async fn delete_user_pool(
             "User pool cannot be deleted. It has a domain configured that should be deleted first.",
         ));
     }
-    empty::<Client>(&home).await?;
-    empty::<User>(&home).await?;
-    empty::<Alias>(&home).await?;
-    empty::<Group>(&home).await?;
-    empty::<Server>(&home).await?;
+    delete_all::<Client>(&home).await?;
+    delete_all::<User>(&home).await?;
+    delete_all::<SignInAlias>(&home).await?;
+    delete_all::<Group>(&home).await?;
+    delete_all::<ResourceServer>(&home).await?;
     let own = home.name("");
     let mut plan = cx.plan();
-    plan.none::<Client>(&own, busy());
-    plan.none::<User>(&own, busy());
-    plan.none::<Group>(&own, busy());
+    plan.require_none::<Client>(&own, busy());
+    plan.require_none::<User>(&own, busy());
+    plan.require_none::<Group>(&own, busy());
     plan.delete(&home.pool);
-    match cx.commit(plan).await? {
-        true => Ok(()),
-        false => Err(busy()),
+    if cx.commit(plan).await? {
+        Ok(())
+    } else {
+        Err(busy())
     }
 }
 
@@ -323,9 +347,9 @@ pub(crate) async fn add_custom_attributes(
 ) -> Result<AddCustomAttributesResponse, Error> {
     let id = input.user_pool_id;
     let wanted = json!(input.custom_attributes);
-    let change = |found: &mut Found<Pool>| {
+    let change = |found: &mut StoredDocument<Pool>| {
         let settings = &mut found.value.settings;
-        let mut all: Vec<Value> = part(settings, "SchemaAttributes");
+        let mut all: Vec<Value> = read_setting(settings, "SchemaAttributes");
         for one in wanted.as_array().into_iter().flatten() {
             let one = custom(one)?;
             if all.iter().any(|known| known["Name"] == one["Name"]) {
@@ -344,7 +368,7 @@ pub(crate) async fn add_custom_attributes(
 }
 
 /// Returns the second factors of a pool. An authenticator app is the only one.
-fn factors(settings: &Object) -> GetUserPoolMfaConfigResponse {
+fn factors(settings: &JsonObject) -> GetUserPoolMfaConfigResponse {
     let setting = text(settings, "MfaConfiguration");
     GetUserPoolMfaConfigResponse {
         software_token_mfa_configuration: Some(SoftwareTokenMfaConfigType {
@@ -359,7 +383,7 @@ pub(crate) async fn get_user_pool_mfa_config(
     cx: &Context,
     input: GetUserPoolMfaConfigRequest,
 ) -> Result<GetUserPoolMfaConfigResponse, Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     Ok(factors(home.settings()))
 }
 
@@ -369,7 +393,7 @@ pub(crate) async fn set_user_pool_mfa_config(
 ) -> Result<SetUserPoolMfaConfigResponse, Error> {
     let id = input.user_pool_id;
     let setting = input.mfa_configuration.unwrap_or_else(|| "OFF".to_owned());
-    let change = |found: &mut Found<Pool>| {
+    let change = |found: &mut StoredDocument<Pool>| {
         let value = setting.as_str().into();
         let settings = &mut found.value.settings;
         settings.insert("MfaConfiguration".to_owned(), value);

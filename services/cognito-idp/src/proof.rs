@@ -7,10 +7,12 @@ use base64::engine::general_purpose::STANDARD;
 use hearth_kit::Error;
 use serde_json::json;
 
-use crate::documents::{Secrets, part, text_of};
+use crate::documents::{UserSecrets, read_setting, text_of};
 use crate::home::invalid;
 use crate::model::InitiateAuthResponse;
-use crate::signin::{Attempt, Parameters, challenge, needed, session_of, wrong};
+use crate::signin::{
+    AuthParams, SignInAttempt, challenge, required_param, session_of, wrong_password,
+};
 use crate::users::no_user;
 use crate::{custom, passwords, srp};
 
@@ -26,16 +28,16 @@ fn uuid(bytes: &[u8]) -> String {
     )
 }
 
-impl Attempt {
+impl SignInAttempt {
     /// Starts the proof that the client knows the password (SRP). `is_custom`: functions choose the
     /// steps after it.
     pub(crate) async fn by_srp(
         &self,
-        parameters: &Parameters,
+        parameters: &AuthParams,
         is_custom: bool,
     ) -> Result<InitiateAuthResponse, Error> {
-        let login = needed(parameters, "USERNAME")?;
-        let client = needed(parameters, "SRP_A")?;
+        let login = required_param(parameters, "USERNAME")?;
+        let client = required_param(parameters, "SRP_A")?;
         let even = if client.len() % 2 == 1 { "0" } else { "" };
         let client = hex::decode(format!("{even}{client}"));
         let client = client.map_err(|_| invalid("SRP_A is invalid"))?;
@@ -45,18 +47,19 @@ impl Attempt {
         }
         // "Amazon Cognito returns the same salt and internal user id in UUID format for the same
         // user name", if the user does not exist.
-        let invented = self.home.invented(login)?;
-        let names: Vec<String> = part(self.home.settings(), "UsernameAttributes");
-        let missing = match names.is_empty() {
-            true => login.to_owned(),
-            false => uuid(&invented[16..]),
+        let invented = self.home.simulated_bytes(login)?;
+        let names: Vec<String> = read_setting(self.home.settings(), "UsernameAttributes");
+        let missing = if names.is_empty() {
+            login.to_owned()
+        } else {
+            uuid(&invented[16..])
         };
         let (username, password) = match &found {
             Some(found) => {
                 self.check_failures(found)?;
-                self.before(&found.value).await?;
+                self.pre_authentication(&found.value).await?;
                 let username = found.value.username.as_str();
-                (username, Secrets::of(found)?.password)
+                (username, UserSecrets::from_document(found)?.password)
             }
             None => (&*missing, None),
         };
@@ -70,7 +73,8 @@ impl Attempt {
         };
         let mut secret = [0; 32];
         self.home.cx.platform.fill_random(&mut secret);
-        let server = passwords::slowly(&self.home.cx, move || srp::public(&verifier, &secret));
+        let server =
+            passwords::run_blocking(&self.home.cx, move || srp::public(&verifier, &secret));
         let server = hex::encode(srp::positive(&server.await?));
         let state = json!({
             "a": hex::encode(client), "b": hex::encode(secret), "B": server, "custom": is_custom,
@@ -85,22 +89,22 @@ impl Attempt {
     }
 
     /// Checks the proof that the client knows the password.
-    pub(crate) async fn prove(&self, given: &Parameters) -> Result<InitiateAuthResponse, Error> {
-        let sent = needed(given, "PASSWORD_CLAIM_SECRET_BLOCK")?;
+    pub(crate) async fn prove(&self, given: &AuthParams) -> Result<InitiateAuthResponse, Error> {
+        let sent = required_param(given, "PASSWORD_CLAIM_SECRET_BLOCK")?;
         let block = STANDARD.decode(sent).unwrap_or_default();
-        let claim = STANDARD.decode(needed(given, "PASSWORD_CLAIM_SIGNATURE")?);
-        let time = needed(given, "TIMESTAMP")?;
+        let claim = STANDARD.decode(required_param(given, "PASSWORD_CLAIM_SIGNATURE")?);
+        let time = required_param(given, "TIMESTAMP")?;
         let session = session_of(self, "PASSWORD_VERIFIER", &block)?;
         let user = self.user_of(&session).await?;
         self.check_failures(&user)?;
         let number = |name: &str| hex::decode(text_of(&session.state[name])).unwrap_or_default();
         let (client, secret, server) = (number("a"), number("b"), number("B"));
-        let verifier = Secrets::of(&user)?
+        let verifier = UserSecrets::from_document(&user)?
             .password
             .map(|password| password.verifier);
-        let verifier = verifier.ok_or_else(wrong)?;
-        let key = passwords::slowly(&self.home.cx, move || {
-            srp::key(&client, (&server, &secret), &verifier)
+        let verifier = verifier.ok_or_else(wrong_password)?;
+        let key = passwords::run_blocking(&self.home.cx, move || {
+            srp::key(&client, &server, &secret, &verifier)
         });
         let key = key.await?.ok_or_else(|| invalid("SRP_A is invalid"))?;
         let identity = passwords::srp_identity(&self.home, &user.value.username);
@@ -108,9 +112,9 @@ impl Attempt {
         let claim = claim.unwrap_or_default();
         let is_right = hmac::verify(&key, &message, &claim).is_ok();
         if session.state["custom"] != true || !is_right {
-            return self.known(&user, is_right).await;
+            return self.continue_sign_in(&user, is_right).await;
         }
-        passwords::note(&self.home, &user, true).await?;
+        passwords::record_attempt(&self.home, &user, true).await?;
         self.check_state(&user)?;
         let passed = |name: &str| json!({ "challengeName": name, "challengeResult": true, "challengeMetadata": null });
         let history = vec![passed("SRP_A"), passed("PASSWORD_VERIFIER")];

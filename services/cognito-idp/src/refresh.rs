@@ -5,31 +5,31 @@ use hearth_kit::Error;
 use crate::documents::User;
 use crate::home::unauthorized;
 use crate::model::{AuthenticationResultType, InitiateAuthResponse};
-use crate::signin::{Attempt, Parameters, needed};
-use crate::tokens::{Grant, Refresh};
+use crate::signin::{AuthParams, SignInAttempt, required_param};
+use crate::tokens::{RefreshClaims, TokenGrant};
 
-impl Attempt {
+impl SignInAttempt {
     /// Returns the session of a refresh token, and its user.
-    pub(crate) async fn refreshed(&self, token: &str) -> Result<(Refresh, User), Error> {
-        let refresh = Refresh::read(&self.home, token)?;
+    pub(crate) async fn refreshed(&self, token: &str) -> Result<(RefreshClaims, User), Error> {
+        let refresh = RefreshClaims::read(&self.home, token)?;
         let refresh = refresh.ok_or_else(|| unauthorized("Invalid Refresh Token"))?;
         let user = self.user_in(&refresh).await?;
         Ok((refresh, user))
     }
 
     /// Returns the user of a session that is not revoked.
-    pub(crate) async fn user_in(&self, refresh: &Refresh) -> Result<User, Error> {
-        let refused = || unauthorized("Invalid Refresh Token");
+    pub(crate) async fn user_in(&self, refresh: &RefreshClaims) -> Result<User, Error> {
+        let rejected = || unauthorized("Invalid Refresh Token");
         if refresh.client != self.app.id() {
-            return Err(refused());
+            return Err(rejected());
         }
         if refresh.until_s <= self.home.now_ms() / 1_000 {
             return Err(unauthorized("Refresh Token has expired"));
         }
         let user = self.home.cx.get::<User>(&refresh.user).await?;
         let user = user.filter(|user| user.value.attribute("sub") == refresh.sub);
-        let user = user.ok_or_else(refused)?.value;
-        if user.ended.has(&refresh.session) {
+        let user = user.ok_or_else(rejected)?.value;
+        if user.ended.is_revoked(&refresh.session) {
             return Err(unauthorized("Refresh Token has been revoked"));
         }
         if user.is_disabled {
@@ -41,10 +41,10 @@ impl Attempt {
     /// Issues new tokens for a session.
     pub(crate) async fn renew(
         &self,
-        refresh: Refresh,
+        refresh: RefreshClaims,
         user: &User,
     ) -> Result<AuthenticationResultType, Error> {
-        let grant = Grant {
+        let grant = TokenGrant {
             home: &self.home,
             app: &self.app,
             user,
@@ -61,9 +61,11 @@ impl Attempt {
     /// Issues new tokens for the flow `REFRESH_TOKEN_AUTH`.
     pub(crate) async fn by_refresh(
         &self,
-        given: &Parameters,
+        given: &AuthParams,
     ) -> Result<InitiateAuthResponse, Error> {
-        let (refresh, user) = self.refreshed(needed(given, "REFRESH_TOKEN")?).await?;
+        let (refresh, user) = self
+            .refreshed(required_param(given, "REFRESH_TOKEN")?)
+            .await?;
         // Clients may know the user by any of these names.
         let names = ["sub", "email", "phone_number", "preferred_username"];
         let mut names = names.map(|name| user.attribute(name)).to_vec();
@@ -72,7 +74,7 @@ impl Attempt {
         self.app.check_hash(hash, &names)?;
         Ok(InitiateAuthResponse {
             authentication_result: Some(self.renew(refresh, &user).await?),
-            challenge_parameters: Some(Parameters::new()),
+            challenge_parameters: Some(AuthParams::new()),
             ..InitiateAuthResponse::default()
         })
     }

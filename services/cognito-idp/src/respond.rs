@@ -1,78 +1,88 @@
 //! The responses to the challenges of a sign-in: `RespondToAuthChallenge`.
 
-use hearth_kit::{Answer, Context, Error, Found, Members, Running};
+use hearth_kit::{Context, Error, HandlerFuture, InputMembers, SerializedOutput, StoredDocument};
 
-use crate::documents::{Secrets, Status, User};
+use crate::documents::{User, UserSecrets, UserState};
 use crate::home::{invalid, unauthorized};
 use crate::model::{InitiateAuthResponse, RespondToAuthChallengeRequest, codes};
-use crate::signin::{Attempt, Parameters, Session, needed, parts_of, session_of, wrong};
-use crate::users::Claiming;
+use crate::signin::{
+    AuthParams, ChallengeSession, SignInAttempt, required_param, session_of, split_session,
+    wrong_password,
+};
+use crate::users::AliasClaimMode;
 use crate::{apps, attributes, custom, passwords};
 
-impl Attempt {
+impl SignInAttempt {
     /// Returns the user of a session. The session is not valid for a later user with the same name.
-    pub(crate) async fn user_of(&self, session: &Session) -> Result<Found<User>, Error> {
+    pub(crate) async fn user_of(
+        &self,
+        session: &ChallengeSession,
+    ) -> Result<StoredDocument<User>, Error> {
         let found = self.home.cx.get::<User>(&session.user).await?;
         let user = found.filter(|user| user.value.attribute("sub") == session.sub);
-        let user = user.ok_or_else(wrong)?;
-        match user.value.is_disabled {
-            true => Err(unauthorized("User is disabled.")),
-            false => Ok(user),
+        let user = user.ok_or_else(wrong_password)?;
+        if user.value.is_disabled {
+            Err(unauthorized("User is disabled."))
+        } else {
+            Ok(user)
         }
     }
 
     /// Accepts the new password of a user with a temporary one.
     async fn new_password(
         &self,
-        user: &Found<User>,
-        given: &Parameters,
+        user: &StoredDocument<User>,
+        given: &AuthParams,
     ) -> Result<InitiateAuthResponse, Error> {
-        if user.value.status != Status::ForceChangePassword {
+        if user.value.status != UserState::ForceChangePassword {
             return Err(unauthorized("Invalid session for the user."));
         }
-        let password = needed(given, "NEW_PASSWORD")?;
+        let password = required_param(given, "NEW_PASSWORD")?;
         passwords::check(&passwords::policy(&self.home), password)?;
         let values = given.iter().filter_map(|(name, value)| {
             let name = name.strip_prefix("userAttributes.")?;
             Some((name.to_owned(), value.clone()))
         });
-        let values: Parameters = values.collect();
+        let values: AuthParams = values.collect();
         attributes::check_writable(&self.app, &values)?;
         attributes::check(self.home.settings(), &values, Some(&user.value))?;
-        let sealed = passwords::sealed(&self.home, &user.value.username, password).await?;
-        let change = |user: &mut User, secrets: &mut Secrets| {
+        let sealed = passwords::hash_password(&self.home, &user.value.username, password).await?;
+        let change = |user: &mut User, secrets: &mut UserSecrets| {
             attributes::apply(user, &values);
-            attributes::check_whole(self.home.settings(), &user.attributes)?;
-            user.status = Status::Confirmed;
+            attributes::check_required(self.home.settings(), &user.attributes)?;
+            user.status = UserState::Confirmed;
             passwords::set(secrets, sealed.clone(), None);
             Ok(())
         };
-        self.home.change(&user.name, Claiming::Free, change).await?;
+        self.home
+            .change(&user.name, AliasClaimMode::Free, change)
+            .await?;
         let changed = self.home.cx.get::<User>(&user.name).await?;
-        let changed = changed.ok_or_else(wrong)?;
+        let changed = changed.ok_or_else(wrong_password)?;
         let source = "TokenGeneration_NewPasswordChallenge";
-        self.second(&changed, source).await
+        self.require_second_factor(&changed, source).await
     }
 
     /// Checks the response to a challenge, and continues.
     pub(crate) async fn respond(
         &self,
         challenge: &str,
-        (session, given): (&str, &Parameters),
+        session: &str,
+        given: &AuthParams,
     ) -> Result<InitiateAuthResponse, Error> {
         if challenge == "PASSWORD_VERIFIER" {
             return self.prove(given).await;
         }
-        let (_, sealed) = parts_of(session);
+        let (_, sealed) = split_session(session);
         let session = session_of(self, challenge, &sealed)?;
         let user = self.user_of(&session).await?;
         let source = "TokenGeneration_Authentication";
         match challenge {
             "NEW_PASSWORD_REQUIRED" => self.new_password(&user, given).await,
-            "CUSTOM_CHALLENGE" => custom::answer(self, (&session, &user), given).await,
+            "CUSTOM_CHALLENGE" => custom::verify_answer(self, &session, &user, given).await,
             "SOFTWARE_TOKEN_MFA" => {
                 self.check_failures(&user)?;
-                let code = needed(given, "SOFTWARE_TOKEN_MFA_CODE")?;
+                let code = required_param(given, "SOFTWARE_TOKEN_MFA_CODE")?;
                 apps::check(&self.home, &user, code).await?;
                 self.finish(&user, source).await
             }
@@ -92,8 +102,8 @@ impl Attempt {
 pub(crate) fn respond<'a>(
     cx: &'a Context,
     operation: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         // Only the admin operation has this member. Its input also has all the other members used
         // here.
@@ -106,14 +116,14 @@ pub(crate) fn respond<'a>(
         let is_admin = operation.starts_with("Admin");
         let pool = pool.as_deref().filter(|_| is_admin);
         let place = (pool, input.client_id.as_str());
-        let attempt = Attempt::of(cx, place, input.client_metadata).await?;
+        let attempt = SignInAttempt::for_client(cx, place, input.client_metadata).await?;
         let challenge = input.challenge_name;
         let given = input.challenge_responses.unwrap_or_default();
         let session = input.session.unwrap_or_default();
         let hash = given.get("SECRET_HASH").map(String::as_str);
         attempt
             .app
-            .check_hash(hash, &[needed(&given, "USERNAME")?])?;
-        Answer::of(&attempt.respond(&challenge, (&session, &given)).await?)
+            .check_hash(hash, &[required_param(&given, "USERNAME")?])?;
+        SerializedOutput::from_output(&attempt.respond(&challenge, &session, &given).await?)
     })
 }

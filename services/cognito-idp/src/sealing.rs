@@ -6,18 +6,22 @@ use hearth_kit::Error;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::documents::broken;
-use crate::home::Home;
+use crate::documents::internal_error;
+use crate::home::PoolContext;
 
-fn key(home: &Home) -> Result<LessSafeKey, Error> {
+fn key(home: &PoolContext) -> Result<LessSafeKey, Error> {
     let key = UnboundKey::new(&AES_256_GCM, &home.keys()?.sealing);
-    let key = key.map_err(|_| broken("The pool's key cannot be used."))?;
+    let key = key.map_err(|_| internal_error("The pool's key cannot be used."))?;
     Ok(LessSafeKey::new(key))
 }
 
 /// Encrypts a value. Only [`open`] with the same purpose can decrypt it.
-pub(crate) fn seal<T: Serialize>(home: &Home, purpose: &str, value: &T) -> Result<Vec<u8>, Error> {
-    let failed = || broken("A text for the client cannot be encrypted.");
+pub(crate) fn seal<T: Serialize>(
+    home: &PoolContext,
+    purpose: &str,
+    value: &T,
+) -> Result<Vec<u8>, Error> {
+    let failed = || internal_error("A text for the client cannot be encrypted.");
     let mut text = serde_json::to_vec(value).map_err(|_| failed())?;
     let mut nonce = [0; NONCE_LEN];
     home.cx.platform.fill_random(&mut nonce);
@@ -29,7 +33,7 @@ pub(crate) fn seal<T: Serialize>(home: &Home, purpose: &str, value: &T) -> Resul
 
 /// Decrypts a value. `None`: the text is not from this pool, or it has another purpose.
 pub(crate) fn open<T: DeserializeOwned>(
-    home: &Home,
+    home: &PoolContext,
     purpose: &str,
     sealed: &[u8],
 ) -> Result<Option<T>, Error> {

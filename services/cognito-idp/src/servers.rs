@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 
 use hearth_aws_protocol::model::Operation;
-use hearth_kit::{Context, Error, Found, Members, New, Stored as _, too_many_writers};
+use hearth_kit::{
+    Context, DocumentType as _, Error, InputMembers, NewDocument, StoredDocument, too_many_writers,
+};
 use serde_json::json;
 
 use crate::MODEL;
 use crate::admin::{after, limit};
-use crate::documents::{Domain, Pool, Server, part};
-use crate::home::{Home, invalid, text};
+use crate::documents::{Domain, Pool, ResourceServer, read_setting};
+use crate::home::{PoolContext, invalid, text};
 use crate::model::{
     CreateResourceServerRequest, CreateResourceServerResponse, CreateUserPoolDomainRequest,
     CreateUserPoolDomainResponse, DeleteResourceServerRequest, DeleteUserPoolDomainRequest,
@@ -27,7 +29,7 @@ fn missing() -> Error {
     Error::new(codes::RESOURCE_NOT_FOUND, "Resource server does not exist.")
 }
 
-fn shown(found: &Found<Server>) -> ResourceServerType {
+fn shown(found: &StoredDocument<ResourceServer>) -> ResourceServerType {
     let (pool, identifier) = found.name.split_once('/').unwrap_or_default();
     let scope = |(name, description): (&String, &String)| ResourceServerScopeType {
         scope_name: name.clone(),
@@ -53,18 +55,18 @@ pub(crate) async fn create_resource_server(
     cx: &Context,
     input: CreateResourceServerRequest,
 ) -> Result<CreateResourceServerResponse, Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
-    let found = Found {
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
+    let found = StoredDocument {
         name: home.name(&input.identifier),
         revision: 0,
-        value: Server {
+        value: ResourceServer {
             name: input.name,
             scopes: named(input.scopes),
         },
         tags: BTreeMap::new(),
         secret: None,
     };
-    if cx.get::<Server>(&found.name).await?.is_some() {
+    if cx.get::<ResourceServer>(&found.name).await?.is_some() {
         let (pool, identifier) = found.name.split_once('/').unwrap_or_default();
         let text = format!("{identifier} already exists in user pool {pool}.");
         return Err(invalid(text));
@@ -74,18 +76,19 @@ pub(crate) async fn create_resource_server(
         codes::LIMIT_EXCEEDED,
         "The user pool has too many resource servers.",
     );
-    plan.fewer::<Server>(&home.name(""), SERVERS_MAX, full);
-    plan.create(New {
+    plan.require_fewer_than::<ResourceServer>(&home.name(""), SERVERS_MAX, full);
+    plan.create(NewDocument {
         name: &found.name,
         value: &found.value,
         tags: &found.tags,
         secret: None,
     })?;
-    match cx.commit(plan).await? {
-        true => Ok(CreateResourceServerResponse {
+    if cx.commit(plan).await? {
+        Ok(CreateResourceServerResponse {
             resource_server: Some(shown(&found)),
-        }),
-        false => Err(too_many_writers()),
+        })
+    } else {
+        Err(too_many_writers())
     }
 }
 
@@ -93,9 +96,9 @@ pub(crate) async fn describe_resource_server(
     cx: &Context,
     input: DescribeResourceServerRequest,
 ) -> Result<DescribeResourceServerResponse, Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let name = home.name(&input.identifier);
-    let found = cx.get::<Server>(&name).await?.ok_or_else(missing)?;
+    let found = cx.get::<ResourceServer>(&name).await?.ok_or_else(missing)?;
     Ok(DescribeResourceServerResponse {
         resource_server: Some(shown(&found)),
     })
@@ -105,10 +108,10 @@ pub(crate) async fn update_resource_server(
     cx: &Context,
     input: UpdateResourceServerRequest,
 ) -> Result<UpdateResourceServerResponse, Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let name = home.name(&input.identifier);
     let scopes = named(input.scopes);
-    let change = |found: &mut Found<Server>| {
+    let change = |found: &mut StoredDocument<ResourceServer>| {
         found.value.name = input.name.clone();
         found.value.scopes.clone_from(&scopes);
         Ok(shown(found))
@@ -123,10 +126,10 @@ pub(crate) async fn delete_resource_server(
     cx: &Context,
     input: DeleteResourceServerRequest,
 ) -> Result<(), Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let name = home.name(&input.identifier);
     for mut plan in cx.attempts() {
-        plan.delete(&cx.get::<Server>(&name).await?.ok_or_else(missing)?);
+        plan.delete(&cx.get::<ResourceServer>(&name).await?.ok_or_else(missing)?);
         if cx.commit(plan).await? {
             return Ok(());
         }
@@ -138,8 +141,8 @@ pub(crate) async fn list_resource_servers(
     cx: &Context,
     input: ListResourceServersRequest,
 ) -> Result<ListResourceServersResponse, Error> {
-    let home = Home::of(cx, &input.user_pool_id).await?;
-    let take = |found: Found<Server>| Some(shown(&found));
+    let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
+    let take = |found: StoredDocument<ResourceServer>| Some(shown(&found));
     let after = after(input.next_token.as_deref())?;
     let limit = limit(input.max_results);
     let (servers, next_token) = cx.list(&home.name(""), after, limit, take).await?;
@@ -151,7 +154,7 @@ pub(crate) async fn list_resource_servers(
 
 /// Checks the constraints of an input. The model's pattern of domains has no dot, although "for
 /// custom domains, this is the fully-qualified domain name".
-pub(crate) fn check(operation: &'static Operation, members: &Members) -> Result<(), Error> {
+pub(crate) fn check(operation: &'static Operation, members: &InputMembers) -> Result<(), Error> {
     let domain = text(&members.named, "Domain");
     if !domain.contains('.') {
         return MODEL.check(operation, members);
@@ -168,7 +171,7 @@ pub(crate) async fn create_user_pool_domain(
     cx: &Context,
     input: CreateUserPoolDomainRequest,
 ) -> Result<CreateUserPoolDomainResponse, Error> {
-    let mut home = Home::of(cx, &input.user_pool_id).await?;
+    let mut home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let domain = input.domain;
     let is_custom = domain.contains('.');
     // APIs have custom domains too, and would receive the users' passwords.
@@ -184,7 +187,7 @@ pub(crate) async fn create_user_pool_domain(
     if kinds.iter().any(|kind| is_taken(kind) || is_covered(kind)) {
         return Err(invalid("Domain already associated with another user pool."));
     }
-    if is_custom && cx.is_of_cluster(&domain) {
+    if is_custom && cx.is_cluster_domain(&domain) {
         return Err(invalid("The domain belongs to the cluster itself."));
     }
     let domains = &mut home.pool.value.domains;
@@ -202,20 +205,21 @@ pub(crate) async fn create_user_pool_domain(
     };
     let mut plan = cx.plan();
     plan.replace(&home.pool)?;
-    plan.create(New {
+    plan.create(NewDocument {
         name: &domain,
         value: &value,
         tags: &BTreeMap::new(),
         secret: None,
     })?;
-    match cx.commit(plan).await? {
-        true => Ok(CreateUserPoolDomainResponse {
+    if cx.commit(plan).await? {
+        Ok(CreateUserPoolDomainResponse {
             managed_login_version: input.managed_login_version,
             // On AWS, the custom domain's DNS record points there. Here it points to the gateways.
             cloud_front_domain: is_custom.then_some(domain),
             ..CreateUserPoolDomainResponse::default()
-        }),
-        false => Err(too_many_writers()),
+        })
+    } else {
+        Err(too_many_writers())
     }
 }
 
@@ -225,14 +229,14 @@ pub(crate) async fn describe_user_pool_domain(
     input: DescribeUserPoolDomainRequest,
 ) -> Result<DescribeUserPoolDomainResponse, Error> {
     let found = cx.get::<Domain>(&input.domain).await?;
-    let described = |found: Found<Domain>| DomainDescriptionType {
+    let described = |found: StoredDocument<Domain>| DomainDescriptionType {
         user_pool_id: Some(found.value.pool),
         aws_account_id: Some(cx.account().as_str().to_owned()),
         cloud_front_distribution: Some(found.name.clone()),
         domain: Some(found.name),
         status: Some("ACTIVE".to_owned()),
-        custom_domain_config: part(&found.value.settings, "CustomDomainConfig"),
-        managed_login_version: part(&found.value.settings, "ManagedLoginVersion"),
+        custom_domain_config: read_setting(&found.value.settings, "CustomDomainConfig"),
+        managed_login_version: read_setting(&found.value.settings, "ManagedLoginVersion"),
         ..DomainDescriptionType::default()
     };
     Ok(DescribeUserPoolDomainResponse {
@@ -251,7 +255,7 @@ pub(crate) async fn update_user_pool_domain(
     let settings = settings.as_object().cloned().unwrap_or_default();
     let domain = input.domain;
     let missing = || invalid("No such domain or user pool exists.");
-    let change = |found: &mut Found<Domain>| {
+    let change = |found: &mut StoredDocument<Domain>| {
         // Policies were evaluated for this pool.
         if found.value.pool != input.user_pool_id {
             return Err(missing());

@@ -5,41 +5,41 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use hearth_kit::{Answer, Context, Error, Found, Members, Running};
+use hearth_kit::{Context, Error, HandlerFuture, InputMembers, SerializedOutput, StoredDocument};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::documents::{Secrets, Status, User, part, text_of};
-use crate::home::{App, Home, invalid, unauthorized};
+use crate::documents::{User, UserSecrets, UserState, read_setting, text_of};
+use crate::home::{AppClient, PoolContext, invalid, unauthorized};
 use crate::model::{AuthenticationResultType, InitiateAuthRequest, InitiateAuthResponse, codes};
-use crate::tokens::{self, Grant, OWN_SCOPE};
-use crate::triggers::{self, Event};
-use crate::users::{Claiming, no_user};
+use crate::tokens::{self, OWN_SCOPE, TokenGrant};
+use crate::triggers::{self, TriggerEvent};
+use crate::users::{AliasClaimMode, no_user};
 use crate::{attributes, custom, passwords, sealing};
 
 /// Parameters and responses by name.
-pub(crate) type Parameters = BTreeMap<String, String>;
+pub(crate) type AuthParams = BTreeMap<String, String>;
 
 pub(crate) const SESSION: &str = "session";
 /// The maximum length of a session that clients can send back.
 const SESSION_MAX: usize = 4_096;
 
 /// Returns a required parameter.
-pub(crate) fn needed<'a>(parameters: &'a Parameters, name: &str) -> Result<&'a str, Error> {
+pub(crate) fn required_param<'a>(parameters: &'a AuthParams, name: &str) -> Result<&'a str, Error> {
     let value = parameters.get(name).filter(|value| !value.is_empty());
     let value = value.ok_or_else(|| invalid(format!("Missing required parameter {name}")))?;
     Ok(value)
 }
 
 /// Returns the error for a wrong password.
-pub(crate) fn wrong() -> Error {
+pub(crate) fn wrong_password() -> Error {
     unauthorized("Incorrect username or password.")
 }
 
 /// The state between a challenge and its response. The client keeps it, and cannot read it. It has
 /// secrets, so it has no `Debug` form.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Session {
+pub(crate) struct ChallengeSession {
     pub(crate) challenge: String,
     pub(crate) client: String,
     /// The name of the user's document. It is empty if there is no such user.
@@ -53,10 +53,10 @@ pub(crate) struct Session {
 
 /// An attempt to sign in through an app client.
 #[derive(Debug)]
-pub(crate) struct Attempt {
-    pub(crate) home: Home,
-    pub(crate) app: App,
-    pub(crate) metadata: Parameters,
+pub(crate) struct SignInAttempt {
+    pub(crate) home: PoolContext,
+    pub(crate) app: AppClient,
+    pub(crate) metadata: AuthParams,
     /// Whether the user signs in on a hosted page. The tokens are then issued later, in exchange
     /// for a code.
     pub(crate) is_at_page: bool,
@@ -78,20 +78,20 @@ pub(crate) fn challenge(
     }
 }
 
-impl Attempt {
+impl SignInAttempt {
     /// Finds the client of a request. Administrators name the pool too, and sign the request.
-    pub(crate) async fn of(
+    pub(crate) async fn for_client(
         cx: &Context,
         (pool, client): (Option<&str>, &str),
-        metadata: Option<Parameters>,
+        metadata: Option<AuthParams>,
     ) -> Result<Self, Error> {
         let (home, app) = match pool {
             Some(pool) => {
-                let home = Home::of(cx, pool).await?;
+                let home = PoolContext::from_account(cx, pool).await?;
                 let app = home.client(client).await?;
                 (home, app)
             }
-            None => Home::of_client(cx, client).await?,
+            None => PoolContext::from_client_id(cx, client).await?,
         };
         let metadata = metadata.unwrap_or_default();
         Ok(Self {
@@ -106,12 +106,12 @@ impl Attempt {
     pub(crate) fn session(
         &self,
         challenge: &str,
-        user: Option<&Found<User>>,
+        user: Option<&StoredDocument<User>>,
         state: Value,
     ) -> Result<Vec<u8>, Error> {
         // "The session duration": three minutes, unless the client has another setting.
-        let minutes: Option<u64> = part(self.app.settings(), "AuthSessionValidity");
-        let session = Session {
+        let minutes: Option<u64> = read_setting(self.app.settings(), "AuthSessionValidity");
+        let session = ChallengeSession {
             challenge: challenge.to_owned(),
             client: self.app.id().to_owned(),
             user: user.map_or_else(String::new, |user| user.name.clone()),
@@ -125,10 +125,10 @@ impl Attempt {
     }
 
     /// Returns a challenge with a session.
-    pub(crate) fn ask(
+    pub(crate) fn issue_challenge(
         &self,
         name: &str,
-        user: &Found<User>,
+        user: &StoredDocument<User>,
         (parameters, state): (Value, Value),
     ) -> Result<InitiateAuthResponse, Error> {
         let sealed = URL_SAFE_NO_PAD.encode(self.session(name, Some(user), state)?);
@@ -146,11 +146,11 @@ impl Attempt {
         &self,
         login: &str,
         password: Option<&str>,
-    ) -> Result<Option<Found<User>>, Error> {
+    ) -> Result<Option<StoredDocument<User>>, Error> {
         if let Some(found) = self.home.find(login).await? {
             return Ok(Some(found));
         }
-        let Some(password) = password.filter(|_| self.home.has("UserMigration")) else {
+        let Some(password) = password.filter(|_| self.home.has_trigger("UserMigration")) else {
             return Ok(None);
         };
         self.migrate(login, password).await
@@ -158,8 +158,12 @@ impl Attempt {
 
     /// Migrates a user from another directory, which a function queries. Source:
     /// <https://docs.aws.amazon.com/cognito/latest/developerguide/user-pool-lambda-migrate-user.html>
-    async fn migrate(&self, login: &str, password: &str) -> Result<Option<Found<User>>, Error> {
-        let response = self.home.ask(Event {
+    async fn migrate(
+        &self,
+        login: &str,
+        password: &str,
+    ) -> Result<Option<StoredDocument<User>>, Error> {
+        let response = self.home.invoke_trigger(TriggerEvent {
             trigger: "UserMigration",
             source: "UserMigration_Authentication",
             client: self.app.id(),
@@ -179,25 +183,25 @@ impl Attempt {
         let Some(known) = response["userAttributes"].as_object() else {
             return Ok(None);
         };
-        let values: Parameters = known
+        let values: AuthParams = known
             .iter()
             .map(|(name, value)| (name.clone(), text_of(value)))
             .filter(|(name, _)| name != "username")
             .collect();
         let is_final = response["finalUserStatus"] != "RESET_REQUIRED";
         let status = if is_final {
-            Status::Confirmed
+            UserState::Confirmed
         } else {
-            Status::ResetRequired
+            UserState::ResetRequired
         };
         let user = self.home.new_user(login, values, status);
         attributes::check(self.home.settings(), &user.attributes, None)?;
-        let password = passwords::sealed(&self.home, &user.username, password).await?;
-        let secrets = Secrets {
+        let password = passwords::hash_password(&self.home, &user.username, password).await?;
+        let secrets = UserSecrets {
             password: Some(password),
-            ..Secrets::default()
+            ..UserSecrets::default()
         };
-        let claiming = Claiming::of(response["forceAliasCreation"].as_bool());
+        let claiming = AliasClaimMode::from_force_flag(response["forceAliasCreation"].as_bool());
         self.home.insert(&user, &secrets, claiming).await?;
         let name = self.home.document(&user.username);
         self.home.cx.get::<User>(&name).await
@@ -205,15 +209,16 @@ impl Attempt {
 
     /// Returns the error for a user that does not exist.
     fn missing(&self) -> Error {
-        match self.app.hides_missing_users() {
-            true => wrong(),
-            false => no_user(),
+        if self.app.hides_missing_users() {
+            wrong_password()
+        } else {
+            no_user()
         }
     }
 
     /// Asks the pool's trigger whether the user may sign in.
-    pub(crate) async fn before(&self, user: &User) -> Result<(), Error> {
-        let event = Event {
+    pub(crate) async fn pre_authentication(&self, user: &User) -> Result<(), Error> {
+        let event = TriggerEvent {
             trigger: "PreAuthentication",
             source: "PreAuthentication_Authentication",
             client: self.app.id(),
@@ -224,46 +229,46 @@ impl Attempt {
             }),
             response: json!({}),
         };
-        self.home.ask(event).await.map(drop)
+        self.home.invoke_trigger(event).await.map(drop)
     }
 
     /// Checks a password, and continues the sign-in.
     pub(crate) async fn by_password(
         &self,
-        parameters: &Parameters,
+        parameters: &AuthParams,
     ) -> Result<InitiateAuthResponse, Error> {
-        let login = needed(parameters, "USERNAME")?;
-        let password = needed(parameters, "PASSWORD")?;
+        let login = required_param(parameters, "USERNAME")?;
+        let password = required_param(parameters, "PASSWORD")?;
         let Some(user) = self.user(login, Some(password)).await? else {
             // The response takes as long as for a wrong password.
-            passwords::is_right(&self.home.cx, None, password).await?;
+            passwords::is_correct(&self.home.cx, None, password).await?;
             return Err(self.missing());
         };
         self.check_failures(&user)?;
-        self.before(&user.value).await?;
-        let secrets = Secrets::of(&user)?;
+        self.pre_authentication(&user.value).await?;
+        let secrets = UserSecrets::from_document(&user)?;
         let stored = secrets.password.as_ref();
-        let is_right = passwords::is_right(&self.home.cx, stored, password).await?;
-        self.known(&user, is_right).await
+        let is_right = passwords::is_correct(&self.home.cx, stored, password).await?;
+        self.continue_sign_in(&user, is_right).await
     }
 
     /// Rejects a user with too many wrong passwords.
-    pub(crate) fn check_failures(&self, user: &Found<User>) -> Result<(), Error> {
+    pub(crate) fn check_failures(&self, user: &StoredDocument<User>) -> Result<(), Error> {
         passwords::check_attempts(user.value.failures, self.home.now_ms())
     }
 
     /// Continues the sign-in of a user whose password or challenge answer was checked.
-    pub(crate) async fn known(
+    pub(crate) async fn continue_sign_in(
         &self,
-        user: &Found<User>,
+        user: &StoredDocument<User>,
         is_right: bool,
     ) -> Result<InitiateAuthResponse, Error> {
-        passwords::note(&self.home, user, is_right).await?;
+        passwords::record_attempt(&self.home, user, is_right).await?;
         if !is_right {
-            return Err(wrong());
+            return Err(wrong_password());
         }
         self.check_state(user)?;
-        if user.value.status == Status::ForceChangePassword {
+        if user.value.status == UserState::ForceChangePassword {
             let mut values = user.value.attributes.clone();
             values.remove("sub");
             let missing = attributes::missing(self.home.settings(), &values).into_iter();
@@ -274,23 +279,24 @@ impl Attempt {
                 "userAttributes": json!(values).to_string(),
             });
             let parts = (parameters, Value::Null);
-            return self.ask("NEW_PASSWORD_REQUIRED", user, parts);
+            return self.issue_challenge("NEW_PASSWORD_REQUIRED", user, parts);
         }
-        self.second(user, "TokenGeneration_Authentication").await
+        self.require_second_factor(user, "TokenGeneration_Authentication")
+            .await
     }
 
     /// Rejects users whose state does not allow signing in.
-    pub(crate) fn check_state(&self, user: &Found<User>) -> Result<(), Error> {
+    pub(crate) fn check_state(&self, user: &StoredDocument<User>) -> Result<(), Error> {
         if user.value.is_disabled {
             return Err(unauthorized("User is disabled."));
         }
-        let until_ms = Secrets::of(user)?.password_until_ms;
+        let until_ms = UserSecrets::from_document(user)?.password_until_ms;
         match user.value.status {
-            Status::Unconfirmed => Err(Error::new(
+            UserState::Unconfirmed => Err(Error::new(
                 codes::USER_NOT_CONFIRMED,
                 "User is not confirmed.",
             )),
-            Status::ResetRequired => Err(Error::new(
+            UserState::ResetRequired => Err(Error::new(
                 codes::PASSWORD_RESET_REQUIRED,
                 "Password reset required for the user",
             )),
@@ -299,14 +305,14 @@ impl Attempt {
                     "Temporary password has expired and must be reset by an administrator.",
                 ))
             }
-            Status::Confirmed | Status::ForceChangePassword => Ok(()),
+            UserState::Confirmed | UserState::ForceChangePassword => Ok(()),
         }
     }
 
     /// Asks for a code of the authenticator app, if the user or the pool requires it.
-    pub(crate) async fn second(
+    pub(crate) async fn require_second_factor(
         &self,
-        user: &Found<User>,
+        user: &StoredDocument<User>,
         source: &'static str,
     ) -> Result<InitiateAuthResponse, Error> {
         let setting = self.home.settings().get("MfaConfiguration");
@@ -314,12 +320,12 @@ impl Attempt {
         let id = user.value.username.as_str();
         if setting != "OFF" && user.value.has_mfa {
             let parameters = json!({ "USER_ID_FOR_SRP": id, "FRIENDLY_DEVICE_NAME": "" });
-            return self.ask("SOFTWARE_TOKEN_MFA", user, (parameters, Value::Null));
+            return self.issue_challenge("SOFTWARE_TOKEN_MFA", user, (parameters, Value::Null));
         }
         if setting == "ON" {
             let kinds = json!(["SOFTWARE_TOKEN_MFA"]).to_string();
             let parameters = json!({ "USER_ID_FOR_SRP": id, "MFAS_CAN_SETUP": kinds });
-            return self.ask("MFA_SETUP", user, (parameters, Value::Null));
+            return self.issue_challenge("MFA_SETUP", user, (parameters, Value::Null));
         }
         self.finish(user, source).await
     }
@@ -327,14 +333,14 @@ impl Attempt {
     /// Returns the tokens of an authenticated user.
     pub(crate) async fn finish(
         &self,
-        user: &Found<User>,
+        user: &StoredDocument<User>,
         source: &'static str,
     ) -> Result<InitiateAuthResponse, Error> {
-        passwords::forget(&self.home, user).await?;
+        passwords::clear_failures(&self.home, user).await?;
         let reason = ("PostAuthentication", "PostAuthentication_Authentication");
         let about = (self.app.id(), &user.value);
-        triggers::tell(&self.home, reason, about, &self.metadata).await?;
-        let grant = Grant {
+        triggers::notify_trigger(&self.home, reason, about, &self.metadata).await?;
+        let grant = TokenGrant {
             home: &self.home,
             app: &self.app,
             user: &user.value,
@@ -345,30 +351,31 @@ impl Attempt {
             scopes: vec![OWN_SCOPE.to_owned()],
             nonce: None,
         };
-        let result = match self.is_at_page {
-            true => AuthenticationResultType {
+        let result = if self.is_at_page {
+            AuthenticationResultType {
                 refresh_token: Some(grant.refresh()?),
                 ..AuthenticationResultType::default()
-            },
-            false => grant.issue(true).await?,
+            }
+        } else {
+            grant.issue(true).await?
         };
         Ok(InitiateAuthResponse {
             authentication_result: Some(result),
-            challenge_parameters: Some(Parameters::new()),
+            challenge_parameters: Some(AuthParams::new()),
             ..InitiateAuthResponse::default()
         })
     }
 
     /// Starts a custom flow, whose steps the pool's functions choose. It may start with the
     /// password.
-    async fn by_functions(&self, given: &Parameters) -> Result<InitiateAuthResponse, Error> {
+    async fn by_functions(&self, given: &AuthParams) -> Result<InitiateAuthResponse, Error> {
         if given
             .get("CHALLENGE_NAME")
             .is_some_and(|name| name == "SRP_A")
         {
             return self.by_srp(given, true).await;
         }
-        let login = needed(given, "USERNAME")?;
+        let login = required_param(given, "USERNAME")?;
         let user = self.user(login, None).await?;
         let user = user.ok_or_else(|| self.missing())?;
         self.check_failures(&user)?;
@@ -376,7 +383,7 @@ impl Attempt {
         custom::next(self, &user, Vec::new()).await
     }
 
-    async fn begin(&self, flow: &str, given: &Parameters) -> Result<InitiateAuthResponse, Error> {
+    async fn begin(&self, flow: &str, given: &AuthParams) -> Result<InitiateAuthResponse, Error> {
         let flow = match flow {
             "REFRESH_TOKEN" => "REFRESH_TOKEN_AUTH",
             "ADMIN_NO_SRP_AUTH" => "ADMIN_USER_PASSWORD_AUTH",
@@ -387,7 +394,8 @@ impl Attempt {
             return self.by_refresh(given).await;
         }
         let hash = given.get("SECRET_HASH").map(String::as_str);
-        self.app.check_hash(hash, &[needed(given, "USERNAME")?])?;
+        self.app
+            .check_hash(hash, &[required_param(given, "USERNAME")?])?;
         match flow {
             "USER_SRP_AUTH" => self.by_srp(given, false).await,
             "CUSTOM_AUTH" => self.by_functions(given).await,
@@ -401,8 +409,8 @@ impl Attempt {
 pub(crate) fn initiate<'a>(
     cx: &'a Context,
     operation: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         // Only the admin operation has this member. Its input also has all the other members used
         // here.
@@ -419,32 +427,34 @@ pub(crate) fn initiate<'a>(
         }
         let pool = pool.as_deref().filter(|_| is_admin);
         let place = (pool, input.client_id.as_str());
-        let attempt = Attempt::of(cx, place, input.client_metadata).await?;
+        let attempt = SignInAttempt::for_client(cx, place, input.client_metadata).await?;
         let given = input.auth_parameters.unwrap_or_default();
-        Answer::of(&attempt.begin(&flow, &given).await?)
+        SerializedOutput::from_output(&attempt.begin(&flow, &given).await?)
     })
 }
 
 /// Returns the session that a client sent back, if it belongs to the challenge.
 pub(crate) fn session_of(
-    attempt: &Attempt,
+    attempt: &SignInAttempt,
     challenge: &str,
     sealed: &[u8],
-) -> Result<Session, Error> {
-    let session: Option<Session> = sealing::open(&attempt.home, SESSION, sealed)?;
-    let is_own = |one: &Session| one.client == attempt.app.id() && one.challenge == challenge;
+) -> Result<ChallengeSession, Error> {
+    let session: Option<ChallengeSession> = sealing::open(&attempt.home, SESSION, sealed)?;
+    let is_own =
+        |one: &ChallengeSession| one.client == attempt.app.id() && one.challenge == challenge;
     let session = session.filter(is_own);
     let session = session.ok_or_else(|| unauthorized("Invalid session for the user."))?;
-    match session.until_ms > attempt.home.now_ms() {
-        true => Ok(session),
-        false => Err(unauthorized(
+    if session.until_ms > attempt.home.now_ms() {
+        Ok(session)
+    } else {
+        Err(unauthorized(
             "Invalid session for the user, session is expired.",
-        )),
+        ))
     }
 }
 
 /// Returns the pool of a session, and the session as the pool issued it.
-pub(crate) fn parts_of(session: &str) -> (&str, Vec<u8>) {
+pub(crate) fn split_session(session: &str) -> (&str, Vec<u8>) {
     let (pool, sealed) = session.split_once('.').unwrap_or_default();
     (pool, URL_SAFE_NO_PAD.decode(sealed).unwrap_or_default())
 }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, Found};
+use hearth_kit::{Context, Error, StoredDocument};
 use serde_json::{Value, json};
 
-use crate::attributes::{self, named};
-use crate::documents::{Secrets, Status, User};
-use crate::home::{App, Home, invalid, unauthorized};
-use crate::messages::{Notice, details, wrong_code};
+use crate::attributes::{self, to_attribute_map};
+use crate::documents::{User, UserSecrets, UserState};
+use crate::home::{AppClient, PoolContext, invalid, unauthorized};
+use crate::messages::{UserMessage, details, wrong_code};
 use crate::model::{
     AccountRecoverySettingType, AdminCreateUserConfigType, CodeDeliveryDetailsType,
     ConfirmForgotPasswordRequest, ConfirmForgotPasswordResponse, ConfirmSignUpRequest,
@@ -16,8 +16,8 @@ use crate::model::{
     ResendConfirmationCodeRequest, ResendConfirmationCodeResponse, SignUpRequest, SignUpResponse,
     codes,
 };
-use crate::triggers::{self, Event};
-use crate::users::{Claiming, no_user};
+use crate::triggers::{self, TriggerEvent};
+use crate::users::{AliasClaimMode, no_user};
 use crate::{documents, passwords};
 
 /// The purposes of codes.
@@ -26,21 +26,23 @@ const PASSWORD: &str = "password";
 
 /// The response of the pre sign-up trigger.
 #[derive(Debug, Default)]
-struct Wished {
+struct PreSignUpResult {
     is_confirmed: bool,
     verified: Vec<&'static str>,
 }
 
 /// Asks the pool's trigger whether a user may register.
-pub(crate) async fn before(
-    home: &Home,
+pub(crate) async fn pre_sign_up(
+    home: &PoolContext,
     (source, client): (&str, &str),
-    (login, user): (&str, &User),
-    (validation, metadata): (&BTreeMap<String, String>, &BTreeMap<String, String>),
+    login: &str,
+    user: &User,
+    validation: &BTreeMap<String, String>,
+    metadata: &BTreeMap<String, String>,
 ) -> Result<Value, Error> {
     let mut values = user.attributes.clone();
     values.remove("sub");
-    let response = home.ask(Event {
+    let response = home.invoke_trigger(TriggerEvent {
         trigger: "PreSignUp",
         source,
         client,
@@ -55,7 +57,7 @@ pub(crate) async fn before(
     Ok(response.await?.unwrap_or_default())
 }
 
-impl Wished {
+impl PreSignUpResult {
     fn of(response: &Value) -> Self {
         let flags = [
             ("email", "autoVerifyEmail"),
@@ -70,8 +72,8 @@ impl Wished {
 }
 
 /// Checks the format of a username.
-pub(crate) fn check_login(home: &Home, login: &str) -> Result<(), Error> {
-    let names: Vec<String> = documents::part(home.settings(), "UsernameAttributes");
+pub(crate) fn check_login(home: &PoolContext, login: &str) -> Result<(), Error> {
+    let names: Vec<String> = documents::read_setting(home.settings(), "UsernameAttributes");
     let is_email = login.contains('@');
     if !names.is_empty() {
         let wanted = if is_email { "email" } else { "phone_number" };
@@ -80,7 +82,7 @@ pub(crate) fn check_login(home: &Home, login: &str) -> Result<(), Error> {
             let text = format!("Username should be {}.", names.replace("email", "an email"));
             return Err(invalid(text));
         }
-    } else if is_email && documents::lists(home.settings(), "AliasAttributes", "email") {
+    } else if is_email && documents::list_contains(home.settings(), "AliasAttributes", "email") {
         let text =
             "Username cannot be of email format, since user pool is configured for email alias.";
         return Err(invalid(text));
@@ -89,27 +91,27 @@ pub(crate) fn check_login(home: &Home, login: &str) -> Result<(), Error> {
 }
 
 pub(crate) async fn sign_up(cx: &Context, input: SignUpRequest) -> Result<SignUpResponse, Error> {
-    let (home, app) = Home::of_client(cx, &input.client_id).await?;
+    let (home, app) = PoolContext::from_client_id(cx, &input.client_id).await?;
     let login = input.username;
     app.check_hash(input.secret_hash.as_deref(), &[&login])?;
     let rules: AdminCreateUserConfigType =
-        documents::part(home.settings(), "AdminCreateUserConfig");
+        documents::read_setting(home.settings(), "AdminCreateUserConfig");
     if rules.allow_admin_create_user_only == Some(true) {
         return Err(unauthorized("SignUp is not permitted for this user pool"));
     }
-    let values = named(input.user_attributes.into_iter().flatten());
+    let values = to_attribute_map(input.user_attributes.into_iter().flatten());
     check_login(&home, &login)?;
     attributes::check_writable(&app, &values)?;
     let password = input.password.unwrap_or_default();
     passwords::check(&passwords::policy(&home), &password)?;
-    let mut user = home.new_user(&login, values, Status::Unconfirmed);
+    let mut user = home.new_user(&login, values, UserState::Unconfirmed);
     attributes::check(home.settings(), &user.attributes, None)?;
-    attributes::check_whole(home.settings(), &user.attributes)?;
+    attributes::check_required(home.settings(), &user.attributes)?;
     let metadata = input.client_metadata.unwrap_or_default();
-    let validation = named(input.validation_data.into_iter().flatten());
+    let validation = to_attribute_map(input.validation_data.into_iter().flatten());
     let reason = ("PreSignUp_SignUp", app.id());
-    let response = before(&home, reason, (&login, &user), (&validation, &metadata)).await?;
-    let wished = Wished::of(&response);
+    let response = pre_sign_up(&home, reason, &login, &user, &validation, &metadata).await?;
+    let wished = PreSignUpResult::of(&response);
     for name in &wished.verified {
         if !user.attribute(name).is_empty() {
             let flag = format!("{name}_verified");
@@ -117,19 +119,19 @@ pub(crate) async fn sign_up(cx: &Context, input: SignUpRequest) -> Result<SignUp
         }
     }
     if wished.is_confirmed {
-        user.status = Status::Confirmed;
+        user.status = UserState::Confirmed;
     }
-    let secrets = Secrets {
-        password: Some(passwords::sealed(&home, &user.username, &password).await?),
-        ..Secrets::default()
+    let secrets = UserSecrets {
+        password: Some(passwords::hash_password(&home, &user.username, &password).await?),
+        ..UserSecrets::default()
     };
-    home.insert(&user, &secrets, Claiming::Free).await?;
+    home.insert(&user, &secrets, AliasClaimMode::Free).await?;
     let mut sent = None;
     if wished.is_confirmed {
         let reason = ("PostConfirmation", "PostConfirmation_ConfirmSignUp");
-        triggers::tell(&home, reason, (app.id(), &user), &metadata).await?;
+        triggers::notify_trigger(&home, reason, (app.id(), &user), &metadata).await?;
     } else if let Some(attribute) = attributes::unverified(&home, &user) {
-        let notice = Notice {
+        let notice = UserMessage {
             source: "SignUp",
             client: app.id(),
             user: &user,
@@ -147,15 +149,16 @@ pub(crate) async fn sign_up(cx: &Context, input: SignUpRequest) -> Result<SignUp
 }
 
 /// Confirms a user, whose address is verified by the code. Returns the user as it is now.
-async fn confirmed(
-    home: &Home,
-    user: &Found<User>,
-    (code, claiming): (&str, Claiming),
+async fn confirm_user(
+    home: &PoolContext,
+    user: &StoredDocument<User>,
+    code: &str,
+    claiming: AliasClaimMode,
 ) -> Result<User, Error> {
     let attribute = attributes::unverified(home, &user.value);
     let code = (SIGN_UP, code, claiming);
     let changed = home.with_code(&user.name, code, |user, _, _| {
-        user.status = Status::Confirmed;
+        user.status = UserState::Confirmed;
         if let Some(attribute) = attribute {
             let flag = format!("{attribute}_verified");
             user.attributes.insert(flag, "true".to_owned());
@@ -170,31 +173,32 @@ pub(crate) async fn confirm_sign_up(
     cx: &Context,
     input: ConfirmSignUpRequest,
 ) -> Result<ConfirmSignUpResponse, Error> {
-    let (home, app) = Home::of_client(cx, &input.client_id).await?;
+    let (home, app) = PoolContext::from_client_id(cx, &input.client_id).await?;
     let login = input.username;
     app.check_hash(input.secret_hash.as_deref(), &[&login])?;
     let code = input.confirmation_code;
     let Some(user) = home.find(&login).await? else {
         return Err(missing(&app));
     };
-    if user.value.status != Status::Unconfirmed {
+    if user.value.status != UserState::Unconfirmed {
         let status = user.value.status.name();
         let text = format!("User cannot be confirmed. Current status is {status}");
         return Err(unauthorized(text));
     }
-    let claiming = Claiming::of(input.force_alias_creation);
-    let user = confirmed(&home, &user, (&code, claiming)).await?;
+    let claiming = AliasClaimMode::from_force_flag(input.force_alias_creation);
+    let user = confirm_user(&home, &user, &code, claiming).await?;
     let reason = ("PostConfirmation", "PostConfirmation_ConfirmSignUp");
     let metadata = input.client_metadata.unwrap_or_default();
-    triggers::tell(&home, reason, (app.id(), &user), &metadata).await?;
+    triggers::notify_trigger(&home, reason, (app.id(), &user), &metadata).await?;
     Ok(ConfirmSignUpResponse::default())
 }
 
 /// Returns the error for a code submitted for a user that does not exist.
-fn missing(app: &App) -> Error {
-    match app.hides_missing_users() {
-        true => wrong_code(),
-        false => no_user(),
+fn missing(app: &AppClient) -> Error {
+    if app.hides_missing_users() {
+        wrong_code()
+    } else {
+        no_user()
     }
 }
 
@@ -202,18 +206,19 @@ fn missing(app: &App) -> Error {
 /// deactivated, or doesn't have a verified delivery mechanism", the details are simulated if the
 /// client hides missing users. Source:
 /// <https://docs.aws.amazon.com/cognito/latest/developerguide/cognito-user-pool-managing-errors.html>
-fn invented(
-    (home, app): (&Home, &App),
+fn simulated_delivery(
+    home: &PoolContext,
+    app: &AppClient,
     login: &str,
-    refusal: Error,
+    rejection: Error,
 ) -> Result<CodeDeliveryDetailsType, Error> {
     let hidden = [
         codes::USER_NOT_FOUND,
         codes::NOT_AUTHORIZED,
         codes::INVALID_PARAMETER,
     ];
-    if !app.hides_missing_users() || !hidden.contains(&refusal.code()) {
-        return Err(refusal);
+    if !app.hides_missing_users() || !hidden.contains(&rejection.code()) {
+        return Err(rejection);
     }
     if login.starts_with('+') {
         return Ok(details("phone_number", login));
@@ -221,7 +226,7 @@ fn invented(
     if login.contains('@') {
         return Ok(details("email", login));
     }
-    let bytes = home.invented(login)?;
+    let bytes = home.simulated_bytes(login)?;
     let letter = |place: usize| char::from(b'a' + bytes[place] % 26);
     Ok(details("email", &format!("{}@{}", letter(0), letter(1))))
 }
@@ -230,17 +235,17 @@ pub(crate) async fn resend_confirmation_code(
     cx: &Context,
     input: ResendConfirmationCodeRequest,
 ) -> Result<ResendConfirmationCodeResponse, Error> {
-    let (home, app) = Home::of_client(cx, &input.client_id).await?;
+    let (home, app) = PoolContext::from_client_id(cx, &input.client_id).await?;
     let login = input.username;
     app.check_hash(input.secret_hash.as_deref(), &[&login])?;
     let sent = match home.find(&login).await? {
-        None => invented((&home, &app), &login, no_user())?,
-        Some(user) if user.value.status != Status::Unconfirmed => {
+        None => simulated_delivery(&home, &app, &login, no_user())?,
+        Some(user) if user.value.status != UserState::Unconfirmed => {
             return Err(invalid("User is already confirmed."));
         }
         Some(user) => {
             let attribute = attributes::unverified(&home, &user.value);
-            let notice = Notice {
+            let notice = UserMessage {
                 source: "ResendCode",
                 client: app.id(),
                 user: &user.value,
@@ -259,12 +264,13 @@ pub(crate) async fn resend_confirmation_code(
 
 /// Sends a code with which the user can choose another password.
 pub(crate) async fn send_reset(
-    home: &Home,
-    (client, user): (&str, &User),
+    home: &PoolContext,
+    client: &str,
+    user: &User,
     metadata: &BTreeMap<String, String>,
 ) -> Result<CodeDeliveryDetailsType, Error> {
     let setting: AccountRecoverySettingType =
-        documents::part(home.settings(), "AccountRecoverySetting");
+        documents::read_setting(home.settings(), "AccountRecoverySetting");
     let mut ways = setting.recovery_mechanisms.unwrap_or_default();
     ways.sort_by_key(|way| way.priority);
     // The recovery mechanism `admin_only` sends nothing.
@@ -276,7 +282,7 @@ pub(crate) async fn send_reset(
     let attribute = attribute.ok_or_else(|| {
         invalid("Cannot reset password for the user as there is no registered/verified email or phone_number")
     })?;
-    let notice = Notice {
+    let notice = UserMessage {
         source: "ForgotPassword",
         client,
         user,
@@ -290,23 +296,23 @@ pub(crate) async fn forgot_password(
     cx: &Context,
     input: ForgotPasswordRequest,
 ) -> Result<ForgotPasswordResponse, Error> {
-    let (home, app) = Home::of_client(cx, &input.client_id).await?;
+    let (home, app) = PoolContext::from_client_id(cx, &input.client_id).await?;
     let login = input.username;
     app.check_hash(input.secret_hash.as_deref(), &[&login])?;
     let sent = match home.find(&login).await? {
         None => Err(no_user()),
         Some(user) if user.value.is_disabled => Err(unauthorized("User is disabled.")),
-        Some(user) if user.value.status == Status::ForceChangePassword => {
+        Some(user) if user.value.status == UserState::ForceChangePassword => {
             return Err(unauthorized(
                 "User password cannot be reset in the current state.",
             ));
         }
         Some(user) => {
             let metadata = input.client_metadata.unwrap_or_default();
-            send_reset(&home, (app.id(), &user.value), &metadata).await
+            send_reset(&home, app.id(), &user.value, &metadata).await
         }
     };
-    let sent = sent.or_else(|refusal| invented((&home, &app), &login, refusal))?;
+    let sent = sent.or_else(|rejection| simulated_delivery(&home, &app, &login, rejection))?;
     Ok(ForgotPasswordResponse {
         code_delivery_details: Some(sent),
     })
@@ -316,7 +322,7 @@ pub(crate) async fn confirm_forgot_password(
     cx: &Context,
     input: ConfirmForgotPasswordRequest,
 ) -> Result<ConfirmForgotPasswordResponse, Error> {
-    let (home, app) = Home::of_client(cx, &input.client_id).await?;
+    let (home, app) = PoolContext::from_client_id(cx, &input.client_id).await?;
     let login = input.username;
     app.check_hash(input.secret_hash.as_deref(), &[&login])?;
     let password = input.password;
@@ -324,12 +330,12 @@ pub(crate) async fn confirm_forgot_password(
     let found = home.find(&login).await?;
     // The response for a missing user takes as long as for a wrong code.
     let username = found.as_ref().map_or(&login, |user| &user.value.username);
-    let sealed = passwords::sealed(&home, username, &password).await?;
+    let sealed = passwords::hash_password(&home, username, &password).await?;
     let user = found.ok_or_else(|| missing(&app))?;
     let code = input.confirmation_code;
-    let code = (PASSWORD, code.as_str(), Claiming::Free);
+    let code = (PASSWORD, code.as_str(), AliasClaimMode::Free);
     let changed = home.with_code(&user.name, code, |user, secrets, _| {
-        user.status = Status::Confirmed;
+        user.status = UserState::Confirmed;
         passwords::set(secrets, sealed.clone(), None);
     });
     changed.await?;
@@ -337,6 +343,6 @@ pub(crate) async fn confirm_forgot_password(
     let user = found.ok_or_else(no_user)?.value;
     let reason = ("PostConfirmation", "PostConfirmation_ConfirmForgotPassword");
     let metadata = input.client_metadata.unwrap_or_default();
-    triggers::tell(&home, reason, (app.id(), &user), &metadata).await?;
+    triggers::notify_trigger(&home, reason, (app.id(), &user), &metadata).await?;
     Ok(ConfirmForgotPasswordResponse::default())
 }

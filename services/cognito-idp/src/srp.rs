@@ -29,16 +29,16 @@ const KEY_INFO: &[u8] = b"Caldera Derived Key\x01";
 const KEY_LEN: usize = 16;
 
 /// The prime, and the numbers that its arithmetic needs.
-struct Group {
+struct SrpGroup {
     prime: Vec<u8>,
     params: BoxedMontyParams,
 }
 
-static GROUP: LazyLock<Group> = LazyLock::new(|| {
+static GROUP: LazyLock<SrpGroup> = LazyLock::new(|| {
     let prime = hex::decode(PRIME).expect("the constant has hexadecimal digits");
     let modulus = Odd::new(BoxedUint::from_be_slice_truncated(&prime, BITS));
     let modulus = modulus.into_option().expect("the prime is odd");
-    Group {
+    SrpGroup {
         prime,
         params: BoxedMontyParams::new(modulus),
     }
@@ -93,7 +93,8 @@ pub(crate) fn public(verifier: &[u8], secret: &[u8]) -> Vec<u8> {
 /// value would make the key independent of the password.
 pub(crate) fn key(
     client: &[u8],
-    (server, secret): (&[u8], &[u8]),
+    server: &[u8],
+    secret: &[u8],
     verifier: &[u8],
 ) -> Option<hmac::Key> {
     let client = positive(client);
@@ -129,7 +130,7 @@ mod tests {
         let verifier = verifier(identity, password, &salt);
         let server = public(&verifier, &secret);
         let client = bytes(&power(&number(&[GENERATOR]), &own));
-        let ours = key(&client, (&server, &secret), &verifier).unwrap();
+        let ours = key(&client, &server, &secret, &verifier).unwrap();
 
         let inner = hash(&[format!("{identity}:{password}").as_bytes()]);
         let exponent = hash(&[&positive(&salt), &inner]);
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_need_no_password_are_refused() {
+    fn numbers_that_need_no_password_are_rejected() {
         let server = public(&[1], &[9; 32]);
         for client in [
             &[0_u8; 0][..],
@@ -157,7 +158,7 @@ mod tests {
             GROUP.prime.as_slice(),
             &[0xff; 400],
         ] {
-            assert!(key(client, (&server, &[9; 32]), &[1]).is_none());
+            assert!(key(client, &server, &[9; 32], &[1]).is_none());
         }
     }
 

@@ -6,22 +6,24 @@ use std::sync::{Arc, Mutex};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use hearth_kit::{Answer, Context, Invoked, Members, Memory, Service, run};
+use hearth_kit::{
+    Context, InMemoryPlatform, InputMembers, InvocationOutput, SerializedOutput, Service, run,
+};
 use http::{Request, Response};
 use serde_json::{Value, json};
 
 use crate::apps;
-use crate::documents::{Secrets, User};
+use crate::documents::{User, UserSecrets};
 
 const START_MS: u64 = 1_768_464_000_000;
 const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function:f";
 const PASSWORD: &str = "Passw0rd!";
 
 /// The lines that were written to log groups.
-type Lines = Arc<Mutex<Vec<String>>>;
+type LoggedLines = Arc<Mutex<Vec<String>>>;
 
 /// Returns a fake service that records the lines of `PutLogEvents`.
-fn logs(lines: &Lines) -> Service {
+fn logs(lines: &LoggedLines) -> Service {
     let any = json!({ "shape": "Any" });
     let model = json!({
         "metadata": { "apiVersion": "1", "endpointPrefix": "logs", "jsonVersion": "1.0",
@@ -31,34 +33,34 @@ fn logs(lines: &Lines) -> Service {
             "Input": { "type": "structure", "members": { "logEvents": any } } },
     });
     let model = Box::leak(Box::new(super::Model::read(&model.to_string())));
-    let lines: &'static Lines = Box::leak(Box::new(Arc::clone(lines)));
-    let service = Service::new(model, |_, _, _| Vec::new()).validating(|_, _| Ok(()));
+    let lines: &'static LoggedLines = Box::leak(Box::new(Arc::clone(lines)));
+    let service = Service::new(model, |_, _, _| Vec::new()).with_validator(|_, _| Ok(()));
     service.on_each(&["PutLogEvents"], move |_, _, members| {
         Box::pin(async move {
             let line = members.named["logEvents"][0]["message"].as_str();
             lines.lock().unwrap().push(line.unwrap().to_owned());
-            Ok(Answer::default())
+            Ok(SerializedOutput::default())
         })
     })
 }
 
 /// A pool with a client.
-struct World {
-    memory: Arc<Memory>,
+struct TestPool {
+    memory: Arc<InMemoryPlatform>,
     service: Service,
     cx: Context,
-    lines: Lines,
+    lines: LoggedLines,
     pool: String,
     client: String,
 }
 
-impl World {
+impl TestPool {
     fn new(pool: Value, client: Value) -> Self {
         hearth_node::blocking::run_inline();
-        let lines = Lines::default();
+        let lines = LoggedLines::default();
         let services = vec![crate::service(), logs(&lines)];
         let missing = |_: &str, _: Request<Bytes>| Response::new(Bytes::new());
-        let memory = Memory::serving(START_MS, services, missing);
+        let memory = InMemoryPlatform::serving(START_MS, services, missing);
         let mut world = Self {
             service: crate::service(),
             cx: memory.context(&"123456789012".parse().unwrap()),
@@ -95,16 +97,16 @@ impl World {
                 input[name] = value.as_str().into();
             }
         }
-        let members: Members = input.as_object().unwrap().clone().into();
-        let answer = run(self.service.call(&self.cx, operation, members));
-        let answer =
-            answer.map_err(|error| format!("{}: {}", error.code().name, error.message()))?;
-        Ok(answer.members().into())
+        let members: InputMembers = input.as_object().unwrap().clone().into();
+        let response = run(self.service.call(&self.cx, operation, members));
+        let response =
+            response.map_err(|error| format!("{}: {}", error.code().name, error.message()))?;
+        Ok(response.members().into())
     }
 
     fn ok(&self, operation: &str, input: Value) -> Value {
-        let answer = self.call(operation, input);
-        answer.unwrap_or_else(|error| panic!("{operation}: {error}"))
+        let response = self.call(operation, input);
+        response.unwrap_or_else(|error| panic!("{operation}: {error}"))
     }
 
     fn refused(&self, operation: &str, input: Value) -> String {
@@ -164,7 +166,7 @@ fn claims(token: &Value) -> Value {
 #[test]
 fn a_user_registers_and_signs_in() {
     let pool = json!({ "UsernameAttributes": ["email"], "AutoVerifiedAttributes": ["email"] });
-    let world = World::new(pool, json!({}));
+    let world = TestPool::new(pool, json!({}));
     let login = "anna@example.com";
     let weak = json!({ "Username": login, "Password": "password" });
     assert!(
@@ -180,11 +182,14 @@ fn a_user_registers_and_signs_in() {
             .refused("SignUp", input)
             .starts_with("UsernameExistsException")
     );
-    let refused = world.sign_in(login, PASSWORD).unwrap_err();
-    assert_eq!(refused, "UserNotConfirmedException: User is not confirmed.");
+    let rejected = world.sign_in(login, PASSWORD).unwrap_err();
+    assert_eq!(
+        rejected,
+        "UserNotConfirmedException: User is not confirmed."
+    );
     let confirm = |code: &str| json!({ "Username": login, "ConfirmationCode": code });
-    let refused = world.refused("ConfirmSignUp", confirm("x"));
-    assert!(refused.starts_with("CodeMismatchException"), "{refused}");
+    let rejected = world.refused("ConfirmSignUp", confirm("x"));
+    assert!(rejected.starts_with("CodeMismatchException"), "{rejected}");
     world.ok("ConfirmSignUp", confirm(&world.code()));
 
     let tokens = world.sign_in(login, PASSWORD).unwrap()["AuthenticationResult"].clone();
@@ -209,11 +214,11 @@ fn a_user_registers_and_signs_in() {
     );
     world.memory.advance(1);
     world.ok("GlobalSignOut", bearer.clone());
-    for refused in [
+    for rejected in [
         world.refused("GetUser", bearer),
         world.refused("InitiateAuth", refresh),
     ] {
-        assert!(refused.contains("has been revoked"), "{refused}");
+        assert!(rejected.contains("has been revoked"), "{rejected}");
     }
     world.memory.advance(1);
     assert!(world.sign_in(login, PASSWORD).is_ok());
@@ -229,7 +234,7 @@ fn a_user_registers_and_signs_in() {
 
 #[test]
 fn wrong_passwords_make_the_user_wait() {
-    let world = World::new(
+    let world = TestPool::new(
         json!({}),
         json!({ "PreventUserExistenceErrors": "ENABLED" }),
     );
@@ -239,9 +244,9 @@ fn wrong_passwords_make_the_user_wait() {
     for _ in 0..5 {
         assert_eq!(world.sign_in("anna", "wrong").unwrap_err(), wrong);
     }
-    let refused = world.sign_in("anna", PASSWORD).unwrap_err();
+    let rejected = world.sign_in("anna", PASSWORD).unwrap_err();
     assert_eq!(
-        refused,
+        rejected,
         "NotAuthorizedException: Password attempts exceeded"
     );
     world.memory.advance(1_000);
@@ -250,28 +255,28 @@ fn wrong_passwords_make_the_user_wait() {
 
 #[test]
 fn a_temporary_password_must_be_replaced() {
-    let world = World::new(json!({}), json!({}));
+    let world = TestPool::new(json!({}), json!({}));
     let input = json!({ "Username": "anna", "TemporaryPassword": PASSWORD });
     assert_eq!(
         world.ok("AdminCreateUser", input)["User"]["UserStatus"],
         "FORCE_CHANGE_PASSWORD"
     );
-    let asked = world.sign_in("anna", PASSWORD).unwrap();
-    assert_eq!(asked["ChallengeName"], "NEW_PASSWORD_REQUIRED");
-    let respond = json!({ "ChallengeName": "NEW_PASSWORD_REQUIRED", "Session": asked["Session"],
+    let request = world.sign_in("anna", PASSWORD).unwrap();
+    assert_eq!(request["ChallengeName"], "NEW_PASSWORD_REQUIRED");
+    let respond = json!({ "ChallengeName": "NEW_PASSWORD_REQUIRED", "Session": request["Session"],
         "ChallengeResponses": { "USERNAME": "anna", "NEW_PASSWORD": "N3w-Password" } });
     let done = world.ok("RespondToAuthChallenge", respond.clone());
     assert!(done["AuthenticationResult"]["AccessToken"].is_string());
     // The session cannot change the password a second time.
-    let refused = world.refused("RespondToAuthChallenge", respond);
-    assert!(refused.starts_with("NotAuthorizedException"), "{refused}");
+    let rejected = world.refused("RespondToAuthChallenge", respond);
+    assert!(rejected.starts_with("NotAuthorizedException"), "{rejected}");
     assert!(world.sign_in("anna", PASSWORD).is_err());
     assert!(world.sign_in("anna", "N3w-Password").is_ok());
 }
 
 #[test]
 fn a_new_group_has_no_members_of_a_deleted_one() {
-    let world = World::new(json!({}), json!({}));
+    let world = TestPool::new(json!({}), json!({}));
     world.user("anna");
     let groups = || {
         let tokens = world.sign_in("anna", PASSWORD).unwrap();
@@ -299,7 +304,7 @@ fn functions_choose_the_challenges_and_change_the_claims() {
     ];
     let mut functions = BTreeMap::from(triggers.map(|trigger| (trigger, FUNCTION)));
     functions.insert("PreTokenGeneration", FUNCTION);
-    let world = World::new(json!({ "LambdaConfig": functions }), json!({}));
+    let world = TestPool::new(json!({ "LambdaConfig": functions }), json!({}));
     world.memory.function(FUNCTION, |payload| {
         let mut event: Value = serde_json::from_slice(payload).unwrap();
         let (source, request) = (text(&event["triggerSource"]), event["request"].clone());
@@ -316,7 +321,7 @@ fn functions_choose_the_challenges_and_change_the_claims() {
             _ => json!({ "claimsOverrideDetails": { "claimsToAddOrOverride": { "plan": "gold" },
                 "claimsToSuppress": ["email"] } }),
         };
-        Invoked {
+        InvocationOutput {
             payload: event.to_string().into(),
             is_error: false,
         }
@@ -340,7 +345,7 @@ fn a_page_gives_an_application_a_code_for_tokens() {
         "AllowedOAuthFlows": ["code"], "AllowedOAuthScopes": ["openid", "email"],
         "CallbackURLs": ["https://a.example/back"],
     });
-    let world = World::new(json!({}), client);
+    let world = TestPool::new(json!({}), client);
     world.ok("CreateUserPoolDomain", json!({ "Domain": "shop" }));
     world.user("anna");
     let query = |uri: &str| {
@@ -368,8 +373,8 @@ fn a_page_gives_an_application_a_code_for_tokens() {
         world.client,
         text(&secret)
     );
-    let answer = world.serve("POST", "/oauth2/token", &form);
-    let tokens: Value = serde_json::from_slice(answer.body()).unwrap();
+    let response = world.serve("POST", "/oauth2/token", &form);
+    let tokens: Value = serde_json::from_slice(response.body()).unwrap();
     assert_eq!(
         claims(&tokens["access_token"])["scope"],
         "openid email",
@@ -382,12 +387,12 @@ fn a_page_gives_an_application_a_code_for_tokens() {
 
 #[test]
 fn the_keys_of_a_pool_check_its_tokens_without_the_network() {
-    let world = World::new(json!({}), json!({}));
+    let world = TestPool::new(json!({}), json!({}));
     let issuer = format!("https://cognito-idp.us-east-1.amazonaws.com/{}", world.pool);
     let ask = |uri: &str| {
         let (parts, ()) = Request::get(uri).body(()).unwrap().into_parts();
-        let answer = crate::issued(world.cx.platform.mirror(), &parts);
-        answer.map(|answer| serde_json::from_slice::<Value>(answer.body()).unwrap())
+        let response = crate::issuer_response(world.cx.platform.mirror(), &parts);
+        response.map(|response| serde_json::from_slice::<Value>(response.body()).unwrap())
     };
     let configuration = ask(&format!("{issuer}/.well-known/openid-configuration")).unwrap();
     assert_eq!(configuration["issuer"], issuer);
@@ -413,13 +418,13 @@ fn the_keys_of_a_pool_check_its_tokens_without_the_network() {
 /// An attacker with the password could guess the codes of the app, if each sign-in reset the count.
 #[test]
 fn a_right_password_gives_no_new_guesses_at_the_second_factor() {
-    let world = World::new(json!({ "MfaConfiguration": "OPTIONAL" }), json!({}));
+    let world = TestPool::new(json!({ "MfaConfiguration": "OPTIONAL" }), json!({}));
     world.user("anna");
     let token = world.token("anna");
     world.ok("AssociateSoftwareToken", json!({ "AccessToken": token }));
     let name = format!("{}/anna", world.pool);
     let user = run(world.cx.get::<User>(&name)).unwrap().unwrap();
-    let secret = Secrets::of(&user).unwrap().new_app.unwrap();
+    let secret = UserSecrets::from_document(&user).unwrap().new_app.unwrap();
     let code = apps::code(&secret, START_MS / 30_000);
     let input = json!({ "AccessToken": token, "UserCode": code });
     world.ok("VerifySoftwareToken", input);
@@ -427,20 +432,23 @@ fn a_right_password_gives_no_new_guesses_at_the_second_factor() {
     let input = json!({ "AccessToken": token, "SoftwareTokenMfaSettings": setting });
     world.ok("SetUserMFAPreference", input);
     for _ in 0..5 {
-        let asked = world.sign_in("anna", PASSWORD).unwrap();
+        let request = world.sign_in("anna", PASSWORD).unwrap();
         let guess = json!({ "USERNAME": "anna", "SOFTWARE_TOKEN_MFA_CODE": "000000" });
-        let respond = json!({ "ChallengeName": asked["ChallengeName"], "Session": asked["Session"],
+        let respond = json!({ "ChallengeName": request["ChallengeName"], "Session": request["Session"],
             "ChallengeResponses": guess });
-        let refused = world.refused("RespondToAuthChallenge", respond);
-        assert!(refused.starts_with("CodeMismatchException"), "{refused}");
+        let rejected = world.refused("RespondToAuthChallenge", respond);
+        assert!(rejected.starts_with("CodeMismatchException"), "{rejected}");
     }
-    let refused = world.sign_in("anna", PASSWORD).unwrap_err();
-    assert!(refused.ends_with("Password attempts exceeded"), "{refused}");
+    let rejected = world.sign_in("anna", PASSWORD).unwrap_err();
+    assert!(
+        rejected.ends_with("Password attempts exceeded"),
+        "{rejected}"
+    );
 }
 
 #[test]
 fn a_code_proves_no_later_address() {
-    let world = World::new(json!({}), json!({}));
+    let world = TestPool::new(json!({}), json!({}));
     world.user("anna");
     let token = world.token("anna");
     let input = json!({ "AccessToken": token, "AttributeName": "email" });
@@ -449,13 +457,13 @@ fn a_code_proves_no_later_address() {
     let input = json!({ "AccessToken": token, "UserAttributes": [email] });
     world.ok("UpdateUserAttributes", input);
     let input = json!({ "AccessToken": token, "AttributeName": "email", "Code": world.code() });
-    let refused = world.refused("VerifyUserAttribute", input);
-    assert!(refused.starts_with("ExpiredCodeException"), "{refused}");
+    let rejected = world.refused("VerifyUserAttribute", input);
+    assert!(rejected.starts_with("ExpiredCodeException"), "{rejected}");
 }
 
 #[test]
 fn domains_get_the_requests_to_their_own_hosts_alone() {
-    let world = World::new(json!({}), json!({}));
+    let world = TestPool::new(json!({}), json!({}));
     for domain in ["localhost", "auth.example.com"] {
         world.ok("CreateUserPoolDomain", json!({ "Domain": domain }));
     }

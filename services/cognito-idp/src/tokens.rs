@@ -8,13 +8,13 @@ use aws_lc_rs::rsa::KeyPair;
 use aws_lc_rs::signature::{RSA_PKCS1_2048_8192_SHA256, RSA_PKCS1_SHA256, UnparsedPublicKey};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use hearth_kit::{Context, Error, Found};
+use hearth_kit::{Context, Error, StoredDocument};
 use hearth_node::blocking;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::documents::{Ended, Object, Pool, User, broken, part};
-use crate::home::{App, Home, text, unauthorized};
+use crate::documents::{JsonObject, Pool, RevokedSessions, User, internal_error, read_setting};
+use crate::home::{AppClient, PoolContext, text, unauthorized};
 use crate::model::{AuthenticationResultType, codes};
 use crate::{groups, sealing, triggers};
 
@@ -44,7 +44,7 @@ pub(crate) fn jwks(pool: &Pool) -> Value {
 }
 
 /// Signs claims on a blocking thread, since RSA takes milliseconds.
-pub(crate) async fn sign(home: &Home, claims: Object) -> Result<String, Error> {
+pub(crate) async fn sign(home: &PoolContext, claims: JsonObject) -> Result<String, Error> {
     let header = json!({ "kid": home.pool.value.key_id, "alg": "RS256" }).to_string();
     let payload = Value::Object(claims).to_string();
     let encode = |text: &[u8]| URL_SAFE_NO_PAD.encode(text);
@@ -61,12 +61,12 @@ pub(crate) async fn sign(home: &Home, claims: Object) -> Result<String, Error> {
         signed.ok().map(|()| signature)
     });
     let signature = signed.await.ok().flatten();
-    let signature = signature.ok_or_else(|| broken("The token cannot be signed."))?;
+    let signature = signature.ok_or_else(|| internal_error("The token cannot be signed."))?;
     Ok(format!("{message}.{}", encode(&signature)))
 }
 
 /// Returns the claims of a token of the pool. Times are not checked.
-fn claims(pool: &Pool, token: &str) -> Option<Object> {
+fn claims(pool: &Pool, token: &str) -> Option<JsonObject> {
     let (message, signature) = token.rsplit_once('.')?;
     let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
     let key = UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, &pool.public[..]);
@@ -75,14 +75,14 @@ fn claims(pool: &Pool, token: &str) -> Option<Object> {
 }
 
 /// Returns the claims of a token without verifying it.
-fn unchecked(token: &str) -> Option<Object> {
+fn unchecked(token: &str) -> Option<JsonObject> {
     let payload = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
     hearth_core::json::from_slice(&payload).ok()
 }
 
 /// Returns a new session id: a version 7 UUID, which starts with the time. The clock of the gateway
 /// that revoked the older sessions may be ahead.
-pub(crate) fn session_id(cx: &Context, ended: &Ended) -> String {
+pub(crate) fn session_id(cx: &Context, ended: &RevokedSessions) -> String {
     let time_ms = cx.platform.unix_ms().max(ended.until_ms + 1);
     let time = format!("{time_ms:012x}");
     let random = cx.uuid();
@@ -95,15 +95,15 @@ fn began_ms(session: &str) -> u64 {
     u64::from_str_radix(&digits, 16).unwrap_or_default()
 }
 
-impl Ended {
+impl RevokedSessions {
     /// Whether a session is revoked.
-    pub(crate) fn has(&self, session: &str) -> bool {
+    pub(crate) fn is_revoked(&self, session: &str) -> bool {
         began_ms(session) <= self.until_ms || self.sessions.contains(session)
     }
 
     /// Revokes one session. If too many are recorded, all sessions up to the oldest recorded one
     /// are revoked.
-    pub(crate) fn end(&mut self, session: &str) {
+    pub(crate) fn revoke(&mut self, session: &str) {
         self.sessions.insert(session.to_owned());
         while self.sessions.len() > ENDED_MAX
             && let Some(oldest) = self.sessions.pop_first()
@@ -115,7 +115,7 @@ impl Ended {
 
 /// The content of a refresh token.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Refresh {
+pub(crate) struct RefreshClaims {
     pub(crate) session: String,
     pub(crate) client: String,
     /// The name of the user's document.
@@ -127,9 +127,9 @@ pub(crate) struct Refresh {
     pub(crate) scopes: Vec<String>,
 }
 
-impl Refresh {
+impl RefreshClaims {
     /// Reads a refresh token.
-    pub(crate) fn read(home: &Home, token: &str) -> Result<Option<Self>, Error> {
+    pub(crate) fn read(home: &PoolContext, token: &str) -> Result<Option<Self>, Error> {
         let sealed = URL_SAFE_NO_PAD.decode(token).unwrap_or_default();
         sealing::open(home, REFRESH, &sealed)
     }
@@ -137,9 +137,9 @@ impl Refresh {
 
 /// A session for which tokens are issued.
 #[derive(Clone, Debug)]
-pub(crate) struct Grant<'a> {
-    pub(crate) home: &'a Home,
-    pub(crate) app: &'a App,
+pub(crate) struct TokenGrant<'a> {
+    pub(crate) home: &'a PoolContext,
+    pub(crate) app: &'a AppClient,
     pub(crate) user: &'a User,
     /// The event as the trigger names it: `TokenGeneration_Authentication`.
     pub(crate) source: &'static str,
@@ -152,7 +152,10 @@ pub(crate) struct Grant<'a> {
 }
 
 /// Returns the names of the user's groups, highest precedence first, and the ARNs of their roles.
-async fn named_groups(home: &Home, user: &User) -> Result<(Vec<String>, Vec<String>), Error> {
+async fn named_groups(
+    home: &PoolContext,
+    user: &User,
+) -> Result<(Vec<String>, Vec<String>), Error> {
     let (mut names, mut roles) = (Vec::new(), Vec::new());
     for group in groups::of_user(home, user).await? {
         let name = group.name.split_once('/').map(|(_, name)| name.to_owned());
@@ -163,8 +166,11 @@ async fn named_groups(home: &Home, user: &User) -> Result<(Vec<String>, Vec<Stri
 }
 
 /// Returns the attributes that the client may read, as claims.
-fn readable(app: &App, user: &User) -> Object {
-    let attributes = user.attributes.iter().filter(|(name, _)| app.reads(name));
+fn readable(app: &AppClient, user: &User) -> JsonObject {
+    let attributes = user
+        .attributes
+        .iter()
+        .filter(|(name, _)| app.can_read(name));
     let claims = attributes.map(|(name, value)| {
         let is_flag = name.ends_with("_verified");
         let value = match name.as_str() {
@@ -177,26 +183,26 @@ fn readable(app: &App, user: &User) -> Object {
     claims.collect()
 }
 
-fn insert(claims: &mut Object, members: Value) {
+fn insert(claims: &mut JsonObject, members: Value) {
     if let Value::Object(members) = members {
         claims.extend(members);
     }
 }
 
 /// The claims of both tokens.
-pub(crate) struct Claims {
-    pub(crate) id: Object,
-    pub(crate) access: Object,
+pub(crate) struct TokenClaims {
+    pub(crate) id: JsonObject,
+    pub(crate) access: JsonObject,
     pub(crate) scopes: Vec<String>,
 }
 
-impl Grant<'_> {
-    async fn claims(&self) -> Result<Claims, Error> {
+impl TokenGrant<'_> {
+    async fn claims(&self) -> Result<TokenClaims, Error> {
         let (home, app, user) = (self.home, self.app, self.user);
         let cx = &home.cx;
         let now_s = home.now_ms() / 1_000;
         let (groups, roles) = named_groups(home, user).await?;
-        let mut shared = Object::new();
+        let mut shared = JsonObject::new();
         insert(
             &mut shared,
             json!({
@@ -235,7 +241,7 @@ impl Grant<'_> {
             }),
         );
         let scopes = self.scopes.clone();
-        Ok(Claims { id, access, scopes })
+        Ok(TokenClaims { id, access, scopes })
     }
 
     /// Issues the tokens. A new session also gets a refresh token.
@@ -251,9 +257,10 @@ impl Grant<'_> {
         let has_id = !is_from_page || self.scopes.iter().any(|scope| scope == "openid");
         let refresh = with_refresh.then(|| self.refresh()).transpose()?;
         let expires_in = i32::try_from(self.app.validity_s("AccessToken"));
-        let id_token = match has_id {
-            true => Some(sign(self.home, claims.id).await?),
-            false => None,
+        let id_token = if has_id {
+            Some(sign(self.home, claims.id).await?)
+        } else {
+            None
         };
         Ok(AuthenticationResultType {
             access_token: Some(sign(self.home, claims.access).await?),
@@ -268,7 +275,7 @@ impl Grant<'_> {
     /// Returns the refresh token of the session.
     pub(crate) fn refresh(&self) -> Result<String, Error> {
         let now_s = self.home.now_ms() / 1_000;
-        let token = Refresh {
+        let token = RefreshClaims {
             session: self.session.clone(),
             client: self.app.id().to_owned(),
             user: self.home.document(&self.user.username),
@@ -284,27 +291,33 @@ impl Grant<'_> {
 
 /// The user of a valid access token.
 #[derive(Debug)]
-pub(crate) struct Bearer {
-    pub(crate) home: Home,
-    pub(crate) app: App,
-    pub(crate) user: Found<User>,
-    pub(crate) claims: Object,
+pub(crate) struct TokenBearer {
+    pub(crate) home: PoolContext,
+    pub(crate) app: AppClient,
+    pub(crate) user: StoredDocument<User>,
+    pub(crate) claims: JsonObject,
 }
 
-impl Bearer {
+impl TokenBearer {
     /// Finds the user of an access token, which must have the given scope.
-    pub(crate) async fn of(cx: &Context, token: &str, scope: &str) -> Result<Self, Error> {
-        let refused = || unauthorized("Invalid Access Token");
-        let claimed = unchecked(token).ok_or_else(refused)?;
-        let (_, pool) = text(&claimed, "iss").rsplit_once('/').ok_or_else(refused)?;
-        let home = Home::anywhere(cx, pool).await;
+    pub(crate) async fn from_access_token(
+        cx: &Context,
+        token: &str,
+        scope: &str,
+    ) -> Result<Self, Error> {
+        let rejected = || unauthorized("Invalid Access Token");
+        let claimed = unchecked(token).ok_or_else(rejected)?;
+        let (_, pool) = text(&claimed, "iss")
+            .rsplit_once('/')
+            .ok_or_else(rejected)?;
+        let home = PoolContext::from_any_account(cx, pool).await;
         let home = home.map_err(|error| match error.code() {
-            codes::RESOURCE_NOT_FOUND => refused(),
+            codes::RESOURCE_NOT_FOUND => rejected(),
             _ => error,
         })?;
-        let claims = claims(&home.pool.value, token).ok_or_else(refused)?;
+        let claims = claims(&home.pool.value, token).ok_or_else(rejected)?;
         if text(&claims, "token_use") != "access" {
-            return Err(refused());
+            return Err(rejected());
         }
         let now_s = home.now_ms() / 1_000;
         let until_s = claims.get("exp").and_then(Value::as_u64);
@@ -317,9 +330,10 @@ impl Bearer {
         let app = home.client(text(&claims, "client_id")).await?;
         let name = home.document(text(&claims, "username"));
         let user = home.cx.get::<User>(&name).await?;
-        let same = |user: &Found<User>| user.value.attribute("sub") == text(&claims, "sub");
+        let same =
+            |user: &StoredDocument<User>| user.value.attribute("sub") == text(&claims, "sub");
         let user = user.filter(same).ok_or_else(crate::users::no_user)?;
-        if user.value.ended.has(text(&claims, "origin_jti")) {
+        if user.value.ended.is_revoked(text(&claims, "origin_jti")) {
             return Err(unauthorized("Access Token has been revoked"));
         }
         if user.value.is_disabled {
@@ -334,14 +348,14 @@ impl Bearer {
     }
 
     /// Finds the user who calls one of the pool's own operations.
-    pub(crate) async fn own(cx: &Context, token: &str) -> Result<Self, Error> {
-        Self::of(cx, token, OWN_SCOPE).await
+    pub(crate) async fn for_self_service(cx: &Context, token: &str) -> Result<Self, Error> {
+        Self::from_access_token(cx, token, OWN_SCOPE).await
     }
 }
 
 /// Whether the pool's tokens can be revoked one by one. Only an explicit `false` prevents it.
-pub(crate) fn is_revocable(app: &App) -> bool {
-    part::<Option<bool>>(app.settings(), "EnableTokenRevocation") != Some(false)
+pub(crate) fn is_revocable(app: &AppClient) -> bool {
+    read_setting::<Option<bool>>(app.settings(), "EnableTokenRevocation") != Some(false)
 }
 
 #[cfg(test)]
@@ -357,15 +371,19 @@ mod tests {
                 ms & 0xffff
             )
         };
-        let mut ended = Ended::default();
+        let mut ended = RevokedSessions::default();
         for ms in 1_000..1_000 + ENDED_MAX as u64 {
-            ended.end(&id(ms));
+            ended.revoke(&id(ms));
         }
-        assert!(ended.has(&id(1_000)) && !ended.has(&id(999)) && ended.until_ms == 0);
-        ended.end(&id(5_000));
+        assert!(ended.is_revoked(&id(1_000)) && !ended.is_revoked(&id(999)) && ended.until_ms == 0);
+        ended.revoke(&id(5_000));
         // The oldest one was evicted, so all before it are revoked.
-        assert!(ended.has(&id(999)) && ended.has(&id(1_000)) && ended.has(&id(5_000)));
-        assert!(!ended.has(&id(4_999)));
+        assert!(
+            ended.is_revoked(&id(999))
+                && ended.is_revoked(&id(1_000))
+                && ended.is_revoked(&id(5_000))
+        );
+        assert!(!ended.is_revoked(&id(4_999)));
         assert_eq!(ended.sessions.len(), ENDED_MAX);
     }
 }

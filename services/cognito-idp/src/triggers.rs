@@ -8,15 +8,15 @@ use hearth_core::error::ErrorCode as CoreCode;
 use hearth_kit::{Error, Invocation};
 use serde_json::{Value, json};
 
-use crate::documents::{Object, User};
-use crate::home::Home;
+use crate::documents::{JsonObject, User};
+use crate::home::PoolContext;
 use crate::model::codes;
-use crate::tokens::{Claims, Grant};
+use crate::tokens::{TokenClaims, TokenGrant};
 
 const SERVICE: &str = "cognito-idp.amazonaws.com";
 
 /// One trigger invocation. It may contain a password, so it has no `Debug` form.
-pub(crate) struct Event<'a> {
+pub(crate) struct TriggerEvent<'a> {
     /// The member of `LambdaConfig`: `PreSignUp`.
     pub(crate) trigger: &'a str,
     /// The reason for the invocation: `PreSignUp_SignUp`.
@@ -35,7 +35,7 @@ pub(crate) fn attributes(user: &User) -> Value {
     attributes
 }
 
-impl Home {
+impl PoolContext {
     /// Returns the function of a trigger, and the version of its events.
     fn function(&self, trigger: &str) -> Option<(&str, &str)> {
         let functions = self.settings().get("LambdaConfig")?;
@@ -49,13 +49,16 @@ impl Home {
     }
 
     /// Whether the pool has a function for a trigger.
-    pub(crate) fn has(&self, trigger: &str) -> bool {
+    pub(crate) fn has_trigger(&self, trigger: &str) -> bool {
         self.function(trigger).is_some()
     }
 
     /// Invokes the function of a trigger. Returns the response, or `None` if the pool has no
     /// function.
-    pub(crate) async fn ask(&self, event: Event<'_>) -> Result<Option<Value>, Error> {
+    pub(crate) async fn invoke_trigger(
+        &self,
+        event: TriggerEvent<'_>,
+    ) -> Result<Option<Value>, Error> {
         let Some((function_arn, version)) = self.function(event.trigger) else {
             return Ok(None);
         };
@@ -91,22 +94,22 @@ impl Home {
             let text = format!("{trigger} invocation failed due to {why}.");
             Error::new(codes::UNEXPECTED_LAMBDA, text).with_source(error)
         })?;
-        let answer: Value = hearth_core::json::from_slice(&invoked.payload).unwrap_or_default();
+        let reply: Value = hearth_core::json::from_slice(&invoked.payload).unwrap_or_default();
         if invoked.is_error {
-            let message = answer["errorMessage"].as_str().unwrap_or_default();
+            let message = reply["errorMessage"].as_str().unwrap_or_default();
             let message = message.trim_end_matches('.');
             let text = format!("{trigger} failed with error {message}.");
             return Err(Error::new(codes::USER_LAMBDA_VALIDATION, text));
         }
-        match answer.get("response") {
+        match reply.get("response") {
             Some(response) => Ok(Some(response.clone())),
-            None => Err(unreadable()),
+            None => Err(invalid_trigger_response()),
         }
     }
 }
 
 /// Returns the error for an invalid function response.
-pub(crate) fn unreadable() -> Error {
+pub(crate) fn invalid_trigger_response() -> Error {
     Error::new(
         codes::INVALID_LAMBDA_RESPONSE,
         "Unrecognizable lambda output",
@@ -114,7 +117,7 @@ pub(crate) fn unreadable() -> Error {
 }
 
 /// Applies a function's changes to claims. The pool's own claims are unchanged.
-fn apply(claims: &mut Object, changes: &Value) {
+fn apply(claims: &mut JsonObject, changes: &Value) {
     const FIXED: [&str; 16] = [
         "acr",
         "amr",
@@ -155,15 +158,16 @@ fn list(value: &Value) -> Vec<String> {
 
 /// Changes the groups in the claims. "The groupOverrideDetails object is replaced with the one you
 /// provide": anything it omits is removed.
-fn apply_groups(claims: &mut Claims, changes: &Value) {
+fn apply_groups(claims: &mut TokenClaims, changes: &Value) {
     if !changes.is_object() {
         return;
     }
-    let replace = |claims: &mut Object, claim: &str, value: &Value| {
+    let replace = |claims: &mut JsonObject, claim: &str, value: &Value| {
         let is_empty = value.is_null() || value.as_array().is_some_and(Vec::is_empty);
-        match is_empty {
-            true => claims.remove(claim),
-            false => claims.insert(claim.to_owned(), value.clone()),
+        if is_empty {
+            claims.remove(claim)
+        } else {
+            claims.insert(claim.to_owned(), value.clone())
         };
     };
     let groups = &changes["groupsToOverride"];
@@ -183,7 +187,10 @@ fn apply_groups(claims: &mut Claims, changes: &Value) {
 
 /// Has the pool's trigger change the claims of new tokens. Source:
 /// <https://docs.aws.amazon.com/cognito/latest/developerguide/user-pool-lambda-pre-token-generation.html>
-pub(crate) async fn change_claims(grant: &Grant<'_>, claims: &mut Claims) -> Result<(), Error> {
+pub(crate) async fn change_claims(
+    grant: &TokenGrant<'_>,
+    claims: &mut TokenClaims,
+) -> Result<(), Error> {
     let home = grant.home;
     let Some((_, version)) = home.function("PreTokenGeneration") else {
         return Ok(());
@@ -204,7 +211,7 @@ pub(crate) async fn change_claims(grant: &Grant<'_>, claims: &mut Claims) -> Res
         request["scopes"] = json!(claims.scopes);
         "claimsAndScopeOverrideDetails"
     };
-    let response = home.ask(Event {
+    let response = home.invoke_trigger(TriggerEvent {
         trigger: "PreTokenGeneration",
         source: grant.source,
         client: grant.app.id(),
@@ -233,8 +240,8 @@ pub(crate) async fn change_claims(grant: &Grant<'_>, claims: &mut Claims) -> Res
 }
 
 /// Notifies a function about a user who has just signed in or is confirmed: `PostAuthentication`.
-pub(crate) async fn tell(
-    home: &Home,
+pub(crate) async fn notify_trigger(
+    home: &PoolContext,
     (trigger, source): (&str, &str),
     (client, user): (&str, &User),
     metadata: &BTreeMap<String, String>,
@@ -243,7 +250,7 @@ pub(crate) async fn tell(
     if trigger == "PostAuthentication" {
         request["newDeviceUsed"] = false.into();
     }
-    let event = Event {
+    let event = TriggerEvent {
         trigger,
         source,
         client,
@@ -251,7 +258,7 @@ pub(crate) async fn tell(
         request,
         response: json!({}),
     };
-    home.ask(event).await.map(drop)
+    home.invoke_trigger(event).await.map(drop)
 }
 
 #[cfg(test)]

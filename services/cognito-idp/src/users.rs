@@ -2,11 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hearth_kit::{Error, Found, New, Plan, timestamp, too_many_writers};
+use hearth_kit::{
+    Error, NewDocument, StoredDocument, TransactionBuilder, timestamp, too_many_writers,
+};
 
 use crate::attributes;
-use crate::documents::{Alias, Ended, Failures, Secrets, Status, User, lists, part};
-use crate::home::{Home, invalid};
+use crate::documents::{
+    FailedAttempts, RevokedSessions, SignInAlias, User, UserSecrets, UserState, list_contains,
+    read_setting,
+};
+use crate::home::{PoolContext, invalid};
 use crate::model::{UserType, UsernameConfigurationType, codes};
 
 /// The maximum number of users per pool. The limit is Hearth's own.
@@ -35,24 +40,25 @@ fn check_size(user: &User) -> Result<(), Error> {
     let bytes: usize = attributes
         .map(|(name, value)| name.len() + value.len())
         .sum();
-    match bytes <= ATTRIBUTES_MAX {
-        true => Ok(()),
-        false => Err(invalid("The attributes of the user are too long.")),
+    if bytes <= ATTRIBUTES_MAX {
+        Ok(())
+    } else {
+        Err(invalid("The attributes of the user are too long."))
     }
 }
 
 /// Whether a change may take an alias from another user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Claiming {
+pub(crate) enum AliasClaimMode {
     /// An alias of another user is rejected.
     Free,
     /// An alias of another user moves to this one.
     Forced,
 }
 
-impl Claiming {
+impl AliasClaimMode {
     /// Converts `ForceAliasCreation`.
-    pub(crate) fn of(is_forced: Option<bool>) -> Self {
+    pub(crate) fn from_force_flag(is_forced: Option<bool>) -> Self {
         match is_forced {
             Some(true) => Self::Forced,
             _ => Self::Free,
@@ -60,13 +66,15 @@ impl Claiming {
     }
 }
 
-impl Home {
+impl PoolContext {
     /// Normalizes a name for comparison in this pool.
     fn folded(&self, name: &str) -> String {
-        let names: UsernameConfigurationType = part(self.settings(), "UsernameConfiguration");
-        match names.case_sensitive {
-            false => name.to_lowercase(),
-            _ => name.to_owned(),
+        let names: UsernameConfigurationType =
+            read_setting(self.settings(), "UsernameConfiguration");
+        if names.case_sensitive {
+            name.to_owned()
+        } else {
+            name.to_lowercase()
         }
     }
 
@@ -80,13 +88,13 @@ impl Home {
     }
 
     /// Finds a user by the username, or by an attribute with which users sign in.
-    pub(crate) async fn find(&self, login: &str) -> Result<Option<Found<User>>, Error> {
+    pub(crate) async fn find(&self, login: &str) -> Result<Option<StoredDocument<User>>, Error> {
         if let Some(found) = self.cx.get::<User>(&self.document(login)).await? {
             return Ok(Some(found));
         }
         let aliases = LOGINS.map(|attribute| self.alias(attribute, login));
         let aliases = [&*aliases[0], &*aliases[1], &*aliases[2]];
-        let found = self.cx.get_all::<Alias>(&aliases).await?;
+        let found = self.cx.get_all::<SignInAlias>(&aliases).await?;
         match found.first() {
             Some(alias) => self.cx.get::<User>(&alias.value.user).await,
             None => Ok(None),
@@ -94,7 +102,7 @@ impl Home {
     }
 
     /// Returns a user that must exist.
-    pub(crate) async fn user(&self, login: &str) -> Result<Found<User>, Error> {
+    pub(crate) async fn user(&self, login: &str) -> Result<StoredDocument<User>, Error> {
         let found = self.find(login).await?;
         found.ok_or_else(no_user)
     }
@@ -105,8 +113,8 @@ impl Home {
     fn aliases(&self, user: &User) -> BTreeSet<String> {
         let is_login = |name: &&str| {
             let is_verified = *name == "preferred_username" || user.is_verified(name);
-            let is_alias = lists(self.settings(), "AliasAttributes", name) && is_verified;
-            let is_name = lists(self.settings(), "UsernameAttributes", name);
+            let is_alias = list_contains(self.settings(), "AliasAttributes", name) && is_verified;
+            let is_name = list_contains(self.settings(), "UsernameAttributes", name);
             !user.attribute(name).is_empty() && (is_alias || is_name)
         };
         let logins = LOGINS.into_iter().filter(is_login);
@@ -118,9 +126,10 @@ impl Home {
     /// Adds the changes of a user's aliases to a transaction.
     async fn claim(
         &self,
-        plan: &mut Plan,
+        plan: &mut TransactionBuilder,
         before: &BTreeSet<String>,
-        (user, claiming): (&User, Claiming),
+        user: &User,
+        claiming: AliasClaimMode,
     ) -> Result<(), Error> {
         let mut wanted = self.aliases(user);
         if *before == wanted {
@@ -128,7 +137,7 @@ impl Home {
         }
         let own = self.document(&user.username);
         let names: Vec<&str> = before.union(&wanted).map(String::as_str).collect();
-        let found = self.cx.get_all::<Alias>(&names).await?;
+        let found = self.cx.get_all::<SignInAlias>(&names).await?;
         for mut alias in found {
             // An alias that another user has taken over is not claimed back by later changes.
             let is_wanted = wanted.remove(&alias.name);
@@ -138,10 +147,10 @@ impl Home {
             } else if !is_own && is_wanted && !before.contains(&alias.name) {
                 let attribute = alias.name.split('/').nth(1).unwrap_or_default();
                 let text = format!("An account with the given {attribute} already exists.");
-                if lists(self.settings(), "UsernameAttributes", attribute) {
+                if list_contains(self.settings(), "UsernameAttributes", attribute) {
                     return Err(taken(&text));
                 }
-                if claiming == Claiming::Free {
+                if claiming == AliasClaimMode::Free {
                     return Err(Error::new(codes::ALIAS_EXISTS, text));
                 }
                 alias.value.user.clone_from(&own);
@@ -149,9 +158,9 @@ impl Home {
             }
         }
         for name in &wanted {
-            plan.create(New {
+            plan.create(NewDocument {
                 name,
-                value: &Alias { user: own.clone() },
+                value: &SignInAlias { user: own.clone() },
                 tags: &BTreeMap::new(),
                 secret: None,
             })?;
@@ -163,8 +172,8 @@ impl Home {
     pub(crate) async fn insert(
         &self,
         user: &User,
-        secrets: &Secrets,
-        claiming: Claiming,
+        secrets: &UserSecrets,
+        claiming: AliasClaimMode,
     ) -> Result<(), Error> {
         check_size(user)?;
         let name = self.document(&user.username);
@@ -176,10 +185,10 @@ impl Home {
             plan.unchanged(&self.pool);
             let text = format!("A user pool has at most {USERS_MAX} users.");
             let full = Error::new(codes::LIMIT_EXCEEDED, text);
-            plan.fewer::<User>(&self.name(""), USERS_MAX, full);
-            self.claim(&mut plan, &BTreeSet::new(), (user, claiming))
+            plan.require_fewer_than::<User>(&self.name(""), USERS_MAX, full);
+            self.claim(&mut plan, &BTreeSet::new(), user, claiming)
                 .await?;
-            plan.create(New {
+            plan.create(NewDocument {
                 name: &name,
                 value: user,
                 tags: &BTreeMap::new(),
@@ -197,14 +206,14 @@ impl Home {
     pub(crate) async fn change<R>(
         &self,
         name: &str,
-        claiming: Claiming,
-        mut change: impl FnMut(&mut User, &mut Secrets) -> Result<R, Error> + Send,
+        claiming: AliasClaimMode,
+        mut change: impl FnMut(&mut User, &mut UserSecrets) -> Result<R, Error> + Send,
     ) -> Result<R, Error> {
         for mut plan in self.cx.attempts() {
             let found = self.cx.get::<User>(name).await?;
             let mut found = found.ok_or_else(no_user)?;
             let before = self.aliases(&found.value);
-            let mut secrets = Secrets::of(&found)?;
+            let mut secrets = UserSecrets::from_document(&found)?;
             let known = addresses(&found.value);
             let result = change(&mut found.value, &mut secrets)?;
             // A code verifies only the address that received it, not a later one.
@@ -214,7 +223,7 @@ impl Home {
             check_size(&found.value)?;
             found.secret = Some(secrets.text()?);
             found.value.modified_ms = self.now_ms();
-            self.claim(&mut plan, &before, (&found.value, claiming))
+            self.claim(&mut plan, &before, &found.value, claiming)
                 .await?;
             plan.replace(&found)?;
             if self.cx.commit(plan).await? {
@@ -231,7 +240,7 @@ impl Home {
             let found = found.ok_or_else(no_user)?;
             let own = self.aliases(&found.value);
             let own: Vec<&str> = own.iter().map(String::as_str).collect();
-            let aliases = self.cx.get_all::<Alias>(&own).await?;
+            let aliases = self.cx.get_all::<SignInAlias>(&own).await?;
             for alias in aliases {
                 if alias.value.user == name {
                     plan.delete(&alias);
@@ -251,10 +260,10 @@ impl Home {
         &self,
         login: &str,
         mut attributes: BTreeMap<String, String>,
-        status: Status,
+        status: UserState,
     ) -> User {
         let sub = self.cx.uuid();
-        let names: Vec<String> = part(self.settings(), "UsernameAttributes");
+        let names: Vec<String> = read_setting(self.settings(), "UsernameAttributes");
         let username = if names.is_empty() {
             login.to_owned()
         } else {
@@ -275,17 +284,17 @@ impl Home {
             attributes,
             groups: BTreeMap::new(),
             has_mfa: false,
-            ended: Ended::default(),
-            failures: Failures::default(),
+            ended: RevokedSessions::default(),
+            failures: FailedAttempts::default(),
         }
     }
 }
 
 /// Returns a user in the list format.
-pub(crate) fn shown(user: &User) -> UserType {
+pub(crate) fn to_user_type(user: &User) -> UserType {
     UserType {
         username: Some(user.username.clone()),
-        attributes: Some(attributes::listed(&user.attributes)),
+        attributes: Some(attributes::to_attribute_list(&user.attributes)),
         user_create_date: Some(timestamp(user.created_ms)),
         user_last_modified_date: Some(timestamp(user.modified_ms)),
         enabled: Some(!user.is_disabled),

@@ -1,8 +1,9 @@
 //! CloudFormation's resource types of EC2: security groups and their rules.
 
-use hearth_kit::Failure;
+use hearth_kit::CallError;
 use hearth_kit::cloudformation::{
-    Job, Physical, Provider, Reader, Type, items, member, physical, text,
+    PhysicalResource, Provider, ReadPropertiesFn, ResourceHandlers, ResourceJob, items, member,
+    physical, text,
 };
 use serde_json::{Map, Value, json};
 
@@ -12,7 +13,7 @@ const DIRECTIONS: [&str; 2] = ["Ingress", "Egress"];
 /// Defines the resource type for standalone rules in one direction.
 macro_rules! rule {
     ($name:literal, $direction:literal) => {
-        Type {
+        ResourceHandlers {
             name: $name,
             attributes: &["Id"],
             create: |job| Box::pin(create_rule(job, $direction)),
@@ -29,8 +30,8 @@ pub(crate) static PROVIDER: Provider = Provider::new(
 )
 .with_readers(READERS);
 
-const TYPES: &[Type] = &[
-    Type {
+const TYPES: &[ResourceHandlers] = &[
+    ResourceHandlers {
         name: "AWS::EC2::SecurityGroup",
         attributes: &["GroupId", "Id", "VpcId"],
         create: |job| Box::pin(create_group(job)),
@@ -72,28 +73,28 @@ fn input(group: &str, rule: &Value) -> Value {
 
 /// Adds a rule. An existing rule is not an error: an earlier attempt may have added it.
 async fn authorize(
-    job: &Job<'_>,
+    job: &ResourceJob<'_>,
     (group, direction): (&str, &str),
     rule: &Value,
-) -> Result<Option<Map<String, Value>>, Failure> {
+) -> Result<Option<Map<String, Value>>, CallError> {
     let operation = format!("AuthorizeSecurityGroup{direction}");
     match job.call(SERVICE, &operation, input(group, rule)).await {
         Err(failure) if failure.code == "InvalidPermission.Duplicate" => Ok(None),
-        answer => answer.map(Some),
+        response => response.map(Some),
     }
 }
 
 async fn revoke(
-    job: &Job<'_>,
+    job: &ResourceJob<'_>,
     (group, direction): (&str, &str),
     rule: &Value,
-) -> Result<(), Failure> {
+) -> Result<(), CallError> {
     let operation = format!("RevokeSecurityGroup{direction}");
     job.remove(SERVICE, &operation, input(group, rule)).await
 }
 
 /// Returns the rules that the template gives a group. Without egress rules, all egress is allowed.
-fn inline_rules(job: &Job<'_>, direction: &str) -> Vec<Value> {
+fn inline_rules(job: &ResourceJob<'_>, direction: &str) -> Vec<Value> {
     match job.property(&format!("SecurityGroup{direction}")) {
         Some(Value::Array(rules)) if !rules.is_empty() => rules.clone(),
         Some(one @ Value::Object(_)) => vec![one.clone()],
@@ -104,7 +105,10 @@ fn inline_rules(job: &Job<'_>, direction: &str) -> Vec<Value> {
 
 /// Updates a group's rules from those in its handle to those in the template. A failure rolls back
 /// the earlier steps, so that the handle stays accurate.
-async fn set_rules(job: &Job<'_>, mut group: Physical) -> Result<Physical, Failure> {
+async fn set_rules(
+    job: &ResourceJob<'_>,
+    mut group: PhysicalResource,
+) -> Result<PhysicalResource, CallError> {
     let mut steps = Vec::new();
     for direction in DIRECTIONS {
         let wanted = inline_rules(job, direction);
@@ -128,18 +132,19 @@ async fn set_rules(job: &Job<'_>, mut group: Physical) -> Result<Physical, Failu
 }
 
 async fn set_rule(
-    job: &Job<'_>,
+    job: &ResourceJob<'_>,
     of: (&str, &str),
     rule: &Value,
     is_added: bool,
-) -> Result<(), Failure> {
-    match is_added {
-        true => authorize(job, of, rule).await.map(drop),
-        false => revoke(job, of, rule).await,
+) -> Result<(), CallError> {
+    if is_added {
+        authorize(job, of, rule).await.map(drop)
+    } else {
+        revoke(job, of, rule).await
     }
 }
 
-async fn create_group(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn create_group(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let (name, vpc) = (job.name("GroupName", 255), job.text("VpcId"));
     let vpc = vpc.as_deref().unwrap_or(hearth_core::vpc::DEFAULT_VPC);
     let input = json!({
@@ -154,21 +159,21 @@ async fn create_group(job: &Job<'_>) -> Result<Physical, Failure> {
             let filters = [filter("group-name", name.as_str()), filter("vpc-id", vpc)];
             first_group(job, json!({ "Filters": filters })).await?
         }
-        answer => member(&answer?, "GroupId"),
+        response => member(&response?, "GroupId"),
     };
     let attributes = json!({ "GroupId": id, "Id": id, "VpcId": vpc });
     let made = physical(id, attributes, json!({ "Egress": [everywhere()] }));
-    job.note(&made);
+    job.record_partial(&made);
     set_rules(job, made).await
 }
 
 /// Returns the id of the first group that a request selects.
-async fn first_group(job: &Job<'_>, input: Value) -> Result<String, Failure> {
+async fn first_group(job: &ResourceJob<'_>, input: Value) -> Result<String, CallError> {
     let found = Value::Object(job.call(SERVICE, "DescribeSecurityGroups", input).await?);
     Ok(text(&found["SecurityGroups"][0]["GroupId"]))
 }
 
-async fn update_group(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn update_group(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let (id, tags) = (job.id(), job.tag_list());
     job.call(SERVICE, "DeleteTags", json!({ "Resources": [id] }))
         .await?;
@@ -180,7 +185,7 @@ async fn update_group(job: &Job<'_>) -> Result<Physical, Failure> {
 }
 
 /// Returns the id of the group of a standalone rule.
-async fn group_of(job: &Job<'_>) -> Result<String, Failure> {
+async fn group_of(job: &ResourceJob<'_>) -> Result<String, CallError> {
     if let Some(id) = job.text("GroupId") {
         return Ok(id);
     }
@@ -188,7 +193,10 @@ async fn group_of(job: &Job<'_>) -> Result<String, Failure> {
     first_group(job, json!({ "GroupNames": [name] })).await
 }
 
-async fn create_rule(job: &Job<'_>, direction: &str) -> Result<Physical, Failure> {
+async fn create_rule(
+    job: &ResourceJob<'_>,
+    direction: &str,
+) -> Result<PhysicalResource, CallError> {
     let (group, rule) = (group_of(job).await?, Value::Object(job.properties.clone()));
     // "The default rule is removed only when you specify one or more egress rules."
     if direction == "Egress" {
@@ -198,7 +206,7 @@ async fn create_rule(job: &Job<'_>, direction: &str) -> Result<Physical, Failure
     if added.is_none() {
         if !job.may_exist {
             let text = format!("The specified rule already exists in the security group {group}.");
-            return Err(Failure::new("InvalidPermission.Duplicate", text, 400));
+            return Err(CallError::new("InvalidPermission.Duplicate", text, 400));
         }
         // The response for an existing rule does not include its id.
         revoke(job, (&group, direction), &rule).await?;
@@ -214,7 +222,7 @@ async fn create_rule(job: &Job<'_>, direction: &str) -> Result<Physical, Failure
 }
 
 /// Sets the description, which is the only property of a rule that changes in place.
-async fn describe_rule(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn describe_rule(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let named = json!({ "SecurityGroupRuleIds": [job.id()] });
     let found = Value::Object(
         job.call(SERVICE, "DescribeSecurityGroupRules", named)
@@ -229,13 +237,13 @@ async fn describe_rule(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(job.before.cloned().unwrap_or_default())
 }
 
-async fn delete_rule(job: &Job<'_>, direction: &str) -> Result<(), Failure> {
+async fn delete_rule(job: &ResourceJob<'_>, direction: &str) -> Result<(), CallError> {
     let input = json!({ "GroupId": job.handle("GroupId"), "SecurityGroupRuleIds": [job.id()] });
     let operation = format!("RevokeSecurityGroup{direction}");
     job.remove(SERVICE, &operation, input).await
 }
 
-const READERS: &[(&str, Reader)] = &[
+const READERS: &[(&str, ReadPropertiesFn)] = &[
     ("AWS::EC2::SecurityGroup", |job| Box::pin(read_group(job))),
     ("AWS::EC2::SecurityGroupEgress", |job| {
         Box::pin(read_rule(job))
@@ -245,7 +253,7 @@ const READERS: &[(&str, Reader)] = &[
     }),
 ];
 
-async fn read_rule(job: &Job<'_>) -> Result<Value, Failure> {
+async fn read_rule(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let input = json!({ "SecurityGroupRuleIds": [job.id()] });
     job.fetch(
         SERVICE,
@@ -256,7 +264,7 @@ async fn read_rule(job: &Job<'_>) -> Result<Value, Failure> {
     .await
 }
 
-async fn read_group(job: &Job<'_>) -> Result<Value, Failure> {
+async fn read_group(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let input = json!({ "GroupIds": [job.id()] });
     let group = job
         .fetch(

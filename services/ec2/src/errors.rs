@@ -21,26 +21,29 @@ pub(crate) const TAG_LIMIT: ErrorCode = code("TagLimitExceeded");
 
 /// A kind of resource, as the error about a missing one names it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Noun(ErrorCode, &'static str);
+pub(crate) struct ResourceNoun(ErrorCode, &'static str);
 
-pub(crate) const ANY: Noun = Noun(code("InvalidID"), "ID");
-pub(crate) const GROUP: Noun = Noun(GROUP_NOT_FOUND, "security group");
-pub(crate) const INTERFACE: Noun = Noun(
+pub(crate) const ANY: ResourceNoun = ResourceNoun(code("InvalidID"), "ID");
+pub(crate) const GROUP: ResourceNoun = ResourceNoun(GROUP_NOT_FOUND, "security group");
+pub(crate) const INTERFACE: ResourceNoun = ResourceNoun(
     code("InvalidNetworkInterfaceID.NotFound"),
     "networkInterface ID",
 );
-pub(crate) const PREFIX_LIST: Noun = Noun(code("InvalidPrefixListID.NotFound"), "prefix list ID");
-pub(crate) const ROUTE_TABLE: Noun = Noun(code("InvalidRouteTableID.NotFound"), "routeTable ID");
-pub(crate) const RULE: Noun = Noun(
+pub(crate) const PREFIX_LIST: ResourceNoun =
+    ResourceNoun(code("InvalidPrefixListID.NotFound"), "prefix list ID");
+pub(crate) const ROUTE_TABLE: ResourceNoun =
+    ResourceNoun(code("InvalidRouteTableID.NotFound"), "routeTable ID");
+pub(crate) const RULE: ResourceNoun = ResourceNoun(
     code("InvalidSecurityGroupRuleId.NotFound"),
     "security group rule ID",
 );
-pub(crate) const SUBNET: Noun = Noun(code("InvalidSubnetID.NotFound"), "subnet ID");
-pub(crate) const VPC: Noun = Noun(code("InvalidVpcID.NotFound"), "vpc ID");
-pub(crate) const VPN_GATEWAY: Noun = Noun(code("InvalidVpnGatewayID.NotFound"), "vpnGateway ID");
-pub(crate) const ZONE: Noun = Noun(INVALID_PARAMETER_VALUE, "zone");
+pub(crate) const SUBNET: ResourceNoun = ResourceNoun(code("InvalidSubnetID.NotFound"), "subnet ID");
+pub(crate) const VPC: ResourceNoun = ResourceNoun(code("InvalidVpcID.NotFound"), "vpc ID");
+pub(crate) const VPN_GATEWAY: ResourceNoun =
+    ResourceNoun(code("InvalidVpnGatewayID.NotFound"), "vpnGateway ID");
+pub(crate) const ZONE: ResourceNoun = ResourceNoun(INVALID_PARAMETER_VALUE, "zone");
 
-impl Noun {
+impl ResourceNoun {
     /// Returns the error about a resource that does not exist.
     pub(crate) fn missing(self, id: &str) -> Error {
         Error::new(self.0, format!("The {} '{id}' does not exist", self.1))

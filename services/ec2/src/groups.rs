@@ -4,14 +4,16 @@
 //! has taken a name or referenced a group in the meantime.
 
 use hearth_core::vpc::{Cidr, DEFAULT_VPC, Peer, Rule, SecurityGroup, Vpc};
-use hearth_kit::{Context, Error, Found, New, Plan, too_many_writers};
+use hearth_kit::{
+    Context, Error, NewDocument, StoredDocument, TransactionBuilder, too_many_writers,
+};
 
 use crate::errors::{self, invalid};
 use crate::model::{
     self, CreateSecurityGroupRequest, CreateSecurityGroupResult, DeleteSecurityGroupRequest,
     DeleteSecurityGroupResult, DescribeSecurityGroupsRequest, DescribeSecurityGroupsResult,
 };
-use crate::select::{List, selection};
+use crate::select::{ListSpec, selection};
 use crate::{arn, permissions, store, tags};
 
 /// The maximum number of groups per account. This is AWS's default quota.
@@ -21,7 +23,7 @@ const TEXT_MAX: usize = 255;
 /// The characters allowed in names and descriptions besides letters and digits.
 const MARKS: &str = ". _-:/()#,@[]+=&;{}!$*";
 
-const GROUPS: List = List {
+const GROUPS: ListSpec = ListSpec {
     noun: errors::GROUP,
     id: "GroupId",
     filters: &[
@@ -51,15 +53,15 @@ const GROUPS: List = List {
 
 /// The VPCs and the groups of an account.
 #[derive(Debug)]
-pub(crate) struct Groups {
-    vpcs: Vec<Found<Vpc>>,
-    pub(crate) all: Vec<Found<SecurityGroup>>,
+pub(crate) struct AccountGroups {
+    vpcs: Vec<StoredDocument<Vpc>>,
+    pub(crate) all: Vec<StoredDocument<SecurityGroup>>,
 }
 
 /// The id of a group, or else its name in the default VPC.
-pub(crate) type Named<'a> = (Option<&'a str>, Option<&'a str>);
+pub(crate) type GroupRef<'a> = (Option<&'a str>, Option<&'a str>);
 
-impl Groups {
+impl AccountGroups {
     /// Reads the VPCs first, so that the groups are at least as new.
     pub(crate) async fn read(cx: &Context) -> Result<Self, Error> {
         let vpcs = store::all(cx).await?;
@@ -68,7 +70,11 @@ impl Groups {
     }
 
     /// Returns a group. A name is looked up in `vpc`.
-    pub(crate) fn find(&self, named: Named<'_>, vpc: &str) -> Result<&Found<SecurityGroup>, Error> {
+    pub(crate) fn find(
+        &self,
+        named: GroupRef<'_>,
+        vpc: &str,
+    ) -> Result<&StoredDocument<SecurityGroup>, Error> {
         let mut all = self.all.iter();
         match named {
             (Some(id), _) => all
@@ -85,7 +91,7 @@ impl Groups {
     }
 
     /// Requires that no group of a VPC has changed.
-    pub(crate) fn guard(&self, vpc: &str, plan: &mut Plan) -> Result<(), Error> {
+    pub(crate) fn guard(&self, vpc: &str, plan: &mut TransactionBuilder) -> Result<(), Error> {
         let found = self.vpcs.iter().find(|found| found.name == vpc);
         plan.replace(found.ok_or_else(|| errors::VPC.missing(vpc))?)
     }
@@ -130,7 +136,7 @@ pub(crate) async fn create(
     let tags = tags::specified(input.tag_specifications, "security-group")?;
     let (id, name, vpc) = (store::new_id(cx, "sg"), &group.name, &group.vpc);
     for mut plan in cx.attempts() {
-        let groups = Groups::read(cx).await?;
+        let groups = AccountGroups::read(cx).await?;
         groups.guard(vpc, &mut plan)?;
         let mut others = groups.all.iter().map(|other| &other.value);
         if others.any(|other| other.vpc == *vpc && other.name.eq_ignore_ascii_case(name)) {
@@ -138,8 +144,12 @@ pub(crate) async fn create(
             return Err(Error::new(errors::GROUP_DUPLICATE, text));
         }
         let too_many = "The maximum number of security groups has been reached.";
-        plan.fewer::<SecurityGroup>("", GROUPS_MAX, Error::new(errors::GROUP_LIMIT, too_many));
-        plan.create(New {
+        plan.require_fewer_than::<SecurityGroup>(
+            "",
+            GROUPS_MAX,
+            Error::new(errors::GROUP_LIMIT, too_many),
+        );
+        plan.create(NewDocument {
             name: &id,
             value: &group,
             tags: &tags,
@@ -149,7 +159,7 @@ pub(crate) async fn create(
             return Ok(CreateSecurityGroupResult {
                 security_group_arn: Some(arn(cx.scope(), &id)),
                 group_id: Some(id),
-                tags: tags::shown(&tags),
+                tags: tags::to_tag_list(&tags),
                 ..CreateSecurityGroupResult::default()
             });
         }
@@ -161,19 +171,19 @@ pub(crate) async fn describe(
     cx: &Context,
     mut input: DescribeSecurityGroupsRequest,
 ) -> Result<DescribeSecurityGroupsResult, Error> {
-    let groups = Groups::read(cx).await?;
+    let groups = AccountGroups::read(cx).await?;
     for name in input.group_names.take().unwrap_or_default() {
         let id = &groups.find((None, Some(&name)), DEFAULT_VPC)?.name;
         input.group_ids.get_or_insert_default().push(id.clone());
     }
-    let show = |found: &Found<SecurityGroup>| {
+    let show = |found: &StoredDocument<SecurityGroup>| {
         let (group, owner) = (&found.value, cx.account().as_str());
         let of = |is_egress| {
             let rules = group
                 .rules
                 .iter()
                 .filter(|rule| rule.is_egress == is_egress);
-            Some(permissions::shown(rules, owner))
+            Some(permissions::to_permissions(rules, owner))
         };
         model::SecurityGroup {
             group_id: Some(found.name.clone()),
@@ -184,7 +194,7 @@ pub(crate) async fn describe(
             owner_id: Some(owner.to_owned()),
             ip_permissions: of(false),
             ip_permissions_egress: of(true),
-            tags: tags::shown(&found.tags),
+            tags: tags::to_tag_list(&found.tags),
             ..model::SecurityGroup::default()
         }
     };
@@ -202,7 +212,7 @@ pub(crate) async fn delete(
 ) -> Result<DeleteSecurityGroupResult, Error> {
     let named = (input.group_id.as_deref(), input.group_name.as_deref());
     for mut plan in cx.attempts() {
-        let groups = Groups::read(cx).await?;
+        let groups = AccountGroups::read(cx).await?;
         let found = groups.find(named, DEFAULT_VPC)?;
         let id = &found.name;
         if found.value.name == SecurityGroup::DEFAULT {

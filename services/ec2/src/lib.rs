@@ -20,25 +20,25 @@ use std::sync::LazyLock;
 
 use hearth_aws_protocol::model::{Model, Operation};
 use hearth_core::vpc::{SecurityGroup, Subnet, Vpc};
-use hearth_kit::{Error, Members, Scope, Service};
+use hearth_kit::{ArnScope, Error, InputMembers, Service};
 use serde_json::{Map, Value};
 
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> = LazyLock::new(|| {
-    Model::read(include_str!("../model.json")).refusing_with(errors::INVALID_PARAMETER_VALUE)
+    Model::read(include_str!("../model.json")).with_validation_code(errors::INVALID_PARAMETER_VALUE)
 });
 
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources)
-        .providing(&cloudformation::PROVIDER)
-        .tagged(|cx, arn| match arn.typed() {
+        .with_provider(&cloudformation::PROVIDER)
+        .with_resource_tags(|cx, arn| match arn.type_and_id() {
             ("vpc", id) => Box::pin(cx.tags::<Vpc>(id)),
             ("subnet", id) => Box::pin(cx.tags::<Subnet>(id)),
             ("security-group", id) if id != "*" => Box::pin(cx.tags::<SecurityGroup>(id)),
             _ => Box::pin(async { Ok(None) }),
         })
-        .validating(validate)
+        .with_validator(validate)
         .on(networks::vpcs)
         .on(networks::vpc_attribute)
         .on(networks::subnets)
@@ -59,14 +59,14 @@ pub fn service() -> Service {
         .on(rules::describe)
         .on(tags::create)
         .on(tags::delete)
-        .lacking(
+        .with_unsupported(
             "the operator names networks with `hearth networks add`",
             &["CreateSubnet", "CreateVpc", "DeleteSubnet", "DeleteVpc"],
         )
 }
 
 /// Checks the constraints, and terminates a dry run. The caller's permissions are already checked.
-fn validate(operation: &'static Operation, members: &Members) -> Result<(), Error> {
+fn validate(operation: &'static Operation, members: &InputMembers) -> Result<(), Error> {
     MODEL.check(operation, members)?;
     if members.named.get("DryRun") == Some(&Value::Bool(true)) {
         let text = "Request would have succeeded, but DryRun flag is set.";
@@ -76,7 +76,7 @@ fn validate(operation: &'static Operation, members: &Members) -> Result<(), Erro
 }
 
 /// Returns the ARNs that a request changes. EC2's lists take no ARNs.
-fn resources(scope: Scope<'_>, operation: &str, members: &Map<String, Value>) -> Vec<String> {
+fn resources(scope: ArnScope<'_>, operation: &str, members: &Map<String, Value>) -> Vec<String> {
     let text = |name: &str| members.get(name).and_then(Value::as_str);
     if operation.starts_with("Describe") {
         return Vec::new();
@@ -93,7 +93,7 @@ fn resources(scope: Scope<'_>, operation: &str, members: &Map<String, Value>) ->
 }
 
 /// Returns the ARN of the resource with an id.
-fn arn(scope: Scope<'_>, id: &str) -> String {
+fn arn(scope: ArnScope<'_>, id: &str) -> String {
     let kind = match id.split('-').next().unwrap_or_default() {
         "sg" if id == "sg-*" => return scope.arn("ec2", "security-group/*"),
         "sg" => "security-group",

@@ -1,7 +1,7 @@
 //! The operator's networks as EC2 describes them: VPCs, subnets, routes, zones and interfaces.
 
 use hearth_core::vpc::{self, Cidr, DEFAULT_VPC, Interface, SecurityGroup, ZONES};
-use hearth_kit::{Context, Error, Found};
+use hearth_kit::{Context, Error, StoredDocument};
 
 use crate::model::{
     AttributeBooleanValue, AvailabilityZone, DescribeAvailabilityZonesRequest,
@@ -13,12 +13,12 @@ use crate::model::{
     NetworkInterfaceAttachment, NetworkInterfacePrivateIpAddress, Route, RouteTable,
     RouteTableAssociation, Subnet, Vpc, VpcCidrBlockAssociation, VpcCidrBlockState,
 };
-use crate::select::{List, Selection, selection};
+use crate::select::{ListSpec, Selection, selection};
 use crate::{arn, errors, store, tags};
 
 const AVAILABLE: &str = "available";
 
-const VPCS: List = List {
+const VPCS: ListSpec = ListSpec {
     noun: errors::VPC,
     id: "VpcId",
     filters: &[
@@ -36,7 +36,7 @@ const VPCS: List = List {
     ],
 };
 
-const SUBNETS: List = List {
+const SUBNETS: ListSpec = ListSpec {
     noun: errors::SUBNET,
     id: "SubnetId",
     filters: &[
@@ -54,7 +54,7 @@ const SUBNETS: List = List {
     ],
 };
 
-const ROUTE_TABLES: List = List {
+const ROUTE_TABLES: ListSpec = ListSpec {
     noun: errors::ROUTE_TABLE,
     id: "RouteTableId",
     filters: &[
@@ -70,7 +70,7 @@ const ROUTE_TABLES: List = List {
     ],
 };
 
-const AVAILABILITY_ZONES: List = List {
+const AVAILABILITY_ZONES: ListSpec = ListSpec {
     noun: errors::ZONE,
     id: "ZoneName",
     filters: &[
@@ -83,7 +83,7 @@ const AVAILABILITY_ZONES: List = List {
     ],
 };
 
-const INTERFACES: List = List {
+const INTERFACES: ListSpec = ListSpec {
     noun: errors::INTERFACE,
     id: "NetworkInterfaceId",
     filters: &[
@@ -132,7 +132,7 @@ pub(crate) async fn vpcs(
             status_message: None,
         }),
     };
-    let show = |found: Found<vpc::Vpc>| {
+    let show = |found: StoredDocument<vpc::Vpc>| {
         let (id, range) = (&found.name, found.value.range);
         let own = subnets.iter().filter(|subnet| subnet.value.vpc == *id);
         let further = own.map(|subnet| (&subnet.name, subnet.value.range));
@@ -147,7 +147,7 @@ pub(crate) async fn vpcs(
             dhcp_options_id: Some("default".to_owned()),
             instance_tenancy: Some("default".to_owned()),
             is_default: Some(id == DEFAULT_VPC),
-            tags: tags::shown(&found.tags),
+            tags: tags::to_tag_list(&found.tags),
             ..Vpc::default()
         }
     };
@@ -161,7 +161,7 @@ pub(crate) async fn vpc_attribute(
     input: DescribeVpcAttributeRequest,
 ) -> Result<DescribeVpcAttributeResult, Error> {
     let id = input.vpc_id;
-    store::have_default(cx).await?;
+    store::ensure_default_vpc(cx).await?;
     let found = cx.get::<vpc::Vpc>(&id).await?;
     found.ok_or_else(|| errors::VPC.missing(&id))?;
     let of = |name: &str, value| {
@@ -181,7 +181,7 @@ pub(crate) async fn subnets(
     input: DescribeSubnetsRequest,
 ) -> Result<DescribeSubnetsResult, Error> {
     let interfaces = store::all::<Interface>(cx).await?;
-    let show = |found: Found<vpc::Subnet>| {
+    let show = |found: StoredDocument<vpc::Subnet>| {
         let (id, subnet) = (&found.name, &found.value);
         let own = interfaces.iter().filter(|one| one.value.subnet == *id);
         let taken = own.flat_map(|one| one.value.addresses()).count();
@@ -201,7 +201,7 @@ pub(crate) async fn subnets(
             map_public_ip_on_launch: Some(false),
             assign_ipv6_address_on_creation: Some(false),
             ipv6_cidr_block_association_set: Some(Vec::new()),
-            tags: tags::shown(&found.tags),
+            tags: tags::to_tag_list(&found.tags),
             ..Subnet::default()
         }
     };
@@ -255,7 +255,7 @@ pub(crate) async fn route_tables(
     for vpc in store::all::<vpc::Vpc>(cx).await? {
         all.push(table(&vpc.name, &vpc.name, vpc.value.range, Vec::new()));
     }
-    for Found { name, value, .. } in store::all::<vpc::Subnet>(cx).await? {
+    for StoredDocument { name, value, .. } in store::all::<vpc::Subnet>(cx).await? {
         let through = |to: Cidr, via: Option<String>| Route {
             nat_gateway_id: derived("nat", &name).filter(|_| to == Cidr::ALL),
             ip_address: via,
@@ -329,13 +329,13 @@ pub(crate) async fn interfaces(
 ) -> Result<DescribeNetworkInterfacesResult, Error> {
     let subnets = store::all::<vpc::Subnet>(cx).await?;
     let groups = store::all::<SecurityGroup>(cx).await?;
-    let show = |found: Found<Interface>| {
+    let show = |found: StoredDocument<Interface>| {
         let interface = found.value;
         let subnet = subnets.iter().find(|one| one.name == interface.subnet)?;
         let own = groups
             .iter()
             .filter(|one| interface.groups.contains(&one.name));
-        let group = |found: &Found<SecurityGroup>| GroupIdentifier {
+        let group = |found: &StoredDocument<SecurityGroup>| GroupIdentifier {
             group_id: Some(found.name.clone()),
             group_name: Some(found.value.name.clone()),
         };

@@ -7,7 +7,7 @@ use hearth_core::vpc::{Peer, Rule, SecurityGroup, Traffic};
 use hearth_kit::Error;
 
 use crate::errors::{self, invalid};
-use crate::groups::{Groups, check_text};
+use crate::groups::{AccountGroups, check_text};
 use crate::model::{IpPermission, IpRange, Ipv6Range, UserIdGroupPair};
 
 /// Parses a protocol and its ports. For ICMP the ports are the type and the code.
@@ -45,7 +45,7 @@ fn traffic(protocol: &str, from: Option<i32>, to: Option<i32>) -> Result<Traffic
 }
 
 /// Returns the protocol and the ports in the response format.
-pub(crate) fn parts(traffic: Traffic) -> (String, Option<(i32, i32)>) {
+pub(crate) fn protocol_and_ports(traffic: Traffic) -> (String, Option<(i32, i32)>) {
     let of_icmp = |value: Option<u8>| value.map_or(-1, i32::from);
     match traffic {
         Traffic::All => ("-1".to_owned(), None),
@@ -61,7 +61,7 @@ pub(crate) fn parts(traffic: Traffic) -> (String, Option<(i32, i32)>) {
 pub(crate) fn rules(
     permission: &IpPermission,
     is_egress: bool,
-    (group, groups): (&SecurityGroup, &Groups),
+    (group, groups): (&SecurityGroup, &AccountGroups),
 ) -> Result<Vec<Rule>, Error> {
     let protocol = permission.ip_protocol.as_deref().unwrap_or("null");
     let traffic = traffic(protocol, permission.from_port, permission.to_port)?;
@@ -129,10 +129,13 @@ pub(crate) fn single(
 }
 
 /// Converts rules to permissions.
-pub(crate) fn shown<'a>(rules: impl Iterator<Item = &'a Rule>, owner: &str) -> Vec<IpPermission> {
+pub(crate) fn to_permissions<'a>(
+    rules: impl Iterator<Item = &'a Rule>,
+    owner: &str,
+) -> Vec<IpPermission> {
     let mut permissions = BTreeMap::new();
     for rule in rules {
-        let (protocol, ports) = parts(rule.traffic);
+        let (protocol, ports) = protocol_and_ports(rule.traffic);
         let permission = permissions
             .entry(rule.traffic)
             .or_insert_with(|| IpPermission {
@@ -177,7 +180,7 @@ pub(crate) fn duplicate(rule: &Rule) -> Error {
         Peer::Range(range) => range.to_string(),
         Peer::Group(text) | Peer::Ipv6(text) => text.clone(),
     };
-    let traffic = match parts(rule.traffic) {
+    let traffic = match protocol_and_ports(rule.traffic) {
         _ if rule.traffic == Traffic::All => "ALL".to_owned(),
         (protocol, Some((from, to))) => {
             let protocol = protocol.to_ascii_uppercase();

@@ -3,7 +3,7 @@
 use hearth_core::vpc::{DEFAULT_VPC, Peer, Rule, SecurityGroup};
 use hearth_kit::{Context, Error, too_many_writers};
 
-use crate::groups::{Groups, Named, check_text};
+use crate::groups::{AccountGroups, GroupRef, check_text};
 use crate::model::{
     AuthorizeSecurityGroupEgressRequest, AuthorizeSecurityGroupEgressResult,
     AuthorizeSecurityGroupIngressRequest, AuthorizeSecurityGroupIngressResult,
@@ -17,13 +17,13 @@ use crate::model::{
     UpdateSecurityGroupRuleDescriptionsIngressRequest,
     UpdateSecurityGroupRuleDescriptionsIngressResult, UserIdGroupPair,
 };
-use crate::select::{List, selection};
+use crate::select::{ListSpec, selection};
 use crate::{arn, errors, permissions, store, tags};
 
 /// The maximum number of rules per group in each direction. This is AWS's default quota.
 const RULES_MAX: usize = 60;
 
-const RULES: List = List {
+const RULES: ListSpec = ListSpec {
     noun: errors::RULE,
     id: "SecurityGroupRuleId",
     filters: &[
@@ -47,11 +47,11 @@ macro_rules! permissions_of {
 /// returns the rules for the response.
 pub(crate) async fn change(
     cx: &Context,
-    named: Named<'_>,
-    change: impl Fn(&mut SecurityGroup, &Groups) -> Result<Vec<Rule>, Error>,
+    named: GroupRef<'_>,
+    change: impl Fn(&mut SecurityGroup, &AccountGroups) -> Result<Vec<Rule>, Error>,
 ) -> Result<Vec<SecurityGroupRule>, Error> {
     for mut plan in cx.attempts() {
-        let groups = Groups::read(cx).await?;
+        let groups = AccountGroups::read(cx).await?;
         let mut found = groups.find(named, DEFAULT_VPC)?.clone();
         let changed = change(&mut found.value, &groups)?;
         check(&found.value.rules)?;
@@ -81,7 +81,7 @@ fn check(rules: &[Rule]) -> Result<(), Error> {
         return Err(Error::new(errors::RULES_LIMIT, text));
     }
     for (index, rule) in rules.iter().enumerate() {
-        if rules[..index].iter().any(|other| other.is_like(rule)) {
+        if rules[..index].iter().any(|other| other.is_equivalent(rule)) {
             return Err(permissions::duplicate(rule));
         }
     }
@@ -89,7 +89,7 @@ fn check(rules: &[Rule]) -> Result<(), Error> {
 }
 
 fn show(cx: &Context, group: &str, rule: &Rule) -> SecurityGroupRule {
-    let (protocol, ports) = permissions::parts(rule.traffic);
+    let (protocol, ports) = permissions::protocol_and_ports(rule.traffic);
     let (from, to) = ports.unwrap_or((-1, -1));
     let mut shown = SecurityGroupRule {
         security_group_rule_id: Some(rule.id.clone()),
@@ -101,7 +101,7 @@ fn show(cx: &Context, group: &str, rule: &Rule) -> SecurityGroupRule {
         from_port: Some(from),
         to_port: Some(to),
         description: rule.description.clone(),
-        tags: Some(tags::shown(&rule.tags).unwrap_or_default()),
+        tags: Some(tags::to_tag_list(&rule.tags).unwrap_or_default()),
         ..SecurityGroupRule::default()
     };
     match &rule.peer {
@@ -120,14 +120,15 @@ fn show(cx: &Context, group: &str, rule: &Rule) -> SecurityGroupRule {
 
 async fn authorize(
     cx: &Context,
-    (named, is_egress): (Named<'_>, bool),
-    asked: &[IpPermission],
+    named: GroupRef<'_>,
+    is_egress: bool,
+    request: &[IpPermission],
     tags: Option<Vec<TagSpecification>>,
 ) -> Result<Vec<SecurityGroupRule>, Error> {
     let tags = tags::specified(tags, "security-group-rule")?;
     change(cx, named, |group, groups| {
         let mut added = Vec::new();
-        for permission in asked {
+        for permission in request {
             added.extend(permissions::rules(permission, is_egress, (group, groups))?);
         }
         if added.is_empty() {
@@ -148,8 +149,8 @@ pub(crate) async fn authorize_ingress(
     input: AuthorizeSecurityGroupIngressRequest,
 ) -> Result<AuthorizeSecurityGroupIngressResult, Error> {
     let named = (input.group_id.as_deref(), input.group_name.as_deref());
-    let asked = permissions_of!(input);
-    let added = authorize(cx, (named, false), &asked, input.tag_specifications).await?;
+    let request = permissions_of!(input);
+    let added = authorize(cx, named, false, &request, input.tag_specifications).await?;
     Ok(AuthorizeSecurityGroupIngressResult {
         return_: Some(true),
         security_group_rules: Some(added),
@@ -160,11 +161,11 @@ pub(crate) async fn authorize_egress(
     cx: &Context,
     input: AuthorizeSecurityGroupEgressRequest,
 ) -> Result<AuthorizeSecurityGroupEgressResult, Error> {
-    let (named, asked) = (
+    let (named, request) = (
         (Some(input.group_id.as_str()), None),
         permissions_of!(input),
     );
-    let added = authorize(cx, (named, true), &asked, input.tag_specifications).await?;
+    let added = authorize(cx, named, true, &request, input.tag_specifications).await?;
     Ok(AuthorizeSecurityGroupEgressResult {
         return_: Some(true),
         security_group_rules: Some(added),
@@ -173,8 +174,9 @@ pub(crate) async fn authorize_egress(
 
 async fn revoke(
     cx: &Context,
-    (named, is_egress): (Named<'_>, bool),
-    asked: &[IpPermission],
+    named: GroupRef<'_>,
+    is_egress: bool,
+    request: &[IpPermission],
     ids: &[String],
 ) -> Result<Vec<RevokedSecurityGroupRule>, Error> {
     let revoked = change(cx, named, |group, groups| {
@@ -188,9 +190,12 @@ async fn revoke(
                     .remove(index.ok_or_else(|| errors::RULE.missing(id))?),
             );
         }
-        for permission in asked {
+        for permission in request {
             for meant in permissions::rules(permission, is_egress, (group, groups))? {
-                let index = group.rules.iter().position(|rule| rule.is_like(&meant));
+                let index = group
+                    .rules
+                    .iter()
+                    .position(|rule| rule.is_equivalent(&meant));
                 revoked.push(group.rules.remove(index.ok_or_else(no_such_permission)?));
             }
         }
@@ -221,10 +226,10 @@ pub(crate) async fn revoke_ingress(
     input: RevokeSecurityGroupIngressRequest,
 ) -> Result<RevokeSecurityGroupIngressResult, Error> {
     let named = (input.group_id.as_deref(), input.group_name.as_deref());
-    let asked = permissions_of!(input);
+    let request = permissions_of!(input);
     let ids = input.security_group_rule_ids.unwrap_or_default();
     Ok(RevokeSecurityGroupIngressResult {
-        revoked_security_group_rules: Some(revoke(cx, (named, false), &asked, &ids).await?),
+        revoked_security_group_rules: Some(revoke(cx, named, false, &request, &ids).await?),
         return_: Some(true),
         unknown_ip_permissions: None,
     })
@@ -234,13 +239,13 @@ pub(crate) async fn revoke_egress(
     cx: &Context,
     input: RevokeSecurityGroupEgressRequest,
 ) -> Result<RevokeSecurityGroupEgressResult, Error> {
-    let (named, asked) = (
+    let (named, request) = (
         (Some(input.group_id.as_str()), None),
         permissions_of!(input),
     );
     let ids = input.security_group_rule_ids.unwrap_or_default();
     Ok(RevokeSecurityGroupEgressResult {
-        revoked_security_group_rules: Some(revoke(cx, (named, true), &asked, &ids).await?),
+        revoked_security_group_rules: Some(revoke(cx, named, true, &request, &ids).await?),
         return_: Some(true),
         unknown_ip_permissions: None,
     })
@@ -249,14 +254,18 @@ pub(crate) async fn revoke_egress(
 /// Sets the descriptions of rules that are named by their ids, or by their content.
 async fn set_descriptions(
     cx: &Context,
-    (named, is_egress): (Named<'_>, bool),
-    asked: Option<Vec<IpPermission>>,
+    named: GroupRef<'_>,
+    is_egress: bool,
+    request: Option<Vec<IpPermission>>,
     by_id: Option<Vec<SecurityGroupRuleDescription>>,
 ) -> Result<Option<bool>, Error> {
     let changed = change(cx, named, |group, groups| {
-        for permission in asked.iter().flatten() {
+        for permission in request.iter().flatten() {
             for meant in permissions::rules(permission, is_egress, (group, groups))? {
-                let rule = group.rules.iter_mut().find(|rule| rule.is_like(&meant));
+                let rule = group
+                    .rules
+                    .iter_mut()
+                    .find(|rule| rule.is_equivalent(&meant));
                 rule.ok_or_else(no_such_permission)?.description = meant.description;
             }
         }
@@ -280,8 +289,8 @@ pub(crate) async fn update_ingress_descriptions(
     input: UpdateSecurityGroupRuleDescriptionsIngressRequest,
 ) -> Result<UpdateSecurityGroupRuleDescriptionsIngressResult, Error> {
     let named = (input.group_id.as_deref(), input.group_name.as_deref());
-    let (asked, by_id) = (input.ip_permissions, input.security_group_rule_descriptions);
-    let return_ = set_descriptions(cx, (named, false), asked, by_id).await?;
+    let (request, by_id) = (input.ip_permissions, input.security_group_rule_descriptions);
+    let return_ = set_descriptions(cx, named, false, request, by_id).await?;
     Ok(UpdateSecurityGroupRuleDescriptionsIngressResult { return_ })
 }
 
@@ -290,8 +299,8 @@ pub(crate) async fn update_egress_descriptions(
     input: UpdateSecurityGroupRuleDescriptionsEgressRequest,
 ) -> Result<UpdateSecurityGroupRuleDescriptionsEgressResult, Error> {
     let named = (input.group_id.as_deref(), input.group_name.as_deref());
-    let (asked, by_id) = (input.ip_permissions, input.security_group_rule_descriptions);
-    let return_ = set_descriptions(cx, (named, true), asked, by_id).await?;
+    let (request, by_id) = (input.ip_permissions, input.security_group_rule_descriptions);
+    let return_ = set_descriptions(cx, named, true, request, by_id).await?;
     Ok(UpdateSecurityGroupRuleDescriptionsEgressResult { return_ })
 }
 
@@ -342,9 +351,9 @@ pub(crate) async fn modify(
             let id = update.security_group_rule_id.as_str();
             let index = group.rules.iter().position(|rule| rule.id == id);
             let index = index.ok_or_else(|| errors::RULE.missing(id))?;
-            let asked = permission(update.security_group_rule.clone().unwrap_or_default());
+            let request = permission(update.security_group_rule.clone().unwrap_or_default());
             let old = &group.rules[index];
-            let new = permissions::rules(&asked, old.is_egress, (group, groups))?;
+            let new = permissions::rules(&request, old.is_egress, (group, groups))?;
             let text = "Exactly one of cidrIpv4, cidrIpv6, prefixListId or referencedGroupId must be provided.";
             let [new] = <[Rule; 1]>::try_from(new).map_err(|_| errors::invalid(text))?;
             let (id, tags) = (old.id.clone(), old.tags.clone());

@@ -4,13 +4,13 @@ use hearth_kit::{Error, page};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::errors::{Noun, invalid};
+use crate::errors::{ResourceNoun, invalid};
 use crate::model::Filter;
 
 /// Describes how one kind of resource is listed and filtered.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct List {
-    pub(crate) noun: Noun,
+pub(crate) struct ListSpec {
+    pub(crate) noun: ResourceNoun,
     /// The member that has the id.
     pub(crate) id: &'static str,
     /// The names of the filters, each with the path of its member. A path goes through all items of
@@ -40,7 +40,7 @@ macro_rules! selection {
 }
 pub(crate) use selection;
 
-impl List {
+impl ListSpec {
     /// Returns a page of the selected resources in the order of their ids, and the next token.
     ///
     /// # Errors
@@ -53,13 +53,13 @@ impl List {
         let filters = selection.filters.unwrap_or_default();
         // An empty list rejects unknown filters too.
         for filter in &filters {
-            self.passes(&Value::Null, filter)?;
+            self.matches_filter(&Value::Null, filter)?;
         }
         let limit = selection
             .limit
             .and_then(|limit| usize::try_from(limit).ok());
         let limit = limit.unwrap_or(usize::MAX - 1);
-        let page = page::Sorted::new(selection.token.as_deref(), false, limit);
+        let page = page::SortedPage::new(selection.token.as_deref(), false, limit);
         let mut page = page.ok_or_else(|| invalid("Unable to parse pagination token"))?;
         let ids = selection.ids.unwrap_or_default();
         let mut missing = ids.clone();
@@ -67,7 +67,7 @@ impl List {
             let shown = serde_json::to_value(&item).unwrap_or_default();
             let id = text(&shown[self.id]);
             missing.retain(|wanted| *wanted != id);
-            let passes = |filter| self.passes(&shown, filter).unwrap_or_default();
+            let passes = |filter| self.matches_filter(&shown, filter).unwrap_or_default();
             if (ids.is_empty() || ids.contains(&id)) && filters.iter().all(passes) {
                 page.push(id, item);
             }
@@ -80,7 +80,7 @@ impl List {
     }
 
     /// Whether a resource matches any value of a filter.
-    fn passes(&self, shown: &Value, filter: &Filter) -> Result<bool, Error> {
+    fn matches_filter(&self, shown: &Value, filter: &Filter) -> Result<bool, Error> {
         let name = filter.name.as_deref().unwrap_or_default();
         let own = if let Some(key) = name.strip_prefix("tag:") {
             let tags = at(shown, "Tags").into_iter();

@@ -1,10 +1,10 @@
 //! Reads an account's networks.
 
 use hearth_core::vpc::{self, DEFAULT_VPC, Vpc};
-use hearth_kit::{Context, Error, Found, Stored};
+use hearth_kit::{Context, DocumentType, Error, StoredDocument};
 
 /// Creates the default VPC of the account, unless it exists.
-pub(crate) async fn have_default(cx: &Context) -> Result<(), Error> {
+pub(crate) async fn ensure_default_vpc(cx: &Context) -> Result<(), Error> {
     if cx.get::<Vpc>(DEFAULT_VPC).await?.is_none() {
         // A conflict means that another request created the VPC.
         let made = cx.platform.transact(vpc::default_vpc(cx.account())).await;
@@ -14,8 +14,8 @@ pub(crate) async fn have_default(cx: &Context) -> Result<(), Error> {
 }
 
 /// Returns all documents of a kind, by id. Quotas keep these lists short.
-pub(crate) async fn all<T: Stored>(cx: &Context) -> Result<Vec<Found<T>>, Error> {
-    have_default(cx).await?;
+pub(crate) async fn all<T: DocumentType>(cx: &Context) -> Result<Vec<StoredDocument<T>>, Error> {
+    ensure_default_vpc(cx).await?;
     let mut all = Vec::new();
     cx.each("", |found| all.push(found)).await?;
     Ok(all)

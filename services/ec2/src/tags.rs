@@ -1,9 +1,9 @@
 //! The tags of VPCs, subnets, security groups and rules.
 
 use hearth_core::vpc::{SecurityGroup, Subnet, Vpc};
-use hearth_kit::{Context, Error, Stored, TagError, TagRules, Tags};
+use hearth_kit::{Context, DocumentType, Error, TagError, TagRules, Tags};
 
-use crate::errors::{self, Noun, invalid};
+use crate::errors::{self, ResourceNoun, invalid};
 use crate::model::{CreateTagsRequest, DeleteTagsRequest, Tag, TagSpecification};
 use crate::{rules, store};
 
@@ -17,7 +17,7 @@ const TAGS: TagRules = TagRules::new(|error| match error {
 });
 
 /// Returns tags in the response format. Responses omit an empty list.
-pub(crate) fn shown(tags: &Tags) -> Option<Vec<Tag>> {
+pub(crate) fn to_tag_list(tags: &Tags) -> Option<Vec<Tag>> {
     let tag = |(key, value): (&String, &String)| Tag {
         key: Some(key.clone()),
         value: Some(value.clone()),
@@ -41,15 +41,15 @@ pub(crate) fn specified(all: Option<Vec<TagSpecification>>, kind: &str) -> Resul
 }
 
 /// A change of the tags of one resource.
-type Change<'a> = &'a (dyn Fn(&mut Tags) -> Result<(), Error> + Sync);
+type TagUpdate<'a> = &'a (dyn Fn(&mut Tags) -> Result<(), Error> + Sync);
 
-async fn change_all(cx: &Context, ids: &[String], change: Change<'_>) -> Result<(), Error> {
-    store::have_default(cx).await?;
+async fn change_all(cx: &Context, ids: &[String], change: TagUpdate<'_>) -> Result<(), Error> {
+    store::ensure_default_vpc(cx).await?;
     for id in ids {
         match id.split('-').next().unwrap_or_default() {
-            "vpc" => of_document::<Vpc>(cx, (id, errors::VPC), change).await?,
-            "subnet" => of_document::<Subnet>(cx, (id, errors::SUBNET), change).await?,
-            "sg" => of_document::<SecurityGroup>(cx, (id, errors::GROUP), change).await?,
+            "vpc" => of_document::<Vpc>(cx, id, errors::VPC, change).await?,
+            "subnet" => of_document::<Subnet>(cx, id, errors::SUBNET, change).await?,
+            "sg" => of_document::<SecurityGroup>(cx, id, errors::GROUP, change).await?,
             "sgr" => of_rule(cx, id, change).await?,
             _ => return Err(errors::ANY.missing(id)),
         }
@@ -57,10 +57,11 @@ async fn change_all(cx: &Context, ids: &[String], change: Change<'_>) -> Result<
     Ok(())
 }
 
-async fn of_document<T: Stored>(
+async fn of_document<T: DocumentType>(
     cx: &Context,
-    (id, noun): (&str, Noun),
-    change: Change<'_>,
+    id: &str,
+    noun: ResourceNoun,
+    change: TagUpdate<'_>,
 ) -> Result<(), Error> {
     let changed = cx
         .update::<T, _>(id, |found| change(&mut found.tags))
@@ -68,7 +69,7 @@ async fn of_document<T: Stored>(
     changed.ok_or_else(|| noun.missing(id))
 }
 
-async fn of_rule(cx: &Context, id: &str, change: Change<'_>) -> Result<(), Error> {
+async fn of_rule(cx: &Context, id: &str, change: TagUpdate<'_>) -> Result<(), Error> {
     let missing = || errors::RULE.missing(id);
     let mut groups = store::all::<SecurityGroup>(cx).await?.into_iter();
     let group = groups.find(|group| group.value.rules.iter().any(|rule| rule.id == id));

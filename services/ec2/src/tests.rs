@@ -1,11 +1,12 @@
 //! Tests of security groups and lists, on the in-memory platform.
 
 use hearth_core::vpc::DEFAULT_VPC;
-use hearth_kit::{Context, Memory, run};
+use hearth_kit::{Context, InMemoryPlatform, run};
 use serde_json::{Value, json};
 
 fn context() -> Context {
-    let memory = Memory::serving(0, vec![crate::service()], |_, _| http::Response::default());
+    let memory =
+        InMemoryPlatform::serving(0, vec![crate::service()], |_, _| http::Response::default());
     memory.context(&"123456789012".parse().unwrap())
 }
 
@@ -26,8 +27,10 @@ fn group(cx: &Context, name: &str) -> Value {
 fn lists_have_ids_filters_and_pages() {
     let cx = context();
     let zones = |input: Value| {
-        let answer = call(&cx, "DescribeSubnets", input);
-        let subnets = answer["Subnets"].as_array().ok_or_else(|| answer.clone())?;
+        let response = call(&cx, "DescribeSubnets", input);
+        let subnets = response["Subnets"]
+            .as_array()
+            .ok_or_else(|| response.clone())?;
         let zone = |subnet: &Value| subnet["AvailabilityZone"].as_str()?.chars().last();
         Ok::<String, Value>(subnets.iter().filter_map(zone).collect())
     };
@@ -89,7 +92,7 @@ fn a_group_stays_while_another_group_names_it() {
 }
 
 #[test]
-fn bad_groups_and_rules_are_refused_and_change_nothing() {
+fn bad_groups_and_rules_are_rejected_and_change_nothing() {
     let cx = context();
     let id = group(&cx, "web");
     let described = || call(&cx, "DescribeSecurityGroups", json!({}));

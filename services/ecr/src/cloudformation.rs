@@ -1,8 +1,9 @@
 //! CloudFormation's resource types of ECR.
 
-use hearth_kit::Failure;
+use hearth_kit::CallError;
 use hearth_kit::cloudformation::{
-    Job, Physical, Provider, Reader, TagOperations, TagTarget, Type, member, physical,
+    PhysicalResource, Provider, ReadPropertiesFn, ResourceHandlers, ResourceJob, TagOperations,
+    TagTarget, member, physical,
 };
 use serde_json::{Map, Value, json};
 
@@ -16,7 +17,7 @@ pub(crate) static PROVIDER: Provider = Provider::new(
 .with_readers(READERS)
 .with_tags(tags);
 
-const TYPES: &[Type] = &[Type {
+const TYPES: &[ResourceHandlers] = &[ResourceHandlers {
     name: "AWS::ECR::Repository",
     attributes: &["Arn", "RepositoryUri"],
     create: |job| Box::pin(create(job)),
@@ -33,7 +34,7 @@ const TYPES: &[Type] = &[Type {
     },
 }];
 
-async fn create(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn create(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.name("RepositoryName", 256).to_ascii_lowercase();
     let mut input = settings(job);
     input.insert("repositoryName".to_owned(), name.as_str().into());
@@ -48,13 +49,13 @@ async fn create(job: &Job<'_>) -> Result<Physical, Failure> {
     let made = made.cloned().unwrap_or_default();
     let attributes = json!({ "Arn": member(&made, "repositoryArn"), "RepositoryUri": member(&made, "repositoryUri") });
     let made = physical(name, attributes, Value::Null);
-    job.note(&made);
+    job.record_partial(&made);
     documents(job, &made.id).await?;
     Ok(made)
 }
 
 /// Returns the settings that are set when a repository is created and may change later.
-fn settings(job: &Job<'_>) -> Map<String, Value> {
+fn settings(job: &ResourceJob<'_>) -> Map<String, Value> {
     let mut settings = Map::new();
     if let Some(mutability) = job.property("ImageTagMutability") {
         settings.insert("imageTagMutability".to_owned(), mutability.clone());
@@ -68,7 +69,7 @@ fn settings(job: &Job<'_>) -> Map<String, Value> {
     settings
 }
 
-async fn update(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn update(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.id();
     for (member, value) in settings(job) {
         let operation = match member.as_str() {
@@ -83,7 +84,7 @@ async fn update(job: &Job<'_>) -> Result<Physical, Failure> {
 }
 
 /// Sets the policy and the lifecycle policy, or deletes those that the template no longer has.
-async fn documents(job: &Job<'_>, name: &str) -> Result<(), Failure> {
+async fn documents(job: &ResourceJob<'_>, name: &str) -> Result<(), CallError> {
     let lifecycle = job.property("LifecyclePolicy");
     let lifecycle = lifecycle.and_then(|policy| policy.get("LifecyclePolicyText"));
     let policy = job.property("RepositoryPolicyText");
@@ -119,13 +120,13 @@ async fn documents(job: &Job<'_>, name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-const READERS: &[(&str, Reader)] = &[("AWS::ECR::Repository", |job| Box::pin(read(job)))];
+const READERS: &[(&str, ReadPropertiesFn)] = &[("AWS::ECR::Repository", |job| Box::pin(read(job)))];
 
-fn tags(_: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
-    Some(TagOperations::usual(SERVICE).of(&physical.attribute("Arn")))
+fn tags(_: &ResourceJob<'_>, physical: &PhysicalResource) -> Option<TagTarget> {
+    Some(TagOperations::standard(SERVICE).for_resource(&physical.attribute("Arn")))
 }
 
-async fn read(job: &Job<'_>) -> Result<Value, Failure> {
+async fn read(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let input = json!({ "repositoryNames": [job.id()] });
     let mut found = job
         .fetch(SERVICE, "DescribeRepositories", input, "/repositories/0")

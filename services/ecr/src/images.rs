@@ -10,7 +10,7 @@ use crate::model::{
     AuthorizationData, DescribeImagesRequest, DescribeImagesResponse, GetAuthorizationTokenRequest,
     GetAuthorizationTokenResponse, ImageDetail, ImageIdentifier, codes,
 };
-use crate::repositories::{Kept, not_found};
+use crate::repositories::{StoredRepository, not_found};
 
 /// "The authorization token is valid for 12 hours."
 const TOKEN_MS: u64 = 12 * 60 * 60 * 1_000;
@@ -19,7 +19,7 @@ const ANYBODY: &str = "AWS:anybody";
 
 /// The gateway component that knows the operator's registry.
 #[derive(Debug)]
-pub struct Images {
+pub struct ImageRegistry {
     registry: Registry,
     /// The host of the registry, with its port.
     host: String,
@@ -27,7 +27,7 @@ pub struct Images {
     scheme: &'static str,
 }
 
-impl Images {
+impl ImageRegistry {
     /// Creates the component, if the options name a registry for ECR.
     pub fn new(options: &RegistryOptions) -> Option<Self> {
         (!options.ecr.is_empty()).then(|| Self {
@@ -41,15 +41,15 @@ impl Images {
 /// Returns the URL of the account's repositories. The operator's registry has those of all
 /// accounts, so the account is a part of the path there.
 pub(crate) fn registry(cx: &Context) -> String {
-    match cx.platform.parts().get::<Images>() {
+    match cx.platform.parts().get::<ImageRegistry>() {
         Some(images) => format!("{}/{}", images.host, cx.account()),
         None => format!("{}.dkr.ecr.{}.amazonaws.com", cx.account(), cx.region),
     }
 }
 
-fn images(cx: &Context) -> Result<&Images, Error> {
+fn images(cx: &Context) -> Result<&ImageRegistry, Error> {
     let text = "The operator has named no registry for ECR. Set registries.ecr in the options of gateways and workers.";
-    let images = cx.platform.parts().get::<Images>();
+    let images = cx.platform.parts().get::<ImageRegistry>();
     images.ok_or_else(|| Error::new(codes::INVALID_PARAMETER, text))
 }
 
@@ -81,15 +81,15 @@ pub(crate) async fn describe(
     input: DescribeImagesRequest,
 ) -> Result<DescribeImagesResponse, Error> {
     let (images, name) = (images(cx)?, input.repository_name);
-    let known = cx.get::<Kept>(&name).await?;
+    let known = cx.get::<StoredRepository>(&name).await?;
     known.ok_or_else(|| not_found(cx, &name))?;
-    let asked = input.image_ids.ok_or_else(|| {
+    let request = input.image_ids.ok_or_else(|| {
         let text = "Name the images in imageIds: lists of all images are not supported.";
         Error::new(codes::INVALID_PARAMETER, text)
     })?;
     let mut details = Vec::new();
-    for asked in asked {
-        details.push(detail(cx, images, (&name, asked)).await?);
+    for request in request {
+        details.push(detail(cx, images, &name, request).await?);
     }
     Ok(DescribeImagesResponse {
         image_details: Some(details),
@@ -99,10 +99,11 @@ pub(crate) async fn describe(
 
 async fn detail(
     cx: &Context,
-    images: &Images,
-    (name, asked): (&str, ImageIdentifier),
+    images: &ImageRegistry,
+    name: &str,
+    request: ImageIdentifier,
 ) -> Result<ImageDetail, Error> {
-    let place = match (&asked.image_digest, &asked.image_tag) {
+    let place = match (&request.image_digest, &request.image_tag) {
         (Some(digest), _) => format!("@{digest}"),
         (None, Some(tag)) => format!(":{tag}"),
         (None, None) => String::new(),
@@ -114,7 +115,7 @@ async fn detail(
     })?;
     let digest = images.registry.digest(&reference).await.map_err(|error| {
         let missing = matches!(error, RegistryError::NotFound { .. });
-        let (digest, tag) = (asked.image_digest.as_ref(), asked.image_tag.as_ref());
+        let (digest, tag) = (request.image_digest.as_ref(), request.image_tag.as_ref());
         let shown = |value: Option<&String>| value.map_or_else(|| "null".to_owned(), |v| format!("'{v}'"));
         let text = format!(
             "The image with imageId {{imageDigest:{}, imageTag:{}}} does not exist within the repository with name '{name}' in the registry with id '{}'",
@@ -122,16 +123,17 @@ async fn detail(
             shown(tag),
             cx.account()
         );
-        match missing {
-            true => Error::new(codes::IMAGE_NOT_FOUND, text),
-            false => Error::new(codes::SERVER, error.to_string()),
+        if missing {
+            Error::new(codes::IMAGE_NOT_FOUND, text)
+        } else {
+            Error::new(codes::SERVER, error.to_string())
         }
     })?;
     Ok(ImageDetail {
         registry_id: Some(cx.account().to_string()),
         repository_name: Some(name.to_owned()),
         image_digest: Some(format!("sha256:{digest}")),
-        image_tags: asked.image_tag.map(|tag| vec![tag]),
+        image_tags: request.image_tag.map(|tag| vec![tag]),
         ..ImageDetail::default()
     })
 }

@@ -14,10 +14,10 @@ mod tests;
 use std::sync::LazyLock;
 
 use hearth_aws_protocol::model::Model;
-use hearth_kit::{Scope, Service};
+use hearth_kit::{ArnScope, Service};
 use serde_json::{Map, Value};
 
-pub use images::Images;
+pub use images::ImageRegistry;
 
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));
@@ -25,10 +25,12 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources)
-        .providing(&cloudformation::PROVIDER)
+        .with_provider(&cloudformation::PROVIDER)
         .tagging_on_create("TagResource", &["CreateRepository"])
-        .authorizing(policies::authorize)
-        .tagged(|cx, arn| Box::pin(cx.tags::<repositories::Kept>(arn.typed().1)))
+        .with_authorizer(policies::authorize)
+        .with_resource_tags(|cx, arn| {
+            Box::pin(cx.tags::<repositories::StoredRepository>(arn.type_and_id().1))
+        })
         .on(repositories::create)
         .on(repositories::describe)
         .on(repositories::delete)
@@ -50,7 +52,7 @@ pub fn service() -> Service {
 }
 
 /// Returns the ARNs of a request's repositories.
-fn resources(scope: Scope<'_>, _: &str, members: &Map<String, Value>) -> Vec<String> {
+fn resources(scope: ArnScope<'_>, _: &str, members: &Map<String, Value>) -> Vec<String> {
     if let Some(arn) = members.get("resourceArn").and_then(Value::as_str) {
         return vec![arn.to_owned()];
     }
@@ -61,6 +63,6 @@ fn resources(scope: Scope<'_>, _: &str, members: &Map<String, Value>) -> Vec<Str
     names.map(|name| arn(scope, name)).collect()
 }
 
-fn arn(scope: Scope<'_>, name: &str) -> String {
+fn arn(scope: ArnScope<'_>, name: &str) -> String {
     scope.arn("ecr", &format!("repository/{name}"))
 }

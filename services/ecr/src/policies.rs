@@ -3,7 +3,7 @@
 use hearth_aws_protocol::model::Operation;
 use hearth_core::Arn;
 use hearth_core::policy::Policy;
-use hearth_kit::{Checked, Context, Error, ErrorCode, Members, Question};
+use hearth_kit::{AccessQuery, AuthorizeFuture, Context, Error, ErrorCode, InputMembers};
 use serde_json::Value;
 
 use crate::model::{
@@ -12,14 +12,14 @@ use crate::model::{
     GetRepositoryPolicyRequest, GetRepositoryPolicyResponse, PutLifecyclePolicyRequest,
     PutLifecyclePolicyResponse, SetRepositoryPolicyRequest, SetRepositoryPolicyResponse, codes,
 };
-use crate::repositories::{Kept, change, not_found};
+use crate::repositories::{StoredRepository, change, not_found};
 
 /// Checks that the caller may run an operation, by its own policies and those of the repositories.
 pub(crate) fn authorize<'a>(
     cx: &'a Context,
     operation: &'static Operation,
-    members: &'a Members,
-) -> Checked<'a> {
+    members: &'a InputMembers,
+) -> AuthorizeFuture<'a> {
     Box::pin(async move {
         let arns = crate::resources(cx.scope(), operation.name, &members.named);
         if cx.caller.is_root() || arns.is_empty() {
@@ -27,12 +27,14 @@ pub(crate) fn authorize<'a>(
         }
         let action = format!("ecr:{}", operation.name);
         for arn in &arns {
-            let found = cx.get::<Kept>(Arn::parts(arn).typed().1).await?;
+            let found = cx
+                .get::<StoredRepository>(Arn::parts(arn).type_and_id().1)
+                .await?;
             let text = found.and_then(|found| found.value.policy);
             let policy = text.as_deref().map(parse_policy).transpose()?;
-            cx.permissions.ask(&Question {
+            cx.permissions.check_access(&AccessQuery {
                 policy: policy.as_ref(),
-                ..Question::new(&action, arn)
+                ..AccessQuery::new(&action, arn)
             })?;
         }
         Ok(())
@@ -63,10 +65,10 @@ fn object(text: String, member: &str) -> Result<String, Error> {
 async fn document(
     cx: &Context,
     name: &str,
-    of: fn(Kept) -> Option<String>,
+    of: fn(StoredRepository) -> Option<String>,
     (kind, missing): (&str, ErrorCode),
 ) -> Result<Option<String>, Error> {
-    let found = cx.get::<Kept>(name).await?;
+    let found = cx.get::<StoredRepository>(name).await?;
     let found = found.ok_or_else(|| not_found(cx, name))?;
     match of(found.value) {
         None => Err(no_document(cx, name, (kind, missing))),

@@ -1,8 +1,9 @@
 //! Repositories: their stored document, creation and deletion.
 
-use hearth_core::store::Stored;
+use hearth_core::store::DocumentType;
 use hearth_kit::{
-    Context, Error, Found, New, TagError, TagRequest, TagRules, Tags, page, timestamp,
+    Context, Error, NewDocument, StoredDocument, TagError, TagRequest, TagRules, Tags, page,
+    timestamp,
 };
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +24,7 @@ const PAGE: usize = 100;
 
 /// A stored repository.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Kept {
+pub(crate) struct StoredRepository {
     created_ms: u64,
     mutability: String,
     scan_on_push: bool,
@@ -33,7 +34,7 @@ pub(crate) struct Kept {
     pub(crate) lifecycle: Option<String>,
 }
 
-impl Stored for Kept {
+impl DocumentType for StoredRepository {
     const KIND: &'static str = "ecr/repository";
 }
 
@@ -46,7 +47,7 @@ pub(crate) fn not_found(cx: &Context, name: &str) -> Error {
     Error::new(codes::REPOSITORY_NOT_FOUND, text)
 }
 
-fn show(cx: &Context, found: &Found<Kept>) -> Repository {
+fn show(cx: &Context, found: &StoredDocument<StoredRepository>) -> Repository {
     let (kept, account) = (&found.value, cx.account());
     let registry = images::registry(cx);
     Repository {
@@ -76,7 +77,7 @@ pub(crate) async fn create(
         Some(given) => (given.encryption_type, given.kms_key),
         None => ("AES256".to_owned(), None),
     };
-    let kept = Kept {
+    let kept = StoredRepository {
         created_ms: cx.platform.unix_ms(),
         mutability: input
             .image_tag_mutability
@@ -94,8 +95,8 @@ pub(crate) async fn create(
     let mut plan = cx.plan();
     let too_many = "The repository limit of the account is reached.";
     let too_many = Error::new(codes::LIMIT_EXCEEDED, too_many);
-    plan.fewer::<Kept>("", REPOSITORIES_MAX, too_many);
-    plan.create(New {
+    plan.require_fewer_than::<StoredRepository>("", REPOSITORIES_MAX, too_many);
+    plan.create(NewDocument {
         name: &name,
         value: &kept,
         tags: &tags,
@@ -108,7 +109,7 @@ pub(crate) async fn create(
         );
         return Err(Error::new(codes::REPOSITORY_ALREADY_EXISTS, text));
     }
-    let found = Found {
+    let found = StoredDocument {
         name,
         revision: 0,
         value: kept,
@@ -126,7 +127,7 @@ pub(crate) async fn describe(
 ) -> Result<DescribeRepositoriesResponse, Error> {
     if let Some(names) = input.repository_names {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let found = cx.get_all::<Kept>(&names).await?;
+        let found = cx.get_all::<StoredRepository>(&names).await?;
         let is_missing = |name: &&&str| !found.iter().any(|one| one.name == **name);
         if let Some(name) = names.iter().find(is_missing) {
             return Err(not_found(cx, name));
@@ -143,7 +144,7 @@ pub(crate) async fn describe(
     });
     let limit = input.max_results.map_or(Ok(PAGE), usize::try_from);
     let limit = limit.unwrap_or(PAGE);
-    let show = |found: Found<Kept>| Some(show(cx, &found));
+    let show = |found: StoredDocument<StoredRepository>| Some(show(cx, &found));
     let (all, next_token) = cx.list("", after.transpose()?, limit, show).await?;
     Ok(DescribeRepositoriesResponse {
         repositories: Some(all),
@@ -158,7 +159,7 @@ pub(crate) async fn delete(
 ) -> Result<DeleteRepositoryResponse, Error> {
     let name = input.repository_name;
     for mut plan in cx.attempts() {
-        let found = cx.get::<Kept>(&name).await?;
+        let found = cx.get::<StoredRepository>(&name).await?;
         let found = found.ok_or_else(|| not_found(cx, &name))?;
         plan.delete(&found);
         if cx.commit(plan).await? {
@@ -174,7 +175,7 @@ pub(crate) async fn delete(
 pub(crate) async fn change<R>(
     cx: &Context,
     name: &str,
-    change: impl FnMut(&mut Found<Kept>) -> Result<R, Error>,
+    change: impl FnMut(&mut StoredDocument<StoredRepository>) -> Result<R, Error>,
 ) -> Result<R, Error> {
     let changed = cx.update(name, change).await?;
     changed.ok_or_else(|| not_found(cx, name))
@@ -231,7 +232,7 @@ pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Erro
         let text = "Invalid parameter at 'resourceArn' failed to satisfy constraint: 'Invalid ARN'";
         return Err(Error::new(codes::INVALID_PARAMETER, text));
     };
-    cx.apply_tags::<Kept>(name, &request)
+    cx.apply_tags::<StoredRepository>(name, &request)
         .await?
         .ok_or_else(|| not_found(cx, name))
 }

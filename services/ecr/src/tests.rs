@@ -1,6 +1,6 @@
 //! Tests of the repository lifecycle, on the in-memory platform.
 
-use hearth_kit::{Memory, run};
+use hearth_kit::{InMemoryPlatform, run};
 use serde_json::{Value, json};
 
 /// Calls an operation. Returns the response members, or the error code.
@@ -13,7 +13,8 @@ fn call(cx: &hearth_kit::Context, operation: &str, input: Value) -> Value {
 
 #[test]
 fn a_repository_has_policies_and_tags_until_it_is_deleted() {
-    let memory = Memory::serving(0, vec![crate::service()], |_, _| http::Response::default());
+    let memory =
+        InMemoryPlatform::serving(0, vec![crate::service()], |_, _| http::Response::default());
     let cx = memory.context(&"123456789012".parse().unwrap());
     let named = json!({"repositoryName": "a/b"});
     let with = |member: &str, value: Value| {
@@ -73,9 +74,9 @@ fn a_repository_has_policies_and_tags_until_it_is_deleted() {
             json!("RepositoryNotFoundException"),
         ),
     ] {
-        let answer = call(&cx, operation, input);
-        let text = answer.get("lifecyclePolicyText").cloned();
-        assert_eq!(text.unwrap_or(answer), expected, "{operation}");
+        let response = call(&cx, operation, input);
+        let text = response.get("lifecyclePolicyText").cloned();
+        assert_eq!(text.unwrap_or(response), expected, "{operation}");
     }
     call(&cx, "DeleteRepository", named.clone());
     let all = call(&cx, "DescribeRepositories", json!({}));

@@ -6,14 +6,15 @@ use std::collections::BTreeSet;
 
 use hearth_aws_protocol::model::Operation;
 use hearth_core::Arn;
-use hearth_kit::authority::Facts;
+use hearth_kit::authority::ConditionContext;
 use hearth_kit::{
-    Checked, ConditionKeys, Context, Error, Identity, Members, Question, Tags, TagsFuture,
+    AccessQuery, AuthorizeFuture, ConditionKeys, Context, Error, Identity, InputMembers, Tags,
+    TagsFuture,
 };
 use serde_json::Value;
 
 use crate::documents::{Bus, Rule};
-use crate::names::{self, BusName, DEFAULT, Named, bus_arn};
+use crate::names::{self, BusName, BusOrRule, DEFAULT, bus_arn};
 
 /// The keys whose values are members of the request.
 pub(crate) const KEYS: ConditionKeys = &[("events:targetarn", "Targets.Arn")];
@@ -33,8 +34,8 @@ const FIELDS: [(&str, &str); 5] = [
 pub(crate) fn authorize<'a>(
     cx: &'a Context,
     operation: &'static Operation,
-    members: &'a Members,
-) -> Checked<'a> {
+    members: &'a InputMembers,
+) -> AuthorizeFuture<'a> {
     Box::pin(async move {
         let entries = members.named.get("Entries").and_then(Value::as_array);
         if let Some(entries) = entries.filter(|_| operation.name == "PutEvents") {
@@ -44,7 +45,7 @@ pub(crate) fn authorize<'a>(
         let (bus, resource) = names::resource(cx, operation.name, &members.named);
         let facts = match operation.name {
             "PutRule" => pattern_keys(members.named.get("EventPattern").and_then(Value::as_str)),
-            _ => Facts::default(),
+            _ => ConditionContext::default(),
         };
         check(cx, &bus, &action, &resource, &facts.context())
     })
@@ -59,7 +60,7 @@ fn check_entries(cx: &Context, entries: &[Value]) -> Result<(), Error> {
         if !seen.insert([name, source, kind]) {
             continue;
         }
-        let bus = BusName::of(cx, name);
+        let bus = BusName::from_request(cx, name);
         // Services put their events on the default bus of the account that the events concern.
         let is_service = matches!(cx.caller.identity, Identity::Service { .. });
         if is_service && bus.account == *cx.account() && bus.name == DEFAULT {
@@ -70,15 +71,15 @@ fn check_entries(cx: &Context, entries: &[Value]) -> Result<(), Error> {
             ("events:detail-type", kind.unwrap_or_default()),
             ("events:eventbusinvocation", "false"),
         ];
-        let resource = bus_arn(&bus.home(cx), &bus.name);
+        let resource = bus_arn(&bus.owner_context(cx), &bus.name);
         check(cx, &bus, "events:PutEvents", &resource, &context)?;
     }
     Ok(())
 }
 
 /// Returns the keys of a rule's pattern. A field that is not a list of strings stays unknown.
-fn pattern_keys(pattern: Option<&str>) -> Facts {
-    let mut facts = Facts::default();
+fn pattern_keys(pattern: Option<&str>) -> ConditionContext {
+    let mut facts = ConditionContext::default();
     let Some(pattern) = pattern.filter(|text| !text.is_empty()) else {
         FIELDS.iter().for_each(|(key, _)| facts.declare(*key));
         return facts;
@@ -111,28 +112,29 @@ fn check(
     resource: &str,
     context: &[(&str, &str)],
 ) -> Result<(), Error> {
-    let policy = bus.home(cx).watched::<Bus>(&bus.name);
-    let question = Question {
+    let policy = bus.owner_context(cx).watched::<Bus>(&bus.name);
+    let question = AccessQuery {
         policy: policy.as_deref().and_then(Option::as_ref),
         is_own: bus.account == *cx.account(),
         context,
-        ..Question::new(action, resource)
+        ..AccessQuery::new(action, resource)
     };
-    if cx.caller.is_root() && !question.is_own && !cx.permissions.is_let(&question) {
+    if cx.caller.is_root() && !question.is_own && !cx.permissions.resource_policy_allows(&question)
+    {
         return Err(Error::access_denied(format!(
             "User: {} is not authorized to perform: {action} on resource: {resource}",
             cx.caller.arn()
         )));
     }
-    cx.permissions.ask(&question)
+    cx.permissions.check_access(&question)
 }
 
 /// Returns the tags of a bus or a rule. Other resources have none.
 pub(crate) fn tags<'a>(cx: &'a Context, arn: Arn<'a>) -> TagsFuture<'a> {
     Box::pin(async move {
-        match Named::of_arn(&arn.to_string()) {
-            Some(Named::Bus(bus)) => cx.tags::<Bus>(&bus.name).await,
-            Some(Named::Rule(bus, rule)) => {
+        match BusOrRule::from_arn(&arn.to_string()) {
+            Some(BusOrRule::Bus(bus)) => cx.tags::<Bus>(&bus.name).await,
+            Some(BusOrRule::Rule(bus, rule)) => {
                 cx.tags::<Rule>(&names::document(&bus.name, &rule)).await
             }
             None => Ok(Some(Tags::new())),

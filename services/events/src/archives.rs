@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hearth_core::pattern::{self, Pattern};
-use hearth_core::store::{Body, Key};
-use hearth_kit::messages::{Outgoing, Target, Terms};
-use hearth_kit::{Context, Error, Found, New, timestamp, too_many_writers};
+use hearth_core::store::{JsonBody, Key};
+use hearth_kit::messages::{MessageOptions, OutgoingMessage, Target};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, too_many_writers};
 
 use crate::documents::Archive;
 use crate::model::{
@@ -34,10 +34,10 @@ pub(crate) fn queue(cx: &Context, archive: &Archive) -> Target {
 ///
 /// # Errors
 /// The message log does not accept the event.
-pub(crate) async fn keep(
+pub(crate) async fn archive_event(
     home: &Context,
     bus: &str,
-    event: &pattern::Event<'_>,
+    event: &pattern::NormalizedEvent<'_>,
     text: &str,
 ) -> Result<(), Error> {
     for (_, view) in home.platform.mirror().all::<Archive>(home.account(), "") {
@@ -51,14 +51,15 @@ pub(crate) async fn keep(
             0 => FOREVER_DAYS,
             days => days,
         };
-        let message = Outgoing {
+        let message = OutgoingMessage {
             id: home.uuid(),
             target: queue(home, archive),
-            details: Body::of(&()).map_err(|error| Error::internal_failure(error.to_string()))?,
+            details: JsonBody::from_value(&())
+                .map_err(|error| Error::internal_failure(error.to_string()))?,
             payload: Bytes::copy_from_slice(text.as_bytes()),
             delay: Duration::ZERO,
         };
-        let terms = Terms {
+        let terms = MessageOptions {
             keep: Duration::from_hours(24 * u64::try_from(days).unwrap_or_default()),
             group: None,
             unique: None,
@@ -82,7 +83,7 @@ pub(crate) async fn create_archive(
     input: CreateArchiveRequest,
 ) -> Result<CreateArchiveResponse, Error> {
     let name = input.archive_name;
-    let bus = BusName::named(cx, &input.event_source_arn);
+    let bus = BusName::from_name_or_arn(cx, &input.event_source_arn);
     if bus.account != *cx.account() {
         return Err(validation("An archive is for a bus of the same account."));
     }
@@ -106,8 +107,8 @@ pub(crate) async fn create_archive(
     };
     let mut plan = cx.plan();
     let full = Error::new(codes::LIMIT_EXCEEDED, "The account has too many archives.");
-    plan.fewer::<Archive>("", ARCHIVES_MAX, full);
-    plan.create(New {
+    plan.require_fewer_than::<Archive>("", ARCHIVES_MAX, full);
+    plan.create(NewDocument {
         name: &name,
         value: &archive,
         tags: &Default::default(),
@@ -132,7 +133,7 @@ pub(crate) async fn update_archive(
     if let Some(pattern) = &input.event_pattern {
         Pattern::read(pattern).map_err(invalid_pattern)?;
     }
-    let changed = cx.update(&name, |found: &mut Found<Archive>| {
+    let changed = cx.update(&name, |found: &mut StoredDocument<Archive>| {
         let archive = &mut found.value;
         archive.description = input
             .description
@@ -192,12 +193,12 @@ pub(crate) async fn list_archives(
     input: ListArchivesRequest,
 ) -> Result<ListArchivesResponse, Error> {
     let source = input.event_source_arn.as_deref();
-    let source = source.map(|arn| BusName::named(cx, arn));
+    let source = source.map(|arn| BusName::from_name_or_arn(cx, arn));
     if let Some(bus) = &source {
         buses::find(cx, bus).await?;
     }
     let is_state = input.state.is_none_or(|state| state == "ENABLED");
-    let take = |found: Found<Archive>| {
+    let take = |found: StoredDocument<Archive>| {
         let is_source = source
             .as_ref()
             .is_none_or(|bus| bus.name == found.value.bus);

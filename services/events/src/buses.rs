@@ -2,7 +2,8 @@
 
 use hearth_core::policy::Policy;
 use hearth_kit::{
-    Context, Error, Found, New, TagError, TagRequest, TagRules, Tags, timestamp, too_many_writers,
+    Context, Error, NewDocument, StoredDocument, TagError, TagRequest, TagRules, Tags, timestamp,
+    too_many_writers,
 };
 use serde_json::{Value, json};
 
@@ -13,7 +14,7 @@ use crate::model::{
     PutPermissionRequest, RemovePermissionRequest, UpdateEventBusRequest, UpdateEventBusResponse,
     codes,
 };
-use crate::names::{BusName, DEFAULT, Named, bus_arn, document};
+use crate::names::{BusName, BusOrRule, DEFAULT, bus_arn, document};
 use crate::{after, limit, not_found, rules, taken, validation};
 
 /// The maximum number of buses per account: "Event buses: 100", which AWS raises on request.
@@ -22,7 +23,10 @@ const BUSES_MAX: u32 = 1_000;
 const POLICY_MAX_BYTES: usize = 10_240;
 
 /// Reads a bus of the context's account. The default bus always exists.
-pub(crate) async fn find(home: &Context, bus: &BusName) -> Result<Option<Found<Bus>>, Error> {
+pub(crate) async fn find(
+    home: &Context,
+    bus: &BusName,
+) -> Result<Option<StoredDocument<Bus>>, Error> {
     match home.get::<Bus>(&bus.name).await? {
         None if bus.name != DEFAULT => Err(bus.missing()),
         found => Ok(found),
@@ -33,13 +37,13 @@ pub(crate) async fn find(home: &Context, bus: &BusName) -> Result<Option<Found<B
 pub(crate) async fn change<R>(
     cx: &Context,
     bus: &BusName,
-    change: impl Fn(&mut Found<Bus>) -> Result<R, Error>,
+    change: impl Fn(&mut StoredDocument<Bus>) -> Result<R, Error>,
 ) -> Result<R, Error> {
-    let home = bus.home(cx);
+    let home = bus.owner_context(cx);
     for mut plan in home.attempts() {
         let found = find(&home, bus).await?;
         let is_new = found.is_none();
-        let mut found = found.unwrap_or_else(|| Found {
+        let mut found = found.unwrap_or_else(|| StoredDocument {
             name: bus.name.clone(),
             revision: 0,
             value: Bus::default(),
@@ -47,14 +51,15 @@ pub(crate) async fn change<R>(
             secret: None,
         });
         let result = change(&mut found)?;
-        match is_new {
-            true => plan.create(New {
+        if is_new {
+            plan.create(NewDocument {
                 name: &found.name,
                 value: &found.value,
                 tags: &found.tags,
                 secret: None,
-            })?,
-            false => plan.replace(&found)?,
+            })?
+        } else {
+            plan.replace(&found)?
         }
         if home.commit(plan).await? {
             return Ok(result);
@@ -91,8 +96,8 @@ pub(crate) async fn create_event_bus(
     let tags = TAGS.create(input.tags)?;
     let mut plan = cx.plan();
     let full = "The requested resource exceeds the maximum number allowed.";
-    plan.fewer::<Bus>("", BUSES_MAX, Error::new(codes::LIMIT_EXCEEDED, full));
-    plan.create(New {
+    plan.require_fewer_than::<Bus>("", BUSES_MAX, Error::new(codes::LIMIT_EXCEEDED, full));
+    plan.create(NewDocument {
         name: &name,
         value: &bus,
         tags: &tags,
@@ -114,7 +119,7 @@ pub(crate) async fn update_event_bus(
     cx: &Context,
     input: UpdateEventBusRequest,
 ) -> Result<UpdateEventBusResponse, Error> {
-    let bus = BusName::of(cx, input.name.as_deref());
+    let bus = BusName::from_request(cx, input.name.as_deref());
     let changed = change(cx, &bus, |found| {
         let bus = &mut found.value;
         bus.description.clone_from(&input.description);
@@ -126,7 +131,7 @@ pub(crate) async fn update_event_bus(
     });
     let changed = changed.await?;
     Ok(UpdateEventBusResponse {
-        arn: Some(bus_arn(&bus.home(cx), &bus.name)),
+        arn: Some(bus_arn(&bus.owner_context(cx), &bus.name)),
         name: Some(bus.name),
         kms_key_identifier: changed.key_id,
         description: changed.description,
@@ -140,11 +145,11 @@ pub(crate) async fn delete_event_bus(
     cx: &Context,
     input: DeleteEventBusRequest,
 ) -> Result<(), Error> {
-    let bus = BusName::named(cx, &input.name);
+    let bus = BusName::from_name_or_arn(cx, &input.name);
     if bus.name == DEFAULT {
         return Err(validation("Cannot delete event bus default."));
     }
-    let home = bus.home(cx);
+    let home = bus.owner_context(cx);
     for mut plan in home.attempts() {
         let Some(found) = home.get::<Bus>(&bus.name).await? else {
             return Ok(());
@@ -153,7 +158,7 @@ pub(crate) async fn delete_event_bus(
             "Event bus {} cannot be deleted while it has rules.",
             bus.name
         );
-        plan.none::<Rule>(&format!("{}/", bus.name), validation(text));
+        plan.require_none::<Rule>(&format!("{}/", bus.name), validation(text));
         plan.delete(&found);
         if home.commit(plan).await? {
             return Ok(());
@@ -166,8 +171,8 @@ pub(crate) async fn describe_event_bus(
     cx: &Context,
     input: DescribeEventBusRequest,
 ) -> Result<DescribeEventBusResponse, Error> {
-    let bus = BusName::of(cx, input.name.as_deref());
-    let home = bus.home(cx);
+    let bus = BusName::from_request(cx, input.name.as_deref());
+    let home = bus.owner_context(cx);
     let found = find(&home, &bus).await?;
     let shown = show(&home, &bus.name, found.as_ref());
     let value = found.map(|found| found.value).unwrap_or_default();
@@ -185,7 +190,7 @@ pub(crate) async fn describe_event_bus(
     })
 }
 
-fn show(home: &Context, name: &str, found: Option<&Found<Bus>>) -> EventBus {
+fn show(home: &Context, name: &str, found: Option<&StoredDocument<Bus>>) -> EventBus {
     let value = found.map(|found| &found.value);
     let time = |ms: Option<u64>| ms.filter(|ms| *ms > 0).map(timestamp);
     EventBus {
@@ -211,7 +216,7 @@ pub(crate) async fn list_event_buses(
         let found = cx.get::<Bus>(DEFAULT).await?;
         buses.push(show(cx, DEFAULT, found.as_ref()));
     }
-    let take = |found: Found<Bus>| {
+    let take = |found: StoredDocument<Bus>| {
         let shown = show(cx, &found.name, Some(&found));
         (found.name != DEFAULT).then_some(shown)
     };
@@ -264,8 +269,8 @@ fn set(bus: &mut Bus, statements: &[Value]) {
 }
 
 pub(crate) async fn put_permission(cx: &Context, input: PutPermissionRequest) -> Result<(), Error> {
-    let bus = BusName::of(cx, input.event_bus_name.as_deref());
-    let arn = bus_arn(&bus.home(cx), &bus.name);
+    let bus = BusName::from_request(cx, input.event_bus_name.as_deref());
+    let arn = bus_arn(&bus.owner_context(cx), &bus.name);
     let text = |policy: &str| {
         let invalid = |error: hearth_core::Error| {
             let text = format!("Invalid policy document. {}", error.message);
@@ -301,7 +306,7 @@ pub(crate) async fn remove_permission(
     cx: &Context,
     input: RemovePermissionRequest,
 ) -> Result<(), Error> {
-    let bus = BusName::of(cx, input.event_bus_name.as_deref());
+    let bus = BusName::from_request(cx, input.event_bus_name.as_deref());
     change(cx, &bus, |found| {
         if input.remove_all_permissions == Some(true) {
             found.value.policy = None;
@@ -330,22 +335,24 @@ pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
 
 /// Changes or lists the tags of a bus or a rule.
 pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Error> {
-    match Named::of_arn(&request.resource) {
-        Some(Named::Bus(bus)) if request.change.is_some() => {
+    match BusOrRule::from_arn(&request.resource) {
+        Some(BusOrRule::Bus(bus)) if request.change.is_some() => {
             change(cx, &bus, |found| request.apply(&mut found.tags)).await?;
             Ok(Tags::new())
         }
-        Some(Named::Bus(bus)) => {
-            let found = find(&bus.home(cx), &bus).await?;
+        Some(BusOrRule::Bus(bus)) => {
+            let found = find(&bus.owner_context(cx), &bus).await?;
             Ok(found.map(|found| found.tags).unwrap_or_default())
         }
-        Some(Named::Rule(bus, rule)) if request.change.is_some() => {
-            let (home, name) = (bus.home(cx), document(&bus.name, &rule));
+        Some(BusOrRule::Rule(bus, rule)) if request.change.is_some() => {
+            let (home, name) = (bus.owner_context(cx), document(&bus.name, &rule));
             home.apply_tags::<Rule>(&name, &request)
                 .await?
                 .ok_or_else(|| rules::missing(&bus.name, &rule))
         }
-        Some(Named::Rule(bus, rule)) => Ok(rules::find(&bus.home(cx), &bus, &rule).await?.tags),
+        Some(BusOrRule::Rule(bus, rule)) => {
+            Ok(rules::find(&bus.owner_context(cx), &bus, &rule).await?.tags)
+        }
         None => Err(validation("Parameter ResourceARN is not valid.")),
     }
 }

@@ -2,7 +2,7 @@
 
 use hearth_aws_protocol::model::Operation;
 use hearth_aws_protocol::validate::violations;
-use hearth_kit::{Error, Members};
+use hearth_kit::{Error, InputMembers};
 use serde_json::Value;
 
 use crate::{MODEL, validation};
@@ -11,7 +11,7 @@ use crate::{MODEL, validation};
 const ENTRIES_MAX: usize = 10;
 
 /// Checks the constraints of an input.
-pub(crate) fn check(operation: &'static Operation, members: &Members) -> Result<(), Error> {
+pub(crate) fn check(operation: &'static Operation, members: &InputMembers) -> Result<(), Error> {
     let entries = members.named.get("Entries").and_then(Value::as_array);
     if let Some(entries) = entries.filter(|entries| entries.len() > ENTRIES_MAX) {
         let shown: Vec<String> = entries.iter().map(show).collect();
@@ -28,18 +28,18 @@ pub(crate) fn check(operation: &'static Operation, members: &Members) -> Result<
         given = serde_json::json!({ "AuthParameters": parameters });
     }
     let Some(Value::String(text)) = given.pointer_mut(method) else {
-        return refuse(operation, members);
+        return check_constraints(operation, members);
     };
     text.make_ascii_uppercase();
     let mut members = members.clone();
     members
         .named
         .insert("AuthParameters".to_owned(), given["AuthParameters"].take());
-    refuse(operation, &members)
+    check_constraints(operation, &members)
 }
 
 /// Checks the constraints in EventBridge's order: a string's pattern is checked before its length.
-fn refuse(operation: &'static Operation, members: &Members) -> Result<(), Error> {
+fn check_constraints(operation: &'static Operation, members: &InputMembers) -> Result<(), Error> {
     const PATTERN: &str = "constraint: Member must satisfy regular expression pattern";
     let Some(shape) = operation.input else {
         return Ok(());
@@ -48,7 +48,7 @@ fn refuse(operation: &'static Operation, members: &Members) -> Result<(), Error>
     for of_member in found.chunk_by_mut(|one, next| one.path == next.path) {
         of_member.sort_by_key(|violation| !violation.text.contains(PATTERN));
     }
-    MODEL.refuse(&found)
+    MODEL.reject_violations(&found)
 }
 
 /// Returns an entry as AWS shows it: with all members, in this order.

@@ -1,9 +1,9 @@
 //! CloudFormation's resource types of EventBridge.
 
-use hearth_kit::Failure;
+use hearth_kit::CallError;
 use hearth_kit::cloudformation::{
-    Job, Physical, Provider, Reader, Reading, TagOperations, TagTarget, Type, document, items,
-    member, physical, text,
+    PhysicalResource, Provider, ReadOperations, ReadPropertiesFn, ResourceHandlers, ResourceJob,
+    TagOperations, TagTarget, document, items, member, physical, text,
 };
 use serde_json::{Map, Value, json};
 
@@ -16,15 +16,15 @@ pub(crate) static PROVIDER: Provider = Provider::new(
 .with_readers(READERS)
 .with_tags(tags);
 
-const TYPES: &[Type] = &[
-    Type {
+const TYPES: &[ResourceHandlers] = &[
+    ResourceHandlers {
         name: "AWS::Events::Rule",
         attributes: &["Arn"],
         create: |job| Box::pin(rule(job)),
         update: |job| Box::pin(rule(job)),
         delete: |job| Box::pin(delete_rule(job)),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::Events::EventBus",
         attributes: &["Arn", "Name", "Policy"],
         create: |job| Box::pin(bus(job)),
@@ -36,7 +36,7 @@ const TYPES: &[Type] = &[
             })
         },
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::Events::EventBusPolicy",
         attributes: &[],
         create: |job| Box::pin(permission(job)),
@@ -49,11 +49,11 @@ const TYPES: &[Type] = &[
             })
         },
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::Events::Archive",
         attributes: &["ArchiveName", "Arn"],
-        create: |job| Box::pin(named(job, "Archive", "ArchiveName")),
-        update: |job| Box::pin(named(job, "Archive", "ArchiveName")),
+        create: |job| Box::pin(put_named_resource(job, "Archive", "ArchiveName")),
+        update: |job| Box::pin(put_named_resource(job, "Archive", "ArchiveName")),
         delete: |job| {
             Box::pin(async move {
                 let input = json!({ "ArchiveName": job.id() });
@@ -61,11 +61,11 @@ const TYPES: &[Type] = &[
             })
         },
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::Events::Connection",
         attributes: &["Arn", "ArnForPolicy", "SecretArn"],
-        create: |job| Box::pin(named(job, "Connection", "Name")),
-        update: |job| Box::pin(named(job, "Connection", "Name")),
+        create: |job| Box::pin(put_named_resource(job, "Connection", "Name")),
+        update: |job| Box::pin(put_named_resource(job, "Connection", "Name")),
         delete: |job| {
             Box::pin(async move {
                 let input = json!({ "Name": job.id() });
@@ -73,11 +73,11 @@ const TYPES: &[Type] = &[
             })
         },
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::Events::ApiDestination",
         attributes: &["Arn", "ArnForPolicy"],
-        create: |job| Box::pin(named(job, "ApiDestination", "Name")),
-        update: |job| Box::pin(named(job, "ApiDestination", "Name")),
+        create: |job| Box::pin(put_named_resource(job, "ApiDestination", "Name")),
+        update: |job| Box::pin(put_named_resource(job, "ApiDestination", "Name")),
         delete: |job| {
             Box::pin(async move {
                 let input = json!({ "Name": job.id() });
@@ -88,7 +88,7 @@ const TYPES: &[Type] = &[
 ];
 
 /// Returns a property that is JSON in templates and a string in the API.
-fn json_text(job: &Job<'_>, name: &str) -> Value {
+fn json_text(job: &ResourceJob<'_>, name: &str) -> Value {
     match job.property(name) {
         Some(Value::String(text)) => text.as_str().into(),
         Some(value) => value.to_string().into(),
@@ -97,7 +97,7 @@ fn json_text(job: &Job<'_>, name: &str) -> Value {
 }
 
 /// Returns the properties without those that are null.
-fn given(members: Value) -> Value {
+fn without_nulls(members: Value) -> Value {
     let Value::Object(members) = members else {
         return members;
     };
@@ -107,7 +107,7 @@ fn given(members: Value) -> Value {
 
 /// Creates or updates a rule with its targets. The name in a template's reference is `BUS|RULE` for
 /// a rule of a bus other than the default one.
-async fn rule(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn rule(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let bus = job
         .text("EventBusName")
         .unwrap_or_else(|| "default".to_owned());
@@ -123,15 +123,15 @@ async fn rule(job: &Job<'_>) -> Result<Physical, Failure> {
     // A rule on another bus is a new one, which replaces the old one.
     if job.id() != id && !job.is_own("Name") {
         match job.call("events", "DescribeRule", place.clone()).await {
-            Err(failure) if failure.is_missing() => {}
+            Err(failure) if failure.is_not_found() => {}
             Err(failure) => return Err(failure),
             Ok(_) => {
                 let text = format!("{name} already exists in another stack or outside of stacks.");
-                return Err(Failure::new("AlreadyExists", text, 400));
+                return Err(CallError::new("AlreadyExists", text, 400));
             }
         }
     }
-    let input = given(json!({
+    let input = without_nulls(json!({
         "Name": name,
         "EventBusName": bus,
         "EventPattern": json_text(job, "EventPattern"),
@@ -141,10 +141,10 @@ async fn rule(job: &Job<'_>) -> Result<Physical, Failure> {
         "RoleArn": job.property("RoleArn"),
         "Tags": job.before.is_none().then(|| job.tag_list()),
     }));
-    let answer = job.call("events", "PutRule", input).await?;
-    let arn = json!({ "Arn": member(&answer, "RuleArn") });
+    let reply = job.call("events", "PutRule", input).await?;
+    let arn = json!({ "Arn": member(&reply, "RuleArn") });
     let made = physical(id, arn, place.clone());
-    job.note(&made);
+    job.record_partial(&made);
     let targets = job.items("Targets");
     if job.changed.contains("Targets") {
         let is_wanted = |id: &str| targets.iter().any(|target| text(&target["Id"]) == id);
@@ -154,7 +154,7 @@ async fn rule(job: &Job<'_>) -> Result<Physical, Failure> {
         let input = json!({ "Rule": name, "EventBusName": bus, "Targets": targets });
         let response = job.call("events", "PutTargets", input).await?;
         if let Some(failed) = response.get("FailedEntries").and_then(|all| all.get(0)) {
-            return Err(Failure::new(
+            return Err(CallError::new(
                 text(&failed["ErrorCode"]),
                 text(&failed["ErrorMessage"]),
                 400,
@@ -166,13 +166,13 @@ async fn rule(job: &Job<'_>) -> Result<Physical, Failure> {
 
 /// Removes the targets of a rule whose ids `is_stale` selects.
 async fn remove_targets(
-    job: &Job<'_>,
+    job: &ResourceJob<'_>,
     place: &Value,
     is_stale: impl Fn(&str) -> bool,
-) -> Result<(), Failure> {
+) -> Result<(), CallError> {
     let mut input = json!({ "Rule": place["Name"], "EventBusName": place["EventBusName"] });
     let found = match job.call("events", "ListTargetsByRule", input.clone()).await {
-        Err(failure) if failure.is_missing() => return Ok(()),
+        Err(failure) if failure.is_not_found() => return Ok(()),
         found => found?,
     };
     let targets = found.get("Targets").and_then(Value::as_array);
@@ -188,16 +188,16 @@ async fn remove_targets(
     job.remove("events", "RemoveTargets", input).await
 }
 
-async fn delete_rule(job: &Job<'_>) -> Result<(), Failure> {
+async fn delete_rule(job: &ResourceJob<'_>) -> Result<(), CallError> {
     let place = job.before.map(|before| before.handle.clone());
     let place = Value::Object(place.unwrap_or_default());
     remove_targets(job, &place, |_| true).await?;
     job.remove("events", "DeleteRule", place).await
 }
 
-async fn bus(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn bus(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.name("Name", 256);
-    let mut input = given(json!({
+    let mut input = without_nulls(json!({
         "Name": name,
         "Description": job.property("Description"),
         "KmsKeyIdentifier": job.property("KmsKeyIdentifier"),
@@ -211,18 +211,18 @@ async fn bus(job: &Job<'_>) -> Result<Physical, Failure> {
         }
         None => {
             input["Tags"] = job.tag_list();
-            let answer = job.call("events", "CreateEventBus", input).await?;
-            member(&answer, "EventBusArn")
+            let response = job.call("events", "CreateEventBus", input).await?;
+            member(&response, "EventBusArn")
         }
     };
     let policy = json_text(job, "Policy");
     let attributes = json!({ "Arn": arn, "Name": name, "Policy": policy });
     let made = physical(name.clone(), attributes, Value::Null);
-    job.note(&made);
+    job.record_partial(&made);
     if job.is_removed("Policy") {
         let input = json!({ "EventBusName": name, "RemoveAllPermissions": true });
         job.remove("events", "RemovePermission", input).await?;
-    } else if job.is_due("Policy") {
+    } else if job.needs_setting("Policy") {
         let input = json!({ "EventBusName": name, "Policy": policy });
         job.call("events", "PutPermission", input).await?;
     }
@@ -230,13 +230,13 @@ async fn bus(job: &Job<'_>) -> Result<Physical, Failure> {
 }
 
 /// Adds a statement to the policy of a bus. It may be a whole statement, or its parts.
-async fn permission(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn permission(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let bus = job
         .text("EventBusName")
         .unwrap_or_else(|| "default".to_owned());
     let id = job.text("StatementId").unwrap_or_default();
     let place = json!({ "EventBusName": bus, "StatementId": id });
-    let mut input = given(json!({
+    let mut input = without_nulls(json!({
         "EventBusName": bus,
         "StatementId": id,
         "Action": job.property("Action"),
@@ -247,7 +247,9 @@ async fn permission(job: &Job<'_>) -> Result<Physical, Failure> {
     let _lock = job.stack.lock.lock().await;
     if let Some(statement) = job.property("Statement") {
         let mut statement: Map<String, Value> = hearth_core::json::from_str(&text(statement))
-            .map_err(|_| Failure::new("InvalidRequest", "Statement is not a JSON object.", 400))?;
+            .map_err(|_| {
+                CallError::new("InvalidRequest", "Statement is not a JSON object.", 400)
+            })?;
         let found = job
             .call("events", "DescribeEventBus", json!({ "Name": bus }))
             .await?;
@@ -265,7 +267,11 @@ async fn permission(job: &Job<'_>) -> Result<Physical, Failure> {
 }
 
 /// Creates or updates a resource whose properties are the members of its operations.
-async fn named(job: &Job<'_>, noun: &str, name_of: &str) -> Result<Physical, Failure> {
+async fn put_named_resource(
+    job: &ResourceJob<'_>,
+    noun: &str,
+    name_of: &str,
+) -> Result<PhysicalResource, CallError> {
     let name = job.id_or_name(name_of, 48);
     let mut input: Map<String, Value> = job.properties.clone();
     input.insert(name_of.to_owned(), name.as_str().into());
@@ -291,18 +297,18 @@ async fn named(job: &Job<'_>, noun: &str, name_of: &str) -> Result<Physical, Fai
         "Arn": arn, "ArnForPolicy": arn.rsplit_once('/').map(|(short, _)| short),
         "SecretArn": found.get("SecretArn"), "ArchiveName": found.get("ArchiveName"),
     });
-    Ok(physical(name, given(attributes), Value::Null))
+    Ok(physical(name, without_nulls(attributes), Value::Null))
 }
 
-const READINGS: &[Reading] = &[Reading::new(
+const READINGS: &[ReadOperations] = &[ReadOperations::new(
     "AWS::Events::EventBus",
     "events",
     "DescribeEventBus",
     "ListEventBuses",
 )
-.tagged("ListTagsForResource", "ResourceARN", "Arn")];
+.with_tag_operation("ListTagsForResource", "ResourceARN", "Arn")];
 
-const READERS: &[(&str, Reader)] = &[
+const READERS: &[(&str, ReadPropertiesFn)] = &[
     ("AWS::Events::ApiDestination", |job| {
         Box::pin(job.fetch(
             "events",
@@ -333,13 +339,15 @@ const READERS: &[(&str, Reader)] = &[
     ("AWS::Events::Rule", |job| Box::pin(read_rule(job))),
 ];
 
-fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
-    let target = TagOperations::usual("events").of(&physical.attribute("Arn"));
+fn tags(job: &ResourceJob<'_>, physical: &PhysicalResource) -> Option<TagTarget> {
+    let target = TagOperations::standard("events").for_resource(&physical.attribute("Arn"));
     matches!(job.kind, "AWS::Events::EventBus" | "AWS::Events::Rule").then_some(target)
 }
 
-async fn read_rule(job: &Job<'_>) -> Result<Value, Failure> {
-    let mut rule = job.fetch("events", "DescribeRule", job.place(), "").await?;
+async fn read_rule(job: &ResourceJob<'_>) -> Result<Value, CallError> {
+    let mut rule = job
+        .fetch("events", "DescribeRule", job.handle_as_input(), "")
+        .await?;
     let input = json!({ "Rule": job.handle("Name"), "EventBusName": job.handle("EventBusName") });
     rule["Targets"] = job
         .fetch_optional("events", "ListTargetsByRule", input, "/Targets")
@@ -347,7 +355,7 @@ async fn read_rule(job: &Job<'_>) -> Result<Value, Failure> {
     Ok(rule)
 }
 
-async fn read_permission(job: &Job<'_>) -> Result<Value, Failure> {
+async fn read_permission(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let input = json!({ "Name": job.text("EventBusName") });
     let policy = document(&text(
         &job.fetch("events", "DescribeEventBus", input, "/Policy")

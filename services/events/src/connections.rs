@@ -3,13 +3,15 @@
 
 use std::time::Duration;
 
-use hearth_kit::deliveries::{Delivery, Outcome};
+use hearth_kit::deliveries::{Delivery, DeliveryOutcome};
 use hearth_kit::requests::{CreateSecret, DeleteSecret, GetSecretValue, PutSecretValue};
-use hearth_kit::{Context, Error, Failure, Found, New, timestamp, too_many_writers};
+use hearth_kit::{
+    CallError, Context, Error, NewDocument, StoredDocument, timestamp, too_many_writers,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::deliver::{Owed, details};
+use crate::deliver::{EventDelivery, details};
 use crate::documents::Connection;
 use crate::model::{
     Connection as Listed, ConnectionApiKeyAuthResponseParameters, ConnectionAuthResponseParameters,
@@ -35,7 +37,7 @@ const SECRETS: [&str; 3] = ["Password", "ApiKeyValue", "ClientSecret"];
 /// The content of a connection's secret.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Credentials {
+pub(crate) struct ConnectionCredentials {
     pub(crate) username: Option<String>,
     pub(crate) password: Option<String>,
     pub(crate) api_key_name: Option<String>,
@@ -44,23 +46,23 @@ pub(crate) struct Credentials {
     pub(crate) client_secret: Option<String>,
     pub(crate) authorization_endpoint: Option<String>,
     pub(crate) http_method: Option<String>,
-    pub(crate) oauth_http_parameters: Option<Parameters>,
-    pub(crate) invocation_http_parameters: Option<Parameters>,
+    pub(crate) oauth_http_parameters: Option<HttpParams>,
+    pub(crate) invocation_http_parameters: Option<HttpParams>,
 }
 
 /// Parameters that are added to requests.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Parameters {
-    pub(crate) header_parameters: Option<Vec<Parameter>>,
-    pub(crate) query_string_parameters: Option<Vec<Parameter>>,
-    pub(crate) body_parameters: Option<Vec<Parameter>>,
+pub(crate) struct HttpParams {
+    pub(crate) header_parameters: Option<Vec<HttpParam>>,
+    pub(crate) query_string_parameters: Option<Vec<HttpParam>>,
+    pub(crate) body_parameters: Option<Vec<HttpParam>>,
 }
 
 /// One of these parameters.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Parameter {
+pub(crate) struct HttpParam {
     pub(crate) key: Option<String>,
     pub(crate) value: Option<String>,
 }
@@ -75,10 +77,10 @@ fn secrets(cx: &Context) -> Context {
 pub(crate) async fn credentials(
     cx: &Context,
     connection: &Connection,
-) -> Result<Credentials, Failure> {
+) -> Result<ConnectionCredentials, CallError> {
     let request = GetSecretValue::current(&connection.secret_arn);
     let text = secrets(cx).send(&request).await?.secret_string;
-    let unreadable = |_| Failure::new("InvalidSecret", "The secret cannot be read.", 400);
+    let unreadable = |_| CallError::new("InvalidSecret", "The secret cannot be read.", 400);
     hearth_core::json::from_str(&text.unwrap_or_default()).map_err(unreadable)
 }
 
@@ -87,7 +89,7 @@ pub(crate) async fn credentials(
 fn secret(parameters: &Value) -> Value {
     let mut all = Map::new();
     for (name, value) in parameters.as_object().into_iter().flatten() {
-        match (name.as_str(), lower(value)) {
+        match (name.as_str(), to_snake_case(value)) {
             ("InvocationHttpParameters", value) => {
                 all.insert("invocation_http_parameters".to_owned(), value);
             }
@@ -102,7 +104,7 @@ fn secret(parameters: &Value) -> Value {
 }
 
 /// Writes the names of fields in lower case with underscores.
-fn lower(value: &Value) -> Value {
+fn to_snake_case(value: &Value) -> Value {
     let name = |name: &String| {
         let plain = name.replace("OAuth", "Oauth").replace("ID", "Id");
         let mut lower = String::new();
@@ -116,25 +118,27 @@ fn lower(value: &Value) -> Value {
     };
     match value {
         Value::Object(fields) => {
-            let fields = fields.iter().map(|(key, value)| (name(key), lower(value)));
+            let fields = fields
+                .iter()
+                .map(|(key, value)| (name(key), to_snake_case(value)));
             Value::Object(fields.collect())
         }
-        Value::Array(values) => values.iter().map(lower).collect(),
+        Value::Array(values) => values.iter().map(to_snake_case).collect(),
         value => value.clone(),
     }
 }
 
 /// Returns parameters without their secrets.
-fn shown(parameters: &Value) -> Value {
+fn without_secrets(parameters: &Value) -> Value {
     match parameters {
         Value::Object(fields) => {
             let hides_value = fields.get("IsValueSecret") == Some(&Value::Bool(true));
             let is_secret = |name: &str| SECRETS.contains(&name) || hides_value && name == "Value";
             let open = fields.iter().filter(|(name, _)| !is_secret(name));
-            let open = open.map(|(name, value)| (name.clone(), shown(value)));
+            let open = open.map(|(name, value)| (name.clone(), without_secrets(value)));
             Value::Object(open.collect())
         }
-        Value::Array(values) => values.iter().map(shown).collect(),
+        Value::Array(values) => values.iter().map(without_secrets).collect(),
         value => value.clone(),
     }
 }
@@ -151,15 +155,16 @@ fn check(kind: &str, parameters: &Value) -> Result<(), Error> {
             "Hearth has no private connections through VPC Lattice.",
         ));
     }
-    match parameters[needed].is_null() {
-        true => Err(validation(format!(
+    if parameters[needed].is_null() {
+        Err(validation(format!(
             "Authorization parameters {needed} are required for the authorization type {kind}."
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 
-fn arn(cx: &Context, found: &Found<Connection>) -> String {
+fn arn(cx: &Context, found: &StoredDocument<Connection>) -> String {
     arn_of(cx, &found.name, &found.value.id)
 }
 
@@ -206,7 +211,7 @@ pub(crate) async fn create(
         key_id: input.kms_key_identifier,
         state: state(&kind).to_owned(),
         kind,
-        shown: shown(&parameters),
+        shown: without_secrets(&parameters),
         secret_arn: secret.arn,
         created_ms: now,
         modified_ms: now,
@@ -217,8 +222,8 @@ pub(crate) async fn create(
         codes::LIMIT_EXCEEDED,
         "The account has too many connections.",
     );
-    plan.fewer::<Connection>("", CONNECTIONS_MAX, full);
-    plan.create(New {
+    plan.require_fewer_than::<Connection>("", CONNECTIONS_MAX, full);
+    plan.create(NewDocument {
         name: &name,
         value: &connection,
         tags: &Default::default(),
@@ -226,7 +231,7 @@ pub(crate) async fn create(
     })?;
     let committed = cx.commit(plan).await;
     if !matches!(committed, Ok(true)) {
-        forget(cx, &connection).await;
+        delete_connection_secret(cx, &connection).await;
         committed?;
         return Err(taken(format!("Connection {name} already exists.")));
     }
@@ -239,7 +244,7 @@ pub(crate) async fn create(
     })
 }
 
-fn passed_on(failure: Failure) -> Error {
+fn passed_on(failure: CallError) -> Error {
     Error::new(
         codes::INTERNAL,
         format!("The connection's secret cannot be kept. {failure}"),
@@ -247,7 +252,7 @@ fn passed_on(failure: Failure) -> Error {
 }
 
 /// Deletes the secret of a connection. If that fails, the secret is left orphaned.
-async fn forget(cx: &Context, connection: &Connection) {
+async fn delete_connection_secret(cx: &Context, connection: &Connection) {
     let request = DeleteSecret {
         secret_id: &connection.secret_arn,
         force_delete_without_recovery: true,
@@ -263,24 +268,25 @@ async fn authorize(cx: &Context, name: &str, connection: &Connection) -> Result<
     let delivery = Delivery {
         service: MODEL.client,
         to: format!("connection/{name}"),
-        details: details(&Owed::Authorization {
+        details: details(&EventDelivery::Authorization {
             connection: name.to_owned(),
         })?,
         payload: Default::default(),
     };
-    cx.promise_once(cx.uuid(), AUTHORIZING, delivery).await
+    cx.enqueue_delivery_once(cx.uuid(), AUTHORIZING, delivery)
+        .await
 }
 
 /// Requests the first token of a connection, and records the result.
-pub(crate) async fn attempt(cx: &Context, name: &str, number: u32) -> Outcome {
+pub(crate) async fn attempt(cx: &Context, name: &str, number: u32) -> DeliveryOutcome {
     let Ok(Some(found)) = cx.get::<Connection>(name).await else {
-        return Outcome::Done;
+        return DeliveryOutcome::Done;
     };
     let token = async { http::token(cx, &credentials(cx, &found.value).await?).await };
     let state = match token.await {
         Ok(_) => "AUTHORIZED",
-        Err(failure) if failure.is_passing() && number < ATTEMPTS => {
-            return Outcome::Retry {
+        Err(failure) if failure.is_retryable() && number < ATTEMPTS => {
+            return DeliveryOutcome::Retry {
                 after: AUTHORIZING,
                 reason: failure.to_string(),
             };
@@ -288,14 +294,14 @@ pub(crate) async fn attempt(cx: &Context, name: &str, number: u32) -> Outcome {
         Err(_) => "DEAUTHORIZED",
     };
     let now = cx.platform.unix_ms();
-    let noted = cx.update(name, |found: &mut Found<Connection>| {
+    let noted = cx.update(name, |found: &mut StoredDocument<Connection>| {
         found.value.state = state.to_owned();
         found.value.authorized_ms = Some(now).filter(|_| state == "AUTHORIZED");
         Ok(())
     });
     match noted.await {
-        Ok(_) => Outcome::Done,
-        Err(_) => Outcome::Again { after: AUTHORIZING },
+        Ok(_) => DeliveryOutcome::Done,
+        Err(_) => DeliveryOutcome::Again { after: AUTHORIZING },
     }
 }
 
@@ -322,7 +328,7 @@ pub(crate) async fn update(
                 client_request_token: &cx.uuid(),
             };
             secrets(cx).send(&request).await.map_err(passed_on)?;
-            connection.shown = shown(&parameters);
+            connection.shown = without_secrets(&parameters);
             connection.state = state(&connection.kind).to_owned();
             connection.authorized_ms = Some(now);
         }
@@ -410,7 +416,7 @@ pub(crate) async fn list_connections(
     input: ListConnectionsRequest,
 ) -> Result<ListConnectionsResponse, Error> {
     let state = input.connection_state;
-    let take = |found: Found<Connection>| {
+    let take = |found: StoredDocument<Connection>| {
         let connection_arn = Some(arn(cx, &found));
         let connection = found.value;
         let is_wanted = state
@@ -446,7 +452,7 @@ pub(crate) async fn delete_connection(
         let found = found.ok_or_else(|| missing("delete", &name))?;
         plan.delete(&found);
         if cx.commit(plan).await? {
-            forget(cx, &found.value).await;
+            delete_connection_secret(cx, &found.value).await;
             return Ok(DeleteConnectionResponse {
                 connection_arn: Some(arn(cx, &found)),
                 connection_state: Some("DELETING".to_owned()),
@@ -465,7 +471,7 @@ pub(crate) async fn deauthorize_connection(
     input: DeauthorizeConnectionRequest,
 ) -> Result<DeauthorizeConnectionResponse, Error> {
     let name = input.name;
-    let changed = cx.update(&name, |found: &mut Found<Connection>| {
+    let changed = cx.update(&name, |found: &mut StoredDocument<Connection>| {
         found.value.state = "DEAUTHORIZED".to_owned();
         found.value.authorized_ms = None;
         found.value.modified_ms = cx.platform.unix_ms();
@@ -474,7 +480,7 @@ pub(crate) async fn deauthorize_connection(
     let connection = changed
         .await?
         .ok_or_else(|| missing("deauthorize", &name))?;
-    forget(cx, &connection).await;
+    delete_connection_secret(cx, &connection).await;
     Ok(DeauthorizeConnectionResponse {
         connection_arn: Some(arn_of(cx, &name, &connection.id)),
         connection_state: Some("DEAUTHORIZING".to_owned()),

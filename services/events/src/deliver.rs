@@ -5,17 +5,17 @@
 use std::time::Duration;
 
 use hearth_core::Arn;
-use hearth_core::store::Body;
-use hearth_kit::deliveries::{Attempt, Delivering, Delivery, Outcome};
+use hearth_core::store::JsonBody;
+use hearth_kit::deliveries::{Delivery, DeliveryAttempt, DeliveryFuture, DeliveryOutcome};
 use hearth_kit::requests::MessageAttribute;
-use hearth_kit::{Context, Error, Failure, Question, TargetMessage};
+use hearth_kit::{AccessQuery, CallError, Context, Error, TargetMessage};
 use serde::{Deserialize, Serialize};
 
 use crate::documents::Bus;
 use crate::event::Event;
 use crate::model::Target;
 use crate::names::{BusName, bus_arn, rule_arn};
-use crate::publish::{Way, publish};
+use crate::publish::{EventProvenance, publish};
 use crate::{MODEL, PRINCIPAL, connections, http, metrics, replays, schedules};
 
 /// The default values of a retry policy.
@@ -31,7 +31,7 @@ const BUSES_MAX: u8 = 5;
 
 /// The details of a delivery.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Owed {
+pub(crate) enum EventDelivery {
     /// An event for a target. The payload is the target's input.
     Event {
         /// The name of the rule's document.
@@ -44,7 +44,7 @@ pub(crate) enum Owed {
         buses: u8,
     },
     /// A scheduled time.
-    Tick(schedules::Tick),
+    Tick(schedules::RuleTick),
     /// The request for a connection's first token.
     Authorization {
         connection: String,
@@ -55,8 +55,8 @@ pub(crate) enum Owed {
 }
 
 /// Returns the details of a delivery for the log.
-pub(crate) fn details(owed: &Owed) -> Result<Body, Error> {
-    Body::of(owed).map_err(|error| Error::internal_failure(error.to_string()))
+pub(crate) fn details(owed: &EventDelivery) -> Result<JsonBody, Error> {
+    JsonBody::from_value(owed).map_err(|error| Error::internal_failure(error.to_string()))
 }
 
 /// Delivers an event to a target on behalf of the rule's owner. If the target does not accept it
@@ -65,16 +65,17 @@ pub(crate) fn details(owed: &Owed) -> Result<Body, Error> {
 ///
 /// # Errors
 /// The message log does not accept it.
-pub(crate) async fn bring(
+pub(crate) async fn deliver_event(
     home: &Context,
-    (rule, event): (&str, &str),
+    rule: &str,
+    event: &str,
     target: Target,
     input: String,
-    way: &Way,
+    way: &EventProvenance,
 ) -> Result<(), Error> {
     let is_slow = kind(&target).0 == "events";
     let to = format!("{rule}/{}", target.id.as_str());
-    let owed = Owed::Event {
+    let owed = EventDelivery::Event {
         rule: rule.to_owned(),
         event: event.to_owned(),
         target: Box::new(target),
@@ -86,30 +87,31 @@ pub(crate) async fn bring(
         details: details(&owed)?,
         payload: input.into(),
     };
-    match is_slow {
-        true => home.promise(delivery).await,
-        false => home.deliver(delivery, attempt).await,
+    if is_slow {
+        home.enqueue_delivery(delivery).await
+    } else {
+        home.deliver(delivery, attempt).await
     }
 }
 
 /// Attempts a delivery.
-pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'a> {
+pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> DeliveryFuture<'a> {
     Box::pin(async move {
-        let (rule, target, buses) = match attempt.details.read::<Owed>() {
-            Ok(Owed::Event {
+        let (rule, target, buses) = match attempt.details.read::<EventDelivery>() {
+            Ok(EventDelivery::Event {
                 rule,
                 target,
                 buses,
                 ..
             }) => (rule, target, buses),
-            Ok(Owed::Tick(tick)) => return schedules::meet(cx, &tick).await,
-            Ok(Owed::Authorization { connection }) => {
+            Ok(EventDelivery::Tick(tick)) => return schedules::fire_tick(cx, &tick).await,
+            Ok(EventDelivery::Authorization { connection }) => {
                 return connections::attempt(cx, &connection, attempt.number).await;
             }
-            Ok(Owed::Replay { name }) => return replays::attempt(cx, &name).await,
+            Ok(EventDelivery::Replay { name }) => return replays::attempt(cx, &name).await,
             Err(_) => return failed("The delivery cannot be read.".to_owned()),
         };
-        let sending = Sending {
+        let sending = TargetDelivery {
             cx,
             rule_arn: rule_arn(cx, &rule),
             rule: &rule,
@@ -121,18 +123,18 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'
     })
 }
 
-fn failed(reason: String) -> Outcome {
-    Outcome::Failed { reason }
+fn failed(reason: String) -> DeliveryOutcome {
+    DeliveryOutcome::Failed { reason }
 }
 
 /// Returns the service of a target's ARN, and the kind of the resource.
 fn kind(target: &Target) -> (&str, &str) {
     let arn = Arn::parts(&target.arn);
-    (arn.service, arn.typed().0)
+    (arn.service, arn.type_and_id().0)
 }
 
 /// Whether Hearth can deliver events to a target.
-pub(crate) fn is_known(target: &Target) -> bool {
+pub(crate) fn is_supported(target: &Target) -> bool {
     matches!(
         kind(target),
         (
@@ -153,7 +155,7 @@ pub(crate) fn needs_role(target: &Target) -> bool {
 }
 
 /// One event being delivered to one target.
-struct Sending<'a> {
+struct TargetDelivery<'a> {
     cx: &'a Context,
     /// The name of the rule's document.
     rule: &'a str,
@@ -163,11 +165,11 @@ struct Sending<'a> {
     buses: u8,
 }
 
-impl Sending<'_> {
-    async fn attempt(&self, attempt: &Attempt) -> Outcome {
+impl TargetDelivery<'_> {
+    async fn attempt(&self, attempt: &DeliveryAttempt) -> DeliveryOutcome {
         let Err(failure) = self.send().await else {
             metrics::count(self.cx, self.rule, &["Invocations"]);
-            return Outcome::Done;
+            return DeliveryOutcome::Done;
         };
         let policy = self.target.retry_policy.clone().unwrap_or_default();
         let given = |number: Option<i32>| number.and_then(|number| u32::try_from(number).ok());
@@ -175,26 +177,27 @@ impl Sending<'_> {
         let age = given(policy.maximum_event_age_in_seconds);
         let age = age.map_or(AGE_DEFAULT, |seconds| Duration::from_secs(seconds.into()));
         let pause = pause(attempt.number);
-        let exhausted = match failure.is_passing() {
-            false => None,
-            true if attempt.number > retries => Some("MaximumRetryAttempts"),
-            true if attempt.age + pause > age => Some("MaximumEventAgeInSeconds"),
-            true => {
-                return Outcome::Retry {
-                    after: pause,
-                    reason: failure.to_string(),
-                };
-            }
+        let exhausted = if !failure.is_retryable() {
+            None
+        } else if attempt.number > retries {
+            Some("MaximumRetryAttempts")
+        } else if attempt.age + pause > age {
+            Some("MaximumEventAgeInSeconds")
+        } else {
+            return DeliveryOutcome::Retry {
+                after: pause,
+                reason: failure.to_string(),
+            };
         };
         metrics::count(self.cx, self.rule, &["Invocations", "FailedInvocations"]);
         let dead_letters = self.target.dead_letter_config.as_ref();
         let Some(queue) = dead_letters.and_then(|config| config.arn.as_deref()) else {
             return failed(failure.to_string());
         };
-        let letter = self.letter(&failure, (attempt.number, exhausted));
+        let letter = self.dead_letter(&failure, attempt.number, exhausted);
         match self.send_as_service(queue, letter).await {
-            Ok(()) => Outcome::Done,
-            Err(error) if error.is_passing() => Outcome::Retry {
+            Ok(()) => DeliveryOutcome::Done,
+            Err(error) if error.is_retryable() => DeliveryOutcome::Retry {
                 after: AFTER_DEAD_LETTERS,
                 reason: error.to_string(),
             },
@@ -203,14 +206,15 @@ impl Sending<'_> {
     }
 
     /// Returns the message for the dead-letter queue.
-    fn letter(
+    fn dead_letter(
         &self,
-        failure: &Failure,
-        (attempts, exhausted): (u32, Option<&str>),
+        failure: &CallError,
+        attempts: u32,
+        exhausted: Option<&str>,
     ) -> TargetMessage<'_> {
         let code = match () {
             () if failure.code.contains("AccessDenied") => "NO_PERMISSIONS",
-            () if failure.is_missing() => "NO_RESOURCE",
+            () if failure.is_not_found() => "NO_RESOURCE",
             () if failure.code.contains("Throttl") => "THROTTLING",
             () => "SDK_CLIENT_ERROR",
         };
@@ -235,7 +239,11 @@ impl Sending<'_> {
     }
 
     /// Sends a message on behalf of the rule. The resource policy must allow it.
-    async fn send_as_service(&self, arn: &str, message: TargetMessage<'_>) -> Result<(), Failure> {
+    async fn send_as_service(
+        &self,
+        arn: &str,
+        message: TargetMessage<'_>,
+    ) -> Result<(), CallError> {
         let target = hearth_kit::Target::new(arn);
         target
             .send_as(self.cx, PRINCIPAL, &self.rule_arn, message)
@@ -243,12 +251,12 @@ impl Sending<'_> {
     }
 
     /// Returns the context of the target's role. A target that [`needs_role`] has one.
-    fn as_role(&self) -> Result<Context, Failure> {
+    fn as_role(&self) -> Result<Context, CallError> {
         let role = self.target.role_arn.as_deref().unwrap_or_default();
         self.cx.assume_role(role, PRINCIPAL, &self.rule_arn)
     }
 
-    async fn send(&self) -> Result<(), Failure> {
+    async fn send(&self) -> Result<(), CallError> {
         let arn = self.target.arn.as_str();
         let (target, resource) = (hearth_kit::Target::new(arn), Arn::parts(arn).resource);
         let parameters = self.target.http_parameters.as_ref();
@@ -292,19 +300,20 @@ impl Sending<'_> {
     }
 
     /// Puts the event on another bus.
-    async fn put(&self, arn: &str) -> Result<(), Failure> {
-        let invalid = |text: &str| Failure::new("InvalidArgument", text, 400);
-        let bus = BusName::of_arn(arn).ok_or_else(|| invalid("The ARN of the bus is invalid."))?;
+    async fn put(&self, arn: &str) -> Result<(), CallError> {
+        let invalid = |text: &str| CallError::new("InvalidArgument", text, 400);
+        let bus =
+            BusName::from_arn(arn).ok_or_else(|| invalid("The ARN of the bus is invalid."))?;
         if self.buses + 1 >= BUSES_MAX {
             return Err(invalid("The event was on too many buses."));
         }
         let sender = self.as_role()?;
-        let home = bus.home(self.cx);
+        let home = bus.owner_context(self.cx);
         let policy = home.watched::<Bus>(&bus.name);
         let resource = bus_arn(&home, &bus.name);
         let event: Event = hearth_core::json::from_str(self.input)
             .map_err(|_| invalid("The input is no event. Other buses take whole events alone."))?;
-        let question = Question {
+        let question = AccessQuery {
             policy: policy.as_deref().and_then(Option::as_ref),
             is_own: bus.account == *self.cx.account(),
             context: &[
@@ -312,12 +321,12 @@ impl Sending<'_> {
                 ("events:detail-type", &event.detail_type),
                 ("events:eventbusinvocation", "true"),
             ],
-            ..Question::new("events:PutEvents", &resource)
+            ..AccessQuery::new("events:PutEvents", &resource)
         };
         sender.authorize(&question).await?;
-        let way = Way {
+        let way = EventProvenance {
             buses: self.buses + 1,
-            ..Way::default()
+            ..EventProvenance::default()
         };
         Ok(publish(&home, &bus.name, &event, &way).await?)
     }

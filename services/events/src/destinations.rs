@@ -1,6 +1,6 @@
 //! API destinations: HTTP endpoints that events are sent to.
 
-use hearth_kit::{Context, Error, Found, New, timestamp, too_many_writers};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, too_many_writers};
 
 use crate::documents::{Connection, Destination};
 use crate::model::{
@@ -81,8 +81,8 @@ pub(crate) async fn create_api_destination(
         codes::LIMIT_EXCEEDED,
         "The account has too many API destinations.",
     );
-    plan.fewer::<Destination>("", DESTINATIONS_MAX, full);
-    plan.create(New {
+    plan.require_fewer_than::<Destination>("", DESTINATIONS_MAX, full);
+    plan.create(NewDocument {
         name: &name,
         value: &destination,
         tags: &Default::default(),
@@ -107,7 +107,7 @@ pub(crate) async fn update_api_destination(
     if let Some(arn) = &input.connection_arn {
         check(cx, arn).await?;
     }
-    let changed = cx.update(&name, |found: &mut Found<Destination>| {
+    let changed = cx.update(&name, |found: &mut StoredDocument<Destination>| {
         let one = &mut found.value;
         let sent = [
             (&mut one.connection_arn, &input.connection_arn),
@@ -159,7 +159,7 @@ pub(crate) async fn list_api_destinations(
     input: ListApiDestinationsRequest,
 ) -> Result<ListApiDestinationsResponse, Error> {
     let wanted = input.connection_arn;
-    let take = |found: Found<Destination>| {
+    let take = |found: StoredDocument<Destination>| {
         let is_wanted = wanted
             .as_ref()
             .is_none_or(|arn| *arn == found.value.connection_arn);
@@ -169,7 +169,7 @@ pub(crate) async fn list_api_destinations(
     let (after, limit) = (after(input.next_token.as_deref())?, limit(input.limit));
     let (found, next_token) = cx.list(&prefix, after, limit, take).await?;
     let mut listed = Vec::new();
-    for Found {
+    for StoredDocument {
         name, value: one, ..
     } in found
     {

@@ -4,7 +4,7 @@
 use hearth_core::pattern::Pattern;
 use hearth_core::policy::Policy;
 use hearth_core::schedule::{Schedule, Utc};
-use hearth_kit::{Found, Stored, Watched};
+use hearth_kit::{DocumentType, StoredDocument, WatchedDocument};
 use serde::{Deserialize, Serialize};
 
 use crate::model::{DeadLetterConfig, LogConfig, Target};
@@ -22,15 +22,15 @@ pub(crate) struct Bus {
     pub(crate) modified_ms: u64,
 }
 
-impl Stored for Bus {
+impl DocumentType for Bus {
     const KIND: &'static str = "events/event-bus";
 }
 
-impl Watched for Bus {
+impl WatchedDocument for Bus {
     /// The policy.
     type View = Option<Policy>;
 
-    fn view(found: Found<Self>) -> Self::View {
+    fn view(found: StoredDocument<Self>) -> Self::View {
         hearth_core::json::from_str(&found.value.policy?).ok()
     }
 }
@@ -70,7 +70,7 @@ impl Rule {
     }
 }
 
-impl Stored for Rule {
+impl DocumentType for Rule {
     const KIND: &'static str = "events/rule";
 }
 
@@ -84,10 +84,10 @@ pub(crate) struct RuleView {
     pub(crate) pattern: Option<Pattern>,
 }
 
-impl Watched for Rule {
+impl WatchedDocument for Rule {
     type View = RuleView;
 
-    fn view(found: Found<Self>) -> Self::View {
+    fn view(found: StoredDocument<Self>) -> Self::View {
         let (name, rule) = (found.name, found.value);
         let pattern = rule.pattern.as_deref().filter(|_| rule.is_enabled());
         let pattern = pattern.and_then(|text| Pattern::read(text).ok());
@@ -115,14 +115,14 @@ pub(crate) struct Archive {
     pub(crate) replay: Option<String>,
 }
 
-impl Stored for Archive {
+impl DocumentType for Archive {
     const KIND: &'static str = "events/archive";
 }
 
-impl Watched for Archive {
+impl WatchedDocument for Archive {
     type View = (Self, Option<Pattern>);
 
-    fn view(found: Found<Self>) -> Self::View {
+    fn view(found: StoredDocument<Self>) -> Self::View {
         let pattern = found.value.pattern.as_deref();
         let pattern = pattern.and_then(|text| Pattern::read(text).ok());
         (found.value, pattern)
@@ -151,7 +151,7 @@ pub(crate) struct Replay {
     pub(crate) left: Option<u64>,
 }
 
-impl Stored for Replay {
+impl DocumentType for Replay {
     const KIND: &'static str = "events/replay";
 }
 
@@ -172,7 +172,7 @@ pub(crate) struct Connection {
     pub(crate) authorized_ms: Option<u64>,
 }
 
-impl Stored for Connection {
+impl DocumentType for Connection {
     const KIND: &'static str = "events/connection";
 }
 
@@ -190,6 +190,6 @@ pub(crate) struct Destination {
     pub(crate) modified_ms: u64,
 }
 
-impl Stored for Destination {
+impl DocumentType for Destination {
     const KIND: &'static str = "events/api-destination";
 }

@@ -29,7 +29,7 @@ pub(crate) struct Event {
 
 /// Where and when an event was created.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Origin<'a> {
+pub(crate) struct EventOrigin<'a> {
     pub(crate) account: &'a AccountId,
     pub(crate) region: &'a str,
     pub(crate) unix_ms: u64,
@@ -41,7 +41,7 @@ impl Event {
         id: String,
         (source, detail_type): (&str, &str),
         detail: Box<RawValue>,
-        origin: Origin<'_>,
+        origin: EventOrigin<'_>,
     ) -> Self {
         Self {
             version: "0".to_owned(),

@@ -5,12 +5,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hearth_core::Arn;
-use hearth_kit::{Context, Failure};
+use hearth_kit::{CallError, Context};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
 use http::{Request, Response};
 use serde_json::{Value, json};
 
-use crate::connections::{self, Credentials, Parameter};
+use crate::connections::{self, ConnectionCredentials, HttpParam};
 use crate::documents::{Connection, Destination};
 use crate::model::HttpParameters;
 use crate::paths;
@@ -18,10 +18,13 @@ use crate::tokens::{self, Token};
 
 impl HttpParameters {
     /// Returns the parameters with their JSON paths replaced by values from the event.
-    pub fn of(&self, event: &Value) -> Self {
-        let resolve = |text: &String| match text.starts_with("$.") {
-            true => paths::text(event, text).unwrap_or_default(),
-            false => text.clone(),
+    pub fn resolve_paths(&self, event: &Value) -> Self {
+        let resolve = |text: &String| {
+            if text.starts_with("$.") {
+                paths::text(event, text).unwrap_or_default()
+            } else {
+                text.clone()
+            }
         };
         let all = |map: &std::collections::BTreeMap<String, String>| {
             let all = map
@@ -39,13 +42,13 @@ impl HttpParameters {
 }
 
 /// An HTTP request under construction.
-struct Draft {
+struct RequestDraft {
     url: String,
     headers: Vec<(String, String)>,
     query: Vec<(String, String)>,
 }
 
-impl Draft {
+impl RequestDraft {
     /// Starts a request with the parameters of a target. Its values replace the `*` of the URL.
     fn new(url: &str, parameters: Option<&HttpParameters>) -> Self {
         let parameters = parameters.cloned().unwrap_or_default();
@@ -70,7 +73,7 @@ impl Draft {
         }
     }
 
-    fn finish(self, method: &str, body: String) -> Result<Request<Bytes>, Failure> {
+    fn finish(self, method: &str, body: String) -> Result<Request<Bytes>, CallError> {
         let query = self.query.iter();
         let query = query.map(|(name, value)| format!("{}={}", encode(name), encode(value)));
         let query = query.collect::<Vec<_>>().join("&");
@@ -85,7 +88,7 @@ impl Draft {
             request = request.header(name, value);
         }
         let request = request.body(Bytes::from(body));
-        request.map_err(|error| Failure::new("SDK_CLIENT_ERROR", error.to_string(), 400))
+        request.map_err(|error| CallError::new("SDK_CLIENT_ERROR", error.to_string(), 400))
     }
 }
 
@@ -113,14 +116,14 @@ pub async fn send(
     parameters: Option<&HttpParameters>,
     arn: &str,
     input: &str,
-) -> Result<Response<Bytes>, Failure> {
+) -> Result<Response<Bytes>, CallError> {
     let name = Arn::parts(arn)
         .resource
         .split('/')
         .nth(1)
         .unwrap_or_default();
     let missing = |kind: &str| {
-        Failure::new(
+        CallError::new(
             "ResourceNotFoundException",
             format!("The {kind} does not exist."),
             404,
@@ -143,7 +146,7 @@ pub async fn send(
     let connection = connection.ok_or_else(|| missing("connection"))?;
     let credentials = connections::credentials(cx, &connection.value).await?;
 
-    let mut draft = Draft::new(&destination.endpoint, parameters);
+    let mut draft = RequestDraft::new(&destination.endpoint, parameters);
     let agent = "Amazon/EventBridge/ApiDestinations";
     draft
         .headers
@@ -179,8 +182,8 @@ pub async fn send(
 /// Returns the authentication header.
 async fn authorization(
     cx: &Context,
-    credentials: &Credentials,
-) -> Result<Option<(String, String)>, Failure> {
+    credentials: &ConnectionCredentials,
+) -> Result<Option<(String, String)>, CallError> {
     if let Some(user) = &credentials.username {
         let password = credentials.password.as_deref().unwrap_or_default();
         let value = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
@@ -200,7 +203,10 @@ async fn authorization(
 }
 
 /// Gets a token from the authorization server of a connection (RFC 6749, section 4.4).
-pub(crate) async fn token(cx: &Context, credentials: &Credentials) -> Result<Token, Failure> {
+pub(crate) async fn token(
+    cx: &Context,
+    credentials: &ConnectionCredentials,
+) -> Result<Token, CallError> {
     let endpoint = credentials
         .authorization_endpoint
         .as_deref()
@@ -209,7 +215,7 @@ pub(crate) async fn token(cx: &Context, credentials: &Credentials) -> Result<Tok
         .oauth_http_parameters
         .clone()
         .unwrap_or_default();
-    let mut draft = Draft::new(endpoint, None);
+    let mut draft = RequestDraft::new(endpoint, None);
     let form = "application/x-www-form-urlencoded; charset=utf-8";
     draft
         .headers
@@ -229,18 +235,18 @@ pub(crate) async fn token(cx: &Context, credentials: &Credentials) -> Result<Tok
     let method = method.to_ascii_uppercase();
     let response = cx.platform.fetch(draft.finish(&method, body)?).await?;
     check(&response)?;
-    let answer: Value = hearth_core::json::from_slice(response.body()).unwrap_or_default();
-    let missing = || Failure::new("Unauthorized", "The server sent no access token.", 400);
+    let reply: Value = hearth_core::json::from_slice(response.body()).unwrap_or_default();
+    let missing = || CallError::new("Unauthorized", "The server sent no access token.", 400);
     Ok(Token {
-        text: answer["access_token"]
+        text: reply["access_token"]
             .as_str()
             .ok_or_else(missing)?
             .to_owned(),
-        valid_s: answer["expires_in"].as_u64(),
+        valid_s: reply["expires_in"].as_u64(),
     })
 }
 
-fn pairs(parameters: Option<Vec<Parameter>>) -> Vec<(String, String)> {
+fn pairs(parameters: Option<Vec<HttpParam>>) -> Vec<(String, String)> {
     let all = parameters.into_iter().flatten();
     all.map(|one| (one.key.unwrap_or_default(), one.value.unwrap_or_default()))
         .collect()
@@ -260,14 +266,14 @@ fn with_fields(input: &str, fields: Vec<(String, String)>) -> String {
 
 /// Checks the status of a response. "EventBridge retries requests with the status codes 401, 407,
 /// 409, 429 and 5xx."
-fn check(response: &Response<Bytes>) -> Result<(), Failure> {
+fn check(response: &Response<Bytes>) -> Result<(), CallError> {
     let status = response.status();
     let code = match status.as_u16() {
         200..=299 => return Ok(()),
         401 | 407 | 409 | 429 => 503,
         other => other,
     };
-    Err(Failure::new(
+    Err(CallError::new(
         "SDK_CLIENT_ERROR",
         format!("The server answered {status}."),
         code,
@@ -284,11 +290,11 @@ pub async fn invoke(
     parameters: Option<&HttpParameters>,
     resource: &str,
     input: &str,
-) -> Result<Response<Bytes>, Failure> {
+) -> Result<Response<Bytes>, CallError> {
     let mut parts = resource.splitn(4, '/');
     let mut part = || parts.next().unwrap_or_default();
     let (id, stage, method, path) = (part(), part(), part(), part());
-    let mut draft = Draft::new(&format!("/{stage}/{path}"), parameters);
+    let mut draft = RequestDraft::new(&format!("/{stage}/{path}"), parameters);
     let host = format!("{id}.execute-api.{}.amazonaws.com", cx.region);
     draft.headers.push((HOST.to_string(), host));
     draft

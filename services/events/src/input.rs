@@ -14,7 +14,7 @@ const FILLED_MAX: usize = 1 << 20;
 
 /// The rule that matched an event, as exposed to template variables.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Met<'a> {
+pub(crate) struct MatchedRule<'a> {
     pub(crate) rule_arn: &'a str,
     pub(crate) rule_name: &'a str,
     /// The time at which the bus received the event.
@@ -23,7 +23,12 @@ pub(crate) struct Met<'a> {
 
 /// Returns the input of a target for an event. `text` is the event as JSON. `None`: the template's
 /// output for this event is not JSON or is too large, so there is nothing to send.
-pub(crate) fn input(target: &Target, event: &Value, text: &str, met: Met<'_>) -> Option<String> {
+pub(crate) fn input(
+    target: &Target,
+    event: &Value,
+    text: &str,
+    met: MatchedRule<'_>,
+) -> Option<String> {
     if let Some(constant) = &target.input {
         return Some(constant.clone());
     }
@@ -41,7 +46,7 @@ fn transform(
     transformer: &InputTransformer,
     event: &Value,
     text: &str,
-    met: Met<'_>,
+    met: MatchedRule<'_>,
 ) -> Option<String> {
     let empty = BTreeMap::new();
     let paths = transformer.input_paths_map.as_ref().unwrap_or(&empty);
@@ -78,7 +83,7 @@ pub fn fill(template: &str, find: impl Fn(&str) -> Option<Value>) -> Option<Stri
         if let Some((name, after)) = named
             && let Some(value) = shown
                 .entry((name, is_text))
-                .or_insert_with(|| Some(show(&find(name)?, is_text, is_object)))
+                .or_insert_with(|| Some(format_value(&find(name)?, is_text, is_object)))
         {
             filled.push_str(value);
             if filled.len() > FILLED_MAX {
@@ -101,7 +106,7 @@ pub fn fill(template: &str, find: impl Fn(&str) -> Option<Value>) -> Option<Stri
 }
 
 /// Formats a value for a template. Inside a string, it has no quotation marks.
-fn show(value: &Value, is_text: bool, is_object: bool) -> String {
+fn format_value(value: &Value, is_text: bool, is_object: bool) -> String {
     let json = value.to_string();
     match value {
         _ if !is_text => json,
@@ -116,7 +121,7 @@ fn show(value: &Value, is_text: bool, is_object: bool) -> String {
 mod tests {
     use super::*;
 
-    const MET: Met<'_> = Met {
+    const MET: MatchedRule<'_> = MatchedRule {
         rule_arn: "arn:rule",
         rule_name: "r",
         at: "2026-12-24T18:00:00Z",

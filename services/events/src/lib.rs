@@ -41,8 +41,8 @@ mod tokens;
 use std::sync::LazyLock;
 
 use hearth_aws_protocol::model::Model;
-use hearth_core::pattern::Invalid;
-use hearth_kit::{Answer, Context, Error, Members, Running, Service};
+use hearth_core::pattern::InvalidPattern;
+use hearth_kit::{Context, Error, HandlerFuture, InputMembers, SerializedOutput, Service};
 
 pub use crate::http::{invoke as call_api, send as call_destination};
 pub use crate::input::fill as fill_template;
@@ -62,7 +62,7 @@ const PAGE: usize = 100;
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     let service = Service::new(&MODEL, |_, _, _| Vec::new())
-        .providing(&cloudformation::PROVIDER)
+        .with_provider(&cloudformation::PROVIDER)
         .tagging_on_create("TagResource", &["CreateEventBus", "PutRule"])
         .on(buses::create_event_bus)
         .on(buses::update_event_bus)
@@ -88,17 +88,17 @@ pub fn service() -> Service {
         )
         .on(put::put_events)
         .on(put::test_event_pattern)
-        .authorizing(access::authorize)
+        .with_authorizer(access::authorize)
         .with_keys(access::KEYS)
-        .tagged(access::tags)
-        .validating(checks::check)
-        .watching::<Bus>()
-        .watching::<Rule>()
-        .watching::<Archive>()
-        .having::<routes::Routes>()
-        .having::<tokens::Tokens>()
-        .delivering(deliver::attempt)
-        .every_few_minutes(schedules::keep_up);
+        .with_resource_tags(access::tags)
+        .with_validator(checks::check)
+        .with_watched::<Bus>()
+        .with_watched::<Rule>()
+        .with_watched::<Archive>()
+        .with_component::<routes::RuleCache>()
+        .with_component::<tokens::TokenCache>()
+        .with_delivery_handler(deliver::attempt)
+        .with_periodic_task(schedules::keep_up);
     with_servers_and_archives(service)
 }
 
@@ -124,7 +124,7 @@ fn with_servers_and_archives(service: Service) -> Service {
         .on(replays::cancel_replay)
         .on(replays::describe_replay)
         .on(replays::list_replays)
-        .lacking(
+        .with_unsupported(
             "no partner sends events to a cluster",
             &[
                 "ActivateEventSource",
@@ -139,7 +139,7 @@ fn with_servers_and_archives(service: Service) -> Service {
                 "PutPartnerEvents",
             ],
         )
-        .lacking(
+        .with_unsupported(
             "a cluster has one region",
             &[
                 "CreateEndpoint",
@@ -152,18 +152,22 @@ fn with_servers_and_archives(service: Service) -> Service {
 }
 
 /// Creates or updates a connection. Its secret has the parameters as they were sent.
-fn connect<'a>(cx: &'a Context, operation: &'static str, members: Members) -> Running<'a> {
+fn connect<'a>(
+    cx: &'a Context,
+    operation: &'static str,
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let parameters = members.named.get("AuthParameters").cloned();
         let parameters = parameters.unwrap_or_default();
         match operation {
             "CreateConnection" => {
                 let input = members.into_input()?;
-                Answer::of(&connections::create(cx, input, parameters).await?)
+                SerializedOutput::from_output(&connections::create(cx, input, parameters).await?)
             }
             _ => {
                 let input = members.into_input()?;
-                Answer::of(&connections::update(cx, input, parameters).await?)
+                SerializedOutput::from_output(&connections::update(cx, input, parameters).await?)
             }
         }
     })
@@ -181,7 +185,7 @@ fn taken(text: impl Into<String>) -> Error {
     Error::new(codes::RESOURCE_ALREADY_EXISTS, text)
 }
 
-fn invalid_pattern(reason: Invalid) -> Error {
+fn invalid_pattern(reason: InvalidPattern) -> Error {
     Error::new(codes::INVALID_EVENT_PATTERN, reason.to_string())
 }
 
@@ -198,7 +202,7 @@ fn after(token: Option<&str>) -> Result<Option<String>, Error> {
 }
 
 /// Returns the number of items in a page.
-fn limit(asked: Option<i32>) -> usize {
-    let asked = asked.and_then(|limit| usize::try_from(limit).ok());
-    asked.unwrap_or(PAGE).clamp(1, PAGE)
+fn limit(request: Option<i32>) -> usize {
+    let request = request.and_then(|limit| usize::try_from(limit).ok());
+    request.unwrap_or(PAGE).clamp(1, PAGE)
 }

@@ -1,7 +1,7 @@
 //! The metrics of rules in CloudWatch. Source:
 //! <https://docs.aws.amazon.com/eventbridge/latest/userguide/eb-monitoring.html>
 
-use hearth_kit::{Context, Counted};
+use hearth_kit::{Context, MetricScope};
 
 use crate::names::DEFAULT;
 
@@ -10,7 +10,7 @@ use crate::names::DEFAULT;
 pub(crate) fn count(cx: &Context, document: &str, names: &[&str]) {
     let (bus, rule) = document.rsplit_once('/').unwrap_or((DEFAULT, document));
     let dimensions = [("EventBusName", bus), ("RuleName", rule)];
-    let counted = Counted {
+    let counted = MetricScope {
         namespace: "AWS/Events",
         dimensions: &[&dimensions[1..], &dimensions[..]],
     };

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use hearth_aws_protocol::model::{Input, Output};
-use hearth_aws_protocol::types::{Shown, Timestamp};
+use hearth_aws_protocol::types::{RedactedMember, Timestamp};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
@@ -47,7 +47,7 @@ impl fmt::Debug for AppSyncParameters {
             .debug_struct("AppSyncParameters")
             .field(
                 "graph_ql_operation",
-                &Shown(self.graph_ql_operation.is_some()),
+                &RedactedMember(self.graph_ql_operation.is_some()),
             )
             .finish()
     }
@@ -214,7 +214,7 @@ impl fmt::Debug for ConnectionBodyParameter {
         formatter
             .debug_struct("ConnectionBodyParameter")
             .field("key", &self.key)
-            .field("value", &Shown(self.value.is_some()))
+            .field("value", &RedactedMember(self.value.is_some()))
             .field("is_value_secret", &self.is_value_secret)
             .finish()
     }
@@ -236,7 +236,7 @@ impl fmt::Debug for ConnectionHeaderParameter {
         formatter
             .debug_struct("ConnectionHeaderParameter")
             .field("key", &self.key)
-            .field("value", &Shown(self.value.is_some()))
+            .field("value", &RedactedMember(self.value.is_some()))
             .field("is_value_secret", &self.is_value_secret)
             .finish()
     }
@@ -289,7 +289,7 @@ impl fmt::Debug for ConnectionQueryStringParameter {
         formatter
             .debug_struct("ConnectionQueryStringParameter")
             .field("key", &self.key)
-            .field("value", &Shown(self.value.is_some()))
+            .field("value", &RedactedMember(self.value.is_some()))
             .field("is_value_secret", &self.is_value_secret)
             .finish()
     }
@@ -367,7 +367,7 @@ impl fmt::Debug for CreateConnectionApiKeyAuthRequestParameters {
         formatter
             .debug_struct("CreateConnectionApiKeyAuthRequestParameters")
             .field("api_key_name", &self.api_key_name)
-            .field("api_key_value", &Shown(true))
+            .field("api_key_value", &RedactedMember(true))
             .finish()
     }
 }
@@ -394,7 +394,7 @@ impl fmt::Debug for CreateConnectionBasicAuthRequestParameters {
         formatter
             .debug_struct("CreateConnectionBasicAuthRequestParameters")
             .field("username", &self.username)
-            .field("password", &Shown(true))
+            .field("password", &RedactedMember(true))
             .finish()
     }
 }
@@ -412,7 +412,7 @@ impl fmt::Debug for CreateConnectionOAuthClientRequestParameters {
         formatter
             .debug_struct("CreateConnectionOAuthClientRequestParameters")
             .field("client_id", &self.client_id)
-            .field("client_secret", &Shown(true))
+            .field("client_secret", &RedactedMember(true))
             .finish()
     }
 }
@@ -1193,10 +1193,10 @@ impl fmt::Debug for RedshiftDataParameters {
             .field("secret_manager_arn", &self.secret_manager_arn)
             .field("database", &self.database)
             .field("db_user", &self.db_user)
-            .field("sql", &Shown(self.sql.is_some()))
+            .field("sql", &RedactedMember(self.sql.is_some()))
             .field("statement_name", &self.statement_name)
             .field("with_event", &self.with_event)
-            .field("sqls", &Shown(self.sqls.is_some()))
+            .field("sqls", &RedactedMember(self.sqls.is_some()))
             .finish()
     }
 }
@@ -1516,7 +1516,10 @@ impl fmt::Debug for UpdateConnectionApiKeyAuthRequestParameters {
         formatter
             .debug_struct("UpdateConnectionApiKeyAuthRequestParameters")
             .field("api_key_name", &self.api_key_name)
-            .field("api_key_value", &Shown(self.api_key_value.is_some()))
+            .field(
+                "api_key_value",
+                &RedactedMember(self.api_key_value.is_some()),
+            )
             .finish()
     }
 }
@@ -1543,7 +1546,7 @@ impl fmt::Debug for UpdateConnectionBasicAuthRequestParameters {
         formatter
             .debug_struct("UpdateConnectionBasicAuthRequestParameters")
             .field("username", &self.username)
-            .field("password", &Shown(self.password.is_some()))
+            .field("password", &RedactedMember(self.password.is_some()))
             .finish()
     }
 }
@@ -1561,7 +1564,10 @@ impl fmt::Debug for UpdateConnectionOAuthClientRequestParameters {
         formatter
             .debug_struct("UpdateConnectionOAuthClientRequestParameters")
             .field("client_id", &self.client_id)
-            .field("client_secret", &Shown(self.client_secret.is_some()))
+            .field(
+                "client_secret",
+                &RedactedMember(self.client_secret.is_some()),
+            )
             .finish()
     }
 }

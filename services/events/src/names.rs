@@ -20,21 +20,21 @@ pub(crate) struct BusName {
 impl BusName {
     /// Returns the bus that a request names, by its name or its ARN. Without a name it is the
     /// default bus.
-    pub(crate) fn of(cx: &Context, text: Option<&str>) -> Self {
-        Self::named(cx, text.unwrap_or(DEFAULT))
+    pub(crate) fn from_request(cx: &Context, text: Option<&str>) -> Self {
+        Self::from_name_or_arn(cx, text.unwrap_or(DEFAULT))
     }
 
     /// Returns the bus with a name or an ARN.
-    pub(crate) fn named(cx: &Context, text: &str) -> Self {
+    pub(crate) fn from_name_or_arn(cx: &Context, text: &str) -> Self {
         let own = || Self {
             account: cx.account().clone(),
             name: text.to_owned(),
         };
-        Self::of_arn(text).unwrap_or_else(own)
+        Self::from_arn(text).unwrap_or_else(own)
     }
 
     /// Parses the ARN of a bus.
-    pub(crate) fn of_arn(arn: &str) -> Option<Self> {
+    pub(crate) fn from_arn(arn: &str) -> Option<Self> {
         let (account, resource) = split(arn)?;
         Some(Self {
             account: account.parse().ok()?,
@@ -43,10 +43,11 @@ impl BusName {
     }
 
     /// Returns the context of the bus's account.
-    pub(crate) fn home(&self, cx: &Context) -> Context {
-        match self.account == *cx.account() {
-            true => cx.clone(),
-            false => cx.in_account(&self.account),
+    pub(crate) fn owner_context(&self, cx: &Context) -> Context {
+        if self.account == *cx.account() {
+            cx.clone()
+        } else {
+            cx.in_account(&self.account)
         }
     }
 
@@ -79,16 +80,16 @@ pub(crate) fn rule_arn(cx: &Context, document: &str) -> String {
 
 /// A bus or a rule. Both have tags and permissions.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Named {
+pub(crate) enum BusOrRule {
     Bus(BusName),
     /// A rule by its bus and its name.
     Rule(BusName, String),
 }
 
-impl Named {
+impl BusOrRule {
     /// Parses the ARN of a bus or a rule.
-    pub(crate) fn of_arn(arn: &str) -> Option<Self> {
-        if let Some(bus) = BusName::of_arn(arn) {
+    pub(crate) fn from_arn(arn: &str) -> Option<Self> {
+        if let Some(bus) = BusName::from_arn(arn) {
             return Some(Self::Bus(bus));
         }
         let (account, resource) = split(arn)?;
@@ -103,15 +104,15 @@ impl Named {
     }
 
     /// Returns the bus or the rule that a request refers to.
-    fn of_request(cx: &Context, operation: &str, members: &Map<String, Value>) -> Option<Self> {
+    fn from_request(cx: &Context, operation: &str, members: &Map<String, Value>) -> Option<Self> {
         let text = |member: &str| members.get(member).and_then(Value::as_str);
         if let Some(arn) = text("ResourceARN") {
-            return Self::of_arn(arn);
+            return Self::from_arn(arn);
         }
         if operation.ends_with("EventBus") {
-            return Some(Self::Bus(BusName::of(cx, text("Name"))));
+            return Some(Self::Bus(BusName::from_request(cx, text("Name"))));
         }
-        let bus = BusName::of(cx, text("EventBusName"));
+        let bus = BusName::from_request(cx, text("EventBusName"));
         let is_rule = operation.ends_with("Rule") || operation.ends_with("Targets");
         let rule = text("Rule").or_else(|| text("Name")).filter(|_| is_rule);
         match (rule, operation) {
@@ -137,13 +138,13 @@ pub(crate) fn resource(
     operation: &str,
     members: &Map<String, Value>,
 ) -> (BusName, String) {
-    match Named::of_request(cx, operation, members) {
-        Some(Named::Bus(bus)) => {
-            let arn = bus_arn(&bus.home(cx), &bus.name);
+    match BusOrRule::from_request(cx, operation, members) {
+        Some(BusOrRule::Bus(bus)) => {
+            let arn = bus_arn(&bus.owner_context(cx), &bus.name);
             return (bus, arn);
         }
-        Some(Named::Rule(bus, rule)) => {
-            let arn = rule_arn(&bus.home(cx), &document(&bus.name, &rule));
+        Some(BusOrRule::Rule(bus, rule)) => {
+            let arn = rule_arn(&bus.owner_context(cx), &document(&bus.name, &rule));
             return (bus, arn);
         }
         None => {}
@@ -154,7 +155,7 @@ pub(crate) fn resource(
         let name = text(member).filter(|_| is_of)?;
         Some(cx.arn("events", &format!("{kind}/{name}")))
     });
-    let bus = BusName::of(cx, text("EventBusName"));
+    let bus = BusName::from_request(cx, text("EventBusName"));
     (bus, arn.unwrap_or_else(|| "*".to_owned()))
 }
 
@@ -162,7 +163,7 @@ pub(crate) fn resource(
 mod tests {
     use std::sync::{Arc, Mutex};
 
-    use hearth_kit::{Caller, Memory, Permissions, run};
+    use hearth_kit::{Caller, InMemoryPlatform, Permissions, run};
     use serde_json::json;
 
     use super::*;
@@ -170,9 +171,9 @@ mod tests {
     #[test]
     fn permissions_are_asked_for_the_resource_that_a_request_changes() {
         let own: AccountId = "123456789012".parse().unwrap();
-        let asked: Arc<Mutex<Vec<(String, String, bool)>>> = Arc::default();
-        let seen = Arc::clone(&asked);
-        let judge = move |question: &hearth_kit::Question<'_>| {
+        let request: Arc<Mutex<Vec<(String, String, bool)>>> = Arc::default();
+        let seen = Arc::clone(&request);
+        let judge = move |question: &hearth_kit::AccessQuery<'_>| {
             let (action, resource) = (question.action.to_owned(), question.resource.to_owned());
             seen.lock()
                 .unwrap()
@@ -181,8 +182,8 @@ mod tests {
         };
         let cx = Context {
             caller: Caller::service(&own, "test.amazonaws.com", "arn:aws:test"),
-            permissions: Permissions::decided_by(judge),
-            ..Memory::new(0).context(&own)
+            permissions: Permissions::from_evaluator(judge),
+            ..InMemoryPlatform::new(0).context(&own)
         };
         let arn = |account: &str, name: &str| format!("arn:aws:events:us-east-1:{account}:{name}");
         let (of_own, of_other) = (
@@ -234,7 +235,7 @@ mod tests {
             let members = members.as_object().unwrap().clone().into();
             let known = service.model.operation(operation).unwrap();
             run(service.authorize(&cx, known, &members)).unwrap();
-            let question = asked.lock().unwrap().pop();
+            let question = request.lock().unwrap().pop();
             let expected = (format!("events:{operation}"), resource, is_own);
             assert_eq!(question, Some(expected), "{members:?}");
         }

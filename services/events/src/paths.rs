@@ -26,9 +26,10 @@ pub fn find(event: &Value, path: &str) -> Option<Value> {
             .flat_map(|value| at(value, step))
             .collect();
     }
-    match is_many {
-        true => Some(found.into_iter().cloned().collect()),
-        false => found.first().map(|value| (*value).clone()),
+    if is_many {
+        Some(found.into_iter().cloned().collect())
+    } else {
+        found.first().map(|value| (*value).clone())
     }
 }
 

@@ -9,10 +9,10 @@ use serde_json::Value;
 
 use crate::documents::{Bus, RuleView};
 use crate::event::{self, Event};
-use crate::input::{Met, input};
+use crate::input::{MatchedRule, input};
 use crate::model::{KinesisParameters, Target};
 use crate::names::{DEFAULT, rule_arn};
-use crate::routes::Routes;
+use crate::routes::RuleCache;
 use crate::{archives, deliver, metrics, paths};
 
 /// The number of rules whose targets receive an event concurrently.
@@ -20,7 +20,7 @@ const AT_ONCE: usize = 64;
 
 /// How an event arrived at the bus.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Way {
+pub(crate) struct EventProvenance {
     /// The number of buses that it passed through before.
     pub(crate) buses: u8,
     /// The rules that a replay is for. An empty list means all rules.
@@ -36,7 +36,7 @@ pub(crate) async fn publish(
     home: &Context,
     bus: &str,
     event: &Event,
-    way: &Way,
+    way: &EventProvenance,
 ) -> Result<(), Error> {
     if bus != DEFAULT && home.watched::<Bus>(bus).is_none() && home.get::<Bus>(bus).await?.is_none()
     {
@@ -44,21 +44,21 @@ pub(crate) async fn publish(
     }
     let text = event.text();
     let value: Value = hearth_core::json::from_str(&text).unwrap_or_default();
-    let form = pattern::Event::from(&value);
+    let form = pattern::NormalizedEvent::from(&value);
     // "All events are sent to the archive except replayed events."
     if event.replay_name.is_none() {
-        archives::keep(home, bus, &form, &text).await?;
+        archives::archive_event(home, bus, &form, &text).await?;
     }
-    let mut rules = home.part::<Routes>().matching(home, bus, &form);
+    let mut rules = home.part::<RuleCache>().matching(home, bus, &form);
     let is_wanted = |arn: &String| way.rules.is_empty() || way.rules.contains(arn);
     rules.retain(|rule| is_wanted(&rule_arn(home, &rule.name)));
-    let found = Published {
+    let found = PublishedEvent {
         event: &value,
         text: &text,
         way,
     };
     for some in rules.chunks(AT_ONCE) {
-        let met = join_all(some.iter().map(|rule| found.meet(home, rule))).await;
+        let met = join_all(some.iter().map(|rule| found.deliver_to_targets(home, rule))).await;
         met.into_iter().collect::<Result<(), Error>>()?;
     }
     Ok(())
@@ -66,23 +66,27 @@ pub(crate) async fn publish(
 
 /// An event with its JSON.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Published<'a> {
+pub(crate) struct PublishedEvent<'a> {
     pub(crate) event: &'a Value,
     pub(crate) text: &'a str,
-    pub(crate) way: &'a Way,
+    pub(crate) way: &'a EventProvenance,
 }
 
-impl Published<'_> {
+impl PublishedEvent<'_> {
     /// Delivers the event to the targets of a rule.
     ///
     /// # Errors
     /// The message log does not accept a pending delivery to a target.
-    pub(crate) async fn meet(self, home: &Context, rule: &Arc<RuleView>) -> Result<(), Error> {
+    pub(crate) async fn deliver_to_targets(
+        self,
+        home: &Context,
+        rule: &Arc<RuleView>,
+    ) -> Result<(), Error> {
         metrics::count(home, &rule.name, &["TriggeredRules"]);
         let arn = rule_arn(home, &rule.name);
         let name = rule.name.rsplit('/').next().unwrap_or_default();
         let at = event::time(home.platform.unix_ms());
-        let met = Met {
+        let met = MatchedRule {
             rule_arn: &arn,
             rule_name: name,
             at: &at,
@@ -95,7 +99,7 @@ impl Published<'_> {
                 http_parameters: target
                     .http_parameters
                     .as_ref()
-                    .map(|some| some.of(self.event)),
+                    .map(|some| some.resolve_paths(self.event)),
                 kinesis_parameters: deliver::is_stream(target)
                     .then(|| partition(target, self.event)),
                 input: None,
@@ -104,7 +108,7 @@ impl Published<'_> {
                 ..target.clone()
             };
             let id = self.event["id"].as_str().unwrap_or_default();
-            deliver::bring(home, (&rule.name, id), target, input, self.way).await
+            deliver::deliver_event(home, &rule.name, id, target, input, self.way).await
         });
         join_all(sending).await.into_iter().collect()
     }

@@ -4,16 +4,16 @@ use futures::future::join_all;
 use hearth_aws_protocol::Timestamp;
 use hearth_core::pattern::{self, Pattern};
 use hearth_core::usage::items::{BUS_EVENTS, chunks};
-use hearth_kit::{Asked, Context, Error, Identity};
+use hearth_kit::{Context, Error, Identity, RequestInfo};
 use serde_json::Value;
 
-use crate::event::{self, Event, Origin};
+use crate::event::{self, Event, EventOrigin};
 use crate::model::{
     PutEventsRequest, PutEventsRequestEntry, PutEventsResponse, PutEventsResultEntry,
     TestEventPatternRequest, TestEventPatternResponse, codes,
 };
 use crate::names::BusName;
-use crate::publish::{Way, publish};
+use crate::publish::{EventProvenance, publish};
 use crate::{invalid_pattern, validation};
 
 /// "The total entry size must be less than 1MB."
@@ -22,7 +22,7 @@ const ENTRIES_MAX_BYTES: usize = 1 << 20;
 const TIME_BYTES: usize = 14;
 
 /// Why a bus rejects an event: the error code and message.
-type Refused = (&'static str, String);
+type EntryRejection = (&'static str, String);
 
 /// Puts events on buses. Responds once every target has received its event or the delivery is
 /// queued in the message log.
@@ -66,33 +66,33 @@ fn size(entry: &PutEventsRequestEntry) -> usize {
     bytes + entry.time.map_or(0, |_| TIME_BYTES)
 }
 
-async fn put(cx: &Context, entry: PutEventsRequestEntry) -> Result<String, Refused> {
-    let bus = BusName::of(cx, entry.event_bus_name.as_deref());
+async fn put(cx: &Context, entry: PutEventsRequestEntry) -> Result<String, EntryRejection> {
+    let bus = BusName::from_request(cx, entry.event_bus_name.as_deref());
     let home = Context {
-        asked: Asked {
+        asked: RequestInfo {
             trace_id: entry
                 .trace_header
                 .clone()
                 .unwrap_or_else(|| cx.asked.trace_id.clone()),
             ..cx.asked.clone()
         },
-        ..bus.home(cx)
+        ..bus.owner_context(cx)
     };
     let bytes = size(&entry);
     let event = read(cx, entry)?;
     let id = event.id.clone();
-    let put = publish(&home, &bus.name, &event, &Way::default()).await;
+    let put = publish(&home, &bus.name, &event, &EventProvenance::default()).await;
     put.map_err(|error| (error.code().name, error.message().to_owned()))?;
     // "All state change events published by AWS services by default are free."
     if !matches!(cx.caller.identity, Identity::Service { .. }) {
         let bus = format!("events:event-bus/{}", bus.name);
-        home.used(home.account(), BUS_EVENTS, &bus, chunks(bytes));
+        home.record_usage(home.account(), BUS_EVENTS, &bus, chunks(bytes));
     }
     Ok(id)
 }
 
 /// Builds the event for an entry.
-fn read(cx: &Context, entry: PutEventsRequestEntry) -> Result<Event, Refused> {
+fn read(cx: &Context, entry: PutEventsRequestEntry) -> Result<Event, EntryRejection> {
     let given = |value: Option<String>, name: &str| {
         value.filter(|value| !value.is_empty()).ok_or_else(|| {
             let text =
@@ -112,7 +112,7 @@ fn read(cx: &Context, entry: PutEventsRequestEntry) -> Result<Event, Refused> {
     let detail = event::detail(&detail).ok_or_else(malformed)?;
     let sent = entry.time.map(|Timestamp(time)| time.unix_timestamp());
     let sent = sent.and_then(|seconds| u64::try_from(seconds).ok()?.checked_mul(1_000));
-    let origin = Origin {
+    let origin = EventOrigin {
         account: cx.account(),
         region: &cx.region,
         unix_ms: sent.unwrap_or_else(|| cx.platform.unix_ms()),
@@ -138,7 +138,7 @@ pub(crate) async fn test_event_pattern(
         let text = "Parameter Event is not valid. Reason: the event needs the fields id, account, source, time, region and detail-type.";
         return Err(Error::new(codes::VALIDATION, text));
     }
-    let result = pattern.matches(&pattern::Event::from(&event));
+    let result = pattern.matches(&pattern::NormalizedEvent::from(&event));
     let result = result.map_err(|_| validation("The event is too large for this pattern."))?;
     Ok(TestEventPatternResponse {
         result: Some(result),

@@ -7,11 +7,13 @@
 use std::time::Duration;
 
 use hearth_core::ids::UnixMs;
-use hearth_kit::deliveries::{Delivery, Outcome};
-use hearth_kit::messages::{Change, From, Leased, Step, Target, Wanted};
-use hearth_kit::{Context, Error, Found, New, timestamp, too_many_writers};
+use hearth_kit::deliveries::{Delivery, DeliveryOutcome};
+use hearth_kit::messages::{
+    LeaseRequest, LeaseSource, MessageChange, MessageStep, QueueLease, Target,
+};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, too_many_writers};
 
-use crate::deliver::{Owed, details};
+use crate::deliver::{EventDelivery, details};
 use crate::documents::{Archive, Replay};
 use crate::event::{self, Event};
 use crate::model::{
@@ -20,7 +22,7 @@ use crate::model::{
     StartReplayRequest, StartReplayResponse, codes,
 };
 use crate::names::{BusName, bus_arn};
-use crate::publish::{Way, publish};
+use crate::publish::{EventProvenance, publish};
 use crate::{MODEL, after, archives, buses, limit, log_failure, not_found, taken, validation};
 
 /// The maximum number of replays per account. AWS keeps them for 90 days.
@@ -50,9 +52,10 @@ fn wrong(member: &str, reason: &str) -> Error {
 async fn source(
     cx: &Context,
     input: &StartReplayRequest,
-    (from_ms, to_ms): (u64, u64),
+    from_ms: u64,
+    to_ms: u64,
 ) -> Result<(String, Archive), Error> {
-    let bus = BusName::named(cx, &input.destination.arn);
+    let bus = BusName::from_name_or_arn(cx, &input.destination.arn);
     buses::find(cx, &bus).await?;
     let name = input.event_source_arn.as_str();
     let name = name.rsplit('/').next().unwrap_or_default();
@@ -63,12 +66,13 @@ async fn source(
         let reason = "EventStartTime must be before EventEndTime.";
         return Err(wrong("EventEndTime", reason));
     }
-    match archive.bus == bus.name {
-        true => Ok((name.to_owned(), archive)),
-        false => Err(wrong(
+    if archive.bus == bus.name {
+        Ok((name.to_owned(), archive))
+    } else {
+        Err(wrong(
             "Destination.Arn",
             "Cross event bus replay is not permitted.",
-        )),
+        ))
     }
 }
 
@@ -82,7 +86,7 @@ pub(crate) async fn start_replay(
             .saturating_mul(1_000)
     };
     let (from_ms, to_ms) = (ms(input.event_start_time), ms(input.event_end_time));
-    let (archive, found) = source(cx, &input, (from_ms, to_ms)).await?;
+    let (archive, found) = source(cx, &input, from_ms, to_ms).await?;
     let name = input.replay_name;
     let exists = || taken(format!("Replay {name} already exists."));
     if cx.get::<Replay>(&name).await?.is_some() {
@@ -104,8 +108,8 @@ pub(crate) async fn start_replay(
     };
     let mut plan = cx.plan();
     let full = Error::new(codes::LIMIT_EXCEEDED, "The account has too many replays.");
-    plan.fewer::<Replay>("", REPLAYS_MAX, full);
-    plan.create(New {
+    plan.require_fewer_than::<Replay>("", REPLAYS_MAX, full);
+    plan.create(NewDocument {
         name: &name,
         value: &replay,
         tags: &Default::default(),
@@ -117,10 +121,10 @@ pub(crate) async fn start_replay(
     let delivery = Delivery {
         service: MODEL.client,
         to: format!("replay/{name}"),
-        details: details(&Owed::Replay { name: name.clone() })?,
+        details: details(&EventDelivery::Replay { name: name.clone() })?,
         payload: Default::default(),
     };
-    cx.promise(delivery).await?;
+    cx.enqueue_delivery(delivery).await?;
     Ok(StartReplayResponse {
         replay_arn: Some(arn(cx, &name)),
         state: Some(replay.state),
@@ -130,24 +134,24 @@ pub(crate) async fn start_replay(
 }
 
 /// Replays for some time.
-pub(crate) async fn attempt(cx: &Context, name: &str) -> Outcome {
-    match go_on(cx, name).await {
-        Ok(true) => Outcome::Done,
-        Ok(false) => Outcome::Again {
+pub(crate) async fn attempt(cx: &Context, name: &str) -> DeliveryOutcome {
+    match continue_replay(cx, name).await {
+        Ok(true) => DeliveryOutcome::Done,
+        Ok(false) => DeliveryOutcome::Again {
             after: Duration::ZERO,
         },
-        Err(_) => Outcome::Again { after: PAUSE },
+        Err(_) => DeliveryOutcome::Again { after: PAUSE },
     }
 }
 
 /// Leases events from the archive until none remain or the time is up. Returns whether the replay
 /// has finished.
-async fn go_on(cx: &Context, name: &str) -> Result<bool, Error> {
+async fn continue_replay(cx: &Context, name: &str) -> Result<bool, Error> {
     let Some(found) = cx.get::<Replay>(name).await? else {
         return Ok(true);
     };
     let replay = found.value;
-    let reserved = cx.update(&replay.archive, |found: &mut Found<Archive>| {
+    let reserved = cx.update(&replay.archive, |found: &mut StoredDocument<Archive>| {
         let holder = found.value.replay.get_or_insert_with(|| name.to_owned());
         Ok((holder == name).then(|| found.value.clone()))
     });
@@ -155,10 +159,10 @@ async fn go_on(cx: &Context, name: &str) -> Result<bool, Error> {
         Some(Some(archive)) => archives::queue(cx, &archive),
         Some(None) => return Err(Error::service_unavailable("Another replay is running.")),
         // The archive was deleted.
-        None => return end(cx, name, "FAILED").await,
+        None => return complete_replay(cx, name, "FAILED").await,
     };
     if !matches!(&*replay.state, "STARTING" | "RUNNING") {
-        return end(cx, name, "CANCELLED").await;
+        return complete_replay(cx, name, "CANCELLED").await;
     }
     let mut left = match replay.left {
         Some(left) => left,
@@ -173,9 +177,9 @@ async fn go_on(cx: &Context, name: &str) -> Result<bool, Error> {
         if cx.platform.unix_ms() >= begun + ATTEMPT_MS {
             return Ok(false);
         }
-        let (seen, last_ms) = play_some(cx, name, &replay, (&queue, left)).await?;
+        let (seen, last_ms) = play_some(cx, name, &replay, &queue, left).await?;
         left = left.saturating_sub(seen);
-        let noted = cx.update(name, |found: &mut Found<Replay>| {
+        let noted = cx.update(name, |found: &mut StoredDocument<Replay>| {
             let replay = &mut found.value;
             replay.left = Some(left);
             replay.last_ms = replay.last_ms.max(last_ms);
@@ -188,7 +192,7 @@ async fn go_on(cx: &Context, name: &str) -> Result<bool, Error> {
             break;
         }
     }
-    end(cx, name, "COMPLETED").await
+    complete_replay(cx, name, "COMPLETED").await
 }
 
 /// Replays some of the remaining events. Returns the number of events that it has seen, and the
@@ -197,10 +201,11 @@ async fn play_some(
     cx: &Context,
     name: &str,
     replay: &Replay,
-    (queue, left): (&Target, u64),
+    queue: &Target,
+    left: u64,
 ) -> Result<(u64, Option<u64>), Error> {
-    let wanted = Wanted {
-        from: From::Target(queue.clone()),
+    let wanted = LeaseRequest {
+        from: LeaseSource::Target(queue.clone()),
         count: BATCH.min(u32::try_from(left).unwrap_or(BATCH)),
         lease: LEASE,
         wait: Duration::ZERO,
@@ -219,7 +224,7 @@ async fn play_some(
     for one in &batch {
         last_ms = last_ms.max(play(cx, name, replay, one).await?);
     }
-    give_back(cx, &batch).await?;
+    release_events(cx, &batch).await?;
     Ok((u64::try_from(batch.len()).unwrap_or(u64::MAX), last_ms))
 }
 
@@ -228,7 +233,7 @@ async fn play(
     cx: &Context,
     name: &str,
     replay: &Replay,
-    leased: &Leased,
+    leased: &QueueLease,
 ) -> Result<Option<u64>, Error> {
     let Ok(mut event) = hearth_core::json::from_slice::<Event>(&leased.payload) else {
         return Ok(None);
@@ -238,22 +243,22 @@ async fn play(
         return Ok(None);
     }
     event.replay_name = Some(name.to_owned());
-    let bus = BusName::named(cx, &replay.bus_arn);
-    let way = Way {
+    let bus = BusName::from_name_or_arn(cx, &replay.bus_arn);
+    let way = EventProvenance {
         rules: replay.rules.clone(),
-        ..Way::default()
+        ..EventProvenance::default()
     };
     publish(cx, &bus.name, &event, &way).await?;
     Ok(Some(at))
 }
 
 /// Releases events back to the archive.
-async fn give_back(cx: &Context, batch: &[Leased]) -> Result<(), Error> {
+async fn release_events(cx: &Context, batch: &[QueueLease]) -> Result<(), Error> {
     let due = UnixMs(cx.platform.unix_ms());
     for one in batch {
-        let change = [Change {
+        let change = [MessageChange {
             lease: one.message.lease_id(),
-            step: Step::Return {
+            step: MessageStep::Return {
                 due,
                 counts: false,
                 reason: None,
@@ -266,8 +271,8 @@ async fn give_back(cx: &Context, batch: &[Leased]) -> Result<(), Error> {
 }
 
 /// Completes a replay, and frees the archive for the next one.
-async fn end(cx: &Context, name: &str, state: &str) -> Result<bool, Error> {
-    let ended = cx.update(name, |found: &mut Found<Replay>| {
+async fn complete_replay(cx: &Context, name: &str, state: &str) -> Result<bool, Error> {
+    let ended = cx.update(name, |found: &mut StoredDocument<Replay>| {
         let replay = &mut found.value;
         let state = match &*replay.state {
             "CANCELLING" => "CANCELLED",
@@ -280,7 +285,7 @@ async fn end(cx: &Context, name: &str, state: &str) -> Result<bool, Error> {
         Ok(replay.archive.clone())
     });
     if let Some(archive) = ended.await? {
-        let freed = cx.update(&archive, |found: &mut Found<Archive>| {
+        let freed = cx.update(&archive, |found: &mut StoredDocument<Archive>| {
             found.value.replay.take_if(|holder| holder == name);
             Ok(())
         });
@@ -294,7 +299,7 @@ pub(crate) async fn cancel_replay(
     input: CancelReplayRequest,
 ) -> Result<CancelReplayResponse, Error> {
     let name = input.replay_name;
-    let changed = cx.update(&name, |found: &mut Found<Replay>| {
+    let changed = cx.update(&name, |found: &mut StoredDocument<Replay>| {
         let replay = &mut found.value;
         if !matches!(&*replay.state, "STARTING" | "RUNNING") {
             let text = format!("Replay {name} is not in a valid state for this operation.");
@@ -357,7 +362,7 @@ pub(crate) async fn list_replays(
     input: ListReplaysRequest,
 ) -> Result<ListReplaysResponse, Error> {
     let (state, source) = (input.state, input.event_source_arn);
-    let take = |found: Found<Replay>| {
+    let take = |found: StoredDocument<Replay>| {
         let shown = show(cx, found.name, &found.value);
         let is_state = state.is_none() || state == shown.state;
         let is_source = source.is_none() || source == shown.event_source_arn;
@@ -376,13 +381,13 @@ pub(crate) async fn list_replays(
 ///
 /// # Errors
 /// The controllers do not respond.
-pub(crate) async fn forget(cx: &Context) -> Result<(), Error> {
+pub(crate) async fn delete_expired(cx: &Context) -> Result<(), Error> {
     let oldest = cx
         .platform
         .unix_ms()
         .saturating_sub(90 * 24 * 60 * 60 * 1_000);
     let mut old = Vec::new();
-    cx.each("", |found: Found<Replay>| {
+    cx.each("", |found: StoredDocument<Replay>| {
         old.extend(
             found
                 .value

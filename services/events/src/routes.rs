@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use hearth_core::ids::AccountId;
-use hearth_core::pattern::{Event, Index};
-use hearth_kit::{Context, Mark};
+use hearth_core::pattern::{NormalizedEvent, PatternIndex};
+use hearth_kit::{Context, VersionMarker};
 use tracing::warn;
 
 use crate::documents::{Rule, RuleView};
@@ -16,32 +16,32 @@ const ACCOUNTS_MAX: usize = 1_000;
 
 /// The enabled rules with patterns of one bus.
 #[derive(Debug, Default)]
-struct Bus {
+struct BusRules {
     rules: Vec<Arc<RuleView>>,
-    index: Index,
+    index: PatternIndex,
 }
 
-impl Bus {
+impl BusRules {
     fn new(rules: Vec<Arc<RuleView>>) -> Self {
-        let index = Index::new(rules.iter().filter_map(|rule| rule.pattern.as_ref()));
+        let index = PatternIndex::new(rules.iter().filter_map(|rule| rule.pattern.as_ref()));
         Self { rules, index }
     }
 }
 
-type Buses = Arc<BTreeMap<String, Bus>>;
+type RulesByBus = Arc<BTreeMap<String, BusRules>>;
 
 /// The rules of all accounts that received events.
 #[derive(Debug, Default)]
-pub(crate) struct Routes(Mutex<HashMap<AccountId, (Mark, Buses)>>);
+pub(crate) struct RuleCache(Mutex<HashMap<AccountId, (VersionMarker, RulesByBus)>>);
 
-impl Routes {
+impl RuleCache {
     /// Returns the rules of a bus that match an event. A rule that cannot be evaluated counts as a
     /// failed invocation.
     pub(crate) fn matching(
         &self,
         cx: &Context,
         bus: &str,
-        event: &Event<'_>,
+        event: &NormalizedEvent<'_>,
     ) -> Vec<Arc<RuleView>> {
         let buses = self.buses(cx);
         let Some(bus) = buses.get(bus) else {
@@ -62,10 +62,10 @@ impl Routes {
         rules.filter(matches).cloned().collect()
     }
 
-    fn buses(&self, cx: &Context) -> Buses {
+    fn buses(&self, cx: &Context) -> RulesByBus {
         let mirror = cx.platform.mirror();
         let mark = mirror.mark::<Rule>(cx.account());
-        let known = |all: &HashMap<AccountId, (Mark, Buses)>| {
+        let known = |all: &HashMap<AccountId, (VersionMarker, RulesByBus)>| {
             let (of, buses) = all.get(cx.account())?;
             (*of == mark).then(|| Arc::clone(buses))
         };
@@ -81,7 +81,7 @@ impl Routes {
         }
         let buses = rules
             .into_iter()
-            .map(|(name, rules)| (name, Bus::new(rules)));
+            .map(|(name, rules)| (name, BusRules::new(rules)));
         let buses = Arc::new(buses.collect::<BTreeMap<_, _>>());
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() >= ACCOUNTS_MAX {

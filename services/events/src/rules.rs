@@ -2,7 +2,7 @@
 
 use hearth_core::pattern::Pattern;
 use hearth_core::schedule::Schedule;
-use hearth_kit::{Context, Error, Found, Identity, New, too_many_writers};
+use hearth_kit::{Context, Error, Identity, NewDocument, StoredDocument, too_many_writers};
 
 use crate::buses::TAGS;
 use crate::documents::Rule;
@@ -22,7 +22,11 @@ pub(crate) fn missing(bus: &str, rule: &str) -> Error {
 }
 
 /// Reads a rule of the context's account.
-pub(crate) async fn find(home: &Context, bus: &BusName, rule: &str) -> Result<Found<Rule>, Error> {
+pub(crate) async fn find(
+    home: &Context,
+    bus: &BusName,
+    rule: &str,
+) -> Result<StoredDocument<Rule>, Error> {
     let found = home.get::<Rule>(&document(&bus.name, rule)).await?;
     if found.is_none() {
         buses::find(home, bus).await?;
@@ -76,9 +80,9 @@ pub(crate) async fn put_rule(
     cx: &Context,
     input: PutRuleRequest,
 ) -> Result<PutRuleResponse, Error> {
-    let bus = BusName::of(cx, input.event_bus_name.as_deref());
+    let bus = BusName::from_request(cx, input.event_bus_name.as_deref());
     check(&input, &bus.name)?;
-    let home = &bus.home(cx);
+    let home = &bus.owner_context(cx);
     let name = document(&bus.name, &input.name);
     let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
     for mut plan in home.attempts() {
@@ -112,9 +116,9 @@ pub(crate) async fn put_rule(
             None => {
                 let full = "The requested resource exceeds the maximum number allowed.";
                 let full = Error::new(codes::LIMIT_EXCEEDED, full);
-                plan.fewer::<Rule>(&format!("{}/", bus.name), RULES_MAX, full);
+                plan.require_fewer_than::<Rule>(&format!("{}/", bus.name), RULES_MAX, full);
                 let tags = TAGS.create(input.tags.clone())?;
-                plan.create(New {
+                plan.create(NewDocument {
                     name: &name,
                     value: &rule,
                     tags: &tags,
@@ -123,7 +127,7 @@ pub(crate) async fn put_rule(
             }
         }
         if home.commit(plan).await? {
-            schedules::promise(home, &name, &rule, home.platform.unix_ms()).await?;
+            schedules::schedule_next_tick(home, &name, &rule, home.platform.unix_ms()).await?;
             return Ok(PutRuleResponse {
                 rule_arn: Some(rule_arn(home, &name)),
             });
@@ -133,15 +137,16 @@ pub(crate) async fn put_rule(
 }
 
 /// Enables or disables a rule.
-async fn switch(
+async fn set_enabled(
     cx: &Context,
-    (bus, rule): (Option<String>, String),
+    bus: Option<String>,
+    rule: String,
     state: &str,
 ) -> Result<(), Error> {
-    let bus = BusName::of(cx, bus.as_deref());
-    let home = &bus.home(cx);
+    let bus = BusName::from_request(cx, bus.as_deref());
+    let home = &bus.owner_context(cx);
     let name = document(&bus.name, &rule);
-    let changed = home.update(&name, |found: &mut Found<Rule>| {
+    let changed = home.update(&name, |found: &mut StoredDocument<Rule>| {
         check_manager(cx, &found.value, None)?;
         if found.value.state != state {
             found.value.ticks = home.uuid();
@@ -151,7 +156,9 @@ async fn switch(
         Ok(found.value.clone())
     });
     match changed.await? {
-        Some(rule) => schedules::promise(home, &name, &rule, home.platform.unix_ms()).await,
+        Some(rule) => {
+            schedules::schedule_next_tick(home, &name, &rule, home.platform.unix_ms()).await
+        }
         None => {
             buses::find(home, &bus).await?;
             Err(missing(&bus.name, &rule))
@@ -160,18 +167,18 @@ async fn switch(
 }
 
 pub(crate) async fn enable_rule(cx: &Context, input: EnableRuleRequest) -> Result<(), Error> {
-    switch(cx, (input.event_bus_name, input.name), "ENABLED").await
+    set_enabled(cx, input.event_bus_name, input.name, "ENABLED").await
 }
 
 pub(crate) async fn disable_rule(cx: &Context, input: DisableRuleRequest) -> Result<(), Error> {
-    switch(cx, (input.event_bus_name, input.name), "DISABLED").await
+    set_enabled(cx, input.event_bus_name, input.name, "DISABLED").await
 }
 
 /// Deletes a rule without targets. "If you call delete rule multiple times for the same rule, all
 /// calls will succeed."
 pub(crate) async fn delete_rule(cx: &Context, input: DeleteRuleRequest) -> Result<(), Error> {
-    let bus = BusName::of(cx, input.event_bus_name.as_deref());
-    let home = bus.home(cx);
+    let bus = BusName::from_request(cx, input.event_bus_name.as_deref());
+    let home = bus.owner_context(cx);
     buses::find(&home, &bus).await?;
     let name = document(&bus.name, &input.name);
     for mut plan in home.attempts() {
@@ -191,7 +198,7 @@ pub(crate) async fn delete_rule(cx: &Context, input: DeleteRuleRequest) -> Resul
 }
 
 /// Returns a rule in the list format.
-fn show(home: &Context, found: Found<Rule>) -> ShownRule {
+fn show(home: &Context, found: StoredDocument<Rule>) -> ShownRule {
     let arn = Some(rule_arn(home, &found.name));
     let (bus, name) = found.name.rsplit_once('/').unwrap_or_default();
     let rule = found.value;
@@ -212,8 +219,8 @@ pub(crate) async fn describe_rule(
     cx: &Context,
     input: DescribeRuleRequest,
 ) -> Result<DescribeRuleResponse, Error> {
-    let bus = BusName::of(cx, input.event_bus_name.as_deref());
-    let home = bus.home(cx);
+    let bus = BusName::from_request(cx, input.event_bus_name.as_deref());
+    let home = bus.owner_context(cx);
     let found = find(&home, &bus, &input.name).await?;
     let shown = show(&home, found);
     Ok(DescribeRuleResponse {
@@ -234,8 +241,8 @@ pub(crate) async fn list_rules(
     cx: &Context,
     input: ListRulesRequest,
 ) -> Result<ListRulesResponse, Error> {
-    let bus = BusName::of(cx, input.event_bus_name.as_deref());
-    let home = bus.home(cx);
+    let bus = BusName::from_request(cx, input.event_bus_name.as_deref());
+    let home = bus.owner_context(cx);
     buses::find(&home, &bus).await?;
     let prefix = document(&bus.name, input.name_prefix.as_deref().unwrap_or_default());
     let (after, limit) = (after(input.next_token.as_deref())?, limit(input.limit));
@@ -251,11 +258,11 @@ pub(crate) async fn list_rule_names_by_target(
     cx: &Context,
     input: ListRuleNamesByTargetRequest,
 ) -> Result<ListRuleNamesByTargetResponse, Error> {
-    let bus = BusName::of(cx, input.event_bus_name.as_deref());
-    let home = bus.home(cx);
+    let bus = BusName::from_request(cx, input.event_bus_name.as_deref());
+    let home = bus.owner_context(cx);
     buses::find(&home, &bus).await?;
     let (after, limit) = (after(input.next_token.as_deref())?, limit(input.limit));
-    let take = |found: Found<Rule>| {
+    let take = |found: StoredDocument<Rule>| {
         let mut targets = found.value.targets.iter();
         let has = targets.any(|target| target.arn == input.target_arn);
         has.then(|| found.name.rsplit('/').next().map(str::to_owned))?

@@ -5,16 +5,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearth_kit::deliveries::{Delivery, Outcome};
-use hearth_kit::{Context, Error, Found, Kept, Watched as _};
+use hearth_kit::deliveries::{Delivery, DeliveryOutcome};
+use hearth_kit::{Context, Error, PeriodicTaskFuture, StoredDocument, WatchedDocument as _};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::deliver::{Owed, details};
+use crate::deliver::{EventDelivery, details};
 use crate::documents::Rule;
-use crate::event::{Event, Origin};
+use crate::event::{Event, EventOrigin};
 use crate::names::rule_arn;
-use crate::publish::{Published, Way};
+use crate::publish::{EventProvenance, PublishedEvent};
 use crate::{MODEL, replays};
 
 /// How far back missed ticks are caught up. The limit is Hearth's own: AWS does not document one.
@@ -27,7 +27,7 @@ const AFTER_FAILURE: Duration = Duration::from_secs(5);
 
 /// A time at which a rule fires.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Tick {
+pub(crate) struct RuleTick {
     /// The name of the rule's document.
     rule: String,
     /// The rule's [`Rule::ticks`] when the tick was created.
@@ -35,7 +35,7 @@ pub(crate) struct Tick {
     at_ms: u64,
 }
 
-impl Tick {
+impl RuleTick {
     /// Returns the id of the tick and of its event. Each gateway computes the same one. It has the
     /// form of a UUID: the last group is the time.
     fn id(&self) -> String {
@@ -55,7 +55,7 @@ fn pause(cx: &Context, at_ms: u64) -> Duration {
 ///
 /// # Errors
 /// The log does not accept the tick.
-pub(crate) async fn promise(
+pub(crate) async fn schedule_next_tick(
     cx: &Context,
     name: &str,
     rule: &Rule,
@@ -65,7 +65,7 @@ pub(crate) async fn promise(
     let Some(at_ms) = next else {
         return Ok(());
     };
-    let tick = Tick {
+    let tick = RuleTick {
         rule: name.to_owned(),
         of: rule.ticks.clone(),
         at_ms,
@@ -74,34 +74,36 @@ pub(crate) async fn promise(
     let delivery = Delivery {
         service: MODEL.client,
         to: format!("{name}/schedule"),
-        details: details(&Owed::Tick(tick))?,
+        details: details(&EventDelivery::Tick(tick))?,
         payload: Default::default(),
     };
-    cx.promise_once(id, pause(cx, at_ms), delivery).await
+    cx.enqueue_delivery_once(id, pause(cx, at_ms), delivery)
+        .await
 }
 
 /// Sends the event of a tick to the rule's targets.
-pub(crate) async fn meet(cx: &Context, tick: &Tick) -> Outcome {
+pub(crate) async fn fire_tick(cx: &Context, tick: &RuleTick) -> DeliveryOutcome {
     let fired = fire(cx, tick).await;
-    fired.unwrap_or(Outcome::Again {
+    fired.unwrap_or(DeliveryOutcome::Again {
         after: AFTER_FAILURE,
     })
 }
 
-async fn fire(cx: &Context, tick: &Tick) -> Result<Outcome, Error> {
+async fn fire(cx: &Context, tick: &RuleTick) -> Result<DeliveryOutcome, Error> {
     let found = cx.get::<Rule>(&tick.rule).await?;
-    let is_current = |found: &Found<Rule>| found.value.ticks == tick.of && found.value.is_enabled();
+    let is_current =
+        |found: &StoredDocument<Rule>| found.value.ticks == tick.of && found.value.is_enabled();
     let Some(found) = found.filter(is_current) else {
-        return Ok(Outcome::Done);
+        return Ok(DeliveryOutcome::Done);
     };
     // The time is far away, or the clock of this gateway is behind.
     let after = pause(cx, tick.at_ms);
     if !after.is_zero() {
-        return Ok(Outcome::Again { after });
+        return Ok(DeliveryOutcome::Again { after });
     }
     let oldest = cx.platform.unix_ms().saturating_sub(LATE_MAX_MS);
-    promise(cx, &tick.rule, &found.value, tick.at_ms.max(oldest)).await?;
-    let origin = Origin {
+    schedule_next_tick(cx, &tick.rule, &found.value, tick.at_ms.max(oldest)).await?;
+    let origin = EventOrigin {
         account: cx.account(),
         region: &cx.region,
         unix_ms: tick.at_ms,
@@ -112,22 +114,24 @@ async fn fire(cx: &Context, tick: &Tick) -> Result<Outcome, Error> {
     event.resources = vec![rule_arn(cx, &tick.rule)];
     let text = event.text();
     let event = hearth_core::json::from_str(&text).unwrap_or_default();
-    let published = Published {
+    let published = PublishedEvent {
         event: &event,
         text: &text,
-        way: &Way::default(),
+        way: &EventProvenance::default(),
     };
-    published.meet(cx, &Arc::new(Rule::view(found))).await?;
-    Ok(Outcome::Done)
+    published
+        .deliver_to_targets(cx, &Arc::new(Rule::view(found)))
+        .await?;
+    Ok(DeliveryOutcome::Done)
 }
 
 /// Makes sure that the log has the next tick of each rule of an account. A gateway may have died
 /// after it changed a rule. Also deletes old replays.
-pub(crate) fn keep_up(cx: &Context) -> Kept<'_> {
+pub(crate) fn keep_up(cx: &Context) -> PeriodicTaskFuture<'_> {
     Box::pin(async move {
-        replays::forget(cx).await?;
+        replays::delete_expired(cx).await?;
         for (name, rule) in cx.platform.mirror().all::<Rule>(cx.account(), "") {
-            promise(cx, &name, &rule.rule, cx.platform.unix_ms()).await?;
+            schedule_next_tick(cx, &name, &rule.rule, cx.platform.unix_ms()).await?;
         }
         Ok(())
     })

@@ -1,7 +1,7 @@
 //! The targets of rules. They are a part of the rule's document.
 
 use hearth_core::Arn;
-use hearth_kit::{Context, Error, Found, Question};
+use hearth_kit::{AccessQuery, Context, Error, StoredDocument};
 
 use crate::documents::Rule;
 use crate::model::{
@@ -23,7 +23,7 @@ async fn check_group(cx: &Context, bus: &BusName, arn: &str) -> Result<(), Error
         )));
     }
     let streams = format!("{}:log-stream:*", arn.trim_end_matches(":*"));
-    cx.authorize(&Question::new("logs:PutLogEvents", &streams))
+    cx.authorize(&AccessQuery::new("logs:PutLogEvents", &streams))
         .await
 }
 
@@ -55,13 +55,13 @@ async fn check(cx: &Context, bus: &BusName, target: &Target) -> Result<(), Error
             "Parameter(s) SqsParameters must be specified for target: {id}."
         )));
     }
-    if !deliver::is_known(target) {
+    if !deliver::is_supported(target) {
         return Err(validation(format!(
             "Parameter {arn} is not valid. Reason: Hearth brings events to functions, queues, topics, \
              buses, API destinations, log groups, Kinesis streams, Firehose streams and APIs."
         )));
     }
-    if BusName::of_arn(arn).as_ref() == Some(bus) {
+    if BusName::from_arn(arn).as_ref() == Some(bus) {
         let text = "Source EventBus and Target EventBus must not be the same.";
         return Err(validation(text));
     }
@@ -86,10 +86,10 @@ async fn change<R>(
     forces: Option<bool>,
     change: impl Fn(&mut Vec<Target>) -> Result<R, Error>,
 ) -> Result<R, Error> {
-    let bus = BusName::of(cx, bus);
-    let home = bus.home(cx);
+    let bus = BusName::from_request(cx, bus);
+    let home = bus.owner_context(cx);
     let name = document(&bus.name, rule);
-    let changed = home.update(&name, |found: &mut Found<Rule>| {
+    let changed = home.update(&name, |found: &mut StoredDocument<Rule>| {
         rules::check_manager(cx, &found.value, forces)?;
         change(&mut found.value.targets)
     });
@@ -107,7 +107,7 @@ pub(crate) async fn put_targets(
     input: PutTargetsRequest,
 ) -> Result<PutTargetsResponse, Error> {
     let added = input.targets;
-    let bus = BusName::of(cx, input.event_bus_name.as_deref());
+    let bus = BusName::from_request(cx, input.event_bus_name.as_deref());
     for target in &added {
         check(cx, &bus, target).await?;
     }
@@ -166,8 +166,8 @@ pub(crate) async fn list_targets_by_rule(
     cx: &Context,
     input: ListTargetsByRuleRequest,
 ) -> Result<ListTargetsByRuleResponse, Error> {
-    let bus = BusName::of(cx, input.event_bus_name.as_deref());
-    let found = rules::find(&bus.home(cx), &bus, &input.rule).await?;
+    let bus = BusName::from_request(cx, input.event_bus_name.as_deref());
+    let found = rules::find(&bus.owner_context(cx), &bus, &input.rule).await?;
     let after = after(input.next_token.as_deref())?;
     let mut rest = found.value.targets;
     let place = rest

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use hearth_aws_protocol::model::Model;
-use hearth_kit::{Answer, Context, Error, ErrorCode, Memory, Service, run};
+use hearth_kit::{Context, Error, ErrorCode, InMemoryPlatform, SerializedOutput, Service, run};
 use http::{Request, Response};
 use serde_json::{Value, json};
 
@@ -18,11 +18,11 @@ const QUEUE: &str = "arn:aws:sqs:us-east-1:123456789012:q";
 const ARN: &str = "arn:aws:events:us-east-1:123456789012";
 
 /// The inputs that a fake service received.
-type Seen = Arc<Mutex<Vec<Value>>>;
+type RecordedInputs = Arc<Mutex<Vec<Value>>>;
 
 /// Creates a fake service that records its inputs. Inputs with `gone` are for a resource that does
 /// not exist, and those with `busy` fail with a transient error.
-fn fake(name: &str, operations: &'static [&'static str], seen: &Seen) -> Service {
+fn fake(name: &str, operations: &'static [&'static str], seen: &RecordedInputs) -> Service {
     let all = operations
         .iter()
         .map(|name| ((*name).to_owned(), json!({"input": {"shape": "Input"}})));
@@ -37,7 +37,7 @@ fn fake(name: &str, operations: &'static [&'static str], seen: &Seen) -> Service
         }}},
     });
     let model: &'static Model = Box::leak(Box::new(Model::read(&model.to_string())));
-    let seen: &'static Seen = Box::leak(Box::new(Arc::clone(seen)));
+    let seen: &'static RecordedInputs = Box::leak(Box::new(Arc::clone(seen)));
     Service::new(model, |_, _, _| Vec::new()).on_each(operations, move |_, _, members| {
         Box::pin(async move {
             let input = Value::Object(members.named);
@@ -49,7 +49,7 @@ fn fake(name: &str, operations: &'static [&'static str], seen: &Seen) -> Service
                 return Err(Error::service_unavailable("It is busy."));
             }
             seen.lock().unwrap().push(input);
-            Ok(Answer {
+            Ok(SerializedOutput {
                 json: r#"{"MessageId": "m"}"#.into(),
                 payload: None,
             })
@@ -57,18 +57,18 @@ fn fake(name: &str, operations: &'static [&'static str], seen: &Seen) -> Service
     })
 }
 
-struct World {
-    memory: Arc<Memory>,
+struct TestEnv {
+    memory: Arc<InMemoryPlatform>,
     service: Service,
     cx: Context,
-    queue: Seen,
-    function: Seen,
+    queue: RecordedInputs,
+    function: RecordedInputs,
     web: Arc<Mutex<Vec<Request<Bytes>>>>,
 }
 
-impl World {
+impl TestEnv {
     fn new() -> Self {
-        let (queue, function) = (Seen::default(), Seen::default());
+        let (queue, function) = (RecordedInputs::default(), RecordedInputs::default());
         let web: Arc<Mutex<Vec<Request<Bytes>>>> = Arc::default();
         let services = vec![
             crate::service(),
@@ -77,7 +77,7 @@ impl World {
             hearth_secretsmanager::service(),
         ];
         let requests = Arc::clone(&web);
-        let memory = Memory::serving(NOW_MS, services, move |_, request| {
+        let memory = InMemoryPlatform::serving(NOW_MS, services, move |_, request| {
             requests.lock().unwrap().push(request);
             Response::new(Bytes::from_static(br#"{"access_token": "t0ken"}"#))
         });
@@ -93,15 +93,15 @@ impl World {
 
     fn call(&self, operation: &str, input: Value) -> Result<Value, (ErrorCode, String)> {
         let members = input.as_object().unwrap().clone().into();
-        let answer = run(self.service.call(&self.cx, operation, members));
-        answer
-            .map(|answer| answer.members().into())
+        let response = run(self.service.call(&self.cx, operation, members));
+        response
+            .map(|response| response.members().into())
             .map_err(|error| (error.code(), error.message().to_owned()))
     }
 
     fn ok(&self, operation: &str, input: Value) -> Value {
-        let answer = self.call(operation, input.clone());
-        answer.unwrap_or_else(|error| panic!("{operation} {input}: {error:?}"))
+        let response = self.call(operation, input.clone());
+        response.unwrap_or_else(|error| panic!("{operation} {input}: {error:?}"))
     }
 
     /// Creates a rule on a bus with one target.
@@ -125,17 +125,17 @@ impl World {
     }
 
     fn deliver(&self) {
-        run(self.memory.make_deliveries(self.cx.account()));
+        run(self.memory.run_deliveries(self.cx.account()));
     }
 }
 
-fn taken(seen: &Seen) -> Vec<Value> {
+fn taken(seen: &RecordedInputs) -> Vec<Value> {
     std::mem::take(&mut *seen.lock().unwrap())
 }
 
 #[test]
 fn an_event_comes_to_the_targets_of_the_rules_that_it_matches() {
-    let world = World::new();
+    let world = TestEnv::new();
     world.ok("CreateEventBus", json!({"Name": "own"}));
     let large = json!({"source": ["shop"], "detail": {"price": [{"numeric": [">", 10]}]}});
     world.rule(
@@ -175,16 +175,16 @@ fn an_event_comes_to_the_targets_of_the_rules_that_it_matches() {
 
 #[test]
 fn entries_fail_one_by_one() {
-    let world = World::new();
+    let world = TestEnv::new();
     let entries = json!({"Entries": [
         {"DetailType": "t", "Detail": "{}"},
         {"Source": "s", "DetailType": "t", "Detail": "[]"},
         {"Source": "aws.s3", "DetailType": "t", "Detail": "{}"},
         {"Source": "s", "DetailType": "t", "Detail": "{}"},
     ]});
-    let answer = world.ok("PutEvents", entries);
-    assert_eq!(answer["FailedEntryCount"], 3);
-    let codes = answer["Entries"].as_array().unwrap().iter();
+    let response = world.ok("PutEvents", entries);
+    assert_eq!(response["FailedEntryCount"], 3);
+    let codes = response["Entries"].as_array().unwrap().iter();
     let codes: Vec<_> = codes.map(|one| one["ErrorCode"].as_str()).collect();
     let expected = [
         Some("InvalidArgument"),
@@ -197,7 +197,7 @@ fn entries_fail_one_by_one() {
 
 #[test]
 fn an_event_that_cannot_be_delivered_ends_in_the_dead_letter_queue() {
-    let world = World::new();
+    let world = TestEnv::new();
     let target = |name: &str| {
         json!({
             "Arn": FUNCTION.replace(":f", &format!(":{name}")),
@@ -246,7 +246,7 @@ fn an_event_that_cannot_be_delivered_ends_in_the_dead_letter_queue() {
 
 #[test]
 fn a_rule_fires_by_the_clock_and_each_time_once() {
-    let world = World::new();
+    let world = TestEnv::new();
     let rule = json!({"Name": "tick", "ScheduleExpression": "rate(5 minutes)"});
     world.ok("PutRule", rule);
     let targets = json!({"Rule": "tick", "Targets": [{"Id": "1", "Arn": FUNCTION}]});
@@ -255,8 +255,8 @@ fn a_rule_fires_by_the_clock_and_each_time_once() {
     for (minutes, expected) in [(4, 0), (1, 1), (4, 1), (1, 2), (15, 5)] {
         world.memory.advance(minutes * 60_000);
         // Each gateway maintains the ticks.
-        run(world.service.keep_up(&world.cx)).unwrap();
-        run(world.service.keep_up(&world.cx)).unwrap();
+        run(world.service.run_periodic_task(&world.cx)).unwrap();
+        run(world.service.run_periodic_task(&world.cx)).unwrap();
         world.deliver();
         assert_eq!(count(), expected, "after {minutes} minutes more");
     }
@@ -280,7 +280,7 @@ fn a_rule_fires_by_the_clock_and_each_time_once() {
 
 #[test]
 fn an_event_goes_from_bus_to_bus_through_the_log() {
-    let world = World::new();
+    let world = TestEnv::new();
     world.ok("CreateEventBus", json!({"Name": "own"}));
     let all = json!({"source": ["shop"]});
     let (bus, role) = (
@@ -297,7 +297,7 @@ fn an_event_goes_from_bus_to_bus_through_the_log() {
 
 #[test]
 fn an_archive_brings_its_events_back() {
-    let world = World::new();
+    let world = TestEnv::new();
     world.ok("CreateEventBus", json!({"Name": "own"}));
     let source = format!("{ARN}:event-bus/own");
     world.ok(
@@ -337,7 +337,7 @@ fn an_archive_brings_its_events_back() {
 
 #[test]
 fn an_api_destination_gets_the_event_with_the_credentials_of_its_connection() {
-    let world = World::new();
+    let world = TestEnv::new();
     let connection = json!({
         "Name": "c", "AuthorizationType": "BASIC", "AuthParameters": {
             "BasicAuthParameters": {"Username": "user", "Password": "pass"},
@@ -377,8 +377,8 @@ fn an_api_destination_gets_the_event_with_the_credentials_of_its_connection() {
 }
 
 #[test]
-fn refusals_are_in_awss_words() {
-    let world = World::new();
+fn rejections_are_in_awss_words() {
+    let world = TestEnv::new();
     world.rule(
         "default",
         "r",
@@ -443,14 +443,14 @@ fn refusals_are_in_awss_words() {
             "RoleArn is required for target arn:aws:kinesis:::stream/s.",
         ),
     ] {
-        let refused = world.call(operation, input).unwrap_err();
-        assert_eq!(refused, (code, text.to_owned()), "{operation}");
+        let rejected = world.call(operation, input).unwrap_err();
+        assert_eq!(rejected, (code, text.to_owned()), "{operation}");
     }
 }
 
 #[test]
 fn rules_write_to_log_groups_of_their_own_account() {
-    let world = World::new();
+    let world = TestEnv::new();
     let pattern = json!({"source": ["shop"]});
     world.rule("default", "r", &pattern, json!({"Arn": QUEUE}));
     for (account, is_taken) in [("123456789012", true), ("210987654321", false)] {
@@ -462,7 +462,7 @@ fn rules_write_to_log_groups_of_their_own_account() {
 
 #[test]
 fn permissions_of_a_bus_are_statements_of_its_policy() {
-    let world = World::new();
+    let world = TestEnv::new();
     let permission = json!({
         "StatementId": "s", "Action": "events:PutEvents", "Principal": "111111111111",
     });

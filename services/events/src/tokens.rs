@@ -4,9 +4,9 @@
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
-use hearth_kit::{Context, Failure};
+use hearth_kit::{CallError, Context};
 
-use crate::connections::Credentials;
+use crate::connections::ConnectionCredentials;
 use crate::http;
 
 /// The maximum number of tokens that a gateway caches.
@@ -25,9 +25,9 @@ pub(crate) struct Token {
 
 /// The tokens by their credentials, each with the time until which it is used.
 #[derive(Default)]
-pub(crate) struct Tokens(Mutex<HashMap<String, (u64, String)>>);
+pub(crate) struct TokenCache(Mutex<HashMap<String, (u64, String)>>);
 
-impl Tokens {
+impl TokenCache {
     fn get(&self, key: &str, now_ms: u64) -> Option<String> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (until_ms, text) = all.get(key)?;
@@ -49,14 +49,17 @@ impl Tokens {
 }
 
 /// Returns the cache key for credentials.
-fn key(credentials: &Credentials) -> String {
+fn key(credentials: &ConnectionCredentials) -> String {
     serde_json::to_string(credentials).unwrap_or_default()
 }
 
 /// Returns a valid token of a client.
-pub(crate) async fn get(cx: &Context, credentials: &Credentials) -> Result<String, Failure> {
+pub(crate) async fn get(
+    cx: &Context,
+    credentials: &ConnectionCredentials,
+) -> Result<String, CallError> {
     let (key, now_ms) = (key(credentials), cx.platform.unix_ms());
-    let tokens = cx.part::<Tokens>();
+    let tokens = cx.part::<TokenCache>();
     if let Some(text) = tokens.get(&key, now_ms) {
         return Ok(text);
     }
@@ -66,8 +69,8 @@ pub(crate) async fn get(cx: &Context, credentials: &Credentials) -> Result<Strin
 }
 
 /// Evicts a client's token because a server rejected it.
-pub(crate) fn forget(cx: &Context, credentials: &Credentials) {
-    let tokens = cx.part::<Tokens>();
+pub(crate) fn forget(cx: &Context, credentials: &ConnectionCredentials) {
+    let tokens = cx.part::<TokenCache>();
     let mut all = tokens.0.lock().unwrap_or_else(PoisonError::into_inner);
     all.remove(&key(credentials));
 }
@@ -78,7 +81,7 @@ mod tests {
 
     #[test]
     fn a_token_is_used_until_shortly_before_its_end() {
-        let tokens = Tokens::default();
+        let tokens = TokenCache::default();
         for (valid_s, used_ms) in [(Some(60), 30_000), (None, USED_MS), (Some(10), 0)] {
             let text = "t".to_owned();
             tokens.put("k".to_owned(), &Token { text, valid_s }, 1_000);

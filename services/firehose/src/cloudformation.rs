@@ -1,8 +1,9 @@
 //! CloudFormation's resource types of Firehose.
 
-use hearth_kit::Failure;
+use hearth_kit::CallError;
 use hearth_kit::cloudformation::{
-    Job, Physical, Provider, Reader, Reading, TagOperations, TagTarget, Type, member, physical,
+    PhysicalResource, Provider, ReadOperations, ReadPropertiesFn, ResourceHandlers, ResourceJob,
+    TagOperations, TagTarget, member, physical,
 };
 use serde_json::{Value, json};
 
@@ -19,7 +20,7 @@ pub(crate) static PROVIDER: Provider = Provider::new(
 .with_readers(READERS)
 .with_tags(tags);
 
-const TYPES: &[Type] = &[Type {
+const TYPES: &[ResourceHandlers] = &[ResourceHandlers {
     name: "AWS::KinesisFirehose::DeliveryStream",
     attributes: &["Arn"],
     create: |job| Box::pin(create(job)),
@@ -32,7 +33,7 @@ const TYPES: &[Type] = &[Type {
     },
 }];
 
-async fn create(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn create(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.name("DeliveryStreamName", 64);
     let mut input = job.properties.clone();
     input.insert("DeliveryStreamName".to_owned(), name.as_str().into());
@@ -42,14 +43,14 @@ async fn create(job: &Job<'_>) -> Result<Physical, Failure> {
         .await
     {
         // A gateway created it and then died.
-        Err(failure) if failure.is_taken() && job.is_own("DeliveryStreamName") => {}
+        Err(failure) if failure.is_already_exists() && job.is_own("DeliveryStreamName") => {}
         made => drop(made?),
     }
     let arn = job.cx.arn(SERVICE, &format!("deliverystream/{name}"));
     Ok(physical(name, json!({ "Arn": arn }), Value::Null))
 }
 
-async fn update(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn update(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let named = json!({ "DeliveryStreamName": job.id() });
     let found = job.call(SERVICE, "DescribeDeliveryStream", named).await?;
     let found = found.get("DeliveryStreamDescription");
@@ -91,18 +92,18 @@ fn with_defaults(destination: &Value) -> Value {
     complete
 }
 
-const READINGS: &[Reading] = &[Reading::new(
+const READINGS: &[ReadOperations] = &[ReadOperations::new(
     "AWS::KinesisFirehose::DeliveryStream",
     "firehose",
     "DescribeDeliveryStream",
     "ListDeliveryStreams",
 )];
 
-const READERS: &[(&str, Reader)] = &[("AWS::KinesisFirehose::DeliveryStream", |job| {
+const READERS: &[(&str, ReadPropertiesFn)] = &[("AWS::KinesisFirehose::DeliveryStream", |job| {
     Box::pin(read(job))
 })];
 
-fn tags(_: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
+fn tags(_: &ResourceJob<'_>, physical: &PhysicalResource) -> Option<TagTarget> {
     Some(
         TagOperations::named(
             SERVICE,
@@ -113,11 +114,11 @@ fn tags(_: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
             ],
             "DeliveryStreamName",
         )
-        .of(&physical.id),
+        .for_resource(&physical.id),
     )
 }
 
-async fn read(job: &Job<'_>) -> Result<Value, Failure> {
+async fn read(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let (input, pointer) = (
         json!({ "DeliveryStreamName": job.id() }),
         "/DeliveryStreamDescription/Destinations/0",

@@ -11,18 +11,20 @@ use flate2::write::GzEncoder;
 use hearth_core::Arn;
 use hearth_core::ids::UnixMs;
 use hearth_core::limits::MESSAGE_CHANGES_MAX;
-use hearth_kit::deliveries::{Attempt, Delivering, Outcome};
-use hearth_kit::messages::{Change, From, Leased, Step, Target, Wanted};
-use hearth_kit::{Context, Found};
+use hearth_kit::deliveries::{DeliveryAttempt, DeliveryFuture, DeliveryOutcome};
+use hearth_kit::messages::{
+    LeaseRequest, LeaseSource, MessageChange, MessageStep, QueueLease, Target,
+};
+use hearth_kit::{Context, StoredDocument};
 use http::Request;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 use time::OffsetDateTime;
 
 use crate::documents::{Destination, Stream};
-use crate::names::{Facts, file, prefix};
+use crate::names::{PrefixVariables, file, prefix};
 use crate::records::unpack;
-use crate::transform::{Changed, Unchanged, transform};
+use crate::transform::{FailedRecord, TransformOutput, transform};
 use crate::{PRINCIPAL, arn};
 
 /// How long no other gateway can lease the records. It is longer than an attempt.
@@ -50,12 +52,12 @@ const PATH: &AsciiSet = &NON_ALPHANUMERIC
 
 /// Attempts a delivery. Each time slot in which records arrive has one delivery
 /// ([`crate::records`]). It takes all buffered records, regardless of their slots.
-pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'a> {
+pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> DeliveryFuture<'a> {
     Box::pin(async move {
         match flush(cx, attempt).await {
             Ok(outcome) => outcome,
-            Err(reason) if attempt.age > TRIED => Outcome::Failed { reason },
-            Err(reason) => Outcome::Retry {
+            Err(reason) if attempt.age > TRIED => DeliveryOutcome::Failed { reason },
+            Err(reason) => DeliveryOutcome::Retry {
                 // After a long failure there are many deliveries of the stream.
                 after: AFTER_FAILURE.max(attempt.age / 10),
                 reason,
@@ -65,20 +67,20 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'
 }
 
 /// The records that this attempt has leased.
-struct Batch {
-    leased: Vec<Leased>,
+struct LeasedBatch {
+    leased: Vec<QueueLease>,
     /// Whether more records may be waiting.
     is_full: bool,
 }
 
 /// Why records stay in the log.
-struct Undelivered {
+struct DeliveryFailure {
     reason: String,
     /// Whether the function failed. It has a limited number of attempts.
     is_of_function: bool,
 }
 
-impl std::convert::From<String> for Undelivered {
+impl std::convert::From<String> for DeliveryFailure {
     fn from(reason: String) -> Self {
         Self {
             reason,
@@ -87,50 +89,56 @@ impl std::convert::From<String> for Undelivered {
     }
 }
 
-async fn flush(cx: &Context, attempt: &Attempt) -> Result<Outcome, String> {
+async fn flush(cx: &Context, attempt: &DeliveryAttempt) -> Result<DeliveryOutcome, String> {
     let name = &attempt.to;
     let found = cx.get::<Stream>(name).await;
     let found = found.map_err(|error| error.message().to_owned())?;
     let id = attempt.details.read::<String>().unwrap_or_default();
     let Some(found) = found.filter(|found| found.value.id == id) else {
-        return Ok(Outcome::Done);
+        return Ok(DeliveryOutcome::Done);
     };
     let destination = found.value.read();
     let buffer = found.value.buffer(cx.account(), name);
-    let Batch { leased, is_full } = lease(cx, &buffer, &destination).await?;
+    let LeasedBatch { leased, is_full } = lease(cx, &buffer, &destination).await?;
     if leased.is_empty() {
         let counts = cx.platform.messages().count(&buffer).await;
         // A gateway that was lost may still hold records.
-        return Ok(match counts.is_ok_and(|counts| counts.leased > 0) {
-            true => Outcome::Again {
+        return Ok(if counts.is_ok_and(|counts| counts.leased > 0) {
+            DeliveryOutcome::Again {
                 after: AFTER_FAILURE,
-            },
-            false => Outcome::Done,
+            }
+        } else {
+            DeliveryOutcome::Done
         });
     }
     if let Err(failure) = deliver(cx, &found, &destination, &leased).await {
-        give_back(cx, &leased, failure.is_of_function).await;
+        release_records(cx, &leased, failure.is_of_function).await;
         return Err(failure.reason);
     }
-    change(cx, &leased, &Step::Delete { in_time: false }).await?;
-    Ok(match is_full {
-        true => Outcome::Again {
+    change(cx, &leased, &MessageStep::Delete { in_time: false }).await?;
+    Ok(if is_full {
+        DeliveryOutcome::Again {
             after: Duration::ZERO,
-        },
-        false => Outcome::Done,
+        }
+    } else {
+        DeliveryOutcome::Done
     })
 }
 
 /// Leases the records of one object.
-async fn lease(cx: &Context, from: &Target, destination: &Destination) -> Result<Batch, String> {
+async fn lease(
+    cx: &Context,
+    from: &Target,
+    destination: &Destination,
+) -> Result<LeasedBatch, String> {
     let size = destination.buffering_hints.size_in_m_bs.unwrap_or(5);
     let size = usize::try_from(size).unwrap_or(1) << 20;
     let size = size.min(OBJECT_MAX_BYTES);
-    let (mut leased, mut others) = (Vec::<Leased>::new(), Vec::new());
+    let (mut leased, mut others) = (Vec::<QueueLease>::new(), Vec::new());
     let (mut bytes, mut is_full) = (0, false);
     while !is_full {
-        let wanted = Wanted {
-            from: From::Target(from.clone()),
+        let wanted = LeaseRequest {
+            from: LeaseSource::Target(from.clone()),
             count: LEASED_AT_ONCE,
             lease: LEASE,
             wait: Duration::ZERO,
@@ -139,7 +147,7 @@ async fn lease(cx: &Context, from: &Target, destination: &Destination) -> Result
             Ok(more) if more.is_empty() => break,
             Ok(more) => more,
             Err(error) => {
-                give_back(cx, &leased, false).await;
+                release_records(cx, &leased, false).await;
                 return Err(error.message);
             }
         };
@@ -155,21 +163,21 @@ async fn lease(cx: &Context, from: &Target, destination: &Destination) -> Result
     }
     // Records on their last attempt form a separate batch, so that others are not abandoned with
     // them.
-    let is_last = |one: &Leased| one.message.progress.attempts >= INVOCATIONS;
+    let is_last = |one: &QueueLease| one.message.progress.attempts >= INVOCATIONS;
     if leased.iter().any(is_last) {
         let (last, rest): (Vec<_>, Vec<_>) = leased.into_iter().partition(is_last);
         is_full |= !rest.is_empty();
         others.extend(rest);
         leased = last;
     }
-    give_back(cx, &others, false).await;
-    Ok(Batch { leased, is_full })
+    release_records(cx, &others, false).await;
+    Ok(LeasedBatch { leased, is_full })
 }
 
 /// Releases the records to other attempts immediately, ahead of all later records. If this fails,
 /// they become available when the lease expires.
-async fn give_back(cx: &Context, leased: &[Leased], counts: bool) {
-    let step = Step::Return {
+async fn release_records(cx: &Context, leased: &[QueueLease], counts: bool) {
+    let step = MessageStep::Return {
         due: UnixMs(0),
         counts,
         reason: None,
@@ -177,16 +185,16 @@ async fn give_back(cx: &Context, leased: &[Leased], counts: bool) {
     drop(change(cx, leased, &step).await);
 }
 
-async fn change(cx: &Context, leased: &[Leased], step: &Step) -> Result<(), String> {
+async fn change(cx: &Context, leased: &[QueueLease], step: &MessageStep) -> Result<(), String> {
     let Some(group) = leased.first().map(|one| one.group) else {
         return Ok(());
     };
     for some in leased.chunks(MESSAGE_CHANGES_MAX) {
-        let changes = some.iter().map(|one| Change {
+        let changes = some.iter().map(|one| MessageChange {
             lease: one.message.lease_id(),
             step: step.clone(),
         });
-        let changes: Vec<Change> = changes.collect();
+        let changes: Vec<MessageChange> = changes.collect();
         let changed = cx.platform.messages().change(group, &changes).await;
         changed.map_err(|error| error.message)?;
     }
@@ -197,23 +205,24 @@ async fn change(cx: &Context, leased: &[Leased], step: &Step) -> Result<(), Stri
 /// function.
 async fn invoke(
     cx: &Context,
-    (function, stream): (&str, &str),
+    function: &str,
+    stream: &str,
     records: Vec<Bytes>,
     number: u32,
-) -> Result<Changed, Undelivered> {
+) -> Result<TransformOutput, DeliveryFailure> {
     match transform(cx, (function, stream), &records).await {
         Ok(changed) => Ok(changed),
-        Err(reason) if number < INVOCATIONS => Err(Undelivered {
+        Err(reason) if number < INVOCATIONS => Err(DeliveryFailure {
             reason,
             is_of_function: true,
         }),
         Err(reason) => {
-            let failed = records.into_iter().map(|data| Unchanged {
+            let failed = records.into_iter().map(|data| FailedRecord {
                 data,
                 code: "Lambda.InvocationFailed",
                 reason: reason.clone(),
             });
-            Ok(Changed {
+            Ok(TransformOutput {
                 records: Vec::new(),
                 failed: failed.collect(),
             })
@@ -224,10 +233,10 @@ async fn invoke(
 /// Writes the records to the bucket.
 async fn deliver(
     cx: &Context,
-    found: &Found<Stream>,
+    found: &StoredDocument<Stream>,
     destination: &Destination,
-    leased: &[Leased],
-) -> Result<(), Undelivered> {
+    leased: &[QueueLease],
+) -> Result<(), DeliveryFailure> {
     let role = &destination.role;
     let assumed = cx.assume_role(role, PRINCIPAL, &crate::arn(cx.scope(), &found.name));
     let cx = &assumed.map_err(|_| format!("Firehose is unable to assume role {role}."))?;
@@ -239,11 +248,11 @@ async fn deliver(
     let function = destination.function();
     let stream = arn(cx.scope(), &found.name);
     let changed = match &function {
-        None => Changed {
+        None => TransformOutput {
             records,
             failed: Vec::new(),
         },
-        Some(function) => invoke(cx, (function, &stream), records, number).await?,
+        Some(function) => invoke(cx, function, &stream, records, number).await?,
     };
     if !changed.records.is_empty() {
         let end: &[u8] = match destination.processor("AppendDelimiterToRecord") {
@@ -251,7 +260,7 @@ async fn deliver(
             None => b"",
         };
         let whole = changed.records.iter().flat_map(|record| [record, end]);
-        write(cx, (found, destination), None, whole.collect()).await?;
+        write(cx, found, destination, None, whole.collect()).await?;
     }
     if changed.failed.is_empty() {
         return Ok(());
@@ -269,34 +278,34 @@ async fn deliver(
     });
     let lines: Vec<Vec<u8>> = lines.collect();
     let parts = lines.iter().map(Vec::as_slice).collect();
-    write(cx, (found, destination), Some("processing-failed"), parts).await?;
+    write(cx, found, destination, Some("processing-failed"), parts).await?;
     Ok(())
 }
 
 /// Writes an object of several parts.
 async fn write(
     cx: &Context,
-    (found, destination): (&Found<Stream>, &Destination),
+    found: &StoredDocument<Stream>,
+    destination: &Destination,
     error: Option<&str>,
     parts: Vec<&[u8]>,
 ) -> Result<(), String> {
     let at = i64::try_from(cx.platform.unix_ms() / 1_000).unwrap_or_default();
     let at = OffsetDateTime::from_unix_timestamp(at).unwrap_or(OffsetDateTime::UNIX_EPOCH);
     let id = cx.uuid();
-    let facts = Facts {
+    let facts = PrefixVariables {
         at,
         error,
         random: &id.replace('-', ""),
     };
     let is_packed = destination.compression_format == "GZIP" && error.is_none();
-    let body = match is_packed {
-        true => {
-            let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
-            let written = parts.iter().try_for_each(|part| encoder.write_all(part));
-            let packed = written.and_then(|()| encoder.finish());
-            packed.map_err(|error| error.to_string())?
-        }
-        false => parts.concat(),
+    let body = if is_packed {
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+        let written = parts.iter().try_for_each(|part| encoder.write_all(part));
+        let packed = written.and_then(|()| encoder.finish());
+        packed.map_err(|error| error.to_string())?
+    } else {
+        parts.concat()
     };
     let extension = match destination.file_extension.as_str() {
         "" if is_packed => ".gz",
@@ -311,17 +320,18 @@ async fn write(
     let path = utf8_percent_encode(&key, PATH);
     let request = Request::put(format!("/{bucket}/{path}")).body(Bytes::from(body));
     let request = request.map_err(|error| error.to_string())?;
-    let answer = cx.platform.send(cx, "s3", request).await;
-    let answer = answer.map_err(|failure| failure.message)?;
-    match answer.status().is_success() {
-        true => Ok(()),
-        false => Err(format!(
+    let response = cx.platform.send(cx, "s3", request).await;
+    let response = response.map_err(|failure| failure.message)?;
+    if response.status().is_success() {
+        Ok(())
+    } else {
+        Err(format!(
             "S3 answered with {}: {}",
-            answer.status(),
-            String::from_utf8_lossy(answer.body())
+            response.status(),
+            String::from_utf8_lossy(response.body())
                 .chars()
                 .take(500)
                 .collect::<String>()
-        )),
+        ))
     }
 }

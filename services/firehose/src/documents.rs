@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hearth_core::ids::AccountId;
-use hearth_core::store::{Key, Stored};
+use hearth_core::store::{DocumentType, Key};
 use hearth_kit::Error;
 use hearth_kit::messages::Target;
 use serde::{Deserialize, Serialize};
@@ -33,7 +33,7 @@ pub(crate) struct Stream {
     pub(crate) destination: Map<String, Value>,
 }
 
-impl Stored for Stream {
+impl DocumentType for Stream {
     const KIND: &'static str = "firehose/stream";
 }
 
@@ -97,7 +97,7 @@ impl Destination {
 }
 
 /// Returns the destination of a new stream with AWS's defaults.
-pub(crate) fn with_defaults(asked: Map<String, Value>) -> Map<String, Value> {
+pub(crate) fn with_defaults(request: Map<String, Value>) -> Map<String, Value> {
     let defaults = json!({
         "BufferingHints": { "SizeInMBs": 5, "IntervalInSeconds": 300 },
         "CompressionFormat": "UNCOMPRESSED",
@@ -106,7 +106,7 @@ pub(crate) fn with_defaults(asked: Map<String, Value>) -> Map<String, Value> {
         "S3BackupMode": "Disabled",
     });
     let mut destination = defaults.as_object().cloned().unwrap_or_default();
-    destination.extend(asked);
+    destination.extend(request);
     destination
 }
 

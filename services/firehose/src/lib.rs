@@ -21,7 +21,7 @@ mod transform;
 use std::sync::LazyLock;
 
 use hearth_aws_protocol::model::Model;
-use hearth_kit::{Context, Error, Scope, Service};
+use hearth_kit::{ArnScope, Context, Error, Service};
 use serde_json::{Map, Value};
 
 use model::codes;
@@ -35,9 +35,9 @@ const PRINCIPAL: &str = "firehose.amazonaws.com";
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources)
-        .providing(&cloudformation::PROVIDER)
+        .with_provider(&cloudformation::PROVIDER)
         .tagging_on_create("TagDeliveryStream", &["CreateDeliveryStream"])
-        .tagged(|cx, arn| Box::pin(cx.tags::<documents::Stream>(arn.typed().1)))
+        .with_resource_tags(|cx, arn| Box::pin(cx.tags::<documents::Stream>(arn.type_and_id().1)))
         .on_each(&["CreateDeliveryStream"], |cx, _, members| {
             Box::pin(streams::create(cx, members.named))
         })
@@ -57,16 +57,16 @@ pub fn service() -> Service {
         .on(streams::list_tags)
         .on(records::put)
         .on(records::put_batch)
-        .delivering(deliver::attempt)
+        .with_delivery_handler(deliver::attempt)
 }
 
 /// Returns the ARN of the stream that policies are evaluated for.
-fn resources(scope: Scope<'_>, _: &str, members: &Map<String, Value>) -> Vec<String> {
+fn resources(scope: ArnScope<'_>, _: &str, members: &Map<String, Value>) -> Vec<String> {
     let name = members.get("DeliveryStreamName").and_then(Value::as_str);
     name.map(|name| arn(scope, name)).into_iter().collect()
 }
 
-fn arn(scope: Scope<'_>, name: &str) -> String {
+fn arn(scope: ArnScope<'_>, name: &str) -> String {
     scope.arn("firehose", &format!("deliverystream/{name}"))
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use hearth_aws_protocol::model::{Input, Output};
-use hearth_aws_protocol::types::{Blob, Shown, Timestamp};
+use hearth_aws_protocol::types::{Blob, RedactedMember, Timestamp};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
@@ -752,8 +752,8 @@ impl fmt::Debug for HttpEndpointCommonAttribute {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("HttpEndpointCommonAttribute")
-            .field("attribute_name", &Shown(true))
-            .field("attribute_value", &Shown(true))
+            .field("attribute_name", &RedactedMember(true))
+            .field("attribute_value", &RedactedMember(true))
             .finish()
     }
 }
@@ -770,9 +770,9 @@ impl fmt::Debug for HttpEndpointConfiguration {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("HttpEndpointConfiguration")
-            .field("url", &Shown(true))
+            .field("url", &RedactedMember(true))
             .field("name", &self.name)
-            .field("access_key", &Shown(self.access_key.is_some()))
+            .field("access_key", &RedactedMember(self.access_key.is_some()))
             .finish()
     }
 }
@@ -790,7 +790,7 @@ impl fmt::Debug for HttpEndpointDescription {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("HttpEndpointDescription")
-            .field("url", &Shown(self.url.is_some()))
+            .field("url", &RedactedMember(self.url.is_some()))
             .field("name", &self.name)
             .finish()
     }
@@ -1205,8 +1205,8 @@ impl fmt::Debug for RedshiftDestinationConfiguration {
             .field("role_arn", &self.role_arn)
             .field("cluster_jdbcurl", &self.cluster_jdbcurl)
             .field("copy_command", &self.copy_command)
-            .field("username", &Shown(self.username.is_some()))
-            .field("password", &Shown(self.password.is_some()))
+            .field("username", &RedactedMember(self.username.is_some()))
+            .field("password", &RedactedMember(self.password.is_some()))
             .field("retry_options", &self.retry_options)
             .field("s3_configuration", &self.s3_configuration)
             .field("processing_configuration", &self.processing_configuration)
@@ -1258,7 +1258,7 @@ impl fmt::Debug for RedshiftDestinationDescription {
             .field("role_arn", &self.role_arn)
             .field("cluster_jdbcurl", &self.cluster_jdbcurl)
             .field("copy_command", &self.copy_command)
-            .field("username", &Shown(self.username.is_some()))
+            .field("username", &RedactedMember(self.username.is_some()))
             .field("retry_options", &self.retry_options)
             .field(
                 "s3_destination_description",
@@ -1305,8 +1305,8 @@ impl fmt::Debug for RedshiftDestinationUpdate {
             .field("role_arn", &self.role_arn)
             .field("cluster_jdbcurl", &self.cluster_jdbcurl)
             .field("copy_command", &self.copy_command)
-            .field("username", &Shown(self.username.is_some()))
-            .field("password", &Shown(self.password.is_some()))
+            .field("username", &RedactedMember(self.username.is_some()))
+            .field("password", &RedactedMember(self.password.is_some()))
             .field("retry_options", &self.retry_options)
             .field("s3_update", &self.s3_update)
             .field("processing_configuration", &self.processing_configuration)
@@ -1472,13 +1472,16 @@ impl fmt::Debug for SnowflakeDestinationConfiguration {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("SnowflakeDestinationConfiguration")
-            .field("account_url", &Shown(true))
-            .field("private_key", &Shown(self.private_key.is_some()))
-            .field("key_passphrase", &Shown(self.key_passphrase.is_some()))
-            .field("user", &Shown(self.user.is_some()))
-            .field("database", &Shown(true))
-            .field("schema", &Shown(true))
-            .field("table", &Shown(true))
+            .field("account_url", &RedactedMember(true))
+            .field("private_key", &RedactedMember(self.private_key.is_some()))
+            .field(
+                "key_passphrase",
+                &RedactedMember(self.key_passphrase.is_some()),
+            )
+            .field("user", &RedactedMember(self.user.is_some()))
+            .field("database", &RedactedMember(true))
+            .field("schema", &RedactedMember(true))
+            .field("table", &RedactedMember(true))
             .field(
                 "snowflake_role_configuration",
                 &self.snowflake_role_configuration,
@@ -1486,11 +1489,11 @@ impl fmt::Debug for SnowflakeDestinationConfiguration {
             .field("data_loading_option", &self.data_loading_option)
             .field(
                 "meta_data_column_name",
-                &Shown(self.meta_data_column_name.is_some()),
+                &RedactedMember(self.meta_data_column_name.is_some()),
             )
             .field(
                 "content_column_name",
-                &Shown(self.content_column_name.is_some()),
+                &RedactedMember(self.content_column_name.is_some()),
             )
             .field(
                 "snowflake_vpc_configuration",
@@ -1559,11 +1562,11 @@ impl fmt::Debug for SnowflakeDestinationDescription {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("SnowflakeDestinationDescription")
-            .field("account_url", &Shown(self.account_url.is_some()))
-            .field("user", &Shown(self.user.is_some()))
-            .field("database", &Shown(self.database.is_some()))
-            .field("schema", &Shown(self.schema.is_some()))
-            .field("table", &Shown(self.table.is_some()))
+            .field("account_url", &RedactedMember(self.account_url.is_some()))
+            .field("user", &RedactedMember(self.user.is_some()))
+            .field("database", &RedactedMember(self.database.is_some()))
+            .field("schema", &RedactedMember(self.schema.is_some()))
+            .field("table", &RedactedMember(self.table.is_some()))
             .field(
                 "snowflake_role_configuration",
                 &self.snowflake_role_configuration,
@@ -1571,11 +1574,11 @@ impl fmt::Debug for SnowflakeDestinationDescription {
             .field("data_loading_option", &self.data_loading_option)
             .field(
                 "meta_data_column_name",
-                &Shown(self.meta_data_column_name.is_some()),
+                &RedactedMember(self.meta_data_column_name.is_some()),
             )
             .field(
                 "content_column_name",
-                &Shown(self.content_column_name.is_some()),
+                &RedactedMember(self.content_column_name.is_some()),
             )
             .field(
                 "snowflake_vpc_configuration",
@@ -1631,13 +1634,16 @@ impl fmt::Debug for SnowflakeDestinationUpdate {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("SnowflakeDestinationUpdate")
-            .field("account_url", &Shown(self.account_url.is_some()))
-            .field("private_key", &Shown(self.private_key.is_some()))
-            .field("key_passphrase", &Shown(self.key_passphrase.is_some()))
-            .field("user", &Shown(self.user.is_some()))
-            .field("database", &Shown(self.database.is_some()))
-            .field("schema", &Shown(self.schema.is_some()))
-            .field("table", &Shown(self.table.is_some()))
+            .field("account_url", &RedactedMember(self.account_url.is_some()))
+            .field("private_key", &RedactedMember(self.private_key.is_some()))
+            .field(
+                "key_passphrase",
+                &RedactedMember(self.key_passphrase.is_some()),
+            )
+            .field("user", &RedactedMember(self.user.is_some()))
+            .field("database", &RedactedMember(self.database.is_some()))
+            .field("schema", &RedactedMember(self.schema.is_some()))
+            .field("table", &RedactedMember(self.table.is_some()))
             .field(
                 "snowflake_role_configuration",
                 &self.snowflake_role_configuration,
@@ -1645,11 +1651,11 @@ impl fmt::Debug for SnowflakeDestinationUpdate {
             .field("data_loading_option", &self.data_loading_option)
             .field(
                 "meta_data_column_name",
-                &Shown(self.meta_data_column_name.is_some()),
+                &RedactedMember(self.meta_data_column_name.is_some()),
             )
             .field(
                 "content_column_name",
-                &Shown(self.content_column_name.is_some()),
+                &RedactedMember(self.content_column_name.is_some()),
             )
             .field(
                 "cloud_watch_logging_options",
@@ -1690,7 +1696,10 @@ impl fmt::Debug for SnowflakeRoleConfiguration {
         formatter
             .debug_struct("SnowflakeRoleConfiguration")
             .field("enabled", &self.enabled)
-            .field("snowflake_role", &Shown(self.snowflake_role.is_some()))
+            .field(
+                "snowflake_role",
+                &RedactedMember(self.snowflake_role.is_some()),
+            )
             .finish()
     }
 }
@@ -1706,7 +1715,7 @@ impl fmt::Debug for SnowflakeVpcConfiguration {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("SnowflakeVpcConfiguration")
-            .field("private_link_vpce_id", &Shown(true))
+            .field("private_link_vpce_id", &RedactedMember(true))
             .finish()
     }
 }

@@ -8,7 +8,7 @@ const HOUR: &str = "!{timestamp:yyyy/MM/dd/HH}/";
 
 /// The values that expressions can refer to.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Facts<'a> {
+pub(crate) struct PrefixVariables<'a> {
     pub(crate) at: OffsetDateTime,
     /// The reason for which records could not be delivered, such as `processing-failed`.
     pub(crate) error: Option<&'a str>,
@@ -17,7 +17,7 @@ pub(crate) struct Facts<'a> {
 }
 
 /// Returns the prefix of an object.
-pub(crate) fn prefix(prefix: &str, error_prefix: &str, facts: Facts<'_>) -> String {
+pub(crate) fn prefix(prefix: &str, error_prefix: &str, facts: PrefixVariables<'_>) -> String {
     match facts.error {
         None if prefix.contains("!{") => evaluate(prefix, facts),
         None => evaluate(&format!("{prefix}{HOUR}"), facts),
@@ -30,7 +30,7 @@ pub(crate) fn prefix(prefix: &str, error_prefix: &str, facts: Facts<'_>) -> Stri
 }
 
 /// Replaces the expressions `!{namespace:value}`. Unknown ones are left as they are.
-fn evaluate(text: &str, facts: Facts<'_>) -> String {
+fn evaluate(text: &str, facts: PrefixVariables<'_>) -> String {
     let mut done = String::new();
     let mut rest = text;
     while let Some((before, (expression, after))) = rest
@@ -130,7 +130,7 @@ mod tests {
             ),
             ("!{open", "", None, "!{open"),
         ] {
-            let facts = Facts {
+            let facts = PrefixVariables {
                 at,
                 error,
                 random: "abcdefghijklmno",

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use hearth_core::store::Body;
+use hearth_core::store::JsonBody;
 use hearth_kit::deliveries::Delivery;
-use hearth_kit::messages::{Outgoing, Terms};
+use hearth_kit::messages::{MessageOptions, OutgoingMessage};
 use hearth_kit::{Context, Error};
 use serde_json::json;
 
@@ -31,7 +31,7 @@ const KEPT: Duration = Duration::from_hours(24);
 pub(crate) async fn put(cx: &Context, input: PutRecordInput) -> Result<PutRecordOutput, Error> {
     let record = input.record;
     let name = input.delivery_stream_name;
-    let mut ids = keep(cx, &name, vec![record]).await?;
+    let mut ids = buffer_records(cx, &name, vec![record]).await?;
     Ok(PutRecordOutput {
         record_id: ids.pop(),
         encrypted: Some(false),
@@ -43,7 +43,7 @@ pub(crate) async fn put_batch(
     input: PutRecordBatchInput,
 ) -> Result<PutRecordBatchOutput, Error> {
     let name = input.delivery_stream_name;
-    let ids = keep(cx, &name, input.records).await?;
+    let ids = buffer_records(cx, &name, input.records).await?;
     let entries = ids.into_iter().map(|id| PutRecordBatchResponseEntry {
         record_id: Some(id),
         ..PutRecordBatchResponseEntry::default()
@@ -90,7 +90,11 @@ fn delivery_id(stream: &Stream, wait: Duration, now_ms: u64) -> String {
 }
 
 /// Stores records, and schedules their delivery. Returns an id for each.
-async fn keep(cx: &Context, name: &str, records: Vec<Record>) -> Result<Vec<String>, Error> {
+async fn buffer_records(
+    cx: &Context,
+    name: &str,
+    records: Vec<Record>,
+) -> Result<Vec<String>, Error> {
     let stream = stream(cx, name).await?.value;
     let records = records.into_iter().map(|one| one.data.0);
     let records: Vec<Bytes> = records.collect();
@@ -101,18 +105,18 @@ async fn keep(cx: &Context, name: &str, records: Vec<Record>) -> Result<Vec<Stri
     let unavailable =
         |error: hearth_core::Error| Error::new(codes::SERVICE_UNAVAILABLE, error.message);
     let details = |value| {
-        let details = Body::of(&value);
+        let details = JsonBody::from_value(&value);
         details.map_err(|error| Error::internal_failure(error.to_string()))
     };
     for payload in pack(&records) {
-        let message = Outgoing {
+        let message = OutgoingMessage {
             id: cx.uuid(),
             target: stream.buffer(cx.account(), name),
             details: details(json!({}))?,
             payload,
             delay: Duration::ZERO,
         };
-        let terms = Terms {
+        let terms = MessageOptions {
             keep: KEPT,
             group: None,
             unique: None,
@@ -127,7 +131,7 @@ async fn keep(cx: &Context, name: &str, records: Vec<Record>) -> Result<Vec<Stri
     };
     let wait = stream.read().interval().max(WAIT_MIN);
     let id = delivery_id(&stream, wait, cx.platform.unix_ms());
-    cx.promise_once(id, wait, delivery).await?;
+    cx.enqueue_delivery_once(id, wait, delivery).await?;
     Ok(records.iter().map(|_| cx.uuid()).collect())
 }
 

@@ -1,8 +1,8 @@
 //! The handlers of delivery streams.
 
 use hearth_kit::{
-    Answer, Context, Error, Found, New, TagError, TagRequest, TagRules, Tags, timestamp,
-    too_many_writers,
+    Context, Error, NewDocument, SerializedOutput, StoredDocument, TagError, TagRequest, TagRules,
+    Tags, timestamp, too_many_writers,
 };
 use serde_json::{Map, Value, json};
 
@@ -58,7 +58,10 @@ fn check_role(cx: &Context, name: &str, destination: &Map<String, Value>) -> Res
     })
 }
 
-pub(crate) async fn create(cx: &Context, members: Map<String, Value>) -> Result<Answer, Error> {
+pub(crate) async fn create(
+    cx: &Context,
+    members: Map<String, Value>,
+) -> Result<SerializedOutput, Error> {
     let name = text(&members, "DeliveryStreamName");
     let destination = with_defaults(destination(&members, "Configuration")?);
     check(&destination)?;
@@ -71,15 +74,15 @@ pub(crate) async fn create(cx: &Context, members: Map<String, Value>) -> Result<
         version: 1,
         destination,
     };
-    let asked = members.get("Tags").cloned().unwrap_or_default();
-    let tags = TAGS.create(serde_json::from_value::<Vec<Tag>>(asked).ok())?;
+    let request = members.get("Tags").cloned().unwrap_or_default();
+    let tags = TAGS.create(serde_json::from_value::<Vec<Tag>>(request).ok())?;
     let mut plan = cx.plan();
     let too_many = Error::new(
         codes::LIMIT_EXCEEDED,
         "There are too many Firehose streams.",
     );
-    plan.fewer::<Stream>("", STREAMS_MAX, too_many);
-    plan.create(New {
+    plan.require_fewer_than::<Stream>("", STREAMS_MAX, too_many);
+    plan.create(NewDocument {
         name,
         value: &stream,
         tags: &tags,
@@ -90,12 +93,15 @@ pub(crate) async fn create(cx: &Context, members: Map<String, Value>) -> Result<
         let text = format!("Firehose {name} under accountId {account} already exists");
         return Err(Error::new(codes::RESOURCE_IN_USE, text));
     }
-    Answer::of(&CreateDeliveryStreamOutput {
+    SerializedOutput::from_output(&CreateDeliveryStreamOutput {
         delivery_stream_arn: Some(arn(cx.scope(), name)),
     })
 }
 
-pub(crate) async fn update(cx: &Context, members: Map<String, Value>) -> Result<Answer, Error> {
+pub(crate) async fn update(
+    cx: &Context,
+    members: Map<String, Value>,
+) -> Result<SerializedOutput, Error> {
     let name = text(&members, "DeliveryStreamName");
     let update = destination(&members, "Update")?;
     if update.contains_key("RoleARN") {
@@ -114,10 +120,13 @@ pub(crate) async fn update(cx: &Context, members: Map<String, Value>) -> Result<
         Ok(())
     });
     changed.await?.ok_or_else(|| not_found(cx, name))?;
-    Answer::of(&UpdateDestinationOutput {})
+    SerializedOutput::from_output(&UpdateDestinationOutput {})
 }
 
-pub(crate) async fn describe(cx: &Context, members: Map<String, Value>) -> Result<Answer, Error> {
+pub(crate) async fn describe(
+    cx: &Context,
+    members: Map<String, Value>,
+) -> Result<SerializedOutput, Error> {
     let name = text(&members, "DeliveryStreamName");
     let found = stream(cx, name).await?.value;
     let destination = Value::Object(found.destination);
@@ -138,15 +147,15 @@ pub(crate) async fn describe(cx: &Context, members: Map<String, Value>) -> Resul
     if found.version > 1 {
         shown["LastUpdateTimestamp"] = json!(timestamp(found.changed_ms));
     }
-    let answer = json!({ "DeliveryStreamDescription": shown });
-    Ok(Answer {
-        json: answer.to_string().into(),
+    let response = json!({ "DeliveryStreamDescription": shown });
+    Ok(SerializedOutput {
+        json: response.to_string().into(),
         payload: None,
     })
 }
 
 /// Returns a stream.
-pub(crate) async fn stream(cx: &Context, name: &str) -> Result<Found<Stream>, Error> {
+pub(crate) async fn stream(cx: &Context, name: &str) -> Result<StoredDocument<Stream>, Error> {
     cx.get(name).await?.ok_or_else(|| not_found(cx, name))
 }
 

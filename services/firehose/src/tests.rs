@@ -10,14 +10,14 @@ use futures::executor::block_on;
 use hearth_core::events::DELIVERIES;
 use hearth_core::messages::Target;
 use hearth_core::store::Key;
-use hearth_kit::{Answer, Context, Memory, Service, run};
+use hearth_kit::{Context, InMemoryPlatform, SerializedOutput, Service, run};
 use http::Response;
 use serde_json::{Value, json};
 
 const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function:f";
 
 /// The objects by their paths, in the order of the writes.
-type Objects = Arc<Mutex<Vec<(String, Bytes)>>>;
+type WrittenObjects = Arc<Mutex<Vec<(String, Bytes)>>>;
 
 /// Returns a service with a function that converts letters to uppercase. It drops `drop` and fails
 /// for `bad`. It never responds if the first record is `slow`.
@@ -47,28 +47,30 @@ fn functions() -> Service {
                 let data = STANDARD.encode(data.to_ascii_uppercase());
                 json!({"recordId": record["recordId"], "result": result, "data": data})
             });
-            let answer = json!({ "records": records.collect::<Vec<_>>() });
-            Ok(Answer {
-                json: json!({ "Payload": answer.to_string() }).to_string().into(),
+            let response = json!({ "records": records.collect::<Vec<_>>() });
+            Ok(SerializedOutput {
+                json: json!({ "Payload": response.to_string() })
+                    .to_string()
+                    .into(),
                 payload: None,
             })
         })
     })
 }
 
-struct World {
-    memory: Arc<Memory>,
+struct TestEnv {
+    memory: Arc<InMemoryPlatform>,
     service: Service,
     cx: Context,
-    objects: Objects,
+    objects: WrittenObjects,
 }
 
-impl World {
+impl TestEnv {
     fn new() -> Self {
-        let objects = Objects::default();
+        let objects = WrittenObjects::default();
         let seen = Arc::clone(&objects);
         let services = vec![crate::service(), functions()];
-        let memory = Memory::serving(1_700_000_000_000, services, move |_, request| {
+        let memory = InMemoryPlatform::serving(1_700_000_000_000, services, move |_, request| {
             let (parts, body) = request.into_parts();
             let path = parts.uri.path().to_owned();
             seen.lock().unwrap().push((path, body));
@@ -84,9 +86,9 @@ impl World {
 
     fn call(&self, operation: &str, input: Value) -> Result<Value, (String, String)> {
         let members = input.as_object().unwrap().clone().into();
-        let answer = run(self.service.call(&self.cx, operation, members));
-        answer
-            .map(|answer| answer.members().into())
+        let response = run(self.service.call(&self.cx, operation, members));
+        response
+            .map(|response| response.members().into())
             .map_err(|error| (error.code().name.to_owned(), error.message().to_owned()))
     }
 
@@ -113,14 +115,14 @@ impl World {
     /// Advances the clock, and returns the new objects.
     fn after(&self, seconds: u64) -> Vec<(String, Bytes)> {
         self.memory.advance(seconds * 1_000);
-        block_on(self.memory.make_deliveries(self.cx.account()));
+        block_on(self.memory.run_deliveries(self.cx.account()));
         std::mem::take(&mut *self.objects.lock().unwrap())
     }
 }
 
 #[test]
 fn records_of_an_interval_become_one_object() {
-    let world = World::new();
+    let world = TestEnv::new();
     world.create(json!({"Prefix": "a b/"})).unwrap();
     world.put(&["one,", "two,"]);
     assert_eq!(world.after(30), []);
@@ -140,7 +142,7 @@ fn records_of_an_interval_become_one_object() {
 
 #[test]
 fn many_small_requests_have_one_delivery() {
-    let world = World::new();
+    let world = TestEnv::new();
     world.create(json!({})).unwrap();
     for _ in 0..1_001 {
         world.put(&["x"]);
@@ -166,8 +168,8 @@ fn with_function() -> Value {
 }
 
 #[test]
-fn records_are_given_up_if_the_function_never_answers() {
-    let world = World::new();
+fn records_are_given_up_if_the_function_never_responds() {
+    let world = TestEnv::new();
     world.create(with_function()).unwrap();
     world.put(&["slow"]);
     for _ in 0..3 {
@@ -184,8 +186,8 @@ fn records_are_given_up_if_the_function_never_answers() {
 }
 
 #[test]
-fn a_function_changes_drops_and_refuses_records() {
-    let world = World::new();
+fn a_function_changes_drops_and_rejects_records() {
+    let world = TestEnv::new();
     world.create(with_function()).unwrap();
     world.put(&["one", "drop", "bad", "two"]);
     let objects = world.after(61);
@@ -198,15 +200,15 @@ fn a_function_changes_drops_and_refuses_records() {
 
 #[test]
 fn streams_are_made_changed_and_deleted() {
-    let world = World::new();
-    for refused in [
+    let world = TestEnv::new();
+    for rejected in [
         json!({"CompressionFormat": "Snappy"}),
         json!({"S3BackupMode": "Enabled"}),
         json!({"DynamicPartitioningConfiguration": {"Enabled": true}}),
         json!({"ProcessingConfiguration": {"Enabled": true, "Processors": [{"Type": "Decompression"}]}}),
     ] {
-        let (code, text) = world.create(refused.clone()).unwrap_err();
-        assert_eq!(code, "InvalidArgumentException", "{refused}");
+        let (code, text) = world.create(rejected.clone()).unwrap_err();
+        assert_eq!(code, "InvalidArgumentException", "{rejected}");
         assert!(
             text.starts_with("Hearth's Firehose does not have"),
             "{text}"

@@ -23,7 +23,7 @@ const REASON_MAX_CHARS: usize = 500;
 
 /// A record that the function did not transform.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Unchanged {
+pub(crate) struct FailedRecord {
     pub(crate) data: Bytes,
     pub(crate) code: &'static str,
     pub(crate) reason: String,
@@ -31,9 +31,9 @@ pub(crate) struct Unchanged {
 
 /// The function's output records.
 #[derive(Debug, Default)]
-pub(crate) struct Changed {
+pub(crate) struct TransformOutput {
     pub(crate) records: Vec<Bytes>,
-    pub(crate) failed: Vec<Unchanged>,
+    pub(crate) failed: Vec<FailedRecord>,
 }
 
 /// Has a function transform records. The context is that of the stream's role.
@@ -44,8 +44,8 @@ pub(crate) async fn transform(
     cx: &Context,
     (function, stream): (&str, &str),
     records: &[Bytes],
-) -> Result<Changed, String> {
-    let changing = pin!(change(cx, (function, stream), records));
+) -> Result<TransformOutput, String> {
+    let changing = pin!(change(cx, function, stream, records));
     let changed = match select(changing, pin!(cx.platform.wait(FUNCTION_MAX))).await {
         Either::Left((changed, _)) => changed,
         Either::Right(_) => {
@@ -59,10 +59,11 @@ pub(crate) async fn transform(
 /// Invokes the function with one chunk of records at a time.
 async fn change(
     cx: &Context,
-    (function, stream): (&str, &str),
+    function: &str,
+    stream: &str,
     records: &[Bytes],
-) -> Result<Changed, String> {
-    let mut changed = Changed::default();
+) -> Result<TransformOutput, String> {
+    let mut changed = TransformOutput::default();
     let mut rest = records;
     while !rest.is_empty() {
         let mut bytes = 0;
@@ -103,20 +104,20 @@ fn event(cx: &Context, stream: &str, records: &[Bytes]) -> Value {
 }
 
 /// Classifies the records by the function's response.
-fn read(records: &[Bytes], answer: &Value, changed: &mut Changed) {
-    let answers = answer["records"].as_array().into_iter().flatten();
-    let answers = answers.filter_map(|one| Some((one["recordId"].as_str()?, one)));
-    let answers: BTreeMap<&str, &Value> = answers.collect();
+fn read(records: &[Bytes], response: &Value, changed: &mut TransformOutput) {
+    let responses = response["records"].as_array().into_iter().flatten();
+    let responses = responses.filter_map(|one| Some((one["recordId"].as_str()?, one)));
+    let responses: BTreeMap<&str, &Value> = responses.collect();
     for (place, record) in records.iter().enumerate() {
         let id = place.to_string();
         let mut failed = |code, reason: &str| {
-            changed.failed.push(Unchanged {
+            changed.failed.push(FailedRecord {
                 data: record.clone(),
                 code,
                 reason: reason.to_owned(),
             });
         };
-        let Some(found) = answers.get(id.as_str()) else {
+        let Some(found) = responses.get(id.as_str()) else {
             failed(
                 "Lambda.MissingRecordId",
                 "The function returned no result for the record.",

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::iam::{
-    AccessKey, IamEntity, IamKey, IamKind, PolicyVersion, Rights, id_prefix, unique_id,
+    AccessKey, IamEntity, IamKey, IamKind, IdentityPermissions, PolicyVersion, id_prefix, unique_id,
 };
 use hearth_core::ids::UnixMs;
 use hearth_core::limits::{
@@ -163,7 +163,7 @@ pub(crate) enum IamChange {
 
 /// The id and time that a change needs besides its own data.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stamp<'a> {
+pub(crate) struct ChangeStamp<'a> {
     /// A UUID for a new entity.
     pub(crate) id: &'a str,
     /// Time of the change.
@@ -196,12 +196,12 @@ impl IamChange {
     }
 
     /// Whether the owner of a service-linked role may make this change to it.
-    pub(crate) fn is_of_owner(&self) -> bool {
+    pub(crate) fn is_allowed_on_linked_role(&self) -> bool {
         matches!(self, Self::UpdateRole { .. } | Self::Tag { .. })
     }
 
     /// Returns the entity that a `Create` creates. `None`: the change is of another kind.
-    pub(crate) fn made(&self, stamp: &Stamp<'_>) -> Option<Result<IamEntity>> {
+    pub(crate) fn created_entity(&self, stamp: &ChangeStamp<'_>) -> Option<Result<IamEntity>> {
         let Self::Create {
             key,
             path,
@@ -215,15 +215,15 @@ impl IamChange {
             return None;
         };
         let document = document.clone().unwrap_or_default();
-        let rights = Rights {
+        let rights = IdentityPermissions {
             boundary: boundary.clone(),
-            ..Rights::default()
+            ..IdentityPermissions::default()
         };
         let kind = match key {
             IamKey::Role(_) => IamKind::Role {
                 trust: document,
                 max_session_s: *max_session_s,
-                rights: Rights {
+                rights: IdentityPermissions {
                     attached: linked::policy(path).into_iter().collect(),
                     ..rights
                 },
@@ -280,7 +280,11 @@ fn chars(document: &str) -> usize {
 }
 
 /// Applies a change to an entity. `Create` does nothing here.
-pub(crate) fn change(entity: &mut IamEntity, change: &IamChange, stamp: &Stamp<'_>) -> Result<()> {
+pub(crate) fn change(
+    entity: &mut IamEntity,
+    change: &IamChange,
+    stamp: &ChangeStamp<'_>,
+) -> Result<()> {
     match change {
         IamChange::Create { .. } => {}
         IamChange::UpdateRole { .. } | IamChange::SetTrust { .. } => change_role(entity, change),
@@ -362,7 +366,7 @@ fn change_rights(entity: &mut IamEntity, change: &IamChange) -> Result<()> {
     Ok(())
 }
 
-fn change_user(entity: &mut IamEntity, change: &IamChange, stamp: &Stamp<'_>) -> Result<()> {
+fn change_user(entity: &mut IamEntity, change: &IamChange, stamp: &ChangeStamp<'_>) -> Result<()> {
     let name = &entity.name;
     let IamKind::User { groups, keys, .. } = &mut entity.kind else {
         return Ok(());
@@ -396,7 +400,11 @@ fn change_user(entity: &mut IamEntity, change: &IamChange, stamp: &Stamp<'_>) ->
     Ok(())
 }
 
-fn change_versions(entity: &mut IamEntity, change: &IamChange, stamp: &Stamp<'_>) -> Result<()> {
+fn change_versions(
+    entity: &mut IamEntity,
+    change: &IamChange,
+    stamp: &ChangeStamp<'_>,
+) -> Result<()> {
     let name = &entity.name;
     let IamKind::Policy {
         versions,
@@ -458,7 +466,7 @@ fn check_sizes(entity: &IamEntity) -> Result<()> {
             if chars(trust) > IAM_TRUST_MAX_CHARS {
                 return Err(quota("ACLSizePerRole", IAM_TRUST_MAX_CHARS));
             }
-            check_rights(rights, ("role", "Role", name), IAM_INLINE_ROLE_MAX_CHARS)
+            check_rights(rights, "role", "Role", name, IAM_INLINE_ROLE_MAX_CHARS)
         }
         IamKind::User {
             groups,
@@ -471,10 +479,10 @@ fn check_sizes(entity: &IamEntity) -> Result<()> {
             if keys.len() > IAM_KEYS_PER_USER_MAX {
                 return Err(quota("AccessKeysPerUser", IAM_KEYS_PER_USER_MAX));
             }
-            check_rights(rights, ("user", "User", name), IAM_INLINE_USER_MAX_CHARS)
+            check_rights(rights, "user", "User", name, IAM_INLINE_USER_MAX_CHARS)
         }
         IamKind::Group { rights } => {
-            check_rights(rights, ("group", "Group", name), IAM_INLINE_GROUP_MAX_CHARS)
+            check_rights(rights, "group", "Group", name, IAM_INLINE_GROUP_MAX_CHARS)
         }
         IamKind::Policy { versions, .. } => {
             if versions.len() > IAM_POLICY_VERSIONS_MAX {
@@ -492,8 +500,10 @@ fn check_sizes(entity: &IamEntity) -> Result<()> {
 }
 
 fn check_rights(
-    rights: &Rights,
-    (kind, quoted, name): (&str, &str, &str),
+    rights: &IdentityPermissions,
+    kind: &str,
+    quoted: &str,
+    name: &str,
     most: usize,
 ) -> Result<()> {
     let size: usize = rights.inline.values().map(|document| chars(document)).sum();

@@ -1,13 +1,13 @@
 //! Table-driven tests of the effects of changes on entities.
 
 use super::*;
-use hearth_core::iam::{check_arn_of_policy, policy_named};
+use hearth_core::iam::{check_policy_arn, policy_key_from_arn};
 use hearth_core::ids::AccountId;
 
 const UUID: &str = "0f1e2d3c-4b5a-4978-8695-a4b3c2d1e0ff";
 
-fn stamp() -> Stamp<'static> {
-    Stamp {
+fn stamp() -> ChangeStamp<'static> {
+    ChangeStamp {
         id: UUID,
         at: UnixMs(7),
     }
@@ -26,7 +26,10 @@ fn create(key: IamKey, document: Option<&str>) -> IamChange {
 }
 
 fn made(key: IamKey) -> IamEntity {
-    create(key, Some("{}")).made(&stamp()).unwrap().unwrap()
+    create(key, Some("{}"))
+        .created_entity(&stamp())
+        .unwrap()
+        .unwrap()
 }
 
 #[test]
@@ -49,18 +52,18 @@ fn ids_say_what_they_are_of_and_differ() {
     assert_ne!(role.id, other);
     let policy = made(IamKey::Policy("P".into()));
     let arn = policy.arn(&account);
-    assert_eq!(policy_named(&account, &arn), Some(policy.key()));
+    assert_eq!(policy_key_from_arn(&account, &arn), Some(policy.key()));
     for other in [
         "arn:aws:iam::aws:policy/P",
         "arn:aws:iam::210987654321:policy/P",
         "arn:aws:iam::123456789012:role/P",
         "arn:aws:iam::123456789012:policy/",
     ] {
-        assert_eq!(policy_named(&account, other), None, "{other}");
+        assert_eq!(policy_key_from_arn(&account, other), None, "{other}");
     }
-    assert!(check_arn_of_policy(&arn).is_ok());
-    assert!(check_arn_of_policy("arn:aws:iam::aws:policy/service-role/X").is_ok());
-    assert!(check_arn_of_policy("arn:aws:iam::12:policy/x").is_err());
+    assert!(check_policy_arn(&arn).is_ok());
+    assert!(check_policy_arn("arn:aws:iam::aws:policy/service-role/X").is_ok());
+    assert!(check_policy_arn("arn:aws:iam::12:policy/x").is_err());
 }
 
 fn all(entity: &mut IamEntity, changes: impl IntoIterator<Item = IamChange>) -> Result<()> {

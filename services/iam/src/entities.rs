@@ -4,17 +4,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hearth_aws_protocol::ApiError;
-use hearth_core::iam::{IamEntity, IamKey, IamKind, aws_managed, policy_named};
+use hearth_core::iam::{IamEntity, IamKey, IamKind, aws_managed, policy_key_from_arn};
 use hearth_core::ids::{AccountId, UnixMs};
 use hearth_core::limits::{IAM_GROUPS_MAX, IAM_POLICIES_MAX, IAM_ROLES_MAX, IAM_USERS_MAX};
 use hearth_core::policy::Policy;
-use hearth_core::store::Stored;
-use hearth_kit::{Context, Found, New, Plan, page as kit_page, too_many_writers};
+use hearth_core::store::DocumentType;
+use hearth_kit::{
+    Context, NewDocument, StoredDocument, TransactionBuilder, page as kit_page, too_many_writers,
+};
 use serde::{Deserialize, Serialize};
 
-use crate::change::{self, IamChange, Stamp};
+use crate::change::{self, ChangeStamp, IamChange};
 use crate::errors::query_error;
-use crate::page::{Asked, marker};
+use crate::page::{PageParams, marker};
 use crate::{codes, linked, no_such_entity};
 
 /// The number of entities read at once.
@@ -22,9 +24,9 @@ const READ: usize = 100;
 
 /// A use of a policy or group by another entity.
 #[derive(Serialize, Deserialize)]
-struct Use {}
+struct EntityReference {}
 
-impl Stored for Use {
+impl DocumentType for EntityReference {
     const KIND: &'static str = "iam/use";
 }
 
@@ -87,7 +89,7 @@ fn conflict(text: &str) -> ApiError {
 }
 
 /// Returns the document of an entity with this exact name.
-async fn find(cx: &Context, key: &IamKey) -> Result<Found<IamEntity>, ApiError> {
+async fn find(cx: &Context, key: &IamKey) -> Result<StoredDocument<IamEntity>, ApiError> {
     let found = cx.get::<IamEntity>(&key.document()).await?;
     let found = found.filter(|found| found.value.name == key.name());
     found.ok_or_else(|| not_found(key))
@@ -97,11 +99,11 @@ async fn find(cx: &Context, key: &IamKey) -> Result<Found<IamEntity>, ApiError> 
 pub(super) async fn change(cx: &Context, change: IamChange) -> Result<IamEntity, ApiError> {
     let (key, id) = (change.key(), cx.uuid());
     for mut plan in cx.attempts() {
-        let stamp = Stamp {
+        let stamp = ChangeStamp {
             id: &id,
             at: UnixMs(cx.platform.unix_ms()),
         };
-        let (before, after) = if let Some(made) = change.made(&stamp) {
+        let (before, after) = if let Some(made) = change.created_entity(&stamp) {
             if let Some(known) = cx.get::<IamEntity>(&key.document()).await? {
                 return Err(exists(&known.value));
             }
@@ -110,8 +112,8 @@ pub(super) async fn change(cx: &Context, change: IamChange) -> Result<IamEntity,
             (BTreeSet::new(), made)
         } else {
             let mut found = find(cx, &key).await?;
-            if !change.is_of_owner() {
-                check_own(&found.value)?;
+            if !change.is_allowed_on_linked_role() {
+                check_not_service_linked(&found.value)?;
             }
             let before = used_by(&found.value);
             change::change(&mut found.value, &change, &stamp).map_err(query_error)?;
@@ -127,13 +129,13 @@ pub(super) async fn change(cx: &Context, change: IamChange) -> Result<IamEntity,
     Err(too_many_writers())
 }
 
-fn create(plan: &mut Plan, key: &IamKey, made: &IamEntity) -> Result<(), ApiError> {
+fn create(plan: &mut TransactionBuilder, key: &IamKey, made: &IamEntity) -> Result<(), ApiError> {
     let (most, name) = quota(key);
     let text = format!("Cannot exceed quota for {name}: {most}");
     let full = ApiError::new(codes::LIMIT_EXCEEDED, text);
     let most = u32::try_from(most).unwrap_or(u32::MAX);
-    plan.fewer::<IamEntity>(&format!("{}/", key.kind()), most, full);
-    plan.create(New {
+    plan.require_fewer_than::<IamEntity>(&format!("{}/", key.kind()), most, full);
+    plan.create(NewDocument {
         name: &key.document(),
         value: made,
         tags: &BTreeMap::new(),
@@ -142,7 +144,11 @@ fn create(plan: &mut Plan, key: &IamKey, made: &IamEntity) -> Result<(), ApiErro
 }
 
 /// Requires that the policy or group named by the change exists.
-async fn require_used(cx: &Context, change: &IamChange, plan: &mut Plan) -> Result<(), ApiError> {
+async fn require_used(
+    cx: &Context,
+    change: &IamChange,
+    plan: &mut TransactionBuilder,
+) -> Result<(), ApiError> {
     let arn = match change {
         IamChange::Attach { arn, .. } => Some(arn),
         IamChange::SetBoundary { arn, .. } => arn.as_ref(),
@@ -163,7 +169,7 @@ async fn require_used(cx: &Context, change: &IamChange, plan: &mut Plan) -> Resu
         return Ok(());
     };
     let missing = || no_such_entity(format!("Policy {arn} does not exist or is not attachable."));
-    let key = policy_named(cx.account(), arn).ok_or_else(missing)?;
+    let key = policy_key_from_arn(cx.account(), arn).ok_or_else(missing)?;
     let policy = cx.get::<IamEntity>(&key.document()).await?;
     let policy = policy.filter(|policy| policy.value.arn(cx.account()) == *arn);
     plan.unchanged(&policy.ok_or_else(missing)?);
@@ -171,17 +177,17 @@ async fn require_used(cx: &Context, change: &IamChange, plan: &mut Plan) -> Resu
 }
 
 fn note_uses(
-    plan: &mut Plan,
+    plan: &mut TransactionBuilder,
     before: &BTreeSet<String>,
     after: &BTreeSet<String>,
 ) -> Result<(), ApiError> {
     before
         .difference(after)
-        .for_each(|name| plan.remove::<Use>(name));
+        .for_each(|name| plan.remove::<EntityReference>(name));
     after.difference(before).try_for_each(|name| {
-        plan.write(New {
+        plan.write(NewDocument {
             name,
-            value: &Use {},
+            value: &EntityReference {},
             tags: &BTreeMap::new(),
             secret: None,
         })
@@ -189,7 +195,7 @@ fn note_uses(
 }
 
 /// Rejects a service-linked role: only AWS may change it.
-fn check_own(entity: &IamEntity) -> Result<(), ApiError> {
+fn check_not_service_linked(entity: &IamEntity) -> Result<(), ApiError> {
     if !linked::is_linked(entity) {
         return Ok(());
     }
@@ -202,7 +208,8 @@ fn check_own(entity: &IamEntity) -> Result<(), ApiError> {
 
 /// Deletes an entity.
 pub(super) async fn delete(cx: &Context, key: IamKey) -> Result<(), ApiError> {
-    let check = |entity: &IamEntity| check_own(entity).and_then(|()| check_empty(entity));
+    let check =
+        |entity: &IamEntity| check_not_service_linked(entity).and_then(|()| check_empty(entity));
     delete_checked(cx, key, check).await
 }
 
@@ -219,11 +226,11 @@ pub(super) async fn delete_checked(
                 IamKey::Policy(_) => conflict("Cannot delete a policy attached to entities."),
                 _ => conflict("Cannot delete entity, must remove users from group first."),
             };
-            let (known, _) = cx.scan::<Use>(&uses, None, 1).await?;
+            let (known, _) = cx.scan::<EntityReference>(&uses, None, 1).await?;
             if !known.is_empty() {
                 return Err(in_use());
             }
-            plan.none::<Use>(&uses, in_use());
+            plan.require_none::<EntityReference>(&uses, in_use());
         }
         check(&found.value)?;
         plan.delete(&found);
@@ -274,14 +281,15 @@ pub(super) async fn list(
     cx: &Context,
     kind: fn(String) -> IamKey,
     path_prefix: Option<String>,
-    asked: Asked,
+    request: PageParams,
 ) -> Result<(Vec<IamEntity>, Option<String>), ApiError> {
     let path = path_prefix.unwrap_or_else(|| "/".to_owned());
     let prefix = kind(String::new()).document();
-    let after = Some(asked.after).filter(|after| !after.is_empty());
+    let after = Some(request.after).filter(|after| !after.is_empty());
     let after = after.map(|after| kind(after).document());
-    let take = |found: Found<IamEntity>| Some(found.value).filter(|e| e.path.starts_with(&path));
-    let (entities, next) = cx.list(&prefix, after, asked.size, take).await?;
+    let take =
+        |found: StoredDocument<IamEntity>| Some(found.value).filter(|e| e.path.starts_with(&path));
+    let (entities, next) = cx.list(&prefix, after, request.size, take).await?;
     // The token names a document: its name without the kind is that of the last entity.
     let next = next.as_deref().and_then(kit_page::after);
     let next = next.and_then(|last| Some(marker(last.strip_prefix(&prefix)?)));
@@ -292,8 +300,9 @@ pub(super) async fn list(
 pub(super) async fn users(cx: &Context, used: &str) -> Result<Vec<IamEntity>, ApiError> {
     let prefix = format!("{used} ");
     let mut names = Vec::new();
-    let note =
-        |found: Found<Use>| names.extend(found.name.strip_prefix(&prefix).map(str::to_owned));
+    let note = |found: StoredDocument<EntityReference>| {
+        names.extend(found.name.strip_prefix(&prefix).map(str::to_owned))
+    };
     cx.each(&prefix, note).await?;
     let mut entities = Vec::new();
     for some in names.chunks(READ) {
@@ -306,7 +315,7 @@ pub(super) async fn users(cx: &Context, used: &str) -> Result<Vec<IamEntity>, Ap
 
 /// Checks the policy document of an identity, and rejects an invalid one.
 pub(super) fn check_document(document: &str) -> Result<(), ApiError> {
-    let checked = Policy::of_new_identity(document);
+    let checked = Policy::parse_new_identity(document);
     checked.map(drop).map_err(query_error)
 }
 

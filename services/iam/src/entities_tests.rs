@@ -1,11 +1,11 @@
 //! Tests of the rules that involve several entities, on the in-memory platform.
 
-use hearth_kit::{Memory, run};
+use hearth_kit::{InMemoryPlatform, run};
 
 use super::*;
 
 fn context() -> Context {
-    Memory::new(7).context(&"123456789012".parse().unwrap())
+    InMemoryPlatform::new(7).context(&"123456789012".parse().unwrap())
 }
 
 fn create(key: IamKey) -> IamChange {
@@ -117,11 +117,11 @@ fn lists_go_on_where_they_ended() {
     let cx = context();
     made(&cx, &["c", "A", "b"].map(|name| IamKey::Role(name.into())));
     let page = |after: &str| {
-        let asked = Asked {
+        let request = PageParams {
             after: after.into(),
             size: 2,
         };
-        let (found, marker) = run(list(&cx, IamKey::Role, None, asked)).unwrap();
+        let (found, marker) = run(list(&cx, IamKey::Role, None, request)).unwrap();
         let names: Vec<String> = found.into_iter().map(|one| one.name).collect();
         (names, marker)
     };

@@ -38,13 +38,13 @@ pub(super) async fn get(
     cx: &Context,
     input: GetGroupRequest,
 ) -> Result<GetGroupResponse, ApiError> {
-    let asked = page(input.marker, input.max_items)?;
+    let request = page(input.marker, input.max_items)?;
     let group = read(cx, IamKey::Group(input.group_name)).await?;
     let members = users(cx, &group.key().document()).await?;
     let members = members
         .into_iter()
         .map(|user| (user.name.to_lowercase(), user));
-    let (members, marker) = asked.cut(members);
+    let (members, marker) = request.cut(members);
     let account = cx.account();
     let shown = members.iter().map(|user| show::user(account, user));
     Ok(GetGroupResponse {
@@ -59,8 +59,8 @@ pub(super) async fn list(
     cx: &Context,
     input: ListGroupsRequest,
 ) -> Result<ListGroupsResponse, ApiError> {
-    let asked = page(input.marker, input.max_items)?;
-    let (found, marker) = list_entities(cx, IamKey::Group, input.path_prefix, asked).await?;
+    let request = page(input.marker, input.max_items)?;
+    let (found, marker) = list_entities(cx, IamKey::Group, input.path_prefix, request).await?;
     let groups = found.iter();
     let groups = groups.map(|group| show::group(cx.account(), group));
     Ok(ListGroupsResponse {

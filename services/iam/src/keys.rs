@@ -51,7 +51,7 @@ pub(super) async fn create(
     let random = &vaults(cx).seams.random;
     let (id, secret) = (new_key_id("AKIA", random), new_secret(random));
     let purpose = access_key_purpose(cx.account(), &id);
-    let sealed = vaults(cx).keys.seal(&purpose, secret.as_bytes(), random);
+    let sealed = vaults(cx).keys.encrypt(&purpose, secret.as_bytes(), random);
     let create = IamChange::CreateKey {
         user: user.clone(),
         id: id.clone(),
@@ -83,7 +83,7 @@ pub(super) async fn list(
     cx: &Context,
     input: ListAccessKeysRequest,
 ) -> Result<ListAccessKeysResponse, ApiError> {
-    let asked = page(input.marker, input.max_items)?;
+    let request = page(input.marker, input.max_items)?;
     let name = user_name(cx, input.user_name)?;
     let user = read(cx, IamKey::User(name)).await?;
     let shown = keys(&user).map(|(id, key)| {
@@ -95,7 +95,7 @@ pub(super) async fn list(
         };
         (id.clone(), metadata)
     });
-    let (found, marker) = asked.cut(shown);
+    let (found, marker) = request.cut(shown);
     Ok(ListAccessKeysResponse {
         access_key_metadata: Some(found),
         is_truncated: Some(marker.is_some()),

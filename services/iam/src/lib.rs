@@ -31,8 +31,8 @@ use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::model::Model;
 use hearth_core::iam::IamEntity;
 use hearth_core::ids::AccountId;
-use hearth_kit::{Answer, Context, Directory, Running, Service};
-use hearth_node::Seams;
+use hearth_kit::{Context, Directory, HandlerFuture, SerializedOutput, Service};
+use hearth_node::NodeEnv;
 use hearth_node::credentials::Vault;
 use serde_json::{Map, Value};
 
@@ -61,18 +61,18 @@ pub struct Vaults {
     pub keys: Vault,
     /// The vault for session tokens.
     pub sessions: Vault,
-    pub seams: Seams,
+    pub seams: NodeEnv,
 }
 
 /// Returns the service with its operations and their handlers. The node must have the components
 /// [`Vaults`] and [`Directory`].
 pub fn service() -> Service {
     let service = Service::new(&MODEL, |_, _, _| Vec::new())
-        .providing(&cloudformation::PROVIDER)
-        .authorizing(resource::authorize)
+        .with_provider(&cloudformation::PROVIDER)
+        .with_authorizer(resource::authorize)
         .with_keys(resource::KEYS)
-        .tagged(resource::tags)
-        .watching::<IamEntity>()
+        .with_resource_tags(resource::tags)
+        .with_watched::<IamEntity>()
         .on(groups::join)
         .on(keys::create)
         .on(groups::create)
@@ -110,7 +110,7 @@ pub fn service() -> Service {
         .on(linked::delete)
         .on(linked::deletion_status)
         .on_each(&["CreateServiceSpecificCredential"], |cx, _, members| {
-            answer(absent::new_credential(cx, Members(members.named)))
+            respond_with(absent::new_credential(cx, Members(members.named)))
         })
         .on_each(
             &[
@@ -118,16 +118,16 @@ pub fn service() -> Service {
                 "ResetServiceSpecificCredential",
                 "UpdateServiceSpecificCredential",
             ],
-            |_, _, members| answer(absent::credential(Members(members.named))),
+            |_, _, members| respond_with(absent::credential(Members(members.named))),
         )
         .on_each(
             &["DeleteLoginProfile", "GetLoginProfile"],
-            |cx, _, members| answer(absent::login_profile(cx, Members(members.named))),
+            |cx, _, members| respond_with(absent::login_profile(cx, Members(members.named))),
         );
     let service = of_several_kinds(service);
     ABSENT.iter().fold(service, |service, (operation, member)| {
         service.on_each(&[operation], |cx, _, members| {
-            answer(absent::list(cx, Members(members.named), member))
+            respond_with(absent::list(cx, Members(members.named), member))
         })
     })
 }
@@ -139,26 +139,26 @@ fn of_several_kinds(service: Service) -> Service {
         .on(simulate::custom_policy)
         .on_each(
             &["AttachGroupPolicy", "AttachRolePolicy", "AttachUserPolicy"],
-            |cx, _, members| answer(rights::attach(cx, Members(members.named))),
+            |cx, _, members| respond_with(rights::attach(cx, Members(members.named))),
         )
         .on_each(
             &["DeleteGroupPolicy", "DeleteRolePolicy", "DeleteUserPolicy"],
-            |cx, _, members| answer(rights::delete(cx, Members(members.named))),
+            |cx, _, members| respond_with(rights::delete(cx, Members(members.named))),
         )
         .on_each(
             &[
                 "DeleteRolePermissionsBoundary",
                 "DeleteUserPermissionsBoundary",
             ],
-            |cx, _, members| answer(rights::delete_boundary(cx, Members(members.named))),
+            |cx, _, members| respond_with(rights::delete_boundary(cx, Members(members.named))),
         )
         .on_each(
             &["DetachGroupPolicy", "DetachRolePolicy", "DetachUserPolicy"],
-            |cx, _, members| answer(rights::detach(cx, Members(members.named))),
+            |cx, _, members| respond_with(rights::detach(cx, Members(members.named))),
         )
         .on_each(
             &["GetGroupPolicy", "GetRolePolicy", "GetUserPolicy"],
-            |cx, _, members| answer(rights::get(cx, Members(members.named))),
+            |cx, _, members| respond_with(rights::get(cx, Members(members.named))),
         )
         .on_each(
             &[
@@ -166,39 +166,41 @@ fn of_several_kinds(service: Service) -> Service {
                 "ListAttachedRolePolicies",
                 "ListAttachedUserPolicies",
             ],
-            |cx, _, members| answer(rights::list_attached(cx, Members(members.named))),
+            |cx, _, members| respond_with(rights::list_attached(cx, Members(members.named))),
         )
         .on_each(
             &["ListGroupPolicies", "ListRolePolicies", "ListUserPolicies"],
-            |cx, _, members| answer(rights::list(cx, Members(members.named))),
+            |cx, _, members| respond_with(rights::list(cx, Members(members.named))),
         )
         .on_each(
             &["ListPolicyTags", "ListRoleTags", "ListUserTags"],
-            |cx, _, members| answer(tags::list(cx, Members(members.named))),
+            |cx, _, members| respond_with(tags::list(cx, Members(members.named))),
         )
         .on_each(
             &["PutGroupPolicy", "PutRolePolicy", "PutUserPolicy"],
-            |cx, _, members| answer(rights::put(cx, Members(members.named))),
+            |cx, _, members| respond_with(rights::put(cx, Members(members.named))),
         )
         .on_each(
             &["PutRolePermissionsBoundary", "PutUserPermissionsBoundary"],
-            |cx, _, members| answer(rights::put_boundary(cx, Members(members.named))),
+            |cx, _, members| respond_with(rights::put_boundary(cx, Members(members.named))),
         )
         .on_each(&["TagPolicy", "TagRole", "TagUser"], |cx, _, members| {
-            answer(tags::tag(cx, Members(members.named)))
+            respond_with(tags::tag(cx, Members(members.named)))
         })
         .on_each(
             &["UntagPolicy", "UntagRole", "UntagUser"],
-            |cx, _, members| answer(tags::untag(cx, Members(members.named))),
+            |cx, _, members| respond_with(tags::untag(cx, Members(members.named))),
         )
 }
 
 /// Builds the response of a handler that returns its output members by name.
-fn answer<'a>(work: impl Future<Output = Result<Value, ApiError>> + Send + 'a) -> Running<'a> {
+fn respond_with<'a>(
+    work: impl Future<Output = Result<Value, ApiError>> + Send + 'a,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         Ok(match work.await? {
-            Value::Null => Answer::default(),
-            members => Answer {
+            Value::Null => SerializedOutput::default(),
+            members => SerializedOutput {
                 json: members.to_string().into(),
                 payload: None,
             },

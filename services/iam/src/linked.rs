@@ -25,19 +25,19 @@ const DOMAIN: &str = ".amazonaws.com";
 
 /// A role of the table.
 #[derive(Debug, PartialEq, Eq)]
-struct Linked {
+struct LinkedRoleSpec {
     role: &'static str,
     policy: &'static str,
     takes_suffix: bool,
 }
 
 /// Returns the role of a service: `ecs.amazonaws.com`.
-fn linked(service: &str) -> Option<Linked> {
+fn linked(service: &str) -> Option<LinkedRoleSpec> {
     let service = service.strip_suffix(DOMAIN)?;
     ROLES.lines().find_map(|line| {
         let mut columns = line.split(' ');
         let is_it = columns.next() == Some(service);
-        is_it.then_some(Linked {
+        is_it.then_some(LinkedRoleSpec {
             role: columns.next()?,
             policy: columns.next()?,
             takes_suffix: columns.next().is_some(),
@@ -85,11 +85,12 @@ pub(crate) fn policy(path: &str) -> Option<String> {
 
 /// Rejects the path of a user-created role if it is reserved for service-linked roles.
 pub(super) fn check_path(path: &str) -> Result<(), ApiError> {
-    match path.starts_with(PATH) {
-        true => Err(invalid(format!(
+    if path.starts_with(PATH) {
+        Err(invalid(format!(
             "The path {PATH} is reserved for service-linked roles"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 
@@ -142,9 +143,12 @@ pub(super) async fn delete(
     let name = input.role_name;
     let key = IamKey::Role(name.clone());
     let role = read(cx, key.clone()).await?;
-    let check = |role: &IamEntity| match is_linked(role) {
-        true => Ok(()),
-        false => Err(invalid(format!("{name} is not a service-linked role"))),
+    let check = |role: &IamEntity| {
+        if is_linked(role) {
+            Ok(())
+        } else {
+            Err(invalid(format!("{name} is not a service-linked role")))
+        }
     };
     delete_checked(cx, key, check).await?;
     let task = format!("task{}{name}/{}", role.path, cx.uuid());
@@ -172,17 +176,17 @@ pub(super) async fn deletion_status(
 
 #[cfg(test)]
 mod tests {
-    use hearth_kit::{Memory, run};
+    use hearth_kit::{InMemoryPlatform, run};
 
     use super::*;
 
     #[test]
     fn policies_are_asked_about_the_role_that_a_request_means() {
-        let cx = Memory::new(7).context(&"123456789012".parse().unwrap());
+        let cx = InMemoryPlatform::new(7).context(&"123456789012".parse().unwrap());
         let role = "aws-service-role/autoscaling.amazonaws.com/AWSServiceRoleForAutoScaling_a";
-        let asked = json!({"AWSServiceName": "autoscaling.amazonaws.com", "CustomSuffix": "a"});
+        let request = json!({"AWSServiceName": "autoscaling.amazonaws.com", "CustomSuffix": "a"});
         for (members, wanted) in [
-            (asked, Some(role)),
+            (request, Some(role)),
             (
                 json!({"DeletionTaskId": format!("task/{role}/1")}),
                 Some(role),
@@ -201,7 +205,7 @@ mod tests {
 
     #[test]
     fn a_service_has_one_role_that_the_user_may_only_delete() {
-        let cx = Memory::new(7).context(&"123456789012".parse().unwrap());
+        let cx = InMemoryPlatform::new(7).context(&"123456789012".parse().unwrap());
         let create = |service: &str, suffix: Option<&str>| {
             let input = CreateServiceLinkedRoleRequest {
                 aws_service_name: service.to_owned(),
@@ -236,10 +240,10 @@ mod tests {
             key: role.clone(),
             arn: arn.to_owned(),
         };
-        let refused = run(change(&cx, detach)).unwrap_err();
-        assert_eq!(refused.code(), codes::UNMODIFIABLE_ENTITY);
-        let refused = run(super::super::entities::delete(&cx, role)).unwrap_err();
-        assert_eq!(refused.code(), codes::UNMODIFIABLE_ENTITY);
+        let rejected = run(change(&cx, detach)).unwrap_err();
+        assert_eq!(rejected.code(), codes::UNMODIFIABLE_ENTITY);
+        let rejected = run(super::super::entities::delete(&cx, role)).unwrap_err();
+        assert_eq!(rejected.code(), codes::UNMODIFIABLE_ENTITY);
         let input = DeleteServiceLinkedRoleRequest {
             role_name: name.to_owned(),
         };

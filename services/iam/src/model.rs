@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use hearth_aws_protocol::model::{Input, Output};
-use hearth_aws_protocol::types::{Blob, Shown, Timestamp};
+use hearth_aws_protocol::types::{Blob, RedactedMember, Timestamp};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, PartialEq, Serialize)]
@@ -35,7 +35,7 @@ impl fmt::Debug for AccessKey {
             .field("status", &self.status)
             .field(
                 "secret_access_key",
-                &Shown(self.secret_access_key.is_some()),
+                &RedactedMember(self.secret_access_key.is_some()),
             )
             .field("create_date", &self.create_date)
             .finish()
@@ -1336,11 +1336,14 @@ impl fmt::Debug for ServiceSpecificCredential {
             .field("expiration_date", &self.expiration_date)
             .field("service_name", &self.service_name)
             .field("service_user_name", &self.service_user_name)
-            .field("service_password", &Shown(self.service_password.is_some()))
+            .field(
+                "service_password",
+                &RedactedMember(self.service_password.is_some()),
+            )
             .field("service_credential_alias", &self.service_credential_alias)
             .field(
                 "service_credential_secret",
-                &Shown(self.service_credential_secret.is_some()),
+                &RedactedMember(self.service_credential_secret.is_some()),
             )
             .field(
                 "service_specific_credential_id",
@@ -1616,9 +1619,9 @@ impl fmt::Debug for VirtualMFADevice {
             .field("serial_number", &self.serial_number)
             .field(
                 "base32_string_seed",
-                &Shown(self.base32_string_seed.is_some()),
+                &RedactedMember(self.base32_string_seed.is_some()),
             )
-            .field("qr_code_png", &Shown(self.qr_code_png.is_some()))
+            .field("qr_code_png", &RedactedMember(self.qr_code_png.is_some()))
             .field("user", &self.user)
             .field("enable_date", &self.enable_date)
             .field("tags", &self.tags)

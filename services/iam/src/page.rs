@@ -10,7 +10,7 @@ use hearth_core::limits::IAM_LIST_DEFAULT;
 use super::Members;
 
 /// The page that a request asks for.
-pub(super) struct Asked {
+pub(super) struct PageParams {
     /// The page starts after this name. Empty for the first page.
     pub(super) after: String,
     /// The maximum number of items.
@@ -19,13 +19,13 @@ pub(super) struct Asked {
 
 impl Members {
     /// Returns the page that the request asks for.
-    pub(super) fn page(&self) -> Result<Asked, ApiError> {
+    pub(super) fn page(&self) -> Result<PageParams, ApiError> {
         page(self.optional("Marker"), self.number("MaxItems"))
     }
 }
 
 /// Does the same as [`Members::page`] for typed members.
-pub(super) fn page(marker: Option<String>, size: Option<i32>) -> Result<Asked, ApiError> {
+pub(super) fn page(marker: Option<String>, size: Option<i32>) -> Result<PageParams, ApiError> {
     let after = marker.map(|marker| {
         let bytes = URL_SAFE_NO_PAD.decode(&marker).ok();
         let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
@@ -35,7 +35,7 @@ pub(super) fn page(marker: Option<String>, size: Option<i32>) -> Result<Asked, A
         })
     });
     let size = size.and_then(|size| usize::try_from(size).ok());
-    Ok(Asked {
+    Ok(PageParams {
         after: after.transpose()?.unwrap_or_default(),
         size: size.unwrap_or(IAM_LIST_DEFAULT).max(1),
     })
@@ -46,7 +46,7 @@ pub(super) fn marker(name: &str) -> String {
     URL_SAFE_NO_PAD.encode(name)
 }
 
-impl Asked {
+impl PageParams {
     /// Sorts a complete list by its names and extracts a page from it. Also returns the marker for
     /// the rest.
     pub(super) fn cut<T>(

@@ -15,7 +15,7 @@ use crate::{
 };
 use hearth_aws_protocol::ApiError;
 use hearth_core::iam::{
-    IamEntity, IamKey, IamKind, aws_policies, aws_policy, check_arn_of_policy, policy_named,
+    IamEntity, IamKey, IamKind, aws_policies, aws_policy, check_policy_arn, policy_key_from_arn,
 };
 use hearth_kit::Context;
 
@@ -23,7 +23,7 @@ use super::entities::{
     change, check_document, delete as delete_entity, list as list_entities, read, users,
 };
 use super::errors::{not_known_yet, query_error, unexpected};
-use super::page::{Asked, marker, page};
+use super::page::{PageParams, marker, page};
 use super::tags::from_model;
 use super::{no_such_entity, show};
 
@@ -33,8 +33,8 @@ const ARN: &str = "arn:";
 
 /// Returns the key of the account's policy with this ARN. AWS's policies cannot be changed.
 pub(super) fn own_key(cx: &Context, arn: &str) -> Result<IamKey, ApiError> {
-    check_arn_of_policy(arn).map_err(query_error)?;
-    policy_named(cx.account(), arn).ok_or_else(|| match aws_policy(arn) {
+    check_policy_arn(arn).map_err(query_error)?;
+    policy_key_from_arn(cx.account(), arn).ok_or_else(|| match aws_policy(arn) {
         Some(_) => {
             let text = format!("Policy {arn} is managed by AWS and cannot be changed.");
             ApiError::new(codes::ACCESS_DENIED, text)
@@ -48,19 +48,22 @@ fn not_found(arn: &str) -> ApiError {
 }
 
 /// Returns the usage counts of all policies, by ARN.
-fn used(cx: &Context) -> Result<HashMap<String, (u32, u32)>, ApiError> {
+fn usage_counts(cx: &Context) -> Result<HashMap<String, (u32, u32)>, ApiError> {
     let directory = directory(cx);
     if !directory.is_complete() {
         return Err(not_known_yet());
     }
-    Ok(directory.used(cx.account()))
+    Ok(directory.usage_counts(cx.account()))
 }
 
 /// Returns a policy by its ARN, and the number of its uses.
 pub(super) async fn find(cx: &Context, arn: &str) -> Result<(IamEntity, (u32, u32)), ApiError> {
-    check_arn_of_policy(arn).map_err(query_error)?;
+    check_policy_arn(arn).map_err(query_error)?;
     if let Some(policy) = aws_policy(arn) {
-        return Ok((policy, used(cx)?.get(arn).copied().unwrap_or_default()));
+        return Ok((
+            policy,
+            usage_counts(cx)?.get(arn).copied().unwrap_or_default(),
+        ));
     }
     let key = own_key(cx, arn)?;
     let policy = read(cx, key).await.map_err(|error| match error.code() {
@@ -71,7 +74,7 @@ pub(super) async fn find(cx: &Context, arn: &str) -> Result<(IamEntity, (u32, u3
     if policy.arn(cx.account()) != arn {
         return Err(not_found(arn));
     }
-    let used = used(cx)?.get(arn).copied();
+    let used = usage_counts(cx)?.get(arn).copied();
     Ok((policy, used.unwrap_or_default()))
 }
 
@@ -114,10 +117,11 @@ pub(super) async fn get(
 
 /// Returns AWS's policies that fit on a page after the account's own. If none fits, the marker says
 /// that more follow.
-fn of_aws(
+fn aws_managed_page(
     used: &HashMap<String, (u32, u32)>,
-    (path_prefix, is_attached_only): (&str, bool),
-    rest: &Asked,
+    path_prefix: &str,
+    is_attached_only: bool,
+    rest: &PageParams,
 ) -> (Vec<Policy>, Option<String>) {
     let used = |arn: &str| used.get(arn).copied().unwrap_or_default();
     let mut shown = aws_policies()
@@ -139,17 +143,17 @@ pub(super) async fn list(
     input: ListPoliciesRequest,
 ) -> Result<ListPoliciesResponse, ApiError> {
     let scope = input.scope.as_deref().unwrap_or("All");
-    let asked = page(input.marker, input.max_items)?;
+    let request = page(input.marker, input.max_items)?;
     let prefix = input.path_prefix.unwrap_or_else(|| "/".to_owned());
     let is_attached_only = input.only_attached == Some(true);
     let mut policies: Vec<Policy> = Vec::new();
     let mut marker = None;
-    let uses = used(cx)?;
-    let is_at_own = !asked.after.starts_with(ARN);
+    let uses = usage_counts(cx)?;
+    let is_at_own = !request.after.starts_with(ARN);
     if scope != "AWS" && is_at_own {
-        let own = Asked {
-            after: asked.after.clone(),
-            size: asked.size,
+        let own = PageParams {
+            after: request.after.clone(),
+            size: request.size,
         };
         let (found, next) = list_entities(cx, IamKey::Policy, Some(prefix.clone()), own).await?;
         marker = next;
@@ -162,12 +166,16 @@ pub(super) async fn list(
         }
     }
     if scope != "Local" && marker.is_none() {
-        let after = if is_at_own { "" } else { asked.after.as_str() };
-        let rest = Asked {
-            after: after.to_owned(),
-            size: asked.size.saturating_sub(policies.len()),
+        let after = if is_at_own {
+            ""
+        } else {
+            request.after.as_str()
         };
-        let (found, next) = of_aws(&uses, (prefix.as_str(), is_attached_only), &rest);
+        let rest = PageParams {
+            after: after.to_owned(),
+            size: request.size.saturating_sub(policies.len()),
+        };
+        let (found, next) = aws_managed_page(&uses, prefix.as_str(), is_attached_only, &rest);
         policies.extend(found);
         marker = next;
     }
@@ -244,7 +252,7 @@ pub(super) async fn list_versions(
     cx: &Context,
     input: ListPolicyVersionsRequest,
 ) -> Result<ListPolicyVersionsResponse, ApiError> {
-    let asked = page(input.marker, input.max_items)?;
+    let request = page(input.marker, input.max_items)?;
     let (policy, _) = find(cx, &input.policy_arn).await?;
     let IamKind::Policy { versions, .. } = &policy.kind else {
         return Err(unexpected());
@@ -253,7 +261,7 @@ pub(super) async fn list_versions(
         let shown = show::version(&policy, *number, false);
         (format!("{place:08}"), shown)
     });
-    let (found, marker) = asked.cut(newest_first);
+    let (found, marker) = request.cut(newest_first);
     Ok(ListPolicyVersionsResponse {
         versions: Some(found.into_iter().flatten().collect()),
         is_truncated: Some(marker.is_some()),
@@ -291,7 +299,7 @@ pub(super) async fn entities(
 ) -> Result<ListEntitiesForPolicyResponse, ApiError> {
     let arn = input.policy_arn;
     find(cx, &arn).await?;
-    let asked = page(input.marker, input.max_items)?;
+    let request = page(input.marker, input.max_items)?;
     let wanted = input.entity_filter.unwrap_or_default();
     let usage = input.policy_usage_filter.unwrap_or_default();
     let prefix = input.path_prefix.unwrap_or_else(|| "/".to_owned());
@@ -309,7 +317,7 @@ pub(super) async fn entities(
         is_kind && is_usage && entity.path.starts_with(&prefix)
     });
     let named = using.map(|e| (format!("{}/{}", e.key().kind(), e.name), e));
-    let (found, marker) = asked.cut(named);
+    let (found, marker) = request.cut(named);
     let mut output = ListEntitiesForPolicyResponse {
         policy_groups: Some(Vec::new()),
         policy_users: Some(Vec::new()),

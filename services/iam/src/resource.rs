@@ -7,15 +7,16 @@ use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::model::Operation;
 use hearth_core::Arn;
 use hearth_core::iam::{IamEntity, IamKey};
-use hearth_kit::authority::Facts;
+use hearth_kit::authority::ConditionContext;
 use hearth_kit::{
-    Caller, Checked, ConditionKeys, Context, Directory, Identity, Question, Record, TagsFuture,
+    AccessQuery, AuthorizeFuture, Caller, ConditionKeys, Context, Directory, DirectoryEntry,
+    Identity, TagsFuture,
 };
 
 use super::errors::not_known_yet;
 use super::{Members, codes, directory, linked};
 
-/// The keys that [`facts`] evaluates.
+/// The keys that [`condition_values`] evaluates.
 pub(super) const KEYS: ConditionKeys = &[
     ("iam:awsservicename", ""),
     ("iam:permissionsboundary", ""),
@@ -23,9 +24,9 @@ pub(super) const KEYS: ConditionKeys = &[
 ];
 
 /// Returns the record of a role, user, group or policy by its exact ARN.
-pub(super) fn find(cx: &Context, arn: Arn<'_>) -> Option<Arc<Record>> {
+pub(super) fn find(cx: &Context, arn: Arn<'_>) -> Option<Arc<DirectoryEntry>> {
     let name = arn.resource.rsplit('/').next()?.to_owned();
-    let key = match arn.typed().0 {
+    let key = match arn.type_and_id().0 {
         "role" => IamKey::Role(name),
         "user" => IamKey::User(name),
         "group" => IamKey::Group(name),
@@ -46,8 +47,8 @@ pub(super) fn tags<'a>(cx: &'a Context, arn: Arn<'a>) -> TagsFuture<'a> {
 pub(super) fn authorize<'a>(
     cx: &'a Context,
     operation: &'static Operation,
-    input: &'a hearth_kit::Members,
-) -> Checked<'a> {
+    input: &'a hearth_kit::InputMembers,
+) -> AuthorizeFuture<'a> {
     Box::pin(async move {
         if cx.caller.is_root() {
             return Ok(());
@@ -64,16 +65,17 @@ pub(super) fn authorize<'a>(
 fn check(cx: &Context, operation: &Operation, members: &Members) -> Result<(), ApiError> {
     let record = record(directory(cx), &cx.caller, operation, members)?;
     let known = record.as_ref().map(|record| &record.entity);
-    let facts = facts(operation.name, members, known);
+    let facts = condition_values(operation.name, members, known);
     let action = format!("iam:{}", operation.name);
     let resource = resource(cx, operation, members);
-    let question = Question {
+    let question = AccessQuery {
         context: &facts.context(),
-        ..Question::new(&action, &resource)
+        ..AccessQuery::new(&action, &resource)
     };
-    cx.permissions.ask(&question)?;
+    cx.permissions.check_access(&question)?;
     tagging(operation.name, members).map_or(Ok(()), |action| {
-        cx.permissions.ask(&Question { action, ..question })
+        cx.permissions
+            .check_access(&AccessQuery { action, ..question })
     })
 }
 
@@ -85,9 +87,9 @@ fn record(
     caller: &Caller,
     operation: &Operation,
     members: &Members,
-) -> Result<Option<Arc<Record>>, ApiError> {
+) -> Result<Option<Arc<DirectoryEntry>>, ApiError> {
     let is_complete = directory.is_complete();
-    let record = match about(operation, caller, members) {
+    let record = match subject_key(operation, caller, members) {
         Some(key) => directory.find(&caller.account, &key),
         None => directory.policy(&caller.account, &members.text("PolicyArn")),
     };
@@ -111,8 +113,12 @@ fn tagging(operation: &str, members: &Members) -> Option<&'static str> {
 
 /// Returns the condition keys besides those of the caller. They describe the request, and the role,
 /// user, group or policy that it names.
-fn facts(operation: &str, members: &Members, known: Option<&IamEntity>) -> Facts {
-    let mut facts = Facts::default();
+fn condition_values(
+    operation: &str,
+    members: &Members,
+    known: Option<&IamEntity>,
+) -> ConditionContext {
+    let mut facts = ConditionContext::default();
     let text = |name: &str| members.optional(name).filter(|text| !text.is_empty());
     if let Some(policy) = text("PolicyArn") {
         facts.add("iam:policyarn", policy);
@@ -134,7 +140,7 @@ fn facts(operation: &str, members: &Members, known: Option<&IamEntity>) -> Facts
 
 /// Returns the key of the operation's role, group or user. An operation that names both a user and
 /// a group applies to the group.
-fn about(operation: &Operation, caller: &Caller, members: &Members) -> Option<IamKey> {
+fn subject_key(operation: &Operation, caller: &Caller, members: &Members) -> Option<IamKey> {
     let role = members.optional("RoleName").map(IamKey::Role);
     let named = role
         .or_else(|| members.optional("GroupName").map(IamKey::Group))
@@ -158,7 +164,7 @@ fn about(operation: &Operation, caller: &Caller, members: &Members) -> Option<Ia
 
 /// Returns the ARN of the operation's resource. For a list this is the ARN of the requested path.
 fn resource(cx: &Context, operation: &Operation, members: &Members) -> String {
-    if let Some(key) = about(operation, &cx.caller, members) {
+    if let Some(key) = subject_key(operation, &cx.caller, members) {
         return arn(cx, members, &key);
     }
     if let Some(arn) = members
@@ -204,9 +210,9 @@ fn arn(cx: &Context, members: &Members, key: &IamKey) -> String {
 
 #[cfg(test)]
 mod tests {
-    use hearth_core::iam::{IamKind, Rights};
+    use hearth_core::iam::{IamKind, IdentityPermissions};
     use hearth_core::ids::UnixMs;
-    use hearth_kit::Memory;
+    use hearth_kit::InMemoryPlatform;
 
     use crate::MODEL;
     use serde_json::{Value, json};
@@ -228,7 +234,7 @@ mod tests {
         let user = Some(IamKey::User("u".into()));
         let about = |operation: &str, members| {
             let operation = MODEL.operation(operation).unwrap();
-            about(operation, &caller, members)
+            subject_key(operation, &caller, members)
         };
         for operation in [
             "CreateAccessKey",
@@ -245,7 +251,7 @@ mod tests {
     #[test]
     fn a_user_is_not_changed_before_its_path_and_tags_are_known() {
         let root = Caller::root("000000000000".parse().unwrap());
-        let directory = Memory::directory(&root.account, []);
+        let directory = InMemoryPlatform::directory(&root.account, []);
         let members = Members([("UserName".to_owned(), json!("u"))].into_iter().collect());
         let operation = MODEL.operation("DeleteUser").unwrap();
         let found = || record(&directory, &root, operation, &members);
@@ -283,14 +289,14 @@ mod tests {
             kind: IamKind::Role {
                 trust: String::new(),
                 max_session_s: 3_600,
-                rights: Rights {
+                rights: IdentityPermissions {
                     boundary: Some("old".into()),
-                    ..Rights::default()
+                    ..IdentityPermissions::default()
                 },
             },
         };
         let key = "iam:permissionsboundary";
-        for (operation, asked, expected) in [
+        for (operation, request, expected) in [
             ("PutRolePolicy", json!({}), Some((key, "old"))),
             (
                 "PutRolePermissionsBoundary",
@@ -299,8 +305,8 @@ mod tests {
             ),
             ("CreateRole", json!({}), None),
         ] {
-            let members = Members(asked.as_object().cloned().unwrap_or_default());
-            let facts = facts(operation, &members, Some(&role));
+            let members = Members(request.as_object().cloned().unwrap_or_default());
+            let facts = condition_values(operation, &members, Some(&role));
             let context = facts.context();
             let found = context.iter().copied().find(|(name, _)| *name == key);
             assert_eq!(found, expected, "{operation}");

@@ -3,7 +3,7 @@
 
 use crate::change::IamChange;
 use hearth_aws_protocol::ApiError;
-use hearth_core::iam::{IamEntity, IamKey, Rights, check_arn_of_policy};
+use hearth_core::iam::{IamEntity, IamKey, IdentityPermissions, check_policy_arn};
 use hearth_kit::Context;
 use serde_json::{Value, json};
 
@@ -22,7 +22,10 @@ fn key(members: &Members) -> IamKey {
     IamKey::Group(members.text("GroupName"))
 }
 
-async fn rights(cx: &Context, members: &Members) -> Result<(IamEntity, Rights), ApiError> {
+async fn rights(
+    cx: &Context,
+    members: &Members,
+) -> Result<(IamEntity, IdentityPermissions), ApiError> {
     let entity = read(cx, key(members)).await?;
     let rights = entity.rights().cloned().ok_or_else(unexpected)?;
     Ok((entity, rights))
@@ -65,10 +68,10 @@ pub(super) async fn delete(cx: &Context, members: Members) -> Result<Value, ApiE
 }
 
 pub(super) async fn list(cx: &Context, members: Members) -> Result<Value, ApiError> {
-    let asked = members.page()?;
+    let request = members.page()?;
     let (_, rights) = rights(cx, &members).await?;
     let names = rights.inline.into_keys().map(|name| (name.clone(), name));
-    let (names, marker) = asked.cut(names);
+    let (names, marker) = request.cut(names);
     Ok(json!({"PolicyNames": names, "IsTruncated": marker.is_some(), "Marker": marker}))
 }
 
@@ -78,7 +81,7 @@ fn arn(members: &Members, name: &str) -> Result<String, ApiError> {
         let text = "Invalid ARN:  Could not be parsed!";
         return Err(ApiError::new(codes::VALIDATION, text));
     }
-    check_arn_of_policy(&arn).map_err(query_error)?;
+    check_policy_arn(&arn).map_err(query_error)?;
     Ok(arn)
 }
 
@@ -101,7 +104,7 @@ pub(super) async fn detach(cx: &Context, members: Members) -> Result<Value, ApiE
 }
 
 pub(super) async fn list_attached(cx: &Context, members: Members) -> Result<Value, ApiError> {
-    let asked = members.page()?;
+    let request = members.page()?;
     let prefix = members.optional("PathPrefix").unwrap_or_else(|| "/".into());
     let (_, rights) = rights(cx, &members).await?;
     let wanted = rights.attached.into_iter().filter(|arn| {
@@ -113,7 +116,7 @@ pub(super) async fn list_attached(cx: &Context, members: Members) -> Result<Valu
         let shown = json!({"PolicyName": name, "PolicyArn": arn});
         (format!("{name} {arn}"), shown)
     });
-    let (attached, marker) = asked.cut(attached);
+    let (attached, marker) = request.cut(attached);
     Ok(json!({"AttachedPolicies": attached, "IsTruncated": marker.is_some(), "Marker": marker}))
 }
 

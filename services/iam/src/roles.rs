@@ -27,7 +27,7 @@ pub(super) async fn create(
     input: CreateRoleRequest,
 ) -> Result<CreateRoleResponse, ApiError> {
     let trust = input.assume_role_policy_document;
-    Policy::of_new_trust(&trust).map_err(query_error)?;
+    Policy::parse_new_trust(&trust).map_err(query_error)?;
     let path = input.path.unwrap_or_else(|| "/".to_owned());
     linked::check_path(&path)?;
     let create = IamChange::Create {
@@ -67,8 +67,8 @@ pub(super) async fn list(
     cx: &Context,
     input: ListRolesRequest,
 ) -> Result<ListRolesResponse, ApiError> {
-    let asked = page(input.marker, input.max_items)?;
-    let (found, marker) = list_entities(cx, IamKey::Role, input.path_prefix, asked).await?;
+    let request = page(input.marker, input.max_items)?;
+    let (found, marker) = list_entities(cx, IamKey::Role, input.path_prefix, request).await?;
     // "This operation does not return the following attributes, even though they are an attribute
     // of the returned object."
     let roles = found.iter().map(|role| Role {
@@ -116,7 +116,7 @@ pub(super) async fn update_trust(
     input: UpdateAssumeRolePolicyRequest,
 ) -> Result<(), ApiError> {
     let document = input.policy_document;
-    Policy::of_new_trust(&document).map_err(query_error)?;
+    Policy::parse_new_trust(&document).map_err(query_error)?;
     let name = input.role_name;
     change(cx, IamChange::SetTrust { name, document }).await?;
     Ok(())

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use hearth_aws_protocol::ApiError;
 use hearth_core::Arn;
 use hearth_core::iam::{IamKey, IamKind};
-use hearth_core::policy::{Decision, Effect, KNOWN, Policies, Policy, Request, Source};
-use hearth_kit::authority::Facts;
-use hearth_kit::{Context, Record};
+use hearth_core::policy::{AccessDecision, Effect, KNOWN, Policies, Policy, PolicySource, Request};
+use hearth_kit::authority::ConditionContext;
+use hearth_kit::{Context, DirectoryEntry};
 
 use crate::errors::not_known_yet;
 use crate::{
@@ -37,7 +37,7 @@ struct Simulation {
     resource: Option<NamedPolicy>,
     /// The ARN that a resource policy must name.
     caller: String,
-    facts: Facts,
+    facts: ConditionContext,
 }
 
 fn invalid(text: impl Into<String>) -> ApiError {
@@ -46,7 +46,7 @@ fn invalid(text: impl Into<String>) -> ApiError {
 
 fn input_policies(member: &str, texts: Vec<String>) -> Result<Vec<NamedPolicy>, ApiError> {
     let parse = |(text, number): (String, usize)| {
-        let policy = Policy::of_new_identity(&text);
+        let policy = Policy::parse_new_identity(&text);
         let policy =
             policy.map_err(|error| invalid(format!("{member}.{number}: {}", error.message)))?;
         Ok(NamedPolicy {
@@ -58,7 +58,7 @@ fn input_policies(member: &str, texts: Vec<String>) -> Result<Vec<NamedPolicy>, 
     texts.into_iter().zip(1..).map(parse).collect()
 }
 
-fn stored_policies(record: &Record) -> impl Iterator<Item = NamedPolicy> {
+fn stored_policies(record: &DirectoryEntry) -> impl Iterator<Item = NamedPolicy> {
     let entity = &record.entity;
     record.named_policies().map(|(name, policy)| NamedPolicy {
         id: match entity.kind {
@@ -111,13 +111,14 @@ impl Simulation {
         };
         let decision = policies.decide(&request);
         let (name, deciding) = match decision {
-            Decision::Allowed => ("allowed", Some(Effect::Allow)),
-            Decision::Refused(refusal) if refusal.is_explicit => {
+            AccessDecision::Allowed => ("allowed", Some(Effect::Allow)),
+            AccessDecision::Refused(rejection) if rejection.is_explicit => {
                 ("explicitDeny", Some(Effect::Deny))
             }
-            Decision::Refused(_) => ("implicitDeny", None),
+            AccessDecision::Refused(_) => ("implicitDeny", None),
         };
-        let by_boundary = matches!(decision, Decision::Refused(one) if one.by == Source::Boundary);
+        let by_boundary =
+            matches!(decision, AccessDecision::Refused(one) if one.by == PolicySource::Boundary);
         let boundary = self.boundary.iter().flatten();
         let all = self.identity.iter().chain(&self.resource);
         let (mut matched, mut missing) = (Vec::new(), BTreeSet::new());
@@ -141,7 +142,9 @@ impl Simulation {
                 ..Policies::default()
             };
             PermissionsBoundaryDecisionDetail {
-                allowed_by_permissions_boundary: Some(alone.decide(&request) == Decision::Allowed),
+                allowed_by_permissions_boundary: Some(
+                    alone.decide(&request) == AccessDecision::Allowed,
+                ),
             }
         });
         EvaluationResult {
@@ -161,9 +164,9 @@ impl Simulation {
         actions: &[String],
         mut resources: Vec<String>,
         entries: &[ContextEntry],
-        page: &page::Asked,
+        page: &page::PageParams,
     ) -> Result<SimulatePolicyResponse, ApiError> {
-        let mut given = Facts::default();
+        let mut given = ConditionContext::default();
         for entry in entries {
             let key = entry.context_key_name.as_deref();
             let key = key.ok_or_else(|| invalid("A context entry has no ContextKeyName."))?;
@@ -212,7 +215,7 @@ impl Simulation {
 }
 
 /// Returns the simulation of a user, group or role with its stored policies.
-fn of_principal(cx: &Context, arn: &str) -> Result<Simulation, ApiError> {
+fn for_principal(cx: &Context, arn: &str) -> Result<Simulation, ApiError> {
     let record = Arn::parse(arn).and_then(|arn| resource::find(cx, arn));
     let record = record.filter(|record| !matches!(record.entity.key(), IamKey::Policy(_)));
     let record = record.ok_or_else(|| {
@@ -247,7 +250,8 @@ fn of_principal(cx: &Context, arn: &str) -> Result<Simulation, ApiError> {
         );
     }
     if let Some((caller, _)) = cx.platform.identity(account, arn) {
-        simulation.facts = Facts::of(directory, &caller, (&cx.region, cx.platform.unix_ms()));
+        simulation.facts =
+            ConditionContext::for_caller(directory, &caller, (&cx.region, cx.platform.unix_ms()));
     }
     Ok(simulation)
 }
@@ -256,7 +260,7 @@ pub(super) async fn principal_policy(
     cx: &Context,
     input: SimulatePrincipalPolicyRequest,
 ) -> Result<SimulatePolicyResponse, ApiError> {
-    let mut simulation = of_principal(cx, &input.policy_source_arn)?;
+    let mut simulation = for_principal(cx, &input.policy_source_arn)?;
     simulation.caller = input.caller_arn.unwrap_or(simulation.caller);
     let boundary = input.permissions_boundary_policy_input_list;
     simulation.add_policies(

@@ -40,14 +40,18 @@ fn distinct(
 /// roles: "you cannot have separate Department and department tag keys". On a policy AWS keeps such
 /// keys apart. Here they are one key too, as they are in conditions. Source:
 /// <https://docs.aws.amazon.com/IAM/latest/UserGuide/id_tags.html>
-fn alike(there: &BTreeMap<String, String>, asked: &[&str]) -> Vec<String> {
-    let is_asked = |key: &&String| asked.iter().any(|asked| asked.eq_ignore_ascii_case(key));
+fn matching_keys(there: &BTreeMap<String, String>, request: &[&str]) -> Vec<String> {
+    let is_asked = |key: &&String| {
+        request
+            .iter()
+            .any(|request| request.eq_ignore_ascii_case(key))
+    };
     there.keys().filter(is_asked).cloned().collect()
 }
 
 /// Returns the role, user or policy that an input names. A policy is looked up by its whole ARN,
 /// because the caller's permission was checked for that ARN.
-async fn named(cx: &Context, members: &Members) -> Result<IamEntity, ApiError> {
+async fn named_entity(cx: &Context, members: &Members) -> Result<IamEntity, ApiError> {
     if let Some(name) = members.optional("RoleName") {
         return read(cx, IamKey::Role(name)).await;
     }
@@ -68,10 +72,10 @@ pub(super) async fn tag(cx: &Context, members: Members) -> Result<Value, ApiErro
     };
     let set = members.list("Tags");
     let set = distinct(set.map(|tag| (text(tag, "Key"), text(tag, "Value"))))?;
-    let entity = named(cx, &members).await?;
+    let entity = named_entity(cx, &members).await?;
     let remove = {
-        let asked: Vec<&str> = set.keys().map(String::as_str).collect();
-        alike(&entity.tags, &asked)
+        let request: Vec<&str> = set.keys().map(String::as_str).collect();
+        matching_keys(&entity.tags, &request)
     };
     let key = entity.key();
     let tag = IamChange::Tag { key, set, remove };
@@ -80,24 +84,24 @@ pub(super) async fn tag(cx: &Context, members: Members) -> Result<Value, ApiErro
 }
 
 pub(super) async fn untag(cx: &Context, members: Members) -> Result<Value, ApiError> {
-    let asked = members.list("TagKeys").filter_map(|key| key.as_str());
-    let asked: Vec<&str> = asked.collect();
-    let entity = named(cx, &members).await?;
+    let request = members.list("TagKeys").filter_map(|key| key.as_str());
+    let request: Vec<&str> = request.collect();
+    let entity = named_entity(cx, &members).await?;
     let tag = IamChange::Tag {
         key: entity.key(),
         set: BTreeMap::new(),
-        remove: alike(&entity.tags, &asked),
+        remove: matching_keys(&entity.tags, &request),
     };
     change(cx, tag).await?;
     Ok(Value::Null)
 }
 
 pub(super) async fn list(cx: &Context, members: Members) -> Result<Value, ApiError> {
-    let asked = members.page()?;
-    let entity = named(cx, &members).await?;
+    let request = members.page()?;
+    let entity = named_entity(cx, &members).await?;
     let tags = entity.tags.iter();
     let tags = tags.map(|(key, value)| (key.clone(), json!({"Key": key, "Value": value})));
-    let (tags, marker) = asked.cut(tags);
+    let (tags, marker) = request.cut(tags);
     Ok(json!({"Tags": tags, "IsTruncated": marker.is_some(), "Marker": marker}))
 }
 
@@ -117,7 +121,7 @@ mod tests {
         assert!(distinct(twice.into_iter()).is_err());
         let there = distinct(pairs(&[("Team", "red"), ("cost", "1")]).into_iter()).unwrap();
         assert_eq!(there.len(), 2);
-        assert_eq!(alike(&there, &["team", "x"]), ["Team"]);
-        assert!(alike(&there, &["teams"]).is_empty());
+        assert_eq!(matching_keys(&there, &["team", "x"]), ["Team"]);
+        assert!(matching_keys(&there, &["teams"]).is_empty());
     }
 }

@@ -58,8 +58,8 @@ pub(super) async fn list(
     cx: &Context,
     input: ListUsersRequest,
 ) -> Result<ListUsersResponse, ApiError> {
-    let asked = page(input.marker, input.max_items)?;
-    let (found, marker) = list_entities(cx, IamKey::User, input.path_prefix, asked).await?;
+    let request = page(input.marker, input.max_items)?;
+    let (found, marker) = list_entities(cx, IamKey::User, input.path_prefix, request).await?;
     let users = found.iter().map(|user| User {
         permissions_boundary: None,
         tags: None,
@@ -83,11 +83,11 @@ pub(super) async fn groups(
     cx: &Context,
     input: ListGroupsForUserRequest,
 ) -> Result<ListGroupsForUserResponse, ApiError> {
-    let asked = page(input.marker, input.max_items)?;
+    let request = page(input.marker, input.max_items)?;
     let key = IamKey::User(input.user_name);
     let user = read(cx, key).await?;
     let names = user.groups().map(|name| (name.clone(), name));
-    let (names, marker) = asked.cut(names);
+    let (names, marker) = request.cut(names);
     let mut groups = Vec::new();
     for name in names {
         let group = read(cx, IamKey::Group(name.clone())).await?;

@@ -7,19 +7,21 @@ use hearth_aws_protocol::model::Operation;
 use hearth_aws_protocol::types::Blob;
 use hearth_core::Arn;
 use hearth_core::policy::{KNOWN, Policy, RESOURCE_TAGS};
-use hearth_kit::{Checked, ConditionKeys, Context, Error, Members, Question, Watched as _};
+use hearth_kit::{
+    AccessQuery, AuthorizeFuture, ConditionKeys, Context, Error, InputMembers, WatchedDocument as _,
+};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::address::{ALIAS, Address, MULTI_REGION};
+use crate::address::{ALIAS, KeyRef, MULTI_REGION};
 use crate::documents::{Alias, Key, KeyView};
 use crate::model::{GrantConstraints, codes};
-use crate::sealed::{Head, Pairs};
+use crate::sealed::{BlobHeader, EncryptionContext};
 use crate::specs::SYMMETRIC;
 use crate::usable::ignores_ciphertext;
 use crate::{grants, usable};
 
-/// The keys whose values are in the request, and those that [`facts`] evaluates.
+/// The keys whose values are in the request, and those that [`condition_values`] evaluates.
 pub(crate) const KEYS: ConditionKeys = &[
     (
         "kms:bypasspolicylockoutsafetycheck",
@@ -44,12 +46,12 @@ pub(crate) const KEYS: ConditionKeys = &[
 
 /// A permission for a key that a request needs.
 #[derive(Debug)]
-pub(crate) struct Needed {
+pub(crate) struct RequiredPermission {
     /// The action without `kms:`.
     pub(crate) action: &'static str,
-    pub(crate) address: Address,
+    pub(crate) address: KeyRef,
     /// The encryption context of the request.
-    pub(crate) pairs: Pairs,
+    pub(crate) pairs: EncryptionContext,
     /// The grant that the request retires. Otherwise it is empty.
     pub(crate) grant_id: String,
     /// The operations and the constraints of the grant that the request creates.
@@ -60,8 +62,8 @@ pub(crate) struct Needed {
 pub(crate) fn authorize<'a>(
     cx: &'a Context,
     operation: &'static Operation,
-    members: &'a Members,
-) -> Checked<'a> {
+    members: &'a InputMembers,
+) -> AuthorizeFuture<'a> {
     Box::pin(async move {
         let name = operation.name;
         let action = format!("kms:{name}");
@@ -75,18 +77,18 @@ pub(crate) fn authorize<'a>(
             }
             _ => {}
         }
-        for needed in needed(cx, name, members).await? {
-            ask(cx, &needed).await?;
+        for needed in required_permissions(cx, name, members).await? {
+            check_permission(cx, &needed).await?;
         }
         Ok(())
     })
 }
 
-fn text<'a>(members: &'a Members, name: &str) -> Option<&'a str> {
+fn text<'a>(members: &'a InputMembers, name: &str) -> Option<&'a str> {
     members.named.get(name).and_then(Value::as_str)
 }
 
-fn read<T: DeserializeOwned + Default>(members: &Members, name: &str) -> T {
+fn read<T: DeserializeOwned + Default>(members: &InputMembers, name: &str) -> T {
     let value = members.named.get(name).cloned();
     value
         .and_then(|value| serde_json::from_value(value).ok())
@@ -95,7 +97,7 @@ fn read<T: DeserializeOwned + Default>(members: &Members, name: &str) -> T {
 
 /// Returns a key that a member names. The owner of an account may use all its keys, so these need
 /// not be looked up. A missing member is rejected later.
-async fn named(cx: &Context, name: Option<&str>) -> Result<Option<Address>, Error> {
+async fn named_key(cx: &Context, name: Option<&str>) -> Result<Option<KeyRef>, Error> {
     let Some(name) = name else {
         return Ok(None);
     };
@@ -104,38 +106,42 @@ async fn named(cx: &Context, name: Option<&str>) -> Result<Option<Address>, Erro
     if cx.caller.is_root() && is_own {
         return Ok(None);
     }
-    Address::of(cx, name).await.map(Some)
+    KeyRef::resolve(cx, name).await.map(Some)
 }
 
 /// Returns the key that decrypts the ciphertext of a request.
-async fn source(cx: &Context, members: &Members, prefix: &str) -> Result<Option<Address>, Error> {
+async fn source(
+    cx: &Context,
+    members: &InputMembers,
+    prefix: &str,
+) -> Result<Option<KeyRef>, Error> {
     let member = |name: &str| text(members, &format!("{prefix}{name}"));
     let blob: Blob = read(members, "CiphertextBlob");
-    let owner = Head::read(&blob).map(|(head, _)| head.account);
+    let owner = BlobHeader::read(&blob).map(|(head, _)| head.account);
     let is_own = owner.is_none_or(|owner| owner == *cx.account());
     let key_id = member("KeyId");
     let modifiers: Vec<String> = read(members, "DryRunModifiers");
     let is_dry_run = prefix.is_empty() && ignores_ciphertext(read(members, "DryRun"), &modifiers);
     if is_dry_run || cx.caller.is_root() && is_own {
-        return named(cx, key_id).await;
+        return named_key(cx, key_id).await;
     }
     let algorithm = member("EncryptionAlgorithm");
     let address = usable::source(cx, key_id, algorithm, &blob).await?;
     if key_id.is_none() {
-        view(&address).await.map_err(usable::hidden)?;
+        view(&address).await.map_err(usable::hide_missing_key)?;
     }
     Ok(Some(address))
 }
 
 /// Returns the permissions for keys that a request needs.
-async fn needed(
+async fn required_permissions(
     cx: &Context,
     operation: &'static str,
-    members: &Members,
-) -> Result<Vec<Needed>, Error> {
+    members: &InputMembers,
+) -> Result<Vec<RequiredPermission>, Error> {
     let mut all = Vec::new();
-    let mut need = |action, address: Option<Address>, context| {
-        all.extend(address.map(|address| Needed {
+    let mut need = |action, address: Option<KeyRef>, context| {
+        all.extend(address.map(|address| RequiredPermission {
             action,
             address,
             pairs: read(members, context),
@@ -152,29 +158,29 @@ async fn needed(
         "ReEncrypt" => {
             let from = source(cx, members, "Source").await?;
             need("ReEncryptFrom", from, "SourceEncryptionContext");
-            let to = named(cx, text(members, "DestinationKeyId")).await?;
+            let to = named_key(cx, text(members, "DestinationKeyId")).await?;
             need("ReEncryptTo", to, "DestinationEncryptionContext");
         }
         "CreateAlias" | "UpdateAlias" | "DeleteAlias" => {
             // A name without the alias prefix is rejected later.
             let alias = text(members, "AliasName").filter(|name| name.starts_with(ALIAS));
             if operation != "CreateAlias" {
-                need(operation, named(cx, alias).await?, "");
+                need(operation, named_key(cx, alias).await?, "");
             }
-            let target = named(cx, text(members, "TargetKeyId")).await?;
+            let target = named_key(cx, text(members, "TargetKeyId")).await?;
             need(operation, target, "");
         }
         "RetireGrant" => {
             let member = |name: &str| text(members, name);
             let (token, key_id) = (member("GrantToken"), member("KeyId"));
-            let retired = grants::retired(cx, token, key_id, member("GrantId")).await?;
+            let retired = grants::grant_to_retire(cx, token, key_id, member("GrantId")).await?;
             need(operation, Some(retired.0), "");
             for needed in &mut all {
                 needed.grant_id.clone_from(&retired.1);
             }
         }
         _ => {
-            let address = named(cx, text(members, "KeyId")).await?;
+            let address = named_key(cx, text(members, "KeyId")).await?;
             need(operation, address, "EncryptionContext");
         }
     }
@@ -182,7 +188,7 @@ async fn needed(
 }
 
 /// Returns a key from the mirror, or from the store if it is new.
-async fn view(address: &Address) -> Result<Arc<KeyView>, Error> {
+async fn view(address: &KeyRef) -> Result<Arc<KeyView>, Error> {
     if let Some(view) = address.home.watched::<Key>(&address.id) {
         return Ok(view);
     }
@@ -190,7 +196,11 @@ async fn view(address: &Address) -> Result<Arc<KeyView>, Error> {
 }
 
 /// Returns the condition keys of a request, with names in lower case.
-fn facts(cx: &Context, needed: &Needed, view: &KeyView) -> Vec<(String, String)> {
+fn condition_values(
+    cx: &Context,
+    needed: &RequiredPermission,
+    view: &KeyView,
+) -> Vec<(String, String)> {
     let key = &view.key;
     let origin = if key.is_external {
         "EXTERNAL"
@@ -237,30 +247,30 @@ fn facts(cx: &Context, needed: &Needed, view: &KeyView) -> Vec<(String, String)>
 }
 
 /// Checks one permission.
-async fn ask(cx: &Context, needed: &Needed) -> Result<(), Error> {
+async fn check_permission(cx: &Context, needed: &RequiredPermission) -> Result<(), Error> {
     let address = &needed.address;
     let is_own = address.home.account() == cx.account();
     if is_own && cx.caller.is_root() {
         return Ok(());
     }
     let view = view(address).await?;
-    let facts = facts(cx, needed, &view);
+    let facts = condition_values(cx, needed, &view);
     let facts = facts.iter().map(|(name, value)| (&**name, &**value));
     let context: Vec<(&str, &str)> = facts.collect();
     let (action, arn) = (format!("kms:{}", needed.action), address.arn());
     let decide = |policy: &Policy| {
-        let question = Question {
+        let question = AccessQuery {
             action: &action,
             resource: &arn,
             policy: Some(policy),
             is_own,
             context: &context,
         };
-        cx.permissions.ask(&question)?;
+        cx.permissions.check_access(&question)?;
         // "No AWS principal has any permissions to a KMS key unless that permission is explicitly
         // allowed in a key policy, IAM policy, or grant." An IAM policy applies only if the key
         // policy allows it.
-        if cx.permissions.is_let(&question) {
+        if cx.permissions.resource_policy_allows(&question) {
             return Ok(());
         }
         let caller = cx.caller.arn();
@@ -269,17 +279,18 @@ async fn ask(cx: &Context, needed: &Needed) -> Result<(), Error> {
              resource-based policy allows the {action} action"
         )))
     };
-    let none = Policy::of_all(Vec::new());
+    let none = Policy::from_statements(Vec::new());
     let policy = view.policy.as_ref().unwrap_or(&none);
-    let Err(refusal) = decide(policy) else {
+    let Err(rejection) = decide(policy) else {
         return Ok(());
     };
-    if refusal.code() != codes::ACCESS_DENIED {
-        return Err(refusal);
+    if rejection.code() != codes::ACCESS_DENIED {
+        return Err(rejection);
     }
     let with_grants = grants::with_grants(needed, policy).await?;
-    match with_grants.statement.len() == policy.statement.len() {
-        true => Err(refusal),
-        false => decide(&with_grants),
+    if with_grants.statement.len() == policy.statement.len() {
+        Err(rejection)
+    } else {
+        decide(&with_grants)
     }
 }

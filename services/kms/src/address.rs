@@ -3,10 +3,10 @@
 
 use hearth_core::Arn;
 use hearth_core::ids::AccountId;
-use hearth_kit::{Context, Error, Found};
+use hearth_kit::{Context, Error, StoredDocument};
 
 use crate::aliases;
-use crate::documents::{Key, State};
+use crate::documents::{Key, KeyLifecycleState};
 use crate::model::codes;
 
 /// The prefix of alias names.
@@ -16,7 +16,7 @@ pub(crate) const MULTI_REGION: &str = "mrk-";
 
 /// A key that a request names.
 #[derive(Clone, Debug)]
-pub(crate) struct Address {
+pub(crate) struct KeyRef {
     /// The context in which the owner's documents are read and changed.
     pub(crate) home: Context,
     pub(crate) id: String,
@@ -63,12 +63,12 @@ fn parse<'a>(region: &str, own: &AccountId, text: &'a str) -> Result<(AccountId,
     }
 }
 
-impl Address {
+impl KeyRef {
     /// Finds the key that a request names.
     ///
     /// # Errors
     /// The text names no key, or an alias that does not exist.
-    pub(crate) async fn of(cx: &Context, text: &str) -> Result<Self, Error> {
+    pub(crate) async fn resolve(cx: &Context, text: &str) -> Result<Self, Error> {
         let (account, name) = parse(&cx.region, cx.account(), text)?;
         let home = cx.in_account(&account);
         if name.starts_with(ALIAS) {
@@ -90,13 +90,14 @@ impl Address {
 
     /// Finds a key of the caller's own account. The operation does not support keys of other
     /// accounts.
-    pub(crate) async fn of_own(cx: &Context, text: &str) -> Result<Self, Error> {
-        let address = Self::of(cx, text).await?;
-        match address.home.account() == cx.account() {
-            true => Ok(address),
-            false => Err(Error::access_denied(format!(
+    pub(crate) async fn resolve_own(cx: &Context, text: &str) -> Result<Self, Error> {
+        let address = Self::resolve(cx, text).await?;
+        if address.home.account() == cx.account() {
+            Ok(address)
+        } else {
+            Err(Error::access_denied(format!(
                 "The operation is not for keys of other accounts: {text}"
-            ))),
+            )))
         }
     }
 
@@ -110,7 +111,7 @@ impl Address {
     }
 
     /// Reads the key.
-    pub(crate) async fn key(&self) -> Result<Found<Key>, Error> {
+    pub(crate) async fn key(&self) -> Result<StoredDocument<Key>, Error> {
         let now_ms = self.home.platform.unix_ms();
         let found = self.home.get::<Key>(&self.id).await?;
         let found = found.filter(|found| !found.value.is_deleted(now_ms));
@@ -121,12 +122,12 @@ impl Address {
     /// write conflict.
     pub(crate) async fn change<R: Send>(
         &self,
-        states: &[State],
-        mut change: impl FnMut(&mut Found<Key>) -> Result<R, Error> + Send,
+        states: &[KeyLifecycleState],
+        mut change: impl FnMut(&mut StoredDocument<Key>) -> Result<R, Error> + Send,
     ) -> Result<R, Error> {
         let now_ms = self.home.platform.unix_ms();
         let arn = self.arn();
-        let change = |found: &mut Found<Key>| {
+        let change = |found: &mut StoredDocument<Key>| {
             if found.value.is_deleted(now_ms) {
                 return Err(self.missing());
             }
@@ -162,7 +163,7 @@ pub async fn key_status(cx: &Context, name: &str) -> Result<KeyStatus, Error> {
     if name.starts_with("alias/aws/") || name.contains(":alias/aws/") {
         return Ok(KeyStatus::Managed);
     }
-    let address = match Address::of(cx, name).await {
+    let address = match KeyRef::resolve(cx, name).await {
         Err(error) if error.code() == codes::NOT_FOUND => return Ok(KeyStatus::Unknown),
         address => address?,
     };
@@ -170,7 +171,7 @@ pub async fn key_status(cx: &Context, name: &str) -> Result<KeyStatus, Error> {
     Ok(
         found.map_or(KeyStatus::Unknown, |found| KeyStatus::Customer {
             arn: address.arn(),
-            is_enabled: found.value.state(cx.platform.unix_ms()) == State::Enabled,
+            is_enabled: found.value.state(cx.platform.unix_ms()) == KeyLifecycleState::Enabled,
         }),
     )
 }

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use hearth_aws_protocol::ErrorCode;
-use hearth_kit::{Context, Error, Found, New, timestamp, too_many_writers};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, too_many_writers};
 
-use crate::address::{ALIAS, Address, not_found};
-use crate::documents::{Alias, Key, State};
+use crate::address::{ALIAS, KeyRef, not_found};
+use crate::documents::{Alias, Key, KeyLifecycleState};
 use crate::model::{
     AliasListEntry, CreateAliasRequest, DeleteAliasRequest, ListAliasesRequest,
     ListAliasesResponse, UpdateAliasRequest, codes,
@@ -51,22 +51,26 @@ fn check_name(name: &str) -> Result<(), Error> {
     if rest.starts_with("aws/") {
         return Err(Error::new(NOT_AUTHORIZED, ""));
     }
-    match rest.is_empty() || rest.contains(':') {
-        true => Err(invalid(format!(
+    if rest.is_empty() || rest.contains(':') {
+        Err(invalid(format!(
             "{name} contains invalid characters for an alias"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 
 /// Finds the key that an alias should point to.
-async fn new_target(cx: &Context, key_id: &str) -> Result<(Address, Found<Key>), Error> {
-    let address = Address::of_own(cx, key_id).await?;
+async fn new_target(cx: &Context, key_id: &str) -> Result<(KeyRef, StoredDocument<Key>), Error> {
+    let address = KeyRef::resolve_own(cx, key_id).await?;
     if address.alias.is_some() {
         return Err(invalid("Aliases must refer to keys. Not aliases"));
     }
     let key = address.key().await?;
-    let states = [State::Disabled, State::PendingImport];
+    let states = [
+        KeyLifecycleState::Disabled,
+        KeyLifecycleState::PendingImport,
+    ];
     let now_ms = cx.platform.unix_ms();
     key.value.check_state(&address.arn(), now_ms, &states)?;
     Ok((address, key))
@@ -88,10 +92,10 @@ pub(crate) async fn create_alias(cx: &Context, input: CreateAliasRequest) -> Res
             created_ms: now_ms,
             updated_ms: now_ms,
         };
-        plan.fewer::<Alias>("", ALIASES_MAX, too_many());
+        plan.require_fewer_than::<Alias>("", ALIASES_MAX, too_many());
         // Ensures that the key is not deleted concurrently.
         plan.unchanged(&key);
-        plan.create(New {
+        plan.create(NewDocument {
             name: &name,
             value: &alias,
             tags: &BTreeMap::new(),
@@ -118,8 +122,9 @@ pub(crate) async fn update_alias(cx: &Context, input: UpdateAliasRequest) -> Res
         let found = cx.get::<Alias>(&name).await?;
         let mut alias = found.ok_or_else(|| missing(cx, &name))?;
         let (address, key) = new_target(cx, &input.target_key_id).await?;
-        let before = Address::new(address.home, alias.value.key_id).key().await?;
-        let kind = |key: &Found<Key>| (key.value.usage.clone(), key.value.spec.is_symmetric());
+        let before = KeyRef::new(address.home, alias.value.key_id).key().await?;
+        let kind =
+            |key: &StoredDocument<Key>| (key.value.usage.clone(), key.value.spec.is_symmetric());
         if kind(&before) != kind(&key) {
             let text = "The new key must have the type and the usage of the alias's present key.";
             return Err(invalid(text));
@@ -157,13 +162,13 @@ pub(crate) async fn list_aliases(
 ) -> Result<ListAliasesResponse, Error> {
     let of = match &input.key_id {
         Some(id) => {
-            let address = Address::of_own(cx, id).await?;
+            let address = KeyRef::resolve_own(cx, id).await?;
             address.key().await?;
             Some(address.id)
         }
         None => None,
     };
-    let take = |found: Found<Alias>| {
+    let take = |found: StoredDocument<Alias>| {
         let alias = found.value;
         let is_wanted = of.as_ref().is_none_or(|id| *id == alias.key_id);
         is_wanted.then(|| AliasListEntry {

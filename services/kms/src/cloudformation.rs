@@ -1,10 +1,10 @@
 //! CloudFormation's resource types of KMS.
 
 use hearth_kit::cloudformation::{
-    Job, Physical, Provider, Reading, TagFormat, TagOperations, TagTarget, Type, call, document,
-    member, physical, text,
+    PhysicalResource, Provider, ReadOperations, ResourceHandlers, ResourceJob, TagFormat,
+    TagOperations, TagTarget, call, document, member, physical, text,
 };
-use hearth_kit::{Context, Failure};
+use hearth_kit::{CallError, Context};
 use serde_json::{Map, Value, json};
 
 const SERVICE: &str = "kms";
@@ -17,15 +17,15 @@ pub(crate) static PROVIDER: Provider = Provider::new(
 .with_readings(READINGS)
 .with_tags(tag_target);
 
-const TYPES: &[Type] = &[
-    Type {
+const TYPES: &[ResourceHandlers] = &[
+    ResourceHandlers {
         name: "AWS::KMS::Key",
         attributes: &["Arn", "KeyId"],
         create: |job| Box::pin(create_key(job)),
         update: |job| Box::pin(update_key(job)),
         delete: |job| Box::pin(delete_key(job)),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::KMS::Alias",
         attributes: &[],
         create: |job| Box::pin(create_alias(job)),
@@ -46,7 +46,7 @@ const TYPES: &[Type] = &[
     },
 ];
 
-async fn create_alias(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn create_alias(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.text("AliasName").unwrap_or_default();
     let input = json!({ "AliasName": name, "TargetKeyId": job.text("TargetKeyId") });
     job.call(SERVICE, "CreateAlias", input).await?;
@@ -54,7 +54,7 @@ async fn create_alias(job: &Job<'_>) -> Result<Physical, Failure> {
 }
 
 /// Returns the tags in KMS's format, or null if there are none.
-fn tags(job: &Job<'_>) -> Value {
+fn tags(job: &ResourceJob<'_>) -> Value {
     let tags = job.tags().into_iter();
     let tags = tags.map(|(key, value)| json!({ "TagKey": key, "TagValue": value }));
     let tags: Vec<Value> = tags.collect();
@@ -65,7 +65,7 @@ fn tags(job: &Job<'_>) -> Value {
     }
 }
 
-async fn create_key(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn create_key(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let input = json!({
         "BypassPolicyLockoutSafetyCheck": job.property("BypassPolicyLockoutSafetyCheck"),
         "Description": job.text("Description"),
@@ -76,20 +76,20 @@ async fn create_key(job: &Job<'_>) -> Result<Physical, Failure> {
         "Policy": job.property("KeyPolicy").map(text),
         "Tags": tags(job),
     });
-    let answer = job.call(SERVICE, "CreateKey", input).await?;
-    let made = answer.get("KeyMetadata").and_then(Value::as_object);
+    let response = job.call(SERVICE, "CreateKey", input).await?;
+    let made = response.get("KeyMetadata").and_then(Value::as_object);
     let made = made.cloned().unwrap_or_default();
     let id = member(&made, "KeyId");
     let attributes = json!({ "Arn": member(&made, "Arn"), "KeyId": id });
     let made = physical(id, attributes, Value::Null);
-    job.note(&made);
+    job.record_partial(&made);
     set_states(job, &made.id).await?;
     Ok(made)
 }
 
 /// Sets a key's rotation and whether it is enabled. Rotation can be set only on an enabled key, so
 /// a disabled one is enabled temporarily.
-async fn set_states(job: &Job<'_>, id: &str) -> Result<(), Failure> {
+async fn set_states(job: &ResourceJob<'_>, id: &str) -> Result<(), CallError> {
     let is = |name: &str, value: &str| job.text(name).is_some_and(|text| text == value);
     let of = json!({ "KeyId": id });
     let may_be_disabled = job.changed.contains("Enabled") || is("Enabled", "false");
@@ -110,7 +110,7 @@ async fn set_states(job: &Job<'_>, id: &str) -> Result<(), Failure> {
 }
 
 /// Updates a key. No change replaces it, because data would be lost with it.
-async fn update_key(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn update_key(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let id = job.id();
     if job.changed.contains("Description") {
         let description = job.text("Description").unwrap_or_default();
@@ -133,7 +133,7 @@ async fn update_key(job: &Job<'_>) -> Result<Physical, Failure> {
 
 /// Schedules the deletion of a key. A key that is already pending deletion is not an error. A
 /// delete job has no properties, but the attributes hold those of the last update.
-async fn delete_key(job: &Job<'_>) -> Result<(), Failure> {
+async fn delete_key(job: &ResourceJob<'_>) -> Result<(), CallError> {
     let attributes = job.before.map(|before| &before.attributes);
     let days = attributes.and_then(|known| known.get("PendingWindowInDays"));
     let input = json!({ "KeyId": job.id(), "PendingWindowInDays": days });
@@ -144,7 +144,7 @@ async fn delete_key(job: &Job<'_>) -> Result<(), Failure> {
 }
 
 /// Adds the policy, the rotation and the tags of a key that was read.
-async fn complete(cx: &Context, properties: &mut Map<String, Value>) -> Result<(), Failure> {
+async fn complete(cx: &Context, properties: &mut Map<String, Value>) -> Result<(), CallError> {
     let of = json!({ "KeyId": properties.get("KeyId") });
     let policy = call(cx, SERVICE, "GetKeyPolicy", of.clone()).await?;
     let policy = document(&member(&policy, "Policy"));
@@ -165,18 +165,18 @@ async fn complete(cx: &Context, properties: &mut Map<String, Value>) -> Result<(
     Ok(())
 }
 
-const READINGS: &[Reading] = &[
-    Reading::new("AWS::KMS::Alias", "kms", "", "ListAliases"),
-    Reading::new("AWS::KMS::Key", "kms", "DescribeKey", "ListKeys")
+const READINGS: &[ReadOperations] = &[
+    ReadOperations::new("AWS::KMS::Alias", "kms", "", "ListAliases"),
+    ReadOperations::new("AWS::KMS::Key", "kms", "DescribeKey", "ListKeys")
         .inside(&["KeyMetadata"])
-        .completed(|cx, properties| Box::pin(complete(cx, properties))),
+        .with_extra_properties(|cx, properties| Box::pin(complete(cx, properties))),
 ];
 
-fn tag_target(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
+fn tag_target(job: &ResourceJob<'_>, physical: &PhysicalResource) -> Option<TagTarget> {
     let target = TagOperations {
         format: TagFormat::PrefixedList,
         ..TagOperations::listed_by(SERVICE, "ListResourceTags", "KeyId")
     }
-    .of(&physical.id);
+    .for_resource(&physical.id);
     (job.kind == "AWS::KMS::Key").then_some(target)
 }

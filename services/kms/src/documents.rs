@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use hearth_aws_protocol::types::Blob;
 use hearth_core::policy::Policy;
-use hearth_kit::{Error, Found, Stored, Watched};
+use hearth_kit::{DocumentType, Error, StoredDocument, WatchedDocument};
 use serde::{Deserialize, Serialize};
 
 use crate::model::{GrantConstraints, codes};
@@ -35,13 +35,13 @@ pub(crate) struct Key {
     #[serde(default)]
     pub(crate) rotation: Rotation,
     /// All key material, from the oldest to the newest.
-    pub(crate) materials: Vec<Material>,
+    pub(crate) materials: Vec<KeyMaterial>,
     /// The public key of a key pair, in DER.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) public: Option<Blob>,
 }
 
-impl Stored for Key {
+impl DocumentType for Key {
     const KIND: &'static str = "kms/key";
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct Rotation {
 
 /// The role of key material.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Role {
+pub(crate) enum MaterialRole {
     /// It encrypts and decrypts.
     Current,
     /// It decrypts.
@@ -72,10 +72,10 @@ pub(crate) enum Role {
 
 /// Key material without its secret bytes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Material {
+pub(crate) struct KeyMaterial {
     /// 64 hexadecimal digits, derived from the key's id and the secret bytes.
     pub(crate) id: String,
-    pub(crate) role: Role,
+    pub(crate) role: MaterialRole,
     /// Whether imported material was deleted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_deleted: bool,
@@ -92,12 +92,12 @@ pub(crate) struct Material {
     pub(crate) was_on_demand: bool,
 }
 
-impl Material {
+impl KeyMaterial {
     /// Creates material that is current from now on.
     pub(crate) fn current(id: String) -> Self {
         Self {
             id,
-            role: Role::Current,
+            role: MaterialRole::Current,
             is_deleted: false,
             expires_ms: None,
             description: None,
@@ -107,21 +107,21 @@ impl Material {
     }
 
     /// Whether the secret bytes can be used.
-    pub(crate) fn is_there(&self, now_ms: u64) -> bool {
+    pub(crate) fn is_available(&self, now_ms: u64) -> bool {
         !self.is_deleted && self.expires_ms.is_none_or(|end| now_ms < end)
     }
 }
 
 /// The state of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum State {
+pub(crate) enum KeyLifecycleState {
     Enabled,
     Disabled,
     PendingDeletion,
     PendingImport,
 }
 
-impl State {
+impl KeyLifecycleState {
     /// Returns AWS's name of the state.
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -140,15 +140,17 @@ impl Key {
     }
 
     /// Returns the material that encrypts. A key has none before its first import.
-    pub(crate) fn current(&self) -> Option<&Material> {
-        self.materials.iter().find(|one| one.role == Role::Current)
+    pub(crate) fn current(&self) -> Option<&KeyMaterial> {
+        self.materials
+            .iter()
+            .find(|one| one.role == MaterialRole::Current)
     }
 
     /// Deletes imported material. Material pending rotation "is not permanently associated with the
     /// KMS key", so other material can replace it. Any other material must be imported again.
-    pub(crate) fn forget(&mut self, id: &str) {
+    pub(crate) fn delete_material(&mut self, id: &str) {
         self.materials
-            .retain(|one| one.id != id || one.role != Role::Pending);
+            .retain(|one| one.id != id || one.role != MaterialRole::Pending);
         for one in self.materials.iter_mut().filter(|one| one.id == id) {
             one.is_deleted = true;
         }
@@ -156,17 +158,18 @@ impl Key {
 
     /// Returns the state at a time. A key with imported material needs all of it, except for the
     /// material that is pending rotation.
-    pub(crate) fn state(&self, now_ms: u64) -> State {
+    pub(crate) fn state(&self, now_ms: u64) -> KeyLifecycleState {
         let mut used = self.materials.iter();
-        let is_whole = used.all(|one| one.role == Role::Pending || one.is_there(now_ms));
+        let is_whole =
+            used.all(|one| one.role == MaterialRole::Pending || one.is_available(now_ms));
         if self.deletion_ms.is_some() {
-            State::PendingDeletion
+            KeyLifecycleState::PendingDeletion
         } else if self.current().is_none() || !is_whole {
-            State::PendingImport
+            KeyLifecycleState::PendingImport
         } else if self.is_disabled {
-            State::Disabled
+            KeyLifecycleState::Disabled
         } else {
-            State::Enabled
+            KeyLifecycleState::Enabled
         }
     }
 
@@ -175,17 +178,17 @@ impl Key {
         &self,
         arn: &str,
         now_ms: u64,
-        others: &[State],
+        others: &[KeyLifecycleState],
     ) -> Result<(), Error> {
         let state = self.state(now_ms);
         if others.contains(&state) {
             return Ok(());
         }
         let (code, why) = match state {
-            State::Enabled => return Ok(()),
-            State::Disabled => (codes::DISABLED, "disabled"),
-            State::PendingDeletion => (codes::KMS_INVALID_STATE, "pending deletion"),
-            State::PendingImport => (codes::KMS_INVALID_STATE, "pending import"),
+            KeyLifecycleState::Enabled => return Ok(()),
+            KeyLifecycleState::Disabled => (codes::DISABLED, "disabled"),
+            KeyLifecycleState::PendingDeletion => (codes::KMS_INVALID_STATE, "pending deletion"),
+            KeyLifecycleState::PendingImport => (codes::KMS_INVALID_STATE, "pending import"),
         };
         Err(Error::new(code, format!("{arn} is {why}.")))
     }
@@ -194,21 +197,23 @@ impl Key {
 /// The secret bytes of a key, by the id of their material. `Debug` shows only lengths.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct Secrets(pub(crate) BTreeMap<String, Blob>);
+pub(crate) struct KeySecrets(pub(crate) BTreeMap<String, Blob>);
 
-impl Secrets {
+impl KeySecrets {
     /// Reads the secret part of a key's document.
-    pub(crate) fn of(found: &Found<Key>) -> Result<Self, Error> {
+    pub(crate) fn from_document(found: &StoredDocument<Key>) -> Result<Self, Error> {
         let Some(text) = &found.secret else {
             return Ok(Self::default());
         };
         // The parser's error may contain part of the secret text.
-        hearth_core::json::from_str(text).map_err(|_| broken("The key material cannot be read."))
+        hearth_core::json::from_str(text)
+            .map_err(|_| internal_error("The key material cannot be read."))
     }
 
     /// Returns the secret part of a document.
     pub(crate) fn text(&self) -> Result<String, Error> {
-        serde_json::to_string(self).map_err(|_| broken("The key material cannot be written."))
+        serde_json::to_string(self)
+            .map_err(|_| internal_error("The key material cannot be written."))
     }
 
     /// Returns the secret bytes of a material.
@@ -218,7 +223,7 @@ impl Secrets {
 }
 
 /// Returns an internal error.
-pub(crate) fn broken(text: &str) -> Error {
+pub(crate) fn internal_error(text: &str) -> Error {
     Error::new(codes::KMS_INTERNAL, text)
 }
 
@@ -231,10 +236,10 @@ pub(crate) struct KeyView {
     pub(crate) policy: Option<Policy>,
 }
 
-impl Watched for Key {
+impl WatchedDocument for Key {
     type View = KeyView;
 
-    fn view(found: Found<Self>) -> KeyView {
+    fn view(found: StoredDocument<Self>) -> KeyView {
         KeyView {
             policy: hearth_core::json::from_str(&found.value.policy).ok(),
             key: found.value,
@@ -252,14 +257,14 @@ pub(crate) struct Alias {
     pub(crate) updated_ms: u64,
 }
 
-impl Stored for Alias {
+impl DocumentType for Alias {
     const KIND: &'static str = "kms/alias";
 }
 
-impl Watched for Alias {
+impl WatchedDocument for Alias {
     type View = Self;
 
-    fn view(found: Found<Self>) -> Self {
+    fn view(found: StoredDocument<Self>) -> Self {
         found.value
     }
 }
@@ -270,16 +275,16 @@ pub(crate) struct Grant {
     pub(crate) created_ms: u64,
     /// The account that created the grant.
     pub(crate) issuer: String,
-    pub(crate) terms: Terms,
+    pub(crate) terms: GrantTerms,
 }
 
-impl Stored for Grant {
+impl DocumentType for Grant {
     const KIND: &'static str = "kms/grant";
 }
 
 /// The terms of a grant.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Terms {
+pub(crate) struct GrantTerms {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) name: Option<String>,
     /// The ARN of the principal that may use the key, or the name of a service.
@@ -301,7 +306,7 @@ mod tests {
         let key = Key {
             created_ms: 0,
             description: String::new(),
-            spec: Spec::of("SYMMETRIC_DEFAULT").unwrap(),
+            spec: Spec::from_name("SYMMETRIC_DEFAULT").unwrap(),
             usage: "ENCRYPT_DECRYPT".to_owned(),
             is_external: true,
             is_managed: false,
@@ -309,38 +314,44 @@ mod tests {
             deletion_ms: None,
             policy: "{}".to_owned(),
             rotation: Rotation::default(),
-            materials: vec![Material::current("a".to_owned())],
+            materials: vec![KeyMaterial::current("a".to_owned())],
             public: None,
         };
-        let pending = Material {
-            role: Role::Pending,
+        let pending = KeyMaterial {
+            role: MaterialRole::Pending,
             is_deleted: true,
-            ..Material::current("b".to_owned())
+            ..KeyMaterial::current("b".to_owned())
         };
-        let expired = Material {
-            role: Role::Former,
+        let expired = KeyMaterial {
+            role: MaterialRole::Former,
             expires_ms: Some(5),
             ..pending.clone()
         };
         type Change = fn(&mut Key);
-        let cases: [(Change, State); 4] = [
-            (|_| (), State::Enabled),
-            (|key| key.is_disabled = true, State::Disabled),
-            (|key| key.materials.clear(), State::PendingImport),
-            (|key| key.deletion_ms = Some(9), State::PendingDeletion),
+        let cases: [(Change, KeyLifecycleState); 4] = [
+            (|_| (), KeyLifecycleState::Enabled),
+            (|key| key.is_disabled = true, KeyLifecycleState::Disabled),
+            (
+                |key| key.materials.clear(),
+                KeyLifecycleState::PendingImport,
+            ),
+            (
+                |key| key.deletion_ms = Some(9),
+                KeyLifecycleState::PendingDeletion,
+            ),
         ];
         for (change, state) in cases {
             let mut changed = key.clone();
             change(&mut changed);
             assert_eq!(changed.state(5), state);
-            let refused = changed.check_state("k", 5, &[]);
-            assert_eq!(refused.is_ok(), state == State::Enabled);
+            let rejected = changed.check_state("k", 5, &[]);
+            assert_eq!(rejected.is_ok(), state == KeyLifecycleState::Enabled);
             assert!(changed.check_state("k", 5, &[state]).is_ok());
         }
         let mut key = key;
         key.materials.push(pending);
-        assert_eq!(key.state(5), State::Enabled);
+        assert_eq!(key.state(5), KeyLifecycleState::Enabled);
         key.materials.push(expired);
-        assert_eq!(key.state(5), State::PendingImport);
+        assert_eq!(key.state(5), KeyLifecycleState::PendingImport);
     }
 }

@@ -10,18 +10,18 @@ use crate::model::{
     GenerateDataKeyWithoutPlaintextRequest, GenerateDataKeyWithoutPlaintextResponse,
     GenerateRandomRequest, GenerateRandomResponse, ReEncryptRequest, ReEncryptResponse, codes,
 };
-use crate::sealed::Pairs;
-use crate::specs::{ENCRYPT, Kind, SYMMETRIC, Spec};
-use crate::usable::{Encrypted, Usable, check_dry_run, check_recipient, ignores_ciphertext};
+use crate::sealed::EncryptionContext;
+use crate::specs::{ENCRYPT, MaterialKind, SYMMETRIC, Spec};
+use crate::usable::{DecryptInput, UsableKey, check_dry_run, check_recipient, ignores_ciphertext};
 use crate::{invalid, material, unsupported};
 
 pub(crate) async fn encrypt(cx: &Context, input: EncryptRequest) -> Result<EncryptResponse, Error> {
-    let key = Usable::of(cx, &input.key_id, ENCRYPT, "Encrypt").await?;
+    let key = UsableKey::resolve(cx, &input.key_id, ENCRYPT, "Encrypt").await?;
     let algorithm = input.encryption_algorithm;
     let algorithm = algorithm.unwrap_or_else(|| SYMMETRIC.to_owned());
     let context = input.encryption_context.unwrap_or_default();
     let plaintext = input.plaintext;
-    let ciphertext = key.encrypt(cx, &algorithm, (&context, &plaintext))?;
+    let ciphertext = key.encrypt(cx, &algorithm, &context, &plaintext)?;
     check_dry_run(input.dry_run)?;
     Ok(EncryptResponse {
         ciphertext_blob: Some(ciphertext.into()),
@@ -33,7 +33,7 @@ pub(crate) async fn encrypt(cx: &Context, input: EncryptRequest) -> Result<Encry
 pub(crate) async fn decrypt(cx: &Context, input: DecryptRequest) -> Result<DecryptResponse, Error> {
     check_recipient(input.recipient.as_ref())?;
     if ignores_ciphertext(input.dry_run, &input.dry_run_modifiers.unwrap_or_default()) {
-        Usable::of(
+        UsableKey::resolve(
             cx,
             input.key_id.as_deref().unwrap_or_default(),
             ENCRYPT,
@@ -42,7 +42,7 @@ pub(crate) async fn decrypt(cx: &Context, input: DecryptRequest) -> Result<Decry
         .await?;
         check_dry_run(input.dry_run)?;
     }
-    let encrypted = Encrypted {
+    let encrypted = DecryptInput {
         key_id: input.key_id,
         algorithm: input.encryption_algorithm,
         context: input.encryption_context.unwrap_or_default(),
@@ -63,7 +63,7 @@ pub(crate) async fn re_encrypt(
     cx: &Context,
     input: ReEncryptRequest,
 ) -> Result<ReEncryptResponse, Error> {
-    let encrypted = Encrypted {
+    let encrypted = DecryptInput {
         key_id: input.source_key_id,
         algorithm: input.source_encryption_algorithm,
         context: input.source_encryption_context.unwrap_or_default(),
@@ -71,14 +71,14 @@ pub(crate) async fn re_encrypt(
     };
     let source = encrypted.decrypt(cx, "ReEncryptFrom").await?;
     let key_id = input.destination_key_id.as_str();
-    let key = Usable::of(cx, key_id, ENCRYPT, "ReEncryptTo").await?;
+    let key = UsableKey::resolve(cx, key_id, ENCRYPT, "ReEncryptTo").await?;
     let algorithm = input.destination_encryption_algorithm;
     let algorithm = algorithm.unwrap_or_else(|| SYMMETRIC.to_owned());
     let context = input.destination_encryption_context.unwrap_or_default();
-    let ciphertext = key.encrypt(cx, &algorithm, (&context, &source.plaintext))?;
+    let ciphertext = key.encrypt(cx, &algorithm, &context, &source.plaintext)?;
     check_dry_run(input.dry_run)?;
     let material_id = match key.kind() {
-        Kind::Symmetric => Some(key.material_id()?.to_owned()),
+        MaterialKind::Symmetric => Some(key.material_id()?.to_owned()),
         _ => None,
     };
     Ok(ReEncryptResponse {
@@ -112,11 +112,11 @@ pub(crate) async fn generate_data_key(
     input: GenerateDataKeyRequest,
 ) -> Result<GenerateDataKeyResponse, Error> {
     check_recipient(input.recipient.as_ref())?;
-    let key = Usable::of(cx, &input.key_id, ENCRYPT, "GenerateDataKey").await?;
+    let key = UsableKey::resolve(cx, &input.key_id, ENCRYPT, "GenerateDataKey").await?;
     let length = data_key_len(input.key_spec.as_deref(), input.number_of_bytes)?;
     let context = input.encryption_context.unwrap_or_default();
     let plaintext = material::random(cx, length);
-    let ciphertext = key.encrypt(cx, SYMMETRIC, (&context, &plaintext))?;
+    let ciphertext = key.encrypt(cx, SYMMETRIC, &context, &plaintext)?;
     check_dry_run(input.dry_run)?;
     Ok(GenerateDataKeyResponse {
         ciphertext_blob: Some(ciphertext.into()),
@@ -131,11 +131,11 @@ pub(crate) async fn generate_data_key_without_plaintext(
     input: GenerateDataKeyWithoutPlaintextRequest,
 ) -> Result<GenerateDataKeyWithoutPlaintextResponse, Error> {
     let operation = "GenerateDataKeyWithoutPlaintext";
-    let key = Usable::of(cx, &input.key_id, ENCRYPT, operation).await?;
+    let key = UsableKey::resolve(cx, &input.key_id, ENCRYPT, operation).await?;
     let length = data_key_len(input.key_spec.as_deref(), input.number_of_bytes)?;
     let context = input.encryption_context.unwrap_or_default();
     let plaintext = material::random(cx, length);
-    let ciphertext = key.encrypt(cx, SYMMETRIC, (&context, &plaintext))?;
+    let ciphertext = key.encrypt(cx, SYMMETRIC, &context, &plaintext)?;
     check_dry_run(input.dry_run)?;
     Ok(GenerateDataKeyWithoutPlaintextResponse {
         ciphertext_blob: Some(ciphertext.into()),
@@ -155,18 +155,18 @@ struct DataKeyPair {
 /// Generates a data key pair, and encrypts the private key.
 async fn data_key_pair(
     cx: &Context,
-    key: Usable,
+    key: UsableKey,
     spec: &str,
-    (context, dry_run): (Option<Pairs>, Option<bool>),
+    (context, dry_run): (Option<EncryptionContext>, Option<bool>),
 ) -> Result<DataKeyPair, Error> {
     key.check_algorithm(SYMMETRIC)?;
-    let kind = Spec::of(spec).map(Spec::kind);
-    let kind = kind.filter(|kind| matches!(kind, Kind::Rsa(_) | Kind::Curve(_)));
+    let kind = Spec::from_name(spec).map(Spec::kind);
+    let kind = kind.filter(|kind| matches!(kind, MaterialKind::Rsa(_) | MaterialKind::Curve(_)));
     let kind = kind.ok_or_else(|| unsupported(format!("KeyPairSpec {spec} is not supported")))?;
     check_dry_run(dry_run)?;
     let pair = material::pair(kind).await?;
     let context = context.unwrap_or_default();
-    let ciphertext = key.encrypt(cx, SYMMETRIC, (&context, &pair.private))?;
+    let ciphertext = key.encrypt(cx, SYMMETRIC, &context, &pair.private)?;
     Ok(DataKeyPair {
         arn: key.arn,
         public: pair.public.into(),
@@ -180,7 +180,7 @@ pub(crate) async fn generate_data_key_pair(
     input: GenerateDataKeyPairRequest,
 ) -> Result<GenerateDataKeyPairResponse, Error> {
     check_recipient(input.recipient.as_ref())?;
-    let key = Usable::of(cx, &input.key_id, ENCRYPT, "GenerateDataKeyPair").await?;
+    let key = UsableKey::resolve(cx, &input.key_id, ENCRYPT, "GenerateDataKeyPair").await?;
     let spec = input.key_pair_spec;
     let how = (input.encryption_context, input.dry_run);
     let pair = data_key_pair(cx, key, &spec, how).await?;
@@ -199,7 +199,7 @@ pub(crate) async fn generate_data_key_pair_without_plaintext(
     input: GenerateDataKeyPairWithoutPlaintextRequest,
 ) -> Result<GenerateDataKeyPairWithoutPlaintextResponse, Error> {
     let operation = "GenerateDataKeyPairWithoutPlaintext";
-    let key = Usable::of(cx, &input.key_id, ENCRYPT, operation).await?;
+    let key = UsableKey::resolve(cx, &input.key_id, ENCRYPT, operation).await?;
     let spec = input.key_pair_spec;
     let how = (input.encryption_context, input.dry_run);
     let pair = data_key_pair(cx, key, &spec, how).await?;

@@ -6,19 +6,19 @@ use std::collections::BTreeMap;
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use hearth_core::policy::{Effect, Policy, Principal, Statement, Values};
-use hearth_kit::{Context, Error, Found, New, timestamp, too_many_writers};
+use hearth_core::policy::{Effect, Policy, PolicyValues, Principal, Statement};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, too_many_writers};
 
-use crate::access::Needed;
-use crate::address::Address;
-use crate::documents::{Grant, Terms, broken};
+use crate::access::RequiredPermission;
+use crate::address::KeyRef;
+use crate::documents::{Grant, GrantTerms, internal_error};
 use crate::invalid;
 use crate::model::{
     CreateGrantRequest, CreateGrantResponse, GrantConstraints, GrantListEntry, ListGrantsRequest,
     ListGrantsResponse, ListRetirableGrantsRequest, RetireGrantRequest, RevokeGrantRequest, codes,
 };
 use crate::pages::{self, SHORT_LIST};
-use crate::sealed::Pairs;
+use crate::sealed::EncryptionContext;
 use crate::usable::check_dry_run;
 
 /// "Grants per KMS key: 50,000". Hearth allows fewer, since each one is in the replicated state.
@@ -40,7 +40,7 @@ fn document(key_id: &str, grant_id: &str) -> String {
 }
 
 /// Returns the token of a grant. It names the key and the grant, and is not secret.
-fn token(address: &Address, grant_id: &str) -> String {
+fn token(address: &KeyRef, grant_id: &str) -> String {
     let text = format!("{}/{grant_id}", address.arn());
     URL_SAFE_NO_PAD.encode(text)
 }
@@ -53,7 +53,7 @@ fn read_token(token: &str) -> Option<(String, String)> {
 }
 
 /// Returns the terms that a request asks for.
-fn terms(input: CreateGrantRequest) -> Result<Terms, Error> {
+fn terms(input: CreateGrantRequest) -> Result<GrantTerms, Error> {
     let one = |arn: Option<String>, service: Option<String>| match (arn, service) {
         (Some(_), Some(_)) => Err(invalid(
             "Specify a principal or a service principal, and not both.",
@@ -65,7 +65,7 @@ fn terms(input: CreateGrantRequest) -> Result<Terms, Error> {
         (arn, service) => Ok(arn.or(service)),
     };
     let grantee = one(input.grantee_principal, input.grantee_service_principal)?;
-    Ok(Terms {
+    Ok(GrantTerms {
         name: input.name,
         grantee: grantee.ok_or_else(|| invalid("GranteePrincipal is required."))?,
         retiree: one(input.retiring_principal, input.retiring_service_principal)?,
@@ -76,12 +76,12 @@ fn terms(input: CreateGrantRequest) -> Result<Terms, Error> {
 
 /// Returns the id of a new grant. A named grant's id is derived from its terms, so that a repeated
 /// request finds the grant that the first one created.
-fn new_id(cx: &Context, key_id: &str, terms: &Terms) -> Result<String, Error> {
+fn new_id(cx: &Context, key_id: &str, terms: &GrantTerms) -> Result<String, Error> {
     if terms.name.is_none() {
         return Ok(format!("{}{}", cx.uuid(), cx.uuid()).replace('-', ""));
     }
     let text = serde_json::to_vec(&(key_id, terms));
-    let text = text.map_err(|_| broken("The grant cannot be written."))?;
+    let text = text.map_err(|_| internal_error("The grant cannot be written."))?;
     Ok(hex::encode(digest(&SHA256, &text)))
 }
 
@@ -90,7 +90,7 @@ pub(crate) async fn create_grant(
     cx: &Context,
     input: CreateGrantRequest,
 ) -> Result<CreateGrantResponse, Error> {
-    let address = Address::of(cx, &input.key_id).await?;
+    let address = KeyRef::resolve(cx, &input.key_id).await?;
     let (home, dry_run) = (&address.home, input.dry_run);
     let terms = terms(input)?;
     let grant_id = new_id(cx, &address.id, &terms)?;
@@ -113,10 +113,10 @@ pub(crate) async fn create_grant(
             terms: terms.clone(),
         };
         let text = format!("You have reached the maximum number of grants ({GRANTS_MAX}).");
-        let refusal = Error::new(codes::LIMIT_EXCEEDED, text);
-        plan.fewer::<Grant>(&document(&address.id, ""), GRANTS_MAX, refusal);
+        let rejection = Error::new(codes::LIMIT_EXCEEDED, text);
+        plan.require_fewer_than::<Grant>(&document(&address.id, ""), GRANTS_MAX, rejection);
         plan.unchanged(&key);
-        plan.create(New {
+        plan.create(NewDocument {
             name: &name,
             value: &grant,
             tags: &BTreeMap::new(),
@@ -130,7 +130,7 @@ pub(crate) async fn create_grant(
 }
 
 /// Returns a grant in the list format.
-fn entry(home: &Context, found: Found<Grant>) -> GrantListEntry {
+fn entry(home: &Context, found: StoredDocument<Grant>) -> GrantListEntry {
     let (key_id, grant_id) = found.name.split_once('/').unwrap_or_default();
     let grant = found.value;
     let is_arn = |principal: &String| principal.starts_with("arn:");
@@ -155,9 +155,9 @@ async fn list(
     home: &Context,
     prefix: &str,
     (marker, limit): (Option<String>, Option<i32>),
-    is_wanted: impl Fn(&Found<Grant>) -> bool + Send + Sync,
+    is_wanted: impl Fn(&StoredDocument<Grant>) -> bool + Send + Sync,
 ) -> Result<ListGrantsResponse, Error> {
-    let take = |found: Found<Grant>| is_wanted(&found).then(|| entry(home, found));
+    let take = |found: StoredDocument<Grant>| is_wanted(&found).then(|| entry(home, found));
     let after = pages::after(marker.as_deref())?;
     let limit = pages::limit(limit, SHORT_LIST);
     let (grants, next_marker) = home.list(prefix, after, limit, take).await?;
@@ -172,14 +172,14 @@ pub(crate) async fn list_grants(
     cx: &Context,
     input: ListGrantsRequest,
 ) -> Result<ListGrantsResponse, Error> {
-    let address = Address::of(cx, &input.key_id).await?;
+    let address = KeyRef::resolve(cx, &input.key_id).await?;
     address.key().await?;
     let grant_id = input.grant_id.as_deref().unwrap_or_default();
     if !grant_id.is_empty() {
         find(&address, grant_id).await?;
     }
     let grantee = input.grantee_principal.or(input.grantee_service_principal);
-    let is_wanted = |found: &Found<Grant>| {
+    let is_wanted = |found: &StoredDocument<Grant>| {
         let own = &found.value.terms.grantee;
         grantee.as_ref().is_none_or(|wanted| wanted == own)
     };
@@ -196,19 +196,24 @@ pub(crate) async fn list_retirable_grants(
         .retiring_principal
         .or(input.retiring_service_principal);
     let retiree = retiree.ok_or_else(|| invalid("RetiringPrincipal is required."))?;
-    let is_wanted = |found: &Found<Grant>| found.value.terms.retiree.as_ref() == Some(&retiree);
+    let is_wanted =
+        |found: &StoredDocument<Grant>| found.value.terms.retiree.as_ref() == Some(&retiree);
     list(cx, "", (input.marker, input.limit), is_wanted).await
 }
 
 /// Finds a grant of a key.
-async fn find(address: &Address, grant_id: &str) -> Result<Found<Grant>, Error> {
+async fn find(address: &KeyRef, grant_id: &str) -> Result<StoredDocument<Grant>, Error> {
     let name = document(&address.id, grant_id);
     let found = address.home.get::<Grant>(&name).await?;
     found.ok_or_else(|| Error::new(codes::INVALID_GRANT_ID, ""))
 }
 
 /// Deletes a grant.
-async fn end(address: &Address, grant_id: &str, dry_run: Option<bool>) -> Result<(), Error> {
+async fn delete_grant(
+    address: &KeyRef,
+    grant_id: &str,
+    dry_run: Option<bool>,
+) -> Result<(), Error> {
     for mut plan in address.home.attempts() {
         let grant = find(address, grant_id).await?;
         check_dry_run(dry_run)?;
@@ -221,26 +226,26 @@ async fn end(address: &Address, grant_id: &str, dry_run: Option<bool>) -> Result
 }
 
 pub(crate) async fn revoke_grant(cx: &Context, input: RevokeGrantRequest) -> Result<(), Error> {
-    let address = Address::of(cx, &input.key_id).await?;
+    let address = KeyRef::resolve(cx, &input.key_id).await?;
     address.key().await?;
-    end(&address, &input.grant_id, input.dry_run).await
+    delete_grant(&address, &input.grant_id, input.dry_run).await
 }
 
 /// Returns the key and the grant that a request wants to retire, by their ids or by a token.
-pub(crate) async fn retired(
+pub(crate) async fn grant_to_retire(
     cx: &Context,
     token: Option<&str>,
     key_id: Option<&str>,
     grant_id: Option<&str>,
-) -> Result<(Address, String), Error> {
+) -> Result<(KeyRef, String), Error> {
     match (token, key_id, grant_id) {
         (Some(token), _, _) => {
             let read = read_token(token);
             let (arn, grant_id) = read.ok_or_else(|| Error::new(codes::INVALID_GRANT_TOKEN, ""))?;
-            Ok((Address::of(cx, &arn).await?, grant_id))
+            Ok((KeyRef::resolve(cx, &arn).await?, grant_id))
         }
         (None, Some(key_id), Some(grant_id)) => {
-            Ok((Address::of(cx, key_id).await?, grant_id.to_owned()))
+            Ok((KeyRef::resolve(cx, key_id).await?, grant_id.to_owned()))
         }
         _ => Err(invalid(
             "Grant token OR (grant ID, key ID) must be specified",
@@ -250,12 +255,12 @@ pub(crate) async fn retired(
 
 pub(crate) async fn retire_grant(cx: &Context, input: RetireGrantRequest) -> Result<(), Error> {
     let (token, key_id) = (input.grant_token.as_deref(), input.key_id.as_deref());
-    let (address, grant_id) = retired(cx, token, key_id, input.grant_id.as_deref()).await?;
-    end(&address, &grant_id, input.dry_run).await
+    let (address, grant_id) = grant_to_retire(cx, token, key_id, input.grant_id.as_deref()).await?;
+    delete_grant(&address, &grant_id, input.dry_run).await
 }
 
 /// Whether an encryption context satisfies a grant's constraints.
-fn holds(limits: &GrantConstraints, context: &Pairs) -> bool {
+fn holds(limits: &GrantConstraints, context: &EncryptionContext) -> bool {
     let mut subset = limits.encryption_context_subset.iter().flatten();
     let whole = limits.encryption_context_equals.as_ref();
     subset.all(|(key, value)| context.get(key) == Some(value))
@@ -265,8 +270,11 @@ fn holds(limits: &GrantConstraints, context: &Pairs) -> bool {
 /// Whether the permission of a grant is enough to create another grant. "The grantee principal can
 /// only create grants that allow some or all of the operations in the parent grant." The
 /// constraints "must be at least as strict".
-fn is_within(parent: &Terms, (operations, limits): &(Vec<String>, GrantConstraints)) -> bool {
-    let (whole, none) = (limits.encryption_context_equals.as_ref(), Pairs::new());
+fn is_within(parent: &GrantTerms, (operations, limits): &(Vec<String>, GrantConstraints)) -> bool {
+    let (whole, none) = (
+        limits.encryption_context_equals.as_ref(),
+        EncryptionContext::new(),
+    );
     let pairs = whole.or(limits.encryption_context_subset.as_ref());
     let is_strict = |parent: &GrantConstraints| {
         holds(parent, pairs.unwrap_or(&none))
@@ -280,10 +288,13 @@ fn is_within(parent: &Terms, (operations, limits): &(Vec<String>, GrantConstrain
 
 /// Returns a key's policy with a statement for each grant that allows an operation. So an explicit
 /// deny in any policy overrides the grants.
-pub(crate) async fn with_grants(needed: &Needed, policy: &Policy) -> Result<Policy, Error> {
+pub(crate) async fn with_grants(
+    needed: &RequiredPermission,
+    policy: &Policy,
+) -> Result<Policy, Error> {
     let operation = needed.action;
     let mut policy = policy.clone();
-    let take = |found: Found<Grant>| {
+    let take = |found: StoredDocument<Grant>| {
         let terms = found.value.terms;
         let limits = terms.constraints.clone().unwrap_or_default();
         let is_held = match operation {
@@ -313,13 +324,13 @@ fn statement(principal: String, operation: &str, source: Option<String>) -> Stat
     } else {
         "Service"
     };
-    let principals = BTreeMap::from([(kind.to_owned(), Values::One(principal))]);
+    let principals = BTreeMap::from([(kind.to_owned(), PolicyValues::One(principal))]);
     let mut statement = Statement::new(Effect::Allow);
     statement.principal = Some(Principal::Named(principals));
-    statement.action = Some(Values::One(format!("kms:{operation}")));
-    statement.resource = Some(Values::One("*".to_owned()));
+    statement.action = Some(PolicyValues::One(format!("kms:{operation}")));
+    statement.resource = Some(PolicyValues::One("*".to_owned()));
     if let Some(arn) = source {
-        let wanted = BTreeMap::from([("aws:SourceArn".to_owned(), Values::One(arn))]);
+        let wanted = BTreeMap::from([("aws:SourceArn".to_owned(), PolicyValues::One(arn))]);
         statement
             .condition
             .insert("StringEquals".to_owned(), wanted);
@@ -353,7 +364,7 @@ mod tests {
             (source.clone(), "Decrypt", source, true),
         ] {
             let text = format!("{parent} {operation} {limits}");
-            let parent = Terms {
+            let parent = GrantTerms {
                 name: None,
                 grantee: String::new(),
                 retiree: None,

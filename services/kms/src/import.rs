@@ -4,28 +4,33 @@
 //! So an import that never happens leaves nothing behind.
 
 use hearth_aws_protocol::types::{Blob, Timestamp};
-use hearth_kit::{Context, Error, Found, timestamp};
+use hearth_kit::{Context, Error, StoredDocument, timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::address::Address;
-use crate::documents::{Key, Material, Role, Secrets, State, broken};
+use crate::address::KeyRef;
+use crate::documents::{
+    Key, KeyLifecycleState, KeyMaterial, KeySecrets, MaterialRole, internal_error,
+};
 use crate::model::{
     DeleteImportedKeyMaterialRequest, DeleteImportedKeyMaterialResponse,
     GetParametersForImportRequest, GetParametersForImportResponse, ImportKeyMaterialRequest,
     ImportKeyMaterialResponse, codes,
 };
 use crate::rotation::{YEAR_DAYS, after_days};
-use crate::specs::{Kind, Spec};
+use crate::specs::{MaterialKind, Spec};
 use crate::{invalid, material, pairs, sealed, states, unsupported};
 
 /// The name of the secret that encrypts import tokens, stored alongside those of the key material.
 pub(crate) const IMPORT_SECRET: &str = "import";
 /// The states in which material can be imported.
-const STATES: [State; 2] = [State::Disabled, State::PendingImport];
+const STATES: [KeyLifecycleState; 2] = [
+    KeyLifecycleState::Disabled,
+    KeyLifecycleState::PendingImport,
+];
 
 /// The content of an import token.
 #[derive(Serialize, Deserialize)]
-struct Token {
+struct ImportTokenContent {
     /// The algorithm that wraps the material.
     algorithm: String,
     /// The private key that unwraps it.
@@ -33,13 +38,14 @@ struct Token {
     valid_to_ms: u64,
 }
 
-fn check_external(address: &Address, key: &Key) -> Result<(), Error> {
-    match key.is_external {
-        true => Ok(()),
-        false => Err(unsupported(format!(
+fn check_external(address: &KeyRef, key: &Key) -> Result<(), Error> {
+    if key.is_external {
+        Ok(())
+    } else {
+        Err(unsupported(format!(
             "{} origin is AWS_KMS which is not valid for this operation.",
             address.arn()
-        ))),
+        )))
     }
 }
 
@@ -47,15 +53,15 @@ pub(crate) async fn get_parameters_for_import(
     cx: &Context,
     input: GetParametersForImportRequest,
 ) -> Result<GetParametersForImportResponse, Error> {
-    let address = Address::of_own(cx, &input.key_id).await?;
+    let address = KeyRef::resolve_own(cx, &input.key_id).await?;
     let found = address.key().await?;
     let (arn, now_ms) = (address.arn(), cx.platform.unix_ms());
     check_external(&address, &found.value)?;
     found.value.check_state(&arn, now_ms, &STATES)?;
     let algorithm = input.wrapping_algorithm;
-    let spec = Spec::of(&input.wrapping_key_spec);
+    let spec = Spec::from_name(&input.wrapping_key_spec);
     let kind = spec.map(Spec::kind);
-    let kind = kind.filter(|kind| matches!(kind, Kind::Rsa(_)));
+    let kind = kind.filter(|kind| matches!(kind, MaterialKind::Rsa(_)));
     let (Some(kind), false) = (kind, algorithm.contains("PKCS1") || algorithm == "SM2PKE") else {
         let text = "Hearth does not have this wrapping algorithm or wrapping key spec.";
         return Err(unsupported(text));
@@ -63,14 +69,14 @@ pub(crate) async fn get_parameters_for_import(
     let pair = material::pair(kind).await?;
     // "Each public key and import token set is valid for 24 hours."
     let valid_to_ms = after_days(now_ms, 1);
-    let token = Token {
+    let token = ImportTokenContent {
         algorithm,
         private: pair.private.into(),
         valid_to_ms,
     };
-    let secrets = Secrets::of(&found)?;
+    let secrets = KeySecrets::from_document(&found)?;
     let secret = secrets.get(IMPORT_SECRET).unwrap_or_default();
-    let failed = || broken("The import token cannot be made.");
+    let failed = || internal_error("The import token cannot be made.");
     let token = serde_json::to_vec(&token).map_err(|_| failed())?;
     let token = sealed::seal(cx, secret, address.id.as_bytes(), &token).map_err(|_| failed())?;
     Ok(GetParametersForImportResponse {
@@ -82,11 +88,16 @@ pub(crate) async fn get_parameters_for_import(
 }
 
 /// Returns the secret bytes that a client wrapped for a key.
-fn unwrap(found: &Found<Key>, now_ms: u64, input: &Import<'_>) -> Result<Vec<u8>, Error> {
-    let secrets = Secrets::of(found)?;
+fn unwrap(
+    found: &StoredDocument<Key>,
+    now_ms: u64,
+    input: &MaterialImport<'_>,
+) -> Result<Vec<u8>, Error> {
+    let secrets = KeySecrets::from_document(found)?;
     let secret = secrets.get(IMPORT_SECRET).unwrap_or_default();
     let token = sealed::open(secret, found.name.as_bytes(), input.token).ok();
-    let token = token.and_then(|token| hearth_core::json::from_slice::<Token>(&token).ok());
+    let token =
+        token.and_then(|token| hearth_core::json::from_slice::<ImportTokenContent>(&token).ok());
     let token = token.ok_or_else(|| {
         let text = "The import token is not one of this key.";
         Error::new(codes::INVALID_IMPORT_TOKEN, text)
@@ -99,7 +110,7 @@ fn unwrap(found: &Found<Key>, now_ms: u64, input: &Import<'_>) -> Result<Vec<u8>
 }
 
 /// The parameters of an import that the key update needs.
-struct Import<'a> {
+struct MaterialImport<'a> {
     token: &'a [u8],
     wrapped: &'a [u8],
     expires_ms: Option<u64>,
@@ -131,21 +142,27 @@ fn expiry(
         ));
     };
     let ms = u64::try_from(time.unix_timestamp_nanos() / 1_000_000).unwrap_or_default();
-    match now_ms < ms && ms <= after_days(now_ms, YEAR_DAYS) {
-        true => Ok(Some(ms)),
-        false => Err(invalid("ValidTo must be within the next 365 days")),
+    if now_ms < ms && ms <= after_days(now_ms, YEAR_DAYS) {
+        Ok(Some(ms))
+    } else {
+        Err(invalid("ValidTo must be within the next 365 days"))
     }
 }
 
 /// Returns the index of imported material in the key's list, adding an entry for new material.
-fn place(address: &Address, key: &mut Key, id: &str, is_new: Option<bool>) -> Result<usize, Error> {
+fn material_index(
+    address: &KeyRef,
+    key: &mut Key,
+    id: &str,
+    is_new: Option<bool>,
+) -> Result<usize, Error> {
     let wrong = || Error::new(codes::INCORRECT_KEY_MATERIAL, "");
     let known = key.materials.iter().position(|one| one.id == id);
     match known {
         Some(_) if is_new == Some(true) => return Err(wrong()),
         Some(place) => return Ok(place),
         None if key.materials.is_empty() => {
-            key.materials.push(Material::current(id.to_owned()));
+            key.materials.push(KeyMaterial::current(id.to_owned()));
             return Ok(0);
         }
         // The default for a key with material is to import the same material again.
@@ -153,7 +170,7 @@ fn place(address: &Address, key: &mut Key, id: &str, is_new: Option<bool>) -> Re
         None => {}
     }
     let mut waiting = key.materials.iter();
-    if let Some(other) = waiting.find(|one| one.role == Role::Pending) {
+    if let Some(other) = waiting.find(|one| one.role == MaterialRole::Pending) {
         let (arn, other) = (address.arn(), &other.id);
         let text = format!(
             "New key material (id: {id}) cannot be imported into KMS key {arn}, because another \
@@ -161,26 +178,26 @@ fn place(address: &Address, key: &mut Key, id: &str, is_new: Option<bool>) -> Re
         );
         return Err(Error::new(codes::KMS_INVALID_STATE, text));
     }
-    key.materials.push(Material {
-        role: Role::Pending,
-        ..Material::current(id.to_owned())
+    key.materials.push(KeyMaterial {
+        role: MaterialRole::Pending,
+        ..KeyMaterial::current(id.to_owned())
     });
     Ok(key.materials.len() - 1)
 }
 
 /// Adds imported material to a key. Returns the id of the material.
 fn import(
-    address: &Address,
-    found: &mut Found<Key>,
+    address: &KeyRef,
+    found: &mut StoredDocument<Key>,
     now_ms: u64,
-    input: &Import<'_>,
+    input: &MaterialImport<'_>,
 ) -> Result<String, Error> {
     check_external(address, &found.value)?;
     let wrong = || Error::new(codes::INCORRECT_KEY_MATERIAL, "");
     let mut secret = unwrap(found, now_ms, input)?;
     match found.value.spec.kind() {
-        Kind::Symmetric if secret.len() == material::SYMMETRIC_LEN => {}
-        Kind::Hmac(length) if secret.len() == length => {}
+        MaterialKind::Symmetric if secret.len() == material::SYMMETRIC_LEN => {}
+        MaterialKind::Hmac(length) if secret.len() == length => {}
         kind => {
             let pair = pairs::read(kind, &secret).map_err(|_| wrong())?;
             secret = pair.private;
@@ -196,17 +213,17 @@ fn import(
         return Err(wrong());
     }
     let key = &mut found.value;
-    if key.state(now_ms) == State::PendingImport {
+    if key.state(now_ms) == KeyLifecycleState::PendingImport {
         key.is_disabled = false;
     }
-    let place = place(address, key, &id, input.is_new)?;
+    let place = material_index(address, key, &id, input.is_new)?;
     let one = &mut key.materials[place];
     one.is_deleted = false;
     one.expires_ms = input.expires_ms;
     if input.description.is_some() {
         one.description.clone_from(&input.description);
     }
-    let mut secrets = Secrets::of(found)?;
+    let mut secrets = KeySecrets::from_document(found)?;
     secrets.0.insert(id.clone(), secret.into());
     found.secret = Some(secrets.text()?);
     Ok(id)
@@ -218,7 +235,7 @@ pub(crate) async fn import_key_material(
 ) -> Result<ImportKeyMaterialResponse, Error> {
     let (token, wrapped) = (input.import_token, input.encrypted_key_material);
     let now_ms = cx.platform.unix_ms();
-    let asked = Import {
+    let request = MaterialImport {
         token: &token,
         wrapped: &wrapped,
         expires_ms: expiry(now_ms, input.expiration_model.as_deref(), input.valid_to)?,
@@ -226,8 +243,8 @@ pub(crate) async fn import_key_material(
         is_new: input.import_type.map(|kind| kind == "NEW_KEY_MATERIAL"),
         material_id: input.key_material_id,
     };
-    let set = |address: &Address, found: &mut Found<Key>| {
-        let id = import(address, found, now_ms, &asked)?;
+    let set = |address: &KeyRef, found: &mut StoredDocument<Key>| {
+        let id = import(address, found, now_ms, &request)?;
         Ok(Some(id).filter(|_| found.value.spec.is_symmetric()))
     };
     let (address, id) = states::change(cx, &input.key_id, &STATES, set).await?;
@@ -243,12 +260,12 @@ pub(crate) async fn delete_imported_key_material(
     input: DeleteImportedKeyMaterialRequest,
 ) -> Result<DeleteImportedKeyMaterialResponse, Error> {
     let wanted = input.key_material_id;
-    let set = |address: &Address, found: &mut Found<Key>| {
+    let set = |address: &KeyRef, found: &mut StoredDocument<Key>| {
         check_external(address, &found.value)?;
-        let mut secrets = Secrets::of(found)?;
-        let is_wanted = |one: &&Material| match &wanted {
+        let mut secrets = KeySecrets::from_document(found)?;
+        let is_wanted = |one: &&KeyMaterial| match &wanted {
             Some(id) => one.id == *id,
-            None => one.role == Role::Current,
+            None => one.role == MaterialRole::Current,
         };
         let one = found.value.materials.iter().find(is_wanted);
         let id = one.map(|one| one.id.clone());
@@ -256,16 +273,16 @@ pub(crate) async fn delete_imported_key_material(
             return Err(Error::new(codes::INCORRECT_KEY_MATERIAL, ""));
         }
         if let Some(id) = &id {
-            found.value.forget(id);
+            found.value.delete_material(id);
             secrets.0.remove(id);
         }
         found.secret = Some(secrets.text()?);
         Ok(id.filter(|_| found.value.spec.is_symmetric()))
     };
     let states = [
-        State::Disabled,
-        State::PendingImport,
-        State::PendingDeletion,
+        KeyLifecycleState::Disabled,
+        KeyLifecycleState::PendingImport,
+        KeyLifecycleState::PendingDeletion,
     ];
     let (address, id) = states::change(cx, &input.key_id, &states, set).await?;
     Ok(DeleteImportedKeyMaterialResponse {

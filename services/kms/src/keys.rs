@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use hearth_aws_protocol::types::Blob;
-use hearth_kit::{Context, Error, Found, New, Plan, timestamp, too_many_writers};
+use hearth_kit::{
+    Context, Error, NewDocument, StoredDocument, TransactionBuilder, timestamp, too_many_writers,
+};
 
-use crate::address::{Address, MULTI_REGION};
-use crate::documents::{Key, Material, Rotation, Secrets, State};
+use crate::address::{KeyRef, MULTI_REGION};
+use crate::documents::{Key, KeyLifecycleState, KeyMaterial, KeySecrets, Rotation};
 use crate::import::IMPORT_SECRET;
 use crate::model::{
     CreateKeyRequest, CreateKeyResponse, DescribeKeyRequest, DescribeKeyResponse, KeyListEntry,
@@ -23,25 +25,29 @@ use crate::{invalid, material, policies, unsupported};
 const KEYS_MAX: u32 = 10_000;
 
 /// The parameters of a new key.
-pub(crate) struct Design<'a> {
+pub(crate) struct NewKeyParams<'a> {
     pub(crate) spec: Spec,
     pub(crate) usage: &'a str,
     pub(crate) is_external: bool,
     pub(crate) policy: String,
 }
 
-impl Design<'_> {
+impl NewKeyParams<'_> {
     /// Builds the document of a key.
-    pub(crate) async fn make(self, cx: &Context, id: &str) -> Result<Found<Key>, Error> {
-        let mut secrets = Secrets::default();
+    pub(crate) async fn build_document(
+        self,
+        cx: &Context,
+        id: &str,
+    ) -> Result<StoredDocument<Key>, Error> {
+        let mut secrets = KeySecrets::default();
         let (mut materials, mut public) = (Vec::new(), None);
         if self.is_external {
             let secret = material::random(cx, material::SYMMETRIC_LEN);
             secrets.0.insert(IMPORT_SECRET.to_owned(), secret.into());
         } else {
-            let (secret, other) = material::make(cx, self.spec.kind()).await?;
+            let (secret, other) = material::generate_material(cx, self.spec.kind()).await?;
             let material = material::id(id, &secret);
-            materials.push(Material::current(material.clone()));
+            materials.push(KeyMaterial::current(material.clone()));
             secrets.0.insert(material, secret.into());
             public = other.map(Blob::from);
         }
@@ -59,7 +65,7 @@ impl Design<'_> {
             materials,
             public,
         };
-        Ok(Found {
+        Ok(StoredDocument {
             name: id.to_owned(),
             revision: 0,
             value,
@@ -70,11 +76,11 @@ impl Design<'_> {
 }
 
 /// Adds a new key to a transaction.
-pub(crate) fn add(plan: &mut Plan, made: &Found<Key>) -> Result<(), Error> {
+pub(crate) fn add(plan: &mut TransactionBuilder, made: &StoredDocument<Key>) -> Result<(), Error> {
     let text = format!("You have reached the maximum number of keys ({KEYS_MAX}).");
-    let refusal = Error::new(codes::LIMIT_EXCEEDED, text);
-    plan.fewer::<Key>("", KEYS_MAX, refusal);
-    plan.create(New {
+    let rejection = Error::new(codes::LIMIT_EXCEEDED, text);
+    plan.require_fewer_than::<Key>("", KEYS_MAX, rejection);
+    plan.create(NewDocument {
         name: &made.name,
         value: &made.value,
         tags: &made.tags,
@@ -83,7 +89,7 @@ pub(crate) fn add(plan: &mut Plan, made: &Found<Key>) -> Result<(), Error> {
 }
 
 /// Returns the spec and the usage that a request chooses.
-fn chosen(input: &CreateKeyRequest) -> Result<(Spec, &str), Error> {
+fn spec_and_usage(input: &CreateKeyRequest) -> Result<(Spec, &str), Error> {
     let name: &str = match (&input.key_spec, &input.customer_master_key_spec) {
         (Some(_), Some(_)) => {
             return Err(invalid(
@@ -94,7 +100,7 @@ fn chosen(input: &CreateKeyRequest) -> Result<(Spec, &str), Error> {
         (Some(name), None) | (None, Some(name)) => name,
         (None, None) => SYMMETRIC,
     };
-    let spec = Spec::of(name);
+    let spec = Spec::from_name(name);
     let spec = spec.ok_or_else(|| unsupported(format!("KeySpec {name} is not supported")))?;
     let usage: &str = match &input.key_usage {
         Some(usage) => usage,
@@ -133,14 +139,14 @@ pub(crate) async fn create_key(
     cx: &Context,
     input: CreateKeyRequest,
 ) -> Result<CreateKeyResponse, Error> {
-    let (spec, usage) = chosen(&input)?;
+    let (spec, usage) = spec_and_usage(&input)?;
     let is_external = is_external(&input)?;
     let tags = TAGS.create(input.tags.clone())?;
     let id = match input.multi_region {
         Some(true) => format!("{MULTI_REGION}{}", cx.uuid().replace('-', "")),
         _ => cx.uuid(),
     };
-    let address = Address::new(cx.clone(), id);
+    let address = KeyRef::new(cx.clone(), id);
     let policy = match &input.policy {
         Some(text) => {
             let is_bypassed = input.bypass_policy_lockout_safety_check == Some(true);
@@ -149,22 +155,23 @@ pub(crate) async fn create_key(
         }
         None => policies::default(cx.account()),
     };
-    let design = Design {
+    let design = NewKeyParams {
         spec,
         usage,
         is_external,
         policy,
     };
-    let mut made = design.make(cx, &address.id).await?;
+    let mut made = design.build_document(cx, &address.id).await?;
     made.value.description = input.description.clone().unwrap_or_default();
     made.tags = tags;
     let mut plan = cx.plan();
     add(&mut plan, &made)?;
-    match cx.commit(plan).await? {
-        true => Ok(CreateKeyResponse {
+    if cx.commit(plan).await? {
+        Ok(CreateKeyResponse {
             key_metadata: Some(metadata(&address, &made.value)),
-        }),
-        false => Err(too_many_writers()),
+        })
+    } else {
+        Err(too_many_writers())
     }
 }
 
@@ -172,7 +179,7 @@ pub(crate) async fn describe_key(
     cx: &Context,
     input: DescribeKeyRequest,
 ) -> Result<DescribeKeyResponse, Error> {
-    let address = Address::of(cx, &input.key_id).await?;
+    let address = KeyRef::resolve(cx, &input.key_id).await?;
     let key = address.key().await?.value;
     Ok(DescribeKeyResponse {
         key_metadata: Some(metadata(&address, &key)),
@@ -184,7 +191,7 @@ pub(crate) async fn list_keys(
     input: ListKeysRequest,
 ) -> Result<ListKeysResponse, Error> {
     let now_ms = cx.platform.unix_ms();
-    let take = |found: Found<Key>| {
+    let take = |found: StoredDocument<Key>| {
         let is_there = !found.value.is_deleted(now_ms);
         is_there.then(|| KeyListEntry {
             key_arn: Some(cx.arn("kms", &format!("key/{}", found.name))),
@@ -208,13 +215,13 @@ pub(crate) fn algorithms(key: &Key, usage: &str) -> Option<Vec<String>> {
 }
 
 /// Returns a key's metadata.
-fn metadata(address: &Address, key: &Key) -> KeyMetadata {
+fn metadata(address: &KeyRef, key: &Key) -> KeyMetadata {
     let now_ms = address.home.platform.unix_ms();
     let state = key.state(now_ms);
     let spec = key.spec.name().to_owned();
     let current = key.current();
-    let imported = current.filter(|one| key.is_external && one.is_there(now_ms));
-    let expires = |material: &Material| match material.expires_ms {
+    let imported = current.filter(|one| key.is_external && one.is_available(now_ms));
+    let expires = |material: &KeyMaterial| match material.expires_ms {
         Some(_) => "KEY_MATERIAL_EXPIRES".to_owned(),
         None => "KEY_MATERIAL_DOES_NOT_EXPIRE".to_owned(),
     };
@@ -230,7 +237,7 @@ fn metadata(address: &Address, key: &Key) -> KeyMetadata {
         key_id: Some(address.id.clone()),
         arn: Some(address.arn()),
         creation_date: Some(timestamp(key.created_ms)),
-        enabled: Some(state == State::Enabled),
+        enabled: Some(state == KeyLifecycleState::Enabled),
         key_state: Some(state.name().to_owned()),
         deletion_date: key.deletion_ms.map(timestamp),
         valid_to: imported.and_then(|one| one.expires_ms).map(timestamp),
@@ -256,7 +263,7 @@ fn metadata(address: &Address, key: &Key) -> KeyMetadata {
 
 /// Returns the regions of a multi-Region key. A cluster has one region, so the key is the primary
 /// one and has no replicas.
-fn primary(address: &Address) -> MultiRegionConfiguration {
+fn primary(address: &KeyRef) -> MultiRegionConfiguration {
     MultiRegionConfiguration {
         multi_region_key_type: Some("PRIMARY".to_owned()),
         primary_key: Some(MultiRegionKey {

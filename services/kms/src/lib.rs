@@ -44,17 +44,17 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, |_, _, _| Vec::new())
-        .providing(&cloudformation::PROVIDER)
+        .with_provider(&cloudformation::PROVIDER)
         .tagging_on_create("TagResource", &["CreateKey"])
-        .authorizing(access::authorize)
+        .with_authorizer(access::authorize)
         .with_keys(access::KEYS)
-        .tagged(|cx, arn| match arn.typed() {
+        .with_resource_tags(|cx, arn| match arn.type_and_id() {
             ("key", id) => Box::pin(cx.tags::<documents::Key>(id)),
             _ => Box::pin(async { Ok(Some(hearth_kit::Tags::new())) }),
         })
-        .every_few_minutes(|cx| Box::pin(states::keep_up(cx)))
-        .watching::<documents::Key>()
-        .watching::<documents::Alias>()
+        .with_periodic_task(|cx| Box::pin(states::keep_up(cx)))
+        .with_watched::<documents::Key>()
+        .with_watched::<documents::Alias>()
         .on(aliases::create_alias)
         .on(aliases::delete_alias)
         .on(aliases::list_aliases)
@@ -103,7 +103,7 @@ pub fn service() -> Service {
             states::TAGS,
             |cx, request| Box::pin(states::tags(cx, request)),
         )
-        .lacking("a cluster has one region", &["ReplicateKey"])
+        .with_unsupported("a cluster has one region", &["ReplicateKey"])
 }
 
 /// Returns the error for invalid input.

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, New, too_many_writers};
+use hearth_kit::{Context, Error, NewDocument, too_many_writers};
 
 use crate::documents::{Alias, Rotation};
-use crate::keys::{self, Design};
+use crate::keys::{self, NewKeyParams};
 use crate::rotation::{self, YEAR_DAYS};
 use crate::specs::{ENCRYPT, Spec};
 
@@ -88,13 +88,13 @@ pub(crate) async fn create(home: &Context, service: &str) -> Result<String, Erro
             return Ok(found.value.key_id);
         }
         let (id, now_ms) = (home.uuid(), home.platform.unix_ms());
-        let design = Design {
+        let design = NewKeyParams {
             spec: Spec::symmetric(),
             usage: ENCRYPT,
             is_external: false,
             policy: policy(home, service),
         };
-        let mut made = design.make(home, &id).await?;
+        let mut made = design.build_document(home, &id).await?;
         let key = &mut made.value;
         key.is_managed = true;
         key.description =
@@ -111,7 +111,7 @@ pub(crate) async fn create(home: &Context, service: &str) -> Result<String, Erro
             created_ms: now_ms,
             updated_ms: now_ms,
         };
-        plan.create(New {
+        plan.create(NewDocument {
             name: &name,
             value: &alias,
             tags: &BTreeMap::new(),

@@ -7,10 +7,10 @@ use aws_lc_rs::hmac;
 use hearth_kit::{Context, Error};
 use hearth_node::blocking;
 
-use crate::documents::broken;
+use crate::documents::internal_error;
 use crate::model::codes;
-use crate::pairs::{self, Pair};
-use crate::specs::Kind;
+use crate::pairs::{self, DerKeyPair};
+use crate::specs::MaterialKind;
 
 /// The length of a symmetric encryption key, in bytes.
 pub(crate) const SYMMETRIC_LEN: usize = 32;
@@ -36,8 +36,8 @@ pub(crate) async fn on_thread<T: Send + 'static>(
 }
 
 /// Generates a key pair.
-pub(crate) async fn pair(kind: Kind) -> Result<Pair, Error> {
-    let place = matches!(kind, Kind::Rsa(_)).then(|| Arc::clone(&RSA));
+pub(crate) async fn pair(kind: MaterialKind) -> Result<DerKeyPair, Error> {
+    let place = matches!(kind, MaterialKind::Rsa(_)).then(|| Arc::clone(&RSA));
     // The static itself and this request hold two of the clones.
     let is_full = |place: &Arc<()>| Arc::strong_count(place) > RSA_AT_ONCE + 1;
     if place.as_ref().is_some_and(is_full) {
@@ -50,15 +50,18 @@ pub(crate) async fn pair(kind: Kind) -> Result<Pair, Error> {
         pairs::generate(kind)
     };
     let made = on_thread(work).await;
-    made.map_err(|_| broken("The key pair cannot be made."))
+    made.map_err(|_| internal_error("The key pair cannot be made."))
 }
 
 /// Generates the secret bytes of a key, and the public key of a pair.
-pub(crate) async fn make(cx: &Context, kind: Kind) -> Result<(Vec<u8>, Option<Vec<u8>>), Error> {
+pub(crate) async fn generate_material(
+    cx: &Context,
+    kind: MaterialKind,
+) -> Result<(Vec<u8>, Option<Vec<u8>>), Error> {
     match kind {
-        Kind::Symmetric => Ok((random(cx, SYMMETRIC_LEN), None)),
-        Kind::Hmac(length) => Ok((random(cx, length), None)),
-        Kind::Rsa(_) | Kind::Curve(_) | Kind::MlDsa(_) => {
+        MaterialKind::Symmetric => Ok((random(cx, SYMMETRIC_LEN), None)),
+        MaterialKind::Hmac(length) => Ok((random(cx, length), None)),
+        MaterialKind::Rsa(_) | MaterialKind::Curve(_) | MaterialKind::MlDsa(_) => {
             let pair = pair(kind).await?;
             Ok((pair.private, Some(pair.public)))
         }

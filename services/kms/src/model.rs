@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use hearth_aws_protocol::model::{Input, Output};
-use hearth_aws_protocol::types::{Blob, Shown, Timestamp};
+use hearth_aws_protocol::types::{Blob, RedactedMember, Timestamp};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
@@ -126,7 +126,7 @@ impl fmt::Debug for DecryptResponse {
         formatter
             .debug_struct("DecryptResponse")
             .field("key_id", &self.key_id)
-            .field("plaintext", &Shown(self.plaintext.is_some()))
+            .field("plaintext", &RedactedMember(self.plaintext.is_some()))
             .field("encryption_algorithm", &self.encryption_algorithm)
             .field("ciphertext_for_recipient", &self.ciphertext_for_recipient)
             .field("key_material_id", &self.key_material_id)
@@ -187,7 +187,10 @@ impl fmt::Debug for DeriveSharedSecretResponse {
         formatter
             .debug_struct("DeriveSharedSecretResponse")
             .field("key_id", &self.key_id)
-            .field("shared_secret", &Shown(self.shared_secret.is_some()))
+            .field(
+                "shared_secret",
+                &RedactedMember(self.shared_secret.is_some()),
+            )
             .field("ciphertext_for_recipient", &self.ciphertext_for_recipient)
             .field("key_agreement_algorithm", &self.key_agreement_algorithm)
             .field("key_origin", &self.key_origin)
@@ -250,7 +253,7 @@ impl fmt::Debug for EncryptRequest {
         formatter
             .debug_struct("EncryptRequest")
             .field("key_id", &self.key_id)
-            .field("plaintext", &Shown(true))
+            .field("plaintext", &RedactedMember(true))
             .field("encryption_context", &self.encryption_context)
             .field("grant_tokens", &self.grant_tokens)
             .field("encryption_algorithm", &self.encryption_algorithm)
@@ -310,7 +313,7 @@ impl fmt::Debug for GenerateDataKeyPairResponse {
             )
             .field(
                 "private_key_plaintext",
-                &Shown(self.private_key_plaintext.is_some()),
+                &RedactedMember(self.private_key_plaintext.is_some()),
             )
             .field("public_key", &self.public_key)
             .field("key_id", &self.key_id)
@@ -378,7 +381,7 @@ impl fmt::Debug for GenerateDataKeyResponse {
         formatter
             .debug_struct("GenerateDataKeyResponse")
             .field("ciphertext_blob", &self.ciphertext_blob)
-            .field("plaintext", &Shown(self.plaintext.is_some()))
+            .field("plaintext", &RedactedMember(self.plaintext.is_some()))
             .field("key_id", &self.key_id)
             .field("ciphertext_for_recipient", &self.ciphertext_for_recipient)
             .field("key_material_id", &self.key_material_id)
@@ -422,7 +425,7 @@ impl fmt::Debug for GenerateMacRequest {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("GenerateMacRequest")
-            .field("message", &Shown(true))
+            .field("message", &RedactedMember(true))
             .field("key_id", &self.key_id)
             .field("mac_algorithm", &self.mac_algorithm)
             .field("grant_tokens", &self.grant_tokens)
@@ -463,7 +466,7 @@ impl fmt::Debug for GenerateRandomResponse {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("GenerateRandomResponse")
-            .field("plaintext", &Shown(self.plaintext.is_some()))
+            .field("plaintext", &RedactedMember(self.plaintext.is_some()))
             .field("ciphertext_for_recipient", &self.ciphertext_for_recipient)
             .finish()
     }
@@ -533,7 +536,7 @@ impl fmt::Debug for GetParametersForImportResponse {
             .debug_struct("GetParametersForImportResponse")
             .field("key_id", &self.key_id)
             .field("import_token", &self.import_token)
-            .field("public_key", &Shown(self.public_key.is_some()))
+            .field("public_key", &RedactedMember(self.public_key.is_some()))
             .field("parameters_valid_to", &self.parameters_valid_to)
             .finish()
     }
@@ -1005,7 +1008,7 @@ impl fmt::Debug for SignRequest {
         formatter
             .debug_struct("SignRequest")
             .field("key_id", &self.key_id)
-            .field("message", &Shown(true))
+            .field("message", &RedactedMember(true))
             .field("message_type", &self.message_type)
             .field("grant_tokens", &self.grant_tokens)
             .field("signing_algorithm", &self.signing_algorithm)
@@ -1083,7 +1086,7 @@ impl fmt::Debug for VerifyMacRequest {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("VerifyMacRequest")
-            .field("message", &Shown(true))
+            .field("message", &RedactedMember(true))
             .field("key_id", &self.key_id)
             .field("mac_algorithm", &self.mac_algorithm)
             .field("mac", &self.mac)
@@ -1121,7 +1124,7 @@ impl fmt::Debug for VerifyRequest {
         formatter
             .debug_struct("VerifyRequest")
             .field("key_id", &self.key_id)
-            .field("message", &Shown(true))
+            .field("message", &RedactedMember(true))
             .field("message_type", &self.message_type)
             .field("signature", &self.signature)
             .field("signing_algorithm", &self.signing_algorithm)

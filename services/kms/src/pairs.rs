@@ -15,16 +15,16 @@ use aws_lc_rs::signature::{
     RsaEncoding, UnparsedPublicKey, VerificationAlgorithm,
 };
 
-use crate::specs::{Curve, Kind, MlDsa};
+use crate::specs::{Curve, MaterialKind, MlDsa};
 
 /// A key pair. It has no `Debug` form, since it must not be logged.
-pub(crate) struct Pair {
+pub(crate) struct DerKeyPair {
     pub(crate) private: Vec<u8>,
     pub(crate) public: Vec<u8>,
 }
 
 /// The part of a message that is signed.
-pub(crate) enum Signed {
+pub(crate) enum SigningInput {
     /// The digest, for RSA and elliptic curves.
     Digest(Digest),
     /// The whole message, for ML-DSA.
@@ -48,54 +48,55 @@ fn ml_dsa(set: MlDsa) -> &'static PqdsaSigningAlgorithm {
     }
 }
 
-fn of_rsa(pair: &rsa::KeyPair) -> Result<Pair, Unspecified> {
+fn of_rsa(pair: &rsa::KeyPair) -> Result<DerKeyPair, Unspecified> {
     let private = AsDer::<Pkcs8V1Der<'_>>::as_der(pair)?;
     let public = AsDer::<PublicKeyX509Der<'_>>::as_der(pair.public_key())?;
-    Ok(Pair {
+    Ok(DerKeyPair {
         private: private.as_ref().to_vec(),
         public: public.as_ref().to_vec(),
     })
 }
 
-fn of_curve(pair: &EcdsaKeyPair) -> Result<Pair, Unspecified> {
+fn of_curve(pair: &EcdsaKeyPair) -> Result<DerKeyPair, Unspecified> {
     let public = AsDer::<PublicKeyX509Der<'_>>::as_der(pair.public_key())?;
-    Ok(Pair {
+    Ok(DerKeyPair {
         private: pair.to_pkcs8v1()?.as_ref().to_vec(),
         public: public.as_ref().to_vec(),
     })
 }
 
-fn of_ml_dsa(pair: &PqdsaKeyPair) -> Result<Pair, Unspecified> {
+fn of_ml_dsa(pair: &PqdsaKeyPair) -> Result<DerKeyPair, Unspecified> {
     let public = AsDer::<PublicKeyX509Der<'_>>::as_der(pair.public_key())?;
-    Ok(Pair {
+    Ok(DerKeyPair {
         private: pair.to_pkcs8v1()?.as_ref().to_vec(),
         public: public.as_ref().to_vec(),
     })
 }
 
 /// Generates a key pair. RSA takes up to a second.
-pub(crate) fn generate(kind: Kind) -> Result<Pair, Unspecified> {
+pub(crate) fn generate(kind: MaterialKind) -> Result<DerKeyPair, Unspecified> {
     match kind {
-        Kind::Rsa(size) => of_rsa(&rsa::KeyPair::generate(size)?),
-        Kind::Curve(of) => of_curve(&EcdsaKeyPair::generate(curve(of))?),
-        Kind::MlDsa(set) => of_ml_dsa(&PqdsaKeyPair::generate(ml_dsa(set))?),
-        Kind::Symmetric | Kind::Hmac(_) => Err(Unspecified),
+        MaterialKind::Rsa(size) => of_rsa(&rsa::KeyPair::generate(size)?),
+        MaterialKind::Curve(of) => of_curve(&EcdsaKeyPair::generate(curve(of))?),
+        MaterialKind::MlDsa(set) => of_ml_dsa(&PqdsaKeyPair::generate(ml_dsa(set))?),
+        MaterialKind::Symmetric | MaterialKind::Hmac(_) => Err(Unspecified),
     }
 }
 
 /// Reads a private key, which must be of this kind.
-pub(crate) fn read(kind: Kind, private: &[u8]) -> Result<Pair, Unspecified> {
+pub(crate) fn read(kind: MaterialKind, private: &[u8]) -> Result<DerKeyPair, Unspecified> {
     match kind {
-        Kind::Rsa(size) => {
+        MaterialKind::Rsa(size) => {
             let pair = rsa::KeyPair::from_pkcs8(private)?;
-            match pair.public_modulus_len() == size.len() {
-                true => of_rsa(&pair),
-                false => Err(Unspecified),
+            if pair.public_modulus_len() == size.len() {
+                of_rsa(&pair)
+            } else {
+                Err(Unspecified)
             }
         }
-        Kind::Curve(of) => of_curve(&EcdsaKeyPair::from_pkcs8(curve(of), private)?),
-        Kind::MlDsa(set) => of_ml_dsa(&PqdsaKeyPair::from_pkcs8(ml_dsa(set), private)?),
-        Kind::Symmetric | Kind::Hmac(_) => Err(Unspecified),
+        MaterialKind::Curve(of) => of_curve(&EcdsaKeyPair::from_pkcs8(curve(of), private)?),
+        MaterialKind::MlDsa(set) => of_ml_dsa(&PqdsaKeyPair::from_pkcs8(ml_dsa(set), private)?),
+        MaterialKind::Symmetric | MaterialKind::Hmac(_) => Err(Unspecified),
     }
 }
 
@@ -111,17 +112,18 @@ pub(crate) fn digest_of(
         Some("512") => &digest::SHA512,
         _ => return Err(Unspecified),
     };
-    match is_digest {
-        true => Digest::import_less_safe(message, of),
-        false => Ok(digest::digest(of, message)),
+    if is_digest {
+        Digest::import_less_safe(message, of)
+    } else {
+        Ok(digest::digest(of, message))
     }
 }
 
 /// The signing and verification schemes of an RSA algorithm.
-type RsaWays = (&'static dyn RsaEncoding, &'static dyn VerificationAlgorithm);
+type RsaSchemes = (&'static dyn RsaEncoding, &'static dyn VerificationAlgorithm);
 
-fn rsa_ways(algorithm: &str) -> Result<RsaWays, Unspecified> {
-    let ways: RsaWays = match algorithm {
+fn rsa_ways(algorithm: &str) -> Result<RsaSchemes, Unspecified> {
+    let ways: RsaSchemes = match algorithm {
         "RSASSA_PKCS1_V1_5_SHA_256" => (
             &signature::RSA_PKCS1_SHA256,
             &signature::RSA_PKCS1_2048_8192_SHA256,
@@ -153,23 +155,23 @@ fn rsa_ways(algorithm: &str) -> Result<RsaWays, Unspecified> {
 
 /// Signs a message.
 pub(crate) fn sign(
-    kind: Kind,
+    kind: MaterialKind,
     algorithm: &str,
     private: &[u8],
-    message: &Signed,
+    message: &SigningInput,
 ) -> Result<Vec<u8>, Unspecified> {
     match (kind, message) {
-        (Kind::Rsa(_), Signed::Digest(digest)) => {
+        (MaterialKind::Rsa(_), SigningInput::Digest(digest)) => {
             let pair = rsa::KeyPair::from_pkcs8(private)?;
             let mut signature = vec![0; pair.public_modulus_len()];
             pair.sign_digest(rsa_ways(algorithm)?.0, digest, &mut signature)?;
             Ok(signature)
         }
-        (Kind::Curve(of), Signed::Digest(digest)) => {
+        (MaterialKind::Curve(of), SigningInput::Digest(digest)) => {
             let pair = EcdsaKeyPair::from_pkcs8(curve(of), private)?;
             Ok(pair.sign_digest(digest)?.as_ref().to_vec())
         }
-        (Kind::MlDsa(set), Signed::Whole(message)) => {
+        (MaterialKind::MlDsa(set), SigningInput::Whole(message)) => {
             let pair = PqdsaKeyPair::from_pkcs8(ml_dsa(set), private)?;
             let mut signature = vec![0; ml_dsa(set).signature_len()];
             let length = pair.sign(message, &mut signature)?;
@@ -181,40 +183,44 @@ pub(crate) fn sign(
 }
 
 /// Whether a signature is valid for the message.
-pub(crate) fn is_signed(
-    kind: Kind,
+pub(crate) fn is_valid_signature(
+    kind: MaterialKind,
     algorithm: &str,
     public: &[u8],
-    (message, signature): (&Signed, &[u8]),
+    (message, signature): (&SigningInput, &[u8]),
 ) -> bool {
     let with: &'static dyn VerificationAlgorithm = match kind {
-        Kind::Rsa(_) => match rsa_ways(algorithm) {
+        MaterialKind::Rsa(_) => match rsa_ways(algorithm) {
             Ok((_, with)) => with,
             Err(_) => return false,
         },
-        Kind::Curve(Curve::P256) => &signature::ECDSA_P256_SHA256_ASN1,
-        Kind::Curve(Curve::P384) => &signature::ECDSA_P384_SHA384_ASN1,
-        Kind::Curve(Curve::P521) => &signature::ECDSA_P521_SHA512_ASN1,
-        Kind::Curve(Curve::Secp256k1) => &signature::ECDSA_P256K1_SHA256_ASN1,
-        Kind::MlDsa(MlDsa::Set44) => &signature::ML_DSA_44,
-        Kind::MlDsa(MlDsa::Set65) => &signature::ML_DSA_65,
-        Kind::MlDsa(MlDsa::Set87) => &signature::ML_DSA_87,
-        Kind::Symmetric | Kind::Hmac(_) => return false,
+        MaterialKind::Curve(Curve::P256) => &signature::ECDSA_P256_SHA256_ASN1,
+        MaterialKind::Curve(Curve::P384) => &signature::ECDSA_P384_SHA384_ASN1,
+        MaterialKind::Curve(Curve::P521) => &signature::ECDSA_P521_SHA512_ASN1,
+        MaterialKind::Curve(Curve::Secp256k1) => &signature::ECDSA_P256K1_SHA256_ASN1,
+        MaterialKind::MlDsa(MlDsa::Set44) => &signature::ML_DSA_44,
+        MaterialKind::MlDsa(MlDsa::Set65) => &signature::ML_DSA_65,
+        MaterialKind::MlDsa(MlDsa::Set87) => &signature::ML_DSA_87,
+        MaterialKind::Symmetric | MaterialKind::Hmac(_) => return false,
     };
     let key = UnparsedPublicKey::new(with, public);
     let verified = match message {
-        Signed::Digest(digest) => key.verify_digest(digest, signature),
-        Signed::Whole(message) => key.verify(message, signature),
+        SigningInput::Digest(digest) => key.verify_digest(digest, signature),
+        SigningInput::Whole(message) => key.verify(message, signature),
     };
     verified.is_ok()
 }
 
 /// Returns the secret that a private key shares with the public key of another pair.
-pub(crate) fn agree(kind: Kind, private: &[u8], other: &[u8]) -> Result<Vec<u8>, Unspecified> {
+pub(crate) fn agree(
+    kind: MaterialKind,
+    private: &[u8],
+    other: &[u8],
+) -> Result<Vec<u8>, Unspecified> {
     let with: &'static agreement::Algorithm = match kind {
-        Kind::Curve(Curve::P256) => &agreement::ECDH_P256,
-        Kind::Curve(Curve::P384) => &agreement::ECDH_P384,
-        Kind::Curve(Curve::P521) => &agreement::ECDH_P521,
+        MaterialKind::Curve(Curve::P256) => &agreement::ECDH_P256,
+        MaterialKind::Curve(Curve::P384) => &agreement::ECDH_P384,
+        MaterialKind::Curve(Curve::P521) => &agreement::ECDH_P521,
         _ => return Err(Unspecified),
     };
     let private = agreement::PrivateKey::from_private_key_der(with, private)?;
@@ -232,7 +238,7 @@ fn oaep(algorithm: &str) -> Result<&'static OaepAlgorithm, Unspecified> {
 
 /// Returns the maximum number of bytes that an RSA key can encrypt: its size minus two hashes and
 /// two bytes.
-pub(crate) fn room(size: KeySize, algorithm: &str) -> usize {
+pub(crate) fn max_plaintext_len(size: KeySize, algorithm: &str) -> usize {
     let hash = if algorithm.ends_with("SHA_1") { 20 } else { 32 };
     size.len() - 2 * hash - 2
 }

@@ -2,10 +2,10 @@
 
 use hearth_core::ids::AccountId;
 use hearth_core::policy::{Policy, Request};
-use hearth_kit::{Context, Error, Found};
+use hearth_kit::{Context, Error, StoredDocument};
 
-use crate::address::{Address, not_found};
-use crate::documents::{Key, State};
+use crate::address::{KeyRef, not_found};
+use crate::documents::{Key, KeyLifecycleState};
 use crate::model::{
     GetKeyPolicyRequest, GetKeyPolicyResponse, ListKeyPoliciesRequest, ListKeyPoliciesResponse,
     PutKeyPolicyRequest, codes,
@@ -14,10 +14,10 @@ use crate::states::check_customer;
 
 const DEFAULT: &str = "default";
 /// The states in which the policy of a key can be read and changed.
-const ANY: [State; 3] = [
-    State::Disabled,
-    State::PendingDeletion,
-    State::PendingImport,
+const ANY: [KeyLifecycleState; 3] = [
+    KeyLifecycleState::Disabled,
+    KeyLifecycleState::PendingDeletion,
+    KeyLifecycleState::PendingImport,
 ];
 
 /// Returns the default policy of a key created without one. It delegates to the account's IAM
@@ -43,7 +43,7 @@ pub(crate) fn default(account: &AccountId) -> String {
 
 /// Checks a policy that a user wrote for a key. It must let the caller change it again, unless the
 /// caller bypasses this check.
-pub(crate) fn check(address: &Address, text: &str, is_bypassed: bool) -> Result<(), Error> {
+pub(crate) fn check(address: &KeyRef, text: &str, is_bypassed: bool) -> Result<(), Error> {
     let malformed = |text: &str| Error::new(codes::MALFORMED_POLICY_DOCUMENT, text);
     let arn = address.arn();
     let policy =
@@ -57,11 +57,12 @@ pub(crate) fn check(address: &Address, text: &str, is_bypassed: bool) -> Result<
         resource: &arn,
         context: &[],
     });
-    match is_let || is_bypassed {
-        true => Ok(()),
-        false => Err(malformed(
+    if is_let || is_bypassed {
+        Ok(())
+    } else {
+        Err(malformed(
             "The new key policy will not allow you to update the key policy in the future.",
-        )),
+        ))
     }
 }
 
@@ -74,13 +75,13 @@ fn check_name(name: Option<&str>) -> Result<(), Error> {
 
 pub(crate) async fn put_key_policy(cx: &Context, input: PutKeyPolicyRequest) -> Result<(), Error> {
     check_name(input.policy_name.as_deref())?;
-    let mut address = Address::of_own(cx, &input.key_id).await?;
+    let mut address = KeyRef::resolve_own(cx, &input.key_id).await?;
     // The policy must allow the caller itself, not just the account, to change it.
     address.home = cx.clone();
     let policy = input.policy;
     let is_bypassed = input.bypass_policy_lockout_safety_check == Some(true);
     check(&address, &policy, is_bypassed)?;
-    let change = |found: &mut Found<Key>| {
+    let change = |found: &mut StoredDocument<Key>| {
         check_customer(&address, found)?;
         found.value.policy.clone_from(&policy);
         Ok(())
@@ -92,7 +93,7 @@ pub(crate) async fn get_key_policy(
     cx: &Context,
     input: GetKeyPolicyRequest,
 ) -> Result<GetKeyPolicyResponse, Error> {
-    let address = Address::of_own(cx, &input.key_id).await?;
+    let address = KeyRef::resolve_own(cx, &input.key_id).await?;
     let key = address.key().await?;
     check_name(input.policy_name.as_deref())?;
     Ok(GetKeyPolicyResponse {
@@ -105,7 +106,7 @@ pub(crate) async fn list_key_policies(
     cx: &Context,
     input: ListKeyPoliciesRequest,
 ) -> Result<ListKeyPoliciesResponse, Error> {
-    let address = Address::of_own(cx, &input.key_id).await?;
+    let address = KeyRef::resolve_own(cx, &input.key_id).await?;
     address.key().await?;
     Ok(ListKeyPoliciesResponse {
         policy_names: Some(vec![DEFAULT.to_owned()]),
@@ -116,14 +117,14 @@ pub(crate) async fn list_key_policies(
 
 #[cfg(test)]
 mod tests {
-    use hearth_kit::Memory;
+    use hearth_kit::InMemoryPlatform;
 
     use super::*;
 
     #[test]
     fn a_policy_must_let_its_writer_change_it() {
-        let cx = Memory::new(0).context(&"123456789012".parse().unwrap());
-        let address = Address::new(cx.clone(), "a".to_owned());
+        let cx = InMemoryPlatform::new(0).context(&"123456789012".parse().unwrap());
+        let address = KeyRef::new(cx.clone(), "a".to_owned());
         let other = default(&"222222222222".parse().unwrap());
         let own = default(cx.account());
         assert!(check(&address, &own, false).is_ok());
@@ -132,9 +133,9 @@ mod tests {
             (&*other, "The new key policy"),
             ("{}", "The policy document"),
         ] {
-            let refused = check(&address, text, false).unwrap_err();
-            assert_eq!(refused.code(), codes::MALFORMED_POLICY_DOCUMENT);
-            assert!(refused.message().starts_with(why), "{refused}");
+            let rejected = check(&address, text, false).unwrap_err();
+            assert_eq!(rejected.code(), codes::MALFORMED_POLICY_DOCUMENT);
+            assert!(rejected.message().starts_with(why), "{rejected}");
         }
     }
 }

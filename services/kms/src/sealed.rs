@@ -21,7 +21,7 @@ const MATERIAL_ID_LEN: usize = 32;
 const SALT_LEN: usize = 16;
 
 /// Returns the key of one message.
-fn key_of(secret: &[u8], salt: &[u8]) -> Result<LessSafeKey, Unspecified> {
+fn message_key(secret: &[u8], salt: &[u8]) -> Result<LessSafeKey, Unspecified> {
     let derived = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), salt);
     let key = UnboundKey::new(&AES_256_GCM, derived.as_ref())?;
     Ok(LessSafeKey::new(key))
@@ -38,7 +38,7 @@ pub(crate) fn seal(
     cx.platform.fill_random(&mut salt);
     cx.platform.fill_random(&mut nonce);
     let mut text = plaintext.to_vec();
-    let key = key_of(secret, &salt)?;
+    let key = message_key(secret, &salt)?;
     let unique = Nonce::assume_unique_for_key(nonce);
     key.seal_in_place_append_tag(unique, Aad::from(facts), &mut text)?;
     Ok([&salt[..], &nonce, &text].concat())
@@ -50,18 +50,18 @@ pub(crate) fn open(secret: &[u8], facts: &[u8], sealed: &[u8]) -> Result<Vec<u8>
     let (nonce, text) = rest.split_at_checked(NONCE_LEN).ok_or(Unspecified)?;
     let nonce = Nonce::try_assume_unique_for_key(nonce)?;
     let mut text = text.to_vec();
-    let opened = key_of(secret, salt)?.open_in_place(nonce, Aad::from(facts), &mut text)?;
+    let opened = message_key(secret, salt)?.open_in_place(nonce, Aad::from(facts), &mut text)?;
     let length = opened.len();
     text.truncate(length);
     Ok(text)
 }
 
 /// The encryption context of a message.
-pub(crate) type Pairs = BTreeMap<String, String>;
+pub(crate) type EncryptionContext = BTreeMap<String, String>;
 
 /// The header of a blob.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Head {
+pub(crate) struct BlobHeader {
     /// The owner of the key.
     pub(crate) account: AccountId,
     pub(crate) key_id: String,
@@ -69,7 +69,7 @@ pub(crate) struct Head {
     pub(crate) material_id: String,
 }
 
-impl Head {
+impl BlobHeader {
     /// Parses a blob. Returns its header and the ciphertext.
     pub(crate) fn read(blob: &[u8]) -> Option<(Self, &[u8])> {
         let rest = blob.strip_prefix(&[FORMAT])?;
@@ -91,7 +91,7 @@ impl Head {
     }
 
     /// Returns the additional authenticated data of a message.
-    fn facts(&self, pairs: &Pairs) -> Result<Vec<u8>, Unspecified> {
+    fn associated_data(&self, pairs: &EncryptionContext) -> Result<Vec<u8>, Unspecified> {
         let mut facts = self.bytes()?;
         serde_json::to_writer(&mut facts, pairs).map_err(|_| Unspecified)?;
         Ok(facts)
@@ -102,9 +102,10 @@ impl Head {
         &self,
         cx: &Context,
         secret: &[u8],
-        (pairs, plaintext): (&Pairs, &[u8]),
+        pairs: &EncryptionContext,
+        plaintext: &[u8],
     ) -> Result<Vec<u8>, Unspecified> {
-        let sealed = seal(cx, secret, &self.facts(pairs)?, plaintext)?;
+        let sealed = seal(cx, secret, &self.associated_data(pairs)?, plaintext)?;
         Ok([self.bytes()?, sealed].concat())
     }
 
@@ -112,44 +113,45 @@ impl Head {
     pub(crate) fn decrypt(
         &self,
         secret: &[u8],
-        (pairs, sealed): (&Pairs, &[u8]),
+        pairs: &EncryptionContext,
+        sealed: &[u8],
     ) -> Result<Vec<u8>, Unspecified> {
-        open(secret, &self.facts(pairs)?, sealed)
+        open(secret, &self.associated_data(pairs)?, sealed)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use hearth_kit::Memory;
+    use hearth_kit::InMemoryPlatform;
 
     use super::*;
 
     /// Every byte of a blob is authenticated, and so is the context.
     #[test]
     fn a_blob_is_read_only_as_it_was_made() {
-        let cx = Memory::new(0).context(&"123456789012".parse().unwrap());
-        let head = Head {
+        let cx = InMemoryPlatform::new(0).context(&"123456789012".parse().unwrap());
+        let head = BlobHeader {
             account: cx.account().clone(),
             key_id: "1234abcd-12ab-34cd-56ef-1234567890ab".to_owned(),
             material_id: "ab".repeat(MATERIAL_ID_LEN),
         };
-        let pairs = Pairs::from([("a".to_owned(), "b".to_owned())]);
+        let pairs = EncryptionContext::from([("a".to_owned(), "b".to_owned())]);
         let secret = [7; 32];
-        let blob = head.encrypt(&cx, &secret, (&pairs, b"text")).unwrap();
-        let read = |blob: &[u8], pairs: &Pairs| {
-            let (head, sealed) = Head::read(blob)?;
-            head.decrypt(&secret, (pairs, sealed)).ok()
+        let blob = head.encrypt(&cx, &secret, &pairs, b"text").unwrap();
+        let read = |blob: &[u8], pairs: &EncryptionContext| {
+            let (head, sealed) = BlobHeader::read(blob)?;
+            head.decrypt(&secret, pairs, sealed).ok()
         };
-        assert_eq!(Head::read(&blob).unwrap().0, head);
+        assert_eq!(BlobHeader::read(&blob).unwrap().0, head);
         assert_eq!(read(&blob, &pairs).unwrap(), b"text");
-        assert_eq!(read(&blob, &Pairs::new()), None);
+        assert_eq!(read(&blob, &EncryptionContext::new()), None);
         for index in 0..blob.len() {
             let mut other = blob.clone();
             other[index] ^= 1;
             assert_eq!(read(&other, &pairs), None, "{index}");
             assert_eq!(read(&blob[..index], &pairs), None, "{index}");
         }
-        let again = head.encrypt(&cx, &secret, (&pairs, b"text")).unwrap();
+        let again = head.encrypt(&cx, &secret, &pairs, b"text").unwrap();
         assert_ne!(blob, again);
     }
 }

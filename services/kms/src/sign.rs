@@ -3,36 +3,36 @@
 use aws_lc_rs::hmac;
 use hearth_kit::{Context, Error};
 
-use crate::address::Address;
-use crate::documents::{State, broken};
+use crate::address::KeyRef;
+use crate::documents::{KeyLifecycleState, internal_error};
 use crate::keys::algorithms;
 use crate::model::{
     DeriveSharedSecretRequest, DeriveSharedSecretResponse, GenerateMacRequest, GenerateMacResponse,
     GetPublicKeyRequest, GetPublicKeyResponse, SignRequest, SignResponse, VerifyMacRequest,
     VerifyMacResponse, VerifyRequest, VerifyResponse, codes,
 };
-use crate::pairs::{self, Signed};
-use crate::specs::{AGREE, ENCRYPT, Kind, MAC, SIGN};
-use crate::usable::{Usable, check_dry_run, check_recipient};
+use crate::pairs::{self, SigningInput};
+use crate::specs::{AGREE, ENCRYPT, MAC, MaterialKind, SIGN};
+use crate::usable::{UsableKey, check_dry_run, check_recipient};
 use crate::{invalid, material, unsupported};
 
 /// Returns the part of a message that a key signs.
-fn signed(
-    key: &Usable,
+fn signing_input(
+    key: &UsableKey,
     algorithm: &str,
     message: &[u8],
     message_type: Option<&str>,
-) -> Result<Signed, Error> {
+) -> Result<SigningInput, Error> {
     key.check_algorithm(algorithm)?;
     let kind = message_type.unwrap_or("RAW");
     match (key.kind(), kind) {
-        (Kind::MlDsa(_), "RAW") => Ok(Signed::Whole(message.to_vec())),
-        (Kind::MlDsa(_), _) | (_, "EXTERNAL_MU" | "PRE_HASH") => Err(unsupported(format!(
+        (MaterialKind::MlDsa(_), "RAW") => Ok(SigningInput::Whole(message.to_vec())),
+        (MaterialKind::MlDsa(_), _) | (_, "EXTERNAL_MU" | "PRE_HASH") => Err(unsupported(format!(
             "MessageType {kind} is not supported for {algorithm}."
         ))),
         _ => {
             let digest = pairs::digest_of(algorithm, message, kind == "DIGEST");
-            digest.map(Signed::Digest).map_err(|_| {
+            digest.map(SigningInput::Digest).map_err(|_| {
                 invalid(format!(
                     "Digest is invalid length for algorithm {algorithm}."
                 ))
@@ -42,14 +42,14 @@ fn signed(
 }
 
 pub(crate) async fn sign(cx: &Context, input: SignRequest) -> Result<SignResponse, Error> {
-    let key = Usable::of(cx, &input.key_id, SIGN, "Sign").await?;
+    let key = UsableKey::resolve(cx, &input.key_id, SIGN, "Sign").await?;
     let algorithm = input.signing_algorithm;
     let message = input.message;
-    let signed = signed(&key, &algorithm, &message, input.message_type.as_deref())?;
+    let signed = signing_input(&key, &algorithm, &message, input.message_type.as_deref())?;
     check_dry_run(input.dry_run)?;
     let (kind, secret, name) = (key.kind(), key.current_secret()?, algorithm.clone());
     let signature = material::on_thread(move || pairs::sign(kind, &name, &secret, &signed)).await;
-    let signature = signature.map_err(|_| broken("The message cannot be signed."))?;
+    let signature = signature.map_err(|_| internal_error("The message cannot be signed."))?;
     Ok(SignResponse {
         key_id: Some(key.arn),
         signature: Some(signature.into()),
@@ -59,14 +59,14 @@ pub(crate) async fn sign(cx: &Context, input: SignRequest) -> Result<SignRespons
 
 /// Verifies a signature. An invalid signature is an error.
 pub(crate) async fn verify(cx: &Context, input: VerifyRequest) -> Result<VerifyResponse, Error> {
-    let key = Usable::of(cx, &input.key_id, SIGN, "Verify").await?;
+    let key = UsableKey::resolve(cx, &input.key_id, SIGN, "Verify").await?;
     let algorithm = input.signing_algorithm;
     let message = input.message;
-    let signed = signed(&key, &algorithm, &message, input.message_type.as_deref())?;
+    let signed = signing_input(&key, &algorithm, &message, input.message_type.as_deref())?;
     check_dry_run(input.dry_run)?;
     let signature = input.signature;
     let pair = (&signed, &signature[..]);
-    if !pairs::is_signed(key.kind(), &algorithm, key.public()?, pair) {
+    if !pairs::is_valid_signature(key.kind(), &algorithm, key.public()?, pair) {
         return Err(Error::new(codes::KMS_INVALID_SIGNATURE, ""));
     }
     Ok(VerifyResponse {
@@ -81,14 +81,17 @@ pub(crate) async fn get_public_key(
     cx: &Context,
     input: GetPublicKeyRequest,
 ) -> Result<GetPublicKeyResponse, Error> {
-    let address = Address::of(cx, &input.key_id).await?;
+    let address = KeyRef::resolve(cx, &input.key_id).await?;
     let (key, arn) = (address.key().await?.value, address.arn());
     let spec = key.spec.name();
-    if matches!(key.spec.kind(), Kind::Symmetric | Kind::Hmac(_)) {
+    if matches!(
+        key.spec.kind(),
+        MaterialKind::Symmetric | MaterialKind::Hmac(_)
+    ) {
         let text = format!("{arn} key spec is {spec} which is not valid for this operation.");
         return Err(unsupported(text));
     }
-    key.check_state(&arn, cx.platform.unix_ms(), &[State::Disabled])?;
+    key.check_state(&arn, cx.platform.unix_ms(), &[KeyLifecycleState::Disabled])?;
     Ok(GetPublicKeyResponse {
         key_id: Some(arn),
         customer_master_key_spec: Some(spec.to_owned()),
@@ -103,7 +106,7 @@ pub(crate) async fn get_public_key(
 }
 
 /// Returns the key of a message authentication code.
-fn mac_key(key: &Usable, algorithm: &str) -> Result<hmac::Key, Error> {
+fn mac_key(key: &UsableKey, algorithm: &str) -> Result<hmac::Key, Error> {
     key.check_algorithm(algorithm)?;
     let with = match algorithm {
         "HMAC_SHA_224" => hmac::HMAC_SHA224,
@@ -118,7 +121,7 @@ pub(crate) async fn generate_mac(
     cx: &Context,
     input: GenerateMacRequest,
 ) -> Result<GenerateMacResponse, Error> {
-    let key = Usable::of(cx, &input.key_id, MAC, "GenerateMac").await?;
+    let key = UsableKey::resolve(cx, &input.key_id, MAC, "GenerateMac").await?;
     let algorithm = input.mac_algorithm;
     let mac = hmac::sign(&mac_key(&key, &algorithm)?, &input.message);
     check_dry_run(input.dry_run)?;
@@ -133,7 +136,7 @@ pub(crate) async fn verify_mac(
     cx: &Context,
     input: VerifyMacRequest,
 ) -> Result<VerifyMacResponse, Error> {
-    let key = Usable::of(cx, &input.key_id, MAC, "VerifyMac").await?;
+    let key = UsableKey::resolve(cx, &input.key_id, MAC, "VerifyMac").await?;
     let algorithm = input.mac_algorithm;
     let with = mac_key(&key, &algorithm)?;
     check_dry_run(input.dry_run)?;
@@ -152,7 +155,7 @@ pub(crate) async fn derive_shared_secret(
     input: DeriveSharedSecretRequest,
 ) -> Result<DeriveSharedSecretResponse, Error> {
     check_recipient(input.recipient.as_ref())?;
-    let key = Usable::of(cx, &input.key_id, AGREE, "DeriveSharedSecret").await?;
+    let key = UsableKey::resolve(cx, &input.key_id, AGREE, "DeriveSharedSecret").await?;
     let algorithm = input.key_agreement_algorithm;
     key.check_algorithm(&algorithm)?;
     check_dry_run(input.dry_run)?;

@@ -33,7 +33,7 @@ pub(crate) enum MlDsa {
 
 /// The kind of a key's material.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum MaterialKind {
     /// 32 bytes for AES.
     Symmetric,
     /// This many bytes for HMAC.
@@ -44,9 +44,9 @@ pub(crate) enum Kind {
 }
 
 /// A usage, and its algorithms in the order of AWS's responses.
-type Usage = (&'static str, &'static [&'static str]);
+type UsageAlgorithms = (&'static str, &'static [&'static str]);
 
-const RSA: &[Usage] = &[
+const RSA: &[UsageAlgorithms] = &[
     (ENCRYPT, &["RSAES_OAEP_SHA_1", "RSAES_OAEP_SHA_256"]),
     (
         SIGN,
@@ -60,64 +60,88 @@ const RSA: &[Usage] = &[
         ],
     ),
 ];
-const ML_DSA: &[Usage] = &[(SIGN, &["ML_DSA_SHAKE_256"])];
+const ML_DSA: &[UsageAlgorithms] = &[(SIGN, &["ML_DSA_SHAKE_256"])];
 
 /// A row of the table.
 #[derive(Debug)]
-struct Row {
+struct SpecRow {
     name: &'static str,
-    kind: Kind,
-    usages: &'static [Usage],
+    kind: MaterialKind,
+    usages: &'static [UsageAlgorithms],
 }
 
-const fn row(name: &'static str, kind: Kind, usages: &'static [Usage]) -> Row {
-    Row { name, kind, usages }
+const fn row(
+    name: &'static str,
+    kind: MaterialKind,
+    usages: &'static [UsageAlgorithms],
+) -> SpecRow {
+    SpecRow { name, kind, usages }
 }
 
-static ROWS: [Row; 15] = [
-    row(SYMMETRIC, Kind::Symmetric, &[(ENCRYPT, &[SYMMETRIC])]),
-    row("RSA_2048", Kind::Rsa(KeySize::Rsa2048), RSA),
-    row("RSA_3072", Kind::Rsa(KeySize::Rsa3072), RSA),
-    row("RSA_4096", Kind::Rsa(KeySize::Rsa4096), RSA),
+static ROWS: [SpecRow; 15] = [
+    row(
+        SYMMETRIC,
+        MaterialKind::Symmetric,
+        &[(ENCRYPT, &[SYMMETRIC])],
+    ),
+    row("RSA_2048", MaterialKind::Rsa(KeySize::Rsa2048), RSA),
+    row("RSA_3072", MaterialKind::Rsa(KeySize::Rsa3072), RSA),
+    row("RSA_4096", MaterialKind::Rsa(KeySize::Rsa4096), RSA),
     row(
         "ECC_NIST_P256",
-        Kind::Curve(Curve::P256),
+        MaterialKind::Curve(Curve::P256),
         &[(SIGN, &["ECDSA_SHA_256"]), (AGREE, &["ECDH"])],
     ),
     row(
         "ECC_NIST_P384",
-        Kind::Curve(Curve::P384),
+        MaterialKind::Curve(Curve::P384),
         &[(SIGN, &["ECDSA_SHA_384"]), (AGREE, &["ECDH"])],
     ),
     row(
         "ECC_NIST_P521",
-        Kind::Curve(Curve::P521),
+        MaterialKind::Curve(Curve::P521),
         &[(SIGN, &["ECDSA_SHA_512"]), (AGREE, &["ECDH"])],
     ),
     row(
         "ECC_SECG_P256K1",
-        Kind::Curve(Curve::Secp256k1),
+        MaterialKind::Curve(Curve::Secp256k1),
         &[(SIGN, &["ECDSA_SHA_256"])],
     ),
-    row("HMAC_224", Kind::Hmac(28), &[(MAC, &["HMAC_SHA_224"])]),
-    row("HMAC_256", Kind::Hmac(32), &[(MAC, &["HMAC_SHA_256"])]),
-    row("HMAC_384", Kind::Hmac(48), &[(MAC, &["HMAC_SHA_384"])]),
-    row("HMAC_512", Kind::Hmac(64), &[(MAC, &["HMAC_SHA_512"])]),
-    row("ML_DSA_44", Kind::MlDsa(MlDsa::Set44), ML_DSA),
-    row("ML_DSA_65", Kind::MlDsa(MlDsa::Set65), ML_DSA),
-    row("ML_DSA_87", Kind::MlDsa(MlDsa::Set87), ML_DSA),
+    row(
+        "HMAC_224",
+        MaterialKind::Hmac(28),
+        &[(MAC, &["HMAC_SHA_224"])],
+    ),
+    row(
+        "HMAC_256",
+        MaterialKind::Hmac(32),
+        &[(MAC, &["HMAC_SHA_256"])],
+    ),
+    row(
+        "HMAC_384",
+        MaterialKind::Hmac(48),
+        &[(MAC, &["HMAC_SHA_384"])],
+    ),
+    row(
+        "HMAC_512",
+        MaterialKind::Hmac(64),
+        &[(MAC, &["HMAC_SHA_512"])],
+    ),
+    row("ML_DSA_44", MaterialKind::MlDsa(MlDsa::Set44), ML_DSA),
+    row("ML_DSA_65", MaterialKind::MlDsa(MlDsa::Set65), ML_DSA),
+    row("ML_DSA_87", MaterialKind::MlDsa(MlDsa::Set87), ML_DSA),
 ];
 
 /// The spec of a key. It is stored as its name.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub(crate) struct Spec(&'static Row);
+pub(crate) struct Spec(&'static SpecRow);
 
 impl TryFrom<String> for Spec {
     type Error = String;
 
     fn try_from(name: String) -> Result<Self, String> {
-        Self::of(&name).ok_or_else(|| format!("no key spec {name}"))
+        Self::from_name(&name).ok_or_else(|| format!("no key spec {name}"))
     }
 }
 
@@ -129,7 +153,7 @@ impl From<Spec> for String {
 
 impl Spec {
     /// Returns the spec with a name. `None`: Hearth does not support it.
-    pub(crate) fn of(name: &str) -> Option<Self> {
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
         ROWS.iter().find(|row| row.name == name).map(Self)
     }
 
@@ -144,14 +168,14 @@ impl Spec {
     }
 
     /// Returns the kind of the material.
-    pub(crate) fn kind(self) -> Kind {
+    pub(crate) fn kind(self) -> MaterialKind {
         self.0.kind
     }
 
     /// Whether the keys are symmetric and encrypt. Only these have rotation, data keys and an
     /// encryption context.
     pub(crate) fn is_symmetric(self) -> bool {
-        self.kind() == Kind::Symmetric
+        self.kind() == MaterialKind::Symmetric
     }
 
     /// Returns the algorithms of a usage. `None`: the keys do not have this usage.
@@ -176,7 +200,7 @@ mod tests {
             ("ECC_SECG_P256K1", AGREE, None),
             ("HMAC_512", MAC, Some(1)),
         ] {
-            let spec = Spec::of(name).unwrap();
+            let spec = Spec::from_name(name).unwrap();
             let found = spec.algorithms(usage).map(<[_]>::len);
             assert_eq!(found, algorithms, "{name} {usage}");
             let text = serde_json::to_string(&spec).unwrap();

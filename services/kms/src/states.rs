@@ -1,9 +1,11 @@
 //! Updates to an existing key: its state, its description and its deletion.
 
-use hearth_kit::{Context, Error, Found, Stored, TagError, TagRequest, TagRules, Tags, timestamp};
+use hearth_kit::{
+    Context, DocumentType, Error, StoredDocument, TagError, TagRequest, TagRules, Tags, timestamp,
+};
 
-use crate::address::Address;
-use crate::documents::{Alias, Grant, Key, State};
+use crate::address::KeyRef;
+use crate::documents::{Alias, Grant, Key, KeyLifecycleState};
 use crate::model::{
     CancelKeyDeletionRequest, CancelKeyDeletionResponse, DisableKeyRequest, EnableKeyRequest,
     ListResourceTagsRequest, ListResourceTagsResponse, ScheduleKeyDeletionRequest,
@@ -19,13 +21,14 @@ const WINDOW_DAYS: i32 = 30;
 const DELETED_AT_ONCE: usize = 50;
 
 /// Rejects changes to AWS managed keys.
-pub(crate) fn check_customer(address: &Address, found: &Found<Key>) -> Result<(), Error> {
-    match found.value.is_managed {
-        false => Ok(()),
-        true => Err(Error::access_denied(format!(
+pub(crate) fn check_customer(address: &KeyRef, found: &StoredDocument<Key>) -> Result<(), Error> {
+    if found.value.is_managed {
+        Err(Error::access_denied(format!(
             "{} is an AWS managed key, which cannot be changed.",
             address.arn()
-        ))),
+        )))
+    } else {
+        Ok(())
     }
 }
 
@@ -33,11 +36,11 @@ pub(crate) fn check_customer(address: &Address, found: &Found<Key>) -> Result<()
 pub(crate) async fn change<R: Send>(
     cx: &Context,
     key_id: &str,
-    states: &[State],
-    mut change: impl FnMut(&Address, &mut Found<Key>) -> Result<R, Error> + Send,
-) -> Result<(Address, R), Error> {
-    let address = Address::of_own(cx, key_id).await?;
-    let change = |found: &mut Found<Key>| {
+    states: &[KeyLifecycleState],
+    mut change: impl FnMut(&KeyRef, &mut StoredDocument<Key>) -> Result<R, Error> + Send,
+) -> Result<(KeyRef, R), Error> {
+    let address = KeyRef::resolve_own(cx, key_id).await?;
+    let change = |found: &mut StoredDocument<Key>| {
         check_customer(&address, found)?;
         change(&address, found)
     };
@@ -46,11 +49,11 @@ pub(crate) async fn change<R: Send>(
 }
 
 async fn switch(cx: &Context, key_id: &str, is_disabled: bool) -> Result<(), Error> {
-    let set = |_: &Address, found: &mut Found<Key>| {
+    let set = |_: &KeyRef, found: &mut StoredDocument<Key>| {
         found.value.is_disabled = is_disabled;
         Ok(())
     };
-    let changed = change(cx, key_id, &[State::Disabled], set).await;
+    let changed = change(cx, key_id, &[KeyLifecycleState::Disabled], set).await;
     changed.map(drop)
 }
 
@@ -67,11 +70,14 @@ pub(crate) async fn update_key_description(
     input: UpdateKeyDescriptionRequest,
 ) -> Result<(), Error> {
     let description = input.description;
-    let set = |_: &Address, found: &mut Found<Key>| {
+    let set = |_: &KeyRef, found: &mut StoredDocument<Key>| {
         found.value.description.clone_from(&description);
         Ok(())
     };
-    let states = [State::Disabled, State::PendingImport];
+    let states = [
+        KeyLifecycleState::Disabled,
+        KeyLifecycleState::PendingImport,
+    ];
     let changed = change(cx, &input.key_id, &states, set).await;
     changed.map(drop)
 }
@@ -86,16 +92,19 @@ pub(crate) async fn schedule_key_deletion(
         return Err(invalid(text));
     }
     let deletion_ms = rotation::after_days(cx.platform.unix_ms(), days);
-    let set = |_: &Address, found: &mut Found<Key>| {
+    let set = |_: &KeyRef, found: &mut StoredDocument<Key>| {
         found.value.deletion_ms = Some(deletion_ms);
         Ok(())
     };
-    let states = [State::Disabled, State::PendingImport];
+    let states = [
+        KeyLifecycleState::Disabled,
+        KeyLifecycleState::PendingImport,
+    ];
     let (address, ()) = change(cx, &input.key_id, &states, set).await?;
     Ok(ScheduleKeyDeletionResponse {
         key_id: Some(address.arn()),
         deletion_date: Some(timestamp(deletion_ms)),
-        key_state: Some(State::PendingDeletion.name().to_owned()),
+        key_state: Some(KeyLifecycleState::PendingDeletion.name().to_owned()),
         pending_window_in_days: Some(days),
     })
 }
@@ -105,7 +114,7 @@ pub(crate) async fn cancel_key_deletion(
     cx: &Context,
     input: CancelKeyDeletionRequest,
 ) -> Result<CancelKeyDeletionResponse, Error> {
-    let set = |address: &Address, found: &mut Found<Key>| {
+    let set = |address: &KeyRef, found: &mut StoredDocument<Key>| {
         if found.value.deletion_ms.take().is_none() {
             let text = format!("{} is not pending deletion.", address.arn());
             return Err(Error::new(codes::KMS_INVALID_STATE, text));
@@ -114,9 +123,9 @@ pub(crate) async fn cancel_key_deletion(
         Ok(())
     };
     let states = [
-        State::PendingDeletion,
-        State::Disabled,
-        State::PendingImport,
+        KeyLifecycleState::PendingDeletion,
+        KeyLifecycleState::Disabled,
+        KeyLifecycleState::PendingImport,
     ];
     let (address, ()) = change(cx, &input.key_id, &states, set).await?;
     Ok(CancelKeyDeletionResponse {
@@ -142,12 +151,11 @@ pub(crate) async fn keep_up(cx: &Context) -> Result<(), Error> {
         if !is_due(&view.key, now_ms) {
             continue;
         }
-        let done = match view.key.is_deleted(now_ms) {
-            true => purge(cx, &id).await,
-            false => {
-                let work = |found: &mut Found<Key>| rotation::keep_up(cx, found);
-                cx.update(&id, work).await.map(drop)
-            }
+        let done = if view.key.is_deleted(now_ms) {
+            purge(cx, &id).await
+        } else {
+            let work = |found: &mut StoredDocument<Key>| rotation::maintain_key(cx, found);
+            cx.update(&id, work).await.map(drop)
         };
         // A key that fails does not delay the others.
         ended = ended.and(done);
@@ -163,8 +171,8 @@ async fn purge(cx: &Context, id: &str) -> Result<(), Error> {
     let Some(key) = key.filter(|key| key.value.is_deleted(now_ms)) else {
         return Ok(());
     };
-    let has_key = |alias: &Found<Alias>| alias.value.key_id == id;
-    let is_grant = |_: &Found<Grant>| true;
+    let has_key = |alias: &StoredDocument<Alias>| alias.value.key_id == id;
+    let is_grant = |_: &StoredDocument<Grant>| true;
     if clear(cx, "", has_key).await? && clear(cx, &format!("{id}/"), is_grant).await? {
         let mut plan = cx.plan();
         plan.delete(&key);
@@ -174,13 +182,13 @@ async fn purge(cx: &Context, id: &str) -> Result<(), Error> {
 }
 
 /// Deletes documents of a key. Returns `false` if one of them has changed meanwhile.
-async fn clear<T: Stored + Sync>(
+async fn clear<T: DocumentType + Sync>(
     cx: &Context,
     prefix: &str,
-    is_of: impl Fn(&Found<T>) -> bool + Send + Sync,
+    is_of: impl Fn(&StoredDocument<T>) -> bool + Send + Sync,
 ) -> Result<bool, Error> {
     let mut all = Vec::new();
-    let note = |found: Found<T>| all.extend(Some(found).filter(&is_of));
+    let note = |found: StoredDocument<T>| all.extend(Some(found).filter(&is_of));
     cx.each(prefix, note).await?;
     for some in all.chunks(DELETED_AT_ONCE) {
         let mut plan = cx.plan();
@@ -196,7 +204,7 @@ pub(crate) async fn list_resource_tags(
     cx: &Context,
     input: ListResourceTagsRequest,
 ) -> Result<ListResourceTagsResponse, Error> {
-    let address = Address::of_own(cx, &input.key_id).await?;
+    let address = KeyRef::resolve_own(cx, &input.key_id).await?;
     let tags = address.key().await?.tags.into_iter();
     let tags = tags.map(|(key, value)| Tag {
         tag_key: key,
@@ -223,11 +231,14 @@ pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
 
 /// Changes the tags of a key.
 pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Error> {
-    let set = |_: &Address, found: &mut Found<Key>| request.apply(&mut found.tags);
+    let set = |_: &KeyRef, found: &mut StoredDocument<Key>| request.apply(&mut found.tags);
     change(
         cx,
         &request.resource,
-        &[State::Disabled, State::PendingImport],
+        &[
+            KeyLifecycleState::Disabled,
+            KeyLifecycleState::PendingImport,
+        ],
         set,
     )
     .await?;

@@ -7,8 +7,8 @@ use base64::engine::general_purpose::STANDARD;
 use hearth_core::ids::AccountId;
 use hearth_kit::authority::{self, AccessRequest};
 use hearth_kit::{
-    Caller, Context, Directory, Error, Identity, Judge, Members, Memory, Permissions, Question,
-    Service, run,
+    AccessQuery, Caller, Context, Directory, Error, Identity, InMemoryPlatform, InputMembers,
+    PermissionEvaluator, Permissions, Service, run,
 };
 use serde_json::{Value, json};
 
@@ -22,7 +22,7 @@ const START_MS: u64 = 1_768_464_000_000;
 /// The service, and a caller of it.
 struct Client {
     service: Service,
-    memory: Arc<Memory>,
+    memory: Arc<InMemoryPlatform>,
     cx: Context,
 }
 
@@ -42,7 +42,7 @@ impl Client {
     fn new() -> Self {
         hearth_node::blocking::run_inline();
         let service = crate::service();
-        let memory = Memory::mirroring(START_MS, service.watched());
+        let memory = InMemoryPlatform::mirroring(START_MS, service.watched());
         Self {
             service,
             cx: memory.context(&account("1")),
@@ -51,30 +51,30 @@ impl Client {
     }
 
     /// Returns the response, or the code and message of the error.
-    fn answer(&self, operation: &str, input: &Value) -> Result<Value, String> {
-        let members: Members = input.as_object().unwrap().clone().into();
+    fn try_call(&self, operation: &str, input: &Value) -> Result<Value, String> {
+        let members: InputMembers = input.as_object().unwrap().clone().into();
         let known = self.service.model.operation(operation).unwrap();
-        let answer = run(async {
+        let response = run(async {
             self.service.authorize(&self.cx, known, &members).await?;
             self.service.call(&self.cx, operation, members).await
         });
-        let answer = answer.map_err(|error| error.to_string())?;
-        Ok(answer.members().into())
+        let response = response.map_err(|error| error.to_string())?;
+        Ok(response.members().into())
     }
 
     fn ok(&self, operation: &str, input: Value) -> Value {
-        self.answer(operation, &input)
+        self.try_call(operation, &input)
             .unwrap_or_else(|error| panic!("{operation}: {error}"))
     }
 
     fn refused(&self, operation: &str, input: Value) -> String {
-        self.answer(operation, &input).unwrap_err()
+        self.try_call(operation, &input).unwrap_err()
     }
 
     /// Creates a key and returns its id.
     fn key(&self, input: Value) -> String {
-        let answer = self.ok("CreateKey", input);
-        let id = &answer["KeyMetadata"]["KeyId"];
+        let response = self.ok("CreateKey", input);
+        let id = &response["KeyMetadata"]["KeyId"];
         id.as_str().unwrap().to_owned()
     }
 
@@ -96,8 +96,8 @@ impl Client {
     }
 
     fn become_caller(&mut self, caller: Caller) {
-        let directory = Memory::directory(&caller.account, []);
-        self.cx.permissions = Permissions::decided_by(Policies {
+        let directory = InMemoryPlatform::directory(&caller.account, []);
+        self.cx.permissions = Permissions::from_evaluator(Policies {
             directory,
             caller: caller.clone(),
         });
@@ -111,7 +111,7 @@ struct Policies {
     caller: Caller,
 }
 
-fn access<'a>(question: &Question<'a>) -> AccessRequest<'a> {
+fn access<'a>(question: &AccessQuery<'a>) -> AccessRequest<'a> {
     AccessRequest {
         action: question.action,
         resource: question.resource,
@@ -123,14 +123,14 @@ fn access<'a>(question: &Question<'a>) -> AccessRequest<'a> {
     }
 }
 
-impl Judge for Policies {
-    fn check(&self, question: &Question<'_>) -> Result<(), Error> {
+impl PermissionEvaluator for Policies {
+    fn check(&self, question: &AccessQuery<'_>) -> Result<(), Error> {
         let checked = authority::check(&self.directory, &self.caller, &access(question));
         checked.map_err(|error| Error::access_denied(error.message))
     }
 
-    fn is_let(&self, question: &Question<'_>) -> bool {
-        authority::is_let(&self.directory, &self.caller, &access(question))
+    fn is_let(&self, question: &AccessQuery<'_>) -> bool {
+        authority::resource_policy_allows(&self.directory, &self.caller, &access(question))
     }
 }
 
@@ -152,16 +152,16 @@ fn a_symmetric_key_encrypts_by_all_its_names_and_after_rotations() {
         "arn:aws:kms:us-east-1:111111111111:alias/a",
     ] {
         let input = json!({"KeyId": name, "Plaintext": text, "EncryptionContext": context});
-        let answer = client.ok("Encrypt", input);
-        assert_eq!(answer["KeyId"], arn);
-        blobs.push(answer["CiphertextBlob"].clone());
+        let response = client.ok("Encrypt", input);
+        assert_eq!(response["KeyId"], arn);
+        blobs.push(response["CiphertextBlob"].clone());
         client.ok("RotateKeyOnDemand", json!({"KeyId": id}));
     }
     for blob in &blobs {
         let input = json!({"CiphertextBlob": blob, "EncryptionContext": context});
         assert_eq!(client.ok("Decrypt", input)["Plaintext"], text);
-        let refused = client.refused("Decrypt", json!({"CiphertextBlob": blob}));
-        assert_eq!(refused, "InvalidCiphertextException: ");
+        let rejected = client.refused("Decrypt", json!({"CiphertextBlob": blob}));
+        assert_eq!(rejected, "InvalidCiphertextException: ");
     }
     let listed = client.ok("ListKeyRotations", json!({"KeyId": id, "Limit": 3}));
     assert_eq!(listed["Rotations"].as_array().unwrap().len(), 3);
@@ -202,13 +202,13 @@ fn key_pairs_sign_raw_messages_and_digests() {
         input["MessageType"] = "DIGEST".into();
         input["Message"] = encoded(digest.as_ref());
         assert_eq!(
-            client.answer("Verify", &input).is_ok(),
+            client.try_call("Verify", &input).is_ok(),
             takes_digest,
             "{spec}"
         );
         input["MessageType"] = "RAW".into();
-        let refused = client.refused("Verify", input);
-        assert_eq!(refused, "KMSInvalidSignatureException: ", "{spec}");
+        let rejected = client.refused("Verify", input);
+        assert_eq!(rejected, "KMSInvalidSignatureException: ", "{spec}");
         let shown = client.ok("GetPublicKey", json!({"KeyId": id}));
         assert_eq!(shown["KeySpec"], spec);
         assert!(!decoded(&shown["PublicKey"]).is_empty());
@@ -230,10 +230,10 @@ fn other_usages_have_their_operations() {
         "KeyId": rsa, "CiphertextBlob": blob, "EncryptionAlgorithm": "RSAES_OAEP_SHA_1",
     });
     assert_eq!(client.ok("Decrypt", input)["Plaintext"], encoded(&[7; 214]));
-    let refused = client.refused("Encrypt", with(215));
+    let rejected = client.refused("Encrypt", with(215));
     assert!(
-        refused.ends_with("cannot encrypt data larger than 214 bytes."),
-        "{refused}"
+        rejected.ends_with("cannot encrypt data larger than 214 bytes."),
+        "{rejected}"
     );
 
     let mac = client.key(json!({"KeySpec": "HMAC_384", "KeyUsage": "GENERATE_VERIFY_MAC"}));
@@ -309,7 +309,7 @@ fn import(client: &Client, id: &str, byte: u8, kind: &str) -> Result<Value, Stri
         "KeyId": id, "ImportToken": made["ImportToken"], "EncryptedKeyMaterial": encoded(&wrapped),
         "ExpirationModel": "KEY_MATERIAL_DOES_NOT_EXPIRE", "ImportType": kind,
     });
-    client.answer("ImportKeyMaterial", &input)
+    client.try_call("ImportKeyMaterial", &input)
 }
 
 #[test]
@@ -319,8 +319,8 @@ fn imported_material_can_be_deleted_imported_again_and_replaced() {
     assert_eq!(client.state(&id), "PendingImport");
     let text = encoded(b"text");
     let encrypt = json!({"KeyId": id, "Plaintext": text});
-    let refused = client.refused("Encrypt", encrypt.clone());
-    assert!(refused.ends_with("is pending import."), "{refused}");
+    let rejected = client.refused("Encrypt", encrypt.clone());
+    assert!(rejected.ends_with("is pending import."), "{rejected}");
     let first = import(&client, &id, 1, "NEW_KEY_MATERIAL").unwrap();
     let blob = client.ok("Encrypt", encrypt)["CiphertextBlob"].clone();
 
@@ -379,7 +379,7 @@ fn a_key_is_deleted_after_its_waiting_period() {
     client.ok("CancelKeyDeletion", of.clone());
     client.ok("EnableKey", of.clone());
     client.memory.advance(366 * DAY_MS);
-    run(client.service.keep_up(&client.cx)).unwrap();
+    run(client.service.run_periodic_task(&client.cx)).unwrap();
     let rotations = client.ok("ListKeyRotations", of.clone());
     assert_eq!(rotations["Rotations"][0]["RotationType"], "AUTOMATIC");
 
@@ -395,7 +395,7 @@ fn a_key_is_deleted_after_its_waiting_period() {
     client.memory.advance(7 * DAY_MS);
     let gone = client.refused("DescribeKey", of);
     assert!(gone.starts_with("NotFoundException: Key 'arn:"), "{gone}");
-    run(client.service.keep_up(&client.cx)).unwrap();
+    run(client.service.run_periodic_task(&client.cx)).unwrap();
     assert_eq!(client.ok("ListAliases", json!({}))["Aliases"], json!([]));
     assert_eq!(client.ok("ListKeys", json!({}))["Keys"], json!([]));
 }
@@ -408,8 +408,11 @@ fn the_keys_of_services_exist_from_their_first_use() {
     let again = client.ok("DescribeKey", json!({"KeyId": "alias/aws/ssm"}));
     assert_eq!(again, shown);
     let id = &shown["KeyMetadata"]["KeyId"];
-    let refused = client.refused("ScheduleKeyDeletion", json!({"KeyId": id}));
-    assert!(refused.starts_with("AccessDeniedException: "), "{refused}");
+    let rejected = client.refused("ScheduleKeyDeletion", json!({"KeyId": id}));
+    assert!(
+        rejected.starts_with("AccessDeniedException: "),
+        "{rejected}"
+    );
     assert_eq!(
         client.refused("DescribeKey", json!({"KeyId": "alias/aws/none"})),
         "NotFoundException: Alias arn:aws:kms:us-east-1:111111111111:alias/aws/none is not found."

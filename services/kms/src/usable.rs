@@ -1,21 +1,21 @@
 //! A key that is ready for a cryptographic operation.
 
 use hearth_aws_protocol::types::Blob;
-use hearth_kit::{Context, Error, Found};
+use hearth_kit::{Context, Error, StoredDocument};
 
-use crate::address::Address;
-use crate::documents::{Key, Secrets, broken};
+use crate::address::KeyRef;
+use crate::documents::{Key, KeySecrets, internal_error};
 use crate::model::{RecipientInfo, codes};
-use crate::sealed::{Head, Pairs};
-use crate::specs::{ENCRYPT, Kind, SYMMETRIC};
+use crate::sealed::{BlobHeader, EncryptionContext};
+use crate::specs::{ENCRYPT, MaterialKind, SYMMETRIC};
 use crate::{invalid, material, pairs, unsupported};
 
 /// A key that may be used, with its ARN.
 #[derive(Debug)]
-pub(crate) struct Usable {
-    pub(crate) address: Address,
+pub(crate) struct UsableKey {
+    pub(crate) address: KeyRef,
     pub(crate) arn: String,
-    pub(crate) found: Found<Key>,
+    pub(crate) found: StoredDocument<Key>,
 }
 
 pub(crate) fn invalid_usage(text: String) -> Error {
@@ -28,13 +28,14 @@ pub(crate) fn invalid_ciphertext() -> Error {
 
 /// Returns the error about the key that a ciphertext names. A missing key looks like another
 /// account's key.
-pub(crate) fn hidden(error: Error) -> Error {
-    match error.code() == codes::NOT_FOUND {
-        true => Error::access_denied(
+pub(crate) fn hide_missing_key(error: Error) -> Error {
+    if error.code() == codes::NOT_FOUND {
+        Error::access_denied(
             "The ciphertext refers to a customer master key that does not exist, does not exist in \
              this region, or you are not allowed to access.",
-        ),
-        false => error,
+        )
+    } else {
+        error
     }
 }
 
@@ -62,23 +63,23 @@ pub(crate) fn check_recipient(recipient: Option<&RecipientInfo>) -> Result<(), E
     }
 }
 
-impl Usable {
+impl UsableKey {
     /// Finds the key that a request names.
     ///
     /// # Errors
     /// There is no such key, it cannot be used now, or it has a different usage.
-    pub(crate) async fn of(
+    pub(crate) async fn resolve(
         cx: &Context,
         key_id: &str,
         usage: &str,
         operation: &str,
     ) -> Result<Self, Error> {
-        let address = Address::of(cx, key_id).await?;
-        Self::at(address, usage, operation).await
+        let address = KeyRef::resolve(cx, key_id).await?;
+        Self::load(address, usage, operation).await
     }
 
     /// Loads the referenced key.
-    async fn at(address: Address, usage: &str, operation: &str) -> Result<Self, Error> {
+    async fn load(address: KeyRef, usage: &str, operation: &str) -> Result<Self, Error> {
         let (found, arn) = (address.key().await?, address.arn());
         let now_ms = address.home.platform.unix_ms();
         found.value.check_state(&arn, now_ms, &[])?;
@@ -96,7 +97,7 @@ impl Usable {
     }
 
     /// Returns the kind of the key.
-    pub(crate) fn kind(&self) -> Kind {
+    pub(crate) fn kind(&self) -> MaterialKind {
         self.found.value.spec.kind()
     }
 
@@ -104,26 +105,27 @@ impl Usable {
     pub(crate) fn check_algorithm(&self, algorithm: &str) -> Result<(), Error> {
         let key = &self.found.value;
         let own = key.spec.algorithms(&key.usage).unwrap_or_default();
-        match own.contains(&algorithm) {
-            true => Ok(()),
-            false => Err(invalid_usage(format!(
+        if own.contains(&algorithm) {
+            Ok(())
+        } else {
+            Err(invalid_usage(format!(
                 "Algorithm {algorithm} is incompatible with key spec {}.",
                 key.spec.name()
-            ))),
+            )))
         }
     }
 
     /// Returns the id of the material that the key uses now.
     pub(crate) fn material_id(&self) -> Result<&str, Error> {
         let current = self.found.value.current().map(|one| one.id.as_str());
-        current.ok_or_else(|| broken("The key has no key material."))
+        current.ok_or_else(|| internal_error("The key has no key material."))
     }
 
     /// Returns secret bytes of the key. Not to be logged.
     pub(crate) fn secret(&self, material_id: &str) -> Result<Vec<u8>, Error> {
-        let secrets = Secrets::of(&self.found)?;
+        let secrets = KeySecrets::from_document(&self.found)?;
         let secret = secrets.get(material_id).map(<[u8]>::to_vec);
-        secret.ok_or_else(|| broken("The key material is not there."))
+        secret.ok_or_else(|| internal_error("The key material is not there."))
     }
 
     /// Returns the secret bytes that the key uses now. Not to be logged.
@@ -134,7 +136,7 @@ impl Usable {
     /// Returns the public key of a pair.
     pub(crate) fn public(&self) -> Result<&Blob, Error> {
         let public = self.found.value.public.as_ref();
-        public.ok_or_else(|| broken("The public key is not there."))
+        public.ok_or_else(|| internal_error("The public key is not there."))
     }
 
     /// Encrypts a plaintext.
@@ -142,22 +144,23 @@ impl Usable {
         &self,
         cx: &Context,
         algorithm: &str,
-        (context, plaintext): (&Pairs, &[u8]),
+        context: &EncryptionContext,
+        plaintext: &[u8],
     ) -> Result<Vec<u8>, Error> {
         self.check_algorithm(algorithm)?;
-        let failed = |_| broken("The text cannot be encrypted.");
-        let Kind::Rsa(size) = self.kind() else {
-            let head = Head {
+        let failed = |_| internal_error("The text cannot be encrypted.");
+        let MaterialKind::Rsa(size) = self.kind() else {
+            let head = BlobHeader {
                 account: self.address.home.account().clone(),
                 key_id: self.address.id.clone(),
                 material_id: self.material_id()?.to_owned(),
             };
             let secret = self.secret(&head.material_id)?;
-            let sealed = head.encrypt(cx, &secret, (context, plaintext));
+            let sealed = head.encrypt(cx, &secret, context, plaintext);
             return sealed.map_err(failed);
         };
         check_no_context(context)?;
-        let most = pairs::room(size, algorithm);
+        let most = pairs::max_plaintext_len(size, algorithm);
         if plaintext.len() > most {
             return Err(invalid(format!(
                 "Algorithm {algorithm} and key spec {} cannot encrypt data larger than {most} bytes.",
@@ -169,27 +172,28 @@ impl Usable {
 }
 
 /// "An encryption context is supported only on operations with symmetric encryption KMS keys."
-fn check_no_context(context: &Pairs) -> Result<(), Error> {
-    match context.is_empty() {
-        true => Ok(()),
-        false => Err(invalid(
+fn check_no_context(context: &EncryptionContext) -> Result<(), Error> {
+    if context.is_empty() {
+        Ok(())
+    } else {
+        Err(invalid(
             "An encryption context is supported only with symmetric encryption keys.",
-        )),
+        ))
     }
 }
 
 /// A ciphertext that a request wants decrypted.
 #[derive(Debug)]
-pub(crate) struct Encrypted {
+pub(crate) struct DecryptInput {
     pub(crate) key_id: Option<String>,
     pub(crate) algorithm: Option<String>,
-    pub(crate) context: Pairs,
+    pub(crate) context: EncryptionContext,
     pub(crate) blob: Blob,
 }
 
 /// A decrypted plaintext. It has no `Debug` form, since it must not be logged.
-pub(crate) struct Decrypted {
-    pub(crate) key: Usable,
+pub(crate) struct DecryptOutput {
+    pub(crate) key: UsableKey,
     pub(crate) algorithm: String,
     pub(crate) plaintext: Vec<u8>,
     /// The id of the material of a symmetric key.
@@ -203,9 +207,9 @@ pub(crate) async fn source(
     key_id: Option<&str>,
     algorithm: Option<&str>,
     blob: &[u8],
-) -> Result<Address, Error> {
+) -> Result<KeyRef, Error> {
     let named = match key_id {
-        Some(id) => Some(Address::of(cx, id).await?),
+        Some(id) => Some(KeyRef::resolve(cx, id).await?),
         None => None,
     };
     if algorithm.unwrap_or(SYMMETRIC) != SYMMETRIC {
@@ -213,9 +217,9 @@ pub(crate) async fn source(
             invalid("KeyId is required to decrypt with an asymmetric encryption key.")
         });
     }
-    let (head, _) = Head::read(blob).ok_or_else(invalid_ciphertext)?;
+    let (head, _) = BlobHeader::read(blob).ok_or_else(invalid_ciphertext)?;
     match named {
-        None => Ok(Address::new(cx.in_account(&head.account), head.key_id)),
+        None => Ok(KeyRef::new(cx.in_account(&head.account), head.key_id)),
         Some(named) if named.id == head.key_id && *named.home.account() == head.account => {
             Ok(named)
         }
@@ -227,24 +231,30 @@ pub(crate) async fn source(
     }
 }
 
-impl Encrypted {
+impl DecryptInput {
     /// Decrypts the ciphertext.
-    pub(crate) async fn decrypt(self, cx: &Context, operation: &str) -> Result<Decrypted, Error> {
+    pub(crate) async fn decrypt(
+        self,
+        cx: &Context,
+        operation: &str,
+    ) -> Result<DecryptOutput, Error> {
         let (key_id, algorithm) = (self.key_id.as_deref(), self.algorithm.as_deref());
         let address = source(cx, key_id, algorithm, &self.blob).await?;
         let algorithm = self.algorithm.unwrap_or_else(|| SYMMETRIC.to_owned());
-        let key = Usable::at(address, ENCRYPT, operation).await;
+        let key = UsableKey::load(address, ENCRYPT, operation).await;
         let key = match self.key_id {
             Some(_) => key?,
-            None => key.map_err(hidden)?,
+            None => key.map_err(hide_missing_key)?,
         };
         key.check_algorithm(&algorithm)?;
-        if let Some((head, sealed)) = Head::read(&self.blob).filter(|_| algorithm == SYMMETRIC) {
+        if let Some((head, sealed)) =
+            BlobHeader::read(&self.blob).filter(|_| algorithm == SYMMETRIC)
+        {
             let secret = key
                 .secret(&head.material_id)
                 .map_err(|_| invalid_ciphertext())?;
-            let opened = head.decrypt(&secret, (&self.context, sealed));
-            return Ok(Decrypted {
+            let opened = head.decrypt(&secret, &self.context, sealed);
+            return Ok(DecryptOutput {
                 key,
                 algorithm,
                 plaintext: opened.map_err(|_| invalid_ciphertext())?,
@@ -254,7 +264,7 @@ impl Encrypted {
         check_no_context(&self.context)?;
         let (secret, name, blob) = (key.current_secret()?, algorithm.clone(), self.blob);
         let opened = material::on_thread(move || pairs::decrypt(&name, &secret, &blob)).await;
-        Ok(Decrypted {
+        Ok(DecryptOutput {
             key,
             algorithm,
             plaintext: opened.map_err(|_| invalid_ciphertext())?,

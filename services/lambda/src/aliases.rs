@@ -39,12 +39,12 @@ pub(super) async fn create(
         ..function
     };
     let changed = change_versions(cx, &named, change).await;
-    show(cx, &changed.map_err(of_creation)?, &alias)
+    show(cx, &changed.map_err(translate_create_error)?, &alias)
 }
 
 /// Translates an error of CreateAlias, which has its own error for a function that has reached its
 /// alias limit.
-fn of_creation(error: ApiError) -> ApiError {
+fn translate_create_error(error: ApiError) -> ApiError {
     if error.code() == codes::CODE_STORAGE_EXCEEDED {
         return ApiError::new(codes::ALIAS_LIMIT_EXCEEDED, error.message());
     }
@@ -105,7 +105,7 @@ pub(super) async fn list(
     let region = &cx.region;
     let documents =
         wanted.map(|(name, alias)| (name.clone(), document(&found, name, alias, region)));
-    let (aliases, next_marker) = page::cut(documents, page::size(input.max_items));
+    let (aliases, next_marker) = page::paginate(documents, page::size(input.max_items));
     Ok(ListAliasesResponse {
         next_marker,
         aliases: Some(aliases),
@@ -189,10 +189,10 @@ mod tests {
 
     #[test]
     fn too_many_aliases_have_an_error_of_their_own() {
-        let full = of_creation(ApiError::new(codes::CODE_STORAGE_EXCEEDED, "full"));
+        let full = translate_create_error(ApiError::new(codes::CODE_STORAGE_EXCEEDED, "full"));
         assert_eq!(full.code(), codes::ALIAS_LIMIT_EXCEEDED);
         assert_eq!(full.message(), "full");
-        let other = of_creation(ApiError::new(codes::RESOURCE_CONFLICT, "there"));
+        let other = translate_create_error(ApiError::new(codes::RESOURCE_CONFLICT, "there"));
         assert_eq!(other.code(), codes::RESOURCE_CONFLICT);
     }
 

@@ -6,12 +6,12 @@ use crate::control::{control_function, read};
 use crate::names::owned;
 use crate::part::lambda;
 use hearth_aws_protocol::ApiError;
-use hearth_core::attached::AttachedChange;
+use hearth_core::attached::FunctionSettingsChange;
 use hearth_core::control::ControlRequest;
 use hearth_core::function::Function;
 use hearth_core::name::{FunctionRef, function_arn};
 use hearth_core::tenant;
-use hearth_kit::{Context, Plan};
+use hearth_kit::{Context, TransactionBuilder};
 
 use super::errors::api_error;
 use super::resources::with_documents;
@@ -20,7 +20,7 @@ use super::resources::with_documents;
 pub(super) async fn change(
     cx: &Context,
     function: &FunctionRef,
-    change: AttachedChange,
+    change: FunctionSettingsChange,
 ) -> Result<Function, ApiError> {
     let plan = cx.in_account(&function.account).plan();
     change_with(cx, function, change, plan).await
@@ -30,8 +30,8 @@ pub(super) async fn change(
 pub(super) async fn change_with(
     cx: &Context,
     function: &FunctionRef,
-    change: AttachedChange,
-    plan: Plan,
+    change: FunctionSettingsChange,
+    plan: TransactionBuilder,
 ) -> Result<Function, ApiError> {
     let (account, name) = owned(function);
     let request = ControlRequest::ChangeAttached {

@@ -8,10 +8,10 @@ use hearth_core::Arn;
 use hearth_core::attached::LATEST;
 use hearth_core::error::{Error, ErrorCode};
 use hearth_core::layer::LayerArn;
-use hearth_core::name::{FunctionRef, Scope};
-use hearth_kit::authority::Facts;
-use hearth_kit::{Checked, Context, Identity, Members as Input, Question};
-use hearth_routing::{FunctionKey, Record};
+use hearth_core::name::{FunctionRef, NameScope};
+use hearth_kit::authority::ConditionContext;
+use hearth_kit::{AccessQuery, AuthorizeFuture, Context, Identity, InputMembers as Input};
+use hearth_routing::{FunctionKey, FunctionRecord};
 use serde_json::Value;
 use std::sync::Arc;
 
@@ -46,29 +46,29 @@ pub(crate) fn authorize<'a>(
     cx: &'a Context,
     operation: &'static Operation,
     input: &'a Input,
-) -> Checked<'a> {
+) -> AuthorizeFuture<'a> {
     Box::pin(async move {
         let members = &input.named;
-        let scope = Scope {
+        let scope = NameScope {
             region: cx.region.to_string(),
             account: cx.account().clone(),
         };
-        let foreign = named(&scope, members)
+        let foreign = named_function(&scope, members)
             .ok()
             .flatten()
             .filter(|function| function.account != scope.account);
         // The policy of a new function may not have arrived yet. It governs access by services and
         // other accounts.
         if let Identity::Service { .. } = &cx.caller.identity
-            && let Ok(Some(function)) = named(&scope, members)
+            && let Ok(Some(function)) = named_function(&scope, members)
         {
-            learn(cx, &function).await?;
+            load_into_catalog(cx, &function).await?;
         } else if let Some(function) = &foreign {
-            learn(cx, function).await?;
+            load_into_catalog(cx, function).await?;
         }
         // An invalid function name gets the same error as for the account itself. The error does
         // not show which functions exist.
-        let function = about(&scope, operation.name, members).or_else(|error| {
+        let function = target_function(&scope, operation.name, members).or_else(|error| {
             crate::check(operation, input)?;
             Err(api_error(error))
         })?;
@@ -76,7 +76,7 @@ pub(crate) fn authorize<'a>(
         check(cx, operation.name, function.as_ref(), members, &facts)?;
         match foreign {
             Some(function) if !is_invocation(operation.name) => {
-                check_foreign(cx, &function, operation.name, &facts.context())
+                check_cross_account(cx, &function, operation.name, &facts.context())
             }
             Some(_) | None => Ok(()),
         }
@@ -92,7 +92,7 @@ fn is_invocation(operation: &str) -> bool {
 
 /// Looks up a function that is not in the catalog yet, so that its policy is known when it is
 /// checked. A missing function has none.
-async fn learn(cx: &Context, function: &FunctionRef) -> Result<(), ApiError> {
+async fn load_into_catalog(cx: &Context, function: &FunctionRef) -> Result<(), ApiError> {
     let lambda = lambda(cx);
     match lambda.functions.lookups.find(function, lambda.now()).await {
         Err(error) if error.code != ErrorCode::NotFound => Err(api_error(error)),
@@ -105,31 +105,33 @@ fn check(
     operation: &str,
     function: Option<&FunctionRef>,
     members: &Members,
-    facts: &Facts,
+    facts: &ConditionContext,
 ) -> Result<(), ApiError> {
     let record = function.and_then(|function| record(cx, function));
     let policy = record.as_ref().zip(function);
     let policy = policy.and_then(|(record, function)| record.policy(function.qualifier.as_ref()));
-    let scope = Scope {
+    let scope = NameScope {
         region: cx.region.to_string(),
         account: cx.account().clone(),
     };
-    let question = Question {
+    let question = AccessQuery {
         action: &format!("lambda:{}", action(operation)),
         resource: &resource(&scope, function, members),
         policy,
         is_own: function.is_none_or(|f| f.account == scope.account),
         context: &facts.context(),
     };
-    cx.permissions.ask(&question)?;
+    cx.permissions.check_access(&question)?;
     if is_tagged(operation, members) {
         let action = "lambda:TagResource";
-        cx.permissions.ask(&Question { action, ..question })?;
+        cx.permissions
+            .check_access(&AccessQuery { action, ..question })?;
     }
-    passed(members).try_for_each(|(action, resource)| cx.permissions.check(action, &resource))
+    passed_resources(members)
+        .try_for_each(|(action, resource)| cx.permissions.check(action, &resource))
 }
 
-fn record(cx: &Context, function: &FunctionRef) -> Option<Arc<Record>> {
+fn record(cx: &Context, function: &FunctionRef) -> Option<Arc<FunctionRecord>> {
     let key = FunctionKey::new(&function.account, &function.name);
     lambda(cx).functions.catalog.find(&key)
 }
@@ -137,20 +139,25 @@ fn record(cx: &Context, function: &FunctionRef) -> Option<Arc<Record>> {
 /// Checks that a function of another account allows the operation to the caller. A denied caller
 /// does not learn whether the function exists. `context` has the condition keys specific to the
 /// request.
-fn check_foreign(
+fn check_cross_account(
     cx: &Context,
     function: &FunctionRef,
     operation: &str,
     context: &[(&str, &str)],
 ) -> Result<(), ApiError> {
-    if FOR_OTHERS.contains(&operation) && is_let(cx, function, operation, context) {
+    if FOR_OTHERS.contains(&operation) && function_policy_allows(cx, function, operation, context) {
         return Ok(());
     }
     Err(denied(&cx.caller.arn(), &cx.region, function, operation))
 }
 
 /// Whether the function's policy allows the action to a caller of another account.
-fn is_let(cx: &Context, function: &FunctionRef, action: &str, context: &[(&str, &str)]) -> bool {
+fn function_policy_allows(
+    cx: &Context,
+    function: &FunctionRef,
+    action: &str,
+    context: &[(&str, &str)],
+) -> bool {
     // For all operations but invocations, `$LATEST` is the function itself.
     let qualifier = function.qualifier.clone();
     let function = FunctionRef {
@@ -158,7 +165,7 @@ fn is_let(cx: &Context, function: &FunctionRef, action: &str, context: &[(&str, 
         ..function.clone()
     };
     record(cx, &function).is_some_and(|record| {
-        cx.permissions.is_let(&Question {
+        cx.permissions.resource_policy_allows(&AccessQuery {
             action: &format!("lambda:{action}"),
             resource: &function.arn(&cx.region),
             policy: record.policy(function.qualifier.as_ref()),
@@ -187,19 +194,19 @@ pub(crate) fn check_tags(cx: &Context, function: &FunctionRef) -> Result<(), Api
     };
     let is_own = function.account == *cx.account();
     let record = record(cx, &function);
-    let mut facts = Facts::default();
+    let mut facts = ConditionContext::default();
     if let Some(record) = &record {
         facts.add_resource_tags("lambda", record.tags());
     }
     let context = &facts.context();
     if !is_own {
-        check_foreign(cx, &function, action, context)?;
+        check_cross_account(cx, &function, action, context)?;
     }
-    cx.permissions.ask(&Question {
+    cx.permissions.check_access(&AccessQuery {
         context,
         policy: record.as_ref().and_then(|record| record.policy(None)),
         is_own,
-        ..Question::new("lambda:ListTags", &function.arn(&cx.region))
+        ..AccessQuery::new("lambda:ListTags", &function.arn(&cx.region))
     })
 }
 
@@ -212,7 +219,7 @@ fn is_tagged(operation: &str, members: &Members) -> bool {
 
 /// Returns the resources other than roles that a request passes to Lambda, with the action that
 /// each needs.
-fn passed(members: &Members) -> impl Iterator<Item = (&'static str, String)> {
+fn passed_resources(members: &Members) -> impl Iterator<Item = (&'static str, String)> {
     let within = |name: &str, inner: &str| members.get(name)?.get(inner);
     let provider = within(
         "CapacityProviderConfig",
@@ -224,7 +231,7 @@ fn passed(members: &Members) -> impl Iterator<Item = (&'static str, String)> {
     [("lambda:PassCapacityProvider", provider)]
         .into_iter()
         .chain(layers.map(|layer| ("lambda:GetLayerVersion", Some(layer))))
-        .filter_map(|(action, arn)| Some((action, as_read(arn?.as_str()?))))
+        .filter_map(|(action, arn)| Some((action, normalize_arn(arn?.as_str()?))))
 }
 
 type Members = serde_json::Map<String, Value>;
@@ -244,24 +251,29 @@ fn text<'m>(members: &'m Members, name: &str) -> Option<&'m str> {
 
 /// Returns the function that a request names by its name, or by the ARN of a resource with tags or
 /// a policy. An ARN may also name another kind of resource.
-fn named(scope: &Scope, members: &Members) -> Result<Option<FunctionRef>, Error> {
+fn named_function(scope: &NameScope, members: &Members) -> Result<Option<FunctionRef>, Error> {
     let qualifier = text(members, "Qualifier");
     let named = text(members, "FunctionName");
     let named = named.map(|name| FunctionRef::resolve(name, qualifier, scope));
-    let tagged = text(members, "Resource")
-        .filter(|arn| Arn::parse(arn).is_none_or(|arn| matches!(arn.typed().0, "function" | "")));
+    let tagged = text(members, "Resource").filter(|arn| {
+        Arn::parse(arn).is_none_or(|arn| matches!(arn.type_and_id().0, "function" | ""))
+    });
     let arn = text(members, "ResourceArn").or(tagged);
     let by_arn = || FunctionRef::resolve(arn?, qualifier, scope).ok();
     Ok(named.transpose()?.or_else(by_arn))
 }
 
 /// Returns the function that the operation is about.
-fn about(scope: &Scope, operation: &str, members: &Members) -> Result<Option<FunctionRef>, Error> {
+fn target_function(
+    scope: &NameScope,
+    operation: &str,
+    members: &Members,
+) -> Result<Option<FunctionRef>, Error> {
     if operation.contains("EventSourceMapping") {
         // These operations are about the mapping, or about no resource.
         return Ok(None);
     }
-    let mut function = named(scope, members)?;
+    let mut function = named_function(scope, members)?;
     // For all operations but invocations, `$LATEST` is the function itself.
     if !is_invocation(operation)
         && let Some(function) = &mut function
@@ -274,24 +286,27 @@ fn about(scope: &Scope, operation: &str, members: &Members) -> Result<Option<Fun
 
 /// Returns the ARN of the operation's resource. It is `*` for lists and for resources that do not
 /// exist yet.
-fn resource(scope: &Scope, function: Option<&FunctionRef>, members: &Members) -> String {
+fn resource(scope: &NameScope, function: Option<&FunctionRef>, members: &Members) -> String {
     if let Some(function) = function {
         return function.arn(&scope.region);
     }
     if let Some(arn) = crate::durable::handlers::resource(members) {
-        return as_read(&arn);
+        return normalize_arn(&arn);
     }
     let own = |kind: &str, name: &str| {
         let (region, account) = (&scope.region, scope.account.as_str());
         format!("arn:aws:lambda:{region}:{account}:{kind}:{name}")
     };
-    let named = |kind: &str, name: &str| match name.starts_with("arn:") {
-        true => as_read(name),
-        false => own(kind, name),
+    let named = |kind: &str, name: &str| {
+        if name.starts_with("arn:") {
+            normalize_arn(name)
+        } else {
+            own(kind, name)
+        }
     };
     let arns = ["Resource", "Arn", "ResourceArn", "CodeSigningConfigArn"];
     if let Some(arn) = arns.iter().find_map(|name| text(members, name)) {
-        return as_read(arn);
+        return normalize_arn(arn);
     }
     if let Some(layer) = text(members, "LayerName") {
         let arn = named("layer", layer);
@@ -311,7 +326,7 @@ fn resource(scope: &Scope, function: Option<&FunctionRef>, members: &Members) ->
 
 /// Returns an ARN as handlers read it. All ARNs here are in the partition `aws`, even if the
 /// request has another partition.
-fn as_read(arn: &str) -> String {
+fn normalize_arn(arn: &str) -> String {
     if let Ok(layer) = arn.parse::<LayerArn>() {
         return layer.to_string();
     }
@@ -333,20 +348,20 @@ mod tests {
     }
 
     /// Returns the ARN that a request of this account is about.
-    fn asked_for(operation: &str, asked: &Value) -> String {
-        let scope = Scope {
+    fn asked_for(operation: &str, request: &Value) -> String {
+        let scope = NameScope {
             region: "r".into(),
             account: "000000000000".parse().unwrap(),
         };
-        let members = members(asked);
-        let function = about(&scope, operation, &members).unwrap();
+        let members = members(request);
+        let function = target_function(&scope, operation, &members).unwrap();
         resource(&scope, function.as_ref(), &members)
     }
 
     #[test]
     fn resources_are_named_as_the_handlers_read_them() {
         let other = |rest: &str| format!("arn:aws-cn:lambda:r:000000000000:{rest}");
-        for (operation, asked, expected) in [
+        for (operation, request, expected) in [
             (
                 "DeleteFunction",
                 json!({"FunctionName": "f:$LATEST"}),
@@ -405,22 +420,22 @@ mod tests {
             ("PublishLayerVersion", json!({"LayerName": "l"}), "layer:l"),
         ] {
             let expected = format!("arn:aws:lambda:r:000000000000:{expected}");
-            assert_eq!(asked_for(operation, &asked), expected, "{asked}");
+            assert_eq!(asked_for(operation, &request), expected, "{request}");
         }
     }
 
     #[test]
     fn layers_of_a_function_are_asked_for_too() {
         let layer = "lambda:r:000000000000:layer:l:1";
-        let asked = json!({"Layers": [format!("arn:aws-cn:{layer}")]});
-        let members = members(&asked);
+        let request = json!({"Layers": [format!("arn:aws-cn:{layer}")]});
+        let members = members(&request);
         let expected = [("lambda:GetLayerVersion", format!("arn:aws:{layer}"))];
-        assert_eq!(passed(&members).collect::<Vec<_>>(), expected);
+        assert_eq!(passed_resources(&members).collect::<Vec<_>>(), expected);
     }
 
     #[test]
     fn a_function_that_is_made_with_tags_is_tagged_too() {
-        let is_tagged = |operation, asked: &Value| is_tagged(operation, &members(asked));
+        let is_tagged = |operation, request: &Value| is_tagged(operation, &members(request));
         let tags = json!({"Tags": {"a": "b"}});
         assert!(is_tagged("CreateFunction", &tags));
         assert!(!is_tagged("CreateFunction", &json!({"Tags": {}})));

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_archives_are_refused_with_the_text_of_aws() {
+    fn malformed_archives_are_rejected_with_the_text_of_aws() {
         for bad in [&b"not a zip"[..], &zip_with("a", b"b")[..20]] {
             let error = examined(bad).unwrap_err();
             assert_eq!(
@@ -137,7 +137,7 @@ mod tests {
 
     /// The directory itself is invalid, so a reader of the directory would report another error.
     #[test]
-    fn too_many_entries_are_refused_by_their_number_alone() {
+    fn too_many_entries_are_rejected_by_their_number_alone() {
         let count = ZIP_ENTRIES_MAX as u64 + 1;
         let length = count * 46;
         let mut zip = vec![0_u8; usize::try_from(length).unwrap()];

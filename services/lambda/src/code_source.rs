@@ -41,10 +41,10 @@ impl ArchiveMembers {
     }
 
     /// Returns the only named source. `missing` is the error message if there is none.
-    pub(super) fn place(self, missing: &'static str) -> Result<Archive, ApiError> {
+    pub(super) fn into_source(self, missing: &'static str) -> Result<ArchiveSource, ApiError> {
         match (self.zip, self.bucket, self.key) {
-            (Some(zip), None, None) => Ok(Archive::Sent(zip)),
-            (None, Some(bucket), Some(key)) => Ok(Archive::OnS3 {
+            (Some(zip), None, None) => Ok(ArchiveSource::Sent(zip)),
+            (None, Some(bucket), Some(key)) => Ok(ArchiveSource::OnS3 {
                 bucket,
                 key,
                 version: self.version,
@@ -71,7 +71,7 @@ pub(super) fn check_storage(mode: Option<&str>) -> Result<(), ApiError> {
 
 /// The source of an archive.
 #[derive(Debug)]
-pub(super) enum Archive {
+pub(super) enum ArchiveSource {
     Sent(Bytes),
     OnS3 {
         bucket: String,
@@ -80,7 +80,7 @@ pub(super) enum Archive {
     },
 }
 
-impl Archive {
+impl ArchiveSource {
     /// Reads and checks the archive, and stores it if `is_stored` is set.
     pub(super) async fn take(self, cx: &Context, is_stored: bool) -> Result<CodeRef, ApiError> {
         let (bucket, key, version) = match self {
@@ -113,7 +113,7 @@ impl Archive {
             .services
             .get_object(object, max_bytes)
             .await;
-        let zip = read.map_err(|error| refusal(error, object))?;
+        let zip = read.map_err(|error| translate_s3_error(error, object))?;
         keep(cx, zip, is_stored).await
     }
 }
@@ -156,7 +156,10 @@ fn count(cx: &Context, bytes: u64) -> Result<(), ApiError> {
 async fn check(cx: &Context, object: ObjectName<'_>) -> Result<(), ApiError> {
     if !lambda(cx).events.services.has(Service::S3) {
         let service = Service::S3;
-        return Err(refusal(ServiceError::NotConfigured { service }, object));
+        return Err(translate_s3_error(
+            ServiceError::NotConfigured { service },
+            object,
+        ));
     }
     let encoded = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
     let key: Vec<String> = object.key.split('/').map(encoded).collect();
@@ -167,7 +170,7 @@ async fn check(cx: &Context, object: ObjectName<'_>) -> Result<(), ApiError> {
     let request = request.header(http::header::RANGE, "bytes=0-0");
     let no_key = || {
         let (bucket, key) = (object.bucket.to_owned(), object.key.to_owned());
-        refusal(ServiceError::BadKey { bucket, key }, object)
+        translate_s3_error(ServiceError::BadKey { bucket, key }, object)
     };
     let request = request.body(Bytes::new()).map_err(|_| no_key())?;
     match cx.platform.send(cx, "s3", request).await {
@@ -176,7 +179,7 @@ async fn check(cx: &Context, object: ObjectName<'_>) -> Result<(), ApiError> {
         Err(failure) if failure.status == 403 => {
             Err(denied(object, "AccessDenied", "Access Denied"))
         }
-        Err(failure) if failure.is_passing() => Err(ApiError::service_unavailable(
+        Err(failure) if failure.is_retryable() => Err(ApiError::service_unavailable(
             "Code cannot be read from S3. Try again.",
         )),
         Err(failure) if failure.code.is_empty() => Err(no_key()),
@@ -202,7 +205,7 @@ fn denied(object: ObjectName<'_>, code: &str, message: &str) -> ApiError {
 }
 
 /// Returns AWS's messages where S3 itself reported the error.
-fn refusal(error: ServiceError, object: ObjectName<'_>) -> ApiError {
+fn translate_s3_error(error: ServiceError, object: ObjectName<'_>) -> ApiError {
     match &error {
         ServiceError::Refused { code, message, .. } if code == "AccessDenied" => {
             denied(object, code, message)
@@ -251,9 +254,15 @@ mod tests {
 
     #[test]
     fn an_archive_is_in_one_place() {
-        let place = |zip, bucket, key| members(zip, bucket, key).place("none");
-        assert!(matches!(place(true, false, false), Ok(Archive::Sent(_))));
-        assert!(matches!(place(false, true, true), Ok(Archive::OnS3 { .. })));
+        let place = |zip, bucket, key| members(zip, bucket, key).into_source("none");
+        assert!(matches!(
+            place(true, false, false),
+            Ok(ArchiveSource::Sent(_))
+        ));
+        assert!(matches!(
+            place(false, true, true),
+            Ok(ArchiveSource::OnS3 { .. })
+        ));
         for half in [
             place(false, true, false),
             place(false, false, true),
@@ -271,28 +280,28 @@ mod tests {
     }
 
     #[test]
-    fn refusals_of_s3_are_awss() {
+    fn rejections_of_s3_are_awss() {
         let object = ObjectName {
             bucket: "b",
             key: "k",
             version: None,
         };
-        let refused = |status, code: &str, message: &str| {
-            let refused = ServiceError::Refused {
+        let rejected = |status, code: &str, message: &str| {
+            let rejected = ServiceError::Refused {
                 service: hearth_aws_client::Service::S3,
                 status,
                 code: code.to_owned(),
                 message: message.to_owned(),
             };
-            refusal(refused, object)
+            translate_s3_error(rejected, object)
         };
-        let none = refused(404, "NoSuchBucket", "The specified bucket does not exist");
+        let none = rejected(404, "NoSuchBucket", "The specified bucket does not exist");
         assert_eq!(
             none.message(),
             "Error occurred while GetObject. S3 Error Code: NoSuchBucket. S3 Error Message: The specified bucket does not exist"
         );
         assert_eq!(none.status(), 400);
-        assert_eq!(refused(403, "AccessDenied", "Access Denied").status(), 403);
-        assert_eq!(refused(503, "SlowDown", "Reduce").status(), 503);
+        assert_eq!(rejected(403, "AccessDenied", "Access Denied").status(), 403);
+        assert_eq!(rejected(503, "SlowDown", "Reduce").status(), 503);
     }
 }

@@ -103,8 +103,8 @@ mod tests {
     #[test]
     fn a_change_takes_no_qualifier() {
         for qualifier in ["$LATEST", "1", "live"] {
-            let refused = asked(Some(qualifier)).unwrap_err();
-            assert!(refused.starts_with("This operation is permitted on Lambda functions only."));
+            let rejected = asked(Some(qualifier)).unwrap_err();
+            assert!(rejected.starts_with("This operation is permitted on Lambda functions only."));
         }
     }
 }

@@ -9,7 +9,7 @@ use hearth_core::name::FunctionRef;
 use hearth_core::provider::CapacityProvider;
 use hearth_core::signing::SigningConfig;
 use hearth_core::vpc::Subnet;
-use hearth_kit::authority::Facts;
+use hearth_kit::authority::ConditionContext;
 use hearth_kit::{ConditionKeys, Context, Tags, TagsFuture};
 use serde_json::{Map, Value};
 
@@ -36,8 +36,8 @@ pub(crate) async fn stored_keys(
     operation: &str,
     function: Option<&FunctionRef>,
     members: &Map<String, Value>,
-) -> Result<Facts, ApiError> {
-    let mut facts = Facts::default();
+) -> Result<ConditionContext, ApiError> {
+    let mut facts = ConditionContext::default();
     if cx.caller.is_root() {
         return Ok(facts);
     }
@@ -76,7 +76,7 @@ pub(crate) async fn stored_keys(
 /// the catalog, so invocations need no controller.
 pub(crate) fn tags<'a>(cx: &'a Context, arn: Arn<'a>) -> TagsFuture<'a> {
     Box::pin(async move {
-        match arn.typed() {
+        match arn.type_and_id() {
             ("function", id) => {
                 let name = id.split(':').next().unwrap_or_default();
                 let Ok(function) = resolve(cx.account(), &cx.region, name, None) else {

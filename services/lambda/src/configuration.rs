@@ -60,9 +60,9 @@ pub(super) const EMPTIED_ENVIRONMENT: &str = "Environment";
 /// The members of the model that are stored but have no effect, in the form in which requests send
 /// them.
 #[derive(Default)]
-struct Kept(BTreeMap<String, String>);
+struct PassthroughMembers(BTreeMap<String, String>);
 
-impl Kept {
+impl PassthroughMembers {
     fn put(&mut self, name: &str, value: Option<Value>) {
         if let Some(value) = value {
             self.0.insert(name.to_owned(), value.to_string());
@@ -109,7 +109,9 @@ fn provider(mut config: CapacityProviderConfig) -> Value {
 }
 
 /// Returns the configuration of a new function.
-pub(super) fn of_create(input: CreateFunctionRequest) -> Result<FunctionConfig, ApiError> {
+pub(super) fn from_create_request(
+    input: CreateFunctionRequest,
+) -> Result<FunctionConfig, ApiError> {
     check_texts(input.handler.as_deref(), input.image_config.as_ref())?;
     check_package(&input)?;
     check_runtime(input.runtime.as_deref())?;
@@ -151,7 +153,7 @@ pub(super) fn of_create(input: CreateFunctionRequest) -> Result<FunctionConfig, 
         let format = &mut logging.get_or_insert_default().log_format;
         format.get_or_insert_with(|| "JSON".to_owned());
     }
-    let mut kept = Kept::default();
+    let mut kept = PassthroughMembers::default();
     kept.put(VPC, input.vpc_config.map(together::network));
     kept.put_shared(
         input.dead_letter_config,
@@ -174,7 +176,7 @@ pub(super) fn of_create(input: CreateFunctionRequest) -> Result<FunctionConfig, 
 }
 
 /// Returns the changes of an update.
-pub(super) fn of_update(
+pub(super) fn from_update_request(
     input: UpdateFunctionConfigurationRequest,
 ) -> Result<ConfigPatch, ApiError> {
     check_texts(input.handler.as_deref(), input.image_config.as_ref())?;
@@ -186,7 +188,7 @@ pub(super) fn of_update(
         ("RuntimeConfig", input.runtime_config.is_some()),
     ];
     check_managed(&managed)?;
-    let mut kept = Kept::default();
+    let mut kept = PassthroughMembers::default();
     kept.put(VPC, input.vpc_config.as_ref().map(together::sent_network));
     kept.put_shared(
         input.dead_letter_config,

@@ -34,13 +34,13 @@ pub(crate) async fn control(
             }
             _ => {
                 let arn = named.arn(&cx.region);
-                api_error(errors::of_update(request, &arn, error))
+                api_error(errors::translate_update_error(request, &arn, error))
             }
         })?;
     if let ControlReply::Function(function) = &reply {
         let functions = &lambda(cx).functions;
-        functions.catalog.answered(function, before.as_ref());
-        functions.lookups.made_here(&key);
+        functions.catalog.merge_response(function, before.as_ref());
+        functions.lookups.mark_created(&key);
     }
     Ok(reply)
 }
@@ -59,11 +59,11 @@ pub(crate) async fn control_function(
     request: &ControlRequest,
     named: &FunctionRef,
 ) -> Result<Function, ApiError> {
-    answered(control(cx, request, named).await?)
+    function_from_reply(control(cx, request, named).await?)
 }
 
 /// Returns the function of a reply.
-fn answered(reply: ControlReply) -> Result<Function, ApiError> {
+fn function_from_reply(reply: ControlReply) -> Result<Function, ApiError> {
     match reply {
         ControlReply::Function(function) => Ok(*function),
         // An earlier request applied the change, but its response was lost. The function was
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_an_unexpected_answer_the_name_alone_is_logged() {
+    fn of_an_unexpected_response_the_name_alone_is_logged() {
         let function = crate::testing::function("f", 1);
         let functions = vec![function.clone()];
         let more = false;
@@ -129,9 +129,14 @@ mod tests {
     }
 
     #[test]
-    fn a_change_to_a_function_deleted_since_is_no_refusal() {
+    fn a_change_to_a_function_deleted_since_is_no_rejection() {
         let function = crate::testing::function("f", 1);
-        assert_eq!(answered(ControlReply::Done).unwrap_err().status(), 500);
-        assert!(answered(ControlReply::Function(Box::new(function))).is_ok());
+        assert_eq!(
+            function_from_reply(ControlReply::Done)
+                .unwrap_err()
+                .status(),
+            500
+        );
+        assert!(function_from_reply(ControlReply::Function(Box::new(function))).is_ok());
     }
 }

@@ -12,7 +12,7 @@ use hearth_core::function::{
     UpdateStatus,
 };
 use hearth_core::ids::{Digest, UnixMs, Version};
-use hearth_core::image::{Overrides, Reference, process::IMAGE_CONFIG};
+use hearth_core::image::{ImageOverrides, Reference, process::IMAGE_CONFIG};
 use hearth_core::name::{Qualifier, function_arn};
 use hearth_core::tenant::TENANCY_CONFIG;
 use hearth_routing::durable::DURABLE_CONFIG;
@@ -49,18 +49,18 @@ pub(super) fn configuration(
 }
 
 /// Returns the document of any version, with the version in its ARN.
-pub(super) fn version(
+pub(super) fn version_document(
     function: &Function,
     version: Version,
     region: &str,
 ) -> FunctionConfiguration {
     let qualifier = Qualifier::Version(version);
-    named(function, version, region, Some(&qualifier))
+    qualified_document(function, version, region, Some(&qualifier))
 }
 
 /// Returns the document of a version, with the requested qualifier in its ARN. A published version
 /// that does not exist is shown as `$LATEST`, so callers check first that it exists.
-pub(super) fn named(
+pub(super) fn qualified_document(
     function: &Function,
     version: Version,
     region: &str,
@@ -104,7 +104,7 @@ pub(super) fn named(
 
 /// Removes the members that a list does not have. "The ListFunctions operation returns a subset of
 /// the FunctionConfiguration fields."
-pub(super) fn listed(document: FunctionConfiguration) -> FunctionConfiguration {
+pub(super) fn to_list_item(document: FunctionConfiguration) -> FunctionConfiguration {
     FunctionConfiguration {
         state: None,
         state_reason: None,
@@ -138,7 +138,7 @@ fn snapshot(
         timeout: i32::try_from(config.timeout_s).ok(),
         memory_size: i32::try_from(config.memory_mib).ok(),
         last_modified: Some(last_modified(latest.last_modified)),
-        code_sha256: Some(latest.code.shown_sha256()),
+        code_sha256: Some(latest.code.code_sha256()),
         layers: layers(config),
         signing_profile_version_arn: signed_by(&latest.code),
         version: Some(latest.version.to_string()),
@@ -159,7 +159,7 @@ fn snapshot(
             .runtime
             .as_deref()
             .map(|runtime| runtime_version(runtime, region)),
-        ..kept(config, name)
+        ..passthrough_members(config, name)
     }
 }
 
@@ -265,12 +265,12 @@ pub(super) fn runtime_version(runtime: &str, region: &str) -> RuntimeVersionConf
 
 /// Returns the members that have no effect yet, as they were sent. Members that AWS always shows
 /// have AWS's defaults if they were not sent.
-fn kept(config: &FunctionConfig, name: &str) -> FunctionConfiguration {
+fn passthrough_members(config: &FunctionConfig, name: &str) -> FunctionConfiguration {
     let tracing: Option<TracingConfig> = member(config, "TracingConfig");
     let mode = tracing
         .and_then(|t| t.mode)
         .unwrap_or_else(|| "PassThrough".to_owned());
-    let is_overridden = !Overrides::of(config).is_empty();
+    let is_overridden = !ImageOverrides::from_config(config).is_empty();
     let image: Option<ImageConfig> = member(config, IMAGE_CONFIG).filter(|_| is_overridden);
     let files: Option<Vec<FileSystemConfig>> = member(config, "FileSystemConfigs");
     FunctionConfiguration {
@@ -307,14 +307,14 @@ fn member<T: DeserializeOwned>(config: &FunctionConfig, name: &str) -> Option<T>
 
 /// The member `VpcConfig` as a function stores it.
 #[derive(serde::Deserialize)]
-struct KeptVpc {
+struct StoredVpcConfig {
     #[serde(flatten)]
     sent: VpcConfig,
     #[serde(rename = "VpcId", default)]
     vpc_id: String,
 }
 
-fn vpc(KeptVpc { sent, vpc_id }: KeptVpc) -> VpcConfigResponse {
+fn vpc(StoredVpcConfig { sent, vpc_id }: StoredVpcConfig) -> VpcConfigResponse {
     VpcConfigResponse {
         subnet_ids: Some(sent.subnet_ids.unwrap_or_default()),
         security_group_ids: Some(sent.security_group_ids.unwrap_or_default()),

@@ -73,7 +73,7 @@ pub fn api_error(error: Error) -> ApiError {
 }
 
 /// Converts a service kit error to one with Lambda's code.
-pub(super) fn of_kit(error: ApiError) -> ApiError {
+pub(super) fn from_kit_error(error: ApiError) -> ApiError {
     let message = error.message().to_owned();
     let own = match error.code() {
         code if code == shared::LIMIT_EXCEEDED => {
@@ -91,7 +91,7 @@ pub(super) fn of_kit(error: ApiError) -> ApiError {
 /// Returns the error for an update or publication while the function is being created, with AWS's
 /// message. Tools match on it to know that they may retry. The controllers' own message cannot
 /// change: they store their rejections, and controllers of two releases must store the same.
-pub(super) fn of_update(request: &ControlRequest, arn: &str, error: Error) -> Error {
+pub(super) fn translate_update_error(request: &ControlRequest, arn: &str, error: Error) -> Error {
     let request = match request {
         ControlRequest::WithDocuments { first, .. } => first,
         other => other,
@@ -159,7 +159,7 @@ pub fn invoke_error(error: InvokeError, arn: &str) -> ApiError {
             codes::SERVICE,
             "The execution environment was lost during the invocation. The function may have run.",
         ),
-        InvokeError::NoAnswer => ApiError::new(
+        InvokeError::NoResponse => ApiError::new(
             codes::SERVICE,
             "The execution environment did not answer in time. The function may have run.",
         ),
@@ -200,8 +200,8 @@ mod tests {
                 name: "f".parse().unwrap(),
                 change,
             };
-            let refused = Error::new(ErrorCode::ResourceConflict, PENDING);
-            of_update(&request, "arn", refused).message
+            let rejected = Error::new(ErrorCode::ResourceConflict, PENDING);
+            translate_update_error(&request, "arn", rejected).message
         };
         let published = message(VersionChange::Publish {
             code_sha256: None,

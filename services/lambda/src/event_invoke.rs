@@ -12,10 +12,10 @@ use crate::{
 };
 use hearth_aws_protocol::{ApiError, Timestamp};
 use hearth_core::attached::{
-    AttachedChange, Destinations, EventInvokeConfig, EventInvokeMembers, LATEST,
+    Destinations, EventInvokeConfig, EventInvokeFields, FunctionSettingsChange, LATEST,
 };
 use hearth_core::function::Function;
-use hearth_core::mapping::Members;
+use hearth_core::mapping::MappingFields;
 use hearth_core::name::{FunctionName, FunctionRef, Qualifier};
 use hearth_kit::Context;
 
@@ -54,14 +54,14 @@ pub(super) async fn update(
 async fn set(
     cx: &Context,
     (name, qualifier): (String, Option<String>),
-    members: EventInvokeMembers,
+    members: EventInvokeFields,
     is_update: bool,
 ) -> Result<FunctionEventInvokeConfig, ApiError> {
     let function = function_named(cx, &name, qualifier.as_deref())?;
     if let Some(destinations) = &members.destinations {
         check_destinations(cx, &function, destinations).await?;
     }
-    let set = AttachedChange::SetEventInvoke {
+    let set = FunctionSettingsChange::SetEventInvoke {
         qualifier: function.qualifier.clone(),
         members,
         is_update,
@@ -75,7 +75,7 @@ async fn set(
 pub(super) async fn check_failures(
     cx: &Context,
     name: &FunctionName,
-    members: &Members,
+    members: &MappingFields,
 ) -> Result<(), ApiError> {
     let config: Option<DestinationConfig> = members.get("DestinationConfig");
     let on_failure = config.and_then(|config| config.on_failure?.destination);
@@ -119,7 +119,7 @@ pub(super) async fn get(
 ) -> Result<FunctionEventInvokeConfig, ApiError> {
     let name = input.function_name.as_str();
     let function = function_named(cx, name, input.qualifier.as_deref())?;
-    let found = read_or(cx, &function, &none(cx, &function)).await?;
+    let found = read_or(cx, &function, &not_found_message(cx, &function)).await?;
     show(cx, &found, &function)
 }
 
@@ -129,10 +129,10 @@ pub(super) async fn delete(
 ) -> Result<(), ApiError> {
     let name = input.function_name.as_str();
     let function = function_named(cx, name, input.qualifier.as_deref())?;
-    let delete = AttachedChange::DeleteEventInvoke {
+    let delete = FunctionSettingsChange::DeleteEventInvoke {
         qualifier: function.qualifier.clone(),
     };
-    let missing = none(cx, &function);
+    let missing = not_found_message(cx, &function);
     let deleted = change(cx, &function, delete).await;
     deleted.map_err(|error| if_missing(cx, &function, error, &missing))?;
     Ok(())
@@ -152,7 +152,7 @@ pub(super) async fn list(
         let document = document(&found, qualifier, config, region);
         (qualifier.to_string(), document)
     });
-    let (configs, next_marker) = page::cut(documents, page::size(input.max_items));
+    let (configs, next_marker) = page::paginate(documents, page::size(input.max_items));
     Ok(ListFunctionEventInvokeConfigsResponse {
         function_event_invoke_configs: Some(configs),
         next_marker,
@@ -163,7 +163,7 @@ fn members(
     retries: Option<i32>,
     max_age_s: Option<i32>,
     destinations: Option<DestinationConfig>,
-) -> Result<EventInvokeMembers, ApiError> {
+) -> Result<EventInvokeFields, ApiError> {
     if retries.is_none() && max_age_s.is_none() && destinations.is_none() {
         return Err(ApiError::new(
             codes::INVALID_PARAMETER_VALUE,
@@ -176,7 +176,10 @@ fn members(
         on_success: given(sent.on_success.and_then(|to| to.destination)),
         on_failure: given(sent.on_failure.and_then(|to| to.destination)),
     });
-    if let Some(arn) = destinations.as_ref().and_then(Destinations::fifo) {
+    if let Some(arn) = destinations
+        .as_ref()
+        .and_then(Destinations::fifo_destination)
+    {
         // AWS does not send to FIFO queues and topics either ("a standard SQS queue", "a standard
         // SNS topic"). AWS's message for this error is not known.
         return Err(ApiError::new(
@@ -184,7 +187,7 @@ fn members(
             format!("The destination {arn} is of the kind FIFO, which cannot be a destination."),
         ));
     }
-    Ok(EventInvokeMembers {
+    Ok(EventInvokeFields {
         retries: retries.map(unsigned),
         max_age_s: max_age_s.map(unsigned),
         destinations,
@@ -193,7 +196,7 @@ fn members(
 
 /// Returns AWS's 404, which is the same for a missing function and for a missing configuration.
 /// Without a qualifier it names `$LATEST`.
-fn none(cx: &Context, function: &FunctionRef) -> String {
+fn not_found_message(cx: &Context, function: &FunctionRef) -> String {
     let named = FunctionRef {
         qualifier: Some(key(function)),
         ..function.clone()
@@ -213,7 +216,7 @@ fn show(
 ) -> Result<FunctionEventInvokeConfig, ApiError> {
     let (key, region) = (key(function), &cx.region);
     let Some(config) = found.attached.event_invoke.get(&key) else {
-        return Err(api_error(found.no_event_invoke(&key, region)));
+        return Err(api_error(found.event_invoke_not_found(&key, region)));
     };
     Ok(document(found, &key, config, region))
 }

@@ -29,8 +29,8 @@ pub(super) async fn resolve(
     })?;
     let architecture = architectures.first().map_or("x86_64", String::as_str);
     let architecture = manifest::architecture(architecture);
-    let asked = lambda(cx).code.registry.image(&reference, architecture);
-    let image = tokio::time::timeout(DEADLINE, asked)
+    let request = lambda(cx).code.registry.image(&reference, architecture);
+    let image = tokio::time::timeout(DEADLINE, request)
         .await
         .unwrap_or_else(|_| {
             Err(RegistryError::Unreachable {
@@ -38,7 +38,7 @@ pub(super) async fn resolve(
                 reason: format!("it took longer than {} s", DEADLINE.as_secs()),
             })
         })
-        .map_err(|error| refusal(uri, error))?;
+        .map_err(|error| translate_registry_error(uri, error))?;
     Ok(CodeRef {
         digest: image.digest,
         size_bytes: 0,
@@ -50,7 +50,7 @@ pub(super) async fn resolve(
 }
 
 /// Returns the error with AWS's message. The part in brackets has details that AWS does not report.
-fn refusal(uri: &str, error: RegistryError) -> ApiError {
+fn translate_registry_error(uri: &str, error: RegistryError) -> ApiError {
     tracing::info!(%uri, %error, "an image was refused");
     match &error {
         RegistryError::NotFound { .. } => ApiError::new(codes::INVALID_PARAMETER_VALUE, format!(
@@ -86,12 +86,12 @@ mod tests {
     use super::*;
 
     fn refused(error: RegistryError) -> (u16, String) {
-        let error = refusal("r.example.com/a:1", error);
+        let error = translate_registry_error("r.example.com/a:1", error);
         (error.status().as_u16(), error.message().to_owned())
     }
 
     #[test]
-    fn refusals_are_in_awss_words_and_say_what_to_do() {
+    fn rejections_are_in_awss_words_and_say_what_to_do() {
         let host = || "r.example.com".to_owned();
         let what = || "a:1".to_owned();
         assert_eq!(

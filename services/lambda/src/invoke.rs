@@ -16,16 +16,19 @@ use hearth_core::limits::{
 };
 use hearth_core::lineage;
 use hearth_core::tenant::{self, TenantId};
-use hearth_kit::authority::Facts;
-use hearth_kit::{Context, Question};
-use hearth_routing::{Entry, InvokeCall, InvokeOutcome, NewEvent, Record, not_found, or_empty};
+use hearth_kit::authority::ConditionContext;
+use hearth_kit::{AccessQuery, Context};
+use hearth_routing::{
+    FunctionRecord, InvokeCall, InvokeOutcome, NewEvent, VersionEntry, not_found,
+    payload_or_empty_object,
+};
 use serde::de::IgnoredAny;
 
 use crate::authority::denied;
 use crate::durable;
 use crate::errors::{api_error, invoke_error};
 use crate::names::resolve;
-use crate::part::{Lambda, lambda};
+use crate::part::{LambdaComponents, lambda};
 use crate::rules::check_payload_is_json;
 use crate::{
     InvocationRequest, InvocationResponse, InvokeAsyncRequest, InvokeAsyncResponse, codes,
@@ -39,7 +42,7 @@ const ACCEPTED: i32 = 202;
 const CHECKED: i32 = 204;
 
 /// The caller of an invocation.
-pub trait Invoking: Sync {
+pub trait InvokingPrincipal: Sync {
     /// The caller's account.
     fn account(&self) -> &AccountId;
     /// The caller's ARN.
@@ -51,10 +54,10 @@ pub trait Invoking: Sync {
         true
     }
     /// Whether the policy of another account's function allows the invocation.
-    fn is_let(&self, question: &Question<'_>) -> bool;
+    fn is_let(&self, question: &AccessQuery<'_>) -> bool;
 }
 
-impl Invoking for Context {
+impl InvokingPrincipal for Context {
     fn account(&self) -> &AccountId {
         Context::account(self)
     }
@@ -64,8 +67,8 @@ impl Invoking for Context {
     fn source(&self) -> String {
         self.caller.source()
     }
-    fn is_let(&self, question: &Question<'_>) -> bool {
-        self.permissions.is_let(question)
+    fn is_let(&self, question: &AccessQuery<'_>) -> bool {
+        self.permissions.resource_policy_allows(question)
     }
 }
 
@@ -80,7 +83,7 @@ pub struct Trace<'a> {
 
 /// The parameters of an invocation, from any protocol.
 pub struct Invocation<'a> {
-    pub caller: &'a dyn Invoking,
+    pub caller: &'a dyn InvokingPrincipal,
     pub request_id: &'a str,
     pub function_name: &'a str,
     pub qualifier: Option<&'a str>,
@@ -185,7 +188,7 @@ pub(crate) async fn handle_async(
 /// # Errors
 /// The operation's AWS errors.
 pub async fn accept(
-    lambda: &Lambda,
+    lambda: &LambdaComponents,
     invocation: Invocation<'_>,
     execution: Option<&str>,
 ) -> Result<Option<String>, ApiError> {
@@ -232,7 +235,10 @@ fn check_event_length(bytes: usize) -> Result<(), ApiError> {
 ///
 /// # Errors
 /// The operation's AWS errors.
-pub async fn prepare(lambda: &Lambda, invocation: Invocation<'_>) -> Result<InvokeCall, ApiError> {
+pub async fn prepare(
+    lambda: &LambdaComponents,
+    invocation: Invocation<'_>,
+) -> Result<InvokeCall, ApiError> {
     let region = &lambda.functions.catalog.region;
     let name = invocation.function_name;
     let caller = invocation.caller;
@@ -246,11 +252,11 @@ pub async fn prepare(lambda: &Lambda, invocation: Invocation<'_>) -> Result<Invo
     };
     // A caller that may not invoke another account's function does not learn whether the function
     // exists.
-    let is_let = |record: &Record| {
-        let mut facts = Facts::default();
+    let is_let = |record: &FunctionRecord| {
+        let mut facts = ConditionContext::default();
         facts.declare("lambda:");
         facts.add_resource_tags("lambda", record.tags());
-        caller.is_let(&Question {
+        caller.is_let(&AccessQuery {
             action: ACTION,
             resource: &function.arn(region),
             policy: record.policy(function.qualifier.as_ref()),
@@ -271,7 +277,7 @@ pub async fn prepare(lambda: &Lambda, invocation: Invocation<'_>) -> Result<Invo
     let tenant = tenant(&entry, invocation.tenant_id)?;
     Ok(InvokeCall {
         request_id: invocation.request_id.to_owned(),
-        payload: or_empty(invocation.payload),
+        payload: payload_or_empty_object(invocation.payload),
         client_context: invocation.client_context,
         log_tail: invocation.log_tail,
         invoked_arn: match &function.qualifier {
@@ -300,7 +306,7 @@ fn trace_id(sent: &str) -> String {
 }
 
 /// Returns the tenant of an invocation.
-fn tenant(entry: &Entry, id: Option<&str>) -> Result<Option<TenantId>, ApiError> {
+fn tenant(entry: &VersionEntry, id: Option<&str>) -> Result<Option<TenantId>, ApiError> {
     let tenant = id.map(str::parse).transpose();
     let tenant = tenant.map_err(|error: IdError| {
         ApiError::new(codes::INVALID_PARAMETER_VALUE, error.to_string())
@@ -313,8 +319,11 @@ fn tenant(entry: &Entry, id: Option<&str>) -> Result<Option<TenantId>, ApiError>
 ///
 /// # Errors
 /// The operation's AWS errors.
-pub async fn run(lambda: &Lambda, mut call: InvokeCall) -> Result<InvokeOutcome, ApiError> {
-    enter(&mut call)?;
+pub async fn run(
+    lambda: &LambdaComponents,
+    mut call: InvokeCall,
+) -> Result<InvokeOutcome, ApiError> {
+    add_to_request_chain(&mut call)?;
     let arn = call.invoked_arn.clone();
     let started = lambda.now();
     let outcome = lambda
@@ -331,7 +340,7 @@ pub async fn run(lambda: &Lambda, mut call: InvokeCall) -> Result<InvokeOutcome,
 }
 
 /// Adds an invocation to the chain of requests that caused it.
-pub(crate) fn enter(call: &mut InvokeCall) -> Result<(), ApiError> {
+pub(crate) fn add_to_request_chain(call: &mut InvokeCall) -> Result<(), ApiError> {
     let entry = &call.entry;
     lineage::enter(&mut call.trace_id, entry.mark, entry.may_loop)
         .map_err(|stopped| ApiError::new(codes::RECURSIVE_INVOCATION, stopped.to_string()))

@@ -29,7 +29,9 @@ pub(crate) async fn check_write(
         .await
     {
         Ok(()) => Ok(()),
-        Err(failure) if failure.is_passing() => Err(ApiError::service_unavailable(failure.message)),
+        Err(failure) if failure.is_retryable() => {
+            Err(ApiError::service_unavailable(failure.message))
+        }
         Err(failure) => Err(ApiError::new(
             codes::INVALID_PARAMETER_VALUE,
             format!(
@@ -60,7 +62,7 @@ pub(crate) async fn redact(
     let context = [(CONTEXT, unqualified)];
     match cx.check_key("lambda", key, KeyUse::Decrypt, &context).await {
         Ok(()) => {}
-        Err(failure) if failure.is_passing() => {
+        Err(failure) if failure.is_retryable() => {
             return Err(ApiError::service_unavailable(failure.message));
         }
         Err(failure) => {

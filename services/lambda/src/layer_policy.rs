@@ -12,8 +12,8 @@ use crate::{
 use hearth_aws_protocol::ApiError;
 use hearth_core::error::Error;
 use hearth_core::layer::{LayerArn, LayerStatement, LayerVersion};
-use hearth_core::policy::{Effect, Policy, Principal, Statement, Values};
-use hearth_kit::{Context, Found};
+use hearth_core::policy::{Effect, Policy, PolicyValues, Principal, Statement};
+use hearth_kit::{Context, StoredDocument};
 
 use super::errors::api_error;
 use super::layers::{own_layer, read, version_number};
@@ -73,7 +73,7 @@ pub(super) async fn get(
     let arn = found.arn(&cx.region).to_string();
     let all = found.policy.statements.iter();
     let statements = all.map(|(id, said)| document(id, said, &arn));
-    let policy = Policy::of_all(statements.collect());
+    let policy = Policy::from_statements(statements.collect());
     Ok(GetLayerVersionPolicyResponse {
         policy: Some(policy.text()),
         revision_id: Some(found.policy.revision_id),
@@ -115,15 +115,17 @@ async fn change(
         )
     };
     let next = cx.uuid();
-    let change = |found: &mut Found<LayerVersion>| edit(&mut found.value, &next).map_err(api_error);
+    let change =
+        |found: &mut StoredDocument<LayerVersion>| edit(&mut found.value, &next).map_err(api_error);
     let changed = resources::change(cx, &name, missing, change).await?;
     Ok(changed.value)
 }
 
 /// Returns a statement in IAM's form.
 fn document(id: &str, said: &LayerStatement, arn: &str) -> Statement {
-    let aws =
-        |arn: String| Principal::Named(BTreeMap::from([("AWS".to_owned(), Values::One(arn))]));
+    let aws = |arn: String| {
+        Principal::Named(BTreeMap::from([("AWS".to_owned(), PolicyValues::One(arn))]))
+    };
     let principal = match said.principal.as_str() {
         "*" => Principal::Everybody("*".to_owned()),
         account if account.bytes().all(|b| b.is_ascii_digit()) => {
@@ -133,14 +135,14 @@ fn document(id: &str, said: &LayerStatement, arn: &str) -> Statement {
     };
     let organization = said.organization.iter().map(|organization| {
         let key = "aws:PrincipalOrgID".to_owned();
-        let demanded = BTreeMap::from([(key, Values::One(organization.clone()))]);
+        let demanded = BTreeMap::from([(key, PolicyValues::One(organization.clone()))]);
         ("StringEquals".to_owned(), demanded)
     });
     Statement {
         sid: Some(id.to_owned()),
         principal: Some(principal),
-        action: Some(Values::One("lambda:GetLayerVersion".to_owned())),
-        resource: Some(Values::One(arn.to_owned())),
+        action: Some(PolicyValues::One("lambda:GetLayerVersion".to_owned())),
+        resource: Some(PolicyValues::One(arn.to_owned())),
         condition: organization.collect(),
         ..Statement::new(Effect::Allow)
     }

@@ -22,10 +22,10 @@ use hearth_core::ids::{IdError, UnixMs};
 use hearth_core::layer::{
     self, Layer, LayerArn, LayerDescription, LayerFilter, LayerName, LayerPolicy, LayerVersion,
 };
-use hearth_kit::{Caller, Context, Found, New, too_many_writers};
+use hearth_kit::{Caller, Context, NewDocument, StoredDocument, too_many_writers};
 
-use super::code_source::{Archive, ArchiveMembers};
-use super::errors::{api_error, of_kit};
+use super::code_source::{ArchiveMembers, ArchiveSource};
+use super::errors::{api_error, from_kit_error};
 use super::resources::{self, find};
 use super::{documents, page};
 
@@ -63,37 +63,37 @@ async fn store(cx: &Context, mut new: LayerVersion) -> Result<LayerVersion, ApiE
         new.version = known.as_ref().map_or(0, |known| known.value.last_version) + 1;
         let last_version = new.version;
         let counted = match known {
-            Some(known) => plan.replace(&Found {
+            Some(known) => plan.replace(&StoredDocument {
                 value: Layer { last_version },
                 ..known
             }),
-            None => plan.create(New {
+            None => plan.create(NewDocument {
                 name: new.name.as_str(),
                 value: &Layer { last_version },
                 tags: &tags,
                 secret: None,
             }),
         };
-        counted.map_err(of_kit)?;
-        let written = plan.create(New {
+        counted.map_err(from_kit_error)?;
+        let written = plan.create(NewDocument {
             name: &LayerVersion::document_name(&new.name, new.version),
             value: &new,
             tags: &tags,
             secret: None,
         });
-        written.map_err(of_kit)?;
+        written.map_err(from_kit_error)?;
         if resources::commit(cx, plan).await? {
             return Ok(new);
         }
     }
-    Err(of_kit(too_many_writers()))
+    Err(from_kit_error(too_many_writers()))
 }
 
 pub(super) async fn get(
     cx: &Context,
     input: GetLayerVersionRequest,
 ) -> Result<GetLayerVersionResponse, ApiError> {
-    let layer = named(cx, &input.layer_name)?;
+    let layer = parse_layer_name(cx, &input.layer_name)?;
     let version = version_number(input.version_number)?;
     shown(cx, layer, version).await
 }
@@ -168,10 +168,11 @@ pub(super) async fn list_versions(
     let after = below.map(|below| LayerVersion::document_name(&layer.name, below));
     let limit = page::size(input.max_items);
     let cx = &cx.in_account(&layer.account);
-    let take = |found: Found<LayerVersion>| Some(found.value).filter(|one| filter.matches(one));
+    let take =
+        |found: StoredDocument<LayerVersion>| Some(found.value).filter(|one| filter.matches(one));
     let prefix = LayerVersion::prefix(&layer.name);
     let found = cx.list(&prefix, after, limit, take).await;
-    let (versions, next) = found.map_err(of_kit)?;
+    let (versions, next) = found.map_err(from_kit_error)?;
     Ok(ListLayerVersionsResponse {
         next_marker: next.as_deref().and_then(numbered),
         layer_versions: Some(versions.iter().map(|v| listed(cx, v)).collect()),
@@ -187,16 +188,16 @@ fn numbered(token: &str) -> Option<String> {
 
 /// A position in the list of layers at which the next page resumes.
 #[derive(Debug, PartialEq)]
-enum Place {
+enum LayerCursor {
     /// After all versions of a layer that the list has.
     After(LayerName),
     /// After the document of a version. No newer version of that layer matches the filter.
     Within(String),
 }
 
-impl Place {
+impl LayerCursor {
     /// Returns the position after a document. `listed` is the last layer in the list.
-    fn of(document: String, listed: Option<&LayerName>) -> Self {
+    fn after_document(document: String, listed: Option<&LayerName>) -> Self {
         let layer = document.split_once('/').map(|(layer, _)| layer);
         match listed {
             Some(name) if layer == Some(name.as_str()) => Self::After(name.clone()),
@@ -205,7 +206,7 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for LayerCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::After(name) => name.fmt(f),
@@ -214,7 +215,7 @@ impl fmt::Display for Place {
     }
 }
 
-impl FromStr for Place {
+impl FromStr for LayerCursor {
     type Err = IdError;
 
     fn from_str(text: &str) -> Result<Self, IdError> {
@@ -230,18 +231,18 @@ pub(super) async fn list(
     cx: &Context,
     input: ListLayersRequest,
 ) -> Result<ListLayersResponse, ApiError> {
-    let place: Option<Place> = input.marker.as_deref().map(page::from_marker).transpose()?;
+    let place: Option<LayerCursor> = input.marker.as_deref().map(page::from_marker).transpose()?;
     let filter = LayerFilter {
         runtime: input.compatible_runtime,
         architecture: input.compatible_architecture,
     };
     let (after, mut last) = match place {
         // After all versions of the layer, the oldest of which would be number 0.
-        Some(Place::After(name)) => (Some(LayerVersion::document_name(&name, 0)), Some(name)),
-        Some(Place::Within(document)) => (Some(document), None),
+        Some(LayerCursor::After(name)) => (Some(LayerVersion::document_name(&name, 0)), Some(name)),
+        Some(LayerCursor::Within(document)) => (Some(document), None),
         None => (None, None),
     };
-    let take = |found: Found<LayerVersion>| {
+    let take = |found: StoredDocument<LayerVersion>| {
         let is_next = last.as_ref() != Some(&found.value.name) && filter.matches(&found.value);
         is_next.then(|| {
             last = Some(found.value.name.clone());
@@ -249,9 +250,13 @@ pub(super) async fn list(
         })
     };
     let limit = page::size(input.max_items);
-    let (newest, next) = cx.list("", after, limit, take).await.map_err(of_kit)?;
+    let (newest, next) = cx
+        .list("", after, limit, take)
+        .await
+        .map_err(from_kit_error)?;
     let next = next.as_deref().and_then(hearth_kit::page::after);
-    let next = next.map(|document| Place::of(document, last.as_ref()).to_string());
+    let next =
+        next.map(|document| LayerCursor::after_document(document, last.as_ref()).to_string());
     let item = |version: &LayerVersion| LayersListItem {
         // AWS returns these members only for layers that were created without a version.
         description: None,
@@ -267,7 +272,7 @@ pub(super) async fn list(
 }
 
 /// Returns the layer that a request names, by name or ARN.
-fn named(cx: &Context, name: &str) -> Result<LayerArn, ApiError> {
+fn parse_layer_name(cx: &Context, name: &str) -> Result<LayerArn, ApiError> {
     let text = name;
     if let Ok(name) = text.parse::<LayerName>() {
         return Ok(LayerArn {
@@ -297,7 +302,7 @@ fn by_arn(text: &str) -> Result<LayerArn, ApiError> {
 
 /// Returns the caller's own layer that a request names.
 pub(super) fn own_layer(cx: &Context, action: &str, name: &str) -> Result<LayerArn, ApiError> {
-    let layer = named(cx, name)?;
+    let layer = parse_layer_name(cx, name)?;
     if layer.account == *cx.account() {
         Ok(layer)
     } else {
@@ -359,8 +364,8 @@ fn check_foreign(caller: &Caller, region: &str, layers: &[String]) -> Result<(),
     foreign.map_or(Ok(()), |arn| Err(denied(caller, GET, &arn)))
 }
 
-pub(super) fn version_number(asked: i64) -> Result<u64, ApiError> {
-    let number = u64::try_from(asked).ok().filter(|n| *n > 0);
+pub(super) fn version_number(request: i64) -> Result<u64, ApiError> {
+    let number = u64::try_from(request).ok().filter(|n| *n > 0);
     number.ok_or_else(|| {
         ApiError::new(
             codes::INVALID_PARAMETER_VALUE,
@@ -369,14 +374,14 @@ pub(super) fn version_number(asked: i64) -> Result<u64, ApiError> {
     })
 }
 
-fn archive_of(content: LayerVersionContentInput) -> Result<Archive, ApiError> {
+fn archive_of(content: LayerVersionContentInput) -> Result<ArchiveSource, ApiError> {
     let archive = ArchiveMembers {
         zip: content.zip_file.map(|zip| zip.0),
         bucket: content.s3_bucket,
         key: content.s3_key,
         version: content.s3_object_version,
     };
-    archive.place("Please provide a source for layer content.")
+    archive.into_source("Please provide a source for layer content.")
 }
 
 /// Returns a version that the caller may read.
@@ -418,7 +423,7 @@ fn layer_arn(region: &str, version: &LayerVersion) -> String {
 fn content_of(cx: &Context, version: &LayerVersion) -> LayerVersionContentOutput {
     let code = &version.content;
     LayerVersionContentOutput {
-        location: Some(lambda(cx).code.links.make(
+        location: Some(lambda(cx).code.links.sign_url(
             &cx.asked.origin,
             &code.digest,
             cx.platform.unix_ms(),
@@ -445,7 +450,7 @@ fn listed(cx: &Context, version: &LayerVersion) -> LayerVersionsListItem {
 
 #[cfg(test)]
 mod tests {
-    use hearth_kit::{Memory, run};
+    use hearth_kit::{InMemoryPlatform, run};
 
     use super::*;
 
@@ -453,21 +458,21 @@ mod tests {
     fn a_list_goes_on_within_a_layer_of_which_nothing_matched_yet() {
         let (a, b): (LayerName, LayerName) = ("a".parse().unwrap(), "b".parse().unwrap());
         let document = || LayerVersion::document_name(&b, 7);
-        let within = Place::Within(document());
+        let within = LayerCursor::Within(document());
         for (listed, expected) in [
             (None, &within),
             (Some(&a), &within),
-            (Some(&b), &Place::After(b.clone())),
+            (Some(&b), &LayerCursor::After(b.clone())),
         ] {
-            let place = Place::of(document(), listed);
+            let place = LayerCursor::after_document(document(), listed);
             assert_eq!(place, *expected);
-            assert_eq!(place.to_string().parse::<Place>().unwrap(), place);
+            assert_eq!(place.to_string().parse::<LayerCursor>().unwrap(), place);
         }
-        assert!("a b".parse::<Place>().is_err());
+        assert!("a b".parse::<LayerCursor>().is_err());
     }
 
     #[test]
-    fn layers_of_others_elsewhere_are_refused_as_others() {
+    fn layers_of_others_elsewhere_are_rejected_as_others() {
         let caller = Caller::root("000000000000".parse().unwrap());
         let checked = |arn: &str| check_foreign(&caller, "r", &[arn.to_owned()]);
         assert!(checked("arn:aws:lambda:r:111111111111:layer:l:1").is_ok());
@@ -480,7 +485,7 @@ mod tests {
 
     #[test]
     fn versions_get_the_next_number_and_the_newest_comes_first() {
-        let cx = Memory::new(0).context(&"000000000000".parse().unwrap());
+        let cx = InMemoryPlatform::new(0).context(&"000000000000".parse().unwrap());
         let new = LayerVersion {
             account: cx.account().clone(),
             name: "l".parse().unwrap(),

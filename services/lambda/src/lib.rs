@@ -2,7 +2,7 @@
 //!
 //! - `functions`, `configuration`, `code`, `versions`, `aliases`, `layers`, `mappings` and so on:
 //!   the handlers, a file for each family of operations.
-//! - [`Lambda`]: the node components that handlers need. `control` sends requests to the
+//! - [`LambdaComponents`]: the node components that handlers need. `control` sends requests to the
 //!   controllers.
 //! - [`invoke`]: invocations, which gateways also run without a handler.
 //! - `authority`: the permissions of callers. `roles`: those of functions. `rules`: the cases in
@@ -63,14 +63,14 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use hearth_aws_protocol::model::{Model, Operation as AwsOperation};
-use hearth_aws_protocol::wire::{Members, Route};
+use hearth_aws_protocol::wire::{InputMembers, Route};
 use hearth_aws_protocol::{ApiError, validate};
 use hearth_kit::Service;
 use http::Method;
 use http::request::Parts;
 
 pub use model::*;
-pub use part::{Code, CodeOptions, Lambda};
+pub use part::{CodeOptions, CodeTransfers, LambdaComponents};
 pub use signature::ProfilesError;
 pub use throttled::{ThrottleReason, throttled};
 pub use urls::PREFIX as URL_PREFIX;
@@ -89,19 +89,19 @@ static INVOKE: LazyLock<&'static AwsOperation> = LazyLock::new(|| {
 });
 
 /// Returns the service with its operations and their handlers. The node must have the component
-/// [`Lambda`].
+/// [`LambdaComponents`].
 pub fn service() -> Service {
     let service = Service::new(&MODEL, |_, _, _| Vec::new())
-        .providing(&cloudformation::PROVIDER)
-        .authorizing(authority::authorize)
+        .with_provider(&cloudformation::PROVIDER)
+        .with_authorizer(authority::authorize)
         .with_keys(conditions::KEYS)
-        .tagged(conditions::tags)
-        .validating(check)
-        .having::<durable::Lately>()
-        .working(durable::work)
-        .every_few_minutes(|cx| Box::pin(durable::keep_up(cx)));
-    of_executions(of_resources(of_functions(service)))
-        .lacking(
+        .with_resource_tags(conditions::tags)
+        .with_validator(check)
+        .with_component::<durable::ExecutionCache>()
+        .with_background_task(durable::work)
+        .with_periodic_task(|cx| Box::pin(durable::run_maintenance(cx)));
+    add_execution_operations(add_resource_operations(add_function_operations(service)))
+        .with_unsupported(
             "durable executions are stopped one by one",
             &[
                 "CancelDurableExecutionJob",
@@ -110,14 +110,14 @@ pub fn service() -> Service {
                 "StopDurableExecutionsByFunction",
             ],
         )
-        .lacking(
+        .with_unsupported(
             "a layer exists as long as it has a version",
             &["CreateLayer", "DeleteLayer", "GetLayer", "UpdateLayer"],
         )
 }
 
 /// Adds the operations on functions, their versions and their aliases.
-fn of_functions(service: Service) -> Service {
+fn add_function_operations(service: Service) -> Service {
     service
         .on(invoke::handle)
         .on(permissions::add)
@@ -167,7 +167,7 @@ fn of_functions(service: Service) -> Service {
 }
 
 /// Adds the operations on durable executions.
-fn of_executions(service: Service) -> Service {
+fn add_execution_operations(service: Service) -> Service {
     service
         .on(durable::handlers::checkpoint)
         .on(durable::handlers::delete)
@@ -184,7 +184,7 @@ fn of_executions(service: Service) -> Service {
 }
 
 /// Adds the operations on layers, mappings, capacity providers, code signing, tags and the account.
-fn of_resources(service: Service) -> Service {
+fn add_resource_operations(service: Service) -> Service {
     service
         .on(layer_policy::add)
         .on(providers::create)
@@ -250,7 +250,7 @@ fn invocation(method: &Method, path: &str) -> Option<Route> {
 ///
 /// # Errors
 /// One message lists all constraints that the members violate.
-pub fn check(operation: &AwsOperation, members: &Members) -> Result<(), ApiError> {
+pub fn check(operation: &AwsOperation, members: &InputMembers) -> Result<(), ApiError> {
     let Some(shape) = operation.input else {
         return Ok(());
     };
@@ -258,6 +258,6 @@ pub fn check(operation: &AwsOperation, members: &Members) -> Result<(), ApiError
     let payload_bytes = members.payload.as_ref().map(Bytes::len);
     let mut violations = validate::violations(shape, &members.named, payload_bytes);
     violations.retain(|violation| !rules::is_lenient(violation));
-    validate::refuse(&violations)?;
+    validate::reject_violations(&violations)?;
     rules::after_model(operation.name, &members.named)
 }

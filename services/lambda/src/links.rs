@@ -14,24 +14,24 @@ pub const PREFIX: &str = "/_hearth/code/";
 const LIFETIME_MS: u64 = 10 * 60 * 1_000;
 
 /// Signs and verifies the URLs.
-pub struct Links {
+pub struct CodeUrlSigner {
     key: Hmac<Sha256>,
 }
 
-impl fmt::Debug for Links {
+impl fmt::Debug for CodeUrlSigner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Links").finish_non_exhaustive()
+        f.debug_struct("CodeUrlSigner").finish_non_exhaustive()
     }
 }
 
 /// The reason why a URL is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BadLink {
+pub enum CodeUrlError {
     Malformed,
     Expired,
 }
 
-impl Links {
+impl CodeUrlSigner {
     /// Creates the signer from a secret that all gateways of the cluster share.
     pub fn new(secret: &str, cluster_id: &str) -> Self {
         let mut key = Hmac::<Sha256>::new_from_slice(secret.as_bytes())
@@ -49,7 +49,7 @@ impl Links {
 
     /// Returns a signed URL at the origin by which the client reached the cluster:
     /// `http://127.0.0.1:9000`.
-    pub fn make(&self, origin: &str, digest: &Digest, now_ms: u64) -> String {
+    pub fn sign_url(&self, origin: &str, digest: &Digest, now_ms: u64) -> String {
         let (digest, expires) = (digest.to_string(), now_ms.saturating_add(LIFETIME_MS));
         let signature = hex::encode(self.mac(&digest, expires).finalize().into_bytes());
         format!(
@@ -59,9 +59,12 @@ impl Links {
     }
 
     /// Returns the package that a URL names, if this cluster signed the URL and it has not expired.
-    pub fn check(&self, uri: &http::Uri, now_ms: u64) -> Result<Digest, BadLink> {
-        let name = uri.path().strip_prefix(PREFIX).ok_or(BadLink::Malformed)?;
-        let digest: Digest = name.parse().map_err(|_| BadLink::Malformed)?;
+    pub fn check(&self, uri: &http::Uri, now_ms: u64) -> Result<Digest, CodeUrlError> {
+        let name = uri
+            .path()
+            .strip_prefix(PREFIX)
+            .ok_or(CodeUrlError::Malformed)?;
+        let digest: Digest = name.parse().map_err(|_| CodeUrlError::Malformed)?;
         let query = uri.query().unwrap_or_default();
         let parameter = |name: &str| {
             query
@@ -72,16 +75,16 @@ impl Links {
         };
         let expires: u64 = parameter("expires")
             .and_then(|text| text.parse().ok())
-            .ok_or(BadLink::Malformed)?;
+            .ok_or(CodeUrlError::Malformed)?;
         let signature = parameter("signature")
             .and_then(|text| hex::decode(text).ok())
-            .ok_or(BadLink::Malformed)?;
+            .ok_or(CodeUrlError::Malformed)?;
         // This comparison takes constant time.
         self.mac(name, expires)
             .verify_slice(&signature)
-            .map_err(|_| BadLink::Malformed)?;
+            .map_err(|_| CodeUrlError::Malformed)?;
         if now_ms >= expires {
-            Err(BadLink::Expired)
+            Err(CodeUrlError::Expired)
         } else {
             Ok(digest)
         }
@@ -94,21 +97,21 @@ mod tests {
 
     #[test]
     fn an_address_is_good_for_ten_minutes_and_for_nothing_else() {
-        let links = Links::new("secret", "cluster");
+        let links = CodeUrlSigner::new("secret", "cluster");
         let digest = Digest([9; 32]);
-        let link = links.make("http://h:1", &digest, 1_000);
+        let link = links.sign_url("http://h:1", &digest, 1_000);
         assert!(link.starts_with("http://h:1/_hearth/code/0909"));
         let uri: http::Uri = link.parse().unwrap();
         assert_eq!(links.check(&uri, 1_000), Ok(digest));
         assert_eq!(
             links.check(&uri, 1_000 + LIFETIME_MS),
-            Err(BadLink::Expired)
+            Err(CodeUrlError::Expired)
         );
         let other: http::Uri = link.replace("0909", "0a09").parse().unwrap();
-        assert_eq!(links.check(&other, 1_000), Err(BadLink::Malformed));
+        assert_eq!(links.check(&other, 1_000), Err(CodeUrlError::Malformed));
         assert_eq!(
-            Links::new("other", "cluster").check(&uri, 1_000),
-            Err(BadLink::Malformed)
+            CodeUrlSigner::new("other", "cluster").check(&uri, 1_000),
+            Err(CodeUrlError::Malformed)
         );
     }
 }

@@ -17,15 +17,18 @@ use hearth_aws_protocol::{ApiError, Timestamp};
 use hearth_core::Arn;
 use hearth_core::attached::NO_FUNCTION;
 use hearth_core::ids::UnixMs;
-use hearth_core::mapping::stream::Progress;
-use hearth_core::mapping::{Mapping, MappingMembers, Step, mapping_arn};
+use hearth_core::mapping::stream::ShardProgress;
+use hearth_core::mapping::{Mapping, MappingRequestFields, MappingTransition, mapping_arn};
 use hearth_core::name::{FunctionName, FunctionRef, Qualifier, function_arn};
-use hearth_kit::{Context, Found, New, Plan, Sent, Stored, too_many_writers};
+use hearth_kit::{
+    Context, DocumentType, InputWithMembers, NewDocument, StoredDocument, TransactionBuilder,
+    too_many_writers,
+};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use super::attached::check_shared;
-use super::errors::{api_error, of_kit};
+use super::errors::{api_error, from_kit_error};
 use super::event_invoke::check_failures;
 use super::resources::{self, find};
 use super::{page, queue_check};
@@ -69,33 +72,33 @@ const KEPT_OF_NEW: [&str; 5] = [
 /// The newest mapping of a function. Each creation writes this document, so that concurrent
 /// creations conflict.
 #[derive(Debug, Serialize, Deserialize)]
-struct Newest {
+struct NewestMapping {
     id: String,
 }
 
-impl Stored for Newest {
+impl DocumentType for NewestMapping {
     const KIND: &'static str = "lambda/newest-mapping";
 }
 
 pub(super) async fn create(
     cx: &Context,
-    sent: Sent<CreateEventSourceMappingRequest>,
+    sent: InputWithMembers<CreateEventSourceMappingRequest>,
 ) -> Result<EventSourceMappingConfiguration, ApiError> {
-    let Sent {
+    let InputWithMembers {
         input,
         members: sent,
     } = sent;
     let function_name = Some(input.function_name.as_str());
-    let mut members = MappingMembers {
+    let mut members = MappingRequestFields {
         function: function(cx, function_name)?,
         source_arn: input.event_source_arn,
         enabled: input.enabled,
-        members: resources::kept(&sent, &[&KEPT[..], &KEPT_OF_NEW[..]].concat()),
+        members: resources::passthrough_members(&sent, &[&KEPT[..], &KEPT_OF_NEW[..]].concat()),
     };
     // AWS reports errors in this order: invalid members, a missing function, problems with the
     // queue.
-    members.check_said().map_err(api_error)?;
-    members.complete();
+    members.check_common().map_err(api_error)?;
+    members.apply_documentdb_defaults();
     members.check_new().map_err(api_error)?;
     check_function(cx, function_name).await?;
     check_source(cx, function_name, members.source_arn.as_deref()).await?;
@@ -106,70 +109,74 @@ pub(super) async fn create(
     let mapping = Mapping::new(&cx.uuid(), &name, &members, UnixMs(cx.platform.unix_ms()));
     let mapping = mapping.map_err(api_error)?;
     for mut plan in cx.attempts() {
-        announce(cx, &mapping, &mut plan).await?;
+        record_newest(cx, &mapping, &mut plan).await?;
         check_others(cx, &mapping).await?;
-        let new = New {
+        let new = NewDocument {
             name: &mapping.id,
             value: &mapping,
             tags: &tags,
             secret: None,
         };
-        plan.create(new).map_err(of_kit)?;
+        plan.create(new).map_err(from_kit_error)?;
         if resources::commit(cx, plan).await? {
             return Ok(document(cx, &mapping));
         }
     }
-    Err(of_kit(too_many_writers()))
+    Err(from_kit_error(too_many_writers()))
 }
 
 /// Records a mapping as its function's newest.
-async fn announce(cx: &Context, mapping: &Mapping, plan: &mut Plan) -> Result<(), ApiError> {
+async fn record_newest(
+    cx: &Context,
+    mapping: &Mapping,
+    plan: &mut TransactionBuilder,
+) -> Result<(), ApiError> {
     let name = mapping.function.as_str();
-    let value = Newest {
+    let value = NewestMapping {
         id: mapping.id.clone(),
     };
-    let written = match find::<Newest>(cx, name).await? {
-        Some(known) => plan.replace(&Found { value, ..known }),
-        None => plan.create(New {
+    let written = match find::<NewestMapping>(cx, name).await? {
+        Some(known) => plan.replace(&StoredDocument { value, ..known }),
+        None => plan.create(NewDocument {
             name,
             value: &value,
             tags: &Default::default(),
             secret: None,
         }),
     };
-    written.map_err(of_kit)
+    written.map_err(from_kit_error)
 }
 
 /// Checks that no other mapping delivers the same events to the same function.
 async fn check_others(cx: &Context, mapping: &Mapping) -> Result<(), ApiError> {
     let mut checked = Ok(());
-    let check = |other: Found<Mapping>| {
+    let check = |other: StoredDocument<Mapping>| {
         if checked.is_ok() {
             let (region, account) = (&cx.region, cx.account());
-            checked = other.value.check_other(mapping, region, account);
+            checked = other.value.check_not_duplicate(mapping, region, account);
         }
     };
-    cx.each("", check).await.map_err(of_kit)?;
+    cx.each("", check).await.map_err(from_kit_error)?;
     checked.map_err(api_error)
 }
 
 pub(super) async fn update(
     cx: &Context,
-    sent: Sent<UpdateEventSourceMappingRequest>,
+    sent: InputWithMembers<UpdateEventSourceMappingRequest>,
 ) -> Result<EventSourceMappingConfiguration, ApiError> {
-    let Sent {
+    let InputWithMembers {
         input,
         members: sent,
     } = sent;
     let function_name = input.function_name.as_deref();
     check_function(cx, function_name).await?;
-    let mut members = MappingMembers {
+    let mut members = MappingRequestFields {
         function: function(cx, function_name)?,
         source_arn: None,
         enabled: input.enabled,
-        members: resources::kept(&sent, &KEPT),
+        members: resources::passthrough_members(&sent, &KEPT),
     };
-    members.check_said().map_err(api_error)?;
+    members.check_common().map_err(api_error)?;
     let id = input.uuid;
     if members.function.is_some() || members.depends_on_source() {
         let before = find::<Mapping>(cx, &id).await?.ok_or_else(not_found)?.value;
@@ -191,7 +198,7 @@ pub(super) async fn update(
     }
     check_target(cx, &members).await?;
     let now = UnixMs(cx.platform.unix_ms());
-    let change = |found: &mut Found<Mapping>| {
+    let change = |found: &mut StoredDocument<Mapping>| {
         let before = &found.value;
         let settled = before.check_settled("update", now);
         let next = settled.and_then(|()| before.updated(&members, now));
@@ -213,35 +220,35 @@ pub(super) async fn delete(
         let settled = found.value.check_settled("delete", now);
         settled.map_err(api_error)?;
         plan.delete(&found);
-        let newest = find::<Newest>(cx, found.value.function.as_str()).await?;
+        let newest = find::<NewestMapping>(cx, found.value.function.as_str()).await?;
         if let Some(newest) = newest.filter(|newest| newest.value.id == id) {
             plan.delete(&newest);
         }
         if resources::commit(cx, plan).await? {
-            if let Err(error) = forget(cx, &id).await {
+            if let Err(error) = delete_positions(cx, &id).await {
                 // Nothing reads them any more.
                 warn!(%error, id, "positions of a deleted event source mapping are left");
             }
             let deleted = Mapping {
-                last_step: Some(Step::Deleting),
+                last_step: Some(MappingTransition::Deleting),
                 last_modified: now,
                 ..found.value
             };
             return Ok(document(cx, &deleted));
         }
     }
-    Err(of_kit(too_many_writers()))
+    Err(from_kit_error(too_many_writers()))
 }
 
 /// Deletes the positions of a mapping in its stream.
-async fn forget(cx: &Context, id: &str) -> Result<(), ApiError> {
-    let own = Progress::name(id, "");
+async fn delete_positions(cx: &Context, id: &str) -> Result<(), ApiError> {
+    let own = ShardProgress::name(id, "");
     loop {
-        let found = cx.scan::<Progress>(&own, None, PAGE_MAX).await;
-        let (found, more) = found.map_err(of_kit)?;
+        let found = cx.scan::<ShardProgress>(&own, None, PAGE_MAX).await;
+        let (found, more) = found.map_err(from_kit_error)?;
         let mut plan = cx.plan();
         for one in &found {
-            plan.remove::<Progress>(&one.name);
+            plan.remove::<ShardProgress>(&one.name);
         }
         if !found.is_empty() {
             resources::commit(cx, plan).await?;
@@ -259,14 +266,14 @@ pub(super) async fn get(
     let found = find::<Mapping>(cx, &input.uuid).await?;
     let mapping = found.ok_or_else(not_found)?.value;
     // A stream's mapping shows the result of its last batches.
-    let own = Progress::name(&mapping.id, "");
-    let positions = cx.scan::<Progress>(&own, None, PAGE_MAX).await;
-    let (positions, _) = positions.map_err(of_kit)?;
+    let own = ShardProgress::name(&mapping.id, "");
+    let positions = cx.scan::<ShardProgress>(&own, None, PAGE_MAX).await;
+    let (positions, _) = positions.map_err(from_kit_error)?;
     let results = positions.iter().map(|one| &one.value);
     let results = results.filter(|one| one.last_result().is_some());
     // A problem with the source takes precedence over problems with the function.
     let worst = results.min_by_key(|one| (one.problem.is_none(), one.is_ok));
-    let result = worst.and_then(Progress::last_result);
+    let result = worst.and_then(ShardProgress::last_result);
     let shown = document(cx, &mapping);
     Ok(EventSourceMappingConfiguration {
         last_processing_result: result.or(shown.last_processing_result),
@@ -278,12 +285,12 @@ pub(super) async fn list(
     cx: &Context,
     input: ListEventSourceMappingsRequest,
 ) -> Result<ListEventSourceMappingsResponse, ApiError> {
-    let asked = input.max_items.and_then(|n| usize::try_from(n).ok());
-    let limit = asked.unwrap_or(PAGE_MAX).clamp(1, PAGE_MAX);
+    let request = input.max_items.and_then(|n| usize::try_from(n).ok());
+    let limit = request.unwrap_or(PAGE_MAX).clamp(1, PAGE_MAX);
     let after: Option<String> = input.marker.as_deref().map(page::from_marker).transpose()?;
     let function = function(cx, input.function_name.as_deref())?;
     let source = input.event_source_arn;
-    let take = |found: Found<Mapping>| {
+    let take = |found: StoredDocument<Mapping>| {
         let mapping = found.value;
         let is_of = function.as_ref().is_none_or(|(name, qualifier)| {
             let is_any = qualifier.is_none() || *qualifier == mapping.qualifier;
@@ -292,7 +299,10 @@ pub(super) async fn list(
         let is_wanted = is_of && (source.is_none() || source == mapping.source_arn);
         is_wanted.then_some(mapping)
     };
-    let (mappings, next_marker) = cx.list("", after, limit, take).await.map_err(of_kit)?;
+    let (mappings, next_marker) = cx
+        .list("", after, limit, take)
+        .await
+        .map_err(from_kit_error)?;
     let shown = mappings.iter().map(|one| document(cx, one));
     Ok(ListEventSourceMappingsResponse {
         next_marker,
@@ -315,7 +325,7 @@ fn no_function() -> ApiError {
 /// Checks that the named function, version or alias exists, and returns the function's name.
 async fn check_target(
     cx: &Context,
-    said: &MappingMembers,
+    said: &MappingRequestFields,
 ) -> Result<Option<FunctionName>, ApiError> {
     let Some((name, qualifier)) = &said.function else {
         return Ok(None);
@@ -331,7 +341,7 @@ async fn check_target(
             code if code == codes::RESOURCE_NOT_FOUND => no_function(),
             _ => error,
         })?;
-    let named = found.check_named(qualifier.as_ref(), &cx.region);
+    let named = found.check_qualifier_exists(qualifier.as_ref(), &cx.region);
     named.map_err(|_| no_function())?;
     Ok(Some(name.clone()))
 }
@@ -354,7 +364,7 @@ async fn check_function(cx: &Context, name: Option<&str>) -> Result<(), ApiError
 
 /// Whether an update names another function than the mapping's, or another version of it. Another
 /// version may have another role and another timeout.
-fn names_other_function(said: &MappingMembers, before: &Mapping) -> bool {
+fn names_other_function(said: &MappingRequestFields, before: &Mapping) -> bool {
     let had = (&before.function, &before.qualifier);
     let named = said.function.as_ref();
     named.is_some_and(|(name, qualifier)| (name, qualifier) != had)
@@ -406,7 +416,7 @@ fn document(cx: &Context, mapping: &Mapping) -> EventSourceMappingConfiguration 
     let kind = mapping.kind().ok();
     let now = UnixMs(cx.platform.unix_ms());
     // The reason for missing events is shown here, where users look for it.
-    let is_read = mapping.enabled && mapping.under_way(now).is_none();
+    let is_read = mapping.enabled && mapping.transition_in_progress(now).is_none();
     let unreadable = lambda(cx).events.check_source(account, mapping).err();
     let reason = match unreadable.filter(|_| is_read) {
         Some(reason) => Some(format!("No events are sent to the function: {reason}.")),
@@ -466,10 +476,10 @@ mod tests {
     fn a_queue_is_asked_again_for_another_function() {
         let said = |name: &str, qualifier: Option<&str>| {
             let qualifier = qualifier.map(|text| text.parse().unwrap());
-            MappingMembers {
+            MappingRequestFields {
                 function: Some((name.parse().unwrap(), qualifier)),
                 source_arn: Some("arn:aws:sqs:us-east-1:000000000000:q".to_owned()),
-                ..MappingMembers::default()
+                ..MappingRequestFields::default()
             }
         };
         let name = "f".parse().unwrap();
@@ -478,6 +488,6 @@ mod tests {
         assert!(is_asked(said("g", Some("live"))));
         assert!(is_asked(said("f", None)));
         assert!(!is_asked(said("f", Some("live"))));
-        assert!(!is_asked(MappingMembers::default()));
+        assert!(!is_asked(MappingRequestFields::default()));
     }
 }

@@ -10,7 +10,7 @@ use std::fmt;
 use bytes::Bytes;
 
 use hearth_aws_protocol::model::{Input, Output};
-use hearth_aws_protocol::types::{Blob, Shown, Timestamp};
+use hearth_aws_protocol::types::{Blob, RedactedMember, Timestamp};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
@@ -146,7 +146,7 @@ impl fmt::Debug for CallbackDetails {
         formatter
             .debug_struct("CallbackDetails")
             .field("callback_id", &self.callback_id)
-            .field("result", &Shown(self.result.is_some()))
+            .field("result", &RedactedMember(self.result.is_some()))
             .field("error", &self.error)
             .finish()
     }
@@ -298,7 +298,7 @@ impl fmt::Debug for ChainedInvokeDetails {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("ChainedInvokeDetails")
-            .field("result", &Shown(self.result.is_some()))
+            .field("result", &RedactedMember(self.result.is_some()))
             .field("error", &self.error)
             .finish()
     }
@@ -430,7 +430,7 @@ impl fmt::Debug for ContextDetails {
         formatter
             .debug_struct("ContextDetails")
             .field("replay_children", &self.replay_children)
-            .field("result", &Shown(self.result.is_some()))
+            .field("result", &RedactedMember(self.result.is_some()))
             .field("error", &self.error)
             .finish()
     }
@@ -854,7 +854,7 @@ impl fmt::Debug for Environment {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("Environment")
-            .field("variables", &Shown(self.variables.is_some()))
+            .field("variables", &RedactedMember(self.variables.is_some()))
             .finish()
     }
 }
@@ -873,7 +873,7 @@ impl fmt::Debug for EnvironmentError {
         formatter
             .debug_struct("EnvironmentError")
             .field("error_code", &self.error_code)
-            .field("message", &Shown(self.message.is_some()))
+            .field("message", &RedactedMember(self.message.is_some()))
             .finish()
     }
 }
@@ -891,7 +891,7 @@ impl fmt::Debug for EnvironmentResponse {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("EnvironmentResponse")
-            .field("variables", &Shown(self.variables.is_some()))
+            .field("variables", &RedactedMember(self.variables.is_some()))
             .field("error", &self.error)
             .finish()
     }
@@ -921,9 +921,12 @@ impl fmt::Debug for ErrorObject {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("ErrorObject")
-            .field("error_message", &Shown(self.error_message.is_some()))
-            .field("error_type", &Shown(self.error_type.is_some()))
-            .field("error_data", &Shown(self.error_data.is_some()))
+            .field(
+                "error_message",
+                &RedactedMember(self.error_message.is_some()),
+            )
+            .field("error_type", &RedactedMember(self.error_type.is_some()))
+            .field("error_data", &RedactedMember(self.error_data.is_some()))
             .field("stack_trace", &self.stack_trace)
             .finish()
     }
@@ -1022,7 +1025,7 @@ impl fmt::Debug for EventInput {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("EventInput")
-            .field("payload", &Shown(self.payload.is_some()))
+            .field("payload", &RedactedMember(self.payload.is_some()))
             .field("truncated", &self.truncated)
             .finish()
     }
@@ -1041,7 +1044,7 @@ impl fmt::Debug for EventPauseReason {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("EventPauseReason")
-            .field("payload", &Shown(self.payload.is_some()))
+            .field("payload", &RedactedMember(self.payload.is_some()))
             .field("truncated", &self.truncated)
             .finish()
     }
@@ -1060,7 +1063,7 @@ impl fmt::Debug for EventResult {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("EventResult")
-            .field("payload", &Shown(self.payload.is_some()))
+            .field("payload", &RedactedMember(self.payload.is_some()))
             .field("truncated", &self.truncated)
             .finish()
     }
@@ -1079,7 +1082,7 @@ impl fmt::Debug for EventResumeReason {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("EventResumeReason")
-            .field("payload", &Shown(self.payload.is_some()))
+            .field("payload", &RedactedMember(self.payload.is_some()))
             .field("truncated", &self.truncated)
             .finish()
     }
@@ -1203,7 +1206,10 @@ impl fmt::Debug for ExecutionDetails {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("ExecutionDetails")
-            .field("input_payload", &Shown(self.input_payload.is_some()))
+            .field(
+                "input_payload",
+                &RedactedMember(self.input_payload.is_some()),
+            )
             .finish()
     }
 }
@@ -1316,7 +1322,7 @@ impl fmt::Debug for FunctionCode {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("FunctionCode")
-            .field("zip_file", &Shown(self.zip_file.is_some()))
+            .field("zip_file", &RedactedMember(self.zip_file.is_some()))
             .field("s3_bucket", &self.s3_bucket)
             .field("s3_key", &self.s3_key)
             .field("s3_object_version", &self.s3_object_version)
@@ -1360,7 +1366,7 @@ impl fmt::Debug for FunctionCodeLocationError {
         formatter
             .debug_struct("FunctionCodeLocationError")
             .field("error_code", &self.error_code)
-            .field("message", &Shown(self.message.is_some()))
+            .field("message", &RedactedMember(self.message.is_some()))
             .finish()
     }
 }
@@ -1655,8 +1661,11 @@ impl fmt::Debug for GetDurableExecutionResponse {
             .field("durable_execution_arn", &self.durable_execution_arn)
             .field("durable_execution_name", &self.durable_execution_name)
             .field("function_arn", &self.function_arn)
-            .field("input_payload", &Shown(self.input_payload.is_some()))
-            .field("result", &Shown(self.result.is_some()))
+            .field(
+                "input_payload",
+                &RedactedMember(self.input_payload.is_some()),
+            )
+            .field("result", &RedactedMember(self.result.is_some()))
             .field("error", &self.error)
             .field("start_timestamp", &self.start_timestamp)
             .field("status", &self.status)
@@ -2001,7 +2010,7 @@ impl fmt::Debug for ImageConfigError {
         formatter
             .debug_struct("ImageConfigError")
             .field("error_code", &self.error_code)
-            .field("message", &Shown(self.message.is_some()))
+            .field("message", &RedactedMember(self.message.is_some()))
             .finish()
     }
 }
@@ -2062,7 +2071,7 @@ impl fmt::Debug for InvocationRequest {
             .field("log_type", &self.log_type)
             .field("client_context", &self.client_context)
             .field("durable_execution_name", &self.durable_execution_name)
-            .field("payload", &Shown(self.payload.is_some()))
+            .field("payload", &RedactedMember(self.payload.is_some()))
             .field("qualifier", &self.qualifier)
             .field("tenant_id", &self.tenant_id)
             .finish()
@@ -2093,7 +2102,7 @@ impl fmt::Debug for InvocationResponse {
             .field("status_code", &self.status_code)
             .field("function_error", &self.function_error)
             .field("log_result", &self.log_result)
-            .field("payload", &Shown(self.payload.is_some()))
+            .field("payload", &RedactedMember(self.payload.is_some()))
             .field("executed_version", &self.executed_version)
             .field("durable_execution_arn", &self.durable_execution_arn)
             .finish()
@@ -2126,7 +2135,7 @@ impl fmt::Debug for InvokeResponseStreamUpdate {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("InvokeResponseStreamUpdate")
-            .field("payload", &Shown(self.payload.is_some()))
+            .field("payload", &RedactedMember(self.payload.is_some()))
             .finish()
     }
 }
@@ -2163,7 +2172,7 @@ impl fmt::Debug for InvokeWithResponseStreamRequest {
             .field("log_type", &self.log_type)
             .field("client_context", &self.client_context)
             .field("qualifier", &self.qualifier)
-            .field("payload", &Shown(self.payload.is_some()))
+            .field("payload", &RedactedMember(self.payload.is_some()))
             .field("tenant_id", &self.tenant_id)
             .field("invocation_type", &self.invocation_type)
             .finish()
@@ -2255,7 +2264,7 @@ impl fmt::Debug for LayerVersionContentInput {
             .field("s3_key", &self.s3_key)
             .field("s3_object_version", &self.s3_object_version)
             .field("s3_object_storage_mode", &self.s3_object_storage_mode)
-            .field("zip_file", &Shown(self.zip_file.is_some()))
+            .field("zip_file", &RedactedMember(self.zip_file.is_some()))
             .finish()
     }
 }
@@ -2685,7 +2694,7 @@ impl fmt::Debug for OperationUpdate {
             .field("type_", &self.type_)
             .field("sub_type", &self.sub_type)
             .field("action", &self.action)
-            .field("payload", &Shown(self.payload.is_some()))
+            .field("payload", &RedactedMember(self.payload.is_some()))
             .field("error", &self.error)
             .field("context_options", &self.context_options)
             .field("step_options", &self.step_options)
@@ -2712,7 +2721,7 @@ impl fmt::Debug for PauseDetails {
         formatter
             .debug_struct("PauseDetails")
             .field("pause_request_timestamp", &self.pause_request_timestamp)
-            .field("reason", &Shown(self.reason.is_some()))
+            .field("reason", &RedactedMember(self.reason.is_some()))
             .field("execution_timeout_paused", &self.execution_timeout_paused)
             .finish()
     }
@@ -2733,7 +2742,7 @@ impl fmt::Debug for PauseDurableExecutionRequest {
             .debug_struct("PauseDurableExecutionRequest")
             .field("durable_execution_arn", &self.durable_execution_arn)
             .field("client_token", &self.client_token)
-            .field("reason", &Shown(self.reason.is_some()))
+            .field("reason", &RedactedMember(self.reason.is_some()))
             .field("execution_timeout_paused", &self.execution_timeout_paused)
             .finish()
     }
@@ -2993,7 +3002,7 @@ impl fmt::Debug for ResumeDurableExecutionRequest {
             .debug_struct("ResumeDurableExecutionRequest")
             .field("durable_execution_arn", &self.durable_execution_arn)
             .field("client_token", &self.client_token)
-            .field("reason", &Shown(self.reason.is_some()))
+            .field("reason", &RedactedMember(self.reason.is_some()))
             .finish()
     }
 }
@@ -3034,7 +3043,7 @@ impl fmt::Debug for RuntimeVersionError {
         formatter
             .debug_struct("RuntimeVersionError")
             .field("error_code", &self.error_code)
-            .field("message", &Shown(self.message.is_some()))
+            .field("message", &RedactedMember(self.message.is_some()))
             .finish()
     }
 }
@@ -3105,7 +3114,7 @@ impl fmt::Debug for SendDurableExecutionCallbackSuccessRequest {
         formatter
             .debug_struct("SendDurableExecutionCallbackSuccessRequest")
             .field("callback_id", &self.callback_id)
-            .field("result", &Shown(self.result.is_some()))
+            .field("result", &RedactedMember(self.result.is_some()))
             .finish()
     }
 }
@@ -3157,7 +3166,7 @@ impl fmt::Debug for StepDetails {
             .debug_struct("StepDetails")
             .field("attempt", &self.attempt)
             .field("next_attempt_timestamp", &self.next_attempt_timestamp)
-            .field("result", &Shown(self.result.is_some()))
+            .field("result", &RedactedMember(self.result.is_some()))
             .field("error", &self.error)
             .finish()
     }
@@ -3404,7 +3413,7 @@ impl fmt::Debug for UpdateFunctionCodeRequest {
         formatter
             .debug_struct("UpdateFunctionCodeRequest")
             .field("function_name", &self.function_name)
-            .field("zip_file", &Shown(self.zip_file.is_some()))
+            .field("zip_file", &RedactedMember(self.zip_file.is_some()))
             .field("s3_bucket", &self.s3_bucket)
             .field("s3_key", &self.s3_key)
             .field("s3_object_version", &self.s3_object_version)

@@ -2,7 +2,7 @@
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::ids::{AccountId, Version};
-use hearth_core::name::{FunctionName, FunctionRef, Qualifier, Scope};
+use hearth_core::name::{FunctionName, FunctionRef, NameScope, Qualifier};
 use hearth_kit::Context;
 
 use crate::codes;
@@ -25,7 +25,7 @@ pub(crate) fn resolve(
     name: &str,
     qualifier: Option<&str>,
 ) -> Result<FunctionRef, ApiError> {
-    let scope = Scope {
+    let scope = NameScope {
         region: region.to_owned(),
         account: account.clone(),
     };

@@ -30,9 +30,9 @@ pub(super) fn marker(key: &str) -> String {
 
 /// Returns the number of items on a page: "a maximum of 50 items in each response, even if you set
 /// the number higher."
-pub(super) fn size(asked: Option<i32>) -> usize {
-    let asked = asked.and_then(|n| usize::try_from(n).ok());
-    asked.unwrap_or(LIST_DEFAULT).clamp(1, LIST_DEFAULT)
+pub(super) fn size(request: Option<i32>) -> usize {
+    let request = request.and_then(|n| usize::try_from(n).ok());
+    request.unwrap_or(LIST_DEFAULT).clamp(1, LIST_DEFAULT)
 }
 
 /// Returns the items after the key of a marker, in the order of the map.
@@ -44,7 +44,7 @@ pub(super) fn after<'a, K: Ord + 'a, V: 'a>(
 }
 
 /// Returns at most `size` of the items, and the marker for the rest.
-pub(super) fn cut<T>(
+pub(super) fn paginate<T>(
     items: impl Iterator<Item = (String, T)>,
     size: usize,
 ) -> (Vec<T>, Option<String>) {
@@ -70,15 +70,15 @@ mod tests {
 
     #[test]
     fn pages_follow_each_other_and_the_last_has_no_marker() {
-        let (first, marker) = cut(items(0), 3);
+        let (first, marker) = paginate(items(0), 3);
         assert_eq!(first, [0, 1, 2]);
         let last: u32 = from_marker(&marker.unwrap()).unwrap();
-        assert_eq!(cut(items(last + 1), 3), (vec![3, 4], None));
-        assert_eq!(cut(items(0), 5).1, None);
+        assert_eq!(paginate(items(last + 1), 3), (vec![3, 4], None));
+        assert_eq!(paginate(items(0), 5).1, None);
     }
 
     #[test]
-    fn a_marker_without_a_key_of_the_list_is_refused() {
+    fn a_marker_without_a_key_of_the_list_is_rejected() {
         assert_eq!(from_marker::<String>(&marker("a")).unwrap(), "a");
         assert!(from_marker::<String>("%%%").is_err());
         assert!(from_marker::<String>("").is_err());

@@ -6,14 +6,14 @@ use std::sync::{Arc, Mutex};
 
 use hearth_core::ids::MonotonicMs;
 use hearth_kit::Context;
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_oci_registry::{Registry, RegistryOptions};
-use hearth_routing::{Blobs, Controllers, Events, Functions};
+use hearth_routing::{BlobClient, ControllerClient, EventRunner, FunctionContext};
 use tokio::sync::Semaphore;
 
-use crate::links::Links;
+use crate::links::CodeUrlSigner;
 use crate::signature::{Profiles, ProfilesError};
-use crate::uploads::Uploads;
+use crate::uploads::UploadLimiter;
 
 /// The number of archives that are read from S3 at the same time. Each may be 250 MB.
 const CODE_READS: usize = 2;
@@ -23,12 +23,12 @@ const CODE_CHECKS: usize = 2;
 
 /// The node components that serve functions.
 #[derive(Debug)]
-pub struct Lambda {
-    pub functions: Functions,
-    pub controllers: Arc<Controllers>,
-    pub events: Arc<Events>,
-    pub code: Code,
-    pub seams: Seams,
+pub struct LambdaComponents {
+    pub functions: FunctionContext,
+    pub controllers: Arc<ControllerClient>,
+    pub events: Arc<EventRunner>,
+    pub code: CodeTransfers,
+    pub seams: NodeEnv,
     /// The domain suffix of function URLs. If empty, the URLs are paths on the gateway.
     pub url_domain: String,
     /// Whether a function's role must exist and have the permissions that the function needs.
@@ -37,7 +37,7 @@ pub struct Lambda {
     pub timeout_max_s: u32,
 }
 
-impl Lambda {
+impl LambdaComponents {
     /// Returns the monotonic time.
     pub fn now(&self) -> MonotonicMs {
         MonotonicMs(self.seams.clock.monotonic_ms())
@@ -45,21 +45,21 @@ impl Lambda {
 }
 
 /// Returns the node component that serves functions.
-pub(crate) fn lambda(cx: &Context) -> &Lambda {
+pub(crate) fn lambda(cx: &Context) -> &LambdaComponents {
     cx.part()
 }
 
 /// Transfers code packages to the controllers and to clients.
 #[derive(Debug)]
-pub struct Code {
-    pub blobs: Blobs,
-    pub links: Links,
+pub struct CodeTransfers {
+    pub blobs: BlobClient,
+    pub links: CodeUrlSigner,
     /// The registry from which container images come.
     pub(crate) registry: Registry,
     /// The signing profiles with accepted signatures.
     pub(crate) profiles: Arc<Profiles>,
     /// The amount of code that accounts stored recently.
-    pub(crate) uploads: Mutex<Uploads>,
+    pub(crate) uploads: Mutex<UploadLimiter>,
     /// The permits for archives that are read from S3 at the same time.
     pub(crate) reads: Semaphore,
     /// The permits for archives that are examined at the same time.
@@ -75,15 +75,15 @@ pub struct CodeOptions<'a> {
     pub signing_profiles: &'a BTreeMap<String, PathBuf>,
 }
 
-impl Code {
+impl CodeTransfers {
     /// Creates the components.
     ///
     /// # Errors
     /// A signing profile has no certificate.
     pub fn new(
         options: &CodeOptions<'_>,
-        blobs: Blobs,
-        links: Links,
+        blobs: BlobClient,
+        links: CodeUrlSigner,
     ) -> Result<Self, ProfilesError> {
         Ok(Self {
             blobs,

@@ -12,7 +12,7 @@ use crate::{
 };
 use hearth_aws_protocol::ApiError;
 use hearth_core::Arn;
-use hearth_core::attached::AttachedChange;
+use hearth_core::attached::FunctionSettingsChange;
 use hearth_core::function::Function;
 use hearth_core::ids::Version;
 use hearth_core::name::{FunctionRef, Qualifier, function_arn};
@@ -58,12 +58,14 @@ pub(super) async fn add(
             let found = read(cx, &function).await?;
             let region = &cx.region;
             let qualifier = function.qualifier.as_ref();
-            found.check_named(qualifier, region).map_err(api_error)?;
+            found
+                .check_qualifier_exists(qualifier, region)
+                .map_err(api_error)?;
             return Err(error);
         }
     };
     let shown = serde_json::to_string(&statement).ok();
-    let added = AttachedChange::Permit {
+    let added = FunctionSettingsChange::Permit {
         qualifier: function.qualifier.clone(),
         statement: Box::new(statement),
         revision_id: input.revision_id,
@@ -75,7 +77,7 @@ pub(super) async fn add(
 pub(super) async fn remove(cx: &Context, input: RemovePermissionRequest) -> Result<(), ApiError> {
     let name = input.function_name.as_str();
     let function = function_named(cx, name, input.qualifier.as_deref())?;
-    let removed = AttachedChange::Revoke {
+    let removed = FunctionSettingsChange::Revoke {
         qualifier: policy_key(&function),
         sid: input.statement_id,
         revision_id: input.revision_id,
@@ -89,15 +91,16 @@ pub(super) async fn remove(cx: &Context, input: RemovePermissionRequest) -> Resu
         ..function.clone()
     };
     let removed = change(cx, &unqualified, removed).await;
-    removed.map_err(
-        |error| match error.message() == format!("Function not found: {arn}") {
-            true => ApiError::new(
+    removed.map_err(|error| {
+        if error.message() == format!("Function not found: {arn}") {
+            ApiError::new(
                 codes::RESOURCE_NOT_FOUND,
                 format!("No policy found for: {arn}"),
-            ),
-            false => error,
-        },
-    )?;
+            )
+        } else {
+            error
+        }
+    })?;
     Ok(())
 }
 
@@ -135,7 +138,7 @@ pub(super) async fn put_document(
     let function = resource(cx, &input.resource_arn)?;
     let text = input.policy;
     let policy = Policy::parse(&text, &function.arn(&cx.region)).map_err(api_error)?;
-    let replaced = AttachedChange::SetPolicy {
+    let replaced = FunctionSettingsChange::SetPolicy {
         qualifier: function.qualifier.clone(),
         policy: Some(Box::new(policy)),
         revision_id: input.revision_id,
@@ -154,7 +157,7 @@ pub(super) async fn delete_document(
     input: DeleteResourcePolicyRequest,
 ) -> Result<(), ApiError> {
     let function = resource(cx, &input.resource_arn)?;
-    let removed = AttachedChange::SetPolicy {
+    let removed = FunctionSettingsChange::SetPolicy {
         qualifier: function.qualifier.clone(),
         policy: None,
         revision_id: input.revision_id,
@@ -166,7 +169,7 @@ pub(super) async fn delete_document(
 
 /// Returns the function that an ARN names, with its version or alias.
 fn resource(cx: &Context, arn: &str) -> Result<FunctionRef, ApiError> {
-    if Arn::parts(arn).typed().0 == "runtime" {
+    if Arn::parts(arn).type_and_id().0 == "runtime" {
         return Err(unsupported("resource policies of runtimes"));
     }
     let function = function_named(cx, arn, None)?;

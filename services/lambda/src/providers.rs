@@ -21,12 +21,15 @@ use hearth_core::function::State;
 use hearth_core::ids::{AccountId, UnixMs, Version};
 use hearth_core::name::{FunctionName, function_arn};
 use hearth_core::provider::{
-    CapacityProvider, KEPT, Place, check_selector, own_provider, provider_arn, provider_not_found,
+    CapacityProvider, KEPT, WorkerPlacement, check_selector, own_provider, provider_arn,
+    provider_not_found,
 };
-use hearth_kit::{Context, Found, New, Plan, Sent, too_many_writers};
+use hearth_kit::{
+    Context, InputWithMembers, NewDocument, StoredDocument, TransactionBuilder, too_many_writers,
+};
 
-use super::errors::{api_error, of_kit};
-use super::resources::{self, Named, find, with_documents};
+use super::errors::{api_error, from_kit_error};
+use super::resources::{self, NamedResource, find, with_documents};
 use super::{documents, page};
 
 /// The state of every existing provider.
@@ -36,14 +39,14 @@ const PROVIDERS_MAX: u32 = 1_000;
 
 pub(super) async fn create(
     cx: &Context,
-    sent: Sent<CreateCapacityProviderRequest>,
+    sent: InputWithMembers<CreateCapacityProviderRequest>,
 ) -> Result<CreateCapacityProviderResponse, ApiError> {
-    let Sent {
+    let InputWithMembers {
         input,
         members: sent,
     } = sent;
     let tags = TAGS.create(input.tags)?;
-    let members = resources::kept(&sent, &KEPT);
+    let members = resources::passthrough_members(&sent, &KEPT);
     check_selector(&members).map_err(api_error)?;
     let name = name(cx, &input.capacity_provider_name)?;
     let now = UnixMs(cx.platform.unix_ms());
@@ -56,20 +59,20 @@ pub(super) async fn create(
         }
         let text = format!("An account has at most {PROVIDERS_MAX} capacity providers.");
         let full = hearth_kit::Error::new(shared::LIMIT_EXCEEDED, text);
-        plan.fewer::<CapacityProvider>("", PROVIDERS_MAX, full);
-        let new = New {
+        plan.require_fewer_than::<CapacityProvider>("", PROVIDERS_MAX, full);
+        let new = NewDocument {
             name: &name,
             value: &provider,
             tags: &tags,
             secret: None,
         };
-        plan.create(new).map_err(of_kit)?;
+        plan.create(new).map_err(from_kit_error)?;
         // All other operations use this error for a cluster that has no room for more metadata.
         let is_made = cx.commit(plan).await.map_err(|error| {
             if error.code() == shared::LIMIT_EXCEEDED {
                 ApiError::new(codes::CAPACITY_PROVIDER_LIMIT_EXCEEDED, error.message())
             } else {
-                of_kit(error)
+                from_kit_error(error)
             }
         })?;
         if is_made {
@@ -78,14 +81,14 @@ pub(super) async fn create(
             });
         }
     }
-    Err(of_kit(too_many_writers()))
+    Err(from_kit_error(too_many_writers()))
 }
 
 pub(super) async fn update(
     cx: &Context,
-    sent: Sent<UpdateCapacityProviderRequest>,
+    sent: InputWithMembers<UpdateCapacityProviderRequest>,
 ) -> Result<UpdateCapacityProviderResponse, ApiError> {
-    let Sent {
+    let InputWithMembers {
         input,
         members: sent,
     } = sent;
@@ -95,7 +98,7 @@ pub(super) async fn update(
         "TelemetryConfig",
     ];
     // Members that are not in this request were checked when they were sent.
-    let members = resources::kept(&sent, &updated);
+    let members = resources::passthrough_members(&sent, &updated);
     check_selector(&members).map_err(api_error)?;
     let name = name(cx, &input.capacity_provider_name)?;
     let account = cx.account();
@@ -103,14 +106,14 @@ pub(super) async fn update(
         let mut found = provider(cx, &name).await?;
         let now = UnixMs(cx.platform.unix_ms());
         found.value = found.value.updated(&members, now).map_err(api_error)?;
-        plan.replace(&found).map_err(of_kit)?;
+        plan.replace(&found).map_err(from_kit_error)?;
         if place_functions(cx, account, &found.value, plan).await? {
             return Ok(UpdateCapacityProviderResponse {
                 capacity_provider: Some(document(cx, &found.value, ACTIVE)),
             });
         }
     }
-    Err(of_kit(too_many_writers()))
+    Err(from_kit_error(too_many_writers()))
 }
 
 /// Stores a provider, and tells the functions that name it which workers it selects now.
@@ -118,11 +121,11 @@ async fn place_functions(
     cx: &Context,
     account: &AccountId,
     provider: &CapacityProvider,
-    plan: Plan,
+    plan: TransactionBuilder,
 ) -> Result<bool, ApiError> {
     let first = ControlRequest::PlaceFunctions {
         account: account.clone(),
-        place: Place {
+        place: WorkerPlacement {
             provider: provider_arn(&cx.region, account, &provider.name),
             selector: provider.selector(),
         },
@@ -143,17 +146,17 @@ async fn place_functions(
 pub(super) async fn place(
     cx: &Context,
     arn: String,
-    plan: &mut Plan,
-) -> Result<Box<Place>, ApiError> {
+    plan: &mut TransactionBuilder,
+) -> Result<Box<WorkerPlacement>, ApiError> {
     let name = own_provider(&cx.region, cx.account(), &arn).map_err(api_error)?;
     let found = provider(cx, name).await?;
     plan.unchanged(&found);
     let selector = found.value.selector();
     let provider = arn;
-    Ok(Box::new(Place { provider, selector }))
+    Ok(Box::new(WorkerPlacement { provider, selector }))
 }
 
-async fn provider(cx: &Context, name: &str) -> Result<Found<CapacityProvider>, ApiError> {
+async fn provider(cx: &Context, name: &str) -> Result<StoredDocument<CapacityProvider>, ApiError> {
     let missing = || {
         let arn = provider_arn(&cx.region, cx.account(), name);
         api_error(provider_not_found(&arn))
@@ -177,13 +180,13 @@ pub(super) async fn delete(
     cx: &Context,
     input: DeleteCapacityProviderRequest,
 ) -> Result<DeleteCapacityProviderResponse, ApiError> {
-    let asked = input.capacity_provider_name;
-    let name = name(cx, &asked)?;
+    let request = input.capacity_provider_name;
+    let name = name(cx, &request)?;
     let account = cx.account();
     let arn = provider_arn(&cx.region, account, &name);
     for mut plan in cx.attempts() {
         let found = provider(cx, &name).await;
-        let found = found.map_err(|error| as_asked(error, &asked))?;
+        let found = found.map_err(|error| with_requested_name(error, &request))?;
         let (users, _) = resources::dependents(cx, account, &arn, None, usize::MAX).await?;
         if let Some(text) = used_by(&users, |name| function_arn(&cx.region, account, name)) {
             return Err(ApiError::new(codes::RESOURCE_CONFLICT, text));
@@ -196,7 +199,7 @@ pub(super) async fn delete(
             });
         }
     }
-    Err(of_kit(too_many_writers()))
+    Err(from_kit_error(too_many_writers()))
 }
 
 /// AWS's message for a provider that function versions still use.
@@ -230,7 +233,7 @@ pub(super) async fn list(
     let found = cx
         .scan::<CapacityProvider>("", after.as_deref(), limit)
         .await;
-    let (found, more) = found.map_err(of_kit)?;
+    let (found, more) = found.map_err(from_kit_error)?;
     let last = found.last().filter(|_| more);
     let all = found.iter();
     Ok(ListCapacityProvidersResponse {
@@ -243,11 +246,11 @@ pub(super) async fn list_versions(
     cx: &Context,
     input: ListFunctionVersionsByCapacityProviderRequest,
 ) -> Result<ListFunctionVersionsByCapacityProviderResponse, ApiError> {
-    let asked = input.capacity_provider_name;
-    let name = name(cx, &asked)?;
+    let request = input.capacity_provider_name;
+    let name = name(cx, &request)?;
     let (region, account) = (&cx.region, cx.account());
     let found = provider(cx, &name).await;
-    found.map_err(|error| as_asked(error, &asked))?;
+    found.map_err(|error| with_requested_name(error, &request))?;
     let arn = provider_arn(region, account, &name);
     let after = input.marker.as_deref().map(after).transpose()?;
     let limit = page::size(input.max_items);
@@ -285,21 +288,21 @@ fn after(marker: &str) -> Result<(FunctionName, Version), ApiError> {
 }
 
 /// Returns the provider's name from a request, which has the name itself or an ARN of this account.
-fn name(cx: &Context, asked: &str) -> Result<String, ApiError> {
-    if !asked.starts_with("arn:") {
-        return Ok(asked.to_owned());
+fn name(cx: &Context, request: &str) -> Result<String, ApiError> {
+    if !request.starts_with("arn:") {
+        return Ok(request.to_owned());
     }
-    match resources::named(cx, asked) {
-        Some(Named::Provider(name)) => Ok(name),
-        Some(_) | None => Err(api_error(provider_not_found(asked))),
+    match resources::named(cx, request) {
+        Some(NamedResource::Provider(name)) => Ok(name),
+        Some(_) | None => Err(api_error(provider_not_found(request))),
     }
 }
 
 /// Returns the error with the missing provider's name as the request gave it. Other operations name
 /// a missing provider by its ARN.
-fn as_asked(error: ApiError, asked: &str) -> ApiError {
+fn with_requested_name(error: ApiError, request: &str) -> ApiError {
     if error.code() == codes::RESOURCE_NOT_FOUND {
-        return api_error(provider_not_found(asked));
+        return api_error(provider_not_found(request));
     }
     error
 }

@@ -18,7 +18,7 @@ use hearth_core::control::{ControlReply, ControlRequest, VersionChange};
 use hearth_core::function::Function;
 use hearth_core::ids::{UnixMs, Version};
 use hearth_core::name::{FunctionRef, Qualifier, function_arn};
-use hearth_core::versions::{Allocation, ProvisionedConcurrency, ProvisionedStatus};
+use hearth_core::versions::{AllocationStatus, ProvisionedConcurrency, ProvisionedStatus};
 
 use super::attached::check_shared;
 use super::{aliases, documents, page};
@@ -105,7 +105,7 @@ pub(super) async fn list(
         let item = item(&found, qualifier, wanted, &status, &cx.region);
         (qualifier.to_string(), item)
     });
-    let (configs, next_marker) = page::cut(items, page::size(input.max_items));
+    let (configs, next_marker) = page::paginate(items, page::size(input.max_items));
     Ok(ListProvisionedConcurrencyConfigsResponse {
         provisioned_concurrency_configs: Some(configs),
         next_marker,
@@ -153,11 +153,11 @@ async fn change(
     change: VersionChange,
 ) -> Result<Function, ApiError> {
     let changed = change_versions(cx, function, change).await;
-    changed.map_err(|error| named(cx, function, error))
+    changed.map_err(|error| translate_not_found(cx, function, error))
 }
 
 /// Translates the error for a missing function or alias. AWS names the alias in both cases.
-fn named(cx: &Context, function: &FunctionRef, error: ApiError) -> ApiError {
+fn translate_not_found(cx: &Context, function: &FunctionRef, error: ApiError) -> ApiError {
     let is_missing = error.message().starts_with("Function not found: ");
     match &function.qualifier {
         Some(qualifier @ Qualifier::Alias(_)) if is_missing => not_found(cx, function, qualifier),
@@ -175,7 +175,7 @@ pub(super) async fn provisioned(
     match control(cx, &request, function).await {
         Ok(ControlReply::Provisioned { function, status }) => Ok((*function, status)),
         Ok(other) => Err(unexpected(&other)),
-        Err(error) => Err(named(cx, function, error)),
+        Err(error) => Err(translate_not_found(cx, function, error)),
     }
 }
 
@@ -191,11 +191,13 @@ fn item(
         Some(Version::Number(version)) => status.get(&version),
         Some(Version::Latest) | None => None,
     };
-    let allocation = status.map_or(Allocation::InProgress, |s| s.of(wanted.requested));
+    let allocation = status.map_or(AllocationStatus::InProgress, |s| {
+        s.status_for(wanted.requested)
+    });
     let (text, reason) = match allocation {
-        Allocation::InProgress => ("IN_PROGRESS", None),
-        Allocation::Ready => ("READY", None),
-        Allocation::Failed => ("FAILED", status.and_then(|s| s.failure.clone())),
+        AllocationStatus::InProgress => ("IN_PROGRESS", None),
+        AllocationStatus::Ready => ("READY", None),
+        AllocationStatus::Failed => ("FAILED", status.and_then(|s| s.failure.clone())),
     };
     ProvisionedConcurrencyConfigListItem {
         function_arn: Some(format!("{arn}:{qualifier}")),

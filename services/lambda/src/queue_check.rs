@@ -7,10 +7,10 @@ use hearth_aws_client::ServiceError;
 use hearth_aws_protocol::ApiError;
 use hearth_core::attached::NO_FUNCTION;
 use hearth_core::events::FunctionKey;
-use hearth_core::events::retry::AttemptEnd;
+use hearth_core::events::retry::AttemptOutcome;
 use hearth_core::name::FunctionRef;
 use hearth_kit::Context;
-use hearth_routing::Found;
+use hearth_routing::ResolvedFunction;
 use tracing::warn;
 
 use super::roles;
@@ -33,13 +33,13 @@ pub(super) async fn check_queue(
     };
     let role = &found.version.role;
     let sender = lambda(cx).events.sender(&key, role, "");
-    let asked = lambda(cx)
+    let request = lambda(cx)
         .events
         .services
         .queue_visibility(&sender, queue_arn);
-    match asked.await {
+    match request.await {
         Ok(hidden) => check_visibility(hidden.as_secs(), found.version.timeout_s.into()),
-        Err(error) => refusal(&error),
+        Err(error) => reject_if_permanent(&error),
     }
 }
 
@@ -49,10 +49,10 @@ async fn reader(
     cx: &Context,
     function: &FunctionRef,
     source_arn: &str,
-) -> Result<Option<Found>, ApiError> {
+) -> Result<Option<ResolvedFunction>, ApiError> {
     let found = lambda(cx).events.find(function).await;
     // AWS reports a missing function before anything about the source.
-    if matches!(found, Err(AttemptEnd::FunctionDeleted)) {
+    if matches!(found, Err(AttemptOutcome::FunctionDeleted)) {
         return Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, NO_FUNCTION));
     }
     roles::check_owner(cx, function, source_arn)?;
@@ -78,13 +78,17 @@ pub(super) async fn check_stream(
     let services = &lambda(cx).events.services;
     match services.shards(&sender, source_arn).await {
         Ok(_) | Err(ServiceError::NotConfigured { .. }) => Ok(()),
-        Err(error) if error.names_no_resource() || matches!(error, ServiceError::BadArn { .. }) => {
+        Err(error)
+            if error.is_resource_not_found() || matches!(error, ServiceError::BadArn { .. }) =>
+        {
             Err(ApiError::new(
                 codes::INVALID_PARAMETER_VALUE,
                 format!("Stream not found: {source_arn}"),
             ))
         }
-        Err(error) if error.is_denial() || matches!(error, ServiceError::NoIdentity { .. }) => {
+        Err(error)
+            if error.is_access_denied() || matches!(error, ServiceError::NoIdentity { .. }) =>
+        {
             Err(inaccessible(source_arn))
         }
         Err(error) => {
@@ -116,12 +120,12 @@ fn check_visibility(hidden_s: u64, timeout_s: u64) -> Result<(), ApiError> {
 }
 
 /// Returns AWS's messages for non-transient errors.
-fn refusal(error: &ServiceError) -> Result<(), ApiError> {
+fn reject_if_permanent(error: &ServiceError) -> Result<(), ApiError> {
     let text = match error {
-        _ if error.names_no_queue() => {
+        _ if error.is_queue_not_found() => {
             "Error occurred while ReceiveMessage. SQS Error Code: AWS.SimpleQueueService.NonExistentQueue. SQS Error Message: The specified queue does not exist for this wsdl version."
         }
-        _ if error.is_denial() || matches!(error, ServiceError::NoIdentity { .. }) => {
+        _ if error.is_access_denied() || matches!(error, ServiceError::NoIdentity { .. }) => {
             "The provided execution role does not have permissions to call ReceiveMessage on SQS"
         }
         ServiceError::BadArn { .. } => {
@@ -145,26 +149,26 @@ mod tests {
     #[test]
     fn messages_stay_hidden_for_as_long_as_the_function_may_run() {
         assert!(check_visibility(30, 30).is_ok());
-        let refused = check_visibility(30, 60).unwrap_err();
+        let rejected = check_visibility(30, 60).unwrap_err();
         assert_eq!(
-            refused.message(),
+            rejected.message(),
             "Queue visibility timeout: 30 seconds is less than Function timeout: 60 seconds"
         );
     }
 
     #[test]
-    fn only_what_will_not_pass_is_refused() {
-        let refused = |status, code: &str| ServiceError::Refused {
+    fn only_what_will_not_pass_is_rejected() {
+        let rejected = |status, code: &str| ServiceError::Refused {
             service: hearth_aws_client::Service::Sqs,
             status,
             code: code.to_owned(),
             message: String::new(),
         };
         for (error, is_refused) in [
-            (refused(400, "QueueDoesNotExist"), true),
-            (refused(403, "AccessDenied"), true),
-            (refused(403, "RequestThrottled"), false),
-            (refused(503, "ServiceUnavailable"), false),
+            (rejected(400, "QueueDoesNotExist"), true),
+            (rejected(403, "AccessDenied"), true),
+            (rejected(403, "RequestThrottled"), false),
+            (rejected(503, "ServiceUnavailable"), false),
             (
                 ServiceError::BadArn {
                     arn: "arn:aws:sqs:eu-west-1:123456789012:a:b".to_owned(),
@@ -173,7 +177,7 @@ mod tests {
                 true,
             ),
         ] {
-            assert_eq!(refusal(&error).is_err(), is_refused, "{error}");
+            assert_eq!(reject_if_permanent(&error).is_err(), is_refused, "{error}");
         }
     }
 }

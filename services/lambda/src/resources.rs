@@ -11,34 +11,34 @@ use hearth_aws_protocol::ApiError;
 use hearth_core::control::{ControlReply, ControlRequest};
 use hearth_core::function::State;
 use hearth_core::ids::{AccountId, Version};
-use hearth_core::mapping::{Mapping, Members};
+use hearth_core::mapping::{Mapping, MappingFields};
 use hearth_core::name::FunctionName;
 use hearth_core::provider::CapacityProvider;
 use hearth_core::signing::SigningConfig;
 use hearth_kit::{
-    Context, Found, New, Plan, Stored, TagChange, TagError, TagRequest, TagRules, Tags,
-    too_many_writers,
+    Context, DocumentType, NewDocument, StoredDocument, TagChange, TagError, TagRequest, TagRules,
+    Tags, TransactionBuilder, too_many_writers,
 };
 use serde_json::{Map, Value};
 
-use super::errors::{api_error, of_kit};
+use super::errors::{api_error, from_kit_error};
 use crate::control::{control, read, unexpected};
 
 /// Reads a document.
-pub(super) async fn find<T: Stored>(
+pub(super) async fn find<T: DocumentType>(
     cx: &Context,
     name: &str,
-) -> Result<Option<Found<T>>, ApiError> {
-    cx.get(name).await.map_err(of_kit)
+) -> Result<Option<StoredDocument<T>>, ApiError> {
+    cx.get(name).await.map_err(from_kit_error)
 }
 
 /// Commits a transaction. Returns false if a document has changed since it was read.
-pub(super) async fn commit(cx: &Context, plan: Plan) -> Result<bool, ApiError> {
-    cx.commit(plan).await.map_err(of_kit)
+pub(super) async fn commit(cx: &Context, plan: TransactionBuilder) -> Result<bool, ApiError> {
+    cx.commit(plan).await.map_err(from_kit_error)
 }
 
 /// Stores a document under a name that no other document ever has.
-pub(super) async fn store<T: Stored + Sync>(
+pub(super) async fn store<T: DocumentType + Sync>(
     cx: &Context,
     name: &str,
     value: &T,
@@ -46,42 +46,43 @@ pub(super) async fn store<T: Stored + Sync>(
 ) -> Result<(), ApiError> {
     let mut plan = cx.plan();
     let secret = None;
-    plan.create(New {
+    plan.create(NewDocument {
         name,
         value,
         tags,
         secret,
     })
-    .map_err(of_kit)?;
-    match commit(cx, plan).await? {
-        true => Ok(()),
-        false => Err(ApiError::new(
+    .map_err(from_kit_error)?;
+    if commit(cx, plan).await? {
+        Ok(())
+    } else {
+        Err(ApiError::new(
             codes::SERVICE,
             "The id of the new resource is taken.",
-        )),
+        ))
     }
 }
 
 /// Updates a document. `change` computes the update, and runs again after a write conflict.
-pub(super) async fn change<T: Stored + Sync>(
+pub(super) async fn change<T: DocumentType + Sync>(
     cx: &Context,
     name: &str,
     missing: impl Fn() -> ApiError + Send,
-    mut change: impl FnMut(&mut Found<T>) -> Result<(), ApiError> + Send,
-) -> Result<Found<T>, ApiError> {
+    mut change: impl FnMut(&mut StoredDocument<T>) -> Result<(), ApiError> + Send,
+) -> Result<StoredDocument<T>, ApiError> {
     for mut plan in cx.attempts() {
         let mut found = find(cx, name).await?.ok_or_else(&missing)?;
         change(&mut found)?;
-        plan.replace(&found).map_err(of_kit)?;
+        plan.replace(&found).map_err(from_kit_error)?;
         if commit(cx, plan).await? {
             return Ok(found);
         }
     }
-    Err(of_kit(too_many_writers()))
+    Err(from_kit_error(too_many_writers()))
 }
 
 /// A change of a function, together with what a transaction checks and writes.
-pub(super) fn with_documents(first: ControlRequest, plan: Plan) -> ControlRequest {
+pub(super) fn with_documents(first: ControlRequest, plan: TransactionBuilder) -> ControlRequest {
     let transaction = plan.into_transaction();
     if transaction.checks.is_empty() && transaction.writes.is_empty() {
         return first;
@@ -121,8 +122,8 @@ pub(super) async fn dependents(
 }
 
 /// Returns the members that are stored unchanged. They were checked when the input was decoded.
-pub(super) fn kept(sent: &Map<String, Value>, names: &[&str]) -> Members {
-    let mut members = Members::default();
+pub(super) fn passthrough_members(sent: &Map<String, Value>, names: &[&str]) -> MappingFields {
+    let mut members = MappingFields::default();
     for name in names {
         members.put(name, sent.get(*name).filter(|value| !value.is_null()));
     }
@@ -131,7 +132,7 @@ pub(super) fn kept(sent: &Map<String, Value>, names: &[&str]) -> Members {
 
 /// A resource of this account that an ARN names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Named {
+pub(super) enum NamedResource {
     /// A code signing configuration, by its id.
     Signing(String),
     /// An event source mapping, by its id.
@@ -141,14 +142,14 @@ pub(super) enum Named {
 }
 
 /// The resource that an ARN of this account names.
-pub(super) fn named(cx: &Context, arn: &str) -> Option<Named> {
+pub(super) fn named(cx: &Context, arn: &str) -> Option<NamedResource> {
     let arn = Arn::parse_for("lambda", arn)?;
     let is_own = arn.region == &*cx.region && arn.account == cx.account().as_str();
     let (kind, id) = arn.resource.split_once(':').filter(|_| is_own)?;
     match kind {
-        "code-signing-config" => Some(Named::Signing(id.to_owned())),
-        "event-source-mapping" => Some(Named::Mapping(id.to_owned())),
-        "capacity-provider" => Some(Named::Provider(id.to_owned())),
+        "code-signing-config" => Some(NamedResource::Signing(id.to_owned())),
+        "event-source-mapping" => Some(NamedResource::Mapping(id.to_owned())),
+        "capacity-provider" => Some(NamedResource::Provider(id.to_owned())),
         _ => None,
     }
 }
@@ -170,18 +171,20 @@ pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, ApiE
     let named = named(cx, &request.resource).ok_or_else(no_resource)?;
     reject_empty(&request)?;
     match named {
-        Named::Signing(id) => document_tags::<SigningConfig>(cx, &id, &request).await,
-        Named::Mapping(id) => document_tags::<Mapping>(cx, &id, &request).await,
-        Named::Provider(name) => document_tags::<CapacityProvider>(cx, &name, &request).await,
+        NamedResource::Signing(id) => document_tags::<SigningConfig>(cx, &id, &request).await,
+        NamedResource::Mapping(id) => document_tags::<Mapping>(cx, &id, &request).await,
+        NamedResource::Provider(name) => {
+            document_tags::<CapacityProvider>(cx, &name, &request).await
+        }
     }
 }
 
-async fn document_tags<T: Stored + Sync>(
+async fn document_tags<T: DocumentType + Sync>(
     cx: &Context,
     name: &str,
     request: &TagRequest,
 ) -> Result<Tags, ApiError> {
-    let found: Found<T> = match request.change {
+    let found: StoredDocument<T> = match request.change {
         Some(_) => {
             change(cx, name, no_resource, |found| {
                 request.apply(&mut found.tags)

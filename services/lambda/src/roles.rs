@@ -5,7 +5,7 @@ use hearth_aws_protocol::ApiError;
 use hearth_core::Arn;
 use hearth_core::iam::LAMBDA_SERVICE;
 use hearth_core::name::FunctionRef;
-use hearth_kit::{Context, Failure};
+use hearth_kit::{CallError, Context};
 
 use crate::codes;
 use crate::part::lambda;
@@ -59,7 +59,7 @@ pub(crate) fn check_dead_letter(
     let Some((action, resource)) = target.and_then(send_permission) else {
         return Ok(());
     };
-    check_provided(cx, function, role, (action, resource.as_str()))
+    check_provided(cx, function, role, action, resource.as_str())
 }
 
 /// Does the same check for a queue from which the function will receive messages.
@@ -69,7 +69,7 @@ pub(crate) fn check_source(
     role: &str,
     queue: &str,
 ) -> Result<(), ApiError> {
-    check_provided(cx, function, role, ("sqs:ReceiveMessage", queue))
+    check_provided(cx, function, role, "sqs:ReceiveMessage", queue)
 }
 
 /// Checks that the function may name a queue, topic or event bus at all.
@@ -83,7 +83,8 @@ fn check_provided(
     cx: &Context,
     function: &FunctionRef,
     role: &str,
-    (action, resource): (&str, &str),
+    action: &str,
+    resource: &str,
 ) -> Result<(), ApiError> {
     if may_role(cx, function, role, action, resource) {
         return Ok(());
@@ -127,7 +128,7 @@ pub(crate) fn may_role(
 }
 
 /// Returns the context in which Lambda uses a role for a function.
-fn session(cx: &Context, function: &FunctionRef, role: &str) -> Result<Context, Failure> {
+fn session(cx: &Context, function: &FunctionRef, role: &str) -> Result<Context, CallError> {
     let owner = cx.in_account(&function.account);
     let arn = owner.arn("lambda", &format!("function:{}", function.name));
     owner.assume_role(role, LAMBDA_SERVICE, &arn)

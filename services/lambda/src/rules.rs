@@ -4,9 +4,9 @@
 
 use hearth_aws_protocol::model::Operation;
 use hearth_aws_protocol::protocol::rest_json::jackson;
-use hearth_aws_protocol::shape::Kind;
+use hearth_aws_protocol::shape::ShapeKind;
 use hearth_aws_protocol::validate::Violation;
-use hearth_aws_protocol::{ApiError, of_set};
+use hearth_aws_protocol::{ApiError, in_hash_set_order};
 use hearth_core::Arn;
 use serde_json::{Map, Value};
 
@@ -85,7 +85,8 @@ fn runtime(members: &Map<String, Value>) -> Result<(), ApiError> {
     let Some(runtime) = text(members, "Runtime") else {
         return Ok(());
     };
-    let Some(Kind::String { values, .. }) = MODEL.shape("Runtime").map(|shape| &shape.kind) else {
+    let Some(ShapeKind::String { values, .. }) = MODEL.shape("Runtime").map(|shape| &shape.kind)
+    else {
         return Ok(());
     };
     if values.contains(&runtime) || runtime.starts_with("arn:") {
@@ -99,7 +100,7 @@ fn runtime(members: &Map<String, Value>) -> Result<(), ApiError> {
         format!(
             "Value {runtime} at 'runtime' failed to satisfy constraint: Member must satisfy enum value \
          set: [{}] or be a valid ARN",
-            of_set(listed).join(", ")
+            in_hash_set_order(listed).join(", ")
         ),
     ))
 }
@@ -130,7 +131,7 @@ fn function_name(members: &Map<String, Value>) -> Result<(), ApiError> {
 /// name, but AWS does not.
 pub fn qualified_name(name: &str) -> ApiError {
     let pattern = match MODEL.shape("FunctionName").map(|shape| &shape.kind) {
-        Some(Kind::String {
+        Some(ShapeKind::String {
             pattern: Some(pattern),
             ..
         }) => pattern.java,
@@ -210,7 +211,7 @@ pub fn check_payload_is_json(payload: &[u8]) -> Result<(), ApiError> {
         codes::INVALID_REQUEST_CONTENT,
         format!(
             "Could not parse request body into json: Could not parse payload into json: {}",
-            jackson::describe(payload, jackson::Quote::Document)
+            jackson::describe(payload, jackson::QuotePolicy::Document)
         ),
     ))
 }

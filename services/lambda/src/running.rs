@@ -7,36 +7,36 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use hearth_aws_protocol::ApiError;
-use hearth_routing::parts::{self, Source};
-use hearth_routing::{InvokeCall, InvokeOutcome, Share};
+use hearth_routing::parts::{self, PartReceiver};
+use hearth_routing::{BudgetShare, InvokeCall, InvokeOutcome};
 
 use crate::invoke::run;
-use crate::part::Lambda;
+use crate::part::LambdaComponents;
 
 /// The result of a completed invocation.
-pub type End = Result<InvokeOutcome, ApiError>;
+pub type InvocationResult = Result<InvokeOutcome, ApiError>;
 
 /// A running invocation. Dropping it cancels the invocation.
-pub struct Running {
+pub struct RunningInvocation {
     /// The invocation's future, until it has completed.
-    run: Option<BoxFuture<'static, End>>,
-    parts: Source,
+    run: Option<BoxFuture<'static, InvocationResult>>,
+    parts: PartReceiver,
     /// A chunk of the response that was already read from `parts`.
     first: Option<Bytes>,
     /// The result of the invocation, until it is taken.
-    end: Option<End>,
+    end: Option<InvocationResult>,
     /// The invocation's slot among the requests in flight.
-    _place: Share,
+    _place: BudgetShare,
 }
 
-impl fmt::Debug for Running {
+impl fmt::Debug for RunningInvocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Running").finish_non_exhaustive()
+        f.debug_struct("RunningInvocation").finish_non_exhaustive()
     }
 }
 
-impl Running {
-    pub fn begin(lambda: Arc<Lambda>, mut call: InvokeCall, place: Share) -> Self {
+impl RunningInvocation {
+    pub fn begin(lambda: Arc<LambdaComponents>, mut call: InvokeCall, place: BudgetShare) -> Self {
         let (sink, source) = parts::channel();
         call.parts = Some(sink);
         Self {
@@ -50,7 +50,7 @@ impl Running {
 
     /// Waits for the first chunk of the response or the end of the invocation. An earlier failure
     /// is returned as an error.
-    pub fn poll_begun(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ApiError>> {
+    pub fn poll_started(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ApiError>> {
         self.first = ready!(self.poll_part(cx));
         match self.end.take() {
             Some(Err(error)) if self.first.is_none() => Poll::Ready(Err(error)),
@@ -61,7 +61,7 @@ impl Running {
         }
     }
 
-    /// Whether the chunk that [`Self::poll_begun`] waits for has arrived.
+    /// Whether the chunk that [`Self::poll_started`] waits for has arrived.
     pub fn has_part(&self) -> bool {
         self.first.is_some()
     }
@@ -92,7 +92,7 @@ impl Running {
     }
 
     /// Takes the result of the invocation. It can be taken once.
-    pub fn take_end(&mut self) -> Option<End> {
+    pub fn take_result(&mut self) -> Option<InvocationResult> {
         self.end.take()
     }
 }

@@ -12,7 +12,7 @@ use crate::{
     PutRuntimeManagementConfigRequest, PutRuntimeManagementConfigResponse,
 };
 use hearth_aws_protocol::ApiError;
-use hearth_core::attached::{AttachedChange, LATEST, RuntimeManagement};
+use hearth_core::attached::{FunctionSettingsChange, LATEST, RuntimeManagement};
 use hearth_core::function::{Function, PackageType};
 use hearth_core::name::{FunctionRef, Qualifier};
 use hearth_kit::Context;
@@ -30,7 +30,12 @@ pub(super) async fn put_recursion(
 ) -> Result<PutFunctionRecursionConfigResponse, ApiError> {
     let function = unqualified(cx, &input.function_name)?;
     let allow = input.recursive_loop == "Allow";
-    let changed = change(cx, &function, AttachedChange::SetRecursion { allow }).await?;
+    let changed = change(
+        cx,
+        &function,
+        FunctionSettingsChange::SetRecursion { allow },
+    )
+    .await?;
     Ok(PutFunctionRecursionConfigResponse {
         recursive_loop: Some(recursion(&changed)),
     })
@@ -48,9 +53,10 @@ pub(super) async fn get_recursion(
 }
 
 fn recursion(function: &Function) -> String {
-    let shown = match function.attached.allows_recursion {
-        true => "Allow",
-        false => "Terminate",
+    let shown = if function.attached.allows_recursion {
+        "Allow"
+    } else {
+        "Terminate"
     };
     shown.to_owned()
 }
@@ -68,7 +74,7 @@ pub(super) async fn put_management(
         runtime_version_arn: input.runtime_version_arn,
     };
     check_management(&found, &management, &cx.region)?;
-    let set = AttachedChange::SetRuntimeManagement {
+    let set = FunctionSettingsChange::SetRuntimeManagement {
         qualifier: function.qualifier.clone(),
         management,
     };
@@ -112,7 +118,7 @@ async fn found(cx: &Context, function: &FunctionRef) -> Result<Function, ApiErro
     let found = read(cx, function).await?;
     let qualifier = function.qualifier.as_ref();
     found
-        .check_named(qualifier, &cx.region)
+        .check_qualifier_exists(qualifier, &cx.region)
         .map_err(api_error)?;
     Ok(found)
 }
@@ -125,16 +131,16 @@ fn check_management(
     region: &str,
 ) -> Result<(), ApiError> {
     let config = &function.latest.config;
-    let refused = |text: String| Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, text));
+    let rejected = |text: String| Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, text));
     if config.package_type == PackageType::Image {
-        return refused(
+        return rejected(
             "Runtime management is not supported for functions created with container images."
                 .to_owned(),
         );
     }
     match (&*management.update_on, &management.runtime_version_arn) {
         (MANUAL, None) => {
-            refused("A RuntimeVersionArn is required with UpdateRuntimeOn Manual.".to_owned())
+            rejected("A RuntimeVersionArn is required with UpdateRuntimeOn Manual.".to_owned())
         }
         (MANUAL, Some(arn)) => {
             let runtime = config.runtime.as_deref().unwrap_or_default();
@@ -142,12 +148,12 @@ fn check_management(
             if known.as_ref() == Some(arn) {
                 return Ok(());
             }
-            refused(format!(
+            rejected(format!(
                 "The runtime version {arn} is not available for the runtime {runtime}."
             ))
         }
         (_, Some(_)) => {
-            refused("A RuntimeVersionArn is for UpdateRuntimeOn Manual alone.".to_owned())
+            rejected("A RuntimeVersionArn is for UpdateRuntimeOn Manual alone.".to_owned())
         }
         (_, None) => Ok(()),
     }

@@ -17,15 +17,15 @@ use crate::{
     UpdateCodeSigningConfigResponse,
 };
 use hearth_aws_protocol::ApiError;
-use hearth_core::attached::AttachedChange;
+use hearth_core::attached::FunctionSettingsChange;
 use hearth_core::function::{CodeRef, Function, PackageType};
 use hearth_core::ids::{UnixMs, Version};
 use hearth_core::name::{FunctionRef, function_arn};
-use hearth_core::signing::{SigningConfig, SigningMembers, signing_arn, signing_not_found};
-use hearth_kit::{Context, Found, Plan, too_many_writers};
+use hearth_core::signing::{SigningConfig, SigningFields, signing_arn, signing_not_found};
+use hearth_kit::{Context, StoredDocument, TransactionBuilder, too_many_writers};
 
-use super::errors::{api_error, of_kit};
-use super::resources::{self, Named, find};
+use super::errors::{api_error, from_kit_error};
+use super::resources::{self, NamedResource, find};
 use super::{attached, documents, page};
 
 pub(super) async fn create(
@@ -57,7 +57,7 @@ pub(super) async fn update(
         input.code_signing_policies,
     );
     let now = UnixMs(cx.platform.unix_ms());
-    let change = |found: &mut Found<SigningConfig>| {
+    let change = |found: &mut StoredDocument<SigningConfig>| {
         found.value.update(&members, now);
         Ok(())
     };
@@ -103,7 +103,7 @@ pub(super) async fn delete(
             return Ok(());
         }
     }
-    Err(of_kit(too_many_writers()))
+    Err(from_kit_error(too_many_writers()))
 }
 
 pub(super) async fn list(
@@ -113,7 +113,7 @@ pub(super) async fn list(
     let after: Option<String> = input.marker.as_deref().map(page::from_marker).transpose()?;
     let limit = page::size(input.max_items);
     let found = cx.scan::<SigningConfig>("", after.as_deref(), limit).await;
-    let (found, more) = found.map_err(of_kit)?;
+    let (found, more) = found.map_err(from_kit_error)?;
     let last = found.last().filter(|_| more);
     let next_marker = last.map(|last| page::marker(&last.name));
     let documents = found.into_iter().map(|one| document(cx, one.value));
@@ -154,8 +154,8 @@ pub(super) async fn put_function(
     let mut plan = cx.plan();
     // The configuration is looked up before the function.
     require(cx, &arn, &mut plan).await?;
-    let function = of_archives(cx, &input.function_name).await?.0;
-    let set = AttachedChange::SetCodeSigning { arn: Some(arn) };
+    let function = zip_function(cx, &input.function_name).await?.0;
+    let set = FunctionSettingsChange::SetCodeSigning { arn: Some(arn) };
     let changed = attached::change_with(cx, &function, set, plan).await?;
     Ok(PutFunctionCodeSigningConfigResponse {
         code_signing_config_arn: changed.attached.code_signing,
@@ -168,7 +168,7 @@ pub(super) async fn put_function(
 pub(super) async fn require(
     cx: &Context,
     arn: &str,
-    plan: &mut Plan,
+    plan: &mut TransactionBuilder,
 ) -> Result<SigningConfig, ApiError> {
     let found = config(cx, arn).await;
     let found = found.map_err(|error| match error.code() {
@@ -206,7 +206,7 @@ pub(super) async fn get_function(
     cx: &Context,
     input: GetFunctionCodeSigningConfigRequest,
 ) -> Result<GetFunctionCodeSigningConfigResponse, ApiError> {
-    let (_, found) = of_archives(cx, &input.function_name).await?;
+    let (_, found) = zip_function(cx, &input.function_name).await?;
     // For a function without a configuration, the response is an empty document.
     let arn = found.attached.code_signing;
     Ok(GetFunctionCodeSigningConfigResponse {
@@ -219,14 +219,14 @@ pub(super) async fn delete_function(
     cx: &Context,
     input: DeleteFunctionCodeSigningConfigRequest,
 ) -> Result<(), ApiError> {
-    let function = of_archives(cx, &input.function_name).await?.0;
-    let unset = AttachedChange::SetCodeSigning { arn: None };
+    let function = zip_function(cx, &input.function_name).await?.0;
+    let unset = FunctionSettingsChange::SetCodeSigning { arn: None };
     attached::change(cx, &function, unset).await?;
     Ok(())
 }
 
 /// Returns the function, and rejects container image functions.
-async fn of_archives(cx: &Context, name: &str) -> Result<(FunctionRef, Function), ApiError> {
+async fn zip_function(cx: &Context, name: &str) -> Result<(FunctionRef, Function), ApiError> {
     let function = unqualified(cx, name)?;
     let found = read(cx, &function).await?;
     match found.latest.config.package_type {
@@ -250,13 +250,13 @@ fn missing(arn: &str) -> ApiError {
 
 fn id(cx: &Context, arn: &str) -> Result<String, ApiError> {
     match resources::named(cx, arn) {
-        Some(Named::Signing(id)) => Ok(id),
+        Some(NamedResource::Signing(id)) => Ok(id),
         Some(_) | None => Err(missing(arn)),
     }
 }
 
 /// The configuration with an ARN.
-async fn config(cx: &Context, arn: &str) -> Result<Found<SigningConfig>, ApiError> {
+async fn config(cx: &Context, arn: &str) -> Result<StoredDocument<SigningConfig>, ApiError> {
     let id = id(cx, arn)?;
     find(cx, &id).await?.ok_or_else(|| missing(arn))
 }
@@ -265,9 +265,9 @@ fn members(
     description: Option<String>,
     publishers: Option<AllowedPublishers>,
     policies: Option<CodeSigningPolicies>,
-) -> SigningMembers {
+) -> SigningFields {
     let policy = policies.and_then(|p| p.untrusted_artifact_on_deployment);
-    SigningMembers {
+    SigningFields {
         description,
         publishers: publishers.map(|p| p.signing_profile_version_arns),
         enforces: policy.map(|policy| policy == "Enforce"),

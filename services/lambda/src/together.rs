@@ -29,13 +29,13 @@ const SNAP_START_RUNTIMES: [&str; 9] = [
 ];
 
 /// Whether an update must be checked together with the function's current configuration.
-pub(super) fn is_concerned(patch: &ConfigPatch) -> bool {
+pub(super) fn needs_cross_check(patch: &ConfigPatch) -> bool {
     let members = [VPC, FILES, LOGGING, SNAP_START];
     patch.runtime.is_some() || members.iter().any(|name| patch.kept.contains_key(*name))
 }
 
-pub(super) fn wants_snapshots(asked: Option<&SnapStart>) -> bool {
-    asked.and_then(|s| s.apply_on.as_deref()) == Some("PublishedVersions")
+pub(super) fn wants_snapshots(request: Option<&SnapStart>) -> bool {
+    request.and_then(|s| s.apply_on.as_deref()) == Some("PublishedVersions")
 }
 
 /// Returns a function's VPC configuration with all its members, so that it serializes the same
@@ -72,7 +72,7 @@ fn merged_network(had: VpcConfig, sent: VpcConfig) -> VpcConfig {
 
 /// Returns the logging configuration after an update. Members that were not sent stay as they are.
 /// Only the format JSON has levels, and an update that sends this format resets them.
-fn merged(had: LoggingConfig, sent: LoggingConfig) -> LoggingConfig {
+fn merged_logging(had: LoggingConfig, sent: LoggingConfig) -> LoggingConfig {
     let begins_json = sent.log_format.as_deref() == Some("JSON");
     let log_format = sent.log_format.or(had.log_format);
     let keeps_levels = !begins_json && log_format.as_deref() == Some("JSON");
@@ -94,7 +94,7 @@ pub(super) fn check_update(
 ) -> Result<(), ApiError> {
     if let Some(sent) = member(&patch.kept, LOGGING) {
         let had = member(&before.kept, LOGGING).unwrap_or_default();
-        if let Ok(text) = serde_json::to_string(&merged(had, sent)) {
+        if let Ok(text) = serde_json::to_string(&merged_logging(had, sent)) {
             patch.kept.insert(LOGGING.to_owned(), text);
         }
     }
@@ -119,21 +119,23 @@ pub(super) fn check_update(
 
 /// Checks that the members of a configuration are consistent.
 pub(super) fn check(config: &FunctionConfig) -> Result<(), ApiError> {
-    let refused = |text: String| Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, text));
+    let rejected = |text: String| Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, text));
     let vpc: VpcConfig = member(&config.kept, VPC).unwrap_or_default();
     let has = |ids: &Option<Vec<String>>| ids.as_ref().is_some_and(|ids| !ids.is_empty());
     if has(&vpc.subnet_ids) != has(&vpc.security_group_ids) {
-        return refused("SubnetIds and SecurityIds must coexist or be both empty list.".to_owned());
+        return rejected(
+            "SubnetIds and SecurityIds must coexist or be both empty list.".to_owned(),
+        );
     }
     if let Some(arn) = access_point(config).filter(|_| !has_network(config)) {
-        return refused(format!(
+        return rejected(format!(
             "Function must be configured to execute in a VPC to reference access point {arn}"
         ));
     }
     let logging: LoggingConfig = member(&config.kept, LOGGING).unwrap_or_default();
     let has_levels = logging.application_log_level.is_some() || logging.system_log_level.is_some();
     if has_levels && logging.log_format.as_deref() != Some("JSON") {
-        return refused(
+        return rejected(
             "LogLevel is not supported when LogFormat is set to \"Text\". Remove LogLevel from your request or change the LogFormat to \"Json\" and try again."
                 .to_owned(),
         );
@@ -144,10 +146,10 @@ pub(super) fn check(config: &FunctionConfig) -> Result<(), ApiError> {
 /// Checks the runtime of a function with snapshots. Only some runtimes can be notified of
 /// snapshots.
 fn check_snap_start(config: &FunctionConfig) -> Result<(), ApiError> {
-    let asked: Option<SnapStart> = member(&config.kept, SNAP_START);
+    let request: Option<SnapStart> = member(&config.kept, SNAP_START);
     match config.runtime.as_deref() {
         Some(runtime)
-            if wants_snapshots(asked.as_ref()) && !SNAP_START_RUNTIMES.contains(&runtime) =>
+            if wants_snapshots(request.as_ref()) && !SNAP_START_RUNTIMES.contains(&runtime) =>
         {
             Err(ApiError::new(
                 codes::INVALID_PARAMETER_VALUE,
@@ -277,8 +279,8 @@ mod tests {
                 json!([[], [], false]),
             ),
         ] {
-            let asked: VpcConfig = serde_json::from_value(sent.clone()).unwrap();
-            let mut patch = patch(json!({"VpcConfig": sent_network(&asked)}));
+            let request: VpcConfig = serde_json::from_value(sent.clone()).unwrap();
+            let mut patch = patch(json!({"VpcConfig": sent_network(&request)}));
             check_update(&had, &mut patch).unwrap();
             let now: VpcConfig = member(&patch.kept, VPC).unwrap();
             let ipv6 = now.ipv6_allowed_for_dual_stack;
@@ -295,19 +297,19 @@ mod tests {
             runtime: Some(runtime.into()),
             ..config(members)
         };
-        let asked = json!({"SnapStart": {"ApplyOn": "PublishedVersions"}});
+        let request = json!({"SnapStart": {"ApplyOn": "PublishedVersions"}});
         let to = |runtime: &str| ConfigPatch {
             runtime: Some(runtime.into()),
             ..ConfigPatch::default()
         };
         for (before, mut sent, fits) in [
-            (with("python3.11", json!({})), patch(asked.clone()), false),
-            (with("python3.13", json!({})), patch(asked.clone()), true),
-            (with("python3.13", asked.clone()), to("python3.11"), false),
-            (with("python3.13", asked), to("python3.12"), true),
+            (with("python3.11", json!({})), patch(request.clone()), false),
+            (with("python3.13", json!({})), patch(request.clone()), true),
+            (with("python3.13", request.clone()), to("python3.11"), false),
+            (with("python3.13", request), to("python3.12"), true),
             (with("python3.13", json!({})), to("python3.11"), true),
         ] {
-            assert!(is_concerned(&sent));
+            assert!(needs_cross_check(&sent));
             assert_eq!(check_update(&before, &mut sent).is_ok(), fits, "{sent:?}");
         }
     }

@@ -16,15 +16,15 @@ const ACCOUNTS_MAX: usize = 1_000;
 
 /// The bytes that each account has stored in its own one-hour window.
 #[derive(Debug, Default)]
-pub(crate) struct Uploads(BTreeMap<AccountId, Hour>);
+pub(crate) struct UploadLimiter(BTreeMap<AccountId, UploadWindow>);
 
 #[derive(Debug)]
-struct Hour {
+struct UploadWindow {
     began: MonotonicMs,
     bytes: u64,
 }
 
-impl Uploads {
+impl UploadLimiter {
     /// Counts bytes that are about to be stored. If they exceed the limit, none are counted. The
     /// error is then the number of seconds until the account may upload again.
     pub(crate) fn take(
@@ -37,7 +37,7 @@ impl Uploads {
         if self.0.len() >= ACCOUNTS_MAX && !self.0.contains_key(account) {
             self.forget_one();
         }
-        let hour = self.0.entry(account.clone()).or_insert(Hour {
+        let hour = self.0.entry(account.clone()).or_insert(UploadWindow {
             began: now,
             bytes: 0,
         });
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn an_account_stores_so_much_in_an_hour_and_others_do_not_feel_it() {
-        let mut uploads = Uploads::default();
+        let mut uploads = UploadLimiter::default();
         let (first, second) = (account(1), account(2));
         let begin = MonotonicMs(5);
         uploads.take(&first, BYTES_AN_HOUR - 1, begin).unwrap();
@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn the_account_that_stored_most_is_remembered_among_many() {
-        let mut uploads = Uploads::default();
+        let mut uploads = UploadLimiter::default();
         let now = MonotonicMs(0);
         uploads.take(&account(0), BYTES_AN_HOUR, now).unwrap();
         for number in 1..=ACCOUNTS_MAX * 2 {

@@ -11,7 +11,8 @@ use crate::{
 };
 use hearth_aws_protocol::ApiError;
 use hearth_core::attached::{
-    AttachedChange, Cors, InvokeMode, LATEST, NO_FUNCTION, NO_URL, UrlAuth, UrlConfig, UrlMembers,
+    Cors, FunctionSettingsChange, InvokeMode, LATEST, NO_FUNCTION, NO_URL, UrlAuth, UrlConfig,
+    UrlFields,
 };
 use hearth_core::function::Function;
 use hearth_core::ids::UnixMs;
@@ -35,7 +36,7 @@ pub(super) async fn create(
     let function = function_named(cx, name, input.qualifier.as_deref())?;
     check_shared(cx, &function, "Function URL").await?;
     let said = input.invoke_mode.clone();
-    let create = AttachedChange::CreateUrl {
+    let create = FunctionSettingsChange::CreateUrl {
         qualifier: function.qualifier.clone(),
         members: members(Some(input.auth_type), input.cors, input.invoke_mode)?,
     };
@@ -67,7 +68,7 @@ pub(super) async fn update(
     let name = input.function_name.as_str();
     let function = function_named(cx, name, input.qualifier.as_deref())?;
     let said = input.invoke_mode.clone();
-    let update = AttachedChange::UpdateUrl {
+    let update = FunctionSettingsChange::UpdateUrl {
         qualifier: function.qualifier.clone(),
         members: members(input.auth_type, input.cors, input.invoke_mode)?,
     };
@@ -110,7 +111,7 @@ pub(super) async fn delete(
 ) -> Result<(), ApiError> {
     let name = input.function_name.as_str();
     let function = function_named(cx, name, input.qualifier.as_deref())?;
-    let delete = AttachedChange::DeleteUrl {
+    let delete = FunctionSettingsChange::DeleteUrl {
         qualifier: function.qualifier.clone(),
     };
     let deleted = change(cx, &function, delete).await;
@@ -130,7 +131,7 @@ pub(super) async fn list(
         let document = document(cx, &found, qualifier, url);
         (qualifier.to_string(), document)
     });
-    let (configs, next_marker) = page::cut(documents, page::size(input.max_items));
+    let (configs, next_marker) = page::paginate(documents, page::size(input.max_items));
     Ok(ListFunctionUrlConfigsResponse {
         function_url_configs: Some(configs),
         next_marker,
@@ -141,7 +142,7 @@ fn members(
     auth: Option<String>,
     cors: Option<WireCors>,
     mode: Option<String>,
-) -> Result<UrlMembers, ApiError> {
+) -> Result<UrlFields, ApiError> {
     let origins = cors.as_ref().and_then(|cors| cors.allow_origins.as_ref());
     if origins.is_some_and(Vec::is_empty) {
         return Err(ApiError::new(
@@ -149,7 +150,7 @@ fn members(
             "You can't leave AllowOrigins as empty when Cors is enabled.",
         ));
     }
-    Ok(UrlMembers {
+    Ok(UrlFields {
         auth: auth.map(|auth| match auth.as_str() {
             "NONE" => UrlAuth::None,
             _ => UrlAuth::AwsIam,
@@ -196,10 +197,10 @@ fn document(
         InvokeMode::ResponseStream => "RESPONSE_STREAM",
     };
     FunctionUrlConfig {
-        function_url: Some(address(cx, &url.id)),
+        function_url: Some(url_of_function(cx, &url.id)),
         function_arn: Some(function.arn_named(qualifier, &cx.region)),
-        creation_time: Some(instant(url.created)),
-        last_modified_time: Some(instant(url.last_modified)),
+        creation_time: Some(format_timestamp(url.created)),
+        last_modified_time: Some(format_timestamp(url.last_modified)),
         cors: url.cors().cloned().map(cors),
         auth_type: Some(auth.to_owned()),
         invoke_mode: Some(mode.to_owned()),
@@ -219,7 +220,7 @@ fn cors(cors: Cors) -> WireCors {
 
 /// Returns the function URL. It is under the cluster's domain in AWS's form, or at the host to
 /// which the request was sent.
-fn address(cx: &Context, id: &str) -> String {
+fn url_of_function(cx: &Context, id: &str) -> String {
     let domain = &lambda(cx).url_domain;
     if !domain.is_empty() {
         let region = &cx.region;
@@ -229,7 +230,7 @@ fn address(cx: &Context, id: &str) -> String {
 }
 
 /// Returns a time in the form `2020-01-01T00:00:00.000000Z`.
-fn instant(at: UnixMs) -> String {
+fn format_timestamp(at: UnixMs) -> String {
     let format =
         format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:6]Z");
     OffsetDateTime::from_unix_timestamp_nanos(i128::from(at.0) * 1_000_000)

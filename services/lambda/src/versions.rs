@@ -35,7 +35,11 @@ pub(super) async fn publish(
     };
     let published = control_function(cx, &request, &function).await?;
     let newest = Version::Number(published.last_version);
-    keys::redact(cx, documents::version(&published, newest, &cx.region)).await
+    keys::redact(
+        cx,
+        documents::version_document(&published, newest, &cx.region),
+    )
+    .await
 }
 
 pub(super) async fn list(
@@ -47,10 +51,10 @@ pub(super) async fn list(
     let found = read(cx, &function).await?;
     let all = versions_after(&found, after);
     let documents = all.map(|version| {
-        let document = documents::version(&found, version, &cx.region);
-        (version.to_string(), documents::listed(document))
+        let document = documents::version_document(&found, version, &cx.region);
+        (version.to_string(), documents::to_list_item(document))
     });
-    let (versions, next_marker) = page::cut(documents, page::size(input.max_items));
+    let (versions, next_marker) = page::paginate(documents, page::size(input.max_items));
     Ok(ListVersionsByFunctionResponse {
         next_marker,
         versions: Some(keys::redact_all(cx, versions).await?),

@@ -16,7 +16,7 @@ pub(crate) async fn resolve(
     cx: &Context,
     kept: &mut BTreeMap<String, String>,
 ) -> Result<(), ApiError> {
-    let Some(config) = VpcConfig::of(kept) else {
+    let Some(config) = VpcConfig::from_stored_fields(kept) else {
         return Ok(());
     };
     let of_subnets = vpcs(
@@ -53,7 +53,7 @@ where
 {
     let operation = R::OPERATION;
     let response = cx.send(request).await.map_err(|failure| {
-        if failure.is_passing() {
+        if failure.is_retryable() {
             return ApiError::service_unavailable(failure.message);
         }
         let (code, message) = (failure.code, failure.message);

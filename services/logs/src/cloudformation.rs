@@ -1,9 +1,9 @@
 //! CloudFormation's resource types of CloudWatch Logs.
 
-use hearth_kit::Failure;
+use hearth_kit::CallError;
 use hearth_kit::cloudformation::{
-    Job, Physical, Provider, Reader, Reading, TagOperations, TagTarget, Type, items, member,
-    physical,
+    PhysicalResource, Provider, ReadOperations, ReadPropertiesFn, ResourceHandlers, ResourceJob,
+    TagOperations, TagTarget, items, member, physical,
 };
 use serde_json::{Map, Value, json};
 
@@ -20,8 +20,8 @@ pub(crate) static PROVIDER: Provider = Provider::new(
 .with_readers(READERS)
 .with_tags(tags);
 
-const TYPES: &[Type] = &[
-    Type {
+const TYPES: &[ResourceHandlers] = &[
+    ResourceHandlers {
         name: "AWS::Logs::LogGroup",
         attributes: &["Arn", "LogGroupArn"],
         create: |job| Box::pin(log_group(job)),
@@ -37,7 +37,7 @@ const TYPES: &[Type] = &[
             })
         },
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::Logs::ResourcePolicy",
         attributes: &[],
         create: |job| Box::pin(log_policy(job)),
@@ -49,28 +49,28 @@ const TYPES: &[Type] = &[
             })
         },
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::Logs::LogStream",
         attributes: &[],
         create: |job| Box::pin(stream(job)),
         update: |job| Box::pin(stream(job)),
         delete: |job| Box::pin(remove(job, "DeleteLogStream", "logStreamName")),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::Logs::MetricFilter",
         attributes: &[],
         create: |job| Box::pin(filter(job, "PutMetricFilter")),
         update: |job| Box::pin(filter(job, "PutMetricFilter")),
         delete: |job| Box::pin(remove(job, "DeleteMetricFilter", "filterName")),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::Logs::SubscriptionFilter",
         attributes: &[],
         create: |job| Box::pin(filter(job, "PutSubscriptionFilter")),
         update: |job| Box::pin(filter(job, "PutSubscriptionFilter")),
         delete: |job| Box::pin(remove(job, "DeleteSubscriptionFilter", "filterName")),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::Logs::QueryDefinition",
         attributes: &["QueryDefinitionId"],
         create: |job| Box::pin(query(job)),
@@ -82,7 +82,7 @@ const TYPES: &[Type] = &[
             })
         },
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::Logs::Destination",
         attributes: &["Arn"],
         create: |job| Box::pin(destination(job)),
@@ -97,13 +97,13 @@ const TYPES: &[Type] = &[
 ];
 
 /// Returns a resource of a log group. Its deletion needs the group's name.
-fn of_group(job: &Job<'_>, name: String) -> Physical {
+fn group_resource(job: &ResourceJob<'_>, name: String) -> PhysicalResource {
     let group = job.text("LogGroupName").unwrap_or_default();
     physical(name, Value::Null, json!({ "LogGroupName": group }))
 }
 
 /// Deletes a resource of a log group.
-async fn remove(job: &Job<'_>, operation: &str, member: &str) -> Result<(), Failure> {
+async fn remove(job: &ResourceJob<'_>, operation: &str, member: &str) -> Result<(), CallError> {
     let group = job.handle("LogGroupName");
     if group.is_null() {
         // The stack is from a release that did not store the name. The resource is deleted with its
@@ -116,16 +116,16 @@ async fn remove(job: &Job<'_>, operation: &str, member: &str) -> Result<(), Fail
     job.remove(SERVICE, operation, Value::Object(input)).await
 }
 
-async fn stream(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn stream(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.name("LogStreamName", NAME_MAX);
     let input = json!({ "logGroupName": job.text("LogGroupName"), "logStreamName": name });
     match job.call(SERVICE, "CreateLogStream", input).await {
         // An existing stream that the template names belongs to someone else. The stack must not
         // delete it later.
-        Err(failure) if failure.is_taken() && job.text("LogStreamName").is_none() => {}
+        Err(failure) if failure.is_already_exists() && job.text("LogStreamName").is_none() => {}
         made => drop(made?),
     }
-    Ok(of_group(job, name))
+    Ok(group_resource(job, name))
 }
 
 /// Returns metric transformations with their dimensions as a map. Templates have a list.
@@ -146,7 +146,7 @@ fn transformations(given: &Value) -> Value {
 }
 
 /// Creates or updates a metric filter or a subscription.
-async fn filter(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
+async fn filter(job: &ResourceJob<'_>, operation: &str) -> Result<PhysicalResource, CallError> {
     let name = job.id_or_name("FilterName", NAME_MAX);
     let mut input = job.properties.clone();
     input.insert("FilterName".to_owned(), name.as_str().into());
@@ -154,10 +154,10 @@ async fn filter(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
         input.insert("MetricTransformations".to_owned(), transformations(given));
     }
     job.call(SERVICE, operation, Value::Object(input)).await?;
-    Ok(of_group(job, name))
+    Ok(group_resource(job, name))
 }
 
-async fn query(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn query(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let mut input = job.properties.clone();
     if job.before.is_some() {
         input.insert("QueryDefinitionId".to_owned(), job.id().into());
@@ -169,7 +169,7 @@ async fn query(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(physical(id, attributes, Value::Null))
 }
 
-async fn destination(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn destination(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.id_or_name("DestinationName", NAME_MAX);
     let mut input = job.properties.clone();
     let policy = input.remove("DestinationPolicy");
@@ -190,16 +190,16 @@ async fn destination(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(physical(name, json!({ "Arn": arn }), Value::Null))
 }
 
-async fn log_group(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn log_group(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.id_or_name("LogGroupName", 512);
     if job.before.is_none() {
         let input = json!({ "logGroupName": name, "kmsKeyId": job.text("KmsKeyId"), "logGroupClass": job.text("LogGroupClass"), "tags": job.tag_map() });
         match job.call("logs", "CreateLogGroup", input).await {
-            Err(failure) if failure.is_taken() && job.is_own("LogGroupName") => {}
+            Err(failure) if failure.is_already_exists() && job.is_own("LogGroupName") => {}
             made => drop(made?),
         }
     }
-    job.note(&physical(name.as_str(), Value::Null, Value::Null));
+    job.record_partial(&physical(name.as_str(), Value::Null, Value::Null));
     let (operation, input) = match job.property("RetentionInDays") {
         Some(days) => (
             "PutRetentionPolicy",
@@ -215,21 +215,21 @@ async fn log_group(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(physical(name, attributes, Value::Null))
 }
 
-async fn log_policy(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn log_policy(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.text("PolicyName");
     let input = json!({ "policyName": name, "policyDocument": job.text("PolicyDocument") });
     job.call("logs", "PutResourcePolicy", input).await?;
     Ok(physical(name.unwrap_or_default(), json!({}), Value::Null))
 }
 
-const READINGS: &[Reading] =
+const READINGS: &[ReadOperations] =
     &[
-        Reading::new("AWS::Logs::LogGroup", "logs", "", "DescribeLogGroups")
-            .named(&[("LogGroupName", "logGroupNamePrefix")], &[])
-            .tagged("ListTagsForResource", "resourceArn", "LogGroupArn"),
+        ReadOperations::new("AWS::Logs::LogGroup", "logs", "", "DescribeLogGroups")
+            .with_renames(&[("LogGroupName", "logGroupNamePrefix")], &[])
+            .with_tag_operation("ListTagsForResource", "resourceArn", "LogGroupArn"),
     ];
 
-const READERS: &[(&str, Reader)] = &[
+const READERS: &[(&str, ReadPropertiesFn)] = &[
     ("AWS::Logs::Destination", |job| {
         Box::pin(read_destination(job))
     }),
@@ -248,16 +248,20 @@ const READERS: &[(&str, Reader)] = &[
     }),
 ];
 
-fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
+fn tags(job: &ResourceJob<'_>, physical: &PhysicalResource) -> Option<TagTarget> {
     let arn = match job.kind {
         "AWS::Logs::Destination" => physical.attribute("Arn"),
         "AWS::Logs::LogGroup" => job.cx.arn(SERVICE, &format!("log-group:{}", physical.id)),
         _ => return None,
     };
-    Some(TagOperations::usual(SERVICE).of(&arn))
+    Some(TagOperations::standard(SERVICE).for_resource(&arn))
 }
 
-async fn read_filter(job: &Job<'_>, operation: &str, pointer: &str) -> Result<Value, Failure> {
+async fn read_filter(
+    job: &ResourceJob<'_>,
+    operation: &str,
+    pointer: &str,
+) -> Result<Value, CallError> {
     let name = job.id_or_name("FilterName", NAME_MAX);
     let input = json!({ "logGroupName": job.text("LogGroupName"), "filterNamePrefix": name });
     let filters = job.fetch(SERVICE, operation, input, pointer).await?;
@@ -265,7 +269,7 @@ async fn read_filter(job: &Job<'_>, operation: &str, pointer: &str) -> Result<Va
         .cloned()
 }
 
-async fn read_destination(job: &Job<'_>) -> Result<Value, Failure> {
+async fn read_destination(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let name = job.id_or_name("DestinationName", NAME_MAX);
     let input = json!({ "DestinationNamePrefix": name });
     let all = job
@@ -278,7 +282,7 @@ async fn read_destination(job: &Job<'_>) -> Result<Value, Failure> {
     Ok(found)
 }
 
-async fn read_policy(job: &Job<'_>) -> Result<Value, Failure> {
+async fn read_policy(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let name = job.id_or_name("PolicyName", NAME_MAX);
     let all = job
         .fetch(

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use hearth_aws_protocol::{ApiError, codes as shared};
-use hearth_core::store::Stored;
-use hearth_kit::{Context, Found, New, page, too_many_writers};
+use hearth_core::store::DocumentType;
+use hearth_kit::{Context, NewDocument, StoredDocument, page, too_many_writers};
 use serde::{Deserialize, Serialize};
 
 use super::errors::invalid;
@@ -20,7 +20,7 @@ const DEFINITIONS_MAX: u32 = 1_000;
 
 /// A definition. The document has its id.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Definition {
+struct SavedQuery {
     name: String,
     text: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -34,7 +34,7 @@ struct Definition {
     token: Option<String>,
 }
 
-impl Stored for Definition {
+impl DocumentType for SavedQuery {
     const KIND: &'static str = "logs/query-definition";
 }
 
@@ -54,7 +54,7 @@ pub(super) async fn put(
     {
         return Err(invalid("Hearth has the query language CWLI alone."));
     }
-    let definition = Definition {
+    let definition = SavedQuery {
         name: input.name,
         text: input.query_string,
         groups: input.log_group_names.unwrap_or_default(),
@@ -63,9 +63,9 @@ pub(super) async fn put(
         token: input.client_token,
     };
     if let Some(id) = input.query_definition_id {
-        let changed = cx.update::<Definition, _>(&id, |found| {
+        let changed = cx.update::<SavedQuery, _>(&id, |found| {
             let token = found.value.token.take();
-            found.value = Definition {
+            found.value = SavedQuery {
                 token,
                 ..definition.clone()
             };
@@ -77,7 +77,7 @@ pub(super) async fn put(
         });
     }
     let mut made = None;
-    cx.each::<Definition>("", |found| {
+    cx.each::<SavedQuery>("", |found| {
         if definition.token.is_some() && found.value.token == definition.token {
             made = Some(found.name);
         }
@@ -92,20 +92,21 @@ pub(super) async fn put(
     })
 }
 
-async fn create(cx: &Context, definition: &Definition) -> Result<String, ApiError> {
+async fn create(cx: &Context, definition: &SavedQuery) -> Result<String, ApiError> {
     let id = cx.uuid();
     let mut plan = cx.plan();
     let full = ApiError::new(shared::LIMIT_EXCEEDED, "Resource limit exceeded.");
-    plan.fewer::<Definition>("", DEFINITIONS_MAX, full);
-    plan.create(New {
+    plan.require_fewer_than::<SavedQuery>("", DEFINITIONS_MAX, full);
+    plan.create(NewDocument {
         name: &id,
         value: definition,
         tags: &BTreeMap::new(),
         secret: None,
     })?;
-    match cx.commit(plan).await? {
-        true => Ok(id),
-        false => Err(too_many_writers()),
+    if cx.commit(plan).await? {
+        Ok(id)
+    } else {
+        Err(too_many_writers())
     }
 }
 
@@ -114,13 +115,13 @@ pub(super) async fn describe(
     input: DescribeQueryDefinitionsRequest,
 ) -> Result<DescribeQueryDefinitionsResponse, ApiError> {
     let limit = usize::try_from(input.max_results.unwrap_or(1_000)).unwrap_or(1);
-    let page = page::Sorted::new(input.next_token.as_deref(), false, limit);
+    let page = page::SortedPage::new(input.next_token.as_deref(), false, limit);
     let mut page = page.ok_or_else(|| invalid("The specified nextToken is invalid."))?;
     let prefix = input.query_definition_name_prefix.unwrap_or_default();
     let is_other = input
         .query_language
         .is_some_and(|language| language != "CWLI");
-    cx.each::<Definition>("", |found| {
+    cx.each::<SavedQuery>("", |found| {
         if !is_other && found.value.name.starts_with(&prefix) {
             let key = format!("{}\n{}", found.value.name, found.name);
             page.push(key, shown(found));
@@ -134,7 +135,7 @@ pub(super) async fn describe(
     })
 }
 
-fn shown(found: Found<Definition>) -> QueryDefinition {
+fn shown(found: StoredDocument<SavedQuery>) -> QueryDefinition {
     let definition = found.value;
     QueryDefinition {
         query_language: Some("CWLI".to_owned()),
@@ -153,7 +154,7 @@ pub(super) async fn delete(
 ) -> Result<DeleteQueryDefinitionResponse, ApiError> {
     let id = input.query_definition_id;
     for mut plan in cx.attempts() {
-        let found = cx.get::<Definition>(&id).await?.ok_or_else(missing)?;
+        let found = cx.get::<SavedQuery>(&id).await?.ok_or_else(missing)?;
         plan.delete(&found);
         if cx.commit(plan).await? {
             return Ok(DeleteQueryDefinitionResponse {

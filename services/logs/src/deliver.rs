@@ -10,10 +10,10 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use hearth_aws_protocol::ApiError;
 use hearth_core::Arn;
-use hearth_core::store::Body;
-use hearth_kit::deliveries::{Attempt, Delivering, Delivery, Outcome};
+use hearth_core::store::JsonBody;
+use hearth_kit::deliveries::{Delivery, DeliveryAttempt, DeliveryFuture, DeliveryOutcome};
 use hearth_kit::requests::Invoke;
-use hearth_kit::{Context, Failure, TargetMessage};
+use hearth_kit::{CallError, Context, TargetMessage};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -29,7 +29,7 @@ const PAUSE_MAX_S: u64 = 300;
 
 /// A receiver of log events.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Target {
+pub(super) struct SubscriptionTarget {
     /// The ARN of a function, a stream, a delivery stream or a destination.
     pub(super) arn: String,
     /// The role that may write to the stream.
@@ -37,7 +37,7 @@ pub(super) struct Target {
     pub(super) role: Option<String>,
 }
 
-impl Target {
+impl SubscriptionTarget {
     /// Returns the receiving service: `lambda`, `kinesis`, `firehose`, or `logs` for a destination.
     pub(super) fn service(&self) -> &str {
         Arn::parts(&self.arn).service
@@ -49,16 +49,16 @@ impl Target {
 
     /// Returns the name after the resource type.
     pub(super) fn name(&self) -> &str {
-        Arn::parts(&self.arn).typed().1
+        Arn::parts(&self.arn).type_and_id().1
     }
 }
 
 /// The details of a delivery.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Owed {
+pub(super) struct LogDelivery {
     /// The name of the log group. A control message has none.
     pub(super) group: String,
-    pub(super) target: Target,
+    pub(super) target: SubscriptionTarget,
     /// The partition key, which determines the shard.
     pub(super) key: String,
 }
@@ -66,7 +66,7 @@ pub(super) struct Owed {
 /// The document that subscribers receive.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Message<'a> {
+pub(super) struct SubscriptionMessage<'a> {
     pub(super) message_type: &'a str,
     pub(super) owner: &'a str,
     pub(super) log_group: &'a str,
@@ -83,7 +83,7 @@ pub(super) struct MessageEvent<'a> {
     pub(super) message: &'a str,
 }
 
-impl Message<'_> {
+impl SubscriptionMessage<'_> {
     /// Returns the gzipped document.
     pub(super) fn pack(&self) -> Bytes {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
@@ -93,7 +93,7 @@ impl Message<'_> {
     }
 }
 
-impl Owed {
+impl LogDelivery {
     /// Returns the ARN that the policies of functions name.
     fn source(&self, cx: &Context) -> String {
         cx.arn("logs", &format!("log-group:{}:*", self.group))
@@ -104,7 +104,7 @@ impl Owed {
     /// # Errors
     /// The details cannot be serialized to JSON.
     pub(super) fn delivery(&self, payload: Bytes) -> Result<Delivery, ApiError> {
-        let details = Body::of(self);
+        let details = JsonBody::from_value(self);
         Ok(Delivery {
             service: "logs",
             to: self.target.arn.clone(),
@@ -115,24 +115,26 @@ impl Owed {
 }
 
 /// Attempts a delivery.
-pub(super) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'a> {
+pub(super) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> DeliveryFuture<'a> {
     Box::pin(async move {
-        let owed = match attempt.details.read::<Owed>() {
+        let owed = match attempt.details.read::<LogDelivery>() {
             Ok(owed) => owed,
             Err(error) => {
                 let reason = error.to_string();
-                return Outcome::Failed { reason };
+                return DeliveryOutcome::Failed { reason };
             }
         };
         match send(cx, &owed, &attempt.payload).await {
-            Ok(()) => Outcome::Done,
+            Ok(()) => DeliveryOutcome::Done,
             // A deleted function or stream gets nothing, and must not fill the message log.
-            Err(failure) if failure.is_missing() => Outcome::Done,
-            Err(failure) if failure.is_passing() && attempt.age < TRIED => Outcome::Retry {
-                after: Duration::from_secs(PAUSE_MAX_S.min(1_u64 << attempt.number.min(16))),
-                reason: failure.to_string(),
-            },
-            Err(failure) => Outcome::Failed {
+            Err(failure) if failure.is_not_found() => DeliveryOutcome::Done,
+            Err(failure) if failure.is_retryable() && attempt.age < TRIED => {
+                DeliveryOutcome::Retry {
+                    after: Duration::from_secs(PAUSE_MAX_S.min(1_u64 << attempt.number.min(16))),
+                    reason: failure.to_string(),
+                }
+            }
+            Err(failure) => DeliveryOutcome::Failed {
                 reason: failure.to_string(),
             },
         }
@@ -140,14 +142,14 @@ pub(super) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'
 }
 
 /// Returns the context of a role that trusts this service.
-fn as_role(cx: &Context, role: Option<&str>, source: &str) -> Result<Context, Failure> {
+fn as_role(cx: &Context, role: Option<&str>, source: &str) -> Result<Context, CallError> {
     let role = role.unwrap_or_default();
     let regional = || cx.assume_role(role, &format!("logs.{}.amazonaws.com", cx.region), source);
     cx.assume_role(role, PRINCIPAL, source)
         .or_else(|_| regional())
 }
 
-async fn send(cx: &Context, owed: &Owed, content: &[u8]) -> Result<(), Failure> {
+async fn send(cx: &Context, owed: &LogDelivery, content: &[u8]) -> Result<(), CallError> {
     let source = owed.source(cx);
     let (cx, target) = destinations::resolve(cx, &owed.target).await?;
     let receiver = hearth_kit::Target::new(&target.arn);
@@ -166,12 +168,12 @@ async fn send(cx: &Context, owed: &Owed, content: &[u8]) -> Result<(), Failure> 
 
 /// Checks that a target accepts log events. For a function, only the permission is checked. A
 /// stream gets a control message, as on AWS.
-pub(super) async fn test(cx: &Context, owed: &Owed) -> Result<(), ApiError> {
+pub(super) async fn test(cx: &Context, owed: &LogDelivery) -> Result<(), ApiError> {
     let target = &owed.target;
     if target.service() == "lambda" {
-        let service = cx.of_service(PRINCIPAL, &owed.source(cx));
+        let service = cx.as_service_principal(PRINCIPAL, &owed.source(cx));
         return match service.send(&Invoke::dry_run(&target.arn)).await {
-            Err(failure) if failure.status == 403 || failure.is_missing() => Err(invalid(
+            Err(failure) if failure.status == 403 || failure.is_not_found() => Err(invalid(
                 "Could not execute the lambda function. Make sure you have given CloudWatch Logs permission to execute your function.",
             )),
             // A function that cannot run yet gets its events later.
@@ -188,7 +190,7 @@ pub(super) async fn test(cx: &Context, owed: &Owed) -> Result<(), ApiError> {
         timestamp: cx.platform.unix_ms(),
         message: &text,
     };
-    let message = Message {
+    let message = SubscriptionMessage {
         message_type: "CONTROL_MESSAGE",
         owner: "CloudwatchLogs",
         log_group: "",

@@ -3,12 +3,14 @@
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::policy::Policy;
-use hearth_core::store::Stored;
-use hearth_kit::{Context, Failure, Found, New, Question, page, too_many_writers};
+use hearth_core::store::DocumentType;
+use hearth_kit::{
+    AccessQuery, CallError, Context, NewDocument, StoredDocument, page, too_many_writers,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::deliver::{self, Owed, Target};
+use super::deliver::{self, LogDelivery, SubscriptionTarget};
 use super::errors::invalid;
 use super::groups::signed;
 use super::metric_filters::PAGE;
@@ -23,13 +25,13 @@ use crate::{
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Destination {
     created_ms: u64,
-    target: Target,
+    target: SubscriptionTarget,
     /// The policy that says which accounts may subscribe, as the user wrote it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     policy: Option<String>,
 }
 
-impl Stored for Destination {
+impl DocumentType for Destination {
     const KIND: &'static str = "logs/destination";
 }
 
@@ -54,7 +56,7 @@ pub(super) async fn put(
     input: PutDestinationRequest,
 ) -> Result<PutDestinationResponse, ApiError> {
     let name = input.destination_name;
-    let target = Target {
+    let target = SubscriptionTarget {
         arn: input.target_arn,
         role: Some(input.role_arn),
     };
@@ -64,7 +66,7 @@ pub(super) async fn put(
             "Destination target must be a Kinesis data stream or a Firehose delivery stream of this account.",
         ));
     }
-    let owed = Owed {
+    let owed = LogDelivery {
         group: String::new(),
         target: target.clone(),
         key: name.clone(),
@@ -84,7 +86,7 @@ pub(super) async fn put(
                     target: target.clone(),
                     policy: None,
                 };
-                plan.create(New {
+                plan.create(NewDocument {
                     name: &name,
                     value: &destination,
                     tags: &tags,
@@ -126,7 +128,7 @@ pub(super) async fn describe(
     let prefix = input.destination_name_prefix.unwrap_or_default();
     let after = input.next_token.as_deref().and_then(page::after);
     let limit = usize::try_from(input.limit.unwrap_or(PAGE)).unwrap_or(1);
-    let take = |found: Found<Destination>| Some(shown(cx, &found.name, found.value));
+    let take = |found: StoredDocument<Destination>| Some(shown(cx, &found.name, found.value));
     let (destinations, next_token) = cx.list(&prefix, after, limit, take).await?;
     Ok(DescribeDestinationsResponse {
         destinations: Some(destinations),
@@ -147,7 +149,10 @@ pub(super) async fn delete(cx: &Context, input: DeleteDestinationRequest) -> Res
 }
 
 /// Returns the owner of a target, and the destination if the target is one.
-async fn find(cx: &Context, target: &Target) -> Result<(Context, Option<Destination>), ApiError> {
+async fn find(
+    cx: &Context,
+    target: &SubscriptionTarget,
+) -> Result<(Context, Option<Destination>), ApiError> {
     let Ok(account) = target.account().parse() else {
         return Err(missing());
     };
@@ -157,7 +162,10 @@ async fn find(cx: &Context, target: &Target) -> Result<(Context, Option<Destinat
 }
 
 /// Checks that the caller may subscribe to a destination. Its policy authorizes other accounts.
-pub(super) async fn check_subscriber(cx: &Context, target: &Target) -> Result<(), ApiError> {
+pub(super) async fn check_subscriber(
+    cx: &Context,
+    target: &SubscriptionTarget,
+) -> Result<(), ApiError> {
     let (owner, destination) = find(cx, target).await?;
     let destination = destination.ok_or_else(missing)?;
     if owner.account() == cx.account() {
@@ -165,18 +173,23 @@ pub(super) async fn check_subscriber(cx: &Context, target: &Target) -> Result<()
     }
     let policy = destination.policy.as_deref();
     let policy = policy.and_then(|text| hearth_core::json::from_str::<Policy>(text).ok());
-    let question = Question {
+    let question = AccessQuery {
         policy: policy.as_ref(),
         is_own: false,
-        ..Question::new("logs:PutSubscriptionFilter", &target.arn)
+        ..AccessQuery::new("logs:PutSubscriptionFilter", &target.arn)
     };
-    match cx.platform.permissions(&cx.caller).is_let(&question) {
-        true => Ok(()),
-        false => Err(ApiError::access_denied(format!(
+    if cx
+        .platform
+        .permissions(&cx.caller)
+        .resource_policy_allows(&question)
+    {
+        Ok(())
+    } else {
+        Err(ApiError::access_denied(format!(
             "User with accountId: {} is not authorized to perform PutSubscriptionFilter on destination {}",
             cx.account(),
             target.arn
-        ))),
+        )))
     }
 }
 
@@ -184,7 +197,10 @@ pub(super) async fn check_subscriber(cx: &Context, target: &Target) -> Result<()
 ///
 /// # Errors
 /// The target is a destination that does not exist.
-pub(super) async fn resolve(cx: &Context, target: &Target) -> Result<(Context, Target), Failure> {
+pub(super) async fn resolve(
+    cx: &Context,
+    target: &SubscriptionTarget,
+) -> Result<(Context, SubscriptionTarget), CallError> {
     if target.service() != "logs" {
         return Ok((cx.clone(), target.clone()));
     }

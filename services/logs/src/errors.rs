@@ -6,7 +6,7 @@ use hearth_aws_protocol::ApiError;
 use hearth_core::error::{Error, ErrorCode};
 
 /// Translates a core error to an AWS error.
-pub(super) fn of_core(error: impl Into<Error>) -> ApiError {
+pub(super) fn from_core(error: impl Into<Error>) -> ApiError {
     let error: Error = error.into();
     let code = match error.code {
         ErrorCode::AccessDenied => codes::ACCESS_DENIED,

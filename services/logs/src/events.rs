@@ -11,18 +11,18 @@ use crate::{
 };
 use hearth_aws_protocol::ApiError;
 use hearth_core::logs::page::{
-    Event as _, FilterQuery, FilterRequest, PAGE_MAX_EVENTS, Position, Scope, StreamQuery,
-    StreamRequest, event_id,
+    EventPosition, FilterQuery, FilterRequest, PAGE_MAX_EVENTS, PageEvent as _, StreamQuery,
+    StreamRequest, TokenScope, event_id,
 };
-use hearth_core::logs::{Pattern, StreamName, Streams};
+use hearth_core::logs::{Pattern, StreamName, StreamSelection};
 use hearth_node::blocking;
 
-use super::errors::{no_stream, of_core};
+use super::errors::{from_core, no_stream};
 use super::groups::signed;
-use super::merge::{LogEvent, Wanted};
+use super::merge::{EventSelection, LogEvent};
 use super::put;
 use super::settings::{self, Group};
-use super::workers::{FoundStream, Listed};
+use super::workers::{WorkerListing, WorkerLogStream};
 
 /// Returns a time of the request. The model allows no negative times.
 fn ms(time: Option<i64>) -> Option<u64> {
@@ -39,7 +39,7 @@ pub(super) async fn get(
         input.log_group_identifier.as_deref(),
     )?;
     let stream = input.log_stream_name;
-    let stream: StreamName = stream.parse().map_err(of_core)?;
+    let stream: StreamName = stream.parse().map_err(from_core)?;
     let request = StreamRequest {
         start_ms: ms(input.start_time),
         end_ms: ms(input.end_time),
@@ -47,13 +47,14 @@ pub(super) async fn get(
         limit: input.limit.map(i64::from),
         start_from_head: input.start_from_head.unwrap_or_default(),
     };
-    let query = StreamQuery::new(Scope::stream(&name, &stream), &request).map_err(of_core)?;
+    let query =
+        StreamQuery::new(TokenScope::stream(&name, &stream), &request).map_err(from_core)?;
     let group = settings::group(cx, name).await?;
     let mut bounds = query.bounds();
     bounds.start = bounds.start.max(group.expired(cx));
-    let streams = Streams::Named([stream.clone()].into());
+    let streams = StreamSelection::Named([stream.clone()].into());
     let deleted = group.deleted_streams().get(stream.as_str()).copied();
-    let wanted = Wanted {
+    let wanted = EventSelection {
         account: cx.account(),
         group: &group.name,
         streams: &streams,
@@ -95,12 +96,12 @@ async fn check_stream(cx: &Context, group: &Group, stream: &StreamName) -> Resul
 async fn check_named(
     cx: &Context,
     group: &Group,
-    streams: &Streams,
+    streams: &StreamSelection,
     events: &[LogEvent],
 ) -> Result<(), ApiError> {
     let names = match streams {
-        Streams::Named(names) => names,
-        Streams::All | Streams::Prefixed(_) => return Ok(()),
+        StreamSelection::Named(names) => names,
+        StreamSelection::All | StreamSelection::Prefixed(_) => return Ok(()),
     };
     let is_quiet = |name: &&StreamName| !events.iter().any(|event| event.stream == name.as_str());
     let mut missing: BTreeSet<&StreamName> = names.iter().filter(is_quiet).collect();
@@ -115,7 +116,7 @@ async fn check_named(
         missing.remove(&found.name);
     }
     if listed.is_complete && !missing.is_empty() {
-        let created = put::created(cx, group, prefix).await?;
+        let created = put::created_streams(cx, group, prefix).await?;
         missing.retain(|name| !created.contains_key(*name));
     }
     if listed.is_complete && !missing.is_empty() {
@@ -134,7 +135,7 @@ fn common_prefix<'a>(first: &'a str, last: &str) -> &'a str {
 
 /// Checks that a stream exists. It does if one worker has it. It does not if all workers have
 /// responded and none has it.
-fn find(listed: &Listed<FoundStream>, stream: &StreamName) -> Result<(), ApiError> {
+fn find(listed: &WorkerListing<WorkerLogStream>, stream: &StreamName) -> Result<(), ApiError> {
     if listed.found.iter().any(|found| found.name == *stream) {
         Ok(())
     } else if listed.is_complete {
@@ -154,11 +155,11 @@ async fn until_now(
     group: &Group,
     query: FilterQuery,
 ) -> Result<FilterQuery, ApiError> {
-    let is_past = query.bounds().end <= Position::start_of(cx.platform.unix_ms());
+    let is_past = query.bounds().end <= EventPosition::start_of(cx.platform.unix_ms());
     if is_past || !query.is_ascending() {
         return Ok(query);
     }
-    let settled_ms = group.settle(cx).await?;
+    let settled_ms = group.flush_output(cx).await?;
     // A worker's clock may be ahead of this one.
     Ok(query.until(settled_ms.max(cx.platform.unix_ms())))
 }
@@ -175,9 +176,9 @@ pub(super) async fn filter(
     let names = input.log_stream_names.unwrap_or_default();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let prefix = input.log_stream_name_prefix.as_deref();
-    let streams = Streams::of_filter(&names, prefix).map_err(of_core)?;
+    let streams = StreamSelection::from_filter_request(&names, prefix).map_err(from_core)?;
     let pattern = Pattern::parse(input.filter_pattern.as_deref().unwrap_or_default());
-    let pattern = pattern.map_err(of_core)?;
+    let pattern = pattern.map_err(from_core)?;
     let request = FilterRequest {
         start_ms: ms(input.start_time),
         end_ms: ms(input.end_time),
@@ -185,13 +186,13 @@ pub(super) async fn filter(
         limit: input.limit.map(i64::from),
         start_from_head: input.start_from_head,
     };
-    let scope = Scope::group(&name);
-    let query = FilterQuery::new(scope, &request).map_err(of_core)?;
+    let scope = TokenScope::group(&name);
+    let query = FilterQuery::new(scope, &request).map_err(from_core)?;
     let group = settings::group(cx, name).await?;
     let query = until_now(cx, &group, query).await?;
     let mut bounds = query.bounds();
     bounds.start = bounds.start.max(group.expired(cx));
-    let wanted = Wanted {
+    let wanted = EventSelection {
         account: cx.account(),
         group: &group.name,
         streams: &streams,
@@ -253,7 +254,7 @@ mod tests {
     #[test]
     fn a_stream_is_missing_only_if_all_workers_have_said_so() {
         let found = |is_complete| {
-            let listed = Listed {
+            let listed = WorkerListing {
                 found: Vec::new(),
                 is_complete,
             };

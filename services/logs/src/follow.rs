@@ -17,8 +17,10 @@ use futures::stream::FuturesUnordered;
 use hearth_aws_protocol::ApiError;
 use hearth_core::ids::AccountId;
 use hearth_core::logs::GroupName;
-use hearth_core::store::Stored;
-use hearth_kit::{Context, Counters, Found, New, Watched, Working};
+use hearth_core::store::DocumentType;
+use hearth_kit::{
+    BackgroundTaskFuture, Context, Counters, NewDocument, StoredDocument, WatchedDocument,
+};
 use hearth_node::blocking;
 use hearth_proto::internal::v1 as pb;
 use serde::{Deserialize, Serialize};
@@ -28,9 +30,9 @@ use tracing::{debug, warn};
 use super::deliver;
 use super::merge::LogEvent;
 use super::metric_filters::MetricFilter;
-use super::sift::{Filters, Minute, Parcel, Sifted};
+use super::sift::{AccountFilters, FilterMinute, FilterOutput, SubscriberBatch};
 use super::subscriptions::Subscription;
-use super::workers::{DEADLINE, LogReaders, Reader, late};
+use super::workers::{DEADLINE, LogReaders, WorkerReader, timed_out};
 use crate::codes;
 
 /// The name of the document with the reader of an account.
@@ -54,30 +56,30 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The position up to which a worker's events have been forwarded.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct Place {
+struct ReadPosition {
     after: u64,
     at_ms: u64,
 }
 
 /// The gateway that reads for an account, and the positions that it has reached.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Reading {
+pub(super) struct ReaderState {
     /// The random id of the gateway's process. Empty: no gateway reads.
     owner: String,
     /// The heartbeat counter.
     beat: u64,
     /// The positions by worker id.
-    workers: BTreeMap<u64, Place>,
+    workers: BTreeMap<u64, ReadPosition>,
 }
 
-impl Stored for Reading {
+impl DocumentType for ReaderState {
     const KIND: &'static str = "logs/reader";
 }
 
-impl Watched for Reading {
+impl WatchedDocument for ReaderState {
     type View = Self;
 
-    fn view(found: Found<Self>) -> Self {
+    fn view(found: StoredDocument<Self>) -> Self {
         found.value
     }
 }
@@ -85,8 +87,8 @@ impl Watched for Reading {
 /// Returns the accounts with filters.
 fn accounts(cx: &Context) -> BTreeSet<AccountId> {
     let mirror = cx.platform.mirror();
-    let counting = mirror.everywhere::<MetricFilter>().into_iter();
-    let subscribed = mirror.everywhere::<Subscription>().into_iter();
+    let counting = mirror.all_accounts_documents::<MetricFilter>().into_iter();
+    let subscribed = mirror.all_accounts_documents::<Subscription>().into_iter();
     let counting = counting.map(|(account, _)| account);
     counting
         .chain(subscribed.map(|(account, _)| account))
@@ -96,11 +98,11 @@ fn accounts(cx: &Context) -> BTreeSet<AccountId> {
 /// Returns the clients for the workers, unless this node has none or is shutting down.
 fn readers(cx: &Context) -> Option<&LogReaders> {
     let readers = cx.platform.parts().get::<LogReaders>();
-    readers.filter(|readers| !readers.drain.is_on())
+    readers.filter(|readers| !readers.drain.is_draining())
 }
 
 /// Reads for accounts until the gateway exits.
-pub(super) fn work(cx: Context) -> Working {
+pub(super) fn work(cx: Context) -> BackgroundTaskFuture {
     Box::pin(async move {
         let me = cx.uuid();
         let mut running: FuturesUnordered<Pin<Box<dyn Future<Output = AccountId> + Send>>> =
@@ -119,18 +121,19 @@ pub(super) fn work(cx: Context) -> Working {
                     continue;
                 }
                 let owner = cx.in_account(&account);
-                let known = owner.watched::<Reading>(DOCUMENT);
+                let known = owner.watched::<ReaderState>(DOCUMENT);
                 let beat = known.as_ref().map_or(0, |known| known.beat);
                 let looks = silent.entry(account.clone()).or_insert((beat, 0));
-                *looks = match looks.0 == beat {
-                    true => (beat, looks.1 + 1),
-                    false => (beat, 0),
+                *looks = if looks.0 == beat {
+                    (beat, looks.1 + 1)
+                } else {
+                    (beat, 0)
                 };
                 let is_free = known.is_none_or(|known| known.owner.is_empty());
                 if !is_free && looks.1 < SILENT_LOOKS {
                     continue;
                 }
-                if take(&owner, beat, &me).await.unwrap_or(false) {
+                if take_over(&owner, beat, &me).await.unwrap_or(false) {
                     own.insert(account);
                     running.push(Box::pin(follow(owner, me.clone())));
                 }
@@ -147,18 +150,18 @@ pub(super) fn work(cx: Context) -> Working {
 }
 
 /// Takes over reading for an account, unless another gateway was faster.
-async fn take(cx: &Context, beat: u64, me: &str) -> Result<bool, ApiError> {
+async fn take_over(cx: &Context, beat: u64, me: &str) -> Result<bool, ApiError> {
     let mut plan = cx.plan();
-    match cx.get::<Reading>(DOCUMENT).await? {
+    match cx.get::<ReaderState>(DOCUMENT).await? {
         Some(found) if found.value.beat != beat => return Ok(false),
         Some(mut found) => {
             me.clone_into(&mut found.value.owner);
             found.value.beat += 1;
             plan.replace(&found)?;
         }
-        None => plan.create(New {
+        None => plan.create(NewDocument {
             name: DOCUMENT,
-            value: &Reading {
+            value: &ReaderState {
                 owner: me.to_owned(),
                 beat: 1,
                 workers: BTreeMap::new(),
@@ -174,9 +177,9 @@ async fn take(cx: &Context, beat: u64, me: &str) -> Result<bool, ApiError> {
 async fn change(
     cx: &Context,
     me: &str,
-    change: impl Fn(&mut Reading) + Send + Sync,
+    change: impl Fn(&mut ReaderState) + Send + Sync,
 ) -> Result<bool, ApiError> {
-    let changed = cx.update::<Reading, _>(DOCUMENT, |found| {
+    let changed = cx.update::<ReaderState, _>(DOCUMENT, |found| {
         let is_own = found.value.owner == me;
         if is_own {
             change(&mut found.value);
@@ -190,14 +193,14 @@ async fn change(
 async fn follow(cx: Context, me: String) -> AccountId {
     {
         let reading = pin!(read_on(&cx, &me));
-        let beating = pin!(beat(&cx, &me));
+        let beating = pin!(send_heartbeats(&cx, &me));
         select(reading, beating).await;
     }
     cx.account().clone()
 }
 
 /// Sends heartbeats. Returns when another gateway has taken over.
-async fn beat(cx: &Context, me: &str) {
+async fn send_heartbeats(cx: &Context, me: &str) {
     loop {
         cx.platform.wait(BEAT_EVERY).await;
         if let Ok(false) = change(cx, me, |reading| reading.beat += 1).await {
@@ -207,13 +210,13 @@ async fn beat(cx: &Context, me: &str) {
 }
 
 async fn read_on(cx: &Context, me: &str) {
-    let Ok(Some(found)) = cx.get::<Reading>(DOCUMENT).await else {
+    let Ok(Some(found)) = cx.get::<ReaderState>(DOCUMENT).await else {
         return;
     };
     let mut workers = found.value.workers;
-    let mut minutes: BTreeMap<Minute, bool> = BTreeMap::new();
+    let mut minutes: BTreeMap<FilterMinute, bool> = BTreeMap::new();
     loop {
-        let filters = Filters::of(cx.platform.mirror(), cx.account());
+        let filters = AccountFilters::for_account(cx.platform.mirror(), cx.account());
         let readers = readers(cx).filter(|_| !filters.groups().is_empty());
         let Some(readers) = readers else {
             // Another gateway may take over immediately.
@@ -221,8 +224,8 @@ async fn read_on(cx: &Context, me: &str) {
             return;
         };
         let filters = Arc::new(filters);
-        let count = round(cx, (readers, &filters), &mut workers, &mut minutes).await;
-        if count > 0 && !keep(cx, me, &workers).await {
+        let count = round(cx, readers, &filters, &mut workers, &mut minutes).await;
+        if count > 0 && !save_positions(cx, me, &workers).await {
             return;
         }
         if count < MANY {
@@ -232,9 +235,9 @@ async fn read_on(cx: &Context, me: &str) {
 }
 
 /// Stores the positions of the workers. Returns whether this gateway still reads the events.
-async fn keep(cx: &Context, me: &str, workers: &BTreeMap<u64, Place>) -> bool {
+async fn save_positions(cx: &Context, me: &str, workers: &BTreeMap<u64, ReadPosition>) -> bool {
     loop {
-        let store = |reading: &mut Reading| reading.workers.clone_from(workers);
+        let store = |reading: &mut ReaderState| reading.workers.clone_from(workers);
         match change(cx, me, store).await {
             Ok(is_kept) => return is_kept,
             Err(_) => cx.platform.wait(LOOK_EVERY).await,
@@ -245,9 +248,10 @@ async fn keep(cx: &Context, me: &str, workers: &BTreeMap<u64, Place>) -> bool {
 /// Reads the new events of all workers once, and forwards them. Returns their number.
 async fn round(
     cx: &Context,
-    (readers, filters): (&LogReaders, &Arc<Filters>),
-    workers: &mut BTreeMap<u64, Place>,
-    minutes: &mut BTreeMap<Minute, bool>,
+    readers: &LogReaders,
+    filters: &Arc<AccountFilters>,
+    workers: &mut BTreeMap<u64, ReadPosition>,
+    minutes: &mut BTreeMap<FilterMinute, bool>,
 ) -> usize {
     let now_ms = cx.platform.unix_ms();
     let day_ago_ms = now_ms.saturating_sub(DAY_MS);
@@ -274,7 +278,7 @@ async fn round(
             merge(minutes, done.minutes);
             if let Some(after) = done.until {
                 let at_ms = now_ms;
-                workers.insert(done.worker, Place { after, at_ms });
+                workers.insert(done.worker, ReadPosition { after, at_ms });
             }
         }
     }
@@ -283,40 +287,40 @@ async fn round(
     let defaults = quiet.filter_map(|(minute, _)| filters.default_of(&minute));
     count_all(
         cx,
-        &Sifted {
+        &FilterOutput {
             points: defaults.collect(),
-            ..Sifted::default()
+            ..FilterOutput::default()
         },
     );
     count
 }
 
 /// Merges per-minute results. One matching event is enough to mark a minute as matched.
-fn merge(minutes: &mut BTreeMap<Minute, bool>, more: BTreeMap<Minute, bool>) {
+fn merge(minutes: &mut BTreeMap<FilterMinute, bool>, more: BTreeMap<FilterMinute, bool>) {
     for (minute, is_matched) in more {
         *minutes.entry(minute).or_default() |= is_matched;
     }
 }
 
 /// The result for one worker.
-struct Done {
+struct WorkerProgress {
     worker: u64,
     /// The position up to which all events have been forwarded. `None`: the next round retries
     /// them.
     until: Option<u64>,
     count: usize,
-    minutes: BTreeMap<Minute, bool>,
+    minutes: BTreeMap<FilterMinute, bool>,
 }
 
 /// Reads the new events of a worker, and forwards them.
 async fn follow_worker(
     cx: &Context,
-    filters: &Arc<Filters>,
-    reader: Reader,
+    filters: &Arc<AccountFilters>,
+    reader: WorkerReader,
     request: pb::ReadNewLogEventsRequest,
-) -> Done {
+) -> WorkerProgress {
     let worker = reader.id;
-    let nothing = Done {
+    let nothing = WorkerProgress {
         worker: worker.0,
         until: None,
         count: 0,
@@ -331,11 +335,11 @@ async fn follow_worker(
     };
     let count = events.len();
     // A filter that was created during the read must get the events after it.
-    if count > 0 && Filters::marks(cx.platform.mirror(), cx.account()) != filters.marks {
+    if count > 0 && AccountFilters::marks(cx.platform.mirror(), cx.account()) != filters.marks {
         return nothing;
     }
-    match pass_on(cx, filters, events).await {
-        Ok(minutes) => Done {
+    match forward_events(cx, filters, events).await {
+        Ok(minutes) => WorkerProgress {
             until: Some(until),
             count,
             minutes,
@@ -351,15 +355,15 @@ async fn follow_worker(
 /// Reads the new events of a worker. They are few enough to fit in memory. Subscribers may be slow,
 /// and the worker does not wait for them.
 async fn read(
-    mut reader: Reader,
+    mut reader: WorkerReader,
     request: pb::ReadNewLogEventsRequest,
 ) -> Result<(Vec<pb::TailedLogEvent>, u64), Status> {
     let opened = tokio::time::timeout(DEADLINE, reader.client.read_new(request)).await;
-    let mut parts = opened.unwrap_or_else(|_| Err(late()))?.into_inner();
+    let mut parts = opened.unwrap_or_else(|_| Err(timed_out()))?.into_inner();
     let mut events = Vec::new();
     loop {
         let part = tokio::time::timeout(DEADLINE, parts.message()).await;
-        let part = part.unwrap_or_else(|_| Err(late()))?;
+        let part = part.unwrap_or_else(|_| Err(timed_out()))?;
         let part = part.ok_or_else(|| Status::aborted("it broke off"))?;
         if part.last {
             return Ok((events, part.until));
@@ -369,11 +373,11 @@ async fn read(
 }
 
 /// Counts and delivers some events. Returns the minutes of metric filters.
-async fn pass_on(
+async fn forward_events(
     cx: &Context,
-    filters: &Arc<Filters>,
+    filters: &Arc<AccountFilters>,
     events: Vec<pb::TailedLogEvent>,
-) -> Result<BTreeMap<Minute, bool>, ApiError> {
+) -> Result<BTreeMap<FilterMinute, bool>, ApiError> {
     let (filters, owner) = (Arc::clone(filters), cx.account().to_string());
     // Matching patterns against megabytes may be slow.
     let sifting = blocking::run(move || {
@@ -386,7 +390,7 @@ async fn pass_on(
         }
         let sifted = groups.iter();
         let sifted = sifted.map(|(group, events)| filters.sift(&owner, group, events));
-        sifted.collect::<Vec<Sifted>>()
+        sifted.collect::<Vec<FilterOutput>>()
     });
     let sifted = sifting.await;
     let sifted = sifted.map_err(|error| ApiError::internal_failure(error.to_string()))?;
@@ -408,10 +412,10 @@ async fn pass_on(
 
 /// Sends a subscriber's documents in order. Returns how many the message log rejects because too
 /// many are already queued for this subscriber. Other subscribers are unaffected.
-async fn send(cx: &Context, parcel: &Parcel, is_slow: &AtomicBool) -> usize {
+async fn send(cx: &Context, parcel: &SubscriberBatch, is_slow: &AtomicBool) -> usize {
     let mut lost = 0;
     for document in &parcel.documents {
-        while let Err(error) = hand_over(cx, parcel, document, is_slow).await {
+        while let Err(error) = deliver_or_enqueue(cx, parcel, document, is_slow).await {
             if error.code() != codes::SERVICE_UNAVAILABLE {
                 lost += 1;
                 break;
@@ -423,9 +427,9 @@ async fn send(cx: &Context, parcel: &Parcel, is_slow: &AtomicBool) -> usize {
 }
 
 /// Delivers a document, or has the message log do so if a subscriber was slow.
-async fn hand_over(
+async fn deliver_or_enqueue(
     cx: &Context,
-    parcel: &Parcel,
+    parcel: &SubscriberBatch,
     document: &Bytes,
     is_slow: &AtomicBool,
 ) -> Result<(), ApiError> {
@@ -437,11 +441,11 @@ async fn hand_over(
             Either::Right(_) => is_slow.store(true, Ordering::Relaxed),
         }
     }
-    cx.promise(delivery).await
+    cx.enqueue_delivery(delivery).await
 }
 
 /// Adds values to the metrics of the account. This gateway writes them soon.
-fn count_all(cx: &Context, sifted: &Sifted) {
+fn count_all(cx: &Context, sifted: &FilterOutput) {
     let counters = cx.platform.parts().get::<Counters>();
     let Some(counters) = counters.filter(|_| !sifted.points.is_empty()) else {
         return;

@@ -12,11 +12,11 @@ use crate::{
     ListLogGroupsResponse, LogGroup as Document, LogGroupSummary, PutRetentionPolicyRequest,
 };
 use hearth_aws_protocol::ApiError;
-use hearth_core::logs::page::{DescribeQuery, DescribeRequest, Described, Scope};
+use hearth_core::logs::page::{DescribeEntry, DescribeQuery, DescribeRequest, TokenScope};
 use hearth_core::logs::{GroupIdentifier, GroupName, LogGroupChange, RetentionDays};
-use hearth_core::store::{Stored, TRANSACTION_MAX};
+use hearth_core::store::{DocumentType, TRANSACTION_MAX};
 
-use super::errors::{invalid, of_core};
+use super::errors::{from_core, invalid};
 use super::metric_filters::{MetricFilter, PAGE};
 use super::settings;
 use super::subscriptions::Subscription;
@@ -25,7 +25,7 @@ use super::subscriptions::Subscription;
 const STANDARD: &str = "STANDARD";
 
 fn named(name: &str) -> Result<GroupName, ApiError> {
-    name.parse().map_err(of_core)
+    name.parse().map_err(from_core)
 }
 
 pub(super) async fn create(cx: &Context, input: CreateLogGroupRequest) -> Result<(), ApiError> {
@@ -63,7 +63,7 @@ pub(super) async fn delete(cx: &Context, input: DeleteLogGroupRequest) -> Result
 }
 
 /// Removes a group's documents, whose names start with the group's name.
-async fn remove_all<T: Stored>(cx: &Context, group: &GroupName) -> Result<(), ApiError> {
+async fn remove_all<T: DocumentType>(cx: &Context, group: &GroupName) -> Result<(), ApiError> {
     let mut names = Vec::new();
     cx.each::<T>(&format!("{group}:"), |found| names.push(found.name))
         .await?;
@@ -81,7 +81,7 @@ pub(super) async fn put_retention(
 ) -> Result<(), ApiError> {
     let name = named(&input.log_group_name)?;
     let days = i64::from(input.retention_in_days);
-    let retention = Some(RetentionDays::try_from(days).map_err(of_core)?);
+    let retention = Some(RetentionDays::try_from(days).map_err(from_core)?);
     settings::change(cx, name, LogGroupChange::SetRetention { retention }).await?;
     Ok(())
 }
@@ -98,14 +98,14 @@ pub(super) async fn delete_retention(
 
 /// A group in the format of DescribeLogGroups.
 #[derive(Debug)]
-struct Row {
+struct GroupRow {
     name: GroupName,
     created_ms: u64,
     retention: Option<RetentionDays>,
     bytes: u64,
 }
 
-impl Described for Row {
+impl DescribeEntry for GroupRow {
     fn name(&self) -> &str {
         self.name.as_str()
     }
@@ -118,7 +118,7 @@ pub(super) async fn describe(
     cx: &Context,
     input: DescribeLogGroupsRequest,
 ) -> Result<DescribeLogGroupsResponse, ApiError> {
-    let scope = Scope::account(cx.account());
+    let scope = TokenScope::account(cx.account());
     let request = DescribeRequest {
         prefix: input.log_group_name_prefix.as_deref(),
         pattern: input.log_group_name_pattern.as_deref(),
@@ -126,7 +126,7 @@ pub(super) async fn describe(
         limit: input.limit.map(i64::from),
         ..DescribeRequest::default()
     };
-    let query = DescribeQuery::new(scope, &request).map_err(of_core)?;
+    let query = DescribeQuery::new(scope, &request).map_err(from_core)?;
     let wanted = identified(cx, input.log_group_identifiers.as_deref())?;
     let is_other_class = input.log_group_class.is_some_and(|class| class != STANDARD);
     let mut rows = rows(cx).await?;
@@ -135,7 +135,7 @@ pub(super) async fn describe(
         is_wanted && !is_other_class
     });
     let page = query.page(rows.values());
-    let document = |row: &&Row| Document {
+    let document = |row: &&GroupRow| Document {
         metric_filter_count: Some(filters(cx, &row.name)),
         ..document(cx, row)
     };
@@ -155,7 +155,7 @@ fn filters(cx: &Context, group: &GroupName) -> i32 {
 
 /// Whether a name matches one of the alternatives in a pattern: "Use ^ to match log group names by
 /// prefix. For a substring match, specify the string to match."
-fn fits(name: &str, pattern: &str) -> bool {
+fn matches_name_pattern(name: &str, pattern: &str) -> bool {
     pattern.split('|').any(|one| match one.strip_prefix('^') {
         Some(begin) => name.starts_with(begin),
         None => name.contains(one),
@@ -174,21 +174,22 @@ pub(super) async fn list(
             "Hearth lists log groups by their names and their class alone.",
         ));
     }
-    let scope = Scope::account(cx.account());
+    let scope = TokenScope::account(cx.account());
     let request = DescribeRequest {
         token: input.next_token.as_deref(),
         limit: input.limit.map(|limit| i64::from(limit.min(PAGE))),
         ..DescribeRequest::default()
     };
-    let query = DescribeQuery::new(scope, &request).map_err(of_core)?;
+    let query = DescribeQuery::new(scope, &request).map_err(from_core)?;
     let is_other_class = input.log_group_class.is_some_and(|class| class != STANDARD);
     let pattern = input.log_group_name_pattern.as_deref();
     let mut rows = rows(cx).await?;
     rows.retain(|name, _| {
-        !is_other_class && pattern.is_none_or(|pattern| fits(name.as_str(), pattern))
+        !is_other_class
+            && pattern.is_none_or(|pattern| matches_name_pattern(name.as_str(), pattern))
     });
     let page = query.page(rows.values());
-    let summary = |row: &&Row| LogGroupSummary {
+    let summary = |row: &&GroupRow| LogGroupSummary {
         log_group_name: Some(row.name.to_string()),
         log_group_arn: Some(group_arn(cx, row.name.clone()).plain()),
         log_group_class: Some(STANDARD.to_owned()),
@@ -209,8 +210,8 @@ fn identified(
     };
     let (region, account) = (&cx.region, cx.account());
     let group = |text: &String| {
-        let identifier: GroupIdentifier = text.parse().map_err(of_core)?;
-        identifier.within(region, account).map_err(of_core)
+        let identifier: GroupIdentifier = text.parse().map_err(from_core)?;
+        identifier.within(region, account).map_err(from_core)
     };
     identifiers
         .iter()
@@ -221,7 +222,7 @@ fn identified(
 
 /// Returns all groups: those with settings on the controllers, and those with events on the
 /// workers.
-async fn rows(cx: &Context) -> Result<BTreeMap<GroupName, Row>, ApiError> {
+async fn rows(cx: &Context) -> Result<BTreeMap<GroupName, GroupRow>, ApiError> {
     let account = cx.account();
     let agreed = settings::groups(cx).await?;
     let mut rows = BTreeMap::new();
@@ -234,7 +235,7 @@ async fn rows(cx: &Context) -> Result<BTreeMap<GroupName, Row>, ApiError> {
         let Some(created) = group.created else {
             continue;
         };
-        let row = Row {
+        let row = GroupRow {
             name: group.name.clone(),
             created_ms: created.0,
             retention: group.retention,
@@ -243,7 +244,7 @@ async fn rows(cx: &Context) -> Result<BTreeMap<GroupName, Row>, ApiError> {
         rows.insert(group.name, row);
     }
     for found in workers(cx).groups(account, None, &deleted).await?.found {
-        let row = rows.entry(found.name.clone()).or_insert(Row {
+        let row = rows.entry(found.name.clone()).or_insert(GroupRow {
             name: found.name,
             created_ms: found.created_ms,
             retention: None,
@@ -255,14 +256,14 @@ async fn rows(cx: &Context) -> Result<BTreeMap<GroupName, Row>, ApiError> {
     Ok(rows)
 }
 
-fn document(cx: &Context, row: &Row) -> Document {
+fn document(cx: &Context, row: &GroupRow) -> Document {
     let arn = group_arn(cx, row.name.clone());
     let days = row.retention.map(RetentionDays::days);
     Document {
         log_group_name: Some(row.name.to_string()),
         creation_time: Some(signed(row.created_ms)),
         retention_in_days: days.and_then(|days| i32::try_from(days).ok()),
-        arn: Some(arn.starred()),
+        arn: Some(arn.with_wildcard()),
         stored_bytes: Some(signed(row.bytes)),
         log_group_class: Some(STANDARD.to_owned()),
         log_group_arn: Some(arn.plain()),

@@ -48,24 +48,24 @@ use futures::future::join;
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::model::{Model, Operation};
 use hearth_core::logs::{GroupName, LogArn, arn};
-use hearth_kit::{Context, Kept, Members, Service, Working};
+use hearth_kit::{BackgroundTaskFuture, Context, InputMembers, PeriodicTaskFuture, Service};
 
 pub use model::*;
 pub use workers::LogReaders;
 
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> = LazyLock::new(|| {
-    Model::read(include_str!("../model.json")).refusing_with(codes::INVALID_PARAMETER)
+    Model::read(include_str!("../model.json")).with_validation_code(codes::INVALID_PARAMETER)
 });
 
 /// Returns the service with its operations and their handlers. The node must have the component
 /// [`LogReaders`].
 pub fn service() -> Service {
     let service = Service::new(&MODEL, resources::resources)
-        .providing(&cloudformation::PROVIDER)
-        .authorizing(resources::authorize)
-        .tagged(resources::tags)
-        .validating(validate)
+        .with_provider(&cloudformation::PROVIDER)
+        .with_authorizer(resources::authorize)
+        .with_resource_tags(resources::tags)
+        .with_validator(validate)
         .on(groups::create)
         .on(groups::delete)
         .on(groups::delete_retention)
@@ -92,8 +92,8 @@ pub fn service() -> Service {
         .on(policies::describe)
         .on(policies::delete)
         .on_stream(live_tail::start)
-        .every_few_minutes(keep_up);
-    lacking(with_deliveries(with_queries(with_filters(service))))
+        .with_periodic_task(keep_up);
+    with_unsupported(with_deliveries(with_queries(with_filters(service))))
 }
 
 /// Adds the operations on group filters and their destinations.
@@ -110,11 +110,11 @@ fn with_filters(service: Service) -> Service {
         .on(destinations::put_policy)
         .on(destinations::describe)
         .on(destinations::delete)
-        .watching::<metric_filters::MetricFilter>()
-        .watching::<subscriptions::Subscription>()
-        .watching::<follow::Reading>()
-        .delivering(deliver::attempt)
-        .working(work)
+        .with_watched::<metric_filters::MetricFilter>()
+        .with_watched::<subscriptions::Subscription>()
+        .with_watched::<follow::ReaderState>()
+        .with_delivery_handler(deliver::attempt)
+        .with_background_task(work)
 }
 
 /// Adds Insights.
@@ -129,7 +129,7 @@ fn with_queries(service: Service) -> Service {
         .on(definitions::put)
         .on(definitions::describe)
         .on(definitions::delete)
-        .having::<searches::Searches>()
+        .with_component::<searches::LocalQueries>()
 }
 
 /// Adds the deliveries of other services' logs.
@@ -153,9 +153,9 @@ fn with_deliveries(service: Service) -> Service {
 }
 
 /// Registers the reasons why some operations are not supported.
-fn lacking(service: Service) -> Service {
+fn with_unsupported(service: Service) -> Service {
     service
-        .lacking(
+        .with_unsupported(
             "it masks no data in logs",
             &[
                 "DeleteDataProtectionPolicy",
@@ -163,11 +163,11 @@ fn lacking(service: Service) -> Service {
                 "PutDataProtectionPolicy",
             ],
         )
-        .lacking(
+        .with_unsupported(
             "it encrypts no log group with a key of its own",
             &["AssociateKmsKey", "DisassociateKmsKey"],
         )
-        .lacking(
+        .with_unsupported(
             "it exports no logs to S3. A subscription to Firehose writes them there",
             &[
                 "CancelExportTask",
@@ -178,31 +178,32 @@ fn lacking(service: Service) -> Service {
 }
 
 /// Runs each gateway's background tasks, which never exit.
-fn work(cx: Context) -> Working {
+fn work(cx: Context) -> BackgroundTaskFuture {
     Box::pin(async move {
         join(follow::work(cx.clone()), searches::work(cx)).await;
     })
 }
 
 /// Deletes old streams and queries of an account.
-fn keep_up(cx: &Context) -> Kept<'_> {
+fn keep_up(cx: &Context) -> PeriodicTaskFuture<'_> {
     Box::pin(async move {
-        put::forget(cx).await?;
-        queries::forget(cx).await
+        put::remove_old_stream_documents(cx).await?;
+        queries::delete_old_queries(cx).await
     })
 }
 
 /// Checks the constraints of an input. The delivery operations have their own error code for
 /// violations, and their own order for formats.
-fn validate(operation: &'static Operation, members: &Members) -> Result<(), ApiError> {
+fn validate(operation: &'static Operation, members: &InputMembers) -> Result<(), ApiError> {
     MODEL.check(operation, members).map_err(|error| {
         let is_other = operation.name.contains("Delivery") || operation.name.contains("Deliveries");
-        match is_other {
-            true => ApiError::validation(error.message().replace(
+        if is_other {
+            ApiError::validation(error.message().replace(
                 "[json, plain, w3c, raw, parquet]",
                 "[w3c, raw, json, plain, parquet]",
-            )),
-            false => error,
+            ))
+        } else {
+            error
         }
     })
 }
@@ -222,7 +223,7 @@ fn named_group(
         let text = "LogGroup name and LogGroup ARN are mutually exclusive parameters.";
         return Err(ApiError::validation(text));
     }
-    arn::one_group(name, identifier, &cx.region, cx.account()).map_err(errors::of_core)
+    arn::one_group(name, identifier, &cx.region, cx.account()).map_err(errors::from_core)
 }
 
 /// Returns the ARN of a group in the caller's account.

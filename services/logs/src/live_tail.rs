@@ -20,15 +20,15 @@ use hearth_core::logs::Pattern;
 use hearth_core::logs::tail::{
     TAIL_BUFFER_EVENTS, TAIL_PERIOD_MS, TAIL_SESSION_MS, TAIL_UPDATE_MAX_EVENTS, TailScope, sample,
 };
-use hearth_kit::{Context, Events};
+use hearth_kit::{Context, EventStreamBody};
 use hearth_proto::internal::v1 as pb;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
-use super::errors::of_core;
+use super::errors::from_core;
 use super::groups::signed;
 use super::merge::LogEvent;
 use super::sessions::{SESSIONS_MAX, SessionSlot};
-use super::workers::{DEADLINE, Reader, late, missing, of_streams};
+use super::workers::{DEADLINE, WorkerReader, missing, streams_to_proto, timed_out};
 use super::{settings, workers};
 
 /// The number of updates in a session.
@@ -39,12 +39,12 @@ const UPDATE_BYTES: usize = 4 << 20;
 
 /// A message from a worker: a chunk of events, or `None` at the end.
 type TailMessage = (NodeId, Option<pb::LogTailPart>);
-type Tail = Pin<Box<dyn Stream<Item = TailMessage> + Send>>;
-type Opening = Pin<Box<dyn Future<Output = (NodeId, Option<Tail>)> + Send>>;
+type TailStream = Pin<Box<dyn Stream<Item = TailMessage> + Send>>;
+type OpenTailFuture = Pin<Box<dyn Future<Output = (NodeId, Option<TailStream>)> + Send>>;
 
 /// The events of the current second.
 #[derive(Default)]
-struct Second {
+struct PendingUpdate {
     events: Vec<LiveTailSessionLogEvent>,
     /// The bytes of their messages.
     bytes: usize,
@@ -53,7 +53,7 @@ struct Second {
 }
 
 /// A session with a connected client.
-struct Session {
+struct TailSession {
     cx: Context,
     _seat: SessionSlot,
     scope: TailScope,
@@ -62,14 +62,17 @@ struct Session {
     updates: u64,
     /// The workers with an open stream, or with one that is being opened.
     heard: BTreeSet<NodeId>,
-    opening: FuturesUnordered<Opening>,
-    tails: SelectAll<Tail>,
-    second: Second,
+    opening: FuturesUnordered<OpenTailFuture>,
+    tails: SelectAll<TailStream>,
+    second: PendingUpdate,
     is_over: bool,
 }
 
 /// Opens a session. The response lasts as long as the session.
-pub(super) async fn start(cx: &Context, input: StartLiveTailRequest) -> Result<Events, ApiError> {
+pub(super) async fn start(
+    cx: &Context,
+    input: StartLiveTailRequest,
+) -> Result<EventStreamBody, ApiError> {
     let texts = |list: &Option<Vec<String>>| list.clone().unwrap_or_default();
     let (groups, names) = (
         input.log_group_identifiers.clone(),
@@ -84,9 +87,9 @@ pub(super) async fn start(cx: &Context, input: StartLiveTailRequest) -> Result<E
         &cx.region,
         account,
     )
-    .map_err(of_core)?;
+    .map_err(from_core)?;
     let pattern = input.log_event_filter_pattern.as_deref();
-    let pattern = Pattern::parse(pattern.unwrap_or_default()).map_err(of_core)?;
+    let pattern = Pattern::parse(pattern.unwrap_or_default()).map_err(from_core)?;
     for name in &scope.groups {
         let group = settings::group(cx, name.clone()).await?;
         group.check(cx).await?;
@@ -100,7 +103,7 @@ pub(super) async fn start(cx: &Context, input: StartLiveTailRequest) -> Result<E
     let mut ticks = interval(Duration::from_millis(TAIL_PERIOD_MS));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks.reset();
-    let mut session = Session {
+    let mut session = TailSession {
         cx: cx.clone(),
         _seat: seat,
         scope,
@@ -110,7 +113,7 @@ pub(super) async fn start(cx: &Context, input: StartLiveTailRequest) -> Result<E
         heard: BTreeSet::new(),
         opening: FuturesUnordered::new(),
         tails: SelectAll::new(),
-        second: Second::default(),
+        second: PendingUpdate::default(),
         is_over: false,
     };
     session.listen_to_new();
@@ -135,7 +138,7 @@ fn strs(list: &[String]) -> Vec<&str> {
     list.iter().map(String::as_str).collect()
 }
 
-impl Session {
+impl TailSession {
     /// Returns the next message. `None`: the session is over.
     async fn next(&mut self) -> Option<Bytes> {
         loop {
@@ -157,7 +160,7 @@ impl Session {
     /// Returns the message that the client gets each second.
     fn update(&mut self) -> Bytes {
         self.updates += 1;
-        if workers(&self.cx).drain.is_on() {
+        if workers(&self.cx).drain.is_draining() {
             self.is_over = true;
             return end(SessionEnd::Streaming, "This gateway is being stopped.");
         }
@@ -166,7 +169,7 @@ impl Session {
             return end(SessionEnd::Timeout, "The session has lasted three hours.");
         }
         self.listen_to_new();
-        let Second {
+        let PendingUpdate {
             events, matched, ..
         } = std::mem::take(&mut self.second);
         let is_short = matched > events.len().min(TAIL_UPDATE_MAX_EVENTS);
@@ -215,7 +218,7 @@ impl Session {
                 let request = pb::TailLogEventsRequest {
                     account: self.cx.account().to_string(),
                     groups: self.scope.groups.iter().map(ToString::to_string).collect(),
-                    streams: Some(of_streams(&self.scope.streams)),
+                    streams: Some(streams_to_proto(&self.scope.streams)),
                 };
                 self.opening.push(Box::pin(open(reader, request)));
             }
@@ -230,7 +233,7 @@ impl Session {
         }
     }
 
-    fn opened(&mut self, id: NodeId, tail: Option<Tail>) {
+    fn opened(&mut self, id: NodeId, tail: Option<TailStream>) {
         match tail {
             Some(tail) => self.tails.push(tail),
             None => drop(self.heard.remove(&id)),
@@ -239,7 +242,10 @@ impl Session {
 }
 
 /// Opens the stream of a worker. The first part confirms that the stream is open.
-async fn open(mut reader: Reader, request: pb::TailLogEventsRequest) -> (NodeId, Option<Tail>) {
+async fn open(
+    mut reader: WorkerReader,
+    request: pb::TailLogEventsRequest,
+) -> (NodeId, Option<TailStream>) {
     let id = reader.id;
     let opening = async {
         let mut parts = reader.client.tail(request).await?.into_inner();
@@ -247,7 +253,7 @@ async fn open(mut reader: Reader, request: pb::TailLogEventsRequest) -> (NodeId,
         Ok(first.map(|_| parts))
     };
     let opened = tokio::time::timeout(DEADLINE, opening).await;
-    match opened.unwrap_or_else(|_| Err(late())) {
+    match opened.unwrap_or_else(|_| Err(timed_out())) {
         Ok(Some(parts)) => {
             let whole = parts.take_while(|part| std::future::ready(part.is_ok()));
             let received = whole.map(move |part| (id, part.ok()));

@@ -13,7 +13,7 @@ const DIMENSIONS_MAX: usize = 3;
 
 /// The source of a metric's values.
 #[derive(Clone, Debug, PartialEq)]
-enum Source {
+enum ValueSource {
     /// The same value for each matching event, such as 1 to count errors.
     Fixed(f64),
     /// A reference to a value of the event.
@@ -22,9 +22,9 @@ enum Source {
 
 /// A compiled metric filter.
 #[derive(Clone, Debug)]
-pub(super) struct Counter {
+pub(super) struct CompiledMetricFilter {
     pattern: Pattern,
-    source: Source,
+    source: ValueSource,
     /// The dimensions by name, with the references to their values.
     dimensions: BTreeMap<String, String>,
     metric: Metric,
@@ -35,7 +35,7 @@ pub(super) struct Counter {
 
 /// The result of a filter for one event.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Counted {
+pub(super) enum FilterOutcome {
     /// The event does not match.
     Other,
     /// The event matches, but its value is not a number, or a dimension is missing.
@@ -44,7 +44,7 @@ pub(super) enum Counted {
     Value(Point),
 }
 
-impl Counter {
+impl CompiledMetricFilter {
     /// Compiles a filter.
     ///
     /// # Errors
@@ -53,8 +53,8 @@ impl Counter {
         let pattern = Pattern::parse(pattern).map_err(|error| error.to_string())?;
         let value = given.metric_value.as_str();
         let source = match number(value) {
-            Some(value) => Source::Fixed(value),
-            None if pattern.can_extract(value) => Source::Field(value.to_owned()),
+            Some(value) => ValueSource::Fixed(value),
+            None if pattern.can_extract(value) => ValueSource::Field(value.to_owned()),
             None => {
                 return Err(format!(
                     "Invalid metric transformation: the metric value '{value}' is neither a number nor a field of the filter pattern."
@@ -94,9 +94,9 @@ impl Counter {
     }
 
     /// Returns the value of an event.
-    pub(super) fn count(&self, at_ms: u64, message: &str) -> Counted {
+    pub(super) fn count(&self, at_ms: u64, message: &str) -> FilterOutcome {
         if !self.pattern.matches(message) {
-            return Counted::Other;
+            return FilterOutcome::Other;
         }
         let references: Vec<&str> = self.dimensions.values().map(String::as_str).collect();
         let found = self.pattern.extract(message, &references);
@@ -108,8 +108,8 @@ impl Counter {
         });
         let dimensions: Option<BTreeMap<String, String>> = dimensions.collect();
         let value = match &self.source {
-            Source::Fixed(value) => Some(*value),
-            Source::Field(reference) => {
+            ValueSource::Fixed(value) => Some(*value),
+            ValueSource::Field(reference) => {
                 let found = self.pattern.extract(message, &[reference]);
                 let text = found.into_iter().next().flatten();
                 text.and_then(|text| number(&text))
@@ -123,8 +123,8 @@ impl Counter {
             ..self.point(minute_s(at_ms), value)
         });
         match point.filter(|point| point.stats.is_valid()) {
-            Some(point) => Counted::Value(point),
-            None => Counted::Unfit,
+            Some(point) => FilterOutcome::Value(point),
+            None => FilterOutcome::Unfit,
         }
     }
 
@@ -143,7 +143,7 @@ impl Counter {
             metric: self.metric.clone(),
             unit: self.unit.clone(),
             at_s,
-            stats: Stats::of(value, 1.0),
+            stats: Stats::from_value(value, 1.0),
         }
     }
 }
@@ -207,14 +207,14 @@ mod tests {
                 Some((1_534.0, "10.0.0.1")),
             ),
         ] {
-            let counter = Counter::new(pattern, &given(value, &dimensions)).unwrap();
+            let counter = CompiledMetricFilter::new(pattern, &given(value, &dimensions)).unwrap();
             let found = match counter.count(61_999, line) {
-                Counted::Value(point) => {
+                FilterOutcome::Value(point) => {
                     assert_eq!(point.at_s, 60);
                     let dimension = point.metric.dimensions.into_values().next();
                     Some((point.stats.sum, dimension.unwrap_or_default()))
                 }
-                Counted::Other | Counted::Unfit => None,
+                FilterOutcome::Other | FilterOutcome::Unfit => None,
             };
             let expected = expected.map(|(value, text)| (value, text.to_owned()));
             assert_eq!(found, expected, "{pattern} {value}");
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_that_can_never_count_are_refused() {
+    fn filters_that_can_never_count_are_rejected() {
         let with_default = MetricTransformation {
             default_value: Some(0.0),
             ..given("1", &[("a", "$.a")])
@@ -234,7 +234,7 @@ mod tests {
             ("{ $.a = 1 }", with_default, "mutually exclusive"),
             ("{ $.a", given("1", &[]), "must end with"),
         ] {
-            let error = Counter::new(pattern, &given).unwrap_err();
+            let error = CompiledMetricFilter::new(pattern, &given).unwrap_err();
             assert!(error.contains(text), "{error}");
         }
     }

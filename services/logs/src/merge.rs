@@ -9,24 +9,24 @@ use std::ops::Range;
 use futures::future::join_all;
 use hearth_aws_protocol::ApiError;
 use hearth_core::ids::{AccountId, NodeId};
-use hearth_core::logs::page::{Event, Position};
+use hearth_core::logs::page::{EventPosition, PageEvent};
 use hearth_core::logs::size::counted_bytes;
-use hearth_core::logs::{GroupName, Streams};
+use hearth_core::logs::{GroupName, StreamSelection};
 use hearth_proto::internal::v1 as pb;
 use tonic::{Code, Status, Streaming};
 
-use super::workers::{DEADLINE, Reader, late, missing, of_streams};
+use super::workers::{DEADLINE, WorkerReader, missing, streams_to_proto, timed_out};
 
 /// The maximum bytes of events that are read for one page, counted as for limits.
 const LOOKED_AT_BYTES: usize = 8 << 20;
 
 /// Selects the events to read.
 #[derive(Debug)]
-pub(super) struct Wanted<'a> {
+pub(super) struct EventSelection<'a> {
     pub(super) account: &'a AccountId,
     pub(super) group: &'a GroupName,
-    pub(super) streams: &'a Streams,
-    pub(super) bounds: Range<Position>,
+    pub(super) streams: &'a StreamSelection,
+    pub(super) bounds: Range<EventPosition>,
     pub(super) is_ascending: bool,
     /// The maximum number of events.
     pub(super) count: usize,
@@ -37,14 +37,14 @@ pub(super) struct Wanted<'a> {
 /// An event of a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LogEvent {
-    pub(super) at: Position,
+    pub(super) at: EventPosition,
     pub(super) ingested_ms: u64,
     pub(super) stream: String,
     pub(super) message: String,
 }
 
-impl Event for LogEvent {
-    fn position(&self) -> Position {
+impl PageEvent for LogEvent {
+    fn position(&self) -> EventPosition {
         self.at
     }
     fn message_bytes(&self) -> usize {
@@ -57,7 +57,7 @@ impl LogEvent {
     pub(super) fn read(event: pb::LogEvent) -> Option<Self> {
         let at: [u8; 18] = event.position.as_ref().try_into().ok()?;
         Some(Self {
-            at: Position::from_bytes(at),
+            at: EventPosition::from_bytes(at),
             ingested_ms: event.ingested_ms,
             stream: event.stream,
             message: String::from_utf8_lossy(&event.message).into_owned(),
@@ -67,14 +67,14 @@ impl LogEvent {
 
 /// The events that were found.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct EventBatch {
     pub(super) events: Vec<LogEvent>,
     /// Whether more events may follow.
     pub(super) is_cut: bool,
 }
 
 /// One worker's events.
-struct Source {
+struct WorkerEvents {
     id: NodeId,
     buffer: VecDeque<LogEvent>,
     /// The stream of further chunks.
@@ -84,10 +84,10 @@ struct Source {
     is_broken: bool,
 }
 
-impl Source {
-    async fn open(mut reader: Reader, request: pb::ReadLogEventsRequest) -> Self {
+impl WorkerEvents {
+    async fn open(mut reader: WorkerReader, request: pb::ReadLogEventsRequest) -> Self {
         let opened = tokio::time::timeout(DEADLINE, reader.client.read(request)).await;
-        let (parts, is_broken) = match opened.unwrap_or_else(|_| Err(late())) {
+        let (parts, is_broken) = match opened.unwrap_or_else(|_| Err(timed_out())) {
             Ok(response) => (Some(response.into_inner()), false),
             Err(status) => {
                 missing(reader.id, &status);
@@ -108,7 +108,7 @@ impl Source {
             && let Some(parts) = &mut self.parts
         {
             let part = tokio::time::timeout(DEADLINE, parts.message()).await;
-            match part.unwrap_or_else(|_| Err(late())) {
+            match part.unwrap_or_else(|_| Err(timed_out())) {
                 Ok(Some(part)) => {
                     if part.incomplete {
                         missing(self.id, &Status::data_loss("some events cannot be read"));
@@ -126,7 +126,7 @@ impl Source {
     }
 }
 
-impl Source {
+impl WorkerEvents {
     fn broke(&mut self, status: &Status) {
         missing(self.id, status);
         self.parts = None;
@@ -143,7 +143,7 @@ fn is_busy(status: &Status) -> bool {
 }
 
 /// Returns the source with the next event of all sources.
-fn next(heads: impl Iterator<Item = Option<Position>>, is_ascending: bool) -> Option<usize> {
+fn next(heads: impl Iterator<Item = Option<EventPosition>>, is_ascending: bool) -> Option<usize> {
     let heads = heads
         .enumerate()
         .filter_map(|(source, at)| Some((at?, source)));
@@ -157,29 +157,32 @@ fn next(heads: impl Iterator<Item = Option<Position>>, is_ascending: bool) -> Op
 /// Reads from all workers until there are enough events. A worker that is not connected is ignored.
 /// A busy worker, or one whose stream is interrupted, is an error: the token for the next page
 /// would skip its events.
-pub(super) async fn read(readers: Vec<Reader>, wanted: &Wanted<'_>) -> Result<Found, ApiError> {
+pub(super) async fn read(
+    readers: Vec<WorkerReader>,
+    wanted: &EventSelection<'_>,
+) -> Result<EventBatch, ApiError> {
     let request = pb::ReadLogEventsRequest {
         account: wanted.account.to_string(),
         group: wanted.group.to_string(),
-        streams: Some(of_streams(wanted.streams)),
+        streams: Some(streams_to_proto(wanted.streams)),
         from: wanted.bounds.start.to_bytes().to_vec().into(),
         to: wanted.bounds.end.to_bytes().to_vec().into(),
         descending: !wanted.is_ascending,
         max_events: u32::try_from(wanted.count).unwrap_or(u32::MAX),
         ingested_from_ms: wanted.ingested_from_ms,
     };
-    let mut found = Found::default();
+    let mut found = EventBatch::default();
     if wanted.bounds.start >= wanted.bounds.end {
         return Ok(found);
     }
     let opening = readers
         .into_iter()
-        .map(|reader| Source::open(reader, request.clone()));
+        .map(|reader| WorkerEvents::open(reader, request.clone()));
     let mut sources = join_all(opening).await;
     let mut bytes = 0;
     loop {
         if sources.iter().any(|source| source.buffer.is_empty()) {
-            join_all(sources.iter_mut().map(Source::fill)).await;
+            join_all(sources.iter_mut().map(WorkerEvents::fill)).await;
             if sources.iter().any(|source| source.is_broken) {
                 let text = "A worker did not answer in full. Try again.";
                 let code = codes::SERVICE_UNAVAILABLE;
@@ -212,7 +215,7 @@ mod tests {
         let heads = || {
             [None, Some(5), Some(3), Some(9)]
                 .into_iter()
-                .map(|ms: Option<u64>| ms.map(Position::start_of))
+                .map(|ms: Option<u64>| ms.map(EventPosition::start_of))
         };
         assert_eq!(next(heads(), true), Some(2));
         assert_eq!(next(heads(), false), Some(3));
@@ -221,7 +224,7 @@ mod tests {
 
     #[test]
     fn a_busy_worker_is_not_taken_for_one_that_is_away() {
-        assert!(is_busy(&late()));
+        assert!(is_busy(&timed_out()));
         assert!(is_busy(&Status::resource_exhausted("too many readers")));
         assert!(!is_busy(&Status::unavailable("no connection")));
     }
@@ -235,7 +238,7 @@ mod tests {
             message: b"a\xff".to_vec().into(),
         };
         assert_eq!(LogEvent::read(event(&[0; 17])), None);
-        let at = Position::new(1, 2, 3);
+        let at = EventPosition::new(1, 2, 3);
         let read = LogEvent::read(event(&at.to_bytes())).unwrap();
         assert_eq!((read.at, &*read.message), (at, "a\u{fffd}"));
     }

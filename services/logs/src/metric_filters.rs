@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 use hearth_aws_protocol::{ApiError, codes as shared};
 use hearth_core::logs::Pattern;
-use hearth_core::store::Stored;
-use hearth_kit::{Context, Found, New, Watched, page, too_many_writers};
+use hearth_core::store::DocumentType;
+use hearth_kit::{Context, NewDocument, StoredDocument, WatchedDocument, page, too_many_writers};
 use hearth_node::blocking;
 use serde::{Deserialize, Serialize};
 
-use super::errors::{invalid, of_core};
+use super::errors::{from_core, invalid};
 use super::groups::signed;
-use super::measure::Counter;
+use super::measure::CompiledMetricFilter;
 use super::{group_name, settings};
 use crate::{
     DeleteMetricFilterRequest, DescribeMetricFiltersRequest, DescribeMetricFiltersResponse,
@@ -33,26 +33,26 @@ pub(super) struct MetricFilter {
     transformation: MetricTransformation,
 }
 
-impl Stored for MetricFilter {
+impl DocumentType for MetricFilter {
     const KIND: &'static str = "logs/metric-filter";
 }
 
 /// The view of a metric filter that readers of new events need.
 #[derive(Debug)]
-pub(super) struct Counting {
+pub(super) struct MetricFilterView {
     pub(super) since_ms: u64,
     /// The compiled filter. `None`: a later release wrote it.
-    pub(super) counter: Option<Counter>,
+    pub(super) counter: Option<CompiledMetricFilter>,
 }
 
-impl Watched for MetricFilter {
-    type View = Counting;
+impl WatchedDocument for MetricFilter {
+    type View = MetricFilterView;
 
-    fn view(found: Found<Self>) -> Counting {
+    fn view(found: StoredDocument<Self>) -> MetricFilterView {
         let filter = found.value;
-        Counting {
+        MetricFilterView {
             since_ms: filter.created_ms,
-            counter: Counter::new(&filter.pattern, &filter.transformation).ok(),
+            counter: CompiledMetricFilter::new(&filter.pattern, &filter.transformation).ok(),
         }
     }
 }
@@ -77,7 +77,7 @@ pub(super) async fn put(cx: &Context, input: PutMetricFilterRequest) -> Result<(
     let transformations = input.metric_transformations;
     let transformation = transformations.into_iter().next().unwrap_or_default();
     let pattern = input.filter_pattern;
-    Counter::new(&pattern, &transformation).map_err(invalid)?;
+    CompiledMetricFilter::new(&pattern, &transformation).map_err(invalid)?;
     let name = group_name(cx, &input.log_group_name)?;
     let group = settings::group(cx, name).await?;
     group.check(cx).await?;
@@ -94,8 +94,8 @@ pub(super) async fn put(cx: &Context, input: PutMetricFilterRequest) -> Result<(
             plan.replace(&found)?;
         } else {
             let full = ApiError::new(shared::LIMIT_EXCEEDED, "Resource limit exceeded.");
-            plan.fewer::<MetricFilter>(&format!("{}:", group.name), FILTERS_MAX, full);
-            plan.create(New {
+            plan.require_fewer_than::<MetricFilter>(&format!("{}:", group.name), FILTERS_MAX, full);
+            plan.create(NewDocument {
                 name: &document,
                 value: &filter,
                 tags: &BTreeMap::new(),
@@ -120,13 +120,13 @@ pub(super) async fn describe(
     }
     let mut documents = String::new();
     if let Some(name) = &input.log_group_name {
-        let group = settings::group(cx, name.parse().map_err(of_core)?).await?;
+        let group = settings::group(cx, name.parse().map_err(from_core)?).await?;
         group.check(cx).await?;
         documents = format!("{}:", group.name);
     }
     let prefix = input.filter_name_prefix.unwrap_or_default();
     let limit = usize::try_from(input.limit.unwrap_or(PAGE)).unwrap_or(1);
-    let page = page::Sorted::new(input.next_token.as_deref(), false, limit);
+    let page = page::SortedPage::new(input.next_token.as_deref(), false, limit);
     let mut page = page.ok_or_else(|| invalid("The specified nextToken is invalid."))?;
     let is_meant =
         |given: &Option<String>, own: &String| given.as_ref().is_none_or(|given| given == own);
@@ -149,7 +149,7 @@ pub(super) async fn describe(
     })
 }
 
-fn shown(found: &Found<MetricFilter>) -> Shown {
+fn shown(found: &StoredDocument<MetricFilter>) -> Shown {
     let (group, name) = split(&found.name);
     let filter = &found.value;
     Shown {
@@ -187,7 +187,7 @@ pub(super) async fn test(
     input: TestMetricFilterRequest,
 ) -> Result<TestMetricFilterResponse, ApiError> {
     let pattern = Pattern::parse(&input.filter_pattern);
-    let pattern = pattern.map_err(of_core)?;
+    let pattern = pattern.map_err(from_core)?;
     let messages = input.log_event_messages;
     // Matching a pattern against megabytes may be slow.
     let matches = blocking::run(move || matches(&pattern, messages)).await;

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use crate::codes;
 use hearth_aws_protocol::ApiError;
 use hearth_core::policy::{Effect, Statement};
-use hearth_core::store::Stored;
-use hearth_kit::{Context, Found, New, page, too_many_writers};
+use hearth_core::store::DocumentType;
+use hearth_kit::{Context, NewDocument, StoredDocument, page, too_many_writers};
 use serde::{Deserialize, Serialize};
 
 use super::errors::invalid;
@@ -30,7 +30,7 @@ struct Policy {
     updated_ms: u64,
 }
 
-impl Stored for Policy {
+impl DocumentType for Policy {
     const KIND: &'static str = "logs/resource-policy";
 }
 
@@ -81,8 +81,8 @@ pub(super) async fn put(
             plan.replace(&found)?;
         } else {
             let full = ApiError::new(codes::LIMIT_EXCEEDED, "Resource limit exceeded.");
-            plan.fewer::<Policy>("", POLICIES_MAX, full);
-            plan.create(New {
+            plan.require_fewer_than::<Policy>("", POLICIES_MAX, full);
+            plan.create(NewDocument {
                 name: &name,
                 value: &policy,
                 tags: &BTreeMap::new(),
@@ -105,7 +105,7 @@ pub(super) async fn describe(
 ) -> Result<DescribeResourcePoliciesResponse, ApiError> {
     let after = input.next_token.as_deref().and_then(page::after);
     let limit = usize::try_from(input.limit.unwrap_or(PAGE)).unwrap_or(1);
-    let take = |found: Found<Policy>| Some(shown(found.name, found.value));
+    let take = |found: StoredDocument<Policy>| Some(shown(found.name, found.value));
     let (policies, next_token) = cx.list("", after, limit, take).await?;
     Ok(DescribeResourcePoliciesResponse {
         resource_policies: Some(policies),
@@ -134,13 +134,13 @@ pub(super) async fn delete(
 
 #[cfg(test)]
 mod tests {
-    use hearth_kit::{Memory, run};
+    use hearth_kit::{InMemoryPlatform, run};
 
     use super::*;
 
     #[test]
     fn a_policy_is_kept_until_it_is_deleted() {
-        let cx = Memory::new(7).context(&"123456789012".parse().unwrap());
+        let cx = InMemoryPlatform::new(7).context(&"123456789012".parse().unwrap());
         let put = |name: &str, text: &str| {
             let input = PutResourcePolicyRequest {
                 policy_name: Some(name.to_owned()),

@@ -16,13 +16,13 @@ use hearth_aws_protocol::{ApiError, codes as shared};
 use hearth_core::ids::{NodeId, UnixMs};
 use hearth_core::logs::size::counted_bytes;
 use hearth_core::logs::{LogGroupChange, StreamName};
-use hearth_core::store::{Stored, TRANSACTION_MAX};
-use hearth_kit::{Context, Kept, New, too_many_writers};
+use hearth_core::store::{DocumentType, TRANSACTION_MAX};
+use hearth_kit::{Context, NewDocument, PeriodicTaskFuture, too_many_writers};
 use hearth_proto::internal::v1 as pb;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use super::errors::{invalid, no_stream, of_core};
+use super::errors::{from_core, invalid, no_stream};
 use super::settings::{self, Group};
 use super::workers::DEADLINE;
 use super::{group_name, workers};
@@ -44,15 +44,15 @@ const FORGOTTEN_MAX: usize = 100 * TRANSACTION_MAX;
 
 /// A stream that a request created. The name of the document is `GROUP:STREAM`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Created {
+pub(super) struct CreatedStream {
     pub(super) created: UnixMs,
 }
 
-impl Stored for Created {
+impl DocumentType for CreatedStream {
     const KIND: &'static str = "logs/log-stream";
 }
 
-impl Created {
+impl CreatedStream {
     /// Whether the stream has not been deleted together with its group.
     fn exists(&self, group: &Group) -> bool {
         self.created.0 > group.deleted_ms()
@@ -60,14 +60,14 @@ impl Created {
 }
 
 /// Returns the streams of a group that requests created, if their names start with `prefix`.
-pub(super) async fn created(
+pub(super) async fn created_streams(
     cx: &Context,
     group: &Group,
     prefix: &str,
 ) -> Result<BTreeMap<StreamName, UnixMs>, ApiError> {
     let mut all = BTreeMap::new();
     let begin = format!("{}:", group.name);
-    cx.each::<Created>(&format!("{begin}{prefix}"), |found| {
+    cx.each::<CreatedStream>(&format!("{begin}{prefix}"), |found| {
         let name = found.name.strip_prefix(&begin).map(str::parse);
         if let (Some(Ok(name)), true) = (name, found.value.exists(group)) {
             all.insert(name, found.value.created);
@@ -84,7 +84,7 @@ pub(super) async fn is_created(
     stream: &StreamName,
 ) -> Result<bool, ApiError> {
     let document = format!("{}:{stream}", group.name);
-    let found = cx.get::<Created>(&document).await?;
+    let found = cx.get::<CreatedStream>(&document).await?;
     Ok(found.is_some_and(|found| found.value.exists(group)))
 }
 
@@ -97,10 +97,10 @@ async fn has_events(cx: &Context, group: &Group, stream: &StreamName) -> Result<
 pub(super) async fn create(cx: &Context, input: CreateLogStreamRequest) -> Result<(), ApiError> {
     let name = group_name(cx, &input.log_group_name)?;
     let stream = input.log_stream_name;
-    let stream: StreamName = stream.parse().map_err(of_core)?;
+    let stream: StreamName = stream.parse().map_err(from_core)?;
     let group = settings::group(cx, name).await?;
     group.check(cx).await?;
-    if has_events(cx, &group, &stream).await? || !note(cx, &group, &stream).await? {
+    if has_events(cx, &group, &stream).await? || !record_stream(cx, &group, &stream).await? {
         let text = "The specified log stream already exists";
         return Err(ApiError::new(codes::RESOURCE_ALREADY_EXISTS, text));
     }
@@ -110,7 +110,7 @@ pub(super) async fn create(cx: &Context, input: CreateLogStreamRequest) -> Resul
 pub(super) async fn delete(cx: &Context, input: DeleteLogStreamRequest) -> Result<(), ApiError> {
     let name = group_name(cx, &input.log_group_name)?;
     let stream = input.log_stream_name;
-    let stream: StreamName = stream.parse().map_err(of_core)?;
+    let stream: StreamName = stream.parse().map_err(from_core)?;
     let group = settings::group(cx, name).await?;
     group.check(cx).await?;
     let is_created = is_created(cx, &group, &stream).await?;
@@ -129,17 +129,17 @@ pub(super) async fn delete(cx: &Context, input: DeleteLogStreamRequest) -> Resul
         None => {}
     }
     let mut plan = cx.plan();
-    plan.remove::<Created>(&format!("{}:{stream}", group.name));
+    plan.remove::<CreatedStream>(&format!("{}:{stream}", group.name));
     cx.commit(plan).await?;
     Ok(())
 }
 
 /// Writes the document of a stream. Returns `false` if it already exists.
-async fn note(cx: &Context, group: &Group, stream: &StreamName) -> Result<bool, ApiError> {
+async fn record_stream(cx: &Context, group: &Group, stream: &StreamName) -> Result<bool, ApiError> {
     let document = format!("{}:{stream}", group.name);
     let now = UnixMs(cx.platform.unix_ms());
     for mut plan in cx.attempts() {
-        match cx.get::<Created>(&document).await? {
+        match cx.get::<CreatedStream>(&document).await? {
             Some(found) if found.value.exists(group) => return Ok(false),
             Some(mut found) => {
                 found.value.created = now;
@@ -147,10 +147,14 @@ async fn note(cx: &Context, group: &Group, stream: &StreamName) -> Result<bool, 
             }
             None => {
                 let full = ApiError::new(shared::LIMIT_EXCEEDED, "Resource limit exceeded.");
-                plan.fewer::<Created>(&format!("{}:", group.name), EMPTY_STREAMS_MAX, full);
-                plan.create(New {
+                plan.require_fewer_than::<CreatedStream>(
+                    &format!("{}:", group.name),
+                    EMPTY_STREAMS_MAX,
+                    full,
+                );
+                plan.create(NewDocument {
                     name: &document,
-                    value: &Created { created: now },
+                    value: &CreatedStream { created: now },
                     tags: &BTreeMap::new(),
                     secret: None,
                 })?;
@@ -164,11 +168,11 @@ async fn note(cx: &Context, group: &Group, stream: &StreamName) -> Result<bool, 
 }
 
 /// Removes the documents of streams after a day. Those with events need none.
-pub(super) fn forget(cx: &Context) -> Kept<'_> {
+pub(super) fn remove_old_stream_documents(cx: &Context) -> PeriodicTaskFuture<'_> {
     Box::pin(async move {
         let end_ms = cx.platform.unix_ms().saturating_sub(DAY_MS);
         let mut old = Vec::new();
-        cx.each::<Created>("", |found| {
+        cx.each::<CreatedStream>("", |found| {
             if found.value.created.0 < end_ms && old.len() < FORGOTTEN_MAX {
                 old.push(found.name);
             }
@@ -176,7 +180,8 @@ pub(super) fn forget(cx: &Context) -> Kept<'_> {
         .await?;
         for old in old.chunks(TRANSACTION_MAX) {
             let mut plan = cx.plan();
-            old.iter().for_each(|name| plan.remove::<Created>(name));
+            old.iter()
+                .for_each(|name| plan.remove::<CreatedStream>(name));
             cx.commit(plan).await?;
         }
         Ok(())
@@ -210,7 +215,7 @@ fn check(events: &[(u64, String)]) -> Result<(), ApiError> {
 /// Removes the events that a log group does not accept: "None of the log events in the batch can be
 /// more than 2 hours in the future", "more than 14 days in the past", or "from earlier than the
 /// retention period". The indexes are as in AWS's response.
-fn accepted(
+fn filter_accepted(
     events: &mut Vec<(u64, String)>,
     now_ms: u64,
     expired_ms: u64,
@@ -236,7 +241,7 @@ pub(super) async fn put(
 ) -> Result<PutLogEventsResponse, ApiError> {
     let name = group_name(cx, &input.log_group_name)?;
     let stream = input.log_stream_name;
-    let stream: StreamName = stream.parse().map_err(of_core)?;
+    let stream: StreamName = stream.parse().map_err(from_core)?;
     let event = |event: InputLogEvent| {
         let at = u64::try_from(event.timestamp).unwrap_or_default();
         (at, event.message)
@@ -251,10 +256,10 @@ pub(super) async fn put(
             return Err(no_stream());
         }
         // The next request need not query the workers. A full group has no room for the document.
-        let _ = note(cx, &group, &stream).await;
+        let _ = record_stream(cx, &group, &stream).await;
     }
     let now_ms = cx.platform.unix_ms();
-    let rejected = accepted(&mut events, now_ms, group.expired(cx).timestamp_ms());
+    let rejected = filter_accepted(&mut events, now_ms, group.expired(cx).timestamp_ms());
     let request = pb::AppendLogEventsRequest {
         account: cx.account().to_string(),
         group: group.name.to_string(),
@@ -311,20 +316,20 @@ async fn append(cx: &Context, mut request: pb::AppendLogEventsRequest) -> Result
 
 #[cfg(test)]
 mod tests {
-    use hearth_kit::{Memory, run};
+    use hearth_kit::{InMemoryPlatform, run};
 
     use super::*;
 
     #[test]
     fn all_old_streams_are_forgotten_at_once() {
-        let memory = Memory::new(0);
+        let memory = InMemoryPlatform::new(0);
         let cx = memory.context(&"123456789012".parse().unwrap());
         let make = |names: std::ops::Range<usize>| {
             for name in names {
                 let mut plan = cx.plan();
-                let stream = New {
+                let stream = NewDocument {
                     name: &format!("g:{name}"),
-                    value: &Created {
+                    value: &CreatedStream {
                         created: UnixMs(cx.platform.unix_ms()),
                     },
                     tags: &BTreeMap::new(),
@@ -337,9 +342,9 @@ mod tests {
         make(0..2 * TRANSACTION_MAX + 1);
         memory.advance(DAY_MS + 1);
         make(900..901);
-        run(forget(&cx)).unwrap();
+        run(remove_old_stream_documents(&cx)).unwrap();
         let mut left = Vec::new();
-        run(cx.each::<Created>("", |found| left.push(found.name))).unwrap();
+        run(cx.each::<CreatedStream>("", |found| left.push(found.name))).unwrap();
         assert_eq!(left, ["g:900"]);
     }
 
@@ -371,7 +376,7 @@ mod tests {
             now + 2 * HOUR_MS + 1,
         ];
         let mut batch = events(&times);
-        let rejected = accepted(&mut batch, now, now - DAY_MS).unwrap();
+        let rejected = filter_accepted(&mut batch, now, now - DAY_MS).unwrap();
         assert_eq!(batch, events(&times[2..4]));
         let indexes = (
             rejected.too_old_log_event_end_index,
@@ -379,6 +384,6 @@ mod tests {
             rejected.too_new_log_event_start_index,
         );
         assert_eq!(indexes, (Some(1), Some(2), Some(4)));
-        assert_eq!(accepted(&mut events(&[now]), now, 0), None);
+        assert_eq!(filter_accepted(&mut events(&[now]), now, 0), None);
     }
 }

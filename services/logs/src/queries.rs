@@ -4,18 +4,18 @@
 use std::collections::BTreeMap;
 
 use hearth_aws_protocol::{ApiError, codes as shared};
-use hearth_core::logs::page::Position;
-use hearth_core::logs::{GroupIdentifier, GroupName, Streams};
-use hearth_core::store::{Stored, TRANSACTION_MAX};
-use hearth_kit::{Context, New, page, too_many_writers};
+use hearth_core::logs::page::EventPosition;
+use hearth_core::logs::{GroupIdentifier, GroupName, StreamSelection};
+use hearth_core::store::{DocumentType, TRANSACTION_MAX};
+use hearth_kit::{Context, NewDocument, page, too_many_writers};
 use hearth_node::blocking;
 use serde::{Deserialize, Serialize};
 
-use super::errors::{invalid, of_core};
+use super::errors::{from_core, invalid};
 use super::groups::signed;
-use super::insights::{Malformed, Query, RESULTS_MAX, fields};
-use super::merge::Wanted;
-use super::searches::{self, Searches};
+use super::insights::{Query, QuerySyntaxError, RESULTS_MAX, fields};
+use super::merge::EventSelection;
+use super::searches::{self, LocalQueries};
 use super::{named_group, settings, workers};
 use crate::{
     DescribeQueriesRequest, DescribeQueriesResponse, GetLogGroupFieldsRequest,
@@ -38,7 +38,7 @@ const FIELDS_EVENTS: usize = 1_000;
 
 /// The status of a query.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Status {
+pub(super) enum QueryState {
     #[default]
     Scheduled,
     Running,
@@ -48,7 +48,7 @@ pub(super) enum Status {
     Timeout,
 }
 
-impl Status {
+impl QueryState {
     pub(super) fn is_ended(self) -> bool {
         !matches!(self, Self::Scheduled | Self::Running)
     }
@@ -60,7 +60,7 @@ impl Status {
 
 /// The parameters of a query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Asked {
+pub(super) struct QueryParams {
     pub(super) groups: Vec<GroupName>,
     pub(super) text: String,
     pub(super) from_ms: u64,
@@ -72,18 +72,18 @@ pub(super) struct Asked {
 
 /// A query. The document has the query's id.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Known {
-    asked: Asked,
+struct StoredQuery {
+    asked: QueryParams,
     created_ms: u64,
-    status: Status,
+    status: QueryState,
 }
 
-impl Stored for Known {
+impl DocumentType for StoredQuery {
     const KIND: &'static str = "logs/query";
 }
 
 /// Returns the error for a malformed query, with the position of the problem.
-pub(super) fn malformed(text: &str, fault: &Malformed) -> ApiError {
+pub(super) fn malformed(text: &str, fault: &QuerySyntaxError) -> ApiError {
     let before = text.get(..fault.at).unwrap_or(text);
     let line = before.matches('\n').count() + 1;
     let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
@@ -112,9 +112,9 @@ async fn groups(cx: &Context, input: &StartQueryRequest) -> Result<Vec<GroupName
     }
     let mut groups: Vec<GroupName> = Vec::new();
     for text in list {
-        let identifier: GroupIdentifier = text.parse().map_err(of_core)?;
+        let identifier: GroupIdentifier = text.parse().map_err(from_core)?;
         let name = identifier.within(&cx.region, cx.account());
-        let group = settings::group(cx, name.map_err(of_core)?).await?;
+        let group = settings::group(cx, name.map_err(from_core)?).await?;
         group.check(cx).await.map_err(|error| {
             if error.code() != codes::RESOURCE_NOT_FOUND {
                 return error;
@@ -153,8 +153,8 @@ pub(super) async fn start(
     let text = input.query_string;
     Query::parse(&text, groups.len() == 1).map_err(|fault| malformed(&text, &fault))?;
     let limit = input.limit.and_then(|limit| usize::try_from(limit).ok());
-    let known = Known {
-        asked: Asked {
+    let known = StoredQuery {
+        asked: QueryParams {
             groups,
             text,
             from_ms: from_s.saturating_mul(1_000),
@@ -162,13 +162,13 @@ pub(super) async fn start(
             limit: limit.unwrap_or(RESULTS_MAX).min(RESULTS_MAX),
         },
         created_ms: cx.platform.unix_ms(),
-        status: Status::Running,
+        status: QueryState::Running,
     };
     let id = cx.uuid();
     let mut plan = cx.plan();
     let full = ApiError::new(shared::LIMIT_EXCEEDED, "Resource limit exceeded.");
-    plan.fewer::<Known>("", QUERIES_MAX, full);
-    plan.create(New {
+    plan.require_fewer_than::<StoredQuery>("", QUERIES_MAX, full);
+    plan.create(NewDocument {
         name: &id,
         value: &known,
         tags: &BTreeMap::new(),
@@ -177,8 +177,8 @@ pub(super) async fn start(
     if !cx.commit(plan).await? {
         return Err(too_many_writers());
     }
-    cx.part::<Searches>()
-        .progress(cx.account(), &id, (&known.asked, known.status));
+    cx.part::<LocalQueries>()
+        .progress(cx.account(), &id, &known.asked, known.status);
     Ok(StartQueryResponse { query_id: Some(id) })
 }
 
@@ -189,13 +189,13 @@ fn no_query() -> ApiError {
 
 /// Whether a client has stopped a query, possibly through another gateway.
 pub(super) async fn is_stopped(cx: &Context, id: &str) -> bool {
-    let known = cx.get::<Known>(id).await;
-    known.is_ok_and(|known| known.is_none_or(|one| one.value.status == Status::Cancelled))
+    let known = cx.get::<StoredQuery>(id).await;
+    known.is_ok_and(|known| known.is_none_or(|one| one.value.status == QueryState::Cancelled))
 }
 
 /// Records the completion of a query that this gateway ran.
-pub(super) async fn ended(cx: &Context, id: &str, status: Status) {
-    let noted = cx.update::<Known, _>(id, |found| {
+pub(super) async fn record_completion(cx: &Context, id: &str, status: QueryState) {
+    let noted = cx.update::<StoredQuery, _>(id, |found| {
         if !found.value.status.is_ended() {
             found.value.status = status;
         }
@@ -208,7 +208,7 @@ pub(super) async fn ended(cx: &Context, id: &str, status: Status) {
 
 /// Returns the groups that a query reads. An unknown query has none.
 pub(super) async fn groups_of(cx: &Context, id: &str) -> Result<Vec<GroupName>, ApiError> {
-    let known = cx.get::<Known>(id).await?;
+    let known = cx.get::<StoredQuery>(id).await?;
     Ok(known
         .map(|known| known.value.asked.groups)
         .unwrap_or_default())
@@ -219,16 +219,20 @@ pub(super) async fn results(
     input: GetQueryResultsRequest,
 ) -> Result<GetQueryResultsResponse, ApiError> {
     let id = input.query_id;
-    let known = cx.get::<Known>(&id).await?.ok_or_else(no_query)?.value;
+    let known = cx
+        .get::<StoredQuery>(&id)
+        .await?
+        .ok_or_else(no_query)?
+        .value;
     let from = match input.next_token.as_deref() {
         Some(token) => page::after(token).and_then(|text| text.parse::<usize>().ok()),
         None => Some(0),
     };
     let from = from.ok_or_else(|| invalid("The specified nextToken is invalid."))?;
-    let searches = cx.part::<Searches>();
-    let progress = searches.progress(cx.account(), &id, (&known.asked, known.status));
+    let searches = cx.part::<LocalQueries>();
+    let progress = searches.progress(cx.account(), &id, &known.asked, known.status);
     let status = match known.status {
-        Status::Cancelled => Status::Cancelled,
+        QueryState::Cancelled => QueryState::Cancelled,
         _ => progress.status,
     };
     let most = input.max_items.and_then(|most| usize::try_from(most).ok());
@@ -266,15 +270,15 @@ pub(super) async fn stop(
     input: StopQueryRequest,
 ) -> Result<StopQueryResponse, ApiError> {
     let id = input.query_id;
-    let stopped = cx.update::<Known, _>(&id, |found| {
+    let stopped = cx.update::<StoredQuery, _>(&id, |found| {
         if found.value.status.is_ended() {
             return Err(invalid("The specified query is not running."));
         }
-        found.value.status = Status::Cancelled;
+        found.value.status = QueryState::Cancelled;
         Ok(())
     });
     stopped.await?.ok_or_else(no_query)?;
-    cx.part::<Searches>().stop(cx.account(), &id);
+    cx.part::<LocalQueries>().stop(cx.account(), &id);
     Ok(StopQueryResponse {
         success: Some(true),
     })
@@ -285,13 +289,13 @@ pub(super) async fn describe(
     input: DescribeQueriesRequest,
 ) -> Result<DescribeQueriesResponse, ApiError> {
     let limit = usize::try_from(input.max_results.unwrap_or(1_000)).unwrap_or(1);
-    let page = page::Sorted::new(input.next_token.as_deref(), true, limit);
+    let page = page::SortedPage::new(input.next_token.as_deref(), true, limit);
     let mut page = page.ok_or_else(|| invalid("The specified nextToken is invalid."))?;
     let group = input.log_group_name.as_deref();
     let is_other = input
         .query_language
         .is_some_and(|language| language != "CWLI");
-    cx.each::<Known>("", |found| {
+    cx.each::<StoredQuery>("", |found| {
         let (id, known) = (found.name, found.value);
         let is_of_group =
             |wanted: &str| known.asked.groups.iter().any(|one| one.as_str() == wanted);
@@ -309,9 +313,9 @@ pub(super) async fn describe(
     })
 }
 
-fn shown(id: String, known: &Known) -> QueryInfo {
-    let asked = &known.asked;
-    let sources = asked.groups.iter().map(|group| format!("\"{group}\""));
+fn shown(id: String, known: &StoredQuery) -> QueryInfo {
+    let request = &known.asked;
+    let sources = request.groups.iter().map(|group| format!("\"{group}\""));
     let sources: Vec<String> = sources.collect();
     QueryInfo {
         query_language: Some("CWLI".to_owned()),
@@ -319,29 +323,30 @@ fn shown(id: String, known: &Known) -> QueryInfo {
         query_string: Some(format!(
             "SOURCE {} START={} END={} | {}",
             sources.join(", "),
-            asked.from_ms,
-            asked.to_ms,
-            asked.text
+            request.from_ms,
+            request.to_ms,
+            request.text
         )),
         status: Some(known.status.name()),
         create_time: Some(signed(known.created_ms)),
-        log_group_name: asked.groups.first().map(ToString::to_string),
+        log_group_name: request.groups.first().map(ToString::to_string),
         ..QueryInfo::default()
     }
 }
 
 /// Deletes old queries.
-pub(super) async fn forget(cx: &Context) -> Result<(), ApiError> {
+pub(super) async fn delete_old_queries(cx: &Context) -> Result<(), ApiError> {
     let end_ms = cx.platform.unix_ms().saturating_sub(KEPT_MS);
     let mut all = Vec::new();
-    cx.each::<Known>("", |found| all.push((found.value.created_ms, found.name)))
+    cx.each::<StoredQuery>("", |found| all.push((found.value.created_ms, found.name)))
         .await?;
     all.sort_unstable();
     let old = all.partition_point(|(created_ms, _)| *created_ms < end_ms);
     all.truncate(old.max(all.len().saturating_sub(KEPT_MAX)));
     for old in all.chunks(TRANSACTION_MAX) {
         let mut plan = cx.plan();
-        old.iter().for_each(|(_, id)| plan.remove::<Known>(id));
+        old.iter()
+            .for_each(|(_, id)| plan.remove::<StoredQuery>(id));
         cx.commit(plan).await?;
     }
     Ok(())
@@ -352,13 +357,13 @@ pub(super) async fn record(
     input: GetLogRecordRequest,
 ) -> Result<GetLogRecordResponse, ApiError> {
     let pointer = input.log_record_pointer;
-    let pointed = searches::pointed(&pointer);
+    let pointed = searches::parse_pointer(&pointer);
     let (name, at) = pointed.ok_or_else(|| invalid("Invalid log record pointer"))?;
     let group = settings::group(cx, name).await?;
-    let wanted = Wanted {
+    let wanted = EventSelection {
         account: cx.account(),
         group: &group.name,
-        streams: &Streams::All,
+        streams: &StreamSelection::All,
         bounds: at.max(group.expired(cx))..at.next(),
         is_ascending: true,
         count: 1,
@@ -375,7 +380,7 @@ pub(super) async fn record(
         ApiError::new(codes::RESOURCE_NOT_FOUND, text)
     })?;
     let log = format!("{}:{}", cx.account(), group.name);
-    let event = searches::of_log(&group.name, &log, found);
+    let event = searches::to_query_event(&group.name, &log, found);
     Ok(GetLogRecordResponse {
         log_record: Some(fields(event).into_iter().collect()),
     })
@@ -395,18 +400,18 @@ pub(super) async fn group_fields(
     let center_ms = center_ms.map(|at_s| at_s.saturating_mul(1_000));
     let now_ms = cx.platform.unix_ms();
     let end_ms = center_ms.map_or(now_ms, |at_ms| at_ms.saturating_add(FIELDS_MS / 2));
-    let begin = Position::start_of(end_ms.saturating_sub(FIELDS_MS)).max(group.expired(cx));
-    let wanted = Wanted {
+    let begin = EventPosition::start_of(end_ms.saturating_sub(FIELDS_MS)).max(group.expired(cx));
+    let wanted = EventSelection {
         account: cx.account(),
         group: &group.name,
-        streams: &Streams::All,
-        bounds: begin..Position::start_of(end_ms.saturating_add(1)),
+        streams: &StreamSelection::All,
+        bounds: begin..EventPosition::start_of(end_ms.saturating_add(1)),
         is_ascending: false,
         count: FIELDS_EVENTS,
         ingested_from_ms: group.deleted_ms(),
     };
     let found = workers(cx).read(&wanted).await?.events.into_iter();
-    let events = found.map(|event| searches::of_log(&group.name, "", event));
+    let events = found.map(|event| searches::to_query_event(&group.name, "", event));
     let events = events.collect();
     // Parsing megabytes of JSON is slow.
     let shares = blocking::run(move || searches::shares(events)).await;

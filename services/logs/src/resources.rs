@@ -5,12 +5,13 @@ use hearth_aws_protocol::model::Operation;
 use hearth_core::Arn;
 use hearth_core::logs::{GroupIdentifier, GroupName, LogArn, LogGroup, LogGroupChange};
 use hearth_kit::{
-    Checked, Context, Members, Scope, TagError, TagRequest, TagRules, Tags, TagsFuture,
+    ArnScope, AuthorizeFuture, Context, InputMembers, TagError, TagRequest, TagRules, Tags,
+    TagsFuture,
 };
 use serde_json::{Map, Value};
 
 use crate::destinations::Destination;
-use crate::errors::{invalid, of_core};
+use crate::errors::{from_core, invalid};
 use crate::vended::DeliveryDestination;
 use crate::{codes, queries, searches, settings};
 
@@ -34,8 +35,8 @@ const WHOLE: [&str; 11] = [
 pub(super) fn authorize<'a>(
     cx: &'a Context,
     operation: &'static Operation,
-    members: &'a Members,
-) -> Checked<'a> {
+    members: &'a InputMembers,
+) -> AuthorizeFuture<'a> {
     Box::pin(async move {
         if cx.caller.is_root() {
             return Ok(());
@@ -43,7 +44,9 @@ pub(super) fn authorize<'a>(
         let text = |name: &str| members.named.get(name).and_then(Value::as_str);
         let groups = match (text("queryId"), text("logRecordPointer")) {
             (Some(id), _) => queries::groups_of(cx, id).await?,
-            (_, Some(pointer)) => Vec::from_iter(searches::pointed(pointer).map(|(name, _)| name)),
+            (_, Some(pointer)) => {
+                Vec::from_iter(searches::parse_pointer(pointer).map(|(name, _)| name))
+            }
             _ => Vec::new(),
         };
         let arn = |group| cx.arn("logs", &format!("log-group:{group}:*"));
@@ -56,7 +59,7 @@ pub(super) fn authorize<'a>(
 /// Returns the tags of a resource. A stream has those of its group.
 pub(super) fn tags<'a>(cx: &'a Context, arn: Arn<'a>) -> TagsFuture<'a> {
     Box::pin(async move {
-        match arn.typed() {
+        match arn.type_and_id() {
             ("log-group", rest) => {
                 let found = cx
                     .get::<LogGroup>(rest.split(':').next().unwrap_or(rest))
@@ -76,7 +79,7 @@ pub(super) fn tags<'a>(cx: &'a Context, arn: Arn<'a>) -> TagsFuture<'a> {
 /// ARN in IAM policies when specifying permissions for all API actions except TagResource,
 /// UntagResource, and ListTagsForResource."
 pub(super) fn resources(
-    scope: Scope<'_>,
+    scope: ArnScope<'_>,
     operation: &str,
     members: &Map<String, Value>,
 ) -> Vec<String> {
@@ -111,9 +114,10 @@ pub(super) fn resources(
         {
             let name = text("destinationName").or_else(|| text("name"));
             let name = name.or_else(|| text("deliveryDestinationName"));
-            let kind = match is_delivery {
-                true => "delivery-destination",
-                false => "destination",
+            let kind = if is_delivery {
+                "delivery-destination"
+            } else {
+                "destination"
             };
             return vec![scope.arn("logs", &format!("{kind}:{}", name.unwrap_or("*")))];
         }
@@ -151,12 +155,12 @@ pub(crate) async fn tags_by_arn(cx: &Context, request: TagRequest) -> Result<Tag
             cx.apply_tags::<DeliveryDestination>(name, &request).await?
         }
         _ => {
-            let arn: LogArn = request.resource.parse().map_err(of_core)?;
+            let arn: LogArn = request.resource.parse().map_err(from_core)?;
             if arn.stream.is_some() {
                 return Err(invalid(format!("{arn} is not the ARN of a log group")));
             }
             let name = GroupIdentifier::Arn(arn).within(&cx.region, cx.account());
-            return group_tags(cx, name.map_err(of_core)?, &request).await;
+            return group_tags(cx, name.map_err(from_core)?, &request).await;
         }
     };
     let text = "The specified resource does not exist.";
@@ -165,7 +169,7 @@ pub(crate) async fn tags_by_arn(cx: &Context, request: TagRequest) -> Result<Tag
 
 /// Changes or lists the tags of a group, for the older operations that take its name.
 pub(crate) async fn tags_by_name(cx: &Context, request: TagRequest) -> Result<Tags, ApiError> {
-    group_tags(cx, request.resource.parse().map_err(of_core)?, &request).await
+    group_tags(cx, request.resource.parse().map_err(from_core)?, &request).await
 }
 
 async fn group_tags(cx: &Context, name: GroupName, request: &TagRequest) -> Result<Tags, ApiError> {

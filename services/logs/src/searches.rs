@@ -13,16 +13,16 @@ use futures::future::select;
 use futures::stream::FuturesUnordered;
 use hearth_aws_protocol::ApiError;
 use hearth_core::ids::AccountId;
-use hearth_core::logs::page::Position;
-use hearth_core::logs::{GroupName, Streams};
+use hearth_core::logs::page::EventPosition;
+use hearth_core::logs::{GroupName, StreamSelection};
 use hearth_kit::{Context, page};
 use hearth_node::blocking;
 use tokio::sync::Notify;
 use tracing::warn;
 
-use super::insights::{Event, Query, Run, Shown};
-use super::merge::{LogEvent, Wanted};
-use super::queries::{self, Asked, Status};
+use super::insights::{Event, Query, QueryRun, ResultRow};
+use super::merge::{EventSelection, LogEvent};
+use super::queries::{self, QueryParams, QueryState};
 use super::settings::{self, Group};
 use super::workers;
 
@@ -42,9 +42,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// The progress of a query.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Progress {
-    pub(super) status: Status,
-    pub(super) results: Arc<Vec<Shown>>,
+pub(super) struct QueryProgress {
+    pub(super) status: QueryState,
+    pub(super) results: Arc<Vec<ResultRow>>,
     /// The estimated size of the final results in bytes.
     size: usize,
     pub(super) matched: usize,
@@ -54,17 +54,17 @@ pub(super) struct Progress {
 
 /// A query on this gateway.
 #[derive(Debug)]
-struct Search {
+struct LocalQuery {
     account: AccountId,
     id: String,
-    asked: Asked,
-    progress: Mutex<Progress>,
+    asked: QueryParams,
+    progress: Mutex<QueryProgress>,
 }
 
 /// The node component that holds this gateway's queries, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Searches {
-    all: Mutex<Vec<Arc<Search>>>,
+pub(super) struct LocalQueries {
+    all: Mutex<Vec<Arc<LocalQuery>>>,
     added: Notify,
 }
 
@@ -72,41 +72,44 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Search {
-    fn status(&self) -> Status {
+impl LocalQuery {
+    fn status(&self) -> QueryState {
         locked(&self.progress).status
     }
 }
 
-impl Searches {
+impl LocalQueries {
     /// Returns the progress of a query, and starts running it if this gateway does not know it.
     /// `status` is the one that the controllers know. A query without results does not run again.
     pub(super) fn progress(
         &self,
         account: &AccountId,
         id: &str,
-        (asked, status): (&Asked, Status),
-    ) -> Progress {
+        asked: &QueryParams,
+        status: QueryState,
+    ) -> QueryProgress {
         let mut all = locked(&self.all);
         let mut known = all.iter();
         let known = known.find(|one| one.id == id && one.account == *account);
         if let Some(known) = known {
             return locked(&known.progress).clone();
         }
-        let progress = Progress {
+        let progress = QueryProgress {
             status: match status {
-                Status::Scheduled | Status::Running | Status::Complete => Status::Scheduled,
+                QueryState::Scheduled | QueryState::Running | QueryState::Complete => {
+                    QueryState::Scheduled
+                }
                 ended => ended,
             },
-            ..Progress::default()
+            ..QueryProgress::default()
         };
-        all.push(Arc::new(Search {
+        all.push(Arc::new(LocalQuery {
             account: account.clone(),
             id: id.to_owned(),
             asked: asked.clone(),
             progress: Mutex::new(progress.clone()),
         }));
-        forget_some(&mut all);
+        evict_oldest(&mut all);
         self.added.notify_one();
         progress
     }
@@ -116,25 +119,27 @@ impl Searches {
         let all = locked(&self.all);
         let mut known = all.iter();
         if let Some(known) = known.find(|one| one.id == id && one.account == *account) {
-            locked(&known.progress).status = Status::Cancelled;
+            locked(&known.progress).status = QueryState::Cancelled;
         }
     }
 
     /// Returns the next waiting query.
-    fn next(&self) -> Option<Arc<Search>> {
+    fn next(&self) -> Option<Arc<LocalQuery>> {
         let all = locked(&self.all);
         let mut all = all.iter();
-        let next = all.find(|one| one.status() == Status::Scheduled).cloned();
+        let next = all
+            .find(|one| one.status() == QueryState::Scheduled)
+            .cloned();
         if let Some(next) = &next {
-            locked(&next.progress).status = Status::Running;
+            locked(&next.progress).status = QueryState::Running;
         }
         next
     }
 }
 
 /// Evicts the oldest completed queries if there are too many results.
-fn forget_some(all: &mut Vec<Arc<Search>>) {
-    let size = |one: &Arc<Search>| locked(&one.progress).size;
+fn evict_oldest(all: &mut Vec<Arc<LocalQuery>>) {
+    let size = |one: &Arc<LocalQuery>| locked(&one.progress).size;
     let mut sum: usize = all.iter().map(size).sum();
     while all.len() > KEPT_MAX || sum > KEPT_MAX_BYTES {
         let Some(oldest) = all.iter().position(|one| one.status().is_ended()) else {
@@ -146,7 +151,7 @@ fn forget_some(all: &mut Vec<Arc<Search>>) {
 
 /// Runs queries until the gateway exits.
 pub(super) async fn work(cx: Context) {
-    let searches = cx.part::<Searches>();
+    let searches = cx.part::<LocalQueries>();
     let mut running: FuturesUnordered<Pin<Box<dyn Future<Output = ()> + Send>>> =
         FuturesUnordered::new();
     loop {
@@ -165,38 +170,38 @@ pub(super) async fn work(cx: Context) {
 }
 
 /// Runs a query to completion.
-async fn search(cx: Context, search: Arc<Search>) {
+async fn search(cx: Context, search: Arc<LocalQuery>) {
     let status = match run(&cx, &search).await {
         Ok(status) => status,
         Err(error) => {
             warn!(query = %search.id, %error, "a query of log events failed");
-            Status::Failed
+            QueryState::Failed
         }
     };
     {
         let mut progress = locked(&search.progress);
-        if progress.status == Status::Running {
+        if progress.status == QueryState::Running {
             progress.status = status;
         }
     }
-    queries::ended(&cx, &search.id, search.status()).await;
+    queries::record_completion(&cx, &search.id, search.status()).await;
 }
 
 /// Reads the events of a query, group by group.
-async fn run(cx: &Context, search: &Arc<Search>) -> Result<Status, ApiError> {
-    let asked = &search.asked;
-    let query = Query::parse(&asked.text, asked.groups.len() == 1);
-    let query = query.map_err(|fault| queries::malformed(&asked.text, &fault))?;
+async fn run(cx: &Context, search: &Arc<LocalQuery>) -> Result<QueryState, ApiError> {
+    let request = &search.asked;
+    let query = Query::parse(&request.text, request.groups.len() == 1);
+    let query = query.map_err(|fault| queries::malformed(&request.text, &fault))?;
     let (is_ascending, began_ms) = (query.is_ascending, cx.platform.unix_ms());
-    let mut run = Run::new(query, asked.limit, began_ms);
-    for name in &asked.groups {
+    let mut run = QueryRun::new(query, request.limit, began_ms);
+    for name in &request.groups {
         let group = settings::group(cx, name.clone()).await?;
-        if asked.to_ms >= began_ms {
+        if request.to_ms >= began_ms {
             // Flush the last lines of functions first.
-            group.settle(cx).await?;
+            group.flush_output(cx).await?;
         }
-        let from = Position::start_of(asked.from_ms).max(group.expired(cx));
-        let mut bounds = from..Position::start_of(asked.to_ms.saturating_add(1));
+        let from = EventPosition::start_of(request.from_ms).max(group.expired(cx));
+        let mut bounds = from..EventPosition::start_of(request.to_ms.saturating_add(1));
         let (deleted, log) = (group.deleted_streams(), format!("{}:{name}", cx.account()));
         while bounds.start < bounds.end && !run.is_done() {
             let found = read(cx, &group, &bounds, is_ascending).await?;
@@ -216,25 +221,26 @@ async fn run(cx: &Context, search: &Arc<Search>) -> Result<Status, ApiError> {
                 for event in found.into_iter().filter(is_shown) {
                     // A regular expression can take seconds for one event.
                     let is_late = platform.unix_ms().saturating_sub(began_ms) > RUN_MS;
-                    if is_late || run.is_too_large() || search_here.status() != Status::Running {
+                    if is_late || run.is_too_large() || search_here.status() != QueryState::Running
+                    {
                         break;
                     }
-                    run.push(of_log(&group, &log, event));
+                    run.push(to_query_event(&group, &log, event));
                 }
                 run
             });
             run = pushing
                 .await
                 .map_err(|error| ApiError::internal_failure(error.to_string()))?;
-            let is_running = note(search, &run, (scanned, bytes));
+            let is_running = record_progress(search, &run, scanned, bytes);
             if !is_running || queries::is_stopped(cx, &search.id).await {
-                return Ok(Status::Cancelled);
+                return Ok(QueryState::Cancelled);
             }
             if run.is_too_large() {
-                return Ok(Status::Failed);
+                return Ok(QueryState::Failed);
             }
             if cx.platform.unix_ms().saturating_sub(began_ms) > RUN_MS {
-                return Ok(Status::Timeout);
+                return Ok(QueryState::Timeout);
             }
         }
     }
@@ -250,20 +256,20 @@ async fn run(cx: &Context, search: &Arc<Search>) -> Result<Status, ApiError> {
         finished.map_err(|error| ApiError::internal_failure(error.to_string()))?;
     let mut progress = locked(&search.progress);
     (progress.results, progress.size) = (Arc::new(results), size);
-    Ok(Status::Complete)
+    Ok(QueryState::Complete)
 }
 
 /// Reads a page of a group. A busy worker is retried.
 async fn read(
     cx: &Context,
     group: &Group,
-    bounds: &std::ops::Range<Position>,
+    bounds: &std::ops::Range<EventPosition>,
     is_ascending: bool,
 ) -> Result<Vec<LogEvent>, ApiError> {
-    let wanted = Wanted {
+    let wanted = EventSelection {
         account: cx.account(),
         group: &group.name,
-        streams: &Streams::All,
+        streams: &StreamSelection::All,
         bounds: bounds.clone(),
         is_ascending,
         count: PAGE,
@@ -281,7 +287,7 @@ async fn read(
 }
 
 /// Records the progress of a run. Returns `false` if the query was stopped.
-fn note(search: &Search, run: &Run, (scanned, bytes): (usize, usize)) -> bool {
+fn record_progress(search: &LocalQuery, run: &QueryRun, scanned: usize, bytes: usize) -> bool {
     let mut progress = locked(&search.progress);
     progress.matched = run.matched();
     progress.scanned += scanned;
@@ -289,11 +295,11 @@ fn note(search: &Search, run: &Run, (scanned, bytes): (usize, usize)) -> bool {
     if progress.results.len() < run.results().len() {
         progress.results = Arc::new(run.results().to_vec());
     }
-    progress.status == Status::Running
+    progress.status == QueryState::Running
 }
 
 /// Returns an event as queries see it.
-pub(super) fn of_log(group: &GroupName, log: &str, event: LogEvent) -> Event {
+pub(super) fn to_query_event(group: &GroupName, log: &str, event: LogEvent) -> Event {
     let at: String = event
         .at
         .to_bytes()
@@ -311,7 +317,7 @@ pub(super) fn of_log(group: &GroupName, log: &str, event: LogEvent) -> Event {
 }
 
 /// Returns the group and the position of an event by its pointer.
-pub(super) fn pointed(pointer: &str) -> Option<(GroupName, Position)> {
+pub(super) fn parse_pointer(pointer: &str) -> Option<(GroupName, EventPosition)> {
     let text = page::after(pointer)?;
     let (digits, group) = text.split_once(':')?;
     let mut at = [0; 18];
@@ -319,7 +325,7 @@ pub(super) fn pointed(pointer: &str) -> Option<(GroupName, Position)> {
         let digits = digits.get(2 * index..2 * index + 2)?;
         *byte = u8::from_str_radix(digits, 16).ok()?;
     }
-    Some((group.parse().ok()?, Position::from_bytes(at)))
+    Some((group.parse().ok()?, EventPosition::from_bytes(at)))
 }
 
 /// Returns the shares of events that have each field, the most frequent first.
@@ -345,16 +351,19 @@ mod tests {
 
     #[test]
     fn an_event_is_found_again_by_its_pointer() {
-        let (group, at) = ("/aws/lambda/f".parse().unwrap(), Position::new(5, 6, 7));
+        let (group, at) = (
+            "/aws/lambda/f".parse().unwrap(),
+            EventPosition::new(5, 6, 7),
+        );
         let event = LogEvent {
             at,
             ingested_ms: 5,
             stream: "s".to_owned(),
             message: "m".to_owned(),
         };
-        let event = of_log(&group, "l", event);
-        assert_eq!(pointed(&event.pointer), Some((group, at)));
-        assert_eq!(pointed("AAAA"), None);
+        let event = to_query_event(&group, "l", event);
+        assert_eq!(parse_pointer(&event.pointer), Some((group, at)));
+        assert_eq!(parse_pointer("AAAA"), None);
         assert_eq!(shares(vec![event])[0].1, 100);
     }
 }

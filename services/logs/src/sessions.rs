@@ -13,16 +13,16 @@ pub(super) const SESSIONS_MAX: usize = 16;
 
 /// The counts of sessions by account.
 #[derive(Debug, Default)]
-pub(super) struct Sessions(Mutex<HashMap<AccountId, usize>>);
+pub(super) struct SessionCounts(Mutex<HashMap<AccountId, usize>>);
 
 /// A session of an account. It ends when this is dropped.
 #[derive(Debug)]
 pub(super) struct SessionSlot {
-    sessions: Arc<Sessions>,
+    sessions: Arc<SessionCounts>,
     account: AccountId,
 }
 
-impl Sessions {
+impl SessionCounts {
     fn counts(&self) -> MutexGuard<'_, HashMap<AccountId, usize>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -60,7 +60,7 @@ mod tests {
 
     #[test]
     fn an_account_with_many_sessions_leaves_others_theirs() {
-        let sessions = Arc::new(Sessions::default());
+        let sessions = Arc::new(SessionCounts::default());
         let ids = ["111111111111", "222222222222"];
         let [greedy, other] = ids.map(|id| id.parse::<AccountId>().unwrap());
         let all = (0..=SESSIONS_MAX).filter_map(|_| sessions.begin(&greedy));

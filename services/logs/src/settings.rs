@@ -8,12 +8,12 @@ use hearth_aws_protocol::{ApiError, codes as shared};
 use hearth_core::ids::UnixMs;
 use hearth_core::limits::TAGS_MAX;
 use hearth_core::logs::group::GROUPS_MAX;
-use hearth_core::logs::page::Position;
+use hearth_core::logs::page::EventPosition;
 use hearth_core::logs::{GroupName, LogGroup, LogGroupChange};
-use hearth_kit::{Context, Found, New, too_many_writers};
+use hearth_kit::{Context, NewDocument, StoredDocument, too_many_writers};
 
-use super::errors::{invalid, no_group, of_core};
-use super::workers::{FoundGroup, FoundStream, Listed};
+use super::errors::{from_core, invalid, no_group};
+use super::workers::{WorkerListing, WorkerLogGroup, WorkerLogStream};
 
 /// A group with its settings.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub(super) struct Group {
 
 impl Group {
     /// Whether a request created the group, or changed it while it existed.
-    pub(super) fn is_made(&self) -> bool {
+    pub(super) fn is_explicitly_created(&self) -> bool {
         let agreed = self.agreed.as_ref();
         agreed.is_some_and(|group| group.created.is_some())
     }
@@ -50,7 +50,7 @@ impl Group {
         &self,
         cx: &Context,
         prefix: &str,
-    ) -> Result<Listed<FoundStream>, ApiError> {
+    ) -> Result<WorkerListing<WorkerLogStream>, ApiError> {
         let listed = workers(cx).streams(cx.account(), &self.name, prefix, self.deleted_ms());
         let mut listed = listed.await?;
         let deleted = self.deleted_streams();
@@ -62,17 +62,17 @@ impl Group {
     }
 
     /// Returns the position before which events have expired.
-    pub(super) fn expired(&self, cx: &Context) -> Position {
+    pub(super) fn expired(&self, cx: &Context) -> EventPosition {
         let agreed = self.agreed.as_ref();
         let retention = agreed.and_then(|group| group.retention);
         let now = UnixMs(cx.platform.unix_ms());
-        retention.map_or(Position::FIRST, |days| {
-            Position::start_of(days.horizon(now).0)
+        retention.map_or(EventPosition::FIRST, |days| {
+            EventPosition::start_of(days.expiry_cutoff(now).0)
         })
     }
 
     /// Returns the workers' data about the group.
-    async fn listed(&self, cx: &Context) -> Result<Listed<FoundGroup>, ApiError> {
+    async fn listed(&self, cx: &Context) -> Result<WorkerListing<WorkerLogGroup>, ApiError> {
         let deleted = [(self.name.clone(), self.deleted_ms())];
         let deleted: &[_] = if deleted[0].1 > 0 { &deleted } else { &[] };
         let account = cx.account();
@@ -89,7 +89,7 @@ impl Group {
 
     /// Makes the workers flush all output so far, so that it gets its timestamp. Returns the latest
     /// such time, by the workers' clocks.
-    pub(super) async fn settle(&self, cx: &Context) -> Result<u64, ApiError> {
+    pub(super) async fn flush_output(&self, cx: &Context) -> Result<u64, ApiError> {
         // Workers flush their buffered events before they respond.
         let listed = self.listed(cx).await?;
         Ok(latest(&listed.found))
@@ -97,7 +97,7 @@ impl Group {
 
     /// Checks that the group exists.
     pub(super) async fn check(&self, cx: &Context) -> Result<(), ApiError> {
-        if self.is_made() {
+        if self.is_explicitly_created() {
             return Ok(());
         }
         match self.has_events(cx).await? {
@@ -109,7 +109,7 @@ impl Group {
 }
 
 /// Returns the time of the clock that is furthest ahead, or 0 without any clock.
-fn latest(found: &[FoundGroup]) -> u64 {
+fn latest(found: &[WorkerLogGroup]) -> u64 {
     let clocks = found.iter().map(|group| group.now_ms);
     clocks.max().unwrap_or_default()
 }
@@ -138,12 +138,12 @@ pub(super) async fn change(
 ) -> Result<LogGroup, ApiError> {
     let known = group(cx, name).await?;
     // A group that was created exists, so the workers need not be queried.
-    let has_events = if known.is_made() {
+    let has_events = if known.is_explicitly_created() {
         false
     } else {
-        let answer = known.has_events(cx).await?;
-        answer
-            .or_else(|| taken_for(&change))
+        let response = known.has_events(cx).await?;
+        response
+            .or_else(|| assumes_events(&change))
             .ok_or_else(missing_workers)?
     };
     let now = UnixMs(cx.platform.unix_ms());
@@ -151,21 +151,21 @@ pub(super) async fn change(
     for mut plan in cx.attempts() {
         let found = cx.get::<LogGroup>(known.name.as_str()).await?;
         let before = found.as_ref().map(|found| &found.value);
-        let before = before.filter(|group| !group.is_forgotten(now));
-        let changed = LogGroup::changed(before, &known.name, &change, has_events, now);
-        let changed = changed.map_err(of_core)?;
+        let before = before.filter(|group| !group.is_expired_tombstone(now));
+        let changed = LogGroup::apply_change(before, &known.name, &change, has_events, now);
+        let changed = changed.map_err(from_core)?;
         check_tags(&changed)?;
         match found {
-            Some(found) => plan.replace(&Found {
+            Some(found) => plan.replace(&StoredDocument {
                 value: changed.clone(),
                 ..found
             })?,
             None => {
                 if !has_room {
-                    make_room(cx).await?;
+                    evict_oldest_deletion(cx).await?;
                 }
-                plan.fewer::<LogGroup>("", GROUPS_MAX, full());
-                plan.create(New {
+                plan.require_fewer_than::<LogGroup>("", GROUPS_MAX, full());
+                plan.create(NewDocument {
                     name: known.name.as_str(),
                     value: &changed,
                     tags: &BTreeMap::new(),
@@ -200,10 +200,11 @@ fn check_tags(group: &LogGroup) -> Result<(), ApiError> {
 
 /// Removes the oldest retained deletion record from an account that is at its group limit. If a
 /// worker missed that deletion, its events for that group reappear.
-async fn make_room(cx: &Context) -> Result<(), ApiError> {
-    let mut oldest: Option<Found<LogGroup>> = None;
-    let look = |found: Found<LogGroup>| {
-        let is_older = |oldest: &Found<LogGroup>| found.value.deleted < oldest.value.deleted;
+async fn evict_oldest_deletion(cx: &Context) -> Result<(), ApiError> {
+    let mut oldest: Option<StoredDocument<LogGroup>> = None;
+    let look = |found: StoredDocument<LogGroup>| {
+        let is_older =
+            |oldest: &StoredDocument<LogGroup>| found.value.deleted < oldest.value.deleted;
         if found.value.created.is_none() && oldest.as_ref().is_none_or(is_older) {
             oldest = Some(found);
         }
@@ -218,7 +219,7 @@ async fn make_room(cx: &Context) -> Result<(), ApiError> {
 
 /// Whether a group is assumed to have events when only unresponsive workers could tell. `None`: the
 /// change must wait for these workers.
-fn taken_for(change: &LogGroupChange) -> Option<bool> {
+fn assumes_events(change: &LogGroupChange) -> Option<bool> {
     match change {
         // The events stay deleted when a worker with such events returns.
         LogGroupChange::Delete => Some(true),
@@ -243,7 +244,7 @@ mod tests {
 
     #[test]
     fn lines_of_the_worker_whose_clock_is_ahead_are_settled_too() {
-        let found = |now_ms| FoundGroup {
+        let found = |now_ms| WorkerLogGroup {
             name: "g".parse().unwrap(),
             created_ms: 1,
             bytes: 1,
@@ -256,10 +257,13 @@ mod tests {
     #[test]
     fn groups_are_made_and_deleted_while_a_worker_is_away() {
         let tags = std::collections::BTreeMap::new();
-        assert_eq!(taken_for(&LogGroupChange::Create { tags }), Some(false));
-        assert_eq!(taken_for(&LogGroupChange::Delete), Some(true));
+        assert_eq!(
+            assumes_events(&LogGroupChange::Create { tags }),
+            Some(false)
+        );
+        assert_eq!(assumes_events(&LogGroupChange::Delete), Some(true));
         let retention = None;
         let change = LogGroupChange::SetRetention { retention };
-        assert_eq!(taken_for(&change), None);
+        assert_eq!(assumes_events(&change), None);
     }
 }

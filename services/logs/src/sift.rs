@@ -6,15 +6,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hearth_core::ids::AccountId;
 use hearth_core::logs::GroupName;
-use hearth_core::logs::page::{Scope, event_id};
+use hearth_core::logs::page::{TokenScope, event_id};
 use hearth_core::metrics::Point;
-use hearth_kit::{Mark, Mirror};
+use hearth_kit::{Mirror, VersionMarker};
 
-use super::deliver::{Message, MessageEvent, Owed};
-use super::measure::{Counted, minute_s};
+use super::deliver::{LogDelivery, MessageEvent, SubscriptionMessage};
+use super::measure::{FilterOutcome, minute_s};
 use super::merge::LogEvent;
-use super::metric_filters::{Counting, MetricFilter, split};
-use super::subscriptions::{Subscribed, Subscription};
+use super::metric_filters::{MetricFilter, MetricFilterView, split};
+use super::subscriptions::{CompiledSubscription, Subscription};
 
 /// The maximum bytes of messages in one document for a subscriber. A single message can be larger.
 /// The limit is that of function events, with room for base64.
@@ -22,22 +22,22 @@ const DOCUMENT_BYTES: usize = 512 * 1024;
 
 /// The filters of one log group, by name.
 #[derive(Debug, Default)]
-struct OfGroup {
-    counting: BTreeMap<String, Arc<Counting>>,
-    subscribed: BTreeMap<String, Arc<Subscribed>>,
+struct GroupFilters {
+    counting: BTreeMap<String, Arc<MetricFilterView>>,
+    subscribed: BTreeMap<String, Arc<CompiledSubscription>>,
 }
 
 /// The filters of an account.
 #[derive(Debug, Default)]
-pub(super) struct Filters {
-    groups: BTreeMap<String, OfGroup>,
+pub(super) struct AccountFilters {
+    groups: BTreeMap<String, GroupFilters>,
     /// The state of the documents that the filters were built from.
-    pub(super) marks: [Mark; 2],
+    pub(super) marks: [VersionMarker; 2],
 }
 
 /// A minute of a metric filter with a default value.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Minute {
+pub(super) struct FilterMinute {
     group: String,
     filter: String,
     at_s: u64,
@@ -45,25 +45,25 @@ pub(super) struct Minute {
 
 /// The documents for a subscriber, in the order of their events.
 #[derive(Debug)]
-pub(super) struct Parcel {
-    pub(super) owed: Owed,
+pub(super) struct SubscriberBatch {
+    pub(super) owed: LogDelivery,
     pub(super) documents: Vec<Bytes>,
 }
 
 /// The result of filtering a batch of events.
 #[derive(Debug, Default)]
-pub(super) struct Sifted {
+pub(super) struct FilterOutput {
     pub(super) points: Vec<Point>,
     /// Whether any event of these minutes matched.
-    pub(super) minutes: BTreeMap<Minute, bool>,
-    pub(super) parcels: Vec<Parcel>,
+    pub(super) minutes: BTreeMap<FilterMinute, bool>,
+    pub(super) parcels: Vec<SubscriberBatch>,
 }
 
-impl Filters {
+impl AccountFilters {
     /// Returns the filters of an account, as this gateway knows them.
-    pub(super) fn of(mirror: &Mirror, account: &AccountId) -> Self {
+    pub(super) fn for_account(mirror: &Mirror, account: &AccountId) -> Self {
         let marks = Self::marks(mirror, account);
-        let mut groups: BTreeMap<String, OfGroup> = BTreeMap::new();
+        let mut groups: BTreeMap<String, GroupFilters> = BTreeMap::new();
         for (document, filter) in mirror.all::<MetricFilter>(account, "") {
             let (group, name) = split(&document);
             let group = groups.entry(group.to_owned()).or_default();
@@ -78,7 +78,7 @@ impl Filters {
     }
 
     /// Returns the state of an account's filters now.
-    pub(super) fn marks(mirror: &Mirror, account: &AccountId) -> [Mark; 2] {
+    pub(super) fn marks(mirror: &Mirror, account: &AccountId) -> [VersionMarker; 2] {
         [
             mirror.mark::<MetricFilter>(account),
             mirror.mark::<Subscription>(account),
@@ -100,7 +100,7 @@ impl Filters {
     }
 
     /// Returns the value of a minute without matching events.
-    pub(super) fn default_of(&self, minute: &Minute) -> Option<Point> {
+    pub(super) fn default_of(&self, minute: &FilterMinute) -> Option<Point> {
         let filter = self
             .groups
             .get(&minute.group)?
@@ -110,31 +110,37 @@ impl Filters {
     }
 
     /// Applies the filters to new events of a group.
-    pub(super) fn sift(&self, owner: &str, group: &GroupName, events: &[LogEvent]) -> Sifted {
-        let mut sifted = Sifted::default();
+    pub(super) fn sift(&self, owner: &str, group: &GroupName, events: &[LogEvent]) -> FilterOutput {
+        let mut sifted = FilterOutput::default();
         let Some(filters) = self.groups.get(group.as_str()) else {
             return sifted;
         };
         for (name, filter) in &filters.counting {
-            sifted.count((group, name), filter, events);
+            sifted.count(group, name, filter, events);
         }
         for (name, filter) in &filters.subscribed {
-            let parcels = parcels(owner, (group, name), filter, events);
+            let parcels = subscriber_batches(owner, group, name, filter, events);
             sifted.parcels.extend(parcels);
         }
         sifted
     }
 }
 
-impl Minute {
+impl FilterMinute {
     /// Whether the minute has been over for a while.
     pub(super) fn is_over(&self, now_ms: u64) -> bool {
         now_ms / 1_000 >= self.at_s + 70
     }
 }
 
-impl Sifted {
-    fn count(&mut self, (group, name): (&GroupName, &str), filter: &Counting, events: &[LogEvent]) {
+impl FilterOutput {
+    fn count(
+        &mut self,
+        group: &GroupName,
+        name: &str,
+        filter: &MetricFilterView,
+        events: &[LogEvent],
+    ) {
         let Some(counter) = &filter.counter else {
             return;
         };
@@ -143,14 +149,14 @@ impl Sifted {
             let at_ms = event.at.timestamp_ms();
             let counted = counter.count(at_ms, &event.message);
             if counter.has_default() {
-                let minute = Minute {
+                let minute = FilterMinute {
                     group: group.to_string(),
                     filter: name.to_owned(),
                     at_s: minute_s(at_ms),
                 };
-                *self.minutes.entry(minute).or_default() |= counted != Counted::Other;
+                *self.minutes.entry(minute).or_default() |= counted != FilterOutcome::Other;
             }
-            if let Counted::Value(point) = counted {
+            if let FilterOutcome::Value(point) = counted {
                 self.points.push(point);
             }
         }
@@ -158,12 +164,13 @@ impl Sifted {
 }
 
 /// Returns the documents for a subscriber. Each has events of one log stream.
-fn parcels(
+fn subscriber_batches(
     owner: &str,
-    (group, name): (&GroupName, &str),
-    filter: &Subscribed,
+    group: &GroupName,
+    name: &str,
+    filter: &CompiledSubscription,
     events: &[LogEvent],
-) -> Vec<Parcel> {
+) -> Vec<SubscriberBatch> {
     let Some(pattern) = &filter.pattern else {
         return Vec::new();
     };
@@ -176,11 +183,11 @@ fn parcels(
     let parcel = |(stream, events): (&str, Vec<&LogEvent>)| {
         let document = |events: &[&LogEvent]| {
             let events = events.iter().map(|event| MessageEvent {
-                id: event_id(Scope::group(group), event.at),
+                id: event_id(TokenScope::group(group), event.at),
                 timestamp: event.at.timestamp_ms(),
                 message: event.message.as_str(),
             });
-            let message = Message {
+            let message = SubscriptionMessage {
                 message_type: "DATA_MESSAGE",
                 owner,
                 log_group: group.as_str(),
@@ -192,11 +199,11 @@ fn parcels(
         };
         // The key of a document determines its shard.
         let key = match (filter.is_random, events.first()) {
-            (true, Some(first)) => event_id(Scope::group(group), first.at),
+            (true, Some(first)) => event_id(TokenScope::group(group), first.at),
             _ => stream.chars().take(256).collect(),
         };
-        Parcel {
-            owed: Owed {
+        SubscriberBatch {
+            owed: LogDelivery {
                 group: group.to_string(),
                 target: filter.target.clone(),
                 key,

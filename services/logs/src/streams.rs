@@ -6,14 +6,14 @@ use hearth_kit::Context;
 use std::collections::BTreeMap;
 
 use crate::{DescribeLogStreamsRequest, DescribeLogStreamsResponse, LogStream};
-use hearth_core::logs::page::{DescribeQuery, DescribeRequest, Described, OrderBy, Scope};
+use hearth_core::logs::page::{DescribeEntry, DescribeQuery, DescribeRequest, OrderBy, TokenScope};
 
-use super::errors::of_core;
+use super::errors::from_core;
 use super::groups::signed;
-use super::workers::FoundStream;
+use super::workers::WorkerLogStream;
 use super::{put, settings};
 
-impl Described for FoundStream {
+impl DescribeEntry for WorkerLogStream {
     fn name(&self) -> &str {
         self.name.as_str()
     }
@@ -23,8 +23,8 @@ impl Described for FoundStream {
 }
 
 /// Deduplicates streams. A stream on several workers spans from its first event to its last.
-fn merged(found: Vec<FoundStream>) -> Vec<FoundStream> {
-    let mut by_name = BTreeMap::<_, FoundStream>::new();
+fn merged(found: Vec<WorkerLogStream>) -> Vec<WorkerLogStream> {
+    let mut by_name = BTreeMap::<_, WorkerLogStream>::new();
     for stream in found {
         let Some(known) = by_name.get_mut(&stream.name) else {
             by_name.insert(stream.name.clone(), stream);
@@ -50,16 +50,16 @@ pub(super) async fn describe(
     let request = DescribeRequest {
         prefix,
         pattern: None,
-        order: OrderBy::parse(input.order_by.as_deref()).map_err(of_core)?,
+        order: OrderBy::parse(input.order_by.as_deref()).map_err(from_core)?,
         is_descending: input.descending.unwrap_or_default(),
         token: input.next_token.as_deref(),
         limit: input.limit.map(i64::from),
     };
-    let query = DescribeQuery::new(Scope::group(&name), &request).map_err(of_core)?;
+    let query = DescribeQuery::new(TokenScope::group(&name), &request).map_err(from_core)?;
     let group = settings::group(cx, name).await?;
     let prefix = prefix.unwrap_or_default();
     let found = group.streams(cx, prefix).await?.found;
-    let created = put::created(cx, &group, prefix).await?;
+    let created = put::created_streams(cx, &group, prefix).await?;
     if found.is_empty() && created.is_empty() {
         group.check(cx).await?;
     }
@@ -68,7 +68,7 @@ pub(super) async fn describe(
     streams.retain(|stream| stream.last_event_ms >= expired_ms);
     for (name, created) in created {
         if !streams.iter().any(|stream| stream.name == name) {
-            streams.push(FoundStream {
+            streams.push(WorkerLogStream {
                 name,
                 first_event_ms: created.0,
                 last_event_ms: 0,
@@ -79,8 +79,8 @@ pub(super) async fn describe(
     let page = query.page(&streams);
     let arn = group_arn(cx, group.name);
     // A stream without events has only a creation time.
-    let time = |stream: &FoundStream, ms| (stream.last_event_ms > 0).then(|| signed(ms));
-    let document = |stream: &&FoundStream| LogStream {
+    let time = |stream: &WorkerLogStream, ms| (stream.last_event_ms > 0).then(|| signed(ms));
+    let document = |stream: &&WorkerLogStream| LogStream {
         log_stream_name: Some(stream.name.to_string()),
         creation_time: Some(signed(stream.first_event_ms)),
         first_event_timestamp: time(stream, stream.first_event_ms),
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn a_stream_of_two_workers_is_one() {
-        let found = |name: &str, first, last| FoundStream {
+        let found = |name: &str, first, last| WorkerLogStream {
             name: name.parse().unwrap(),
             first_event_ms: first,
             last_event_ms: last,

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 
 use hearth_aws_protocol::{ApiError, codes as shared};
 use hearth_core::logs::{GroupName, Pattern};
-use hearth_core::store::Stored;
+use hearth_core::store::DocumentType;
 use hearth_kit::requests::GetFunctionConfiguration;
-use hearth_kit::{Context, Found, New, Watched, page, too_many_writers};
+use hearth_kit::{Context, NewDocument, StoredDocument, WatchedDocument, page, too_many_writers};
 use serde::{Deserialize, Serialize};
 
-use super::deliver::{self, Owed, Target};
-use super::errors::{invalid, of_core};
+use super::deliver::{self, LogDelivery, SubscriptionTarget};
+use super::errors::{from_core, invalid};
 use super::groups::signed;
 use super::metric_filters::{PAGE, split};
 use super::{destinations, group_name, settings};
@@ -30,31 +30,31 @@ const BY_STREAM: &str = "ByLogStream";
 pub(super) struct Subscription {
     created_ms: u64,
     pattern: String,
-    target: Target,
+    target: SubscriptionTarget,
     distribution: String,
 }
 
-impl Stored for Subscription {
+impl DocumentType for Subscription {
     const KIND: &'static str = "logs/subscription-filter";
 }
 
 /// The view of a subscription that readers of new events need.
 #[derive(Debug)]
-pub(super) struct Subscribed {
+pub(super) struct CompiledSubscription {
     pub(super) since_ms: u64,
     /// The filter pattern. `None`: a later release wrote it.
     pub(super) pattern: Option<Pattern>,
-    pub(super) target: Target,
+    pub(super) target: SubscriptionTarget,
     /// Whether the events of a log stream may go to several shards.
     pub(super) is_random: bool,
 }
 
-impl Watched for Subscription {
-    type View = Subscribed;
+impl WatchedDocument for Subscription {
+    type View = CompiledSubscription;
 
-    fn view(found: Found<Self>) -> Subscribed {
+    fn view(found: StoredDocument<Self>) -> CompiledSubscription {
         let subscription = found.value;
-        Subscribed {
+        CompiledSubscription {
             since_ms: subscription.created_ms,
             pattern: Pattern::parse(&subscription.pattern).ok(),
             target: subscription.target,
@@ -64,7 +64,7 @@ impl Watched for Subscription {
 }
 
 /// Checks the kind of a target, and whether it needs a role.
-fn check_target(cx: &Context, target: &Target) -> Result<(), ApiError> {
+fn check_target(cx: &Context, target: &SubscriptionTarget) -> Result<(), ApiError> {
     let is_own = target.account() == cx.account().as_str();
     match (target.service(), target.role.as_deref()) {
         ("lambda", _) if !is_own => Err(ApiError::new(
@@ -90,7 +90,7 @@ fn check_target(cx: &Context, target: &Target) -> Result<(), ApiError> {
 pub(super) async fn check_loop(
     cx: &Context,
     group: &GroupName,
-    target: &Target,
+    target: &SubscriptionTarget,
 ) -> Result<(), ApiError> {
     if target.service() != "lambda" {
         return Ok(());
@@ -132,8 +132,8 @@ pub(super) async fn put(cx: &Context, input: PutSubscriptionFilterRequest) -> Re
         return Err(invalid("Hearth sends no log events to OTLP endpoints."));
     }
     let pattern = input.filter_pattern;
-    Pattern::parse(&pattern).map_err(of_core)?;
-    let target = Target {
+    Pattern::parse(&pattern).map_err(from_core)?;
+    let target = SubscriptionTarget {
         arn: input.destination_arn.unwrap_or_default(),
         role: input.role_arn,
     };
@@ -147,7 +147,7 @@ pub(super) async fn put(cx: &Context, input: PutSubscriptionFilterRequest) -> Re
         destinations::check_subscriber(cx, &target).await?;
     }
     check_loop(cx, &group.name, &target).await?;
-    let owed = Owed {
+    let owed = LogDelivery {
         group: group.name.to_string(),
         target,
         key: filter,
@@ -159,7 +159,7 @@ pub(super) async fn put(cx: &Context, input: PutSubscriptionFilterRequest) -> Re
         distribution: input.distribution.unwrap_or_else(|| BY_STREAM.to_owned()),
     };
     if cx.get::<Subscription>(&document).await?.is_none() {
-        check_room(cx, &group.name).await?;
+        check_quota(cx, &group.name).await?;
     }
     deliver::test(cx, &owed).await?;
     write(cx, &group.name, &document, subscription).await
@@ -170,14 +170,15 @@ fn full() -> ApiError {
 }
 
 /// Rejects a third subscription before its target gets a test message.
-async fn check_room(cx: &Context, group: &GroupName) -> Result<(), ApiError> {
+async fn check_quota(cx: &Context, group: &GroupName) -> Result<(), ApiError> {
     let most = usize::try_from(SUBSCRIPTIONS_MAX).unwrap_or(usize::MAX);
     let (found, _) = cx
         .scan::<Subscription>(&format!("{group}:"), None, most)
         .await?;
-    match found.len() < most {
-        true => Ok(()),
-        false => Err(full()),
+    if found.len() < most {
+        Ok(())
+    } else {
+        Err(full())
     }
 }
 
@@ -193,8 +194,12 @@ async fn write(
             found.value = subscription.clone();
             plan.replace(&found)?;
         } else {
-            plan.fewer::<Subscription>(&format!("{group}:"), SUBSCRIPTIONS_MAX, full());
-            plan.create(New {
+            plan.require_fewer_than::<Subscription>(
+                &format!("{group}:"),
+                SUBSCRIPTIONS_MAX,
+                full(),
+            );
+            plan.create(NewDocument {
                 name: document,
                 value: &subscription,
                 tags: &BTreeMap::new(),
@@ -219,7 +224,7 @@ pub(super) async fn describe(
     let prefix = format!("{}:{prefix}", group.name);
     let after = input.next_token.as_deref().and_then(page::after);
     let limit = usize::try_from(input.limit.unwrap_or(PAGE)).unwrap_or(1);
-    let take = |found: Found<Subscription>| Some(shown(&found));
+    let take = |found: StoredDocument<Subscription>| Some(shown(&found));
     let (filters, next_token) = cx.list(&prefix, after, limit, take).await?;
     Ok(DescribeSubscriptionFiltersResponse {
         subscription_filters: Some(filters),
@@ -227,7 +232,7 @@ pub(super) async fn describe(
     })
 }
 
-fn shown(found: &Found<Subscription>) -> SubscriptionFilter {
+fn shown(found: &StoredDocument<Subscription>) -> SubscriptionFilter {
     let (group, name) = split(&found.name);
     let subscription = found.value.clone();
     SubscriptionFilter {

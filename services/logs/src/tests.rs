@@ -9,20 +9,20 @@ use bytes::Bytes;
 use flate2::read::GzDecoder;
 use hearth_aws_protocol::ApiError;
 use hearth_core::ids::UnixMs;
-use hearth_core::logs::page::Position;
+use hearth_core::logs::page::EventPosition;
 use hearth_core::logs::{LogGroup, LogGroupChange};
-use hearth_kit::deliveries::{Attempt, Outcome};
-use hearth_kit::{Memory, New, run};
+use hearth_kit::deliveries::{DeliveryAttempt, DeliveryOutcome};
+use hearth_kit::{InMemoryPlatform, NewDocument, run};
 use http::{Request, Response};
 use serde_json::{Map, Value, json};
 
-use super::deliver::{Owed, Target};
+use super::deliver::{LogDelivery, SubscriptionTarget};
 use super::merge::LogEvent;
-use super::sift::Filters;
+use super::sift::AccountFilters;
 use super::*;
 
 /// Returns the error with which a request is rejected.
-fn refusal(operation: &str, body: &str) -> ApiError {
+fn rejection(operation: &str, body: &str) -> ApiError {
     let request = Request::post("/")
         .header("X-Amz-Target", format!("Logs_20140328.{operation}"))
         .header("Content-Type", "application/x-amz-json-1.1");
@@ -57,7 +57,7 @@ fn a_broken_constraint_is_an_invalid_parameter() {
             "1 validation error detected: Value '10001' at 'limit' failed to satisfy constraint: Member must have value less than or equal to 10000",
         ),
     ] {
-        let error = refusal(operation, body);
+        let error = rejection(operation, body);
         assert_eq!(error.code(), codes::INVALID_PARAMETER);
         assert_eq!(error.message(), text);
     }
@@ -70,7 +70,7 @@ fn the_text_about_a_large_batch_is_short() {
     let events = event.repeat(10_001);
     let events = events.trim_end_matches(',');
     let body = format!(r#"{{"logGroupName":"g","logStreamName":"s","logEvents":[{events}]}}"#);
-    let error = refusal("PutLogEvents", &body);
+    let error = rejection("PutLogEvents", &body);
     assert!(error.message().len() < 5_000);
     assert!(error.message().ends_with(
         "at 'logEvents' failed to satisfy constraint: Member must have length less than or equal to 10000"
@@ -81,15 +81,16 @@ const NOW_MS: u64 = 1_700_000_000_000;
 
 /// Returns the context of an account with the log group `g`.
 fn with_group() -> Context {
-    let memory = Memory::serving(NOW_MS, vec![service()], |_, _| Response::new(Bytes::new()));
+    let memory =
+        InMemoryPlatform::serving(NOW_MS, vec![service()], |_, _| Response::new(Bytes::new()));
     let cx = memory.context(&"123456789012".parse().unwrap());
     let name: GroupName = "g".parse().unwrap();
     let create = LogGroupChange::Create {
         tags: BTreeMap::new(),
     };
-    let group = LogGroup::changed(None, &name, &create, false, UnixMs(1)).unwrap();
+    let group = LogGroup::apply_change(None, &name, &create, false, UnixMs(1)).unwrap();
     let mut plan = cx.plan();
-    plan.create(New {
+    plan.create(NewDocument {
         name: "g",
         value: &group,
         tags: &BTreeMap::new(),
@@ -121,7 +122,7 @@ fn new_events_reach_the_filters_of_their_group() {
     });
     call(&cx, "PutSubscriptionFilter", subscription).unwrap();
     let event = |ingested_ms, stream: &str, message: &str| LogEvent {
-        at: Position::new(NOW_MS, ingested_ms, 1),
+        at: EventPosition::new(NOW_MS, ingested_ms, 1),
         ingested_ms,
         stream: stream.to_owned(),
         message: message.to_owned(),
@@ -131,7 +132,7 @@ fn new_events_reach_the_filters_of_their_group() {
         event(NOW_MS, "a", "an ERROR"),
         event(NOW_MS, "b", "fine"),
     ];
-    let filters = Filters::of(cx.platform.mirror(), cx.account());
+    let filters = AccountFilters::for_account(cx.platform.mirror(), cx.account());
     let sifted = filters.sift("123456789012", &"g".parse().unwrap(), &events);
     assert_eq!(sifted.points.len(), 1);
     assert_eq!(sifted.minutes.into_values().collect::<Vec<_>>(), [true]);
@@ -151,7 +152,7 @@ fn new_events_reach_the_filters_of_their_group() {
 }
 
 #[test]
-fn subscriptions_that_cannot_work_are_refused() {
+fn subscriptions_that_cannot_work_are_rejected() {
     let cx = with_group();
     let put = |name: &str, group: &str, arn: &str| {
         let input = json!({
@@ -178,21 +179,21 @@ fn subscriptions_that_cannot_work_are_refused() {
         ),
         ("g", "arn:aws:sqs:us-east-1:123456789012:q", "Invalid"),
     ] {
-        let refusal = put("a", group, arn).unwrap_err();
-        assert!(refusal.contains(text), "{refusal}");
+        let rejection = put("a", group, arn).unwrap_err();
+        assert!(rejection.contains(text), "{rejection}");
     }
-    let own = Owed {
+    let own = LogDelivery {
         group: "/aws/lambda/f".to_owned(),
-        target: Target {
+        target: SubscriptionTarget {
             arn: function.to_owned(),
             role: None,
         },
         key: String::new(),
     };
     let group = own.group.parse().unwrap();
-    let refusal = run(subscriptions::check_loop(&cx, &group, &own.target)).unwrap_err();
+    let rejection = run(subscriptions::check_loop(&cx, &group, &own.target)).unwrap_err();
     assert!(
-        refusal
+        rejection
             .message()
             .contains("is reserved for the function logs")
     );
@@ -208,16 +209,16 @@ fn subscriptions_that_cannot_work_are_refused() {
 #[test]
 fn nothing_waits_for_a_deleted_subscriber() {
     let cx = with_group();
-    let owed = Owed {
+    let owed = LogDelivery {
         group: "g".to_owned(),
-        target: Target {
+        target: SubscriptionTarget {
             arn: "arn:aws:logs:us-east-1:123456789012:destination:d".to_owned(),
             role: None,
         },
         key: String::new(),
     };
     let delivery = owed.delivery(Bytes::new()).unwrap();
-    let attempt = Attempt {
+    let attempt = DeliveryAttempt {
         id: String::new(),
         to: delivery.to,
         details: delivery.details,
@@ -225,7 +226,7 @@ fn nothing_waits_for_a_deleted_subscriber() {
         number: 1,
         age: Duration::ZERO,
     };
-    assert_eq!(run(deliver::attempt(&cx, &attempt)), Outcome::Done);
+    assert_eq!(run(deliver::attempt(&cx, &attempt)), DeliveryOutcome::Done);
 }
 
 #[test]

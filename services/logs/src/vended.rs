@@ -5,8 +5,8 @@
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::Arn;
-use hearth_core::store::Stored;
-use hearth_kit::{Context, Found, New, page, too_many_writers};
+use hearth_core::store::DocumentType;
+use hearth_kit::{Context, NewDocument, StoredDocument, page, too_many_writers};
 use serde::{Deserialize, Serialize};
 
 use super::metric_filters::PAGE;
@@ -40,7 +40,7 @@ pub(super) struct DeliveryDestination {
     policy: Option<String>,
 }
 
-impl Stored for DeliveryDestination {
+impl DocumentType for DeliveryDestination {
     const KIND: &'static str = "logs/delivery-destination";
 }
 
@@ -113,7 +113,7 @@ pub(super) async fn put(
                 };
                 plan.replace(&found)?;
             }
-            None => plan.create(New {
+            None => plan.create(NewDocument {
                 name: &name,
                 value: &wanted,
                 tags: &tags,
@@ -129,7 +129,7 @@ pub(super) async fn put(
     Err(too_many_writers())
 }
 
-async fn find(cx: &Context, name: String) -> Result<Found<DeliveryDestination>, ApiError> {
+async fn find(cx: &Context, name: String) -> Result<StoredDocument<DeliveryDestination>, ApiError> {
     let found = cx.get::<DeliveryDestination>(&name).await?;
     found.ok_or_else(no_destination)
 }
@@ -151,7 +151,7 @@ pub(super) async fn describe(
     let after = input.next_token.as_deref().and_then(page::after);
     let limit = usize::try_from(input.limit.unwrap_or(PAGE)).unwrap_or(1);
     let names = input.names;
-    let take = |found: Found<DeliveryDestination>| {
+    let take = |found: StoredDocument<DeliveryDestination>| {
         let is_meant = names
             .as_ref()
             .is_none_or(|names| names.contains(&found.name));

@@ -10,17 +10,17 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt as _, join_all};
 use hearth_aws_protocol::ApiError;
 use hearth_core::ids::{AccountId, NodeId, UnixMs};
-use hearth_core::logs::{GroupName, StreamName, Streams};
+use hearth_core::logs::{GroupName, StreamName, StreamSelection};
 use hearth_node::grpc::ClusterChannel;
 use hearth_proto::internal::v1 as pb;
-use hearth_routing::{Dialer, Drain, Invoker, MESSAGE_MAX_BYTES};
+use hearth_routing::{Dialer, DrainHandle, Invoker, MESSAGE_MAX_BYTES};
 use pb::function_logs_client::FunctionLogsClient;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::{Response, Status, Streaming};
 use tracing::warn;
 
-use super::merge::{self, Found, Wanted};
-use super::sessions::Sessions;
+use super::merge::{self, EventBatch, EventSelection};
+use super::sessions::SessionCounts;
 
 /// The deadline for a worker's whole list, and for each chunk of its events. It is longer than the
 /// time that a request waits for its permit on a worker.
@@ -34,11 +34,11 @@ const LIST_MAX: usize = 100_000;
 
 type Client = FunctionLogsClient<ClusterChannel>;
 /// A pending response from a worker.
-type Asked<P> = BoxFuture<'static, Result<Response<Streaming<P>>, Status>>;
+type PendingResponse<P> = BoxFuture<'static, Result<Response<Streaming<P>>, Status>>;
 
 /// A connected worker.
 #[derive(Clone, Debug)]
-pub(super) struct Reader {
+pub(super) struct WorkerReader {
     pub(super) id: NodeId,
     pub(super) client: Client,
 }
@@ -53,22 +53,22 @@ pub struct LogReaders {
     channels: Mutex<HashMap<NodeId, (String, ClusterChannel)>>,
     reads: Semaphore,
     /// The drain state, in which this node closes all sessions.
-    pub(super) drain: Drain,
+    pub(super) drain: DrainHandle,
     /// The Live Tails.
-    pub(super) sessions: Arc<Sessions>,
+    pub(super) sessions: Arc<SessionCounts>,
 }
 
 /// The groups or streams that the workers have.
 #[derive(Clone, Debug)]
-pub(super) struct Listed<T> {
+pub(super) struct WorkerListing<T> {
     pub(super) found: Vec<T>,
     /// Whether all existing workers have responded, each with its complete list.
     pub(super) is_complete: bool,
 }
 
-impl<T> Listed<T> {
-    fn map<U>(self, read: impl FnMut(T) -> Option<U>) -> Listed<U> {
-        Listed {
+impl<T> WorkerListing<T> {
+    fn map<U>(self, read: impl FnMut(T) -> Option<U>) -> WorkerListing<U> {
+        WorkerListing {
             found: self.found.into_iter().filter_map(read).collect(),
             is_complete: self.is_complete,
         }
@@ -77,7 +77,7 @@ impl<T> Listed<T> {
 
 /// A group with events on a worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct FoundGroup {
+pub(super) struct WorkerLogGroup {
     pub(super) name: GroupName,
     pub(super) created_ms: u64,
     pub(super) bytes: u64,
@@ -87,7 +87,7 @@ pub(super) struct FoundGroup {
 
 /// A stream with events on a worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct FoundStream {
+pub(super) struct WorkerLogStream {
     pub(super) name: StreamName,
     pub(super) first_event_ms: u64,
     pub(super) last_event_ms: u64,
@@ -96,7 +96,7 @@ pub(super) struct FoundStream {
 
 impl LogReaders {
     /// Creates the clients, without connecting.
-    pub fn new(invoker: Arc<Invoker>, dialer: Dialer, drain: Drain) -> Self {
+    pub fn new(invoker: Arc<Invoker>, dialer: Dialer, drain: DrainHandle) -> Self {
         Self {
             invoker,
             dialer,
@@ -108,9 +108,9 @@ impl LogReaders {
     }
 
     /// Returns the connected workers.
-    pub(super) fn readers(&self) -> Vec<Reader> {
+    pub(super) fn readers(&self) -> Vec<WorkerReader> {
         let channels = self.channels().into_iter();
-        let readers = channels.map(|(id, channel)| Reader {
+        let readers = channels.map(|(id, channel)| WorkerReader {
             id,
             client: Client::new(channel).max_decoding_message_size(MESSAGE_MAX_BYTES),
         });
@@ -118,7 +118,7 @@ impl LogReaders {
     }
 
     /// Whether this number of connected workers covers all existing workers.
-    pub fn are_all(&self, connected: usize) -> bool {
+    pub fn covers_all_workers(&self, connected: usize) -> bool {
         self.invoker.knows_all_workers() && connected >= self.invoker.addresses().len()
     }
 
@@ -157,7 +157,7 @@ impl LogReaders {
         account: &AccountId,
         name: Option<&GroupName>,
         deleted: &[(GroupName, u64)],
-    ) -> Result<Listed<FoundGroup>, ApiError> {
+    ) -> Result<WorkerListing<WorkerLogGroup>, ApiError> {
         let deletion = |(name, deleted_ms): &(GroupName, u64)| pb::LogGroupDeletion {
             name: name.to_string(),
             deleted_ms: *deleted_ms,
@@ -173,7 +173,7 @@ impl LogReaders {
         };
         let group = |(found, now_ms): (pb::LogGroupSummary, u64)| {
             let name = found.name.parse().ok()?;
-            Some(FoundGroup {
+            Some(WorkerLogGroup {
                 name,
                 created_ms: found.created_ms,
                 bytes: found.bytes,
@@ -190,7 +190,7 @@ impl LogReaders {
         group: &GroupName,
         prefix: &str,
         deleted_ms: u64,
-    ) -> Result<Listed<FoundStream>, ApiError> {
+    ) -> Result<WorkerListing<WorkerLogStream>, ApiError> {
         let request = pb::ListLogStreamsRequest {
             account: account.to_string(),
             group: group.to_string(),
@@ -203,7 +203,7 @@ impl LogReaders {
         };
         let stream = |found: pb::LogStreamSummary| {
             let name = found.name.parse().ok()?;
-            Some(FoundStream {
+            Some(WorkerLogStream {
                 name,
                 first_event_ms: found.first_event_ms,
                 last_event_ms: found.last_event_ms,
@@ -219,23 +219,23 @@ impl LogReaders {
     /// Returns the entries of all workers' responses.
     async fn list<P, T>(
         &self,
-        ask: impl Fn(Client) -> Asked<P>,
+        ask: impl Fn(Client) -> PendingResponse<P>,
         entries: fn(P) -> Vec<T>,
-    ) -> Result<Listed<T>, ApiError> {
+    ) -> Result<WorkerListing<T>, ApiError> {
         let _permit = self.permit().await?;
         let readers = self.readers();
-        let is_missed = !self.are_all(readers.len());
+        let is_missed = !self.covers_all_workers(readers.len());
         let lists = readers
             .into_iter()
             .map(|reader| list_of(reader.id, ask(reader.client), entries));
         let lists = join_all(lists).await;
         let is_complete = !is_missed && lists.iter().all(|list| list.is_complete);
         let found = lists.into_iter().flat_map(|list| list.found).collect();
-        Ok(Listed { found, is_complete })
+        Ok(WorkerListing { found, is_complete })
     }
 
     /// Returns events in the requested order.
-    pub(super) async fn read(&self, wanted: &Wanted<'_>) -> Result<Found, ApiError> {
+    pub(super) async fn read(&self, wanted: &EventSelection<'_>) -> Result<EventBatch, ApiError> {
         let _permit = self.permit().await?;
         merge::read(self.readers(), wanted).await
     }
@@ -269,10 +269,14 @@ fn with_clock(part: pb::LogGroupsPart) -> Vec<(pb::LogGroupSummary, u64)> {
 }
 
 /// Returns one worker's list.
-async fn list_of<P, T>(worker: NodeId, asked: Asked<P>, entries: fn(P) -> Vec<T>) -> Listed<T> {
+async fn list_of<P, T>(
+    worker: NodeId,
+    request: PendingResponse<P>,
+    entries: fn(P) -> Vec<T>,
+) -> WorkerListing<T> {
     let mut all = Vec::new();
     let listing = async {
-        let mut parts = asked.await?.into_inner();
+        let mut parts = request.await?.into_inner();
         while all.len() < LIST_MAX
             && let Some(part) = parts.message().await?
         {
@@ -281,25 +285,25 @@ async fn list_of<P, T>(worker: NodeId, asked: Asked<P>, entries: fn(P) -> Vec<T>
         Ok(())
     };
     let listed = tokio::time::timeout(DEADLINE, listing).await;
-    let listed = listed.unwrap_or_else(|_| Err(late()));
+    let listed = listed.unwrap_or_else(|_| Err(timed_out()));
     if let Err(status) = &listed {
         missing(worker, status);
     }
-    Listed {
+    WorkerListing {
         is_complete: listed.is_ok() && all.len() < LIST_MAX,
         found: all,
     }
 }
 
-async fn delete_at(mut reader: Reader, request: pb::DeleteLogGroupRequest) {
+async fn delete_at(mut reader: WorkerReader, request: pb::DeleteLogGroupRequest) {
     let deleted = tokio::time::timeout(DEADLINE, reader.client.delete_group(request)).await;
-    if let Err(status) = deleted.unwrap_or_else(|_| Err(late())) {
+    if let Err(status) = deleted.unwrap_or_else(|_| Err(timed_out())) {
         missing(reader.id, &status);
     }
 }
 
 /// Returns the error for a response that timed out.
-pub(super) fn late() -> Status {
+pub(super) fn timed_out() -> Status {
     Status::deadline_exceeded("no answer in time")
 }
 
@@ -309,16 +313,16 @@ pub(super) fn missing(worker: NodeId, status: &Status) {
 }
 
 /// Converts the selection of streams to its message.
-pub(super) fn of_streams(streams: &Streams) -> pb::LogStreams {
+pub(super) fn streams_to_proto(streams: &StreamSelection) -> pb::LogStreams {
     let texts =
         |names: &mut dyn Iterator<Item = &StreamName>| names.map(StreamName::to_string).collect();
     match streams {
-        Streams::All => pb::LogStreams::default(),
-        Streams::Named(names) => pb::LogStreams {
+        StreamSelection::All => pb::LogStreams::default(),
+        StreamSelection::Named(names) => pb::LogStreams {
             names: texts(&mut names.iter()),
             prefixes: Vec::new(),
         },
-        Streams::Prefixed(prefixes) => pb::LogStreams {
+        StreamSelection::Prefixed(prefixes) => pb::LogStreams {
             names: Vec::new(),
             prefixes: texts(&mut prefixes.iter()),
         },
@@ -328,21 +332,21 @@ pub(super) fn of_streams(streams: &Streams) -> pb::LogStreams {
 #[cfg(test)]
 mod tests {
     use hearth_kit::Mirror;
-    use hearth_node::Seams;
+    use hearth_node::NodeEnv;
     use hearth_node::grpc::ClusterIdentity;
     use hearth_node::health::Health;
     use hearth_node::metrics::Metrics;
     use hearth_node::shutdown::Shutdown;
-    use hearth_routing::{Routing, Setup};
+    use hearth_routing::{Routing, RoutingConfig};
 
     use super::*;
 
     #[tokio::test]
     async fn a_gateway_that_knows_no_workers_yet_does_not_say_that_there_are_no_logs() {
-        let seams = Seams::system();
+        let seams = NodeEnv::system();
         let dialer = Dialer::new(seams.net.clone(), ClusterIdentity::unknown());
         let health = Health::new(seams.clock.clone());
-        let routing = Routing::new(Setup {
+        let routing = Routing::new(RoutingConfig {
             node_id: NodeId(9),
             region: "us-east-1".into(),
             controllers: &[],

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use hearth_core::Arn;
-use hearth_kit::Failure;
+use hearth_kit::CallError;
 use hearth_kit::cloudformation::{
-    Job, Physical, Provider, Reading, TagOperations, TagTarget, Type, member, physical, text,
+    PhysicalResource, Provider, ReadOperations, ResourceHandlers, ResourceJob, TagOperations,
+    TagTarget, member, physical, text,
 };
 use serde_json::{Map, Value, json};
 
@@ -19,7 +20,7 @@ pub(crate) static PROVIDER: Provider = Provider::new(
 .with_readings(READINGS)
 .with_tags(tags);
 
-const TYPES: &[Type] = &[Type {
+const TYPES: &[ResourceHandlers] = &[ResourceHandlers {
     name: "AWS::Pipes::Pipe",
     attributes: &[
         "Arn",
@@ -39,10 +40,10 @@ const TYPES: &[Type] = &[Type {
 }];
 
 /// Creates or updates a pipe. Both operations accept all of its properties.
-async fn pipe(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
+async fn pipe(job: &ResourceJob<'_>, operation: &str) -> Result<PhysicalResource, CallError> {
     let name = job.id_or_name("Name", 64);
     let mut input = match job.before {
-        Some(_) => whole(&job.properties, &job.changed),
+        Some(_) => complete_properties(&job.properties, &job.changed),
         None => Value::Object(job.properties.clone()),
     };
     input["Name"] = name.as_str().into();
@@ -53,7 +54,7 @@ async fn pipe(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
             if failure.code == "ConflictException"
                 && job.before.is_none()
                 && job.is_own("Name") => {}
-        answer => drop(answer?),
+        response => drop(response?),
     }
     let found = job.call(SERVICE, "DescribePipe", json!({ "Name": name }));
     let found = found.await?;
@@ -66,7 +67,7 @@ async fn pipe(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
 
 /// Returns the properties of a pipe, with empty values for those that the template does not have:
 /// `UpdatePipe` keeps what it does not receive.
-fn whole(properties: &Map<String, Value>, changed: &BTreeSet<String>) -> Value {
+fn complete_properties(properties: &Map<String, Value>, changed: &BTreeSet<String>) -> Value {
     let mut all = json!({
         "Description": "",
         "Enrichment": "",
@@ -94,15 +95,15 @@ fn whole(properties: &Map<String, Value>, changed: &BTreeSet<String>) -> Value {
     all
 }
 
-const READINGS: &[Reading] = &[Reading::new(
+const READINGS: &[ReadOperations] = &[ReadOperations::new(
     "AWS::Pipes::Pipe",
     "pipes",
     "DescribePipe",
     "ListPipes",
 )];
 
-fn tags(_: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
-    Some(TagOperations::usual(SERVICE).of(&physical.attribute("Arn")))
+fn tags(_: &ResourceJob<'_>, physical: &PhysicalResource) -> Option<TagTarget> {
+    Some(TagOperations::standard(SERVICE).for_resource(&physical.attribute("Arn")))
 }
 
 #[cfg(test)]
@@ -117,7 +118,7 @@ mod tests {
             "TargetParameters": {"InputTemplate": "a"},
         });
         let given = given.as_object().unwrap();
-        let all = whole(given, &BTreeSet::from(["DesiredState".to_owned()]));
+        let all = complete_properties(given, &BTreeSet::from(["DesiredState".to_owned()]));
         let wanted = json!({
             "Description": "",
             "DesiredState": "RUNNING",

@@ -2,7 +2,7 @@
 //! is for the service alone.
 
 use hearth_core::mapping::Pipe;
-use hearth_core::store::Body;
+use hearth_core::store::JsonBody;
 use hearth_kit::Error;
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ pub(crate) const PIPES_MAX: u32 = 1_000;
 
 /// The settings as they were sent.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Settings {
+pub(crate) struct PipeSettings {
     pub(crate) created_ms: u64,
     pub(crate) modified_ms: u64,
     pub(crate) description: Option<String>,
@@ -24,29 +24,29 @@ pub(crate) struct Settings {
     pub(crate) enrichment_parameters: Option<PipeEnrichmentParameters>,
     pub(crate) target: String,
     pub(crate) target_parameters: Option<PipeTargetParameters>,
-    pub(crate) log: Option<Log>,
+    pub(crate) log: Option<PipeLogSettings>,
     /// The key that the caller named. The cluster's own key encrypts all documents.
     pub(crate) kms_key: Option<String>,
 }
 
 /// The log configuration of a pipe.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Log {
+pub(crate) struct PipeLogSettings {
     /// The ARN of the log group.
     pub(crate) group: Option<String>,
     pub(crate) level: Option<String>,
     pub(crate) data: Option<Vec<String>>,
 }
 
-impl Settings {
+impl PipeSettings {
     /// Reads the settings of a pipe.
-    pub(crate) fn of(pipe: &Pipe) -> Result<Self, Error> {
+    pub(crate) fn from_pipe(pipe: &Pipe) -> Result<Self, Error> {
         let unreadable = |error: serde_json::Error| Error::internal_failure(error.to_string());
         pipe.settings.read().map_err(unreadable)
     }
 
     /// Returns the settings in their stored form.
-    pub(crate) fn body(&self) -> Result<Body, Error> {
-        Body::of(self).map_err(|error| Error::internal_failure(error.to_string()))
+    pub(crate) fn body(&self) -> Result<JsonBody, Error> {
+        JsonBody::from_value(self).map_err(|error| Error::internal_failure(error.to_string()))
     }
 }

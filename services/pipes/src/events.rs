@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 /// One event.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Event {
+pub(crate) struct PipeEvent {
     /// The id by which a target reports the event: "For Amazon SQS, this is the `messageId`. For
     /// Kinesis and DynamoDB, this is the `eventID`."
     pub(crate) id: String,
@@ -16,7 +16,7 @@ pub(crate) struct Event {
 }
 
 /// Returns the events of a batch, which has the format of a function's event.
-pub(crate) fn events(batch: &[u8]) -> Vec<Event> {
+pub(crate) fn events(batch: &[u8]) -> Vec<PipeEvent> {
     let batch: Value = hearth_core::json::from_slice(batch).unwrap_or_default();
     let Value::Object(mut batch) = batch else {
         return Vec::new();
@@ -27,7 +27,7 @@ pub(crate) fn events(batch: &[u8]) -> Vec<Event> {
         (Some(Value::Array(records)), _) => records.into_iter().map(event).collect(),
         (_, Some(Value::Object(partitions))) => partitions
             .into_iter()
-            .flat_map(|(partition, records)| of_partition(&batch, &partition, records))
+            .flat_map(|(partition, records)| partition_events(&batch, &partition, records))
             .collect(),
         _ => Vec::new(),
     }
@@ -35,7 +35,7 @@ pub(crate) fn events(batch: &[u8]) -> Vec<Event> {
 
 /// Returns the events of an Apache Kafka partition or a RabbitMQ queue. Each gets a copy of the
 /// batch-level members.
-fn of_partition(batch: &Map<String, Value>, partition: &str, records: Value) -> Vec<Event> {
+fn partition_events(batch: &Map<String, Value>, partition: &str, records: Value) -> Vec<PipeEvent> {
     let records = match records {
         Value::Array(records) => records.into_iter(),
         _ => Vec::new().into_iter(),
@@ -49,7 +49,7 @@ fn of_partition(batch: &Map<String, Value>, partition: &str, records: Value) -> 
         let mut value = batch.clone();
         value.insert("eventSourceKey".to_owned(), partition.into());
         value.extend(own);
-        Event {
+        PipeEvent {
             id: offset.clone(),
             key: offset,
             value: value.into(),
@@ -58,7 +58,7 @@ fn of_partition(batch: &Map<String, Value>, partition: &str, records: Value) -> 
     .collect()
 }
 
-fn event(mut record: Value) -> Event {
+fn event(mut record: Value) -> PipeEvent {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let id = ["messageId", "eventID"]
         .map(|name| text(&record[name]))
@@ -74,7 +74,7 @@ fn event(mut record: Value) -> Event {
     if let (Some(Value::Object(nested)), Some(record)) = (nested, record.as_object_mut()) {
         record.extend(nested);
     }
-    Event {
+    PipeEvent {
         key: if number.is_empty() {
             id.clone()
         } else {
@@ -86,11 +86,11 @@ fn event(mut record: Value) -> Event {
 }
 
 /// Returns the response for the source's reader: the events that must be redelivered.
-pub(crate) fn answer<'a>(failed: impl Iterator<Item = &'a Event>) -> String {
+pub(crate) fn batch_response<'a>(failed: impl Iterator<Item = &'a PipeEvent>) -> String {
     let items = failed.map(|event| json!({ "itemIdentifier": event.key }));
-    let mut answer = Map::new();
-    answer.insert("batchItemFailures".to_owned(), items.collect());
-    Value::Object(answer).to_string()
+    let mut response = Map::new();
+    response.insert("batchItemFailures".to_owned(), items.collect());
+    Value::Object(response).to_string()
 }
 
 #[cfg(test)]
@@ -114,7 +114,7 @@ mod tests {
             "eventID": "shard:7", "sequenceNumber": "7", "data": "aGk=", "eventSource": "aws:kinesis",
         });
         assert_eq!(events[1].value, flat);
-        let again = answer(events.iter().skip(2));
+        let again = batch_response(events.iter().skip(2));
         assert_eq!(again, r#"{"batchItemFailures":[{"itemIdentifier":"9"}]}"#);
         assert!(super::events(b"[]").is_empty());
         let topic = json!({"eventSource": "SelfManagedKafka", "records": {"t-0": [{"offset": 5}]}});

@@ -5,15 +5,15 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hearth_core::mapping::Pipe;
 use hearth_events::{fill_template, find_path};
-use hearth_kit::Failure;
+use hearth_kit::CallError;
 use serde_json::Value;
 
-use crate::documents::Settings;
+use crate::documents::PipeSettings;
 
 /// The values that a template can refer to besides the event.
-pub(crate) struct Facts<'a> {
+pub(crate) struct PipeVariables<'a> {
     pub(crate) pipe: &'a Pipe,
-    pub(crate) settings: &'a Settings,
+    pub(crate) settings: &'a PipeSettings,
     /// The time at which the service received the event, in milliseconds since 1970.
     pub(crate) unix_ms: u64,
     /// The same time as a string.
@@ -31,12 +31,13 @@ pub(crate) fn decoded(event: &Value) -> Value {
         let Some(Value::String(text)) = members.get(name) else {
             continue;
         };
-        let json = match is_encoded {
-            true => STANDARD
+        let json = if is_encoded {
+            STANDARD
                 .decode(text)
                 .ok()
-                .and_then(|bytes| hearth_core::json::from_slice(&bytes).ok()),
-            false => hearth_core::json::from_str(text).ok(),
+                .and_then(|bytes| hearth_core::json::from_slice(&bytes).ok())
+        } else {
+            hearth_core::json::from_str(text).ok()
         };
         if let Some(json) = json {
             members.insert(name.to_owned(), json);
@@ -52,13 +53,13 @@ pub(crate) fn decoded(event: &Value) -> Value {
 pub(crate) fn input(
     template: Option<&str>,
     event: &Value,
-    facts: &Facts<'_>,
-) -> Result<String, Failure> {
+    facts: &PipeVariables<'_>,
+) -> Result<String, CallError> {
     let Some(template) = template.filter(|template| !template.is_empty()) else {
         return Ok(text(event));
     };
     let readable = decoded(event);
-    let Facts {
+    let PipeVariables {
         pipe, settings, at, ..
     } = facts;
     let find = |name: &str| match name {
@@ -77,7 +78,7 @@ pub(crate) fn input(
     };
     fill_template(template, find).ok_or_else(|| {
         let text = "The input template makes no valid JSON of this event.";
-        Failure::new("InvalidInputTemplate", text, 400)
+        CallError::new("InvalidInputTemplate", text, 400)
     })
 }
 
@@ -92,8 +93,9 @@ pub(crate) fn text(value: &Value) -> String {
 /// Returns a setting, or the part of the event that it names: `$.body.key`.
 pub(crate) fn setting(setting: Option<&String>, event: &Value) -> Option<String> {
     let setting = setting?;
-    match setting.starts_with("$.") {
-        true => find_path(event, setting).as_ref().map(text),
-        false => Some(setting.clone()),
+    if setting.starts_with("$.") {
+        find_path(event, setting).as_ref().map(text)
+    } else {
+        Some(setting.clone())
     }
 }

@@ -25,7 +25,7 @@ mod tests;
 use std::sync::LazyLock;
 
 use hearth_aws_protocol::model::Model;
-use hearth_kit::{Error, Scope, Service};
+use hearth_kit::{ArnScope, Error, Service};
 use serde_json::{Map, Value};
 
 pub use crate::pass::pass;
@@ -41,8 +41,10 @@ const PRINCIPAL: &str = "pipes.amazonaws.com";
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources)
-        .providing(&cloudformation::PROVIDER)
-        .tagged(|cx, arn| Box::pin(cx.tags::<hearth_core::mapping::Pipe>(arn.typed().1)))
+        .with_provider(&cloudformation::PROVIDER)
+        .with_resource_tags(|cx, arn| {
+            Box::pin(cx.tags::<hearth_core::mapping::Pipe>(arn.type_and_id().1))
+        })
         .on(pipes::create_pipe)
         .on_each(&["UpdatePipe"], pipes::update_pipe)
         .on(pipes::describe_pipe)
@@ -58,7 +60,7 @@ pub fn service() -> Service {
 }
 
 /// Returns the ARN of the resource that policies are evaluated for.
-fn resources(scope: Scope<'_>, _: &str, members: &Map<String, Value>) -> Vec<String> {
+fn resources(scope: ArnScope<'_>, _: &str, members: &Map<String, Value>) -> Vec<String> {
     let text = |member: &str| members.get(member).and_then(Value::as_str);
     let named = || Some(scope.arn("pipes", &format!("pipe/{}", text("Name")?)));
     let arn = text("resourceArn").map(str::to_owned).or_else(named);

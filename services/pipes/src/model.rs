@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use hearth_aws_protocol::model::{Input, Output};
-use hearth_aws_protocol::types::{Shown, Timestamp};
+use hearth_aws_protocol::types::{RedactedMember, Timestamp};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
@@ -91,7 +91,7 @@ impl fmt::Debug for CapacityProviderStrategyItem {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("CapacityProviderStrategyItem")
-            .field("capacity_provider", &Shown(true))
+            .field("capacity_provider", &RedactedMember(true))
             .field("weight", &self.weight)
             .field("base", &self.base)
             .finish()
@@ -134,7 +134,7 @@ impl fmt::Debug for CreatePipeRequest {
         formatter
             .debug_struct("CreatePipeRequest")
             .field("name", &self.name)
-            .field("description", &Shown(self.description.is_some()))
+            .field("description", &RedactedMember(self.description.is_some()))
             .field("desired_state", &self.desired_state)
             .field("source", &self.source)
             .field("source_parameters", &self.source_parameters)
@@ -250,7 +250,7 @@ impl fmt::Debug for DescribePipeResponse {
             .debug_struct("DescribePipeResponse")
             .field("arn", &self.arn)
             .field("name", &self.name)
-            .field("description", &Shown(self.description.is_some()))
+            .field("description", &RedactedMember(self.description.is_some()))
             .field("desired_state", &self.desired_state)
             .field("current_state", &self.current_state)
             .field("state_reason", &self.state_reason)
@@ -375,7 +375,7 @@ impl fmt::Debug for Filter {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("Filter")
-            .field("pattern", &Shown(self.pattern.is_some()))
+            .field("pattern", &RedactedMember(self.pattern.is_some()))
             .finish()
     }
 }
@@ -421,7 +421,7 @@ impl fmt::Debug for ListPipesRequest {
             .field("current_state", &self.current_state)
             .field("source_prefix", &self.source_prefix)
             .field("target_prefix", &self.target_prefix)
-            .field("next_token", &Shown(self.next_token.is_some()))
+            .field("next_token", &RedactedMember(self.next_token.is_some()))
             .field("limit", &self.limit)
             .finish()
     }
@@ -441,7 +441,7 @@ impl fmt::Debug for ListPipesResponse {
         formatter
             .debug_struct("ListPipesResponse")
             .field("pipes", &self.pipes)
-            .field("next_token", &Shown(self.next_token.is_some()))
+            .field("next_token", &RedactedMember(self.next_token.is_some()))
             .finish()
     }
 }
@@ -555,7 +555,10 @@ impl fmt::Debug for PipeEnrichmentParameters {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("PipeEnrichmentParameters")
-            .field("input_template", &Shown(self.input_template.is_some()))
+            .field(
+                "input_template",
+                &RedactedMember(self.input_template.is_some()),
+            )
             .field("http_parameters", &self.http_parameters)
             .finish()
     }
@@ -604,7 +607,7 @@ impl fmt::Debug for PipeSourceActiveMQBrokerParameters {
         formatter
             .debug_struct("PipeSourceActiveMQBrokerParameters")
             .field("credentials", &self.credentials)
-            .field("queue_name", &Shown(true))
+            .field("queue_name", &RedactedMember(true))
             .field("batch_size", &self.batch_size)
             .field(
                 "maximum_batching_window_in_seconds",
@@ -679,7 +682,7 @@ impl fmt::Debug for PipeSourceManagedStreamingKafkaParameters {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("PipeSourceManagedStreamingKafkaParameters")
-            .field("topic_name", &Shown(true))
+            .field("topic_name", &RedactedMember(true))
             .field("starting_position", &self.starting_position)
             .field("batch_size", &self.batch_size)
             .field(
@@ -688,7 +691,7 @@ impl fmt::Debug for PipeSourceManagedStreamingKafkaParameters {
             )
             .field(
                 "consumer_group_id",
-                &Shown(self.consumer_group_id.is_some()),
+                &RedactedMember(self.consumer_group_id.is_some()),
             )
             .field("credentials", &self.credentials)
             .finish()
@@ -745,8 +748,8 @@ impl fmt::Debug for PipeSourceRabbitMQBrokerParameters {
         formatter
             .debug_struct("PipeSourceRabbitMQBrokerParameters")
             .field("credentials", &self.credentials)
-            .field("queue_name", &Shown(true))
-            .field("virtual_host", &Shown(self.virtual_host.is_some()))
+            .field("queue_name", &RedactedMember(true))
+            .field("virtual_host", &RedactedMember(self.virtual_host.is_some()))
             .field("batch_size", &self.batch_size)
             .field(
                 "maximum_batching_window_in_seconds",
@@ -783,7 +786,7 @@ impl fmt::Debug for PipeSourceSelfManagedKafkaParameters {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("PipeSourceSelfManagedKafkaParameters")
-            .field("topic_name", &Shown(true))
+            .field("topic_name", &RedactedMember(true))
             .field("starting_position", &self.starting_position)
             .field(
                 "additional_bootstrap_servers",
@@ -796,7 +799,7 @@ impl fmt::Debug for PipeSourceSelfManagedKafkaParameters {
             )
             .field(
                 "consumer_group_id",
-                &Shown(self.consumer_group_id.is_some()),
+                &RedactedMember(self.consumer_group_id.is_some()),
             )
             .field("credentials", &self.credentials)
             .field(
@@ -902,7 +905,7 @@ impl fmt::Debug for PipeTargetEcsTaskParameters {
             .field("placement_constraints", &self.placement_constraints)
             .field("placement_strategy", &self.placement_strategy)
             .field("propagate_tags", &self.propagate_tags)
-            .field("reference_id", &Shown(self.reference_id.is_some()))
+            .field("reference_id", &RedactedMember(self.reference_id.is_some()))
             .field("overrides", &self.overrides)
             .field("tags", &self.tags)
             .finish()
@@ -928,9 +931,9 @@ impl fmt::Debug for PipeTargetEventBridgeEventBusParameters {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("PipeTargetEventBridgeEventBusParameters")
-            .field("endpoint_id", &Shown(self.endpoint_id.is_some()))
-            .field("detail_type", &Shown(self.detail_type.is_some()))
-            .field("source", &Shown(self.source.is_some()))
+            .field("endpoint_id", &RedactedMember(self.endpoint_id.is_some()))
+            .field("detail_type", &RedactedMember(self.detail_type.is_some()))
+            .field("source", &RedactedMember(self.source.is_some()))
             .field("resources", &self.resources)
             .field("time", &self.time)
             .finish()
@@ -959,7 +962,7 @@ impl fmt::Debug for PipeTargetKinesisStreamParameters {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("PipeTargetKinesisStreamParameters")
-            .field("partition_key", &Shown(true))
+            .field("partition_key", &RedactedMember(true))
             .finish()
     }
 }
@@ -1006,7 +1009,10 @@ impl fmt::Debug for PipeTargetParameters {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("PipeTargetParameters")
-            .field("input_template", &Shown(self.input_template.is_some()))
+            .field(
+                "input_template",
+                &RedactedMember(self.input_template.is_some()),
+            )
             .field(
                 "lambda_function_parameters",
                 &self.lambda_function_parameters,
@@ -1060,9 +1066,12 @@ impl fmt::Debug for PipeTargetRedshiftDataParameters {
         formatter
             .debug_struct("PipeTargetRedshiftDataParameters")
             .field("secret_manager_arn", &self.secret_manager_arn)
-            .field("database", &Shown(true))
-            .field("db_user", &Shown(self.db_user.is_some()))
-            .field("statement_name", &Shown(self.statement_name.is_some()))
+            .field("database", &RedactedMember(true))
+            .field("db_user", &RedactedMember(self.db_user.is_some()))
+            .field(
+                "statement_name",
+                &RedactedMember(self.statement_name.is_some()),
+            )
             .field("with_event", &self.with_event)
             .field("sqls", &self.sqls)
             .finish()
@@ -1089,10 +1098,13 @@ impl fmt::Debug for PipeTargetSqsQueueParameters {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("PipeTargetSqsQueueParameters")
-            .field("message_group_id", &Shown(self.message_group_id.is_some()))
+            .field(
+                "message_group_id",
+                &RedactedMember(self.message_group_id.is_some()),
+            )
             .field(
                 "message_deduplication_id",
-                &Shown(self.message_deduplication_id.is_some()),
+                &RedactedMember(self.message_deduplication_id.is_some()),
             )
             .finish()
     }
@@ -1140,7 +1152,7 @@ impl fmt::Debug for PlacementConstraint {
         formatter
             .debug_struct("PlacementConstraint")
             .field("type_", &self.type_)
-            .field("expression", &Shown(self.expression.is_some()))
+            .field("expression", &RedactedMember(self.expression.is_some()))
             .finish()
     }
 }
@@ -1159,7 +1171,7 @@ impl fmt::Debug for PlacementStrategy {
         formatter
             .debug_struct("PlacementStrategy")
             .field("type_", &self.type_)
-            .field("field", &Shown(self.field.is_some()))
+            .field("field", &RedactedMember(self.field.is_some()))
             .finish()
     }
 }
@@ -1199,8 +1211,8 @@ impl fmt::Debug for SageMakerPipelineParameter {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("SageMakerPipelineParameter")
-            .field("name", &Shown(true))
-            .field("value", &Shown(true))
+            .field("name", &RedactedMember(true))
+            .field("value", &RedactedMember(true))
             .finish()
     }
 }
@@ -1298,7 +1310,7 @@ impl fmt::Debug for Tag {
         formatter
             .debug_struct("Tag")
             .field("key", &self.key)
-            .field("value", &Shown(true))
+            .field("value", &RedactedMember(true))
             .finish()
     }
 }
@@ -1356,7 +1368,7 @@ impl fmt::Debug for UpdatePipeRequest {
         formatter
             .debug_struct("UpdatePipeRequest")
             .field("name", &self.name)
-            .field("description", &Shown(self.description.is_some()))
+            .field("description", &RedactedMember(self.description.is_some()))
             .field("desired_state", &self.desired_state)
             .field("source_parameters", &self.source_parameters)
             .field("enrichment", &self.enrichment)

@@ -5,23 +5,23 @@
 use hearth_core::Arn;
 use hearth_core::ids::timestamp;
 use hearth_core::mapping::Pipe;
-use hearth_kit::{Context, Failure, Target, TargetMessage};
+use hearth_kit::{CallError, Context, Target, TargetMessage};
 use serde_json::{Value, json};
 
-use crate::documents::Settings;
-use crate::events::{Event, answer, events};
-use crate::input::{Facts, input};
-use crate::target::{self, Failed, Sent};
+use crate::documents::PipeSettings;
+use crate::events::{PipeEvent, batch_response, events};
+use crate::input::{PipeVariables, input};
+use crate::target::{self, FailedEvents, OutgoingEvent};
 
 /// Processes a batch, and returns the response for the source's reader. It has the format of a
 /// function's response: `batchItemFailures` lists the events that must be redelivered.
 ///
 /// # Errors
 /// The enrichment or the target failed, so all events must be redelivered.
-pub async fn pass(cx: &Context, pipe: &Pipe, batch: &[u8]) -> Result<String, Failure> {
-    let settings = Settings::of(pipe)?;
+pub async fn pass(cx: &Context, pipe: &Pipe, batch: &[u8]) -> Result<String, CallError> {
+    let settings = PipeSettings::from_pipe(pipe)?;
     let now = cx.platform.unix_ms();
-    let facts = Facts {
+    let facts = PipeVariables {
         pipe,
         settings: &settings,
         unix_ms: now,
@@ -35,7 +35,7 @@ pub async fn pass(cx: &Context, pipe: &Pipe, batch: &[u8]) -> Result<String, Fai
     passed
 }
 
-async fn carry(cx: &Context, facts: &Facts<'_>, batch: &[u8]) -> Result<String, Failure> {
+async fn carry(cx: &Context, facts: &PipeVariables<'_>, batch: &[u8]) -> Result<String, CallError> {
     let role = cx.assume_role(&facts.pipe.role, crate::PRINCIPAL, &facts.pipe.arn)?;
     let events = events(batch);
     let values = enrich(&role, facts, &events).await?;
@@ -43,36 +43,40 @@ async fn carry(cx: &Context, facts: &Facts<'_>, batch: &[u8]) -> Result<String, 
     let template = parameters.and_then(|all| all.input_template.as_deref());
     let sent = values.into_iter().map(|event| {
         let input = input(template, &event, facts)?;
-        Ok::<_, Failure>(Sent { event, input })
+        Ok::<_, CallError>(OutgoingEvent { event, input })
     });
     let sent = sent.collect::<Result<Vec<_>, _>>()?;
     if sent.is_empty() {
-        return Ok(answer([].into_iter()));
+        return Ok(batch_response([].into_iter()));
     }
     let failed = target::send(&role, facts, &sent).await?;
     let is_enriched = facts.settings.enrichment.is_some();
-    Ok(again(&events, is_enriched, &failed))
+    Ok(redelivery_response(&events, is_enriched, &failed))
 }
 
 /// Returns the response for the events that the target did not accept. If they cannot be mapped to
 /// source events, all events are redelivered. An enrichment may reorder events, so their positions
 /// say nothing about the source.
-fn again(events: &[Event], is_enriched: bool, failed: &Failed) -> String {
+fn redelivery_response(events: &[PipeEvent], is_enriched: bool, failed: &FailedEvents) -> String {
     match failed {
-        Failed::Places(places) if places.is_empty() => answer([].into_iter()),
-        Failed::Ids(ids) if ids.is_empty() => answer([].into_iter()),
-        Failed::Places(places) if !is_enriched => {
-            answer(places.iter().filter_map(|place| events.get(*place)))
+        FailedEvents::Places(places) if places.is_empty() => batch_response([].into_iter()),
+        FailedEvents::Ids(ids) if ids.is_empty() => batch_response([].into_iter()),
+        FailedEvents::Places(places) if !is_enriched => {
+            batch_response(places.iter().filter_map(|place| events.get(*place)))
         }
-        Failed::Ids(ids) if ids.iter().all(|id| events.iter().any(|one| one.id == *id)) => {
-            answer(events.iter().filter(|event| ids.contains(&event.id)))
+        FailedEvents::Ids(ids) if ids.iter().all(|id| events.iter().any(|one| one.id == *id)) => {
+            batch_response(events.iter().filter(|event| ids.contains(&event.id)))
         }
-        _ => answer(events.iter()),
+        _ => batch_response(events.iter()),
     }
 }
 
 /// Returns the events for the target: those of the source, or the enrichment's response.
-async fn enrich(cx: &Context, facts: &Facts<'_>, events: &[Event]) -> Result<Vec<Value>, Failure> {
+async fn enrich(
+    cx: &Context,
+    facts: &PipeVariables<'_>,
+    events: &[PipeEvent],
+) -> Result<Vec<Value>, CallError> {
     let values = events.iter().map(|event| event.value.clone());
     let Some(arn) = &facts.settings.enrichment else {
         return Ok(values.collect());
@@ -81,7 +85,7 @@ async fn enrich(cx: &Context, facts: &Facts<'_>, events: &[Event]) -> Result<Vec
     let template = parameters.and_then(|all| all.input_template.as_deref());
     let sent = values.map(|event| {
         let input = input(template, &event, facts)?;
-        Ok::<_, Failure>(Sent { event, input })
+        Ok::<_, CallError>(OutgoingEvent { event, input })
     });
     let sent = sent.collect::<Result<Vec<_>, _>>()?;
     if Arn::parts(arn).service == "lambda" {
@@ -98,8 +102,8 @@ async fn enrich(cx: &Context, facts: &Facts<'_>, events: &[Event]) -> Result<Vec
 
 /// Returns the events in an enrichment's response. "If you don't want to invoke the target, return
 /// an empty response, such as `""`, `{}`, or `[]`."
-fn items(answer: Value) -> Vec<Value> {
-    match answer {
+fn items(response: Value) -> Vec<Value> {
+    match response {
         Value::Array(items) => items,
         Value::Null => Vec::new(),
         Value::Object(members) if members.is_empty() => Vec::new(),
@@ -109,7 +113,11 @@ fn items(answer: Value) -> Vec<Value> {
 }
 
 /// Writes a failure to the log of the pipe, if it has one.
-async fn log(cx: &Context, facts: &Facts<'_>, failure: &Failure) -> Result<(), Failure> {
+async fn log(
+    cx: &Context,
+    facts: &PipeVariables<'_>,
+    failure: &CallError,
+) -> Result<(), CallError> {
     let log = facts.settings.log.as_ref();
     let log = log.filter(|log| log.level.as_deref() != Some("OFF"));
     let Some(group) = log.and_then(|log| log.group.as_deref()) else {

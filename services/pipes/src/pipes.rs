@@ -1,15 +1,15 @@
 //! The pipe lifecycle. A change takes effect as soon as the event source readers see it, so states
 //! between `RUNNING` and `STOPPED` appear only in the responses to changes.
 
-use hearth_core::mapping::stream::{Progress, SOURCE};
+use hearth_core::mapping::stream::{SOURCE, ShardProgress};
 use hearth_core::mapping::{Mapping, Pipe, SourceKind};
 use hearth_kit::{
-    Answer, Context, Error, Found, Members, New, Running, TagError, TagRequest, TagRules, Tags,
-    timestamp, too_many_writers,
+    Context, Error, HandlerFuture, InputMembers, NewDocument, SerializedOutput, StoredDocument,
+    TagError, TagRequest, TagRules, Tags, timestamp, too_many_writers,
 };
 use serde_json::Value;
 
-use crate::documents::{Log, PIPES_MAX, Settings};
+use crate::documents::{PIPES_MAX, PipeLogSettings, PipeSettings};
 use crate::model::{
     self, CloudwatchLogsLogDestination, CreatePipeRequest, CreatePipeResponse, DeletePipeRequest,
     DeletePipeResponse, DescribePipeRequest, DescribePipeResponse, ListPipesRequest,
@@ -28,7 +28,7 @@ pub(crate) fn missing(name: &str) -> Error {
 }
 
 /// Returns the pipe with a name.
-pub(crate) async fn find(cx: &Context, name: &str) -> Result<Found<Pipe>, Error> {
+pub(crate) async fn find(cx: &Context, name: &str) -> Result<StoredDocument<Pipe>, Error> {
     let found = cx.get::<Pipe>(name).await?;
     found.ok_or_else(|| missing(name))
 }
@@ -66,14 +66,14 @@ macro_rules! changed {
     }};
 }
 
-fn log(sent: PipeLogConfigurationParameters) -> Result<Log, Error> {
+fn log(sent: PipeLogConfigurationParameters) -> Result<PipeLogSettings, Error> {
     if sent.s3_log_destination.is_some() || sent.firehose_log_destination.is_some() {
         return Err(invalid(
             "Hearth writes the log of a pipe to a log group alone.",
         ));
     }
     let group = sent.cloudwatch_logs_log_destination;
-    Ok(Log {
+    Ok(PipeLogSettings {
         group: group.map(|group| group.log_group_arn),
         level: Some(sent.level),
         data: sent.include_execution_data,
@@ -81,10 +81,12 @@ fn log(sent: PipeLogConfigurationParameters) -> Result<Log, Error> {
 }
 
 /// Checks the settings, and returns the pipe.
-fn made(
+fn build_pipe(
     cx: &Context,
-    (id, name, role): (&str, &str, &str),
-    settings: &Settings,
+    id: &str,
+    name: &str,
+    role: &str,
+    settings: &PipeSettings,
     is_running: bool,
 ) -> Result<Pipe, Error> {
     let assumed = cx.assume_role(role, PRINCIPAL, &cx.arn("pipes", &format!("pipe/{name}")));
@@ -107,7 +109,7 @@ pub(crate) async fn create_pipe(
 ) -> Result<CreatePipeResponse, Error> {
     let name = input.name;
     let now = cx.platform.unix_ms();
-    let settings = Settings {
+    let settings = PipeSettings {
         created_ms: now,
         modified_ms: now,
         description: input.description,
@@ -122,7 +124,7 @@ pub(crate) async fn create_pipe(
     };
     let runs = is_running(input.desired_state.as_deref());
     let role = input.role_arn;
-    let pipe = made(cx, (&cx.uuid(), &name, &role), &settings, runs)?;
+    let pipe = build_pipe(cx, &cx.uuid(), &name, &role, &settings, runs)?;
     let tags = TAGS.create(input.tags)?;
     for mut plan in cx.attempts() {
         if cx.get::<Pipe>(&name).await?.is_some() {
@@ -131,8 +133,8 @@ pub(crate) async fn create_pipe(
         }
         let text = "The account has too many pipes.";
         let full = Error::new(codes::SERVICE_QUOTA_EXCEEDED, text);
-        plan.fewer::<Pipe>("", PIPES_MAX, full);
-        plan.create(New {
+        plan.require_fewer_than::<Pipe>("", PIPES_MAX, full);
+        plan.create(NewDocument {
             name: &name,
             value: &pipe,
             tags: &tags,
@@ -148,11 +150,15 @@ pub(crate) async fn create_pipe(
 }
 
 /// Changes a pipe: "EventBridge only updates the fields you have specified in the request."
-pub(crate) fn update_pipe<'a>(cx: &'a Context, _: &'static str, sent: Members) -> Running<'a> {
+pub(crate) fn update_pipe<'a>(
+    cx: &'a Context,
+    _: &'static str,
+    sent: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let source = sent.named.get("SourceParameters").cloned();
         let input: UpdatePipeRequest = sent.into_input()?;
-        Answer::of(&update(cx, input, source).await?)
+        SerializedOutput::from_output(&update(cx, input, source).await?)
     })
 }
 
@@ -164,9 +170,9 @@ async fn update(
     let name = input.name;
     let role = input.role_arn;
     let log = input.log_configuration.map(log).transpose()?;
-    let changed = cx.update(&name, |found: &mut Found<Pipe>| {
+    let changed = cx.update(&name, |found: &mut StoredDocument<Pipe>| {
         let before = &found.value;
-        let mut settings = Settings::of(before)?;
+        let mut settings = PipeSettings::from_pipe(before)?;
         settings.modified_ms = cx.platform.unix_ms();
         if let Some(sent) = source.clone() {
             let updated = source::updated(settings.source_parameters.as_ref(), sent)?;
@@ -191,7 +197,7 @@ async fn update(
             None => before.source.enabled,
         };
         let id = before.source.id.clone();
-        found.value = made(cx, (&id, &name, &role), &settings, runs)?;
+        found.value = build_pipe(cx, &id, &name, &role, &settings, runs)?;
         let pipe = (&found.value, &settings);
         Ok(changed!(UpdatePipeResponse, pipe, state(runs), "UPDATING"))
     });
@@ -199,9 +205,9 @@ async fn update(
 }
 
 /// Starts or stops a pipe.
-async fn switch(cx: &Context, name: &str, runs: bool) -> Result<(Pipe, Settings), Error> {
-    let changed = cx.update(name, |found: &mut Found<Pipe>| {
-        let mut settings = Settings::of(&found.value)?;
+async fn set_running(cx: &Context, name: &str, runs: bool) -> Result<(Pipe, PipeSettings), Error> {
+    let changed = cx.update(name, |found: &mut StoredDocument<Pipe>| {
+        let mut settings = PipeSettings::from_pipe(&found.value)?;
         settings.modified_ms = cx.platform.unix_ms();
         found.value.settings = settings.body()?;
         let source = &mut found.value.source;
@@ -218,7 +224,7 @@ pub(crate) async fn start_pipe(
     cx: &Context,
     input: StartPipeRequest,
 ) -> Result<StartPipeResponse, Error> {
-    let (pipe, settings) = switch(cx, &input.name, true).await?;
+    let (pipe, settings) = set_running(cx, &input.name, true).await?;
     let pipe = (&pipe, &settings);
     Ok(changed!(StartPipeResponse, pipe, state(true), "STARTING"))
 }
@@ -227,7 +233,7 @@ pub(crate) async fn stop_pipe(
     cx: &Context,
     input: StopPipeRequest,
 ) -> Result<StopPipeResponse, Error> {
-    let (pipe, settings) = switch(cx, &input.name, false).await?;
+    let (pipe, settings) = set_running(cx, &input.name, false).await?;
     let pipe = (&pipe, &settings);
     Ok(changed!(StopPipeResponse, pipe, state(false), "STOPPING"))
 }
@@ -238,9 +244,9 @@ pub(crate) async fn describe_pipe(
 ) -> Result<DescribePipeResponse, Error> {
     let found = find(cx, &input.name).await?;
     let pipe = found.value;
-    let settings = Settings::of(&pipe)?;
-    let result = Progress::name(&pipe.source.id, SOURCE);
-    let result = cx.get::<Progress>(&result).await?;
+    let settings = PipeSettings::from_pipe(&pipe)?;
+    let result = ShardProgress::name(&pipe.source.id, SOURCE);
+    let result = cx.get::<ShardProgress>(&result).await?;
     let problem = result.and_then(|result| result.value.problem);
     let log = settings.log.map(|log| PipeLogConfiguration {
         cloudwatch_logs_log_destination: Some(CloudwatchLogsLogDestination {
@@ -282,8 +288,8 @@ pub(crate) async fn delete_pipe(
         plan.delete(&found);
         if cx.commit(plan).await? {
             let pipe = found.value;
-            forget(cx, &pipe.source.id).await?;
-            let settings = Settings::of(&pipe)?;
+            delete_positions(cx, &pipe.source.id).await?;
+            let settings = PipeSettings::from_pipe(&pipe)?;
             let pipe = (&pipe, &settings);
             let desired = "DELETED".to_owned();
             return Ok(changed!(DeletePipeResponse, pipe, desired, "DELETING"));
@@ -293,13 +299,13 @@ pub(crate) async fn delete_pipe(
 }
 
 /// Deletes the positions of a pipe in its stream.
-async fn forget(cx: &Context, id: &str) -> Result<(), Error> {
-    let own = Progress::name(id, "");
+async fn delete_positions(cx: &Context, id: &str) -> Result<(), Error> {
+    let own = ShardProgress::name(id, "");
     loop {
-        let (found, more) = cx.scan::<Progress>(&own, None, POSITIONS).await?;
+        let (found, more) = cx.scan::<ShardProgress>(&own, None, POSITIONS).await?;
         let mut plan = cx.plan();
         for one in &found {
-            plan.remove::<Progress>(&one.name);
+            plan.remove::<ShardProgress>(&one.name);
         }
         if !found.is_empty() {
             cx.commit(plan).await?;
@@ -325,9 +331,9 @@ pub(crate) async fn list_pipes(
         let start = start.as_deref().unwrap_or_default();
         text.starts_with(start)
     };
-    let show = |found: Found<Pipe>| {
+    let show = |found: StoredDocument<Pipe>| {
         let pipe = found.value;
-        let settings = Settings::of(&pipe).ok()?;
+        let settings = PipeSettings::from_pipe(&pipe).ok()?;
         let now = state(pipe.source.enabled);
         let is_wanted = states
             .iter()

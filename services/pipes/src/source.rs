@@ -3,12 +3,12 @@
 
 use hearth_core::Arn;
 use hearth_core::ids::UnixMs;
-use hearth_core::mapping::{Mapping, MappingMembers};
+use hearth_core::mapping::{Mapping, MappingRequestFields};
 use hearth_core::name::FunctionName;
 use hearth_kit::Error;
 use serde_json::{Map, Value, json};
 
-use crate::documents::Settings;
+use crate::documents::PipeSettings;
 use crate::invalid;
 use crate::model::PipeSourceParameters;
 
@@ -46,10 +46,10 @@ fn object(value: Option<impl serde::Serialize>) -> Map<String, Value> {
 /// The source cannot have these settings.
 pub(crate) fn mapping(
     (id, name): (&str, &str),
-    settings: &Settings,
+    settings: &PipeSettings,
     enabled: bool,
 ) -> Result<Mapping, Error> {
-    let refused = |error: hearth_core::Error| invalid(error.message);
+    let rejected = |error: hearth_core::Error| invalid(error.message);
     // Names of pipes may have dots.
     let function: FunctionName = name
         .replace('.', "-")
@@ -57,12 +57,12 @@ pub(crate) fn mapping(
         .map_err(|_| invalid("The name of the pipe is invalid."))?;
     let mut said = members(settings);
     said.enabled = Some(enabled);
-    said.check_said().map_err(refused)?;
-    Mapping::new(id, &function, &said, UnixMs(settings.created_ms)).map_err(refused)
+    said.check_common().map_err(rejected)?;
+    Mapping::new(id, &function, &said, UnixMs(settings.created_ms)).map_err(rejected)
 }
 
-fn members(settings: &Settings) -> MappingMembers {
-    let mut said = MappingMembers::default();
+fn members(settings: &PipeSettings) -> MappingRequestFields {
+    let mut said = MappingRequestFields::default();
     let source = &settings.source;
     let mut all = object(settings.source_parameters.as_ref());
     let mut put = |name: &str, value: Value| said.members.put(name, Some(value));
@@ -84,9 +84,10 @@ fn members(settings: &Settings) -> MappingMembers {
             "TopicName" => put("Topics", json!([value])),
             "QueueName" => put("Queues", json!([value])),
             "ConsumerGroupID" => {
-                let config = match source.starts_with(SELF_MANAGED) {
-                    true => "SelfManagedKafkaEventSourceConfig",
-                    false => "AmazonManagedKafkaEventSourceConfig",
+                let config = if source.starts_with(SELF_MANAGED) {
+                    "SelfManagedKafkaEventSourceConfig"
+                } else {
+                    "AmazonManagedKafkaEventSourceConfig"
                 };
                 put(config, json!({ "ConsumerGroupId": value }));
             }

@@ -5,15 +5,15 @@ use hearth_core::Arn;
 use hearth_events::model::HttpParameters;
 use hearth_events::{call_api, call_destination};
 use hearth_kit::requests::{BusEvent, EventTime, Invoke};
-use hearth_kit::{Context, Error, Failure, Question, Target, TargetKind, TargetMessage};
+use hearth_kit::{AccessQuery, CallError, Context, Error, Target, TargetKind, TargetMessage};
 use serde_json::Value;
 
-use crate::documents::Settings;
-use crate::input::{Facts, decoded, setting, text};
+use crate::documents::PipeSettings;
+use crate::input::{PipeVariables, decoded, setting, text};
 use crate::invalid;
 
 /// An event to be sent to the target.
-pub(crate) struct Sent {
+pub(crate) struct OutgoingEvent {
     /// The event, for settings that refer to a part of it.
     pub(crate) event: Value,
     /// The input for the target.
@@ -21,7 +21,7 @@ pub(crate) struct Sent {
 }
 
 /// The events that the target did not accept.
-pub(crate) enum Failed {
+pub(crate) enum FailedEvents {
     /// The indexes of the events.
     Places(Vec<usize>),
     /// The ids that the target reported.
@@ -32,23 +32,24 @@ pub(crate) enum Failed {
 fn is_web(arn: &str) -> bool {
     let arn = Arn::parts(arn);
     matches!(
-        (arn.service, arn.typed().0),
+        (arn.service, arn.type_and_id().0),
         ("execute-api", _) | ("events", "api-destination")
     )
 }
 
 /// Checks that Hearth can call an enrichment.
 pub(crate) fn check_enrichment(arn: &str) -> Result<(), Error> {
-    match Arn::parts(arn).service == "lambda" || is_web(arn) {
-        true => Ok(()),
-        false => Err(invalid(format!(
+    if Arn::parts(arn).service == "lambda" || is_web(arn) {
+        Ok(())
+    } else {
+        Err(invalid(format!(
             "{arn} cannot enrich events. Hearth has functions, API destinations and APIs as enrichments."
-        ))),
+        )))
     }
 }
 
 /// Checks that Hearth can call the target of a pipe.
-pub(crate) fn check(settings: &Settings) -> Result<(), Error> {
+pub(crate) fn check(settings: &PipeSettings) -> Result<(), Error> {
     let arn = settings.target.as_str();
     if !is_web(arn) && Target::new(arn).kind().is_err() {
         return Err(invalid(format!(
@@ -58,29 +59,33 @@ pub(crate) fn check(settings: &Settings) -> Result<(), Error> {
     }
     let parameters = settings.target_parameters.as_ref();
     let has_key = parameters.is_some_and(|all| all.kinesis_stream_parameters.is_some());
-    match Arn::parts(arn).service == "kinesis" && !has_key {
-        true => Err(invalid("A Kinesis stream needs a PartitionKey.")),
-        false => Ok(()),
+    if Arn::parts(arn).service == "kinesis" && !has_key {
+        Err(invalid("A Kinesis stream needs a PartitionKey."))
+    } else {
+        Ok(())
     }
 }
 
 /// Returns inputs as a JSON array. An input that is not JSON becomes a string.
 pub(crate) fn array<'a>(inputs: impl Iterator<Item = &'a str>) -> String {
     let is_json = |text: &str| serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok();
-    let inputs = inputs.map(|text| match is_json(text) {
-        true => text.to_owned(),
-        false => Value::from(text).to_string(),
+    let inputs = inputs.map(|text| {
+        if is_json(text) {
+            text.to_owned()
+        } else {
+            Value::from(text).to_string()
+        }
     });
     format!("[{}]", inputs.collect::<Vec<_>>().join(","))
 }
 
 /// Invokes a function and returns its JSON response.
-pub(crate) async fn invoke(cx: &Context, arn: &str, payload: String) -> Result<Value, Failure> {
+pub(crate) async fn invoke(cx: &Context, arn: &str, payload: String) -> Result<Value, CallError> {
     let response = cx.send(&Invoke::new(arn, &payload)).await?;
     let payload = hearth_core::json::from_str(&response.payload).unwrap_or_default();
     match response.function_error {
         None => Ok(payload),
-        Some(_) => Err(Failure::new("FunctionError", payload.to_string(), 400)),
+        Some(_) => Err(CallError::new("FunctionError", payload.to_string(), 400)),
     }
 }
 
@@ -89,26 +94,26 @@ pub(crate) async fn request(
     cx: &Context,
     arn: &str,
     parameters: Option<HttpParameters>,
-    sent: &Sent,
-) -> Result<Value, Failure> {
+    sent: &OutgoingEvent,
+) -> Result<Value, CallError> {
     let Arn {
         service, resource, ..
     } = Arn::parts(arn);
-    let parameters = parameters.map(|parameters| parameters.of(&decoded(&sent.event)));
-    let answer = match service {
+    let parameters = parameters.map(|parameters| parameters.resolve_paths(&decoded(&sent.event)));
+    let response = match service {
         "execute-api" => {
             cx.permissions
-                .ask(&Question::new("execute-api:Invoke", arn))?;
+                .check_access(&AccessQuery::new("execute-api:Invoke", arn))?;
             call_api(cx, parameters.as_ref(), resource, &sent.input).await
         }
         _ => call_destination(cx, parameters.as_ref(), arn, &sent.input).await,
     };
     // An error response, or no response, counts as an attempt.
-    let answer = answer.map_err(|failure| match failure.code.as_str() {
-        "SDK_CLIENT_ERROR" | "BadGateway" => Failure::new(failure.code, failure.message, 400),
+    let response = response.map_err(|failure| match failure.code.as_str() {
+        "SDK_CLIENT_ERROR" | "BadGateway" => CallError::new(failure.code, failure.message, 400),
         _ => failure,
     })?;
-    let body = answer.body();
+    let body = response.body();
     let plain = || Value::from(String::from_utf8_lossy(body));
     Ok(hearth_core::json::from_slice(body).unwrap_or_else(|_| plain()))
 }
@@ -121,12 +126,14 @@ pub(crate) fn http(parameters: Option<&impl serde::Serialize>) -> Option<HttpPar
 /// Sends events to the target of a pipe. Returns those that the target did not accept.
 pub(crate) async fn send(
     cx: &Context,
-    facts: &Facts<'_>,
-    events: &[Sent],
-) -> Result<Failed, Failure> {
+    facts: &PipeVariables<'_>,
+    events: &[OutgoingEvent],
+) -> Result<FailedEvents, CallError> {
     let arn = facts.settings.target.as_str();
     if is_web(arn) {
-        return to_web(cx, facts.settings, events).await.map(Failed::Places);
+        return to_web(cx, facts.settings, events)
+            .await
+            .map(FailedEvents::Places);
     }
     let target = Target::new(arn);
     let kind = target.kind()?;
@@ -148,12 +155,16 @@ pub(crate) async fn send(
             ..TargetMessage::new(&sent.input)
         });
     let failed = target.send_all(cx, &messages.collect::<Vec<_>>()).await?;
-    Ok(Failed::Places(failed))
+    Ok(FailedEvents::Places(failed))
 }
 
 /// Sends events to an HTTP endpoint one by one. Returns the indexes of those that it did not
 /// accept.
-async fn to_web(cx: &Context, settings: &Settings, events: &[Sent]) -> Result<Vec<usize>, Failure> {
+async fn to_web(
+    cx: &Context,
+    settings: &PipeSettings,
+    events: &[OutgoingEvent],
+) -> Result<Vec<usize>, CallError> {
     let parameters = settings.target_parameters.as_ref();
     let parameters = http(parameters.and_then(|all| all.http_parameters.as_ref()));
     let mut failed = Vec::new();
@@ -171,9 +182,9 @@ async fn to_web(cx: &Context, settings: &Settings, events: &[Sent]) -> Result<Ve
 /// is sent as a JSON array even if the batch size is 1."
 async fn to_function(
     cx: &Context,
-    settings: &Settings,
-    events: &[Sent],
-) -> Result<Failed, Failure> {
+    settings: &PipeSettings,
+    events: &[OutgoingEvent],
+) -> Result<FailedEvents, CallError> {
     let arn = settings.target.as_str();
     let payload = array(events.iter().map(|event| event.input.as_str()));
     let all = settings.target_parameters.as_ref();
@@ -183,12 +194,15 @@ async fn to_function(
         Target::new(arn)
             .send(cx, TargetMessage::new(&payload))
             .await?;
-        return Ok(Failed::Places(Vec::new()));
+        return Ok(FailedEvents::Places(Vec::new()));
     }
-    let answer = invoke(cx, arn, payload).await?;
-    let items = answer["batchItemFailures"].as_array().into_iter().flatten();
+    let response = invoke(cx, arn, payload).await?;
+    let items = response["batchItemFailures"]
+        .as_array()
+        .into_iter()
+        .flatten();
     let ids = items.map(|item| text(&item["itemIdentifier"]));
-    Ok(Failed::Ids(ids.collect()))
+    Ok(FailedEvents::Ids(ids.collect()))
 }
 
 /// The members of a [`TargetMessage`] that a pipe's target parameters set.
@@ -201,7 +215,7 @@ struct MessageOptions {
 }
 
 /// Evaluates the target parameters for one event.
-fn options(kind: TargetKind, facts: &Facts<'_>, sent: &Sent) -> MessageOptions {
+fn options(kind: TargetKind, facts: &PipeVariables<'_>, sent: &OutgoingEvent) -> MessageOptions {
     let event = decoded(&sent.event);
     let value = |parameter: Option<String>| setting(parameter.as_ref(), &event);
     let all = facts.settings.target_parameters.clone().unwrap_or_default();

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use hearth_aws_protocol::model::Model;
 use hearth_core::mapping::Pipe;
-use hearth_kit::{Answer, Context, Memory, Service, run};
+use hearth_kit::{Context, InMemoryPlatform, SerializedOutput, Service, run};
 use http::Response;
 use serde_json::{Value, json};
 
@@ -17,12 +17,12 @@ const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function:f";
 const ROLE: &str = "arn:aws:iam::123456789012:role/pipes";
 
 /// The calls to other services.
-type Seen = Arc<Mutex<Vec<Value>>>;
+type RecordedCalls = Arc<Mutex<Vec<Value>>>;
 
 /// Creates a fake service that records its inputs. The function returns its events without those
 /// that contain the text `drop`, and reports those with the text `bad`. Others report entries with
 /// that text.
-fn fake(name: &str, operation: &'static str, seen: &Seen) -> Service {
+fn fake(name: &str, operation: &'static str, seen: &RecordedCalls) -> Service {
     let any = json!({"shape": "Any"});
     let names = [
         "FunctionName",
@@ -40,13 +40,13 @@ fn fake(name: &str, operation: &'static str, seen: &Seen) -> Service {
             "Input": {"type": "structure", "members": Value::Object(members.into_iter().collect())}},
     });
     let model: &'static Model = Box::leak(Box::new(Model::read(&model.to_string())));
-    let seen: &'static Seen = Box::leak(Box::new(Arc::clone(seen)));
+    let seen: &'static RecordedCalls = Box::leak(Box::new(Arc::clone(seen)));
     Service::new(model, |_, _, _| Vec::new()).on_each(
         Box::leak(Box::new([operation])),
         move |_, _, members| {
             Box::pin(async move {
                 let mut input = Value::Object(members.named);
-                let answer = match input["Payload"].as_str() {
+                let response = match input["Payload"].as_str() {
                     Some(payload) => {
                         let events: Value = serde_json::from_str(payload).unwrap();
                         let has = |event: &&Value, text| event.to_string().contains(text);
@@ -55,9 +55,9 @@ fn fake(name: &str, operation: &'static str, seen: &Seen) -> Service {
                         let bad: Value = bad.map(|one| json!({"itemIdentifier": one["eventID"]})).collect();
                         let rest: Value = events().filter(|event| !has(event, "drop")).cloned().collect();
                         let is_enrichment = input["FunctionName"].as_str().unwrap().ends_with("enrich");
-                        let answer = if is_enrichment { rest } else { json!({"batchItemFailures": bad}) };
+                        let response = if is_enrichment { rest } else { json!({"batchItemFailures": bad}) };
                         input["Payload"] = events().cloned().collect();
-                        json!({"Payload": answer.to_string()})
+                        json!({"Payload": response.to_string()})
                     }
                     None => {
                         let entries = input["Entries"].as_array().unwrap().iter();
@@ -66,8 +66,8 @@ fn fake(name: &str, operation: &'static str, seen: &Seen) -> Service {
                     }
                 };
                 seen.lock().unwrap().push(input);
-                Ok(Answer {
-                    json: answer.to_string().into(),
+                Ok(SerializedOutput {
+                    json: response.to_string().into(),
                     payload: None,
                 })
             })
@@ -75,22 +75,22 @@ fn fake(name: &str, operation: &'static str, seen: &Seen) -> Service {
     )
 }
 
-struct World {
+struct TestEnv {
     service: Service,
     cx: Context,
-    seen: Seen,
+    seen: RecordedCalls,
 }
 
-impl World {
+impl TestEnv {
     fn new() -> Self {
-        let seen = Seen::default();
+        let seen = RecordedCalls::default();
         let services = vec![
             crate::service(),
             fake("lambda", "Invoke", &seen),
             fake("sqs", "SendMessageBatch", &seen),
             fake("events", "PutEvents", &seen),
         ];
-        let memory = Memory::serving(1_700_000_000_000, services, |_, _| {
+        let memory = InMemoryPlatform::serving(1_700_000_000_000, services, |_, _| {
             Response::new(Bytes::new())
         });
         Self {
@@ -102,9 +102,9 @@ impl World {
 
     fn call(&self, operation: &str, input: Value) -> Result<Value, (String, String)> {
         let members = input.as_object().unwrap().clone().into();
-        let answer = run(self.service.call(&self.cx, operation, members));
-        answer
-            .map(|answer| answer.members().into())
+        let response = run(self.service.call(&self.cx, operation, members));
+        response
+            .map(|response| response.members().into())
             .map_err(|error| (error.code().name.to_owned(), error.message().to_owned()))
     }
 
@@ -119,10 +119,10 @@ impl World {
         self.call("CreatePipe", input).unwrap();
         let pipe = run(self.cx.get::<Pipe>("p.1")).unwrap().unwrap().value;
         let batch = json!({ "Records": records }).to_string();
-        let answer = run(crate::pass(&self.cx, &pipe, batch.as_bytes())).unwrap();
+        let response = run(crate::pass(&self.cx, &pipe, batch.as_bytes())).unwrap();
         self.call("DeletePipe", json!({"Name": "p.1"})).unwrap();
         let seen = std::mem::take(&mut *self.seen.lock().unwrap());
-        (serde_json::from_str(&answer).unwrap(), seen)
+        (serde_json::from_str(&response).unwrap(), seen)
     }
 }
 
@@ -132,7 +132,7 @@ fn message(id: &str, body: &Value) -> Value {
 
 #[test]
 fn a_pipe_is_made_changed_and_deleted() {
-    let world = World::new();
+    let world = TestEnv::new();
     let pipe = json!({
         "Name": "p", "RoleArn": ROLE, "Source": STREAM, "Target": FUNCTION, "Tags": {"a": "1"},
         "SourceParameters": {"KinesisStreamParameters": {"StartingPosition": "LATEST", "BatchSize": 5,
@@ -192,8 +192,8 @@ fn a_pipe_is_made_changed_and_deleted() {
 }
 
 #[test]
-fn impossible_pipes_are_refused() {
-    let world = World::new();
+fn impossible_pipes_are_rejected() {
+    let world = TestEnv::new();
     for (change, text) in [
         (json!({"Source": STREAM}), "startingPosition"),
         (
@@ -223,7 +223,7 @@ fn impossible_pipes_are_refused() {
 
 #[test]
 fn events_pass_through_an_enrichment_and_templates() {
-    let world = World::new();
+    let world = TestEnv::new();
     let pipe = json!({
         "Enrichment": format!("{FUNCTION}-enrich"),
         "EnrichmentParameters": {"InputTemplate": r#"{"n": <$.body.n>, "by": "<aws.pipes.pipe-name>"}"#},
@@ -234,8 +234,8 @@ fn events_pass_through_an_enrichment_and_templates() {
         message("1", &json!({"n": 1})),
         message("2", &json!({"n": "drop"}))
     ]);
-    let (answer, seen) = world.pass(pipe.clone(), records);
-    assert_eq!(answer, json!({"batchItemFailures": []}));
+    let (response, seen) = world.pass(pipe.clone(), records);
+    assert_eq!(response, json!({"batchItemFailures": []}));
     let enriched = json!([{"n": 1, "by": "p.1"}, {"n": "drop", "by": "p.1"}]);
     assert_eq!(seen[0]["Payload"], enriched);
     let entry = json!([{"Id": "0", "MessageBody": "n is 1", "MessageGroupId": "p.1"}]);
@@ -247,11 +247,11 @@ fn events_pass_through_an_enrichment_and_templates() {
 
 #[test]
 fn events_that_the_target_did_not_take_come_again() {
-    let world = World::new();
+    let world = TestEnv::new();
     let records = json!([message("1", &json!("good")), message("2", &json!("bad"))]);
-    let (answer, seen) = world.pass(json!({"Target": format!("{QUEUE}2")}), records.clone());
+    let (response, seen) = world.pass(json!({"Target": format!("{QUEUE}2")}), records.clone());
     assert_eq!(
-        answer,
+        response,
         json!({"batchItemFailures": [{"itemIdentifier": "2"}]})
     );
     let body: Value =
@@ -260,17 +260,17 @@ fn events_that_the_target_did_not_take_come_again() {
     // It is unknown which source events an enrichment turned into the failed one.
     let enriched =
         json!({"Enrichment": format!("{FUNCTION}-enrich"), "Target": format!("{QUEUE}2")});
-    let (answer, _) = world.pass(enriched, records);
+    let (response, _) = world.pass(enriched, records);
     let all = json!([{"itemIdentifier": "1"}, {"itemIdentifier": "2"}]);
-    assert_eq!(answer["batchItemFailures"], all);
+    assert_eq!(response["batchItemFailures"], all);
 
     let streamed = |id: &str, data: &str| json!({"eventID": id, "kinesis": {"sequenceNumber": format!("n{id}"), "data": data}});
-    let (answer, _) = world.pass(
+    let (response, _) = world.pass(
         json!({"Target": FUNCTION}),
         json!([streamed("1", "bad"), streamed("2", "good")]),
     );
     assert_eq!(
-        answer,
+        response,
         json!({"batchItemFailures": [{"itemIdentifier": "n1"}]})
     );
 

@@ -37,7 +37,7 @@ const HEADERS: &str = "x-amz-";
 
 /// The change that a request makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Change {
+pub(crate) enum S3Change {
     /// One object has this event. For a deletion, only the response says which event it is.
     Object(&'static str),
     /// Several objects are deleted.
@@ -48,9 +48,9 @@ pub(crate) enum Change {
     Policy,
 }
 
-impl Change {
+impl S3Change {
     /// Returns the change of a request, if it has events or concerns a document of this crate.
-    pub(crate) fn of(head: &Parts, key: &str) -> Option<Self> {
+    pub(crate) fn from_request(head: &Parts, key: &str) -> Option<Self> {
         let method = &head.method;
         let query = head.uri.query().unwrap_or_default();
         let names = query.split('&').filter_map(|pair| pair.split('=').next());
@@ -105,32 +105,36 @@ mod tests {
     #[test]
     fn the_head_of_a_request_says_what_changes() {
         for (method, path, change) in [
-            ("PUT", "/b/k", Some(Change::Object(PUT))),
-            ("PUT", "/b/k?x-id=PutObject", Some(Change::Object(PUT))),
+            ("PUT", "/b/k", Some(S3Change::Object(PUT))),
+            ("PUT", "/b/k?x-id=PutObject", Some(S3Change::Object(PUT))),
             (
                 "PUT",
                 "/b/k?X-Amz-Content-Sha256=UNSIGNED-PAYLOAD&x-amz-checksum-crc32=A&x-id=PutObject",
-                Some(Change::Object(PUT)),
+                Some(S3Change::Object(PUT)),
             ),
             ("PUT", "/b/k?partNumber=1&uploadId=2", None),
             ("PUT", "/b/k?retention", None),
             (
                 "POST",
                 "/b/k?uploadId=2",
-                Some(Change::Object("ObjectCreated:CompleteMultipartUpload")),
+                Some(S3Change::Object("ObjectCreated:CompleteMultipartUpload")),
             ),
             ("POST", "/b/k?uploads", None),
-            ("DELETE", "/b/k?versionId=1", Some(Change::Object(DELETED))),
+            (
+                "DELETE",
+                "/b/k?versionId=1",
+                Some(S3Change::Object(DELETED)),
+            ),
             ("DELETE", "/b/k?uploadId=1", None),
             (
                 "DELETE",
                 "/b/k?tagging&versionId=1",
-                Some(Change::Object("ObjectTagging:Delete")),
+                Some(S3Change::Object("ObjectTagging:Delete")),
             ),
-            ("POST", "/b?delete", Some(Change::Objects)),
-            ("DELETE", "/b", Some(Change::Bucket)),
-            ("PUT", "/b?policy", Some(Change::Policy)),
-            ("DELETE", "/b?policy", Some(Change::Policy)),
+            ("POST", "/b?delete", Some(S3Change::Objects)),
+            ("DELETE", "/b", Some(S3Change::Bucket)),
+            ("PUT", "/b?policy", Some(S3Change::Policy)),
+            ("DELETE", "/b?policy", Some(S3Change::Policy)),
             ("GET", "/b?policy", None),
             ("PUT", "/b", None),
             ("GET", "/b/k", None),
@@ -138,7 +142,11 @@ mod tests {
             let request = Request::builder().method(method).uri(path).body(());
             let (head, ()) = request.unwrap().into_parts();
             let key = path.strip_prefix("/b/").unwrap_or_default();
-            assert_eq!(Change::of(&head, key), change, "{method} {path}");
+            assert_eq!(
+                S3Change::from_request(&head, key),
+                change,
+                "{method} {path}"
+            );
         }
     }
 }

@@ -5,11 +5,11 @@
 use std::sync::Arc;
 
 use hearth_core::Arn;
-use hearth_kit::{Context, Error, Found, Stored, Watched};
+use hearth_kit::{Context, DocumentType, Error, StoredDocument, WatchedDocument};
 use serde::{Deserialize, Serialize};
 
 use crate::record::encoded;
-use crate::refusal::Refusal;
+use crate::refusal::S3ErrorDocument;
 
 /// The maximum number of configurations per bucket: "Event notifications per bucket: 100".
 const RULES_MAX: usize = 100;
@@ -51,55 +51,55 @@ const EVENTS: [(&str, &[&str]); 10] = [
 
 /// A bucket with a configuration. Its document has the name of the bucket.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Bucket {
+pub(crate) struct BucketNotifications {
     /// The region of the bucket.
     pub(crate) region: String,
-    pub(crate) entries: Vec<Entry>,
+    pub(crate) entries: Vec<NotificationEntry>,
 }
 
-impl Stored for Bucket {
+impl DocumentType for BucketNotifications {
     const KIND: &'static str = "s3events/bucket";
 }
 
-impl Watched for Bucket {
+impl WatchedDocument for BucketNotifications {
     type View = Self;
 
-    fn view(found: Found<Self>) -> Self {
+    fn view(found: StoredDocument<Self>) -> Self {
         found.value
     }
 }
 
-impl Bucket {
+impl BucketNotifications {
     /// Returns a bucket with a configuration.
-    pub(crate) async fn of(cx: &Context, name: &str) -> Result<Option<Arc<Self>>, Error> {
-        crate::known::<Self>(cx, name).await
+    pub(crate) async fn load(cx: &Context, name: &str) -> Result<Option<Arc<Self>>, Error> {
+        crate::cached_document::<Self>(cx, name).await
     }
 }
 
 /// The XML document of the two configuration requests.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename = "NotificationConfiguration")]
-struct Document {
+struct NotificationDocument {
     #[serde(rename = "$value", default)]
-    entries: Vec<Entry>,
+    entries: Vec<NotificationEntry>,
 }
 
 /// One configuration of a bucket.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Entry {
+pub(crate) enum NotificationEntry {
     #[serde(rename = "TopicConfiguration")]
-    Topic(Rule),
+    Topic(NotificationRule),
     #[serde(rename = "QueueConfiguration")]
-    Queue(Rule),
+    Queue(NotificationRule),
     #[serde(rename = "CloudFunctionConfiguration")]
-    Function(Rule),
+    Function(NotificationRule),
     #[serde(rename = "EventBridgeConfiguration")]
     EventBridge {},
 }
 
 /// The events that one target receives.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Rule {
+pub(crate) struct NotificationRule {
     #[serde(rename = "Id", default, skip_serializing_if = "String::is_empty")]
     pub(crate) id: String,
     #[serde(rename = "Topic", default, skip_serializing_if = "Option::is_none")]
@@ -127,19 +127,19 @@ struct Filter {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct KeyFilter {
     #[serde(rename = "FilterRule", default)]
-    parts: Vec<Part>,
+    parts: Vec<KeyFilterRule>,
 }
 
 /// A key prefix or suffix.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-struct Part {
+struct KeyFilterRule {
     #[serde(rename = "Name")]
     name: String,
     #[serde(rename = "Value")]
     value: String,
 }
 
-impl Rule {
+impl NotificationRule {
     /// Returns the target's ARN.
     pub(crate) fn target(&self) -> &str {
         let all = [&self.topic, &self.queue, &self.function];
@@ -155,27 +155,27 @@ impl Rule {
     }
 
     /// Whether the target receives an event for a key. Filters may give the key raw or encoded.
-    pub(crate) fn wants(&self, event: &str, key: &str) -> bool {
+    pub(crate) fn matches_event(&self, event: &str, key: &str) -> bool {
         let (prefix, suffix) = (self.part("Prefix"), self.part("Suffix"));
         let has = |key: &str| key.starts_with(prefix) && key.ends_with(suffix);
         self.events.iter().any(|wanted| covers(wanted, event)) && (has(key) || has(&encoded(key)))
     }
 
     /// Fills in a rule's defaults, and validates its format.
-    fn check(&mut self, element: &str, service: &str) -> Result<(), Refusal> {
+    fn check(&mut self, element: &str, service: &str) -> Result<(), S3ErrorDocument> {
         let target = self.target();
         let known = EVENTS.iter().map(|(_, kinds)| kinds.len().max(1));
         let is_valid = (1..=known.sum()).contains(&self.events.len());
         if target.is_empty() || !is_valid {
-            return Err(Refusal::malformed());
+            return Err(S3ErrorDocument::malformed());
         }
         if Arn::parse_for(service, target).is_none() {
             let text = "The ARN could not be parsed";
-            return Err(Refusal::invalid(text, element, target));
+            return Err(S3ErrorDocument::invalid(text, element, target));
         }
         if let Some(event) = self.events.iter().find(|event| !is_known(event)) {
             let text = "A specified event is not supported for notifications.";
-            return Err(Refusal::invalid(text, "Event", event));
+            return Err(S3ErrorDocument::invalid(text, "Event", event));
         }
         let filter = self.filter.iter_mut();
         let mut seen = Vec::new();
@@ -185,18 +185,30 @@ impl Rule {
                 "suffix" => "Suffix",
                 _ => {
                     let text = "filter rule name must be either prefix or suffix";
-                    return Err(Refusal::invalid(text, "FilterRule.Name", &part.name));
+                    return Err(S3ErrorDocument::invalid(
+                        text,
+                        "FilterRule.Name",
+                        &part.name,
+                    ));
                 }
             };
             if seen.contains(&name) {
                 let kind = name.to_ascii_lowercase();
                 let text = format!("Cannot specify more than one {kind} rule in a filter.");
-                return Err(Refusal::invalid(&text, "FilterRule.Name", &part.name));
+                return Err(S3ErrorDocument::invalid(
+                    &text,
+                    "FilterRule.Name",
+                    &part.name,
+                ));
             }
             if part.value.len() > FILTER_MAX_BYTES {
                 let text = "Size of filter rule value cannot exceed 1024 bytes in UTF-8 \
                             representation";
-                return Err(Refusal::invalid(text, "FilterRule.Value", &part.value));
+                return Err(S3ErrorDocument::invalid(
+                    text,
+                    "FilterRule.Value",
+                    &part.value,
+                ));
             }
             seen.push(name);
             part.name = name.to_owned();
@@ -205,7 +217,7 @@ impl Rule {
     }
 
     /// Returns the error for two rules that match the same event for the same key.
-    fn overlap(&self, other: &Self) -> Option<Refusal> {
+    fn overlap(&self, other: &Self) -> Option<S3ErrorDocument> {
         let both = |one: &str, two: &str, is_end: fn(&str, &str) -> bool| {
             is_end(one, two) || is_end(two, one)
         };
@@ -227,7 +239,11 @@ impl Rule {
             "Configuration is ambiguously defined. Cannot have overlapping suffixes in two rules if \
              the prefixes are overlapping for the same event type."
         };
-        Some(Refusal::invalid(text, "Event", &format!("{one}, {two}")))
+        Some(S3ErrorDocument::invalid(
+            text,
+            "Event",
+            &format!("{one}, {two}"),
+        ))
     }
 }
 
@@ -244,44 +260,54 @@ pub(crate) fn is_known(event: &str) -> bool {
     };
     let (group, kind) = name.split_once(':').unwrap_or((name, ""));
     let found = EVENTS.iter().find(|(known, _)| *known == group);
-    found.is_some_and(|(_, kinds)| match kinds.is_empty() {
-        true => kind.is_empty() && !name.contains(':'),
-        false => kinds.contains(&kind),
+    found.is_some_and(|(_, kinds)| {
+        if kinds.is_empty() {
+            kind.is_empty() && !name.contains(':')
+        } else {
+            kinds.contains(&kind)
+        }
     })
 }
 
 /// Parses the document of a new configuration, and checks everything but the targets. `new_id`
 /// generates the id of a configuration without one.
-pub(crate) fn read(document: &[u8], new_id: impl Fn() -> String) -> Result<Vec<Entry>, Refusal> {
+pub(crate) fn read(
+    document: &[u8],
+    new_id: impl Fn() -> String,
+) -> Result<Vec<NotificationEntry>, S3ErrorDocument> {
     if document.len() > DOCUMENT_MAX_BYTES {
-        return Err(Refusal::malformed());
+        return Err(S3ErrorDocument::malformed());
     }
-    let document = std::str::from_utf8(document).map_err(|_| Refusal::malformed())?;
-    let document: Result<Document, _> = quick_xml::de::from_str(document);
-    let mut entries = document.map_err(|_| Refusal::malformed())?.entries;
+    let document = std::str::from_utf8(document).map_err(|_| S3ErrorDocument::malformed())?;
+    let document: Result<NotificationDocument, _> = quick_xml::de::from_str(document);
+    let mut entries = document.map_err(|_| S3ErrorDocument::malformed())?.entries;
     if entries.len() > RULES_MAX {
         let text = "A bucket has at most 100 event notification configurations.";
         let count = entries.len().to_string();
-        return Err(Refusal::invalid(text, "NotificationConfiguration", &count));
+        return Err(S3ErrorDocument::invalid(
+            text,
+            "NotificationConfiguration",
+            &count,
+        ));
     }
     for entry in &mut entries {
         let (rule, element, service) = match entry {
-            Entry::Topic(rule) => (rule, "Topic", "sns"),
-            Entry::Queue(rule) => (rule, "Queue", "sqs"),
-            Entry::Function(rule) => (rule, "CloudFunction", "lambda"),
-            Entry::EventBridge {} => continue,
+            NotificationEntry::Topic(rule) => (rule, "Topic", "sns"),
+            NotificationEntry::Queue(rule) => (rule, "Queue", "sqs"),
+            NotificationEntry::Function(rule) => (rule, "CloudFunction", "lambda"),
+            NotificationEntry::EventBridge {} => continue,
         };
         rule.check(element, service)?;
         if rule.id.is_empty() {
             rule.id = new_id();
         }
     }
-    let rules: Vec<&Rule> = rules(&entries).collect();
+    let rules: Vec<&NotificationRule> = rules(&entries).collect();
     for (place, rule) in rules.iter().enumerate() {
         for other in &rules[place + 1..] {
             if rule.id == other.id {
                 let text = "Same ID used for multiple configurations. IDs must be unique";
-                return Err(Refusal::invalid(text, "Id", &rule.id));
+                return Err(S3ErrorDocument::invalid(text, "Id", &rule.id));
             }
             rule.overlap(other).map_or(Ok(()), Err)?;
         }
@@ -290,17 +316,19 @@ pub(crate) fn read(document: &[u8], new_id: impl Fn() -> String) -> Result<Vec<E
 }
 
 /// Returns the rules of a configuration.
-pub(crate) fn rules(entries: &[Entry]) -> impl Iterator<Item = &Rule> {
+pub(crate) fn rules(entries: &[NotificationEntry]) -> impl Iterator<Item = &NotificationRule> {
     entries.iter().filter_map(|entry| match entry {
-        Entry::Topic(rule) | Entry::Queue(rule) | Entry::Function(rule) => Some(rule),
-        Entry::EventBridge {} => None,
+        NotificationEntry::Topic(rule)
+        | NotificationEntry::Queue(rule)
+        | NotificationEntry::Function(rule) => Some(rule),
+        NotificationEntry::EventBridge {} => None,
     })
 }
 
 /// Returns the document of a configuration.
-pub(crate) fn write(entries: Vec<Entry>) -> Result<String, Refusal> {
-    let text = quick_xml::se::to_string(&Document { entries });
-    let text = text.map_err(|_| Refusal::malformed())?;
+pub(crate) fn write(entries: Vec<NotificationEntry>) -> Result<String, S3ErrorDocument> {
+    let text = quick_xml::se::to_string(&NotificationDocument { entries });
+    let text = text.map_err(|_| S3ErrorDocument::malformed())?;
     let root = "<NotificationConfiguration";
     Ok(text.replacen(root, &format!("{root} {NAMESPACE}"), 1))
 }
@@ -309,7 +337,7 @@ pub(crate) fn write(entries: Vec<Entry>) -> Result<String, Refusal> {
 mod tests {
     use super::*;
 
-    fn sent(entries: &str) -> Result<Vec<Entry>, Refusal> {
+    fn sent(entries: &str) -> Result<Vec<NotificationEntry>, S3ErrorDocument> {
         let text = format!(
             "<?xml version=\"1.0\"?><NotificationConfiguration {NAMESPACE}>{entries}</NotificationConfiguration>"
         );
@@ -339,13 +367,13 @@ mod tests {
         assert_eq!(entries.len(), 4);
         let rules: Vec<_> = rules(&entries).collect();
         assert_eq!(rules[1].id, "new");
-        assert!(rules[0].wants("s3:ObjectCreated:Copy", "in/x"));
-        assert!(!rules[0].wants("s3:ObjectCreated:Copy", "x"));
-        assert!(!rules[0].wants("s3:ObjectRemoved:Delete", "in/x"));
-        assert!(rules[2].wants("s3:ObjectCreated:Put", "out/a b.txt"));
+        assert!(rules[0].matches_event("s3:ObjectCreated:Copy", "in/x"));
+        assert!(!rules[0].matches_event("s3:ObjectCreated:Copy", "x"));
+        assert!(!rules[0].matches_event("s3:ObjectRemoved:Delete", "in/x"));
+        assert!(rules[2].matches_event("s3:ObjectCreated:Put", "out/a b.txt"));
         let stored = serde_json::to_string(&entries).unwrap();
         assert_eq!(
-            serde_json::from_str::<Vec<Entry>>(&stored).unwrap(),
+            serde_json::from_str::<Vec<NotificationEntry>>(&stored).unwrap(),
             entries
         );
         let shown = write(entries.clone()).unwrap();
@@ -356,10 +384,10 @@ mod tests {
     }
 
     #[test]
-    fn a_configuration_that_aws_refuses_is_refused() {
+    fn a_configuration_that_aws_rejects_is_rejected() {
         let put = |prefix, suffix| queue("a", "ObjectCreated:Put", prefix, suffix);
         let all = |prefix, suffix| queue("b", "ObjectCreated:*", prefix, suffix);
-        for (entries, refusal) in [
+        for (entries, rejection) in [
             (put("a", "") + &all("b", ""), ""),
             (put("a", ".x") + &all("a", ".y"), ""),
             (put("a", "") + &queue("b", "ObjectRemoved:*", "a", ""), ""),
@@ -394,8 +422,8 @@ mod tests {
             ("<Other/>".to_owned(), "not well-formed"),
         ] {
             let text =
-                sent(&entries).map_or_else(|refusal| format!("{refusal:?}"), |_| String::new());
-            let is_expected = text.contains(refusal) && text.is_empty() == refusal.is_empty();
+                sent(&entries).map_or_else(|rejection| format!("{rejection:?}"), |_| String::new());
+            let is_expected = text.contains(rejection) && text.is_empty() == rejection.is_empty();
             assert!(is_expected, "{entries}: {text}");
         }
     }

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use hearth_core::Arn;
-use hearth_kit::{Context, New};
+use hearth_kit::{Context, NewDocument};
 use http::request::Parts;
 use http::{Method, Request, Response};
 use serde::Deserialize;
 
-use crate::configuration::{self, Bucket, Entry, rules};
+use crate::configuration::{self, BucketNotifications, NotificationEntry, rules};
 use crate::deliver;
-use crate::refusal::{Refusal, document};
+use crate::refusal::{S3ErrorDocument, document};
 
 /// The header that stores a configuration even if its targets do not accept events.
 const SKIPS_TARGETS: &str = "x-amz-skip-destination-validation";
@@ -30,19 +30,19 @@ pub fn is_configuration(head: &Parts, key: &str) -> bool {
 pub async fn configure(cx: &Context, head: &Parts, bucket: &str, body: &[u8]) -> Response<Bytes> {
     let region = match region(cx, head, bucket).await {
         Ok(region) => region,
-        Err(answer) => return *answer,
+        Err(response) => return *response,
     };
     let done = match head.method {
-        Method::PUT => put(cx, head, (bucket, region), body).await,
+        Method::PUT => put(cx, head, bucket, region, body).await,
         _ => get(cx, bucket).await,
     };
-    done.unwrap_or_else(|refusal| refusal.answer(&cx.asked.id))
+    done.unwrap_or_else(|rejection| rejection.answer(&cx.asked.id))
 }
 
 /// The S3 response with the region of a bucket. A text alone would be the line break after the XML
 /// declaration.
 #[derive(Default, Deserialize)]
-struct Location {
+struct BucketLocation {
     #[serde(rename = "$text", default)]
     region: String,
 }
@@ -53,26 +53,27 @@ async fn region(cx: &Context, head: &Parts, bucket: &str) -> Result<String, Box<
     if let Some(owner) = head.headers.get(EXPECTED_OWNER) {
         request = request.header(EXPECTED_OWNER, owner);
     }
-    let refused = |refusal: Refusal| Box::new(refusal.answer(&cx.asked.id));
+    let rejected = |rejection: S3ErrorDocument| Box::new(rejection.answer(&cx.asked.id));
     let request = request.body(Bytes::new());
-    let request = request.map_err(|_| refused(Refusal::malformed()))?;
+    let request = request.map_err(|_| rejected(S3ErrorDocument::malformed()))?;
     let owner = deliver::reader(cx, bucket);
-    let answer = cx.platform.send(&owner, "s3", request).await;
-    let answer = answer.map_err(|failure| refused(failure.into()))?;
-    if !answer.status().is_success() {
-        return Err(Box::new(answer));
+    let response = cx.platform.send(&owner, "s3", request).await;
+    let response = response.map_err(|failure| rejected(failure.into()))?;
+    if !response.status().is_success() {
+        return Err(Box::new(response));
     }
-    let text = String::from_utf8_lossy(answer.body());
-    let location: Location = quick_xml::de::from_str(&text).unwrap_or_default();
+    let text = String::from_utf8_lossy(response.body());
+    let location: BucketLocation = quick_xml::de::from_str(&text).unwrap_or_default();
     // "Buckets in Region us-east-1 have a LocationConstraint of null."
-    Ok(match location.region.is_empty() {
-        true => "us-east-1".to_owned(),
-        false => location.region,
+    Ok(if location.region.is_empty() {
+        "us-east-1".to_owned()
+    } else {
+        location.region
     })
 }
 
-async fn get(cx: &Context, bucket: &str) -> Result<Response<Bytes>, Refusal> {
-    let found = cx.get::<Bucket>(bucket).await?;
+async fn get(cx: &Context, bucket: &str) -> Result<Response<Bytes>, S3ErrorDocument> {
+    let found = cx.get::<BucketNotifications>(bucket).await?;
     let entries = found.map_or_else(Vec::new, |found| found.value.entries);
     Ok(document(configuration::write(entries)?))
 }
@@ -80,9 +81,10 @@ async fn get(cx: &Context, bucket: &str) -> Result<Response<Bytes>, Refusal> {
 async fn put(
     cx: &Context,
     head: &Parts,
-    (bucket, region): (&str, String),
+    bucket: &str,
+    region: String,
     body: &[u8],
-) -> Result<Response<Bytes>, Refusal> {
+) -> Result<Response<Bytes>, S3ErrorDocument> {
     let entries = configuration::read(body, || cx.uuid())?;
     let skips = head.headers.get(SKIPS_TARGETS);
     if skips.is_none_or(|skips| !skips.as_bytes().eq_ignore_ascii_case(b"true")) {
@@ -90,11 +92,11 @@ async fn put(
     }
     let mut plan = cx.plan();
     if entries.is_empty() {
-        plan.remove::<Bucket>(bucket);
+        plan.remove::<BucketNotifications>(bucket);
     } else {
-        plan.write(New {
+        plan.write(NewDocument {
             name: bucket,
-            value: &Bucket { region, entries },
+            value: &BucketNotifications { region, entries },
             tags: &BTreeMap::new(),
             secret: None,
         })?;
@@ -104,37 +106,43 @@ async fn put(
 }
 
 /// Checks that all targets accept events from the bucket.
-async fn check_targets(cx: &Context, bucket: &str, entries: &[Entry]) -> Result<(), Refusal> {
-    let mut refused = Vec::new();
+async fn check_targets(
+    cx: &Context,
+    bucket: &str,
+    entries: &[NotificationEntry],
+) -> Result<(), S3ErrorDocument> {
+    let mut rejected = Vec::new();
     for rule in rules(entries) {
         let target = rule.target();
         let Err(failure) = deliver::test(cx, bucket, target).await else {
             continue;
         };
-        if failure.is_passing() {
+        if failure.is_retryable() {
             return Err(failure.into());
         }
         let kind = match Arn::parts(target).service {
             "lambda" => {
                 let reason = format!("Not authorized to invoke function [{target}]");
-                refused.push((format!("{target}, null"), reason));
+                rejected.push((format!("{target}, null"), reason));
                 continue;
             }
             "sqs" => "queue",
             _ => "topic",
         };
-        let is_missing = failure.is_missing() || !deliver::exists(cx, target).await;
-        let reason = match is_missing {
-            true => format!("The destination {kind} does not exist"),
-            false => format!(
+        let is_missing = failure.is_not_found() || !deliver::exists(cx, target).await;
+        let reason = if is_missing {
+            format!("The destination {kind} does not exist")
+        } else {
+            format!(
                 "Permissions on the destination {kind} do not allow S3 to publish notifications \
                  from this bucket"
-            ),
+            )
         };
-        refused.push((target.to_owned(), reason));
+        rejected.push((target.to_owned(), reason));
     }
-    match refused.is_empty() {
-        true => Ok(()),
-        false => Err(Refusal::of_targets(refused)),
+    if rejected.is_empty() {
+        Ok(())
+    } else {
+        Err(S3ErrorDocument::invalid_targets(rejected))
     }
 }

@@ -6,18 +6,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::{self, TryStreamExt as _};
 use hearth_core::Arn;
-use hearth_core::store::Body;
-use hearth_kit::deliveries::{Attempt, Delivering, Delivery, Outcome};
+use hearth_core::store::JsonBody;
+use hearth_kit::deliveries::{Delivery, DeliveryAttempt, DeliveryFuture, DeliveryOutcome};
 use hearth_kit::requests::{GetQueueAttributes, GetTopicAttributes, Invoke};
-use hearth_kit::{Context, Error, Failure, Target, TargetMessage};
+use hearth_kit::{CallError, Context, Error, Target, TargetMessage};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::S3;
 use crate::change::RESTORED;
-use crate::configuration::{Bucket, Entry, rules};
+use crate::configuration::{BucketNotifications, NotificationEntry, rules};
 use crate::follow;
-use crate::record::Event;
+use crate::record::ObjectEvent;
 
 /// The target name for EventBridge. Other targets are named by ARN.
 const EVENT_BRIDGE: &str = "events";
@@ -27,7 +27,7 @@ const RESTORATION: &str = "restoration";
 const AT_A_TIME: usize = 16;
 /// The number of attempts for a target that does not exist or denies the event. Other gateways may
 /// learn of a new target a moment later.
-const REFUSED_MAX: u32 = 4;
+const REJECTED_MAX: u32 = 4;
 /// How long a target that does not respond is retried.
 const GIVE_UP: Duration = Duration::from_hours(24);
 /// The maximum duration of a restore: "Bulk retrievals: 5-12 hours", "Deep Archive: within 48
@@ -38,21 +38,21 @@ const PAUSE_MAX: Duration = Duration::from_mins(10);
 
 /// The details of a delivery.
 #[derive(Serialize, Deserialize)]
-struct Details {
+struct S3EventDelivery {
     bucket: String,
     trace: String,
 }
 
 /// Returns the targets of an event in a bucket, each with the id of its configuration.
 pub(crate) fn targets<'a>(
-    bucket: &'a Bucket,
+    bucket: &'a BucketNotifications,
     event: &'a str,
     key: &'a str,
 ) -> impl Iterator<Item = (&'a str, &'a str)> {
     let event = format!("s3:{event}");
-    let bridge = bucket.entries.contains(&Entry::EventBridge {});
+    let bridge = bucket.entries.contains(&NotificationEntry::EventBridge {});
     let bridge = bridge.then_some((EVENT_BRIDGE, ""));
-    let rules = rules(&bucket.entries).filter(move |rule| rule.wants(&event, key));
+    let rules = rules(&bucket.entries).filter(move |rule| rule.matches_event(&event, key));
     rules
         .map(|rule| (rule.target(), rule.id.as_str()))
         .chain(bridge)
@@ -60,17 +60,17 @@ pub(crate) fn targets<'a>(
 
 /// Delivers events to their targets. When this returns, each target has received its events, or
 /// they are queued in the log.
-pub(crate) async fn hand_over(
+pub(crate) async fn deliver_events(
     cx: &Context,
-    (name, bucket): (&str, &Bucket),
-    events: &[Event],
+    (name, bucket): (&str, &BucketNotifications),
+    events: &[ObjectEvent],
 ) -> Result<(), Error> {
     let mut deliveries = Vec::new();
     for event in events {
         for (target, id) in targets(bucket, &event.name, &event.key) {
             let message = match target {
                 EVENT_BRIDGE => event.entry(cx, name),
-                _ => event.message(cx, (name, &bucket.region), id),
+                _ => event.message(cx, name, &bucket.region, id),
             };
             deliveries.push(delivery(name, event, target, &message)?);
         }
@@ -85,18 +85,18 @@ pub(crate) async fn hand_over(
 pub(crate) async fn await_restoration(
     cx: &Context,
     name: &str,
-    event: &Event,
+    event: &ObjectEvent,
 ) -> Result<(), Error> {
-    cx.promise(delivery(name, event, RESTORATION, &json!(event))?)
+    cx.enqueue_delivery(delivery(name, event, RESTORATION, &json!(event))?)
         .await
 }
 
-fn delivery(name: &str, event: &Event, to: &str, message: &Value) -> Result<Delivery, Error> {
-    let details = Details {
+fn delivery(name: &str, event: &ObjectEvent, to: &str, message: &Value) -> Result<Delivery, Error> {
+    let details = S3EventDelivery {
         bucket: name.to_owned(),
         trace: event.cause.trace.clone(),
     };
-    let details = Body::of(&details);
+    let details = JsonBody::from_value(&details);
     Ok(Delivery {
         service: "s3events",
         to: to.to_owned(),
@@ -106,9 +106,9 @@ fn delivery(name: &str, event: &Event, to: &str, message: &Value) -> Result<Deli
 }
 
 /// Attempts a delivery.
-pub(crate) fn deliver<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'a> {
+pub(crate) fn deliver<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> DeliveryFuture<'a> {
     Box::pin(async move {
-        let Ok(details) = attempt.details.read::<Details>() else {
+        let Ok(details) = attempt.details.read::<S3EventDelivery>() else {
             return failed("The details cannot be read.".to_owned());
         };
         if attempt.to == RESTORATION {
@@ -116,52 +116,53 @@ pub(crate) fn deliver<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'
         }
         let sent = send(cx, &details, &attempt.to, &attempt.payload).await;
         let Err(failure) = sent else {
-            return Outcome::Done;
+            return DeliveryOutcome::Done;
         };
-        let is_over = match failure.is_passing() {
-            true => attempt.age >= GIVE_UP,
-            false => attempt.number >= REFUSED_MAX,
+        let is_over = if failure.is_retryable() {
+            attempt.age >= GIVE_UP
+        } else {
+            attempt.number >= REJECTED_MAX
         };
         if is_over {
             return failed(failure.to_string());
         }
         let pause = Duration::from_secs(1) * 2_u32.saturating_pow(attempt.number.min(16) - 1);
-        Outcome::Retry {
+        DeliveryOutcome::Retry {
             after: pause.min(PAUSE_MAX),
             reason: failure.to_string(),
         }
     })
 }
 
-fn failed(reason: String) -> Outcome {
-    Outcome::Failed { reason }
+fn failed(reason: String) -> DeliveryOutcome {
+    DeliveryOutcome::Failed { reason }
 }
 
 /// Checks whether a restore has completed, and if so delivers its event.
-async fn restoration(cx: &Context, name: &str, attempt: &Attempt) -> Outcome {
-    let event: Result<Event, _> = hearth_core::json::from_slice(&attempt.payload);
-    let again = Outcome::Again {
+async fn restoration(cx: &Context, name: &str, attempt: &DeliveryAttempt) -> DeliveryOutcome {
+    let event: Result<ObjectEvent, _> = hearth_core::json::from_slice(&attempt.payload);
+    let again = DeliveryOutcome::Again {
         after: Duration::from_mins(1),
     };
-    let (event, bucket) = match (event, Bucket::of(cx, name).await) {
+    let (event, bucket) = match (event, BucketNotifications::load(cx, name).await) {
         (Ok(event), Ok(Some(bucket))) => (event, bucket),
         (Ok(_), Err(_)) => return again,
-        _ => return Outcome::Done,
+        _ => return DeliveryOutcome::Done,
     };
     let version = event.object.version.as_deref();
-    let object = follow::object(cx, name, (&event.key, version)).await;
+    let object = follow::object(cx, name, &event.key, version).await;
     if object
         .as_ref()
         .is_some_and(|object| object.restored_until_ms.is_some())
     {
-        let event = Event {
+        let event = ObjectEvent {
             name: RESTORED.to_owned(),
             object: object.unwrap_or_default(),
             at_ms: cx.platform.unix_ms(),
             ..event
         };
-        if hand_over(cx, (name, &bucket), &[event]).await.is_ok() {
-            return Outcome::Done;
+        if deliver_events(cx, (name, &bucket), &[event]).await.is_ok() {
+            return DeliveryOutcome::Done;
         }
     }
     if attempt.age >= RESTORATION_MAX {
@@ -173,10 +174,10 @@ async fn restoration(cx: &Context, name: &str, attempt: &Attempt) -> Outcome {
 /// Sends a message to a target as S3. The policy of the target must allow it.
 async fn send(
     cx: &Context,
-    details: &Details,
+    details: &S3EventDelivery,
     target: &str,
     payload: &Bytes,
-) -> Result<(), Failure> {
+) -> Result<(), CallError> {
     let mut cx = cx.clone();
     cx.asked.trace_id.clone_from(&details.trace);
     cx.journal = None;
@@ -190,8 +191,8 @@ async fn send(
         return Target::new(target).send_as(&cx, S3, &bucket, message).await;
     }
     let event = hearth_core::json::from_slice(payload)
-        .map_err(|_| Failure::new("InvalidArgument", "The stored event is invalid.", 400))?;
-    cx.of_service(S3, &bucket).put_event(event).await
+        .map_err(|_| CallError::new("InvalidArgument", "The stored event is invalid.", 400))?;
+    cx.as_service_principal(S3, &bucket).put_event(event).await
 }
 
 /// Returns the context in which S3 reads a bucket for its events.
@@ -220,17 +221,17 @@ pub(crate) async fn exists(cx: &Context, target: &str) -> bool {
             .await
             .map(drop),
     };
-    found.map_or_else(|failure| !failure.is_missing(), |()| true)
+    found.map_or_else(|failure| !failure.is_not_found(), |()| true)
 }
 
 /// Tests a new target. Queues and topics get a test event; for functions only the permission is
 /// checked. The error is AWS's reason for the rejection.
-pub(crate) async fn test(cx: &Context, bucket: &str, target: &str) -> Result<(), Failure> {
+pub(crate) async fn test(cx: &Context, bucket: &str, target: &str) -> Result<(), CallError> {
     Target::new(target).check_configurer(cx)?;
     if Arn::parts(target).service == "lambda" {
-        let service = cx.of_service(S3, &crate::arn(bucket));
+        let service = cx.as_service_principal(S3, &crate::arn(bucket));
         return match service.send(&Invoke::dry_run(target)).await {
-            Err(failure) if failure.status == 403 || failure.is_missing() => Err(failure),
+            Err(failure) if failure.status == 403 || failure.is_not_found() => Err(failure),
             // A function that cannot run yet gets its events later.
             Ok(_) | Err(_) => Ok(()),
         };
@@ -244,7 +245,7 @@ pub(crate) async fn test(cx: &Context, bucket: &str, target: &str) -> Result<(),
         "HostId": cx.uuid(),
     })
     .to_string();
-    let details = Details {
+    let details = S3EventDelivery {
         bucket: bucket.to_owned(),
         trace: String::new(),
     };

@@ -15,11 +15,11 @@ use time::PrimitiveDateTime;
 use time::macros::format_description;
 
 use crate::Sequence;
-use crate::change::{ACL, Change, DELETED, MARKED, PUT, RESTORE, RESTORED, version};
-use crate::configuration::Bucket;
-use crate::deliver::{await_restoration, hand_over, targets};
+use crate::change::{ACL, DELETED, MARKED, PUT, RESTORE, RESTORED, S3Change, version};
+use crate::configuration::BucketNotifications;
+use crate::deliver::{await_restoration, deliver_events, targets};
 use crate::policy::{self, BucketPolicy, policy_of};
-use crate::record::{Cause, Event, Object, encoded};
+use crate::record::{EventCause, ObjectEvent, ObjectState, encoded};
 
 const CONTENT_MD5: HeaderName = HeaderName::from_static("content-md5");
 const TRACE: HeaderName = HeaderName::from_static("x-amzn-trace-id");
@@ -28,11 +28,11 @@ const QUIET: &str = "<Quiet>true</Quiet>";
 
 /// A request that has events, or that changes a document about its bucket.
 #[derive(Debug)]
-pub struct Followed {
+pub struct TrackedRequest {
     name: String,
-    bucket: Arc<Bucket>,
+    bucket: Arc<BucketNotifications>,
     key: String,
-    change: Change,
+    change: S3Change,
     /// The version that the request names.
     version: Option<String>,
     /// The length of the body, if the head has it.
@@ -48,21 +48,21 @@ pub struct Followed {
 /// The response to a multi-object delete.
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "DeleteResult")]
-struct Deletions {
+struct DeleteResultBody {
     #[serde(rename = "$value", default)]
-    all: Vec<Deletion>,
+    all: Vec<DeleteResultEntry>,
 }
 
 #[derive(Serialize, Deserialize)]
-enum Deletion {
-    Deleted(Deleted),
-    Error(Failed),
+enum DeleteResultEntry {
+    Deleted(DeletedEntry),
+    Error(FailedEntry),
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 #[derive(Default)]
-struct Deleted {
+struct DeletedEntry {
     key: String,
     version_id: Option<String>,
     delete_marker: bool,
@@ -72,7 +72,7 @@ struct Deleted {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 #[derive(Default)]
-struct Failed {
+struct FailedEntry {
     key: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     version_id: Option<String>,
@@ -80,41 +80,42 @@ struct Failed {
     message: String,
 }
 
-impl Followed {
+impl TrackedRequest {
     /// Returns the request, if it must be tracked. For a bucket without a configuration this is a
     /// single in-memory lookup.
     ///
     /// # Errors
     /// The gateway has just started, and cannot learn whether the bucket has a configuration.
-    pub async fn of(
+    pub async fn from_request(
         cx: &Context,
         head: &Parts,
         name: &str,
         key: &str,
     ) -> Result<Option<Self>, Error> {
-        let Some(change) = Change::of(head, key) else {
+        let Some(change) = S3Change::from_request(head, key) else {
             return Ok(None);
         };
-        let mut bucket = Bucket::of(cx, name).await?;
+        let mut bucket = BucketNotifications::load(cx, name).await?;
         let is_about_policy = match change {
-            Change::Policy => true,
-            Change::Bucket => policy_of(cx, name).await?.is_some(),
-            Change::Object(_) | Change::Objects => false,
+            S3Change::Policy => true,
+            S3Change::Bucket => policy_of(cx, name).await?.is_some(),
+            S3Change::Object(_) | S3Change::Objects => false,
         };
         if is_about_policy {
             // A bucket may have a policy without a configuration.
             bucket = Some(bucket.unwrap_or_default());
         }
-        Ok(bucket.and_then(|bucket| Self::new(head, (name, bucket), key, change)))
+        Ok(bucket.and_then(|bucket| Self::new(head, name, bucket, key, change)))
     }
 
     fn new(
         head: &Parts,
-        (name, bucket): (&str, Arc<Bucket>),
+        name: &str,
+        bucket: Arc<BucketNotifications>,
         key: &str,
-        change: Change,
+        change: S3Change,
     ) -> Option<Self> {
-        if let Change::Object(event) = change {
+        if let S3Change::Object(event) = change {
             let other = match event {
                 DELETED => MARKED,
                 RESTORE => RESTORED,
@@ -140,7 +141,7 @@ impl Followed {
 
     /// Whether [`Self::before`] needs the body of the request.
     pub fn takes_body(&self) -> bool {
-        matches!(self.change, Change::Objects | Change::Policy)
+        matches!(self.change, S3Change::Objects | S3Change::Policy)
     }
 
     /// Records what the request is about to change. Returns the body for S3.
@@ -153,14 +154,14 @@ impl Followed {
         head: &mut Parts,
         body: Bytes,
     ) -> Result<Bytes, Error> {
-        if self.change == Change::Object(ACL) {
+        if self.change == S3Change::Object(ACL) {
             self.acl = self.acl(cx).await;
         }
-        if self.change == Change::Policy && head.method == Method::PUT {
+        if self.change == S3Change::Policy && head.method == Method::PUT {
             self.policy = Some(BucketPolicy::read(&body, &self.name)?);
         }
         let text = match std::str::from_utf8(&body) {
-            Ok(text) if self.change == Change::Objects && text.contains(QUIET) => text,
+            Ok(text) if self.change == S3Change::Objects && text.contains(QUIET) => text,
             _ => return Ok(body),
         };
         // A quiet response does not say which versions and markers there are now.
@@ -182,11 +183,13 @@ impl Followed {
     }
 
     async fn acl(&self, cx: &Context) -> Option<Bytes> {
-        let (_, body) = ask(
+        let (_, body) = query_object(
             cx,
             Method::GET,
             &self.name,
-            (&self.key, self.of_version(), "acl"),
+            &self.key,
+            self.of_version(),
+            "acl",
         )
         .await?;
         Some(body)
@@ -207,39 +210,41 @@ impl Followed {
     ) -> Result<Response<Bytes>, Error> {
         // A copy or an upload may fail after the response head is sent.
         let is_error = |body: &[u8]| String::from_utf8_lossy(body).contains("<Error>");
-        let is_single = matches!(self.change, Change::Object(_));
+        let is_single = matches!(self.change, S3Change::Object(_));
         if !response.status().is_success() || is_single && is_error(response.body()) {
             return Ok(response);
         }
         let (head, mut body) = response.into_parts();
         match self.change {
-            Change::Bucket => {
+            S3Change::Bucket => {
                 let mut plan = cx.plan();
-                plan.remove::<Bucket>(&self.name);
+                plan.remove::<BucketNotifications>(&self.name);
                 plan.remove::<BucketPolicy>(&self.name);
                 cx.commit(plan).await?;
             }
-            Change::Policy => policy::keep(cx, &self.name, self.policy.as_ref()).await?,
-            Change::Object(event) => {
+            S3Change::Policy => policy::store_policy(cx, &self.name, self.policy.as_ref()).await?,
+            S3Change::Object(event) => {
                 if let Some((event, object)) = self.changed(cx, event, &head.headers).await {
                     let event = self.event(cx, &head.headers, (event, &self.key, object));
                     self.hand_over(cx, event).await?;
                 }
             }
-            Change::Objects => {
-                let answer = String::from_utf8_lossy(&body);
-                let answer: Result<Deletions, _> = quick_xml::de::from_str(&answer);
-                let answer = answer.map_err(|error| {
+            S3Change::Objects => {
+                let reply = String::from_utf8_lossy(&body);
+                let reply: Result<DeleteResultBody, _> = quick_xml::de::from_str(&reply);
+                let reply = reply.map_err(|error| {
                     Error::internal_failure(format!("The answer of S3 cannot be read: {error}"))
                 })?;
-                let deleted = answer.all.iter().filter_map(|one| match one {
-                    Deletion::Deleted(one) => Some(self.event(cx, &head.headers, one.event())),
-                    Deletion::Error(_) => None,
+                let deleted = reply.all.iter().filter_map(|one| match one {
+                    DeleteResultEntry::Deleted(one) => {
+                        Some(self.event(cx, &head.headers, one.event()))
+                    }
+                    DeleteResultEntry::Error(_) => None,
                 });
-                let events: Vec<Event> = deleted.collect();
-                hand_over(cx, (&self.name, &self.bucket), &events).await?;
+                let events: Vec<ObjectEvent> = deleted.collect();
+                deliver_events(cx, (&self.name, &self.bucket), &events).await?;
                 if self.is_quiet {
-                    body = quiet(answer)?;
+                    body = quiet(reply)?;
                 }
             }
         }
@@ -255,20 +260,20 @@ impl Followed {
         &self,
         cx: &Context,
         event: &'static str,
-        answer: &HeaderMap,
-    ) -> Option<(&'static str, Object)> {
-        let of_answer = |name: &str| text(answer, name);
-        let version = of_answer("x-amz-version-id").or_else(|| self.version.clone());
+        response: &HeaderMap,
+    ) -> Option<(&'static str, ObjectState)> {
+        let of_response = |name: &str| text(response, name);
+        let version = of_response("x-amz-version-id").or_else(|| self.version.clone());
         let version = version.filter(|version| version != "null");
-        let known = Object {
+        let known = ObjectState {
             size: self.length,
-            etag: of_answer(ETAG.as_str()).map(|etag| etag.trim_matches('"').to_owned()),
+            etag: of_response(ETAG.as_str()).map(|etag| etag.trim_matches('"').to_owned()),
             version,
-            ..Object::default()
+            ..ObjectState::default()
         };
         match event {
             DELETED => {
-                let is_marker = of_answer("x-amz-delete-marker").is_some_and(|is| is == "true");
+                let is_marker = of_response("x-amz-delete-marker").is_some_and(|is| is == "true");
                 let is_new = is_marker && self.version.is_none();
                 return Some((if is_new { MARKED } else { DELETED }, known));
             }
@@ -277,21 +282,21 @@ impl Followed {
             ACL if self.acl.is_some() && self.acl == self.acl(cx).await => return None,
             _ => {}
         }
-        let now = object(cx, &self.name, (&self.key, known.version.as_deref())).await;
+        let now = object(cx, &self.name, &self.key, known.version.as_deref()).await;
         Some((event, now.unwrap_or(known)))
     }
 
-    async fn hand_over(&self, cx: &Context, event: Event) -> Result<(), Error> {
+    async fn hand_over(&self, cx: &Context, event: ObjectEvent) -> Result<(), Error> {
         let bucket = (&*self.name, &*self.bucket);
         let is_restore = event.name == RESTORE;
         let is_restored = event.object.restored_until_ms.is_some();
-        hand_over(cx, bucket, std::slice::from_ref(&event)).await?;
+        deliver_events(cx, bucket, std::slice::from_ref(&event)).await?;
         match (is_restore, is_restored) {
             (false, _) => Ok(()),
             (true, false) => await_restoration(cx, &self.name, &event).await,
             (true, true) => {
                 let name = RESTORED.to_owned();
-                hand_over(cx, bucket, &[Event { name, ..event }]).await
+                deliver_events(cx, bucket, &[ObjectEvent { name, ..event }]).await
             }
         }
     }
@@ -299,18 +304,18 @@ impl Followed {
     fn event(
         &self,
         cx: &Context,
-        answer: &HeaderMap,
-        (name, key, object): (&str, &str, Object),
-    ) -> Event {
-        let id = |name: &str| text(answer, name).unwrap_or_else(|| cx.asked.id.clone());
+        response: &HeaderMap,
+        (name, key, object): (&str, &str, ObjectState),
+    ) -> ObjectEvent {
+        let id = |name: &str| text(response, name).unwrap_or_else(|| cx.asked.id.clone());
         let source = cx.caller.source;
-        Event {
+        ObjectEvent {
             name: name.to_owned(),
             key: key.to_owned(),
             object,
             sequencer: Sequence::next(cx),
             at_ms: cx.platform.unix_ms(),
-            cause: Cause {
+            cause: EventCause {
                 principal: format!("AWS:{}", cx.caller.user_id()),
                 source: source.map_or_else(|| "127.0.0.1".to_owned(), |source| source.to_string()),
                 request_id: id("x-amz-request-id"),
@@ -321,24 +326,26 @@ impl Followed {
     }
 }
 
-impl Deleted {
-    fn event(&self) -> (&'static str, &str, Object) {
+impl DeletedEntry {
+    fn event(&self) -> (&'static str, &str, ObjectState) {
         let (name, version) = match (self.delete_marker, &self.version_id) {
             (true, None) => (MARKED, &self.delete_marker_version_id),
             (_, version) => (DELETED, version),
         };
-        let object = Object {
+        let object = ObjectState {
             version: version.clone().filter(|version| version != "null"),
-            ..Object::default()
+            ..ObjectState::default()
         };
         (name, &self.key, object)
     }
 }
 
 /// Returns the response with only the failures.
-fn quiet(mut answer: Deletions) -> Result<Bytes, Error> {
-    answer.all.retain(|one| matches!(one, Deletion::Error(_)));
-    let text = quick_xml::se::to_string(&answer);
+fn quiet(mut response: DeleteResultBody) -> Result<Bytes, Error> {
+    response
+        .all
+        .retain(|one| matches!(one, DeleteResultEntry::Error(_)));
+    let text = quick_xml::se::to_string(&response);
     let text = text.map_err(|error| Error::internal_failure(error.to_string()))?;
     Ok(text.into())
 }
@@ -351,11 +358,12 @@ fn text(headers: &HeaderMap, name: &str) -> Option<String> {
 pub(crate) async fn object(
     cx: &Context,
     bucket: &str,
-    (key, version): (&str, Option<&str>),
-) -> Option<Object> {
-    let (headers, _) = ask(cx, Method::HEAD, bucket, (key, version, "")).await?;
+    key: &str,
+    version: Option<&str>,
+) -> Option<ObjectState> {
+    let (headers, _) = query_object(cx, Method::HEAD, bucket, key, version, "").await?;
     let text = |name: &str| text(&headers, name);
-    Some(Object {
+    Some(ObjectState {
         size: text(CONTENT_LENGTH.as_str()).and_then(|length| length.parse().ok()),
         etag: text(ETAG.as_str()).map(|etag| etag.trim_matches('"').to_owned()),
         version: text("x-amz-version-id").filter(|version| version != "null"),
@@ -376,11 +384,13 @@ fn expiry(restore: &str) -> Option<u64> {
 }
 
 /// Queries S3 about an object.
-async fn ask(
+async fn query_object(
     cx: &Context,
     method: Method,
     bucket: &str,
-    (key, version, subresource): (&str, Option<&str>, &str),
+    key: &str,
+    version: Option<&str>,
+    subresource: &str,
 ) -> Option<(HeaderMap, Bytes)> {
     let version = version.map(|version| format!("versionId={version}"));
     let query = [Some(subresource), version.as_deref()];
@@ -395,8 +405,8 @@ async fn ask(
         .uri(format!("/{bucket}/{key}?{}", query.join("&")));
     let request = request.body(Bytes::new()).ok()?;
     let owner = crate::deliver::reader(cx, bucket);
-    let answer = cx.platform.send(&owner, "s3", request).await.ok()?;
-    let is_found = answer.status().is_success();
-    let (head, body) = answer.into_parts();
+    let response = cx.platform.send(&owner, "s3", request).await.ok()?;
+    let is_found = response.status().is_success();
+    let (head, body) = response.into_parts();
     is_found.then_some((head.headers, body))
 }

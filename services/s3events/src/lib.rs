@@ -27,11 +27,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use hearth_aws_protocol::model::Model;
-use hearth_kit::{Context, Error, Service, Watched};
+use hearth_kit::{Context, Error, Service, WatchedDocument};
 
 pub use change::FormUpload;
 pub use configure::{configure, is_configuration};
-pub use follow::Followed;
+pub use follow::TrackedRequest;
 pub use policy::policy_of;
 pub use report::report;
 
@@ -55,10 +55,10 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| {
 /// Returns the service with its documents and its deliveries.
 pub fn service() -> Service {
     Service::new(&MODEL, |_, _, _| Vec::new())
-        .watching::<configuration::Bucket>()
-        .watching::<policy::BucketPolicy>()
-        .having::<Sequence>()
-        .delivering(deliver::deliver)
+        .with_watched::<configuration::BucketNotifications>()
+        .with_watched::<policy::BucketPolicy>()
+        .with_component::<Sequence>()
+        .with_delivery_handler(deliver::deliver)
 }
 
 /// Returns the ARN of a bucket.
@@ -68,7 +68,10 @@ fn arn(bucket: &str) -> String {
 
 /// Returns a document about a bucket. The gateway has it in memory, except for a moment after the
 /// gateway's start.
-async fn known<T: Watched>(cx: &Context, bucket: &str) -> Result<Option<Arc<T::View>>, Error> {
+async fn cached_document<T: WatchedDocument>(
+    cx: &Context,
+    bucket: &str,
+) -> Result<Option<Arc<T::View>>, Error> {
     if cx.platform.mirror().is_complete() {
         return Ok(cx.watched::<T>(bucket));
     }

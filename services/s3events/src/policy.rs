@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hearth_core::policy::Policy;
-use hearth_kit::{Context, Error, ErrorCode, Found, New, Stored, Watched};
+use hearth_kit::{
+    Context, DocumentType, Error, ErrorCode, NewDocument, StoredDocument, WatchedDocument,
+};
 use serde::{Deserialize, Serialize};
 
 const MALFORMED: ErrorCode = ErrorCode::new("MalformedPolicy", 400);
@@ -15,14 +17,14 @@ const MALFORMED: ErrorCode = ErrorCode::new("MalformedPolicy", 400);
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct BucketPolicy(Policy);
 
-impl Stored for BucketPolicy {
+impl DocumentType for BucketPolicy {
     const KIND: &'static str = "s3events/policy";
 }
 
-impl Watched for BucketPolicy {
+impl WatchedDocument for BucketPolicy {
     type View = Policy;
 
-    fn view(found: Found<Self>) -> Policy {
+    fn view(found: StoredDocument<Self>) -> Policy {
         found.value.0
     }
 }
@@ -31,7 +33,7 @@ impl BucketPolicy {
     /// Reads the document of a new policy.
     pub(crate) fn read(document: &[u8], bucket: &str) -> Result<Self, Error> {
         let text = String::from_utf8_lossy(document);
-        let policy = Policy::of_bucket(&text, &crate::arn(bucket));
+        let policy = Policy::parse_bucket(&text, &crate::arn(bucket));
         let policy = policy.map_err(|error| Error::new(MALFORMED, error.message))?;
         Ok(Self(policy))
     }
@@ -42,18 +44,18 @@ impl BucketPolicy {
 /// # Errors
 /// The gateway has just started, and cannot learn whether the bucket has a policy.
 pub async fn policy_of(cx: &Context, bucket: &str) -> Result<Option<Arc<Policy>>, Error> {
-    crate::known::<BucketPolicy>(cx, bucket).await
+    crate::cached_document::<BucketPolicy>(cx, bucket).await
 }
 
 /// Stores the new policy of a bucket. `None` deletes the existing one.
-pub(crate) async fn keep(
+pub(crate) async fn store_policy(
     cx: &Context,
     bucket: &str,
     policy: Option<&BucketPolicy>,
 ) -> Result<(), Error> {
     let mut plan = cx.plan();
     match policy {
-        Some(value) => plan.write(New {
+        Some(value) => plan.write(NewDocument {
             name: bucket,
             value,
             tags: &BTreeMap::new(),

@@ -24,20 +24,20 @@ const EMPTY: &str = "d41d8cd98f00b204e9800998ecf8427e";
 
 /// An event of one object.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Event {
+pub(crate) struct ObjectEvent {
     /// The name, such as `ObjectCreated:Put`.
     pub(crate) name: String,
     pub(crate) key: String,
-    pub(crate) object: Object,
+    pub(crate) object: ObjectState,
     /// The string by which the events of a key are ordered.
     pub(crate) sequencer: String,
     pub(crate) at_ms: u64,
-    pub(crate) cause: Cause,
+    pub(crate) cause: EventCause,
 }
 
 /// The object as it is after the event.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Object {
+pub(crate) struct ObjectState {
     pub(crate) size: Option<u64>,
     pub(crate) etag: Option<String>,
     pub(crate) version: Option<String>,
@@ -48,7 +48,7 @@ pub(crate) struct Object {
 
 /// The request that caused an event.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Cause {
+pub(crate) struct EventCause {
     /// The id of the caller.
     pub(crate) principal: String,
     /// The IP address of the client.
@@ -89,14 +89,14 @@ fn present<const N: usize>(members: [(&str, Value); N]) -> Map<String, Value> {
         .collect()
 }
 
-impl Event {
+impl ObjectEvent {
     fn is_of(&self, groups: &[&str]) -> bool {
         groups.iter().any(|group| self.name.starts_with(group))
     }
 
     /// Returns the object attributes that this kind of event has: size, tag and sequencer.
-    fn facts(&self) -> (Value, Value, Value) {
-        let Object { size, etag, .. } = &self.object;
+    fn object_attributes(&self) -> (Value, Value, Value) {
+        let ObjectState { size, etag, .. } = &self.object;
         let is_setting = self.is_of(&["ObjectTagging", "ObjectAcl"]);
         let (size, etag) = match self.name.as_str() {
             DELETED => (Value::Null, Value::Null),
@@ -104,23 +104,25 @@ impl Event {
             _ if is_setting => (Value::Null, json!(etag)),
             _ => (json!(size), json!(etag)),
         };
-        let sequencer = match is_setting {
-            true => Value::Null,
-            false => self.sequencer.as_str().into(),
+        let sequencer = if is_setting {
+            Value::Null
+        } else {
+            self.sequencer.as_str().into()
         };
         (size, etag, sequencer)
     }
 
     /// Returns the message for functions, queues and topics.
-    pub(crate) fn message(&self, cx: &Context, (bucket, region): (&str, &str), id: &str) -> Value {
-        let (size, etag, sequencer) = self.facts();
+    pub(crate) fn message(&self, cx: &Context, bucket: &str, region: &str, id: &str) -> Value {
+        let (size, etag, sequencer) = self.object_attributes();
         let cause = &self.cause;
         let is_setting = sequencer.is_null();
         let owner = owner(cx.account());
         // S3 itself completes a restore.
-        let principal = match self.name == RESTORED {
-            true => format!("AmazonCustomer:{owner}"),
-            false => cause.principal.clone(),
+        let principal = if self.name == RESTORED {
+            format!("AmazonCustomer:{owner}")
+        } else {
+            cause.principal.clone()
         };
         let mut record = json!({
             "eventVersion": if is_setting { "2.3" } else { "2.1" },
@@ -164,7 +166,7 @@ impl Event {
 
     /// Returns the entry for EventBridge.
     pub(crate) fn entry(&self, cx: &Context, bucket: &str) -> Value {
-        let (size, etag, sequencer) = self.facts();
+        let (size, etag, sequencer) = self.object_attributes();
         let is_restore = self.is_of(&["ObjectRestore"]);
         let (_, action) = self.name.split_once(':').unwrap_or_default();
         let (kind, reason, deletion) = match self.name.as_str() {
@@ -180,9 +182,12 @@ impl Event {
             "ObjectCreated:Post" => ("Object Created", "PostObject", ""),
             _ => ("Object Created", "PutObject", ""),
         };
-        let text = |text: &str| match text.is_empty() {
-            true => Value::Null,
-            false => text.into(),
+        let text = |text: &str| {
+            if text.is_empty() {
+                Value::Null
+            } else {
+                text.into()
+            }
         };
         let only = |is_present: bool, value: Value| if is_present { value } else { Value::Null };
         let is_restored = self.name == RESTORED;

@@ -1,14 +1,14 @@
 //! S3 errors as XML documents.
 
 use bytes::Bytes;
-use hearth_kit::{Error, Failure};
+use hearth_kit::{CallError, Error};
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Response, StatusCode};
 use quick_xml::escape::escape;
 
 /// An S3 error.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Refusal {
+pub(crate) struct S3ErrorDocument {
     status: u16,
     code: String,
     message: String,
@@ -16,7 +16,7 @@ pub(crate) struct Refusal {
     more: Vec<(String, String)>,
 }
 
-impl Refusal {
+impl S3ErrorDocument {
     /// Returns the error for an invalid argument.
     pub(crate) fn invalid(message: &str, name: &str, value: &str) -> Self {
         let more = [("ArgumentName", name), ("ArgumentValue", value)];
@@ -27,7 +27,7 @@ impl Refusal {
     }
 
     /// Returns the error for invalid targets, each with its reason.
-    pub(crate) fn of_targets(targets: Vec<(String, String)>) -> Self {
+    pub(crate) fn invalid_targets(targets: Vec<(String, String)>) -> Self {
         let more = targets.into_iter().zip(1..);
         let more = more.flat_map(|((name, reason), number)| {
             let name = (format!("ArgumentName{number}"), name);
@@ -71,15 +71,15 @@ impl Refusal {
     }
 }
 
-impl From<Failure> for Refusal {
-    fn from(failure: Failure) -> Self {
+impl From<CallError> for S3ErrorDocument {
+    fn from(failure: CallError) -> Self {
         Self::new(failure.status, failure.code, failure.message)
     }
 }
 
-impl From<Error> for Refusal {
+impl From<Error> for S3ErrorDocument {
     fn from(error: Error) -> Self {
-        Failure::from(error).into()
+        CallError::from(error).into()
     }
 }
 

@@ -8,9 +8,9 @@ use serde::Deserialize;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::configuration::{Bucket, is_known};
-use crate::deliver::hand_over;
-use crate::record::{Cause, Event, Object};
+use crate::configuration::{BucketNotifications, is_known};
+use crate::deliver::deliver_events;
+use crate::record::{EventCause, ObjectEvent, ObjectState};
 
 /// MinIO's event names, mapped to AWS's.
 const NAMES: [(&str, &str); 2] = [
@@ -21,38 +21,38 @@ const NAMES: [(&str, &str); 2] = [
 /// The body of a webhook. Members that are missing are empty.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Report {
+struct WebhookBody {
     #[serde(rename = "Records")]
-    records: Vec<Record>,
+    records: Vec<WebhookRecord>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Record {
+struct WebhookRecord {
     event_name: String,
     event_time: String,
-    user_identity: Principal,
-    request_parameters: Parameters,
-    response_elements: Elements,
-    s3: Place,
+    user_identity: WebhookPrincipal,
+    request_parameters: WebhookRequestParams,
+    response_elements: WebhookResponseElements,
+    s3: WebhookS3Entity,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Principal {
+struct WebhookPrincipal {
     principal_id: String,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Parameters {
+struct WebhookRequestParams {
     #[serde(rename = "sourceIPAddress")]
     source: String,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Elements {
+struct WebhookResponseElements {
     #[serde(rename = "x-amz-request-id")]
     request_id: String,
     #[serde(rename = "x-amz-id-2")]
@@ -61,20 +61,20 @@ struct Elements {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Place {
-    bucket: Named,
-    object: Reported,
+struct WebhookS3Entity {
+    bucket: WebhookBucket,
+    object: WebhookObject,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Named {
+struct WebhookBucket {
     name: String,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Reported {
+struct WebhookObject {
     key: String,
     size: Option<u64>,
     e_tag: Option<String>,
@@ -82,8 +82,8 @@ struct Reported {
     sequencer: String,
 }
 
-impl Record {
-    fn event(self) -> Option<Event> {
+impl WebhookRecord {
+    fn event(self) -> Option<ObjectEvent> {
         let name = self.event_name.trim_start_matches("s3:");
         let known = NAMES.iter().find(|(own, _)| *own == name);
         let name = known.map_or(name, |(_, name)| name);
@@ -94,18 +94,18 @@ impl Record {
         let at = OffsetDateTime::parse(&self.event_time, &Rfc3339).ok()?;
         let key = self.s3.object.key.replace('+', " ");
         let is_version = |version: &String| !version.is_empty() && version != "null";
-        Some(Event {
+        Some(ObjectEvent {
             name: name.to_owned(),
             key: percent_decode_str(&key).decode_utf8().ok()?.into_owned(),
-            object: Object {
+            object: ObjectState {
                 size: self.s3.object.size,
                 etag: self.s3.object.e_tag,
                 version: self.s3.object.version_id.filter(is_version),
-                ..Object::default()
+                ..ObjectState::default()
             },
             sequencer: self.s3.object.sequencer,
             at_ms: u64::try_from(at.unix_timestamp_nanos() / 1_000_000).ok()?,
-            cause: Cause {
+            cause: EventCause {
                 principal: self.user_identity.principal_id,
                 source: self.request_parameters.source,
                 request_id: self.response_elements.request_id,
@@ -122,7 +122,7 @@ impl Record {
 /// # Errors
 /// The body is not a report, or neither the targets nor the log accept the events.
 pub async fn report(cx: &Context, body: &[u8], own_key: &str) -> Result<(), Error> {
-    let report: Report = hearth_core::json::from_slice(body)
+    let report: WebhookBody = hearth_core::json::from_slice(body)
         .map_err(|error| Error::validation(format!("The report cannot be read: {error}")))?;
     for record in report.records {
         if record.user_identity.principal_id == own_key {
@@ -132,8 +132,8 @@ pub async fn report(cx: &Context, body: &[u8], own_key: &str) -> Result<(), Erro
         let Some(event) = record.event() else {
             continue;
         };
-        if let Some(bucket) = Bucket::of(cx, &name).await? {
-            hand_over(cx, (&name, &bucket), &[event]).await?;
+        if let Some(bucket) = BucketNotifications::load(cx, &name).await? {
+            deliver_events(cx, (&name, &bucket), &[event]).await?;
         }
     }
     Ok(())

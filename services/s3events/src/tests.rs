@@ -7,17 +7,17 @@ use hearth_aws_protocol::ErrorCode;
 use hearth_aws_protocol::model::Model;
 use hearth_core::ids::AccountId;
 use hearth_core::store::{ChangedDocument, Key};
-use hearth_kit::{Answer, Error, Memory, Platform as _, Service, Update, run};
+use hearth_kit::{Error, InMemoryPlatform, Platform as _, SerializedOutput, Service, Update, run};
 use http::{Method, Request, Response, StatusCode};
 use serde_json::{Value, json};
 
-use crate::{Followed, configure, is_configuration, policy_of, report, service};
+use crate::{TrackedRequest, configure, is_configuration, policy_of, report, service};
 
 /// The inputs that targets received.
-type Taken = &'static Mutex<Vec<Value>>;
+type RecordedInputs = &'static Mutex<Vec<Value>>;
 
 /// Returns a service with one operation, which records its inputs.
-fn target(name: &str, operation: &'static str, taken: Taken) -> Service {
+fn target(name: &str, operation: &'static str, taken: RecordedInputs) -> Service {
     let members = [
         "Entries",
         "MessageBody",
@@ -48,7 +48,7 @@ fn target(name: &str, operation: &'static str, taken: Taken) -> Service {
                 return Err(Error::service_unavailable("Later."));
             }
             taken.push(text.parse().unwrap());
-            Ok(Answer {
+            Ok(SerializedOutput {
                 json: r#"{"MessageId": "m", "FailedEntryCount": 0}"#.into(),
                 payload: None,
             })
@@ -58,49 +58,49 @@ fn target(name: &str, operation: &'static str, taken: Taken) -> Service {
 
 fn s3(_: &str, request: Request<Bytes>) -> Response<Bytes> {
     let query = request.uri().query().unwrap_or_default().to_owned();
-    let answer = Response::builder().header("etag", "\"tag\"");
-    let (answer, body) = match (request.method(), query.as_str()) {
-        (_, "location") if request.uri().path() == "/missing" => (answer.status(404), "missing"),
+    let response = Response::builder().header("etag", "\"tag\"");
+    let (response, body) = match (request.method(), query.as_str()) {
+        (_, "location") if request.uri().path() == "/missing" => (response.status(404), "missing"),
         (_, "location") => (
-            answer,
+            response,
             "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<LocationConstraint xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">eu-west-1</LocationConstraint>",
         ),
-        (&Method::HEAD, _) => (answer.header("content-length", 7), ""),
+        (&Method::HEAD, _) => (response.header("content-length", 7), ""),
         (&Method::POST, "delete") => {
             let text = std::str::from_utf8(request.body()).unwrap();
             assert!(
                 !text.contains("Quiet") && !request.headers().contains_key("x-amz-checksum-crc32")
             );
             (
-                answer,
+                response,
                 "<DeleteResult><Deleted><Key>a</Key></Deleted><Error><Key>x</Key><Code>AccessDenied</Code>\
                  <Message>No</Message></Error><Deleted><Key>b</Key><DeleteMarker>true</DeleteMarker>\
                  <DeleteMarkerVersionId>v</DeleteMarkerVersionId></Deleted></DeleteResult>",
             )
         }
-        (&Method::POST, _) => (answer, "<Error><Code>InternalError</Code></Error>"),
-        (&Method::DELETE, _) => (answer.status(204), ""),
-        _ => (answer, ""),
+        (&Method::POST, _) => (response, "<Error><Code>InternalError</Code></Error>"),
+        (&Method::DELETE, _) => (response.status(204), ""),
+        _ => (response, ""),
     };
-    answer.body(Bytes::from(body)).unwrap()
+    response.body(Bytes::from(body)).unwrap()
 }
 
-struct Bench {
-    memory: Arc<Memory>,
+struct TestEnv {
+    memory: Arc<InMemoryPlatform>,
     account: AccountId,
-    taken: Taken,
+    taken: RecordedInputs,
 }
 
-impl Bench {
+impl TestEnv {
     fn new() -> Self {
-        let taken: Taken = Box::leak(Box::default());
+        let taken: RecordedInputs = Box::leak(Box::default());
         let services = vec![
             service(),
             target("sqs", "SendMessage", taken),
             target("events", "PutEvents", taken),
         ];
         Self {
-            memory: Memory::serving(1_700_000_000_123, services, s3),
+            memory: InMemoryPlatform::serving(1_700_000_000_123, services, s3),
             account: "123456789012".parse().unwrap(),
             taken,
         }
@@ -119,25 +119,25 @@ impl Bench {
         if is_configuration(&head, key) {
             return run(configure(&cx, &head, bucket, &body));
         }
-        let answer = |head, body| s3("s3", Request::from_parts(head, body));
-        match run(Followed::of(&cx, &head, bucket, key)).unwrap() {
-            None => answer(head, body),
+        let response = |head, body| s3("s3", Request::from_parts(head, body));
+        match run(TrackedRequest::from_request(&cx, &head, bucket, key)).unwrap() {
+            None => response(head, body),
             Some(mut followed) => {
                 let body = run(followed.before(&cx, &mut head, body)).unwrap();
-                run(followed.after(&cx, answer(head, body))).unwrap()
+                run(followed.after(&cx, response(head, body))).unwrap()
             }
         }
     }
 
     fn configure(&self, entries: &str) -> Response<Bytes> {
         let text = format!("<NotificationConfiguration>{entries}</NotificationConfiguration>");
-        let answer = self.send("PUT", "/b?notification", &text);
-        self.taken();
-        answer
+        let response = self.send("PUT", "/b?notification", &text);
+        self.take_events();
+        response
     }
 
     /// Returns the events since the last call.
-    fn taken(&self) -> Vec<Value> {
+    fn take_events(&self) -> Vec<Value> {
         let taken = std::mem::take(&mut *self.taken.lock().unwrap());
         let record = |input: Value| match input["MessageBody"].as_str() {
             Some(body) => serde_json::from_str::<Value>(body).unwrap()["Records"][0].clone(),
@@ -155,7 +155,7 @@ fn queue(name: &str, event: &str) -> String {
 
 #[test]
 fn each_change_of_an_object_has_its_event() {
-    let bench = Bench::new();
+    let bench = TestEnv::new();
     let all = queue("q", "ObjectCreated:*")
         + &queue("q", "ObjectRemoved:*")
         + &queue("q", "ObjectTagging:*");
@@ -178,16 +178,16 @@ fn each_change_of_an_object_has_its_event() {
         ("DELETE", "/b", vec![]),
         ("PUT", "/b/after", vec![]),
     ] {
-        let answer = bench.send(method, path, "<Quiet>true</Quiet>");
-        assert!(answer.status().is_success());
-        let taken = bench.taken();
+        let response = bench.send(method, path, "<Quiet>true</Quiet>");
+        assert!(response.status().is_success());
+        let taken = bench.take_events();
         let names: Vec<_> = taken
             .iter()
             .map(|event| event["eventName"].as_str().unwrap())
             .collect();
         assert_eq!(names, events, "{method} {path}");
         if path == "/b?delete" {
-            let text = String::from_utf8_lossy(answer.body()).into_owned();
+            let text = String::from_utf8_lossy(response.body()).into_owned();
             assert!(
                 text.contains("<Key>x</Key>") && !text.contains("Deleted"),
                 "{text}"
@@ -200,10 +200,10 @@ fn each_change_of_an_object_has_its_event() {
 
 #[test]
 fn a_record_has_the_fields_of_aws() {
-    let bench = Bench::new();
+    let bench = TestEnv::new();
     bench.configure(&(queue("q", "ObjectCreated:*") + "<EventBridgeConfiguration/>"));
     bench.send("PUT", "/b/a@b", "something");
-    let taken = bench.taken();
+    let taken = bench.take_events();
     let record = &taken[0];
     assert_eq!(record["eventTime"], "2023-11-14T22:13:20.123Z");
     assert_eq!(
@@ -227,17 +227,17 @@ fn a_record_has_the_fields_of_aws() {
         (&json!("PutObject"), &json!("a@b"))
     );
     bench.send("PUT", "/b/a@b", "something");
-    let next = bench.taken()[0]["s3"]["object"]["sequencer"].clone();
+    let next = bench.take_events()[0]["s3"]["object"]["sequencer"].clone();
     assert!(next.as_str() > object["sequencer"].as_str());
 }
 
 #[test]
 fn targets_are_tried_before_a_configuration_is_stored() {
-    let bench = Bench::new();
-    let answer =
+    let bench = TestEnv::new();
+    let response =
         bench.configure(&(queue("none", "ObjectCreated:*") + &queue("none-2", "ObjectRemoved:*")));
-    assert_eq!(answer.status(), 400);
-    let text = String::from_utf8_lossy(answer.body()).into_owned();
+    assert_eq!(response.status(), 400);
+    let text = String::from_utf8_lossy(response.body()).into_owned();
     assert!(
         text.contains("<ArgumentName2>arn:aws:sqs:eu-west-1:123456789012:none-2</ArgumentName2>"),
         "{text}"
@@ -254,19 +254,19 @@ fn targets_are_tried_before_a_configuration_is_stored() {
 
 #[test]
 fn an_event_that_a_target_does_not_take_is_delivered_later() {
-    let bench = Bench::new();
+    let bench = TestEnv::new();
     bench.configure(&queue("q", "ObjectCreated:*"));
     bench.send("PUT", "/b/later", "x");
     assert_eq!(*bench.taken.lock().unwrap(), ["refused"]);
     bench.memory.advance(60_000);
-    run(bench.memory.make_deliveries(&bench.account));
+    run(bench.memory.run_deliveries(&bench.account));
     bench.taken.lock().unwrap().remove(0);
-    assert_eq!(bench.taken()[0]["s3"]["object"]["key"], "later");
+    assert_eq!(bench.take_events()[0]["s3"]["object"]["key"], "later");
 }
 
 #[test]
 fn a_gateway_that_starts_asks_for_the_configuration() {
-    let bench = Bench::new();
+    let bench = TestEnv::new();
     bench.configure(&queue("q", "ObjectCreated:*"));
     let unknown = ChangedDocument {
         account: bench.account.clone(),
@@ -282,13 +282,13 @@ fn a_gateway_that_starts_asks_for_the_configuration() {
             ..Update::default()
         });
         bench.send("PUT", "/b/k", "x");
-        assert_eq!(bench.taken().len(), events);
+        assert_eq!(bench.take_events().len(), events);
     }
 }
 
 #[test]
 fn gateways_know_the_policy_of_a_bucket_until_it_is_deleted() {
-    let bench = Bench::new();
+    let bench = TestEnv::new();
     let cx = bench.memory.context(&bench.account);
     let is_known = || run(policy_of(&cx, "b")).unwrap().is_some();
     let policy = r#"{"Statement": {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::b/*"}}"#;
@@ -302,7 +302,7 @@ fn gateways_know_the_policy_of_a_bucket_until_it_is_deleted() {
 
 #[test]
 fn a_report_of_the_server_is_an_event_unless_hearth_wrote_the_object() {
-    let bench = Bench::new();
+    let bench = TestEnv::new();
     bench.configure(&queue("q", "ObjectCreated:*"));
     let record = |principal: &str, event: &str| {
         json!({
@@ -319,7 +319,7 @@ fn a_report_of_the_server_is_an_event_unless_hearth_wrote_the_object() {
     let body = json!({ "EventName": "s3:ObjectCreated:Put", "Records": records }).to_string();
     let cx = bench.memory.context(&bench.account);
     run(report(&cx, body.as_bytes(), "hearth")).unwrap();
-    let taken = bench.taken();
+    let taken = bench.take_events();
     assert_eq!(taken.len(), 1);
     assert_eq!(taken[0]["s3"]["object"]["key"], "a+b/c");
     assert_eq!(taken[0]["eventTime"], "2026-01-02T03:04:05.678Z");

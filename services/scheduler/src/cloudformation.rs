@@ -1,8 +1,9 @@
 //! CloudFormation's resource types of EventBridge Scheduler.
 
-use hearth_kit::Failure;
+use hearth_kit::CallError;
 use hearth_kit::cloudformation::{
-    Job, Physical, Provider, Reading, TagOperations, TagTarget, Type, member, physical,
+    PhysicalResource, Provider, ReadOperations, ResourceHandlers, ResourceJob, TagOperations,
+    TagTarget, member, physical,
 };
 use serde_json::{Value, json};
 
@@ -16,8 +17,8 @@ pub(crate) static PROVIDER: Provider = Provider::new(
 .with_readings(READINGS)
 .with_tags(tags);
 
-const TYPES: &[Type] = &[
-    Type {
+const TYPES: &[ResourceHandlers] = &[
+    ResourceHandlers {
         name: "AWS::Scheduler::Schedule",
         attributes: &["Arn"],
         create: |job| Box::pin(schedule(job, "CreateSchedule")),
@@ -29,7 +30,7 @@ const TYPES: &[Type] = &[
             })
         },
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::Scheduler::ScheduleGroup",
         attributes: &["Arn", "CreationDate", "LastModificationDate", "State"],
         create: |job| Box::pin(group(job)),
@@ -44,31 +45,30 @@ const TYPES: &[Type] = &[
 ];
 
 /// Creates or updates a schedule. Both operations accept all of its properties.
-async fn schedule(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
+async fn schedule(job: &ResourceJob<'_>, operation: &str) -> Result<PhysicalResource, CallError> {
     let name = job.id_or_name("Name", 64);
     let mut input = job.properties.clone();
     input.insert("Name".to_owned(), name.as_str().into());
-    let answer = match job.call(SERVICE, operation, Value::Object(input)).await {
+    let response = match job.call(SERVICE, operation, Value::Object(input)).await {
         // A gateway created it and then died.
-        Err(failure) if failure.is_taken() || failure.code == "ConflictException" => {
-            match operation == "CreateSchedule" && job.is_own("Name") {
-                true => {
-                    let input = json!({ "Name": name, "GroupName": job.text("GroupName") });
-                    job.call(SERVICE, "GetSchedule", input).await?
-                }
-                false => return Err(failure),
+        Err(failure) if failure.is_already_exists() || failure.code == "ConflictException" => {
+            if operation == "CreateSchedule" && job.is_own("Name") {
+                let input = json!({ "Name": name, "GroupName": job.text("GroupName") });
+                job.call(SERVICE, "GetSchedule", input).await?
+            } else {
+                return Err(failure);
             }
         }
-        answer => answer?,
+        response => response?,
     };
     let arn = ["ScheduleArn", "Arn"]
-        .map(|name| member(&answer, name))
+        .map(|name| member(&response, name))
         .concat();
     let handle = json!({ "GroupName": job.text("GroupName") });
     Ok(physical(name, json!({ "Arn": arn }), handle))
 }
 
-async fn group(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn group(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.name("Name", 64);
     let input = json!({ "Name": name, "Tags": job.tag_list() });
     match job.call(SERVICE, "CreateScheduleGroup", input).await {
@@ -81,23 +81,23 @@ async fn group(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(physical(name, Value::Object(found), Value::Null))
 }
 
-const READINGS: &[Reading] = &[
-    Reading::new(
+const READINGS: &[ReadOperations] = &[
+    ReadOperations::new(
         "AWS::Scheduler::Schedule",
         "scheduler",
         "GetSchedule",
         "ListSchedules",
     ),
-    Reading::new(
+    ReadOperations::new(
         "AWS::Scheduler::ScheduleGroup",
         "scheduler",
         "GetScheduleGroup",
         "ListScheduleGroups",
     )
-    .tagged("ListTagsForResource", "ResourceArn", "Arn"),
+    .with_tag_operation("ListTagsForResource", "ResourceArn", "Arn"),
 ];
 
-fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
-    let target = TagOperations::usual(SERVICE).of(&physical.attribute("Arn"));
+fn tags(job: &ResourceJob<'_>, physical: &PhysicalResource) -> Option<TagTarget> {
+    let target = TagOperations::standard(SERVICE).for_resource(&physical.attribute("Arn"));
     (job.kind == "AWS::Scheduler::ScheduleGroup").then_some(target)
 }

@@ -1,6 +1,6 @@
 //! The stored documents.
 
-use hearth_kit::Stored;
+use hearth_kit::DocumentType;
 use serde::{Deserialize, Serialize};
 
 use crate::model::Target;
@@ -12,7 +12,7 @@ pub(crate) const SCHEDULES_MAX: u32 = 100_000;
 
 /// When and by which request a document was created.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Origin {
+pub(crate) struct CreationInfo {
     /// The time in milliseconds since 1970.
     pub(crate) created_ms: u64,
     /// The `ClientToken` of the request. Repeating the request is not a conflict.
@@ -22,22 +22,22 @@ pub(crate) struct Origin {
 /// A group of schedules. Its document has the group's name and tags.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Group {
-    pub(crate) origin: Origin,
+    pub(crate) origin: CreationInfo,
     pub(crate) modified_ms: u64,
 }
 
-impl Stored for Group {
+impl DocumentType for Group {
     const KIND: &'static str = "scheduler/group";
 }
 
 /// A schedule. Its document has the name `group/name`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Schedule {
-    pub(crate) origin: Origin,
+    pub(crate) origin: CreationInfo,
     pub(crate) modified_ms: u64,
     /// The random id of this revision of the schedule. Ticks of earlier revisions are discarded.
     pub(crate) series: String,
-    pub(crate) times: Times,
+    pub(crate) times: ScheduleTiming,
     pub(crate) is_enabled: bool,
     /// The length of the window in which the call may happen after its scheduled time.
     pub(crate) window_minutes: Option<u32>,
@@ -51,7 +51,7 @@ pub(crate) struct Schedule {
 
 /// The times of a schedule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Times {
+pub(crate) struct ScheduleTiming {
     /// The expression: `rate(5 minutes)`.
     pub(crate) expression: String,
     /// The name of a time zone.
@@ -60,6 +60,6 @@ pub(crate) struct Times {
     pub(crate) end_ms: Option<u64>,
 }
 
-impl Stored for Schedule {
+impl DocumentType for Schedule {
     const KIND: &'static str = "scheduler/schedule";
 }

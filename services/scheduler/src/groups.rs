@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use hearth_kit::{
-    Context, Error, Found, New, TagError, TagRequest, TagRules, Tags, timestamp, too_many_writers,
+    Context, Error, NewDocument, StoredDocument, TagError, TagRequest, TagRules, Tags, timestamp,
+    too_many_writers,
 };
 
-use crate::documents::{GROUPS_MAX, Group, Origin, Schedule};
+use crate::documents::{CreationInfo, GROUPS_MAX, Group, Schedule};
 use crate::model::{
     CreateScheduleGroupInput, CreateScheduleGroupOutput, DeleteScheduleGroupInput,
     DeleteScheduleGroupOutput, GetScheduleGroupInput, GetScheduleGroupOutput,
@@ -25,12 +26,12 @@ pub(crate) fn arn(cx: &Context, name: &str) -> String {
 ///
 /// # Errors
 /// The account has no such group.
-pub(crate) async fn find(cx: &Context, name: &str) -> Result<Found<Group>, Error> {
+pub(crate) async fn find(cx: &Context, name: &str) -> Result<StoredDocument<Group>, Error> {
     for plan in cx.attempts() {
         match cx.get::<Group>(name).await? {
             Some(found) => return Ok(found),
             None if name == DEFAULT_GROUP => {
-                make(cx, plan, name, (None, &BTreeMap::new())).await?;
+                make(cx, plan, name, None, &BTreeMap::new()).await?;
             }
             None => {
                 let text = format!("Schedule group {name} does not exist.");
@@ -43,19 +44,20 @@ pub(crate) async fn find(cx: &Context, name: &str) -> Result<Found<Group>, Error
 
 async fn make(
     cx: &Context,
-    mut plan: hearth_kit::Plan,
+    mut plan: hearth_kit::TransactionBuilder,
     name: &str,
-    (token, tags): (Option<&String>, &BTreeMap<String, String>),
+    token: Option<&String>,
+    tags: &BTreeMap<String, String>,
 ) -> Result<bool, Error> {
     let created_ms = cx.platform.unix_ms();
     let text = "The account has too many schedule groups.";
     let full = Error::new(codes::SERVICE_QUOTA_EXCEEDED, text);
-    plan.fewer::<Group>("", GROUPS_MAX, full);
+    plan.require_fewer_than::<Group>("", GROUPS_MAX, full);
     let token = token.cloned();
-    plan.create(New {
+    plan.create(NewDocument {
         name,
         value: &Group {
-            origin: Origin { created_ms, token },
+            origin: CreationInfo { created_ms, token },
             modified_ms: created_ms,
         },
         tags,
@@ -76,7 +78,7 @@ pub(crate) async fn create_schedule_group(
                 let text = format!("Schedule group {name} already exists.");
                 return Err(Error::new(codes::CONFLICT, text));
             }
-        } else if !make(cx, plan, &name, (token.as_ref(), &tags)).await? {
+        } else if !make(cx, plan, &name, token.as_ref(), &tags).await? {
             continue;
         }
         return Ok(CreateScheduleGroupOutput {
@@ -86,7 +88,7 @@ pub(crate) async fn create_schedule_group(
     Err(too_many_writers())
 }
 
-fn show(cx: &Context, found: &Found<Group>) -> ScheduleGroupSummary {
+fn show(cx: &Context, found: &StoredDocument<Group>) -> ScheduleGroupSummary {
     ScheduleGroupSummary {
         arn: Some(arn(cx, &found.name)),
         name: Some(found.name.clone()),
@@ -127,7 +129,7 @@ pub(crate) async fn delete_schedule_group(
         let (found, _) = cx.scan::<Schedule>(&prefix, None, DELETED).await?;
         if found.is_empty() {
             let text = format!("Schedule group {name} gets new schedules.");
-            plan.none::<Schedule>(&prefix, Error::new(codes::CONFLICT, text));
+            plan.require_none::<Schedule>(&prefix, Error::new(codes::CONFLICT, text));
             plan.remove::<Group>(&group.name);
             cx.commit(plan).await?;
             return Ok(DeleteScheduleGroupOutput::default());
@@ -146,7 +148,7 @@ pub(crate) async fn list_schedule_groups(
     find(cx, DEFAULT_GROUP).await?;
     let after = after(input.next_token.as_deref())?;
     let prefix = input.name_prefix.unwrap_or_default();
-    let shown = |found: Found<Group>| Some(show(cx, &found));
+    let shown = |found: StoredDocument<Group>| Some(show(cx, &found));
     let list = cx.list(&prefix, after, limit(input.max_results), shown);
     let (groups, next_token) = list.await?;
     Ok(ListScheduleGroupsOutput {

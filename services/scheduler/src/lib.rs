@@ -20,12 +20,12 @@ mod times;
 use std::sync::LazyLock;
 
 use hearth_aws_protocol::model::Model;
-use hearth_kit::{Error, ErrorCode, Scope, Service};
+use hearth_kit::{ArnScope, Error, ErrorCode, Service};
 use serde_json::{Map, Value};
 
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> =
-    LazyLock::new(|| Model::read(include_str!("../model.json")).refusing_with(VALIDATION));
+    LazyLock::new(|| Model::read(include_str!("../model.json")).with_validation_code(VALIDATION));
 
 /// The error code for rejected input. The model capitalizes the name of the message member.
 const VALIDATION: ErrorCode = model::codes::VALIDATION.with_capital();
@@ -38,9 +38,9 @@ const DEFAULT_GROUP: &str = "default";
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources)
-        .providing(&cloudformation::PROVIDER)
+        .with_provider(&cloudformation::PROVIDER)
         // A schedule has the tags of its group.
-        .tagged(|cx, arn| {
+        .with_resource_tags(|cx, arn| {
             let group = arn.resource.split('/').nth(1).unwrap_or_default();
             Box::pin(cx.tags::<documents::Group>(group))
         })
@@ -58,11 +58,11 @@ pub fn service() -> Service {
             groups::TAGS,
             |cx, request| Box::pin(groups::tags(cx, request)),
         )
-        .delivering(ticks::attempt)
+        .with_delivery_handler(ticks::attempt)
 }
 
 /// Returns the ARN of the resource that policies are evaluated for.
-fn resources(scope: Scope<'_>, operation: &str, members: &Map<String, Value>) -> Vec<String> {
+fn resources(scope: ArnScope<'_>, operation: &str, members: &Map<String, Value>) -> Vec<String> {
     let text = |member: &str| members.get(member).and_then(Value::as_str);
     if let Some(arn) = text("ResourceArn") {
         return vec![arn.to_owned()];

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use hearth_aws_protocol::Timestamp;
-use hearth_kit::{Context, Error, Found, New, timestamp, too_many_writers};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, too_many_writers};
 
-use crate::documents::{Group, Origin, SCHEDULES_MAX, Schedule, Times};
+use crate::documents::{CreationInfo, Group, SCHEDULES_MAX, Schedule, ScheduleTiming};
 use crate::model::{
     CreateScheduleInput, CreateScheduleOutput, DeleteScheduleInput, DeleteScheduleOutput,
     FlexibleTimeWindow, GetScheduleInput, GetScheduleOutput, ListSchedulesInput,
@@ -42,7 +42,7 @@ fn ms(at: Timestamp) -> u64 {
 /// # Errors
 /// AWS's errors for invalid settings.
 fn read(cx: &Context, input: CreateScheduleInput) -> Result<Schedule, Error> {
-    let times = Times {
+    let times = ScheduleTiming {
         expression: input.schedule_expression,
         zone: input.schedule_expression_timezone,
         start_ms: input.start_date.map(ms),
@@ -78,7 +78,7 @@ fn read(cx: &Context, input: CreateScheduleInput) -> Result<Schedule, Error> {
     }
     let created_ms = cx.platform.unix_ms();
     Ok(Schedule {
-        origin: Origin {
+        origin: CreationInfo {
             created_ms,
             token: input.client_token,
         },
@@ -102,7 +102,7 @@ pub(crate) async fn create_schedule(
     let schedule = read(cx, input)?;
     let (group, short) = name.split_once('/').unwrap_or_default();
     // The first tick is discarded if the schedule is not stored.
-    ticks::promise_first(cx, &name, &schedule).await?;
+    ticks::enqueue_first_tick(cx, &name, &schedule).await?;
     let made = CreateScheduleOutput {
         schedule_arn: Some(arn(cx, &name)),
     };
@@ -115,12 +115,12 @@ pub(crate) async fn create_schedule(
             let text = format!("Schedule {short} already exists.");
             return Err(Error::new(codes::CONFLICT, text));
         }
-        let group: Found<Group> = groups::find(cx, group).await?;
+        let group: StoredDocument<Group> = groups::find(cx, group).await?;
         plan.unchanged(&group);
         let text = "The account has too many schedules.";
         let full = Error::new(codes::SERVICE_QUOTA_EXCEEDED, text);
-        plan.fewer::<Schedule>("", SCHEDULES_MAX, full);
-        plan.create(New {
+        plan.require_fewer_than::<Schedule>("", SCHEDULES_MAX, full);
+        plan.create(NewDocument {
             name: &name,
             value: &schedule,
             tags: &BTreeMap::new(),
@@ -156,8 +156,8 @@ pub(crate) async fn update_schedule(
             ..CreateScheduleInput::default()
         },
     )?;
-    ticks::promise_first(cx, &name, &new).await?;
-    let changed = cx.update(&name, |found: &mut Found<Schedule>| {
+    ticks::enqueue_first_tick(cx, &name, &new).await?;
+    let changed = cx.update(&name, |found: &mut StoredDocument<Schedule>| {
         let origin = found.value.origin.clone();
         found.value = Schedule {
             origin,
@@ -211,7 +211,7 @@ pub(crate) async fn get_schedule(
         schedule_expression: Some(schedule.times.expression),
         description: schedule.description,
         kms_key_arn: schedule.kms_key_arn,
-        target: Some(targets::shown(schedule.target)),
+        target: Some(targets::with_retry_defaults(schedule.target)),
         flexible_time_window: Some(FlexibleTimeWindow {
             mode: mode.to_owned(),
             maximum_window_in_minutes: schedule.window_minutes.and_then(|min| min.try_into().ok()),
@@ -245,7 +245,7 @@ pub(crate) async fn list_schedules(
         Some(group) => format!("{}/{start}", groups::find(cx, group).await?.name),
         None => String::new(),
     };
-    let show = |found: Found<Schedule>| {
+    let show = |found: StoredDocument<Schedule>| {
         let (group, name) = found.name.split_once('/')?;
         let schedule = &found.value;
         let is_wanted = input

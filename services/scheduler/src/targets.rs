@@ -2,7 +2,7 @@
 //! Source: "Managing targets" of EventBridge Scheduler's user guide.
 
 use hearth_core::Arn;
-use hearth_kit::{Context, Failure, TargetKind, TargetMessage};
+use hearth_kit::{CallError, Context, TargetKind, TargetMessage};
 use serde_json::Value;
 
 use crate::model::{RetryPolicy, Target};
@@ -24,7 +24,7 @@ const RENAMED: [(&str, &str); 4] = [
 const OUTSIDE: [&str; 3] = ["dynamodb", "kinesis", "sqs"];
 
 /// An operation with its input.
-struct Call {
+struct ApiCall {
     service: String,
     operation: String,
     input: Value,
@@ -41,7 +41,7 @@ pub(crate) fn retries(target: &Target) -> (i32, i32) {
 }
 
 /// Returns a target in the response format, with the defaults of its retry policy.
-pub(crate) fn shown(target: Target) -> Target {
+pub(crate) fn with_retry_defaults(target: Target) -> Target {
     let (age, attempts) = retries(&target);
     Target {
         retry_policy: Some(RetryPolicy {
@@ -65,11 +65,12 @@ pub(crate) fn check(cx: &Context, target: &Target) -> Result<(), String> {
     let (service, operation) = (&*call.service, &*call.operation);
     let is_known =
         cx.platform.operation(service, operation).is_some() || OUTSIDE.contains(&service);
-    match is_known {
-        true => Ok(()),
-        false => Err(format!(
+    if is_known {
+        Ok(())
+    } else {
+        Err(format!(
             "Hearth does not have the operation {operation} of {service}, which the target names."
-        )),
+        ))
     }
 }
 
@@ -77,8 +78,8 @@ pub(crate) fn check(cx: &Context, target: &Target) -> Result<(), String> {
 ///
 /// # Errors
 /// Those of the target, or `ValidationException` if the target cannot accept the input.
-pub(crate) async fn send(role: &Context, target: &Target, input: &str) -> Result<(), Failure> {
-    let invalid = |text| Failure::new("ValidationException", text, 400);
+pub(crate) async fn send(role: &Context, target: &Target, input: &str) -> Result<(), CallError> {
+    let invalid = |text| CallError::new("ValidationException", text, 400);
     let Some(named) = target.arn.strip_prefix(UNIVERSAL) else {
         let message = message(target, input).map_err(invalid)?;
         return hearth_kit::Target::new(&target.arn)
@@ -90,7 +91,7 @@ pub(crate) async fn send(role: &Context, target: &Target, input: &str) -> Result
         .call(&call.service, &call.operation, call.input)
         .await?;
     match output.get("FailedEntryCount").and_then(Value::as_u64) {
-        Some(1..) => Err(Failure::new(
+        Some(1..) => Err(CallError::new(
             "InternalFailure",
             "The bus did not accept the event.",
             500,
@@ -136,7 +137,7 @@ fn message<'a>(target: &'a Target, input: &'a str) -> Result<TargetMessage<'a>, 
 }
 
 /// Returns the call of an ARN such as `arn:aws:scheduler:::aws-sdk:sqs:createQueue`.
-fn universal(named: &str, input: &str) -> Result<Call, String> {
+fn universal(named: &str, input: &str) -> Result<ApiCall, String> {
     let (service, operation) = named
         .split_once(':')
         .filter(|(_, operation)| !operation.is_empty())
@@ -145,7 +146,7 @@ fn universal(named: &str, input: &str) -> Result<Call, String> {
     let mut letters = operation.chars();
     let first = letters.next().map(|first| first.to_ascii_uppercase());
     match hearth_core::json::from_str(input) {
-        Ok(input @ Value::Object(_)) => Ok(Call {
+        Ok(input @ Value::Object(_)) => Ok(ApiCall {
             service: renamed.map_or(service, |(_, name)| name).to_owned(),
             operation: first.into_iter().chain(letters).collect(),
             input,

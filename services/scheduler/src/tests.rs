@@ -5,7 +5,9 @@ use std::sync::{Arc, Mutex};
 
 use hearth_aws_protocol::model::Model;
 use hearth_core::ids::AccountId;
-use hearth_kit::{Answer, Context, Error, ErrorCode, Found, Memory, Service, run};
+use hearth_kit::{
+    Context, Error, ErrorCode, InMemoryPlatform, SerializedOutput, Service, StoredDocument, run,
+};
 use serde_json::{Value, json};
 
 use crate::documents::Schedule;
@@ -17,10 +19,10 @@ const NOW_MS: u64 = 1_700_000_000_000;
 const MINUTE_MS: u64 = 60_000;
 
 /// The inputs that the queue service received.
-type Seen = Arc<Mutex<Vec<Value>>>;
+type RecordedInputs = Arc<Mutex<Vec<Value>>>;
 
 /// Creates a fake queue service. The queue `gone` does not exist.
-fn queues(seen: &Seen) -> Service {
+fn queues(seen: &RecordedInputs) -> Service {
     let any = json!({"shape": "Any"});
     let model = json!({
         "metadata": {"apiVersion": "1", "endpointPrefix": "sqs", "jsonVersion": "1.0", "protocol": "json",
@@ -31,7 +33,7 @@ fn queues(seen: &Seen) -> Service {
         }}},
     });
     let model: &'static Model = Box::leak(Box::new(Model::read(&model.to_string())));
-    let seen: &'static Seen = Box::leak(Box::new(Arc::clone(seen)));
+    let seen: &'static RecordedInputs = Box::leak(Box::new(Arc::clone(seen)));
     Service::new(model, |_, _, _| Vec::new()).on_each(&["SendMessage"], move |_, _, members| {
         Box::pin(async move {
             let input = Value::Object(members.named);
@@ -39,7 +41,7 @@ fn queues(seen: &Seen) -> Service {
                 return Err(Error::new(codes::RESOURCE_NOT_FOUND, "gone"));
             }
             seen.lock().unwrap().push(input);
-            Ok(Answer {
+            Ok(SerializedOutput {
                 json: r#"{"MessageId": "m"}"#.into(),
                 payload: None,
             })
@@ -47,18 +49,18 @@ fn queues(seen: &Seen) -> Service {
     })
 }
 
-struct World {
-    memory: Arc<Memory>,
+struct TestEnv {
+    memory: Arc<InMemoryPlatform>,
     service: Service,
     cx: Context,
-    seen: Seen,
+    seen: RecordedInputs,
 }
 
-impl World {
+impl TestEnv {
     fn new() -> Self {
-        let seen = Seen::default();
+        let seen = RecordedInputs::default();
         let services = vec![crate::service(), queues(&seen)];
-        let memory = Memory::serving(NOW_MS, services, |_, _| http::Response::default());
+        let memory = InMemoryPlatform::serving(NOW_MS, services, |_, _| http::Response::default());
         let account: AccountId = "123456789012".parse().unwrap();
         Self {
             service: crate::service(),
@@ -70,9 +72,9 @@ impl World {
 
     fn call(&self, operation: &str, input: Value) -> Result<Value, (ErrorCode, String)> {
         let members = input.as_object().unwrap().clone().into();
-        let answer = run(self.service.call(&self.cx, operation, members));
-        answer
-            .map(|answer| answer.members().into())
+        let response = run(self.service.call(&self.cx, operation, members));
+        response
+            .map(|response| response.members().into())
             .map_err(|error| (error.code(), error.message().to_owned()))
     }
 
@@ -107,9 +109,9 @@ impl World {
     }
 
     /// Advances the clock by some minutes, and returns the inputs of the calls made meanwhile.
-    fn pass(&self, minutes: u64) -> Vec<String> {
+    fn advance_minutes(&self, minutes: u64) -> Vec<String> {
         for _ in 0..minutes {
-            run(self.memory.make_deliveries(self.cx.account()));
+            run(self.memory.run_deliveries(self.cx.account()));
             self.memory.advance(MINUTE_MS);
         }
         let seen = std::mem::take(&mut *self.seen.lock().unwrap());
@@ -122,20 +124,20 @@ impl World {
 
 #[test]
 fn each_time_has_one_call() {
-    let world = World::new();
+    let world = TestEnv::new();
     world.create("s", "rate(2 minutes)", json!({})).unwrap();
     assert_eq!(
-        world.pass(4),
+        world.advance_minutes(4),
         ["2023-11-14T22:13:20Z", "2023-11-14T22:15:20Z"]
     );
     // No gateway runs for a while. The calls happen late.
     world.memory.advance(6 * MINUTE_MS);
-    assert_eq!(world.pass(1).len(), 4);
+    assert_eq!(world.advance_minutes(1).len(), 4);
     let changed = json!({"Name": "s", "ScheduleExpression": "cron(30 22 * * ? *)",
         "FlexibleTimeWindow": {"Mode": "OFF"}, "Target": {
             "Arn": "arn:aws:sqs:us-east-1:123456789012:q", "RoleArn": "arn:aws:iam::123456789012:role/r"}});
     world.call("UpdateSchedule", changed).unwrap();
-    let calls = world.pass(20);
+    let calls = world.advance_minutes(20);
     assert_eq!(calls.len(), 1);
     let event: Value = serde_json::from_str(&calls[0]).unwrap();
     assert_eq!(
@@ -143,28 +145,30 @@ fn each_time_has_one_call() {
         (&json!("aws.scheduler"), &json!("2023-11-14T22:30:00Z"))
     );
     world.call("DeleteSchedule", json!({"Name": "s"})).unwrap();
-    assert_eq!(world.pass(3 * 24 * 60).len(), 0);
+    assert_eq!(world.advance_minutes(3 * 24 * 60).len(), 0);
 }
 
 #[test]
 fn a_tick_waits_for_a_schedule_that_is_not_stored_yet() {
-    let world = World::new();
+    let world = TestEnv::new();
     world.create("s", "rate(2 minutes)", json!({})).unwrap();
     let stored = run(world.cx.get::<Schedule>("default/s")).unwrap().unwrap();
     let new = Schedule {
         series: world.cx.uuid(),
         ..stored.value
     };
-    run(ticks::promise_first(&world.cx, "default/s", &new)).unwrap();
+    run(ticks::enqueue_first_tick(&world.cx, "default/s", &new)).unwrap();
     let deliver = || {
-        run(world.memory.make_deliveries(world.cx.account()));
+        run(world.memory.run_deliveries(world.cx.account()));
         std::mem::take(&mut *world.seen.lock().unwrap()).len()
     };
     assert_eq!(deliver(), 1, "only the stored state has a call");
-    let change = world.cx.update("default/s", |found: &mut Found<Schedule>| {
-        found.value = new.clone();
-        Ok(())
-    });
+    let change = world
+        .cx
+        .update("default/s", |found: &mut StoredDocument<Schedule>| {
+            found.value = new.clone();
+            Ok(())
+        });
     run(change).unwrap();
     world.memory.advance(50);
     assert_eq!(deliver(), 1);
@@ -172,7 +176,7 @@ fn a_tick_waits_for_a_schedule_that_is_not_stored_yet() {
 
 #[test]
 fn a_schedule_for_one_time_ends_and_may_be_deleted() {
-    let world = World::new();
+    let world = TestEnv::new();
     let at = "at(2023-11-17T00:00:00)";
     world.create("kept", at, json!({})).unwrap();
     world
@@ -181,9 +185,9 @@ fn a_schedule_for_one_time_ends_and_may_be_deleted() {
     world
         .create("off", at, json!({"State": "DISABLED"}))
         .unwrap();
-    assert_eq!(world.pass(2 * 24 * 60).len(), 0);
+    assert_eq!(world.advance_minutes(2 * 24 * 60).len(), 0);
     assert_eq!(
-        world.pass(24 * 60),
+        world.advance_minutes(24 * 60),
         ["2023-11-17T00:00:00Z", "2023-11-17T00:00:00Z"]
     );
     let list = world.call("ListSchedules", json!({})).unwrap();
@@ -197,15 +201,15 @@ fn a_schedule_for_one_time_ends_and_may_be_deleted() {
 
 #[test]
 fn failed_calls_go_to_the_dead_letter_queue() {
-    let world = World::new();
+    let world = TestEnv::new();
     let target = json!({"Arn": "arn:aws:sqs:us-east-1:123456789012:gone",
         "DeadLetterConfig": {"Arn": "arn:aws:sqs:us-east-1:123456789012:dead"}});
     world
         .create("s", "at(2023-11-14T22:14:00)", json!({"Target": target}))
         .unwrap();
-    run(world.memory.make_deliveries(world.cx.account()));
+    run(world.memory.run_deliveries(world.cx.account()));
     world.memory.advance(MINUTE_MS);
-    run(world.memory.make_deliveries(world.cx.account()));
+    run(world.memory.run_deliveries(world.cx.account()));
     let seen = world.seen.lock().unwrap();
     let facts = &seen[0]["MessageAttributes"];
     assert_eq!(
@@ -220,7 +224,7 @@ fn failed_calls_go_to_the_dead_letter_queue() {
 
 #[test]
 fn groups_have_schedules_and_tags() {
-    let world = World::new();
+    let world = TestEnv::new();
     let missing = world.create("s", "rate(1 hour)", json!({"GroupName": "g"}));
     assert_eq!(
         missing,

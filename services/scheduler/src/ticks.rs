@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use hearth_core::store::Body;
-use hearth_kit::deliveries::{Attempt, Delivering, Delivery, Outcome};
+use hearth_core::store::JsonBody;
+use hearth_kit::deliveries::{Delivery, DeliveryAttempt, DeliveryFuture, DeliveryOutcome};
 use hearth_kit::requests::MessageAttribute;
-use hearth_kit::{Context, Error, Failure, TargetMessage, too_many_writers};
+use hearth_kit::{CallError, Context, Error, TargetMessage, too_many_writers};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
@@ -34,7 +34,7 @@ const PAUSE_MAX_S: u64 = 300;
 
 /// The details of a delivery.
 #[derive(Debug, Serialize, Deserialize)]
-enum Owed {
+enum ScheduleDelivery {
     /// A scheduled time.
     Tick {
         /// [`Schedule::series`]. A tick of another revision of the schedule is discarded.
@@ -42,12 +42,12 @@ enum Owed {
         at_ms: u64,
     },
     /// A call of the target.
-    Call(Box<Calling>),
+    Call(Box<TargetCall>),
 }
 
 /// A call of a target. The payload is its input.
 #[derive(Debug, Serialize, Deserialize)]
-struct Calling {
+struct TargetCall {
     at_ms: u64,
     execution_id: String,
     /// The target without its input.
@@ -69,8 +69,8 @@ fn id(text: &str) -> String {
     parts.join("-")
 }
 
-fn delivery(name: &str, owed: &Owed, payload: Bytes) -> Result<Delivery, Error> {
-    let details = Body::of(owed);
+fn delivery(name: &str, owed: &ScheduleDelivery, payload: Bytes) -> Result<Delivery, Error> {
+    let details = JsonBody::from_value(owed);
     Ok(Delivery {
         service: "scheduler",
         to: name.to_owned(),
@@ -84,10 +84,14 @@ fn delivery(name: &str, owed: &Owed, payload: Bytes) -> Result<Delivery, Error> 
 ///
 /// # Errors
 /// The log does not accept the tick.
-pub(crate) async fn promise_first(cx: &Context, name: &str, new: &Schedule) -> Result<(), Error> {
+pub(crate) async fn enqueue_first_tick(
+    cx: &Context,
+    name: &str,
+    new: &Schedule,
+) -> Result<(), Error> {
     let first = new.times.first(new.modified_ms).filter(|_| new.is_enabled);
     match first {
-        Some(at_ms) => promise(cx, name, (&new.series, at_ms)).await,
+        Some(at_ms) => enqueue_tick(cx, name, &new.series, at_ms).await,
         None => Ok(()),
     }
 }
@@ -99,29 +103,33 @@ fn pause(cx: &Context, at_ms: u64) -> Duration {
 }
 
 /// Queues a tick.
-async fn promise(cx: &Context, name: &str, (series, at_ms): (&str, u64)) -> Result<(), Error> {
+async fn enqueue_tick(cx: &Context, name: &str, series: &str, at_ms: u64) -> Result<(), Error> {
     let series = series.to_owned();
     let id = id(&format!("{series} {at_ms}"));
-    let tick = delivery(name, &Owed::Tick { series, at_ms }, Bytes::new())?;
-    cx.promise_once(id, pause(cx, at_ms), tick).await
+    let tick = delivery(
+        name,
+        &ScheduleDelivery::Tick { series, at_ms },
+        Bytes::new(),
+    )?;
+    cx.enqueue_delivery_once(id, pause(cx, at_ms), tick).await
 }
 
 /// Attempts a delivery.
-pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'a> {
+pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> DeliveryFuture<'a> {
     Box::pin(async move {
         let name = &attempt.to;
-        match attempt.details.read::<Owed>() {
-            Ok(Owed::Tick { series, at_ms }) => {
-                let met = tick(cx, name, (&series, at_ms), attempt.age).await;
-                met.unwrap_or(Outcome::Again {
+        match attempt.details.read::<ScheduleDelivery>() {
+            Ok(ScheduleDelivery::Tick { series, at_ms }) => {
+                let met = tick(cx, name, &series, at_ms, attempt.age).await;
+                met.unwrap_or(DeliveryOutcome::Again {
                     after: AFTER_FAILURE,
                 })
             }
-            Ok(Owed::Call(calling)) => {
+            Ok(ScheduleDelivery::Call(calling)) => {
                 let input = String::from_utf8_lossy(&attempt.payload);
                 calling.attempt(cx, name, &input, attempt).await
             }
-            Err(error) => Outcome::Failed {
+            Err(error) => DeliveryOutcome::Failed {
                 reason: error.to_string(),
             },
         }
@@ -132,21 +140,23 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'
 async fn tick(
     cx: &Context,
     name: &str,
-    (series, at_ms): (&str, u64),
+    series: &str,
+    at_ms: u64,
     age: Duration,
-) -> Result<Outcome, Error> {
+) -> Result<DeliveryOutcome, Error> {
     let found = cx.get::<Schedule>(name).await?;
     let Some(found) = found.filter(|found| found.value.series == series) else {
         let after = age.clamp(SOON, AFTER_FAILURE);
-        return Ok(match age < STORED_WITHIN {
-            true => Outcome::Again { after },
-            false => Outcome::Done,
+        return Ok(if age < STORED_WITHIN {
+            DeliveryOutcome::Again { after }
+        } else {
+            DeliveryOutcome::Done
         });
     };
     // The time is far away, or the clock of this gateway is behind.
     let after = pause(cx, at_ms);
     if !after.is_zero() {
-        return Ok(Outcome::Again { after });
+        return Ok(DeliveryOutcome::Again { after });
     }
     let now = cx.platform.unix_ms();
     let schedule = found.value;
@@ -154,7 +164,7 @@ async fn tick(
     let age_ms = u64::try_from(age_s).unwrap_or_default() * 1_000;
     let next = schedule.times.following(at_ms, now.saturating_sub(age_ms));
     if let Some(next) = next {
-        promise(cx, name, (series, next)).await?;
+        enqueue_tick(cx, name, series, next).await?;
     }
     let execution_id = id(&format!("{series} {at_ms} call"));
     let window_ms = u64::from(schedule.window_minutes.unwrap_or_default()) * 60_000;
@@ -164,15 +174,19 @@ async fn tick(
     let input = target.input.take();
     let input = input.unwrap_or_else(|| default_input(cx, name, at_ms, &execution_id));
     let ends = next.is_none() && schedule.is_deleted_after;
-    let calling = Calling {
+    let calling = TargetCall {
         at_ms,
         execution_id: execution_id.clone(),
         target,
         ends: ends.then(|| series.to_owned()),
     };
-    let call = delivery(name, &Owed::Call(Box::new(calling)), input.into())?;
-    cx.promise_once(execution_id, pause, call).await?;
-    Ok(Outcome::Done)
+    let call = delivery(
+        name,
+        &ScheduleDelivery::Call(Box::new(calling)),
+        input.into(),
+    )?;
+    cx.enqueue_delivery_once(execution_id, pause, call).await?;
+    Ok(DeliveryOutcome::Done)
 }
 
 /// Returns a time as AWS writes it: `2026-12-24T18:00:00Z`.
@@ -204,14 +218,20 @@ fn default_input(cx: &Context, name: &str, at_ms: u64, id: &str) -> String {
     .to_string()
 }
 
-impl Calling {
-    async fn attempt(&self, cx: &Context, name: &str, input: &str, attempt: &Attempt) -> Outcome {
+impl TargetCall {
+    async fn attempt(
+        &self,
+        cx: &Context,
+        name: &str,
+        input: &str,
+        attempt: &DeliveryAttempt,
+    ) -> DeliveryOutcome {
         // A deleted schedule makes no more calls.
         match cx.get::<Schedule>(name).await {
             Ok(Some(_)) => {}
-            Ok(None) => return Outcome::Done,
+            Ok(None) => return DeliveryOutcome::Done,
             Err(_) => {
-                return Outcome::Again {
+                return DeliveryOutcome::Again {
                     after: AFTER_FAILURE,
                 };
             }
@@ -228,23 +248,23 @@ impl Calling {
                 text.replace(keyword, value)
             });
         let outcome = match self.call(cx, name, &filled).await {
-            Ok(()) => Outcome::Done,
+            Ok(()) => DeliveryOutcome::Done,
             Err(failure) => match self.retry(cx, &failure, attempt.number) {
                 Some(after) => {
                     let reason = failure.to_string();
-                    return Outcome::Retry { after, reason };
+                    return DeliveryOutcome::Retry { after, reason };
                 }
                 None => {
-                    self.give_up(cx, name, &filled, (&failure, attempt.number))
+                    self.give_up(cx, name, &filled, &failure, attempt.number)
                         .await
                 }
             },
         };
         match (&self.ends, &outcome) {
-            (Some(series), Outcome::Done | Outcome::Failed { .. }) => {
+            (Some(series), DeliveryOutcome::Done | DeliveryOutcome::Failed { .. }) => {
                 match delete(cx, name, series).await {
                     Ok(()) => outcome,
-                    Err(_) => Outcome::Again {
+                    Err(_) => DeliveryOutcome::Again {
                         after: AFTER_FAILURE,
                     },
                 }
@@ -254,24 +274,24 @@ impl Calling {
     }
 
     /// Returns the context of the role. Trust policies name the group of the schedule `name`.
-    fn role(&self, cx: &Context, name: &str) -> Result<Context, Failure> {
+    fn role(&self, cx: &Context, name: &str) -> Result<Context, CallError> {
         let role = self.target.role_arn.as_str();
         let group = crate::groups::arn(cx, name.split('/').next().unwrap_or_default());
         cx.assume_role(role, crate::PRINCIPAL, &group)
     }
 
-    async fn call(&self, cx: &Context, name: &str, input: &str) -> Result<(), Failure> {
+    async fn call(&self, cx: &Context, name: &str, input: &str) -> Result<(), CallError> {
         targets::send(&self.role(cx, name)?, &self.target, input).await
     }
 
     /// Returns the delay before the next call, if there is one.
-    fn retry(&self, cx: &Context, failure: &Failure, number: u32) -> Option<Duration> {
+    fn retry(&self, cx: &Context, failure: &CallError, number: u32) -> Option<Duration> {
         let (age_s, retries) = targets::retries(&self.target);
         let seconds = PAUSE_MAX_S.min(1 << number.min(16));
         let age_ms = cx.platform.unix_ms().saturating_sub(self.at_ms);
         let is_young = age_ms / 1_000 + seconds <= u64::try_from(age_s).unwrap_or_default();
         let has_left = number <= u32::try_from(retries).unwrap_or_default();
-        (failure.is_passing() && is_young && has_left).then(|| Duration::from_secs(seconds))
+        (failure.is_retryable() && is_young && has_left).then(|| Duration::from_secs(seconds))
     }
 
     /// Sends the input of a failed call to the dead-letter queue, with the reason.
@@ -280,15 +300,16 @@ impl Calling {
         cx: &Context,
         name: &str,
         input: &str,
-        (failure, number): (&Failure, u32),
-    ) -> Outcome {
+        failure: &CallError,
+        number: u32,
+    ) -> DeliveryOutcome {
         let queue = self
             .target
             .dead_letter_config
             .as_ref()
             .and_then(|one| one.arn.as_deref());
         let Some(queue) = queue else {
-            return Outcome::Failed {
+            return DeliveryOutcome::Failed {
                 reason: failure.to_string(),
             };
         };
@@ -314,12 +335,12 @@ impl Calling {
             Err(failure) => Err(failure),
         };
         match sent {
-            Ok(()) => Outcome::Done,
-            Err(failure) if failure.is_passing() => Outcome::Retry {
+            Ok(()) => DeliveryOutcome::Done,
+            Err(failure) if failure.is_retryable() => DeliveryOutcome::Retry {
                 after: AFTER_FAILURE,
                 reason: failure.to_string(),
             },
-            Err(failure) => Outcome::Failed {
+            Err(failure) => DeliveryOutcome::Failed {
                 reason: failure.to_string(),
             },
         }

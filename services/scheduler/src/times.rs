@@ -7,12 +7,12 @@ use jiff::civil::DateTime;
 use jiff::tz::{AmbiguousOffset, TimeZone};
 use time::{Date, Month, OffsetDateTime, PrimitiveDateTime, Time};
 
-use crate::documents::Times;
+use crate::documents::ScheduleTiming;
 
 /// A time zone of the IANA database.
-struct Named(TimeZone);
+struct IanaZone(TimeZone);
 
-impl Zone for Named {
+impl Zone for IanaZone {
     fn local(&self, at: OffsetDateTime) -> PrimitiveDateTime {
         let utc = PrimitiveDateTime::new(at.to_utc().date(), at.to_utc().time());
         let local = || {
@@ -53,8 +53,8 @@ impl Zone for Named {
     }
 }
 
-fn zone(name: Option<&str>) -> Option<Named> {
-    TimeZone::get(name.unwrap_or("UTC")).ok().map(Named)
+fn zone(name: Option<&str>) -> Option<IanaZone> {
+    TimeZone::get(name.unwrap_or("UTC")).ok().map(IanaZone)
 }
 
 /// Parses an expression. Unlike EventBridge's rules, schedules accept `rate(5 minute)` and `rate(1
@@ -70,7 +70,7 @@ fn read(text: &str) -> Option<Expression> {
     Expression::parse(text).or_else(rate)
 }
 
-impl Times {
+impl ScheduleTiming {
     /// Checks the expression, the time zone and the dates.
     ///
     /// # Errors
@@ -140,11 +140,11 @@ mod tests {
         u64::try_from(at.unix_timestamp()).unwrap() * 1_000
     }
 
-    fn times(expression: &str, zone: &str) -> Times {
-        Times {
+    fn times(expression: &str, zone: &str) -> ScheduleTiming {
+        ScheduleTiming {
             expression: expression.to_owned(),
             zone: Some(zone.to_owned()),
-            ..Times::default()
+            ..ScheduleTiming::default()
         }
     }
 
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn impossible_times_are_refused() {
+    fn impossible_times_are_rejected() {
         assert_eq!(
             times("rate(1 minutess)", "UTC").check().unwrap_err(),
             "Invalid Schedule Expression rate(1 minutess)."

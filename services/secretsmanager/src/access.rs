@@ -3,8 +3,11 @@
 
 use hearth_aws_protocol::model::Operation;
 use hearth_core::policy::Policy;
-use hearth_kit::authority::Facts;
-use hearth_kit::{Checked, ConditionKeys, Context, Error, Found, KeyUse, Members, Question, Tags};
+use hearth_kit::authority::ConditionContext;
+use hearth_kit::{
+    AccessQuery, AuthorizeFuture, ConditionKeys, Context, Error, InputMembers, KeyUse,
+    StoredDocument, Tags,
+};
 use serde_json::Value;
 
 use crate::documents::{self, ResourcePolicy, Secret};
@@ -41,8 +44,8 @@ pub(crate) const KEYS: ConditionKeys = &[
 pub(crate) fn authorize<'a>(
     cx: &'a Context,
     operation: &'static Operation,
-    members: &'a Members,
-) -> Checked<'a> {
+    members: &'a InputMembers,
+) -> AuthorizeFuture<'a> {
     Box::pin(async move {
         let text = |name: &str| members.named.get(name).and_then(Value::as_str);
         let id = text("SecretId").or_else(|| text("Name"));
@@ -57,7 +60,7 @@ pub(crate) fn authorize<'a>(
         let arn = secret
             .as_ref()
             .map_or_else(|| names::missing_arn(cx, id), |one| documents::arn(cx, one));
-        let mut facts = Facts::default();
+        let mut facts = ConditionContext::default();
         if operation.name == "GetSecretValue"
             && text("VersionId").or_else(|| text("VersionStage")).is_none()
         {
@@ -77,9 +80,9 @@ pub(crate) fn authorize<'a>(
 pub(crate) async fn check_read(
     cx: &Context,
     id: &str,
-    secret: &Found<Secret>,
+    secret: &StoredDocument<Secret>,
 ) -> Result<(), Error> {
-    let mut facts = Facts::default();
+    let mut facts = ConditionContext::default();
     facts.add("secretsmanager:secretid", id);
     facts.add("secretsmanager:versionstage", "AWSCURRENT");
     for key in ["secretsmanager:versionid", "aws:requesttag/", "aws:tagkeys"] {
@@ -100,8 +103,8 @@ async fn check(
     cx: &Context,
     action: &str,
     arn: &str,
-    secret: Option<&Found<Secret>>,
-    mut facts: Facts,
+    secret: Option<&StoredDocument<Secret>>,
+    mut facts: ConditionContext,
 ) -> Result<(), Error> {
     facts.add_resource_tags(
         "secretsmanager",
@@ -124,10 +127,10 @@ async fn check(
             );
         }
     }
-    cx.permissions.ask(&Question {
+    cx.permissions.check_access(&AccessQuery {
         policy: policy.as_ref(),
         context: &facts.context(),
-        ..Question::new(action, arn)
+        ..AccessQuery::new(action, arn)
     })
 }
 
@@ -150,7 +153,7 @@ pub(crate) async fn check_key(
     let checked = cx.check_key("secretsmanager", key, key_use, &context).await;
     checked.map_err(|failure| {
         let (code, verb) = match key_use {
-            _ if failure.is_passing() => return Error::service_unavailable(failure.message),
+            _ if failure.is_retryable() => return Error::service_unavailable(failure.message),
             _ if failure.code.starts_with("AccessDenied") => {
                 return Error::access_denied(format!(
                     "Access to KMS is not allowed. {}",

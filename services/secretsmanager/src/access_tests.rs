@@ -1,6 +1,6 @@
 //! Tests of the permission checks that operations make against the caller's policies.
 
-use hearth_kit::{Error, Permissions, Question, run};
+use hearth_kit::{AccessQuery, Error, Permissions, run};
 use serde_json::{Value, json};
 
 use crate::model::codes;
@@ -10,9 +10,10 @@ use crate::tests::Client;
 fn policies_are_asked_about_the_whole_arn() {
     let client = Client::new();
     let arn = client.create("a", "one");
-    let mut cx = client.cx.of_service("sns.amazonaws.com", "");
-    cx.permissions =
-        Permissions::decided_by(|one: &Question<'_>| Err(Error::access_denied(one.resource)));
+    let mut cx = client.cx.as_service_principal("sns.amazonaws.com", "");
+    cx.permissions = Permissions::from_evaluator(|one: &AccessQuery<'_>| {
+        Err(Error::access_denied(one.resource))
+    });
     let resolved = |operation: &str, input: Value| {
         let operation = client.service.model.operation(operation).unwrap();
         let members = input.as_object().unwrap().clone().into();
@@ -37,9 +38,9 @@ fn a_batch_has_no_value_that_the_caller_may_not_read() {
     let mut client = Client::new();
     let hidden = client.create("hidden", "one");
     client.create("shown", "two");
-    client.cx.permissions = Permissions::decided_by(move |asked: &Question<'_>| {
-        assert_eq!(asked.action, "secretsmanager:GetSecretValue");
-        if asked.resource == hidden {
+    client.cx.permissions = Permissions::from_evaluator(move |request: &AccessQuery<'_>| {
+        assert_eq!(request.action, "secretsmanager:GetSecretValue");
+        if request.resource == hidden {
             return Err(Error::new(codes::ACCESS_DENIED, "no"));
         }
         Ok(())
@@ -48,11 +49,11 @@ fn a_batch_has_no_value_that_the_caller_may_not_read() {
         json!({"SecretIdList": ["hidden", "shown"]}),
         json!({"Filters": [{"Key": "name", "Values": ["hidden", "shown"]}]}),
     ] {
-        let answer = client.call("BatchGetSecretValue", batch);
-        let values = answer["SecretValues"].as_array().unwrap();
+        let response = client.call("BatchGetSecretValue", batch);
+        let values = response["SecretValues"].as_array().unwrap();
         assert_eq!(values.len(), 1);
         assert_eq!(values[0]["SecretString"], "two");
-        assert_eq!(answer["Errors"][0]["SecretId"], "hidden");
-        assert_eq!(answer["Errors"][0]["ErrorCode"], "AccessDeniedException");
+        assert_eq!(response["Errors"][0]["SecretId"], "hidden");
+        assert_eq!(response["Errors"][0]["ErrorCode"], "AccessDeniedException");
     }
 }

@@ -1,9 +1,9 @@
 //! CloudFormation's resource types of Secrets Manager.
 
-use hearth_kit::Failure;
+use hearth_kit::CallError;
 use hearth_kit::cloudformation::{
-    Job, Physical, Provider, Reader, Reading, TagOperations, TagTarget, Type, member, physical,
-    text,
+    PhysicalResource, Provider, ReadOperations, ReadPropertiesFn, ResourceHandlers, ResourceJob,
+    TagOperations, TagTarget, member, physical, text,
 };
 use serde_json::{Map, Value, json};
 
@@ -16,8 +16,8 @@ pub(crate) static PROVIDER: Provider = Provider::new(
 .with_readers(READERS)
 .with_tags(tags);
 
-const TYPES: &[Type] = &[
-    Type {
+const TYPES: &[ResourceHandlers] = &[
+    ResourceHandlers {
         name: "AWS::SecretsManager::Secret",
         attributes: &["Id"],
         create: |job| Box::pin(secret(job)),
@@ -29,7 +29,7 @@ const TYPES: &[Type] = &[
             })
         },
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::SecretsManager::ResourcePolicy",
         attributes: &["Id"],
         create: |job| Box::pin(secret_policy(job)),
@@ -45,7 +45,7 @@ const TYPES: &[Type] = &[
             })
         },
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::SecretsManager::RotationSchedule",
         attributes: &["Id"],
         create: |job| Box::pin(rotation(job)),
@@ -65,21 +65,21 @@ const TYPES: &[Type] = &[
 
 /// Returns the value of a secret: the given one, or one that is generated according to the
 /// template.
-async fn secret_value(job: &Job<'_>) -> Result<Option<String>, Failure> {
+async fn secret_value(job: &ResourceJob<'_>) -> Result<Option<String>, CallError> {
     let Some(rules) = job.property("GenerateSecretString") else {
         return Ok(job.text("SecretString"));
     };
-    let answer = job
+    let response = job
         .call("secretsmanager", "GetRandomPassword", rules.clone())
         .await?;
-    let password = member(&answer, "RandomPassword");
+    let password = member(&response, "RandomPassword");
     let template = rules.get("SecretStringTemplate").map(text);
     let key = rules.get("GenerateStringKey").map(text);
     let (Some(template), Some(key)) = (template, key) else {
         return Ok(Some(password));
     };
     let mut members: Map<String, Value> = hearth_core::json::from_str(&template).map_err(|_| {
-        Failure::new(
+        CallError::new(
             "InvalidRequest",
             "SecretStringTemplate is not a JSON object.",
             400,
@@ -89,7 +89,7 @@ async fn secret_value(job: &Job<'_>) -> Result<Option<String>, Failure> {
     Ok(Some(Value::Object(members).to_string()))
 }
 
-async fn secret(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn secret(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.name("Name", 512);
     let input = json!({
         "Name": name,
@@ -99,12 +99,12 @@ async fn secret(job: &Job<'_>) -> Result<Physical, Failure> {
         "SecretString": secret_value(job).await?,
         "Tags": job.tag_list(),
     });
-    let answer = job.call("secretsmanager", "CreateSecret", input).await?;
-    let arn = member(&answer, "ARN");
+    let response = job.call("secretsmanager", "CreateSecret", input).await?;
+    let arn = member(&response, "ARN");
     Ok(physical(arn.as_str(), json!({ "Id": arn }), Value::Null))
 }
 
-async fn update_secret(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn update_secret(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let is_new = ["SecretString", "GenerateSecretString"]
         .iter()
         .any(|name| job.changed.contains(*name));
@@ -129,50 +129,50 @@ async fn update_secret(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(job.before.cloned().unwrap_or_default())
 }
 
-async fn secret_policy(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn secret_policy(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let mut input = job.properties.clone();
     input.insert(
         "ResourcePolicy".to_owned(),
         job.property("ResourcePolicy").map(text).into(),
     );
-    let answer = job
+    let response = job
         .call("secretsmanager", "PutResourcePolicy", Value::Object(input))
         .await?;
-    let arn = member(&answer, "ARN");
+    let arn = member(&response, "ARN");
     Ok(physical(arn.as_str(), json!({ "Id": arn }), Value::Null))
 }
 
-async fn rotation(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn rotation(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let input = json!({
         "SecretId": job.property("SecretId"),
         "RotationLambdaARN": job.property("RotationLambdaARN"),
         "RotationRules": job.property("RotationRules"),
         "RotateImmediately": job.property("RotateImmediatelyOnUpdate").cloned().unwrap_or_else(|| true.into()),
     });
-    let answer = job.call("secretsmanager", "RotateSecret", input).await?;
-    let arn = member(&answer, "ARN");
+    let response = job.call("secretsmanager", "RotateSecret", input).await?;
+    let arn = member(&response, "ARN");
     Ok(physical(arn.as_str(), json!({ "Id": arn }), Value::Null))
 }
 
-const READINGS: &[Reading] = &[Reading::new(
+const READINGS: &[ReadOperations] = &[ReadOperations::new(
     "AWS::SecretsManager::Secret",
     "secretsmanager",
     "DescribeSecret",
     "ListSecrets",
 )
-.named(&[("Id", "SecretId")], &[("Id", "ARN")])];
+.with_renames(&[("Id", "SecretId")], &[("Id", "ARN")])];
 
-const READERS: &[(&str, Reader)] = &[("AWS::SecretsManager::ResourcePolicy", |job| {
+const READERS: &[(&str, ReadPropertiesFn)] = &[("AWS::SecretsManager::ResourcePolicy", |job| {
     Box::pin(read_policy(job))
 })];
 
-fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
-    let target =
-        TagOperations::listed_by("secretsmanager", "DescribeSecret", "SecretId").of(&physical.id);
+fn tags(job: &ResourceJob<'_>, physical: &PhysicalResource) -> Option<TagTarget> {
+    let target = TagOperations::listed_by("secretsmanager", "DescribeSecret", "SecretId")
+        .for_resource(&physical.id);
     (job.kind == "AWS::SecretsManager::Secret").then_some(target)
 }
 
-async fn read_policy(job: &Job<'_>) -> Result<Value, Failure> {
+async fn read_policy(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let input = json!({ "SecretId": job.text("SecretId") });
     let policy = job
         .fetch(

@@ -4,14 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::model::RotationRulesType;
-use hearth_kit::{Context, Error, Found, Plan, Stored, too_many_writers};
+use hearth_kit::{
+    Context, DocumentType, Error, StoredDocument, TransactionBuilder, too_many_writers,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::errors::{marked_for_deletion, no_such_secret};
 use crate::names;
 
 /// Versions by id.
-pub(crate) type Versions = BTreeMap<String, Version>;
+pub(crate) type SecretVersions = BTreeMap<String, Version>;
 
 /// A secret without its values. The document has the secret's name, and guards the other documents:
 /// each change of one of them replaces this document too.
@@ -32,8 +34,8 @@ pub(crate) struct Secret {
     /// The end of the recovery window of a deleted secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) deletion_ms: Option<u64>,
-    #[serde(default, skip_serializing_if = "Versions::is_empty")]
-    pub(crate) versions: Versions,
+    #[serde(default, skip_serializing_if = "SecretVersions::is_empty")]
+    pub(crate) versions: SecretVersions,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rotation: Option<Rotation>,
     /// Whether the secret has ever had tags. Responses then show an empty list, as AWS's do.
@@ -41,7 +43,7 @@ pub(crate) struct Secret {
     pub(crate) was_tagged: bool,
 }
 
-impl Stored for Secret {
+impl DocumentType for Secret {
     const KIND: &'static str = "secretsmanager/secret";
 }
 
@@ -96,17 +98,17 @@ pub(crate) struct Rotation {
 
 /// The value of a version. The value itself is the secret part of the document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Value {
+pub(crate) struct StoredValue {
     /// Whether the secret part is base64 of binary data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_binary: bool,
 }
 
-impl Stored for Value {
+impl DocumentType for StoredValue {
     const KIND: &'static str = "secretsmanager/version";
 }
 
-impl Value {
+impl StoredValue {
     /// Returns the name of the document. Secret names contain no colon, so no two secrets share a
     /// prefix.
     pub(crate) fn name(secret: &str, version_id: &str) -> String {
@@ -120,22 +122,22 @@ pub(crate) struct ResourcePolicy {
     pub(crate) text: String,
 }
 
-impl Stored for ResourcePolicy {
+impl DocumentType for ResourcePolicy {
     const KIND: &'static str = "secretsmanager/policy";
 }
 
 /// Deletes a secret with all its documents, if the secret is unchanged since it was read. The
 /// number of versions is limited so that this fits into one transaction.
-pub(crate) fn purge(plan: &mut Plan, secret: &Found<Secret>) {
+pub(crate) fn purge(plan: &mut TransactionBuilder, secret: &StoredDocument<Secret>) {
     plan.delete(secret);
     plan.remove::<ResourcePolicy>(&secret.name);
     for id in secret.value.versions.keys() {
-        plan.remove::<Value>(&Value::name(&secret.name, id));
+        plan.remove::<StoredValue>(&StoredValue::name(&secret.name, id));
     }
 }
 
 /// Returns the ARN of a secret.
-pub(crate) fn arn(cx: &Context, secret: &Found<Secret>) -> String {
+pub(crate) fn arn(cx: &Context, secret: &StoredDocument<Secret>) -> String {
     names::arn(cx, &secret.name, &secret.value.suffix)
 }
 
@@ -143,10 +145,10 @@ pub(crate) fn arn(cx: &Context, secret: &Found<Secret>) -> String {
 ///
 /// # Errors
 /// The name is invalid, or there is no such secret.
-pub(crate) async fn find(cx: &Context, secret_id: &str) -> Result<Found<Secret>, Error> {
+pub(crate) async fn find(cx: &Context, secret_id: &str) -> Result<StoredDocument<Secret>, Error> {
     let sought = names::parse(&names::prefix(cx), secret_id)?;
     let found = cx.get::<Secret>(sought.name).await?;
-    let is_meant = |found: &Found<Secret>| {
+    let is_meant = |found: &StoredDocument<Secret>| {
         let is_same = sought
             .suffix
             .is_none_or(|suffix| suffix == found.value.suffix);
@@ -159,7 +161,10 @@ pub(crate) async fn find(cx: &Context, secret_id: &str) -> Result<Found<Secret>,
 ///
 /// # Errors
 /// See [`find`]; or the secret is marked for deletion.
-pub(crate) async fn find_active(cx: &Context, secret_id: &str) -> Result<Found<Secret>, Error> {
+pub(crate) async fn find_active(
+    cx: &Context,
+    secret_id: &str,
+) -> Result<StoredDocument<Secret>, Error> {
     let secret = find(cx, secret_id).await?;
     match secret.value.deletion_ms {
         None => Ok(secret),
@@ -175,8 +180,9 @@ pub(crate) async fn find_active(cx: &Context, secret_id: &str) -> Result<Found<S
 pub(crate) async fn change<T: Send>(
     cx: &Context,
     secret_id: &str,
-    mut decide: impl FnMut(&mut Plan, &mut Found<Secret>) -> Result<T, Error> + Send,
-) -> Result<(Found<Secret>, T), Error> {
+    mut decide: impl FnMut(&mut TransactionBuilder, &mut StoredDocument<Secret>) -> Result<T, Error>
+    + Send,
+) -> Result<(StoredDocument<Secret>, T), Error> {
     for mut plan in cx.attempts() {
         let mut secret = find_active(cx, secret_id).await?;
         let decided = decide(&mut plan, &mut secret)?;

@@ -3,7 +3,7 @@
 //! not match.
 
 use crate::model::Filter;
-use hearth_kit::{Error, Found};
+use hearth_kit::{Error, StoredDocument};
 
 use crate::documents::Secret;
 use crate::errors::invalid_parameter;
@@ -25,7 +25,7 @@ pub(crate) fn check(filters: &[Filter]) -> Result<(), Error> {
 }
 
 /// Whether a secret matches all filters.
-pub(crate) fn matches(filters: &[Filter], secret: &Found<Secret>, region: &str) -> bool {
+pub(crate) fn matches(filters: &[Filter], secret: &StoredDocument<Secret>, region: &str) -> bool {
     filters.iter().all(|filter| {
         let key = filter.key.as_deref().unwrap_or_default();
         let mut values = filter.values.iter().flatten();
@@ -36,7 +36,7 @@ pub(crate) fn matches(filters: &[Filter], secret: &Found<Secret>, region: &str) 
     })
 }
 
-fn matches_one(key: &str, value: &str, secret: &Found<Secret>, region: &str) -> bool {
+fn matches_one(key: &str, value: &str, secret: &StoredDocument<Secret>, region: &str) -> bool {
     let description = secret.value.description.as_deref().unwrap_or_default();
     let mut tags = secret.tags.iter();
     match key {
@@ -77,11 +77,11 @@ mod tests {
     use super::*;
 
     /// Filters: keys with their values.
-    type Keys<'a> = &'a [(&'a str, &'a [&'a str])];
+    type FilterSpec<'a> = &'a [(&'a str, &'a [&'a str])];
 
     #[test]
     fn filters_match_as_on_aws() {
-        let secret = Found {
+        let secret = StoredDocument {
             name: "prod/Db".to_owned(),
             revision: 1,
             value: Secret {
@@ -91,7 +91,7 @@ mod tests {
             tags: BTreeMap::from([("Team".to_owned(), "blue".to_owned())]),
             secret: None,
         };
-        let table: &[(Keys<'_>, bool)] = &[
+        let table: &[(FilterSpec<'_>, bool)] = &[
             (&[], true),
             (&[("name", &["prod/"])], true),
             (&[("name", &["Prod/"])], false),

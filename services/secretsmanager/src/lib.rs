@@ -30,7 +30,7 @@ use std::sync::LazyLock;
 use hearth_aws_protocol::model::Model;
 use hearth_kit::Service;
 
-pub use rotation::{Upkeep, rotate_due};
+pub use rotation::{MaintenanceReport, rotate_due};
 
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));
@@ -38,11 +38,11 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, |_, _, _| Vec::new())
-        .providing(&cloudformation::PROVIDER)
+        .with_provider(&cloudformation::PROVIDER)
         .tagging_on_create("TagResource", &["CreateSecret"])
-        .authorizing(access::authorize)
+        .with_authorizer(access::authorize)
         .with_keys(access::KEYS)
-        .every_few_minutes(|cx| Box::pin(async move { rotate_due(cx).await.map(drop) }))
+        .with_periodic_task(|cx| Box::pin(async move { rotate_due(cx).await.map(drop) }))
         .on(values::batch_get_secret_value)
         .on(rotation::cancel_rotate_secret)
         .on(secrets::create_secret)

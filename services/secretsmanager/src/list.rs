@@ -2,8 +2,8 @@
 
 use crate::model::codes;
 use crate::model::{Filter, ListSecretsRequest, ListSecretsResponse};
-use hearth_kit::page::Sorted;
-use hearth_kit::{Context, Error, Found};
+use hearth_kit::page::SortedPage;
+use hearth_kit::{Context, Error, StoredDocument};
 
 use crate::documents::Secret;
 use crate::filters;
@@ -11,7 +11,7 @@ use crate::secrets::entry;
 
 /// A query for a list of secrets.
 #[derive(Debug, Default)]
-pub(crate) struct Query {
+pub(crate) struct SecretsQuery {
     filters: Vec<Filter>,
     limit: usize,
     pub(crate) token: Option<String>,
@@ -21,7 +21,7 @@ pub(crate) struct Query {
     is_ascending: bool,
 }
 
-impl Query {
+impl SecretsQuery {
     /// Creates a query for the newest secrets first.
     pub(crate) fn new(filters: Vec<Filter>, limit: Option<i32>, default: usize) -> Self {
         Self {
@@ -33,8 +33,8 @@ impl Query {
 }
 
 /// Returns the size of a page.
-pub(crate) fn limit(asked: Option<i32>, default: usize) -> usize {
-    asked.map_or(default, |asked| usize::try_from(asked).unwrap_or(1))
+pub(crate) fn limit(request: Option<i32>, default: usize) -> usize {
+    request.map_or(default, |request| usize::try_from(request).unwrap_or(1))
 }
 
 pub(crate) fn no_token() -> Error {
@@ -51,7 +51,7 @@ pub(crate) async fn list_secrets(
     cx: &Context,
     input: ListSecretsRequest,
 ) -> Result<ListSecretsResponse, Error> {
-    let mut query = Query::new(input.filters.unwrap_or_default(), input.max_results, 100);
+    let mut query = SecretsQuery::new(input.filters.unwrap_or_default(), input.max_results, 100);
     query.token = input.next_token;
     query.with_deleted = input.include_planned_deletion.unwrap_or_default();
     query.sort_by = input.sort_by;
@@ -69,13 +69,13 @@ pub(crate) async fn list_secrets(
 /// A filter or the token is invalid, or the documents cannot be read.
 pub(crate) async fn page(
     cx: &Context,
-    query: Query,
-) -> Result<(Vec<Found<Secret>>, Option<String>), Error> {
+    query: SecretsQuery,
+) -> Result<(Vec<StoredDocument<Secret>>, Option<String>), Error> {
     filters::check(&query.filters)?;
-    let page = Sorted::new(query.token.as_deref(), !query.is_ascending, query.limit);
+    let page = SortedPage::new(query.token.as_deref(), !query.is_ascending, query.limit);
     let mut page = page.ok_or_else(no_token)?;
     let now_ms = cx.platform.unix_ms();
-    cx.each("", |found: Found<Secret>| {
+    cx.each("", |found: StoredDocument<Secret>| {
         let secret = &found.value;
         let is_listed = match secret.deletion_ms {
             None => true,
@@ -89,7 +89,7 @@ pub(crate) async fn page(
     Ok(page.finish())
 }
 
-fn place(sort_by: Option<&str>, found: &Found<Secret>) -> String {
+fn place(sort_by: Option<&str>, found: &StoredDocument<Secret>) -> String {
     let time = match sort_by {
         Some("name") => return found.name.clone(),
         Some("last-changed-date") => found.value.changed_ms,

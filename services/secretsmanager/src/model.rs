@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use hearth_aws_protocol::model::{Input, Output};
-use hearth_aws_protocol::types::{Blob, Shown, Timestamp};
+use hearth_aws_protocol::types::{Blob, RedactedMember, Timestamp};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
@@ -84,8 +84,14 @@ impl fmt::Debug for CreateSecretRequest {
             .field("client_request_token", &self.client_request_token)
             .field("description", &self.description)
             .field("kms_key_id", &self.kms_key_id)
-            .field("secret_binary", &Shown(self.secret_binary.is_some()))
-            .field("secret_string", &Shown(self.secret_string.is_some()))
+            .field(
+                "secret_binary",
+                &RedactedMember(self.secret_binary.is_some()),
+            )
+            .field(
+                "secret_string",
+                &RedactedMember(self.secret_string.is_some()),
+            )
             .field("tags", &self.tags)
             .field("add_replica_regions", &self.add_replica_regions)
             .field(
@@ -269,7 +275,10 @@ impl fmt::Debug for GetRandomPasswordResponse {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("GetRandomPasswordResponse")
-            .field("random_password", &Shown(self.random_password.is_some()))
+            .field(
+                "random_password",
+                &RedactedMember(self.random_password.is_some()),
+            )
             .finish()
     }
 }
@@ -328,8 +337,14 @@ impl fmt::Debug for GetSecretValueResponse {
             .field("arn", &self.arn)
             .field("name", &self.name)
             .field("version_id", &self.version_id)
-            .field("secret_binary", &Shown(self.secret_binary.is_some()))
-            .field("secret_string", &Shown(self.secret_string.is_some()))
+            .field(
+                "secret_binary",
+                &RedactedMember(self.secret_binary.is_some()),
+            )
+            .field(
+                "secret_string",
+                &RedactedMember(self.secret_string.is_some()),
+            )
             .field("version_stages", &self.version_stages)
             .field("created_date", &self.created_date)
             .finish()
@@ -415,10 +430,19 @@ impl fmt::Debug for PutSecretValueRequest {
             .debug_struct("PutSecretValueRequest")
             .field("secret_id", &self.secret_id)
             .field("client_request_token", &self.client_request_token)
-            .field("secret_binary", &Shown(self.secret_binary.is_some()))
-            .field("secret_string", &Shown(self.secret_string.is_some()))
+            .field(
+                "secret_binary",
+                &RedactedMember(self.secret_binary.is_some()),
+            )
+            .field(
+                "secret_string",
+                &RedactedMember(self.secret_string.is_some()),
+            )
             .field("version_stages", &self.version_stages)
-            .field("rotation_token", &Shown(self.rotation_token.is_some()))
+            .field(
+                "rotation_token",
+                &RedactedMember(self.rotation_token.is_some()),
+            )
             .finish()
     }
 }
@@ -579,8 +603,14 @@ impl fmt::Debug for SecretValueEntry {
             .field("arn", &self.arn)
             .field("name", &self.name)
             .field("version_id", &self.version_id)
-            .field("secret_binary", &Shown(self.secret_binary.is_some()))
-            .field("secret_string", &Shown(self.secret_string.is_some()))
+            .field(
+                "secret_binary",
+                &RedactedMember(self.secret_binary.is_some()),
+            )
+            .field(
+                "secret_string",
+                &RedactedMember(self.secret_string.is_some()),
+            )
             .field("version_stages", &self.version_stages)
             .field("created_date", &self.created_date)
             .finish()
@@ -651,8 +681,14 @@ impl fmt::Debug for UpdateSecretRequest {
             .field("client_request_token", &self.client_request_token)
             .field("description", &self.description)
             .field("kms_key_id", &self.kms_key_id)
-            .field("secret_binary", &Shown(self.secret_binary.is_some()))
-            .field("secret_string", &Shown(self.secret_string.is_some()))
+            .field(
+                "secret_binary",
+                &RedactedMember(self.secret_binary.is_some()),
+            )
+            .field(
+                "secret_string",
+                &RedactedMember(self.secret_string.is_some()),
+            )
             .field("type_", &self.type_)
             .finish()
     }

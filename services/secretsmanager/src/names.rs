@@ -48,7 +48,7 @@ pub(crate) fn check(name: &str) -> Result<(), Error> {
 
 /// The secret that a request refers to.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Sought<'a> {
+pub(crate) struct SecretRef<'a> {
     pub(crate) name: &'a str,
     /// The suffix that the secret must have, if the request has a complete ARN.
     pub(crate) suffix: Option<&'a str>,
@@ -59,10 +59,10 @@ pub(crate) struct Sought<'a> {
 ///
 /// # Errors
 /// The name is invalid, or the ARN belongs to another account, region or service.
-pub(crate) fn parse<'a>(prefix: &str, secret_id: &'a str) -> Result<Sought<'a>, Error> {
+pub(crate) fn parse<'a>(prefix: &str, secret_id: &'a str) -> Result<SecretRef<'a>, Error> {
     if !secret_id.starts_with("arn:") {
         check(secret_id)?;
-        return Ok(Sought {
+        return Ok(SecretRef {
             name: secret_id,
             suffix: None,
         });
@@ -75,13 +75,13 @@ pub(crate) fn parse<'a>(prefix: &str, secret_id: &'a str) -> Result<Sought<'a>, 
         Some((name, suffix)) if is_suffix(suffix) => (name, Some(suffix)),
         _ => (rest, None),
     };
-    Ok(Sought { name, suffix })
+    Ok(SecretRef { name, suffix })
 }
 
 /// Returns the ARN that policies are evaluated against for a secret that does not exist.
 pub(crate) fn missing_arn(cx: &Context, id: &str) -> String {
     match parse(&prefix(cx), id) {
-        Ok(Sought { name, suffix: None }) => arn(cx, name, ANY_SUFFIX),
+        Ok(SecretRef { name, suffix: None }) => arn(cx, name, ANY_SUFFIX),
         // An ARN of another account stays as it is, so that only a policy for that account matches.
         Ok(_) | Err(_) => id.to_owned(),
     }
@@ -95,7 +95,7 @@ mod tests {
 
     #[test]
     fn a_secret_is_named_in_three_ways() {
-        let sought = |name, suffix| Some(Sought { name, suffix });
+        let sought = |name, suffix| Some(SecretRef { name, suffix });
         let arn = |rest: &str| format!("{PREFIX}{rest}");
         for (id, expected) in [
             ("a/b".to_owned(), sought("a/b", None)),

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn impossible_rules_are_refused() {
+    fn impossible_rules_are_rejected() {
         let short = GetRandomPasswordRequest {
             password_length: Some(3),
             ..GetRandomPasswordRequest::default()

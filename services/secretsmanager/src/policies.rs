@@ -9,7 +9,7 @@ use crate::model::{
     ValidateResourcePolicyRequest, ValidateResourcePolicyResponse, ValidationErrorsEntry,
 };
 use hearth_core::policy::{Effect, Policy, Principal, Statement};
-use hearth_kit::{Context, Error, New};
+use hearth_kit::{Context, Error, NewDocument};
 
 use crate::documents::{ResourcePolicy, arn, change, find, find_active};
 use crate::names;
@@ -51,7 +51,7 @@ pub(crate) async fn put_resource_policy(
             let text = "The resource policy grants access to everybody, and BlockPublicPolicy forbids this.";
             return Err(Error::new(codes::PUBLIC_POLICY, text));
         }
-        plan.write(New {
+        plan.write(NewDocument {
             name: &secret.name,
             value: &ResourcePolicy { text: text.clone() },
             tags: &BTreeMap::new(),

@@ -11,9 +11,9 @@ use crate::model::{
 };
 use bytes::Bytes;
 use hearth_core::error::ErrorCode as CoreCode;
-use hearth_kit::{Context, Error, Found, Invocation, Plan};
+use hearth_kit::{Context, Error, Invocation, StoredDocument, TransactionBuilder};
 
-use crate::documents::{Rotation, Secret, Value, arn, change, purge};
+use crate::documents::{Rotation, Secret, StoredValue, arn, change, purge};
 use crate::errors::{NO_TOKEN, invalid_parameter, invalid_request};
 use crate::{schedule, stages};
 
@@ -48,7 +48,7 @@ struct RotationRequest {
 
 /// A rotation that was recorded and is now running.
 #[derive(Debug, PartialEq)]
-struct Begun {
+struct StartedRotation {
     version: String,
     /// Whether the version was created for this rotation.
     is_new: bool,
@@ -81,7 +81,7 @@ fn begin(
     secret: &mut Secret,
     request: &RotationRequest,
     now_ms: u64,
-) -> Result<(Begun, Vec<String>), Error> {
+) -> Result<(StartedRotation, Vec<String>), Error> {
     let before = secret.rotation.clone();
     let old = before.as_ref();
     let function = request
@@ -95,12 +95,13 @@ fn begin(
     let is_same = pending.as_ref() == Some(&request.token);
     // A repeated request continues with its version. Its client may have given up on the first
     // request, which was then interrupted. Functions expect to see a step twice.
-    let is_repeated = match request.is_scheduled {
+    let is_repeated = if request.is_scheduled {
         // Another gateway may have been faster.
-        true => !is_due(secret, now_ms),
-        false => !is_same && secret.versions.contains_key(&request.token),
+        !is_due(secret, now_ms)
+    } else {
+        !is_same && secret.versions.contains_key(&request.token)
     };
-    let mut begun = Begun {
+    let mut begun = StartedRotation {
         version: request.token.clone(),
         is_new: false,
         is_repeated,
@@ -144,7 +145,7 @@ fn begin(
 
 /// The outcome of a rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum End {
+enum RotationOutcome {
     /// All steps succeeded.
     Done,
     /// A step failed.
@@ -154,9 +155,14 @@ enum End {
 }
 
 /// Invokes the function for each step.
-async fn run(cx: &Context, secret: &Found<Secret>, version: &str, steps: &[&str]) -> End {
+async fn run(
+    cx: &Context,
+    secret: &StoredDocument<Secret>,
+    version: &str,
+    steps: &[&str],
+) -> RotationOutcome {
     let Some(rotation) = &secret.value.rotation else {
-        return End::Failed;
+        return RotationOutcome::Failed;
     };
     let secret_arn = arn(cx, secret);
     let invocation = Invocation {
@@ -174,27 +180,27 @@ async fn run(cx: &Context, secret: &Found<Secret>, version: &str, steps: &[&str]
         });
         let payload = Bytes::from(event.to_string());
         match cx.platform.invoke(invocation, payload).await {
-            Ok(invoked) if invoked.is_error => return End::Failed,
+            Ok(invoked) if invoked.is_error => return RotationOutcome::Failed,
             Ok(_) => {}
-            Err(error) if error.code == CoreCode::Unavailable => return End::Failed,
-            Err(_) => return End::Refused,
+            Err(error) if error.code == CoreCode::Unavailable => return RotationOutcome::Failed,
+            Err(_) => return RotationOutcome::Refused,
         }
     }
-    End::Done
+    RotationOutcome::Done
 }
 
 /// Records in a secret that a rotation has completed. Returns whether the secret now has the new
 /// value.
-fn end(
+fn finish_rotation(
     secret: &mut Secret,
-    begun: &Begun,
+    begun: &StartedRotation,
     request: &RotationRequest,
-    end: End,
+    end: RotationOutcome,
     now_ms: u64,
 ) -> bool {
     let version = secret.versions.get(&begun.version);
     let is_current = version.is_some_and(|version| version.stages.contains(stages::CURRENT));
-    let is_undone = end == End::Refused && !request.is_scheduled;
+    let is_undone = end == RotationOutcome::Refused && !request.is_scheduled;
     let is_empty = version.is_some_and(|version| version.is_empty);
     if ((request.is_test && is_empty) || (is_undone && begun.is_new)) && !is_current {
         secret.versions.remove(&begun.version);
@@ -203,7 +209,7 @@ fn end(
         secret.rotation.clone_from(&begun.before);
         return false;
     }
-    let is_rotated = end == End::Done && is_current && !request.is_test;
+    let is_rotated = end == RotationOutcome::Done && is_current && !request.is_test;
     if let Some(rotation) = &mut secret.rotation {
         rotation.busy_until_ms = None;
         rotation.is_test = false;
@@ -223,10 +229,10 @@ async fn rotate(
     cx: &Context,
     id: &str,
     request: &RotationRequest,
-) -> Result<(Found<Secret>, String, Option<bool>), Error> {
-    let forget = |plan: &mut Plan, name: &str, versions: &[String]| {
+) -> Result<(StoredDocument<Secret>, String, Option<bool>), Error> {
+    let forget = |plan: &mut TransactionBuilder, name: &str, versions: &[String]| {
         for version in versions {
-            plan.remove::<Value>(&Value::name(name, version));
+            plan.remove::<StoredValue>(&StoredValue::name(name, version));
         }
     };
     let (secret, begun) = change(cx, id, |plan, secret| {
@@ -241,7 +247,7 @@ async fn rotate(
     let steps: &[&str] = if request.is_test { &TEST } else { &STEPS };
     let result = run(cx, &secret, &begun.version, steps).await;
     let (secret, is_rotated) = change(cx, &arn(cx, &secret), |plan, secret| {
-        let is_rotated = end(
+        let is_rotated = finish_rotation(
             &mut secret.value,
             &begun,
             request,
@@ -254,7 +260,7 @@ async fn rotate(
         Ok(is_rotated)
     })
     .await?;
-    if result == End::Refused {
+    if result == RotationOutcome::Refused {
         let text = "Secrets Manager cannot invoke the specified Lambda function. Ensure that the function policy \
                     grants access to the principal secretsmanager.amazonaws.com.";
         return Err(Error::new(codes::ACCESS_DENIED, text));
@@ -314,7 +320,7 @@ pub(crate) async fn cancel_rotate_secret(
 
 /// The result of [`rotate_due`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Upkeep {
+pub struct MaintenanceReport {
     /// Secrets that have a new value.
     pub rotated: usize,
     /// The number of secrets with a failed rotation. The rotation is retried after an hour.
@@ -331,10 +337,10 @@ pub struct Upkeep {
 ///
 /// # Errors
 /// The secrets cannot be read.
-pub async fn rotate_due(cx: &Context) -> Result<Upkeep, Error> {
+pub async fn rotate_due(cx: &Context) -> Result<MaintenanceReport, Error> {
     let now_ms = cx.platform.unix_ms();
     let (mut due, mut deleted) = (Vec::new(), Vec::new());
-    cx.each("", |found: Found<Secret>| {
+    cx.each("", |found: StoredDocument<Secret>| {
         if found.value.is_deleted(now_ms) && deleted.len() < DUE_MAX {
             deleted.push(found);
         } else if is_due(&found.value, now_ms) && due.len() < DUE_MAX {
@@ -342,7 +348,7 @@ pub async fn rotate_due(cx: &Context) -> Result<Upkeep, Error> {
         }
     })
     .await?;
-    let mut upkeep = Upkeep::default();
+    let mut upkeep = MaintenanceReport::default();
     for secret in deleted {
         for mut plan in cx.attempts().take(1) {
             purge(&mut plan, &secret);

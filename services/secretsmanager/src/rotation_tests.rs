@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use hearth_kit::{Invoked, run};
+use hearth_kit::{InvocationOutput, run};
 use serde_json::{Value as Json, json};
 
 use super::*;
@@ -12,7 +12,7 @@ const DAY_MS: u64 = 24 * HOUR_MS;
 const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function:rotate";
 
 /// A secret with the value `one`, and a function that rotates it to `new-TOKEN`.
-struct Rotating {
+struct RotationFixture {
     client: Arc<Client>,
     /// The steps that the function was invoked for.
     steps: Arc<Mutex<Vec<String>>>,
@@ -20,7 +20,7 @@ struct Rotating {
     failing: Arc<Mutex<Option<&'static str>>>,
 }
 
-impl Rotating {
+impl RotationFixture {
     fn new() -> Self {
         let rotating = Self {
             client: Arc::new(Client::new()),
@@ -39,7 +39,7 @@ impl Rotating {
                 work(&client.upgrade().unwrap(), &step, &event);
             }
             steps.lock().unwrap().push(step);
-            Invoked {
+            InvocationOutput {
                 payload: Bytes::from_static(b"null"),
                 is_error,
             }
@@ -104,7 +104,7 @@ const ALL: &str = "createSecret setSecret testSecret finishSecret";
 
 #[test]
 fn a_function_rotates_a_secret_in_four_steps() {
-    let rotating = Rotating::new();
+    let rotating = RotationFixture::new();
     let daily =
         json!({"RotationLambdaARN": FUNCTION, "RotationRules": {"AutomaticallyAfterDays": 1}});
     assert_eq!(rotating.rotate(2, daily).unwrap()["VersionId"], token(2));
@@ -135,7 +135,7 @@ fn a_function_rotates_a_secret_in_four_steps() {
 
 #[test]
 fn a_rotation_needs_a_function_that_the_service_may_invoke() {
-    let rotating = Rotating::new();
+    let rotating = RotationFixture::new();
     let before = rotating.describe();
     assert_eq!(
         rotating.rotate(2, json!({})).unwrap_err(),
@@ -157,7 +157,7 @@ fn a_rotation_needs_a_function_that_the_service_may_invoke() {
 
 #[test]
 fn a_failed_rotation_keeps_the_value_and_is_tried_again() {
-    let rotating = Rotating::new();
+    let rotating = RotationFixture::new();
     *rotating.failing.lock().unwrap() = Some("testSecret");
     rotating
         .rotate(2, json!({"RotationLambdaARN": FUNCTION}))
@@ -173,7 +173,11 @@ fn a_failed_rotation_keeps_the_value_and_is_tried_again() {
         "InvalidRequestException: A previous rotation isn't complete. That rotation will be reattempted."
     );
     let due = || run(rotate_due(&rotating.client.cx)).unwrap();
-    assert_eq!(due(), Upkeep::default(), "not before an hour has passed");
+    assert_eq!(
+        due(),
+        MaintenanceReport::default(),
+        "not before an hour has passed"
+    );
     rotating.client.memory.advance(RETRY_MS);
     assert_eq!(due().failed, 1);
     rotating.client.memory.advance(RETRY_MS);
@@ -181,12 +185,12 @@ fn a_failed_rotation_keeps_the_value_and_is_tried_again() {
     assert_eq!(due().rotated, 1);
     assert_eq!(rotating.value(), format!("new-{}", token(2)));
     rotating.client.memory.advance(365 * DAY_MS);
-    assert_eq!(due(), Upkeep::default(), "no schedule");
+    assert_eq!(due(), MaintenanceReport::default(), "no schedule");
 }
 
 #[test]
 fn a_cancelled_rotation_is_taken_up_by_the_next_request() {
-    let rotating = Rotating::new();
+    let rotating = RotationFixture::new();
     *rotating.failing.lock().unwrap() = Some("createSecret");
     rotating
         .rotate(2, json!({"RotationLambdaARN": FUNCTION}))
@@ -199,7 +203,7 @@ fn a_cancelled_rotation_is_taken_up_by_the_next_request() {
     rotating.client.memory.advance(DAY_MS);
     assert_eq!(
         run(rotate_due(&rotating.client.cx)).unwrap(),
-        Upkeep::default()
+        MaintenanceReport::default()
     );
     *rotating.failing.lock().unwrap() = None;
     assert_eq!(
@@ -211,7 +215,7 @@ fn a_cancelled_rotation_is_taken_up_by_the_next_request() {
 
 #[test]
 fn a_schedule_rotates_a_secret() {
-    let rotating = Rotating::new();
+    let rotating = RotationFixture::new();
     let rules = json!({"ScheduleExpression": "rate(10 days)", "Duration": "3h"});
     let later =
         json!({"RotationLambdaARN": FUNCTION, "RotationRules": rules, "RotateImmediately": false});

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_rules_are_refused() {
+    fn invalid_rules_are_rejected() {
         for expression in [
             "",
             "rate(1 hour)",

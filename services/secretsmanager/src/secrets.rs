@@ -9,8 +9,8 @@ use crate::model::{
     SecretListEntry, Tag, UpdateSecretRequest, UpdateSecretResponse,
 };
 use hearth_kit::{
-    Context, Error, Found, KeyUse, New, TagChange, TagError, TagRequest, TagRules, Tags, timestamp,
-    too_many_writers,
+    Context, Error, KeyUse, NewDocument, StoredDocument, TagChange, TagError, TagRequest, TagRules,
+    Tags, timestamp, too_many_writers,
 };
 
 use crate::documents::{self, Secret, arn, change, find, find_active};
@@ -58,7 +58,7 @@ pub(crate) async fn create_secret(
     for mut plan in cx.attempts() {
         if let Some(old) = cx.get::<Secret>(&name).await? {
             if !old.value.is_deleted(now_ms) {
-                return repeated(cx, old, value).await;
+                return handle_repeated_create(cx, old, value).await;
             }
             // The recovery window has ended, and the name is free.
             documents::purge(&mut plan, &old);
@@ -67,9 +67,9 @@ pub(crate) async fn create_secret(
         }
         secret.versions.clear();
         if let Some(value) = &value {
-            value.add(cx, &mut plan, (&name, &mut secret), &[]).await?;
+            value.add(cx, &mut plan, &name, &mut secret, &[]).await?;
         }
-        plan.create(New {
+        plan.create(NewDocument {
             name: &name,
             value: &secret,
             tags: &tags,
@@ -84,9 +84,9 @@ pub(crate) async fn create_secret(
 
 /// Handles a request to create a secret that exists. The request succeeds if an earlier one with
 /// the same token created the same value, because that response may have been lost.
-async fn repeated(
+async fn handle_repeated_create(
     cx: &Context,
-    old: Found<Secret>,
+    old: StoredDocument<Secret>,
     value: Option<NewValue>,
 ) -> Result<CreateSecretResponse, Error> {
     if old.value.deletion_ms.is_some() {
@@ -119,9 +119,9 @@ pub(crate) async fn describe_secret(
     Ok(describe(cx, secret))
 }
 
-fn describe(cx: &Context, found: Found<Secret>) -> DescribeSecretResponse {
+fn describe(cx: &Context, found: StoredDocument<Secret>) -> DescribeSecretResponse {
     let arn = arn(cx, &found);
-    let Found {
+    let StoredDocument {
         name,
         value: secret,
         tags,
@@ -156,7 +156,7 @@ fn describe(cx: &Context, found: Found<Secret>) -> DescribeSecretResponse {
 }
 
 /// Returns a secret in the format of `ListSecrets`.
-pub(crate) fn entry(cx: &Context, secret: Found<Secret>) -> SecretListEntry {
+pub(crate) fn entry(cx: &Context, secret: StoredDocument<Secret>) -> SecretListEntry {
     let described = describe(cx, secret);
     SecretListEntry {
         arn: described.arn,
@@ -207,7 +207,7 @@ pub(crate) async fn update_secret(
             && !value.is_repeated(cx, &secret).await?
         {
             value
-                .add(cx, &mut plan, (&secret.name, &mut secret.value), &[])
+                .add(cx, &mut plan, &secret.name, &mut secret.value, &[])
                 .await?;
         }
         secret.value.changed_ms = cx.platform.unix_ms();
@@ -252,15 +252,16 @@ pub(crate) async fn delete_secret(
     let is_forced = window_ms == 0;
     let end_ms = cx.platform.unix_ms() + window_ms;
     let id = input.secret_id;
-    let answer = |arn: String, name: &str| DeleteSecretResponse {
+    let response = |arn: String, name: &str| DeleteSecretResponse {
         arn: Some(arn),
         name: Some(name.to_owned()),
         deletion_date: Some(timestamp(end_ms)),
     };
     for mut plan in cx.attempts() {
-        let found = match is_forced {
-            true => find(cx, &id).await,
-            false => find_active(cx, &id).await,
+        let found = if is_forced {
+            find(cx, &id).await
+        } else {
+            find_active(cx, &id).await
         };
         let mut secret = match found {
             // "If you forcibly delete an already deleted or nonexistent secret, the operation does
@@ -271,7 +272,7 @@ pub(crate) async fn delete_secret(
                 let suffix = sought
                     .suffix
                     .map_or_else(|| names::new_suffix(cx), str::to_owned);
-                return Ok(answer(names::arn(cx, sought.name, &suffix), sought.name));
+                return Ok(response(names::arn(cx, sought.name, &suffix), sought.name));
             }
             found => found?,
         };
@@ -282,7 +283,7 @@ pub(crate) async fn delete_secret(
             plan.replace(&secret)?;
         }
         if cx.commit(plan).await? {
-            return Ok(answer(arn(cx, &secret), &secret.name));
+            return Ok(response(arn(cx, &secret), &secret.name));
         }
     }
     Err(too_many_writers())

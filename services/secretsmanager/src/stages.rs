@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use hearth_kit::Error;
 
-use crate::documents::{Version, Versions};
+use crate::documents::{SecretVersions, Version};
 use crate::errors::{invalid_parameter, invalid_request, no_such_value};
 
 pub(crate) const CURRENT: &str = "AWSCURRENT";
@@ -20,17 +20,17 @@ const VERSIONS_MAX: usize = hearth_core::store::TRANSACTION_MAX - 2;
 const STAGES_MAX: usize = 20;
 
 /// Returns the id of the version that has a label.
-pub(crate) fn holder<'a>(versions: &'a Versions, stage: &str) -> Option<&'a str> {
+pub(crate) fn holder<'a>(versions: &'a SecretVersions, stage: &str) -> Option<&'a str> {
     let has = |(_, version): &(&String, &Version)| version.stages.contains(stage);
     versions.iter().find(has).map(|(id, _)| id.as_str())
 }
 
 /// Returns the version that a rotation prepares.
-pub(crate) fn pending(versions: &Versions) -> Option<&str> {
+pub(crate) fn pending(versions: &SecretVersions) -> Option<&str> {
     holder(versions, PENDING).filter(|id| !versions[*id].stages.contains(CURRENT))
 }
 
-fn put(versions: &mut Versions, stage: &str, id: &str) {
+fn put(versions: &mut SecretVersions, stage: &str, id: &str) {
     for version in versions.values_mut() {
         version.stages.remove(stage);
     }
@@ -41,7 +41,7 @@ fn put(versions: &mut Versions, stage: &str, id: &str) {
 
 /// Moves a label to a version. The version that loses `AWSCURRENT` gets `AWSPREVIOUS`, and loses
 /// `AWSPENDING`. That version has been current, so no rotation in progress fills it.
-fn attach(versions: &mut Versions, stage: &str, id: &str) {
+fn attach(versions: &mut SecretVersions, stage: &str, id: &str) {
     let before = holder(versions, stage).map(str::to_owned);
     put(versions, stage, id);
     if let Some(before) = before.filter(|before| stage == CURRENT && before != id) {
@@ -58,7 +58,7 @@ fn attach(versions: &mut Versions, stage: &str, id: &str) {
 /// # Errors
 /// The secret would have too many labels.
 pub(crate) fn add(
-    versions: &mut Versions,
+    versions: &mut SecretVersions,
     id: &str,
     stages: &[String],
     now_ms: u64,
@@ -83,7 +83,7 @@ pub(crate) fn add(
 
 /// Adds an empty version for a rotation to fill. Returns the ids of versions that are dropped for
 /// it.
-pub(crate) fn add_pending(versions: &mut Versions, id: &str, now_ms: u64) -> Vec<String> {
+pub(crate) fn add_pending(versions: &mut SecretVersions, id: &str, now_ms: u64) -> Vec<String> {
     let version = Version {
         created_ms: now_ms,
         is_empty: true,
@@ -94,7 +94,7 @@ pub(crate) fn add_pending(versions: &mut Versions, id: &str, now_ms: u64) -> Vec
     prune(versions, id)
 }
 
-fn prune(versions: &mut Versions, new: &str) -> Vec<String> {
+fn prune(versions: &mut SecretVersions, new: &str) -> Vec<String> {
     let excess = versions.len().saturating_sub(VERSIONS_MAX);
     let deprecated = versions.iter();
     let deprecated = deprecated.filter(|(id, version)| version.stages.is_empty() && *id != new);
@@ -116,7 +116,7 @@ fn prune(versions: &mut Versions, new: &str) -> Vec<String> {
 /// The label is on a version other than `from`; a version does not exist; or `AWSCURRENT` would be
 /// on none.
 pub(crate) fn update(
-    versions: &mut Versions,
+    versions: &mut SecretVersions,
     stage: &str,
     from: Option<&str>,
     to: Option<&str>,
@@ -181,7 +181,7 @@ fn check_from(stage: &str, holder: Option<&str>, from: &str) -> Result<(), Error
 /// # Errors
 /// There is no such version, or it has no value, or it lacks the label.
 pub(crate) fn select<'a>(
-    versions: &'a Versions,
+    versions: &'a SecretVersions,
     id: Option<&'a str>,
     stage: Option<&str>,
 ) -> Result<&'a str, Error> {
@@ -204,7 +204,7 @@ pub(crate) fn select<'a>(
 
 /// Returns the labels of each version that has any.
 pub(crate) fn by_version(
-    versions: &Versions,
+    versions: &SecretVersions,
 ) -> Option<std::collections::BTreeMap<String, Vec<String>>> {
     let labelled = versions
         .iter()

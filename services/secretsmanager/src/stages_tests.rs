@@ -4,21 +4,21 @@ use super::*;
 
 /// Returns a text such as `1:AWSPREVIOUS 2:AWSCURRENT,AWSPENDING`. Versions without labels are left
 /// out.
-fn shown(versions: &Versions) -> String {
+fn format_labels(versions: &SecretVersions) -> String {
     let labelled = by_version(versions).unwrap_or_default().into_iter();
     let shown = labelled.map(|(id, stages)| format!("{id}:{}", stages.join(",")));
     shown.collect::<Vec<_>>().join(" ")
 }
 
-fn put(versions: &mut Versions, id: &str, stages: &[&str]) -> String {
+fn put(versions: &mut SecretVersions, id: &str, stages: &[&str]) -> String {
     let stages: Vec<String> = stages.iter().map(|&stage| stage.to_owned()).collect();
     add(versions, id, &stages, id.parse().unwrap()).unwrap();
-    shown(versions)
+    format_labels(versions)
 }
 
 #[test]
 fn a_new_value_becomes_the_current_one() {
-    let mut versions = Versions::new();
+    let mut versions = SecretVersions::new();
     assert_eq!(put(&mut versions, "1", &[]), "1:AWSCURRENT");
     assert_eq!(put(&mut versions, "2", &[]), "1:AWSPREVIOUS 2:AWSCURRENT");
     assert_eq!(put(&mut versions, "3", &[]), "2:AWSPREVIOUS 3:AWSCURRENT");
@@ -27,12 +27,15 @@ fn a_new_value_becomes_the_current_one() {
 
 #[test]
 fn the_first_value_is_current_whatever_its_labels() {
-    assert_eq!(put(&mut Versions::new(), "1", &["x"]), "1:AWSCURRENT,x");
+    assert_eq!(
+        put(&mut SecretVersions::new(), "1", &["x"]),
+        "1:AWSCURRENT,x"
+    );
 }
 
 #[test]
 fn labels_leave_the_version_that_had_them() {
-    let mut versions = Versions::new();
+    let mut versions = SecretVersions::new();
     put(&mut versions, "1", &[]);
     let two = put(&mut versions, "2", &["one", "three", "two"]);
     assert_eq!(two, "1:AWSCURRENT 2:one,three,two");
@@ -42,13 +45,13 @@ fn labels_leave_the_version_that_had_them() {
 
 #[test]
 fn a_rotation_moves_the_labels_as_on_aws() {
-    let mut versions = Versions::new();
+    let mut versions = SecretVersions::new();
     put(&mut versions, "1", &[]);
     put(&mut versions, "2", &[PENDING, "PUT1"]);
     assert_eq!(pending(&versions), Some("2"));
     update(&mut versions, CURRENT, Some("1"), Some("2")).unwrap();
     assert_eq!(
-        shown(&versions),
+        format_labels(&versions),
         "1:AWSPREVIOUS 2:AWSCURRENT,AWSPENDING,PUT1"
     );
     assert_eq!(pending(&versions), None);
@@ -56,19 +59,25 @@ fn a_rotation_moves_the_labels_as_on_aws() {
     assert_eq!(three, "1:AWSPREVIOUS 2:AWSCURRENT,PUT1 3:AWSPENDING,PUT2");
     update(&mut versions, CURRENT, Some("2"), Some("3")).unwrap();
     assert_eq!(
-        shown(&versions),
+        format_labels(&versions),
         "2:AWSPREVIOUS,PUT1 3:AWSCURRENT,AWSPENDING,PUT2"
     );
     update(&mut versions, PENDING, Some("3"), None).unwrap();
-    assert_eq!(shown(&versions), "2:AWSPREVIOUS,PUT1 3:AWSCURRENT,PUT2");
+    assert_eq!(
+        format_labels(&versions),
+        "2:AWSPREVIOUS,PUT1 3:AWSCURRENT,PUT2"
+    );
     // Back to the previous value.
     update(&mut versions, CURRENT, Some("3"), Some("2")).unwrap();
-    assert_eq!(shown(&versions), "2:AWSCURRENT,PUT1 3:AWSPREVIOUS,PUT2");
+    assert_eq!(
+        format_labels(&versions),
+        "2:AWSCURRENT,PUT1 3:AWSPREVIOUS,PUT2"
+    );
 }
 
 #[test]
 fn a_label_is_moved_only_by_those_that_know_where_it_is() {
-    let mut versions = Versions::new();
+    let mut versions = SecretVersions::new();
     put(&mut versions, "1", &[]);
     put(&mut versions, "2", &["x"]);
     add_pending(&mut versions, "3", 3);
@@ -127,12 +136,12 @@ fn a_label_is_moved_only_by_those_that_know_where_it_is() {
     // A label that is there already, and a label that is on no version, need no `from`.
     update(&mut versions, "x", None, Some("2")).unwrap();
     update(&mut versions, "y", None, Some("2")).unwrap();
-    assert_eq!(shown(&versions), "1:AWSCURRENT 2:x,y 3:AWSPENDING");
+    assert_eq!(format_labels(&versions), "1:AWSCURRENT 2:x,y 3:AWSPENDING");
 }
 
 #[test]
 fn a_value_is_found_by_id_and_label() {
-    let mut versions = Versions::new();
+    let mut versions = SecretVersions::new();
     put(&mut versions, "1", &[]);
     put(&mut versions, "2", &[]);
     add_pending(&mut versions, "3", 3);
@@ -160,7 +169,7 @@ fn a_value_is_found_by_id_and_label() {
 
 #[test]
 fn the_oldest_versions_without_labels_are_dropped() {
-    let mut versions = Versions::new();
+    let mut versions = SecretVersions::new();
     add(&mut versions, "kept", &["x".to_owned()], 0).unwrap();
     let mut dropped = Vec::new();
     for id in 1..=u64::try_from(VERSIONS_MAX).unwrap() + 1 {
@@ -173,19 +182,19 @@ fn the_oldest_versions_without_labels_are_dropped() {
 
 #[test]
 fn a_secret_has_at_most_twenty_labels() {
-    let mut versions = Versions::new();
+    let mut versions = SecretVersions::new();
     let stages: Vec<String> = (0..STAGES_MAX).map(|stage| stage.to_string()).collect();
     assert!(
         add(&mut versions, "1", &stages, 0).is_err(),
         "AWSCURRENT is one more"
     );
-    assert!(add(&mut Versions::new(), "1", &stages[1..], 0).is_ok());
+    assert!(add(&mut SecretVersions::new(), "1", &stages[1..], 0).is_ok());
 }
 
 /// A rotation function may leave `AWSPENDING` on the version that it made the current one.
 #[test]
 fn a_replaced_version_is_no_unfinished_rotation() {
-    let mut versions = Versions::new();
+    let mut versions = SecretVersions::new();
     put(&mut versions, "1", &[]);
     let rotated = put(&mut versions, "2", &[CURRENT, PENDING]);
     assert_eq!(rotated, "1:AWSPREVIOUS 2:AWSCURRENT,AWSPENDING");

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hearth_kit::{Context, Memory, Service, run};
+use hearth_kit::{Context, InMemoryPlatform, Service, run};
 use serde_json::{Value, json};
 
 use crate::rotate_due;
@@ -16,13 +16,13 @@ const MISSING: &str = "ResourceNotFoundException: Secrets Manager can't find the
 /// The service, and a caller of it.
 pub(crate) struct Client {
     pub(crate) service: Service,
-    pub(crate) memory: Arc<Memory>,
+    pub(crate) memory: Arc<InMemoryPlatform>,
     pub(crate) cx: Context,
 }
 
 impl Client {
     pub(crate) fn new() -> Self {
-        let memory = Memory::new(START_MS);
+        let memory = InMemoryPlatform::new(START_MS);
         Self {
             service: crate::service(),
             cx: memory.context(&"123456789012".parse().unwrap()),
@@ -33,11 +33,12 @@ impl Client {
     /// Returns the response, or the code and message of the error.
     pub(crate) fn try_call(&self, operation: &str, input: &Value) -> Result<Value, String> {
         let members = input.as_object().unwrap().clone().into();
-        let answer = run(self.service.call(&self.cx, operation, members));
-        let answer = answer.map_err(|error| error.to_string())?;
-        Ok(match answer.json.is_empty() {
-            true => Value::Null,
-            false => answer.members().into(),
+        let response = run(self.service.call(&self.cx, operation, members));
+        let response = response.map_err(|error| error.to_string())?;
+        Ok(if response.json.is_empty() {
+            Value::Null
+        } else {
+            response.members().into()
         })
     }
 
@@ -53,9 +54,9 @@ impl Client {
     /// Creates a secret with one version and returns its ARN.
     pub(crate) fn create(&self, name: &str, value: &str) -> String {
         let input = json!({"Name": name, "SecretString": value, "ClientRequestToken": token(1)});
-        let answer = self.call("CreateSecret", input);
-        assert_eq!(answer["VersionId"], token(1));
-        answer["ARN"].as_str().unwrap().to_owned()
+        let response = self.call("CreateSecret", input);
+        assert_eq!(response["VersionId"], token(1));
+        response["ARN"].as_str().unwrap().to_owned()
     }
 
     /// Returns the value as text.
@@ -82,12 +83,12 @@ fn a_secret_is_read_by_name_and_by_arn() {
         (prefix, prefix.len() + 7)
     );
     for id in ["app/db", &arn, prefix] {
-        let answer = client.call("GetSecretValue", json!({"SecretId": id}));
+        let response = client.call("GetSecretValue", json!({"SecretId": id}));
         let expected = json!({
             "ARN": arn, "Name": "app/db", "VersionId": token(1), "SecretString": "one",
             "VersionStages": ["AWSCURRENT"], "CreatedDate": START_MS / 1_000,
         });
-        assert_eq!(answer, expected);
+        assert_eq!(response, expected);
     }
     let other = format!("{prefix}-zzzzzz");
     for id in ["app", "app/db/", &other] {
@@ -105,9 +106,9 @@ fn values_may_be_binary_and_as_large_as_on_aws() {
     let binary = "AAEC/w==";
     let put = json!({"SecretId": "a", "SecretBinary": binary, "ClientRequestToken": token(2)});
     client.call("PutSecretValue", put);
-    let answer = client.call("GetSecretValue", json!({"SecretId": "a"}));
+    let response = client.call("GetSecretValue", json!({"SecretId": "a"}));
     assert_eq!(
-        (&answer["SecretBinary"], &answer["SecretString"]),
+        (&response["SecretBinary"], &response["SecretString"]),
         (&json!(binary), &Value::Null)
     );
 
@@ -199,11 +200,11 @@ fn descriptions_keys_and_tags_are_kept() {
         "TagResource",
         json!({"SecretId": "s", "Tags": [{"Key": "b", "Value": "3"}]}),
     );
-    let answer = client.call(
+    let response = client.call(
         "UpdateSecret",
         json!({"SecretId": "s", "Description": "new"}),
     );
-    assert_eq!(answer["VersionId"], Value::Null, "no new version");
+    assert_eq!(response["VersionId"], Value::Null, "no new version");
     let described = describe();
     assert_eq!(described["Tags"], json!([{"Key": "b", "Value": "3"}]));
     assert_eq!(
@@ -315,10 +316,10 @@ fn versions_are_listed_newest_first() {
         client.call("PutSecretValue", put);
     }
     let ids = |input: Value| -> (Vec<String>, Value) {
-        let answer = client.call("ListSecretVersionIds", input);
-        let versions = answer["Versions"].as_array().unwrap().iter();
+        let response = client.call("ListSecretVersionIds", input);
+        let versions = response["Versions"].as_array().unwrap().iter();
         let ids = versions.map(|version| version["VersionId"].as_str().unwrap().to_owned());
-        (ids.collect(), answer["NextToken"].clone())
+        (ids.collect(), response["NextToken"].clone())
     };
     assert_eq!(
         ids(json!({"SecretId": "a"})),
@@ -364,10 +365,10 @@ fn secrets_are_listed_in_order_and_by_page() {
     }
     client.call("DeleteSecret", json!({"SecretId": "c"}));
     let names = |input: Value| {
-        let answer = client.call("ListSecrets", input);
-        let secrets = answer["SecretList"].as_array().unwrap().iter();
+        let response = client.call("ListSecrets", input);
+        let secrets = response["SecretList"].as_array().unwrap().iter();
         let names = secrets.map(|secret| secret["Name"].as_str().unwrap().to_owned());
-        (names.collect::<String>(), answer["NextToken"].clone())
+        (names.collect::<String>(), response["NextToken"].clone())
     };
     for (input, expected) in [
         (json!({}), "ab"),
@@ -400,11 +401,11 @@ fn many_values_are_read_at_once() {
     let client = Client::new();
     client.create("a", "one");
     client.create("b", "two");
-    let answer = client.call(
+    let response = client.call(
         "BatchGetSecretValue",
         json!({"SecretIdList": ["b", "x", "a"]}),
     );
-    let values = answer["SecretValues"].as_array().unwrap().iter();
+    let values = response["SecretValues"].as_array().unwrap().iter();
     let values: Vec<_> = values
         .map(|value| value["SecretString"].as_str().unwrap())
         .collect();
@@ -413,10 +414,10 @@ fn many_values_are_read_at_once() {
         "SecretId": "x", "ErrorCode": "ResourceNotFoundException",
         "Message": "Secrets Manager can't find the specified secret.",
     }]);
-    assert_eq!(answer["Errors"], missing);
+    assert_eq!(response["Errors"], missing);
     let filters = json!({"Filters": [{"Key": "name", "Values": ["a"]}]});
-    let answer = client.call("BatchGetSecretValue", filters);
-    assert_eq!(answer["SecretValues"][0]["SecretString"], "one");
+    let response = client.call("BatchGetSecretValue", filters);
+    assert_eq!(response["SecretValues"][0]["SecretString"], "one");
     client.refusal("BatchGetSecretValue", json!({}));
 }
 

@@ -12,12 +12,15 @@ use crate::model::{
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hearth_aws_protocol::Blob;
-use hearth_kit::page::Sorted;
-use hearth_kit::{Context, Error, Found, KeyUse, New, Plan, timestamp, too_many_writers};
+use hearth_kit::page::SortedPage;
+use hearth_kit::{
+    Context, Error, KeyUse, NewDocument, StoredDocument, TransactionBuilder, timestamp,
+    too_many_writers,
+};
 
-use crate::documents::{Secret, Value, Version, arn, change, find, find_active};
+use crate::documents::{Secret, StoredValue, Version, arn, change, find, find_active};
 use crate::errors::{NO_TOKEN, invalid_parameter, invalid_request, no_such_value, token_in_use};
-use crate::list::{self, Query};
+use crate::list::{self, SecretsQuery};
 use crate::{access, stages};
 
 /// The maximum size of a value in bytes, as on AWS.
@@ -76,20 +79,21 @@ impl NewValue {
     pub(crate) async fn add(
         &self,
         cx: &Context,
-        plan: &mut Plan,
-        (name, secret): (&str, &mut Secret),
+        plan: &mut TransactionBuilder,
+        name: &str,
+        secret: &mut Secret,
         labels: &[String],
     ) -> Result<(), Error> {
         access::check_key(cx, name, secret, &self.token, KeyUse::GenerateDataKey).await?;
         let now_ms = cx.platform.unix_ms();
         let dropped = stages::add(&mut secret.versions, &self.token, labels, now_ms)?;
         for id in dropped {
-            plan.remove::<Value>(&Value::name(name, &id));
+            plan.remove::<StoredValue>(&StoredValue::name(name, &id));
         }
         secret.changed_ms = now_ms;
-        plan.write(New {
-            name: &Value::name(name, &self.token),
-            value: &Value {
+        plan.write(NewDocument {
+            name: &StoredValue::name(name, &self.token),
+            value: &StoredValue {
                 is_binary: self.is_binary,
             },
             tags: &BTreeMap::new(),
@@ -105,21 +109,22 @@ impl NewValue {
     pub(crate) async fn is_repeated(
         &self,
         cx: &Context,
-        secret: &Found<Secret>,
+        secret: &StoredDocument<Secret>,
     ) -> Result<bool, Error> {
         let version = secret.value.versions.get(&self.token);
         if version.is_none_or(|version| version.is_empty) {
             return Ok(false);
         }
         let stored = cx
-            .get::<Value>(&Value::name(&secret.name, &self.token))
+            .get::<StoredValue>(&StoredValue::name(&secret.name, &self.token))
             .await?;
-        let is_same = |stored: Found<Value>| {
+        let is_same = |stored: StoredDocument<StoredValue>| {
             stored.secret.as_deref() == Some(&self.text) && stored.value.is_binary == self.is_binary
         };
-        match stored.is_some_and(is_same) {
-            true => Ok(true),
-            false => Err(token_in_use(&self.token, &arn(cx, secret))),
+        if stored.is_some_and(is_same) {
+            Ok(true)
+        } else {
+            Err(token_in_use(&self.token, &arn(cx, secret)))
         }
     }
 }
@@ -142,7 +147,7 @@ pub(crate) async fn put_secret_value(
         let is_repeated = value.is_repeated(cx, &secret).await?;
         if !is_repeated {
             value
-                .add(cx, &mut plan, (&secret.name, &mut secret.value), &labels)
+                .add(cx, &mut plan, &secret.name, &mut secret.value, &labels)
                 .await?;
             plan.replace(&secret)?;
         }
@@ -175,28 +180,29 @@ pub(crate) async fn get_secret_value(
 
 async fn read(
     cx: &Context,
-    mut secret: Found<Secret>,
+    mut secret: StoredDocument<Secret>,
     id: Option<&str>,
     stage: Option<&str>,
 ) -> Result<GetSecretValueResponse, Error> {
     let id = stages::select(&secret.value.versions, id, stage)?.to_owned();
     access::check_key(cx, &secret.name, &secret.value, &id, KeyUse::Decrypt).await?;
-    let stored = cx.get::<Value>(&Value::name(&secret.name, &id)).await?;
+    let stored = cx
+        .get::<StoredValue>(&StoredValue::name(&secret.name, &id))
+        .await?;
     // Another request may have deleted the version meanwhile.
     let none = || no_such_value(&format!("VersionId: {id}"));
     let stored = stored.ok_or_else(none)?;
     let text = stored.secret.ok_or_else(none)?;
     touch(cx, &mut secret, &id).await;
     let version = &secret.value.versions[&id];
-    let (string, binary) = match stored.value.is_binary {
-        false => (Some(text), None),
-        true => {
-            let binary = STANDARD.decode(text).map_err(|error| {
-                let text = "A stored value cannot be read.";
-                Error::new(codes::INTERNAL_SERVICE_ERROR, text).with_source(error)
-            })?;
-            (None, Some(Blob::from(binary)))
-        }
+    let (string, binary) = if stored.value.is_binary {
+        let binary = STANDARD.decode(text).map_err(|error| {
+            let text = "A stored value cannot be read.";
+            Error::new(codes::INTERNAL_SERVICE_ERROR, text).with_source(error)
+        })?;
+        (None, Some(Blob::from(binary)))
+    } else {
+        (Some(text), None)
     };
     Ok(GetSecretValueResponse {
         arn: Some(arn(cx, &secret)),
@@ -211,7 +217,7 @@ async fn read(
 
 /// Records the day of a read, so there is at most one write per day for each version. The read
 /// succeeds even if this fails.
-async fn touch(cx: &Context, secret: &mut Found<Secret>, id: &str) {
+async fn touch(cx: &Context, secret: &mut StoredDocument<Secret>, id: &str) {
     let now_ms = cx.platform.unix_ms();
     let today = Some(now_ms - now_ms % DAY_MS);
     let Some(version) = secret.value.versions.get_mut(id) else {
@@ -238,7 +244,7 @@ pub(crate) async fn batch_get_secret_value(
     let secrets = match (input.secret_id_list, input.filters) {
         (Some(ids), None) => ids,
         (None, Some(filters)) => {
-            let mut query = Query::new(filters, input.max_results, 20);
+            let mut query = SecretsQuery::new(filters, input.max_results, 20);
             query.token = input.next_token;
             let (found, next) = list::page(cx, query).await?;
             output.next_token = next;
@@ -292,7 +298,7 @@ pub(crate) async fn list_secret_version_ids(
     let secret = find(cx, &input.secret_id).await?;
     let limit = list::limit(input.max_results, 100);
     let mut page =
-        Sorted::new(input.next_token.as_deref(), true, limit).ok_or_else(list::no_token)?;
+        SortedPage::new(input.next_token.as_deref(), true, limit).ok_or_else(list::no_token)?;
     let with_deprecated = input.include_deprecated.unwrap_or_default();
     let key = secret.value.kms_key_id.as_deref().unwrap_or(DEFAULT_KEY);
     for (id, version) in &secret.value.versions {

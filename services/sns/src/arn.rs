@@ -36,7 +36,7 @@ fn read<'a>(cx: &Context, member: &str, arn: &'a str) -> Result<(AccountId, &'a 
 ///
 /// # Errors
 /// The request has both, so they may be different.
-pub(crate) fn named<'a>(
+pub(crate) fn topic_member<'a>(
     topic: Option<&'a str>,
     target: Option<&'a str>,
 ) -> Result<Option<(&'static str, &'a str)>, Error> {
@@ -78,7 +78,7 @@ pub(crate) fn subscription(cx: &Context, arn: &str) -> Result<(TopicArn, String)
 impl TopicArn {
     /// Returns the context for acting as the topic's owner. The caller's permission must already be
     /// checked.
-    pub(crate) fn home(&self, cx: &Context) -> Context {
+    pub(crate) fn owner_context(&self, cx: &Context) -> Context {
         cx.in_account(&self.account)
     }
 }

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use crate::documents::Subscription;
-use crate::filters::{self, Filter};
-use crate::retries::Retries;
+use crate::filters::{self, FilterPolicy};
+use crate::retries::DeliveryRetryPolicy;
 use hearth_core::Arn;
 
 /// Attributes by their names.
@@ -46,24 +46,29 @@ const DISPLAY_NAME_MAX: usize = 100;
 /// AWS's message after `Invalid parameter: `.
 pub(crate) fn set_on_topic(
     attributes: &mut Attributes,
-    (name, value): (&str, &str),
+    name: &str,
+    value: &str,
     is_new: bool,
 ) -> Result<(), String> {
     let known = OF_TOPICS.iter().find(|(known, ..)| *known == name);
     let Some((_, default, _)) = known.filter(|(.., may_change)| is_new || *may_change) else {
-        return Err(match name.contains("Feedback") {
-            true => format!(
+        return Err(if name.contains("Feedback") {
+            format!(
                 "AttributeName Reason: Hearth keeps no log of deliveries, which {name} asks for"
-            ),
-            false => "AttributeName".to_owned(),
+            )
+        } else {
+            "AttributeName".to_owned()
         });
     };
-    let one_of = |allowed: &[&str]| match allowed.contains(&value) {
-        true => Ok(()),
-        false => Err(format!(
-            "{name}: Invalid value [{value}]. Must be one of {}.",
-            allowed.join(", ")
-        )),
+    let one_of = |allowed: &[&str]| {
+        if allowed.contains(&value) {
+            Ok(())
+        } else {
+            Err(format!(
+                "{name}: Invalid value [{value}]. Must be one of {}.",
+                allowed.join(", ")
+            ))
+        }
     };
     match name {
         "ContentBasedDeduplication" | "FifoTopic" => flag(name, value).map(drop)?,
@@ -73,7 +78,9 @@ pub(crate) fn set_on_topic(
         "DisplayName" if value.chars().count() > DISPLAY_NAME_MAX => {
             return Err("DisplayName".to_owned());
         }
-        "DeliveryPolicy" if !value.is_empty() => Retries::of_topic(value).map(drop)?,
+        "DeliveryPolicy" if !value.is_empty() => {
+            DeliveryRetryPolicy::from_topic_policy(value).map(drop)?
+        }
         "ArchivePolicy" if !matches!(value, "" | "{}") => {
             return Err(
                 "ArchivePolicy Reason: Hearth does not archive messages of topics".to_owned(),
@@ -91,7 +98,8 @@ pub(crate) fn set_on_topic(
 /// AWS's message after `Invalid parameter: `.
 pub(crate) fn set_on_subscription(
     attributes: &mut Attributes,
-    (name, value): (&str, &str),
+    name: &str,
+    value: &str,
     is_fifo: bool,
 ) -> Result<(), String> {
     let known = OF_SUBSCRIPTIONS.iter().find(|(known, _)| *known == name);
@@ -108,22 +116,27 @@ pub(crate) fn set_on_subscription(
         }
         "FilterPolicy" if value == "{}" => value.clear(),
         "RedrivePolicy" if !value.is_empty() => check_redrive(&value, is_fifo)?,
-        "DeliveryPolicy" if !value.is_empty() => Retries::of_subscription(&value).map(drop)?,
+        "DeliveryPolicy" if !value.is_empty() => {
+            DeliveryRetryPolicy::from_subscription_policy(&value).map(drop)?
+        }
         _ => {}
     }
     put(attributes, name, &value, default);
     if name.starts_with("FilterPolicy") {
         let filter = attributes.get("FilterPolicy");
         let is_for_body = filters::is_for_body(attributes);
-        filter.map_or(Ok(()), |text| Filter::parse(text, is_for_body).map(drop))?;
+        filter.map_or(Ok(()), |text| {
+            FilterPolicy::parse(text, is_for_body).map(drop)
+        })?;
     }
     Ok(())
 }
 
 fn put(attributes: &mut Attributes, name: &str, value: &str, default: &str) {
-    match value == default {
-        true => attributes.remove(name),
-        false => attributes.insert(name.to_owned(), value.to_owned()),
+    if value == default {
+        attributes.remove(name)
+    } else {
+        attributes.insert(name.to_owned(), value.to_owned())
     };
 }
 
@@ -153,13 +166,20 @@ fn check_redrive(text: &str, is_fifo: bool) -> Result<(), String> {
 
 /// Whether an existing resource has all attributes that another request for it names. Defaults
 /// count.
-pub(crate) fn agree(existing: &Attributes, asked: &Attributes, wanted: &Attributes) -> bool {
-    let mut names = asked.keys();
+pub(crate) fn attributes_match(
+    existing: &Attributes,
+    request: &Attributes,
+    wanted: &Attributes,
+) -> bool {
+    let mut names = request.keys();
     names.all(|name| existing.get(name) == wanted.get(name))
 }
 
 /// Returns the attributes of a topic that depend on its kind or on its policies.
-pub(crate) fn shown_of_topic(attributes: &Attributes, (arn, owner): (&str, &str)) -> Attributes {
+pub(crate) fn derived_topic_attributes(
+    attributes: &Attributes,
+    (arn, owner): (&str, &str),
+) -> Attributes {
     let mut shown = attributes.clone();
     let is_fifo = attributes.get("FifoTopic").is_some();
     let mut add = |name: &str, value: String| {
@@ -173,7 +193,7 @@ pub(crate) fn shown_of_topic(attributes: &Attributes, (arn, owner): (&str, &str)
         add("ContentBasedDeduplication", "false".to_owned());
     }
     let retries = attributes.get("DeliveryPolicy");
-    let retries = retries.and_then(|text| Retries::of_topic(text).ok());
+    let retries = retries.and_then(|text| DeliveryRetryPolicy::from_topic_policy(text).ok());
     let effective = json!({"http": {
         "defaultHealthyRetryPolicy": retries.unwrap_or_default(),
         "disableSubscriptionOverrides": false,
@@ -205,7 +225,7 @@ pub(crate) fn default_policy(arn: &str, owner: &str) -> Value {
 }
 
 /// Returns the attributes of a subscription that are stored in its own record.
-pub(crate) fn shown_of_subscription(subscription: &Subscription) -> Attributes {
+pub(crate) fn subscription_attributes(subscription: &Subscription) -> Attributes {
     let mut shown = subscription.attributes.clone();
     let mut add = |name: &str, value: String| {
         shown.insert(name.to_owned(), value);
@@ -223,13 +243,15 @@ pub(crate) fn shown_of_subscription(subscription: &Subscription) -> Attributes {
         "ConfirmationWasAuthenticated",
         subscription.is_authenticated.to_string(),
     );
-    let scope = match filters::is_for_body(&subscription.attributes) {
-        true => "MessageBody",
-        false => "MessageAttributes",
+    let scope = if filters::is_for_body(&subscription.attributes) {
+        "MessageBody"
+    } else {
+        "MessageAttributes"
     };
-    match subscription.attributes.contains_key("FilterPolicy") {
-        true => add("FilterPolicyScope", scope.to_owned()),
-        false => drop(shown.remove("FilterPolicyScope")),
+    if subscription.attributes.contains_key("FilterPolicy") {
+        add("FilterPolicyScope", scope.to_owned())
+    } else {
+        drop(shown.remove("FilterPolicyScope"))
     }
     shown
 }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use hearth_kit::Failure;
+use hearth_kit::CallError;
 use hearth_kit::cloudformation::{
-    Job, Physical, Provider, Reader, Reading, TagOperations, TagTarget, Type, member, physical,
-    text,
+    PhysicalResource, Provider, ReadOperations, ReadPropertiesFn, ResourceHandlers, ResourceJob,
+    TagOperations, TagTarget, member, physical, text,
 };
 use serde_json::{Map, Value, json};
 
@@ -39,8 +39,8 @@ pub(crate) static PROVIDER: Provider = Provider::new(
 .with_readers(READERS)
 .with_tags(tags);
 
-const TYPES: &[Type] = &[
-    Type {
+const TYPES: &[ResourceHandlers] = &[
+    ResourceHandlers {
         name: "AWS::SNS::Topic",
         attributes: &["TopicArn", "TopicName"],
         create: |job| Box::pin(create_topic(job)),
@@ -52,21 +52,21 @@ const TYPES: &[Type] = &[
             })
         },
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::SNS::TopicPolicy",
         attributes: &["Id"],
         create: |job| Box::pin(put_policy(job, "Topics")),
         update: |job| Box::pin(put_policy(job, "Topics")),
-        delete: |job| Box::pin(async move { take_back(job, &BTreeSet::new()).await }),
+        delete: |job| Box::pin(async move { reset_policies(job, &BTreeSet::new()).await }),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::SNS::TopicInlinePolicy",
         attributes: &[],
         create: |job| Box::pin(put_policy(job, "TopicArn")),
         update: |job| Box::pin(put_policy(job, "TopicArn")),
-        delete: |job| Box::pin(async move { take_back(job, &BTreeSet::new()).await }),
+        delete: |job| Box::pin(async move { reset_policies(job, &BTreeSet::new()).await }),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::SNS::Subscription",
         attributes: &["Arn"],
         create: |job| Box::pin(subscription(job)),
@@ -92,7 +92,7 @@ const TYPES: &[Type] = &[
 ];
 
 /// Returns the properties that are attributes, with strings as values.
-fn attributes(job: &Job<'_>, names: &[&str]) -> Value {
+fn attributes(job: &ResourceJob<'_>, names: &[&str]) -> Value {
     let given = names.iter().filter_map(|name| {
         let value = job.text(name)?;
         Some(((*name).to_owned(), value.into()))
@@ -102,14 +102,15 @@ fn attributes(job: &Job<'_>, names: &[&str]) -> Value {
 
 /// Sets the attributes whose properties changed. A missing property has an empty attribute.
 async fn set_attributes(
-    job: &Job<'_>,
+    job: &ResourceJob<'_>,
     operation: &str,
     place: &Value,
     names: &[&str],
-) -> Result<(), Failure> {
+) -> Result<(), CallError> {
     // A role cannot be unset. Only subscriptions that require one use it.
-    let is_due =
-        |name: &str| job.is_due(name) && !(name == "SubscriptionRoleArn" && job.is_removed(name));
+    let is_due = |name: &str| {
+        job.needs_setting(name) && !(name == "SubscriptionRoleArn" && job.is_removed(name))
+    };
     for name in names.iter().filter(|name| is_due(name)) {
         let mut input = place.clone();
         input["AttributeName"] = (*name).into();
@@ -119,7 +120,7 @@ async fn set_attributes(
     Ok(())
 }
 
-async fn create_topic(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn create_topic(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let is_fifo = job.text("FifoTopic").as_deref() == Some("true");
     let name = match job.text("TopicName") {
         Some(name) => name,
@@ -131,9 +132,9 @@ async fn create_topic(job: &Job<'_>) -> Result<Physical, Failure> {
         match job.call("sns", "GetTopicAttributes", input).await {
             Ok(_) => {
                 let text = format!("{name} already exists in another stack or outside of stacks.");
-                return Err(Failure::new("AlreadyExists", text, 400));
+                return Err(CallError::new("AlreadyExists", text, 400));
             }
-            Err(failure) if !failure.is_missing() => return Err(failure),
+            Err(failure) if !failure.is_not_found() => return Err(failure),
             Err(_) => {}
         }
     }
@@ -143,16 +144,16 @@ async fn create_topic(job: &Job<'_>) -> Result<Physical, Failure> {
         "Tags": job.tag_list(),
         "DataProtectionPolicy": job.property("DataProtectionPolicy"),
     });
-    let answer = job.call("sns", "CreateTopic", input).await?;
-    let arn = member(&answer, "TopicArn");
+    let response = job.call("sns", "CreateTopic", input).await?;
+    let arn = member(&response, "TopicArn");
     let shown = json!({ "TopicArn": arn, "TopicName": name });
     let mut made = physical(arn, shown, Value::Null);
-    job.note(&made);
+    job.record_partial(&made);
     made.handle = subscribe_all(job, &made.id).await?;
     Ok(made)
 }
 
-async fn update_topic(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn update_topic(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let mut updated = job.before.cloned().unwrap_or_default();
     let place = json!({ "TopicArn": updated.id });
     set_attributes(job, "SetTopicAttributes", &place, &TOPIC).await?;
@@ -169,16 +170,19 @@ async fn update_topic(job: &Job<'_>) -> Result<Physical, Failure> {
 
 /// Creates the subscriptions in a topic's own properties, and deletes earlier ones that are no
 /// longer among them. Returns the record of them.
-async fn subscribe_all(job: &Job<'_>, topic: &str) -> Result<Map<String, Value>, Failure> {
+async fn subscribe_all(
+    job: &ResourceJob<'_>,
+    topic: &str,
+) -> Result<Map<String, Value>, CallError> {
     let mut made = Vec::new();
     let wanted = job.property("Subscription").and_then(Value::as_array);
     for one in wanted.into_iter().flatten() {
         let mut input = one.clone();
         input["TopicArn"] = topic.into();
         input["ReturnSubscriptionArn"] = true.into();
-        let answer = job.call("sns", "Subscribe", input).await?;
-        made.push(Value::from(member(&answer, "SubscriptionArn")));
-        job.note_handle(topic, json!({ "Subscriptions": made }));
+        let response = job.call("sns", "Subscribe", input).await?;
+        made.push(Value::from(member(&response, "SubscriptionArn")));
+        job.record_handle(topic, json!({ "Subscriptions": made }));
     }
     let before = job.handle_items("Subscriptions");
     for old in before.iter().filter(|old| !made.contains(old)) {
@@ -188,7 +192,7 @@ async fn subscribe_all(job: &Job<'_>, topic: &str) -> Result<Map<String, Value>,
     Ok(Map::from_iter([("Subscriptions".to_owned(), made.into())]))
 }
 
-async fn subscription(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn subscription(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let input = json!({
         "TopicArn": job.text("TopicArn"),
         "Protocol": job.text("Protocol"),
@@ -196,13 +200,13 @@ async fn subscription(job: &Job<'_>) -> Result<Physical, Failure> {
         "Attributes": attributes(job, &SUBSCRIPTION),
         "ReturnSubscriptionArn": true,
     });
-    let answer = job.call("sns", "Subscribe", input).await?;
-    let arn = member(&answer, "SubscriptionArn");
+    let response = job.call("sns", "Subscribe", input).await?;
+    let arn = member(&response, "SubscriptionArn");
     Ok(physical(arn.clone(), json!({ "Arn": arn }), Value::Null))
 }
 
 /// Sets the policy of all topics that a property names.
-async fn put_policy(job: &Job<'_>, property: &str) -> Result<Physical, Failure> {
+async fn put_policy(job: &ResourceJob<'_>, property: &str) -> Result<PhysicalResource, CallError> {
     let named = match job.property(property) {
         Some(Value::Array(topics)) => topics.iter().map(text).collect(),
         Some(topic) => BTreeSet::from([text(topic)]),
@@ -219,9 +223,9 @@ async fn put_policy(job: &Job<'_>, property: &str) -> Result<Physical, Failure> 
             json!({ "TopicArn": topic, "AttributeName": "Policy", "AttributeValue": policy });
         job.call("sns", "SetTopicAttributes", input).await?;
         done.push(topic);
-        job.note_handle(&id, json!({ "Topics": done }));
+        job.record_handle(&id, json!({ "Topics": done }));
     }
-    take_back(job, &named).await?;
+    reset_policies(job, &named).await?;
     Ok(physical(
         id.clone(),
         json!({ "Id": id }),
@@ -230,7 +234,7 @@ async fn put_policy(job: &Job<'_>, property: &str) -> Result<Physical, Failure> 
 }
 
 /// Resets the previously named topics to their default policy, except for the given ones.
-async fn take_back(job: &Job<'_>, except: &BTreeSet<String>) -> Result<(), Failure> {
+async fn reset_policies(job: &ResourceJob<'_>, except: &BTreeSet<String>) -> Result<(), CallError> {
     let before = job.handle_items("Topics");
     let before = before.iter().map(text);
     for topic in before.filter(|topic| !except.contains(topic)) {
@@ -240,37 +244,38 @@ async fn take_back(job: &Job<'_>, except: &BTreeSet<String>) -> Result<(), Failu
     Ok(())
 }
 
-const READINGS: &[Reading] = &[
-    Reading::new("AWS::SNS::Topic", "sns", "GetTopicAttributes", "ListTopics")
+const READINGS: &[ReadOperations] = &[
+    ReadOperations::new("AWS::SNS::Topic", "sns", "GetTopicAttributes", "ListTopics")
         .inside(&["Attributes"])
-        .tagged("ListTagsForResource", "ResourceArn", "TopicArn")
-        .completed(|_, properties| Box::pin(add_name(properties))),
-    Reading::new(
+        .with_tag_operation("ListTagsForResource", "ResourceArn", "TopicArn")
+        .with_extra_properties(|_, properties| Box::pin(add_name(properties))),
+    ReadOperations::new(
         "AWS::SNS::Subscription",
         "sns",
         "GetSubscriptionAttributes",
         "ListSubscriptions",
     )
     .inside(&["Attributes"])
-    .named(&[("Arn", "SubscriptionArn")], &[("Arn", "SubscriptionArn")]),
+    .with_renames(&[("Arn", "SubscriptionArn")], &[("Arn", "SubscriptionArn")]),
 ];
 
-const READERS: &[(&str, Reader)] = &[("AWS::SNS::Topic", |job| Box::pin(read_topic(job)))];
+const READERS: &[(&str, ReadPropertiesFn)] =
+    &[("AWS::SNS::Topic", |job| Box::pin(read_topic(job)))];
 
-fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
-    let target = TagOperations::usual("sns").of(&physical.id);
+fn tags(job: &ResourceJob<'_>, physical: &PhysicalResource) -> Option<TagTarget> {
+    let target = TagOperations::standard("sns").for_resource(&physical.id);
     (job.kind == "AWS::SNS::Topic").then_some(target)
 }
 
 /// Adds the name, which is the last part of `TopicArn`.
-async fn add_name(properties: &mut Map<String, Value>) -> Result<(), Failure> {
+async fn add_name(properties: &mut Map<String, Value>) -> Result<(), CallError> {
     let whole = properties.get("TopicArn").map(text).unwrap_or_default();
     properties.insert("TopicName".to_owned(), whole.rsplit(':').next().into());
     Ok(())
 }
 
 /// Reads the subscriptions that the topic's own properties created.
-async fn read_topic(job: &Job<'_>) -> Result<Value, Failure> {
+async fn read_topic(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let mut subscriptions = Vec::new();
     for arn in job.handle_items("Subscriptions") {
         let input = json!({ "SubscriptionArn": arn });

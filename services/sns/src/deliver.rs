@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hearth_core::Arn;
-use hearth_core::store::Body;
-use hearth_kit::deliveries::{Attempt, Delivering, Delivery, Outcome};
+use hearth_core::store::JsonBody;
+use hearth_kit::deliveries::{Delivery, DeliveryAttempt, DeliveryFuture, DeliveryOutcome};
 use hearth_kit::requests::{Attributes, MessageAttribute};
-use hearth_kit::{Asked, Context, Error, Failure, Target, TargetMessage};
+use hearth_kit::{CallError, Context, Error, RequestInfo, Target, TargetMessage};
 use http::Request;
 use http::header::{ACCEPT_ENCODING, CONTENT_TYPE, USER_AGENT};
 use serde::{Deserialize, Serialize};
@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 use crate::arn::TopicArn;
 use crate::attributes::ROLE;
 use crate::documents::{Subscription, SubscriptionView, Topic};
-use crate::notice::{Link, Notice, time};
-use crate::retries::Retries;
+use crate::notice::{ConfirmationLink, SubscriberMessage, time};
+use crate::retries::DeliveryRetryPolicy;
 use crate::subscriptions::full_arn;
 use crate::topics::arn_of;
 use crate::{PRINCIPAL, endpoints, metrics, signer};
@@ -32,7 +32,7 @@ const ATTRIBUTES_MAX: usize = 10;
 
 /// The details of a delivery.
 #[derive(Debug, Serialize, Deserialize)]
-struct Receiver {
+struct SubscriberRef {
     /// The name of the subscription's document.
     name: String,
     /// The id of the message, by which operators find its deliveries.
@@ -44,7 +44,7 @@ struct Receiver {
 
 /// The reason for a message about the subscription itself.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Occasion {
+pub(crate) enum ConfirmationKind {
     Subscribed,
     Unsubscribed,
 }
@@ -52,15 +52,16 @@ pub(crate) enum Occasion {
 /// Returns the delivery of a message to a subscription.
 pub(crate) fn delivery(
     name: &str,
-    (notice, payload): (&Notice, Bytes),
+    notice: &SubscriberMessage,
+    payload: Bytes,
     subscription: Option<Subscription>,
 ) -> Result<Delivery, Error> {
-    let receiver = Receiver {
+    let receiver = SubscriberRef {
         name: name.to_owned(),
         message: notice.id.clone(),
         subscription,
     };
-    let details = Body::of(&receiver);
+    let details = JsonBody::from_value(&receiver);
     Ok(Delivery {
         service: "sns",
         to: name.to_owned(),
@@ -70,19 +71,19 @@ pub(crate) fn delivery(
 }
 
 /// Returns the bytes of a message for its deliveries.
-pub(crate) fn payload(notice: &Notice) -> Result<Bytes, Error> {
+pub(crate) fn payload(notice: &SubscriberMessage) -> Result<Bytes, Error> {
     let text = serde_json::to_vec(notice);
     let text = text.map_err(|error| Error::internal_failure(error.to_string()))?;
     Ok(text.into())
 }
 
 /// Asks a receiver to confirm a subscription, or to restore a deleted one.
-pub(crate) async fn ask(
+pub(crate) async fn request_confirmation(
     home: &Context,
     arn: &TopicArn,
     name: &str,
     subscription: &Subscription,
-    occasion: Occasion,
+    occasion: ConfirmationKind,
 ) -> Result<(), Error> {
     // Email would need the operator's mail server, which Hearth does not know.
     if subscription.protocol.starts_with("email") {
@@ -90,13 +91,13 @@ pub(crate) async fn ask(
     }
     let topic = arn_of(home, &arn.name);
     let (kind, text) = match occasion {
-        Occasion::Subscribed => (
+        ConfirmationKind::Subscribed => (
             "SubscriptionConfirmation",
             format!(
                 "You have chosen to subscribe to the topic {topic}.\nTo confirm the subscription, visit the SubscribeURL included in this message."
             ),
         ),
-        Occasion::Unsubscribed => (
+        ConfirmationKind::Unsubscribed => (
             "UnsubscribeConfirmation",
             format!(
                 "You have chosen to deactivate subscription {}.\nTo cancel this operation and restore the subscription, visit the SubscribeURL included in this message.",
@@ -104,7 +105,7 @@ pub(crate) async fn ask(
             ),
         ),
     };
-    let mut notice = Notice {
+    let mut notice = SubscriberMessage {
         id: home.uuid(),
         topic_arn: topic,
         subject: None,
@@ -114,7 +115,7 @@ pub(crate) async fn ask(
         group_id: None,
         fifo: None,
         signed: None,
-        link: Some(Link {
+        link: Some(ConfirmationLink {
             kind: kind.to_owned(),
             token: subscription.token.clone().unwrap_or_default(),
         }),
@@ -122,19 +123,20 @@ pub(crate) async fn ask(
         trace_id: home.asked.trace_id.clone(),
     };
     notice.signed = Some(signer::sign(home, &notice, "1").await?);
-    home.promise(delivery(
+    home.enqueue_delivery(delivery(
         name,
-        (&notice, payload(&notice)?),
+        &notice,
+        payload(&notice)?,
         Some(subscription.clone()),
     )?)
     .await
 }
 
 /// Attempts a delivery.
-pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'a> {
+pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> DeliveryFuture<'a> {
     Box::pin(async move {
-        let receiver = attempt.details.read::<Receiver>();
-        let notice = hearth_core::json::from_slice::<Notice>(&attempt.payload);
+        let receiver = attempt.details.read::<SubscriberRef>();
+        let notice = hearth_core::json::from_slice::<SubscriberMessage>(&attempt.payload);
         let (Ok(receiver), Ok(notice)) = (receiver, notice) else {
             return failed("The message cannot be read.");
         };
@@ -144,9 +146,9 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'
         };
         match view {
             // The subscription was deleted.
-            Ok(None) => Outcome::Done,
+            Ok(None) => DeliveryOutcome::Done,
             Ok(Some(view)) => {
-                let sending = Sending {
+                let sending = SubscriberDelivery {
                     cx: &tracing(cx, &notice),
                     notice: &notice,
                     subscription: &view.subscription,
@@ -154,21 +156,21 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'
                 };
                 sending.attempt(attempt.number).await
             }
-            Err(_) => Outcome::Again {
+            Err(_) => DeliveryOutcome::Again {
                 after: AFTER_DEAD_LETTERS,
             },
         }
     })
 }
 
-fn failed(reason: impl Into<String>) -> Outcome {
+fn failed(reason: impl Into<String>) -> DeliveryOutcome {
     let reason = reason.into();
-    Outcome::Failed { reason }
+    DeliveryOutcome::Failed { reason }
 }
 
 /// Returns the context of the publisher's trace, so that functions and queues continue the trace.
-fn tracing(cx: &Context, notice: &Notice) -> Context {
-    let asked = Asked {
+fn tracing(cx: &Context, notice: &SubscriberMessage) -> Context {
+    let asked = RequestInfo {
         trace_id: notice.trace_id.clone(),
         ..cx.asked.clone()
     };
@@ -188,21 +190,21 @@ async fn view(cx: &Context, name: &str) -> Result<Option<Arc<SubscriptionView>>,
 }
 
 /// One message being delivered to one subscriber.
-struct Sending<'a> {
+struct SubscriberDelivery<'a> {
     cx: &'a Context,
-    notice: &'a Notice,
+    notice: &'a SubscriberMessage,
     subscription: &'a Subscription,
     /// The ARN of the subscription.
     arn: &'a str,
 }
 
-impl Sending<'_> {
+impl SubscriberDelivery<'_> {
     fn count(&self, name: &str) {
         let topic_arn = &self.notice.topic_arn;
         metrics::count(self.cx, topic_arn, &[(name, "Count", 1.0)]);
     }
 
-    async fn attempt(&self, number: u32) -> Outcome {
+    async fn attempt(&self, number: u32) -> DeliveryOutcome {
         let endpoint = &self.subscription.endpoint;
         let sent = match &*self.subscription.protocol {
             "sqs" => self.enqueue(endpoint).await,
@@ -210,25 +212,25 @@ impl Sending<'_> {
             "firehose" => self.record(endpoint).await,
             protocol => match endpoints::unreachable(protocol) {
                 None => self.post(endpoint).await,
-                Some(why) => Err(Failure::new("EndpointError", why, 400)),
+                Some(why) => Err(CallError::new("EndpointError", why, 400)),
             },
         };
         let Err(failure) = sent else {
             self.count("NumberOfNotificationsDelivered");
-            return Outcome::Done;
+            return DeliveryOutcome::Done;
         };
-        let pause = failure.is_passing().then(|| self.retries().pause(number));
+        let pause = failure.is_retryable().then(|| self.retries().pause(number));
         if let Some(after) = pause.flatten() {
             let reason = failure.to_string();
-            return Outcome::Retry { after, reason };
+            return DeliveryOutcome::Retry { after, reason };
         }
         self.count("NumberOfNotificationsFailed");
         let Some(queue) = self.subscription.dead_letters() else {
             return failed(failure.to_string());
         };
         match self.enqueue(&queue).await {
-            Ok(()) => Outcome::Done,
-            Err(failure) if failure.is_passing() => Outcome::Retry {
+            Ok(()) => DeliveryOutcome::Done,
+            Err(failure) if failure.is_retryable() => DeliveryOutcome::Retry {
                 after: AFTER_DEAD_LETTERS,
                 reason: failure.to_string(),
             },
@@ -237,49 +239,49 @@ impl Sending<'_> {
     }
 
     /// Returns the retry policy: the subscription's, then the topic's.
-    fn retries(&self) -> Retries {
+    fn retries(&self) -> DeliveryRetryPolicy {
         if !endpoints::is_web(&self.subscription.protocol) {
-            return Retries::OF_SERVICES;
+            return DeliveryRetryPolicy::OF_SERVICES;
         }
         let own = self.subscription.attributes.get("DeliveryPolicy");
-        let own = own.and_then(|text| Retries::of_subscription(text).ok());
+        let own = own.and_then(|text| DeliveryRetryPolicy::from_subscription_policy(text).ok());
         let of_topic = || {
             let name = Arn::parse(&self.notice.topic_arn)?.resource;
             let view = self.cx.watched::<Topic>(name)?;
-            Retries::of_topic(view.topic.attributes.get("DeliveryPolicy")?).ok()
+            DeliveryRetryPolicy::from_topic_policy(view.topic.attributes.get("DeliveryPolicy")?)
+                .ok()
         };
         own.or_else(of_topic).unwrap_or_default()
     }
 
     /// Sends a message on behalf of the topic. The target's policy must allow it.
-    async fn send_to(&self, arn: &str, message: TargetMessage<'_>) -> Result<(), Failure> {
+    async fn send_to(&self, arn: &str, message: TargetMessage<'_>) -> Result<(), CallError> {
         let source = &self.notice.topic_arn;
         Target::new(arn)
             .send_as(self.cx, PRINCIPAL, source, message)
             .await
     }
 
-    async fn invoke(&self, function_arn: &str) -> Result<(), Failure> {
+    async fn invoke(&self, function_arn: &str) -> Result<(), CallError> {
         let event = self.notice.event(self.arn);
         self.send_to(function_arn, TargetMessage::new(&event)).await
     }
 
     /// Sends the message to a delivery stream, as a line of JSON.
-    async fn record(&self, stream_arn: &str) -> Result<(), Failure> {
+    async fn record(&self, stream_arn: &str) -> Result<(), CallError> {
         let role = self.subscription.attributes.get(ROLE);
         let role = role.map_or("", String::as_str);
         let owner = self.subscription.owner.parse();
         let owner =
-            owner.map_err(|_| Failure::new("InvalidParameter", "The owner is invalid.", 400))?;
+            owner.map_err(|_| CallError::new("InvalidParameter", "The owner is invalid.", 400))?;
         let cx = self.cx.in_account(&owner);
         let cx = cx.assume_role(role, PRINCIPAL, &self.notice.topic_arn)?;
-        let text = match self.subscription.is_raw() {
-            true => self.notice.text.clone(),
-            false => {
-                let signed = None;
-                let notice = self.notice.clone();
-                Notice { signed, ..notice }.document(self.arn)
-            }
+        let text = if self.subscription.is_raw() {
+            self.notice.text.clone()
+        } else {
+            let signed = None;
+            let notice = self.notice.clone();
+            SubscriberMessage { signed, ..notice }.document(self.arn)
         };
         let line = format!("{text}\n");
         Target::new(stream_arn)
@@ -288,17 +290,18 @@ impl Sending<'_> {
     }
 
     /// Sends the message to a queue.
-    async fn enqueue(&self, queue_arn: &str) -> Result<(), Failure> {
+    async fn enqueue(&self, queue_arn: &str) -> Result<(), CallError> {
         let notice = self.notice;
         let is_raw = self.subscription.is_raw() && notice.link.is_none();
-        let body = match is_raw {
-            true => notice.text.clone(),
-            false => notice.document(self.arn),
+        let body = if is_raw {
+            notice.text.clone()
+        } else {
+            notice.document(self.arn)
         };
         let mut message = TargetMessage::new(&body);
         if is_raw && notice.attributes.len() > ATTRIBUTES_MAX {
             let text = "A queue takes at most 10 attributes of a message.";
-            return Err(Failure::new("InvalidParameter", text, 400));
+            return Err(CallError::new("InvalidParameter", text, 400));
         }
         if is_raw {
             message.attributes = self.queue_attributes();
@@ -327,7 +330,7 @@ impl Sending<'_> {
     }
 
     /// Sends the message to an HTTP endpoint.
-    async fn post(&self, url: &str) -> Result<(), Failure> {
+    async fn post(&self, url: &str) -> Result<(), CallError> {
         let notice = self.notice;
         let is_raw = self.subscription.is_raw() && notice.link.is_none();
         let mut request = Request::post(url)
@@ -343,21 +346,23 @@ impl Sending<'_> {
         if is_raw {
             request = request.header("x-amz-sns-rawdelivery", "true");
         }
-        let body = match is_raw {
-            true => notice.text.clone(),
-            false => notice.document(self.arn),
+        let body = if is_raw {
+            notice.text.clone()
+        } else {
+            notice.document(self.arn)
         };
         let request = request.body(Bytes::from(body));
         let request =
-            request.map_err(|error| Failure::new("InvalidEndpoint", error.to_string(), 400))?;
+            request.map_err(|error| CallError::new("InvalidEndpoint", error.to_string(), 400))?;
         let status = self.cx.platform.fetch(request).await?.status();
-        match status.is_success() {
-            true => Ok(()),
-            false => Err(Failure::new(
+        if status.is_success() {
+            Ok(())
+        } else {
+            Err(CallError::new(
                 "EndpointError",
                 status.to_string(),
                 status.as_u16(),
-            )),
+            ))
         }
     }
 }

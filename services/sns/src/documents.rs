@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use hearth_core::policy::Policy;
-use hearth_kit::{Found, Stored, Watched};
+use hearth_kit::{DocumentType, StoredDocument, WatchedDocument};
 use serde::{Deserialize, Serialize};
 
 use crate::endpoints;
-use crate::filters::Filter;
+use crate::filters::FilterPolicy;
 
 /// The maximum number of topics per account. This limit and the next one are Hearth's own.
 pub(crate) const TOPICS_MAX: u32 = 10_000;
@@ -26,13 +26,13 @@ pub(crate) struct Topic {
     pub(crate) deleted: u64,
 }
 
-impl Stored for Topic {
+impl DocumentType for Topic {
     const KIND: &'static str = "sns/topic";
 }
 
 impl Topic {
     /// Whether an attribute is set to `true`.
-    pub(crate) fn is(&self, attribute: &str) -> bool {
+    pub(crate) fn is_attribute_true(&self, attribute: &str) -> bool {
         self.attributes
             .get(attribute)
             .is_some_and(|value| value == "true")
@@ -40,7 +40,7 @@ impl Topic {
 
     /// Whether messages keep their order.
     pub(crate) fn is_fifo(&self) -> bool {
-        self.is("FifoTopic")
+        self.is_attribute_true("FifoTopic")
     }
 }
 
@@ -60,10 +60,10 @@ impl TopicView {
     }
 }
 
-impl Watched for Topic {
+impl WatchedDocument for Topic {
     type View = TopicView;
 
-    fn view(found: Found<Self>) -> TopicView {
+    fn view(found: StoredDocument<Self>) -> TopicView {
         TopicView::of(found.value)
     }
 }
@@ -89,7 +89,7 @@ pub(crate) struct Subscription {
     pub(crate) token: Option<String>,
 }
 
-impl Stored for Subscription {
+impl DocumentType for Subscription {
     const KIND: &'static str = "sns/subscription";
 }
 
@@ -121,12 +121,12 @@ impl Subscription {
 pub(crate) struct SubscriptionView {
     pub(crate) subscription: Subscription,
     /// The filter, if there is one.
-    pub(crate) filter: Option<Filter>,
+    pub(crate) filter: Option<FilterPolicy>,
 }
 
 impl SubscriptionView {
     pub(crate) fn of(subscription: Subscription) -> Self {
-        let filter = Filter::of(&subscription.attributes);
+        let filter = FilterPolicy::from_attributes(&subscription.attributes);
         Self {
             subscription,
             filter,
@@ -134,23 +134,23 @@ impl SubscriptionView {
     }
 }
 
-impl Watched for Subscription {
+impl WatchedDocument for Subscription {
     type View = SubscriptionView;
 
-    fn view(found: Found<Self>) -> SubscriptionView {
+    fn view(found: StoredDocument<Self>) -> SubscriptionView {
         SubscriptionView::of(found.value)
     }
 }
 
 /// A deleted HTTP subscription, which the endpoint can restore for some time.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Cancelled {
+pub(crate) struct CancelledSubscription {
     pub(crate) subscription: Subscription,
     /// The time of the deletion, in milliseconds since 1970.
     pub(crate) cancelled_ms: u64,
 }
 
-impl Stored for Cancelled {
+impl DocumentType for CancelledSubscription {
     const KIND: &'static str = "sns/cancelled";
 }
 
@@ -163,14 +163,14 @@ pub(crate) struct Certificate {
     pub(crate) pem: String,
 }
 
-impl Stored for Certificate {
+impl DocumentType for Certificate {
     const KIND: &'static str = "sns/certificate";
 }
 
-impl Watched for Certificate {
+impl WatchedDocument for Certificate {
     type View = Self;
 
-    fn view(found: Found<Self>) -> Self {
+    fn view(found: StoredDocument<Self>) -> Self {
         found.value
     }
 

@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 use crate::documents::Topic;
 use crate::invalid;
 use crate::model::{MessageAttributeValue, PublishBatchRequestEntry, PublishInput, codes};
-use crate::notice::Attribute;
+use crate::notice::PublishedAttribute;
 
 /// The maximum size of a message, and the maximum total size of a batch.
 const BYTES_MAX: usize = 256 * 1_024;
@@ -24,19 +24,19 @@ const SUBJECT_MAX: usize = 100;
 
 /// A message as its publisher wrote it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Entry {
+pub(crate) struct PublishedMessage {
     pub(crate) subject: Option<String>,
     /// The text for all protocols without a text of their own.
     pub(crate) text: String,
     /// The protocol-specific texts.
     pub(crate) texts: BTreeMap<String, String>,
-    pub(crate) attributes: BTreeMap<String, Attribute>,
+    pub(crate) attributes: BTreeMap<String, PublishedAttribute>,
     pub(crate) deduplication_id: Option<String>,
     pub(crate) group_id: Option<String>,
     bytes: usize,
 }
 
-impl Entry {
+impl PublishedMessage {
     /// Reads a published message.
     ///
     /// # Errors
@@ -94,7 +94,7 @@ impl Entry {
                     "The MessageGroupId parameter is required for FIFO topics",
                 ));
             }
-            if !has_id && !topic.is("ContentBasedDeduplication") {
+            if !has_id && !topic.is_attribute_true("ContentBasedDeduplication") {
                 let text = "The topic should either have ContentBasedDeduplication enabled or MessageDeduplicationId provided explicitly";
                 return Err(invalid(text));
             }
@@ -110,7 +110,9 @@ impl Entry {
 ///
 /// # Errors
 /// AWS's errors for invalid batches and messages.
-pub(crate) fn batch(entries: Vec<PublishBatchRequestEntry>) -> Result<Vec<(String, Entry)>, Error> {
+pub(crate) fn batch(
+    entries: Vec<PublishBatchRequestEntry>,
+) -> Result<Vec<(String, PublishedMessage)>, Error> {
     if entries.is_empty() {
         let text = "The batch request doesn't contain any entries.";
         return Err(Error::new(codes::EMPTY_BATCH_REQUEST, text));
@@ -148,7 +150,7 @@ pub(crate) fn batch(entries: Vec<PublishBatchRequestEntry>) -> Result<Vec<(Strin
             message_group_id: entry.message_group_id,
             ..PublishInput::default()
         };
-        read.push((id, Entry::read(input)?));
+        read.push((id, PublishedMessage::read(input)?));
     }
     if read.iter().map(|(_, entry)| entry.bytes).sum::<usize>() > BYTES_MAX {
         let text = "The length of all the messages put together is more than the limit.";
@@ -191,7 +193,7 @@ fn size((name, value): (&String, &MessageAttributeValue)) -> usize {
 }
 
 /// Reads an attribute of a message.
-fn attribute(name: &str, value: MessageAttributeValue) -> Result<Attribute, Error> {
+fn attribute(name: &str, value: MessageAttributeValue) -> Result<PublishedAttribute, Error> {
     let wrong = |text: String| Err(Error::new(codes::PARAMETER_VALUE_INVALID, text));
     if let Some(text) = wrong_name(name) {
         return wrong(text);
@@ -225,7 +227,7 @@ fn attribute(name: &str, value: MessageAttributeValue) -> Result<Attribute, Erro
             "Could not cast message attribute '{name}' value to number."
         ));
     }
-    Ok(Attribute { kind, value })
+    Ok(PublishedAttribute { kind, value })
 }
 
 /// Returns the reason why a text cannot be the name of an attribute.

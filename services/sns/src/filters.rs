@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use hearth_core::bounded::LimitExceeded;
-use hearth_core::pattern::{Event, Pattern};
+use hearth_core::pattern::{NormalizedEvent, Pattern};
 use serde_json::{Map, Value};
 
 use crate::attributes::Attributes;
-use crate::notice::Attribute;
+use crate::notice::PublishedAttribute;
 
 /// "A filter policy can have a maximum of five attribute names."
 const KEYS_MAX: usize = 5;
@@ -19,7 +19,7 @@ const DEPTH_MAX: usize = 64;
 
 /// A filter policy.
 #[derive(Clone, Debug)]
-pub(crate) struct Filter {
+pub(crate) struct FilterPolicy {
     /// The pattern. `None`: a later release wrote the policy, and no message matches.
     pattern: Option<Pattern>,
     is_for_body: bool,
@@ -40,9 +40,9 @@ pub(crate) fn is_for_body(attributes: &Attributes) -> bool {
         .is_some_and(|scope| scope == "MessageBody")
 }
 
-impl Filter {
+impl FilterPolicy {
     /// Returns the filter in a subscription's attributes.
-    pub(crate) fn of(attributes: &Attributes) -> Option<Self> {
+    pub(crate) fn from_attributes(attributes: &Attributes) -> Option<Self> {
         let text = attributes.get("FilterPolicy")?;
         let is_for_body = is_for_body(attributes);
         let none = Self {
@@ -91,10 +91,10 @@ impl Filter {
             return Ok(false);
         };
         if !self.is_for_body {
-            return pattern.matches(&Event::from(attributes));
+            return pattern.matches(&NormalizedEvent::from(attributes));
         }
         match hearth_core::json::from_str(text) {
-            Ok(body @ Value::Object(_)) => pattern.matches(&Event::from(&body)),
+            Ok(body @ Value::Object(_)) => pattern.matches(&NormalizedEvent::from(&body)),
             Err(_) if hearth_core::json::is_too_large(text.as_bytes()) => Err(LimitExceeded),
             // "If the message body isn't a well-formed JSON object, the message is discarded."
             _ => Ok(false),
@@ -125,8 +125,8 @@ fn combinations(fields: &Map<String, Value>, depth: usize, before: usize) -> Opt
 
 /// Returns the attributes of a message as the object that filters compare. Binary values are
 /// objects, so that no comparison matches them.
-pub(crate) fn object(attributes: &BTreeMap<String, Attribute>) -> Value {
-    let value = |one: &Attribute| match &*one.kind {
+pub(crate) fn object(attributes: &BTreeMap<String, PublishedAttribute>) -> Value {
+    let value = |one: &PublishedAttribute| match &*one.kind {
         "String.Array" => {
             hearth_core::json::from_str(&one.value).unwrap_or_else(|_| one.value.clone().into())
         }
@@ -188,14 +188,14 @@ mod tests {
                 Some("FilterPolicy: Filter policy can not have more than 5 keys"),
             ),
         ] {
-            let parsed = Filter::parse(&policy.to_string(), is_for_body);
+            let parsed = FilterPolicy::parse(&policy.to_string(), is_for_body);
             assert_eq!(parsed.err().as_deref(), expected, "{policy}");
         }
     }
 
     #[test]
     fn filters_look_at_attributes_or_at_the_body() {
-        let attribute = |kind: &str, value: &str| Attribute {
+        let attribute = |kind: &str, value: &str| PublishedAttribute {
             kind: kind.to_owned(),
             value: value.to_owned(),
         };
@@ -217,7 +217,7 @@ mod tests {
             (r#"{"order":{"id":[7]}}"#, true, true),
             (r#"{"price":[9.5]}"#, true, false),
         ] {
-            let filter = Filter::parse(policy, is_for_body).unwrap();
+            let filter = FilterPolicy::parse(policy, is_for_body).unwrap();
             assert_eq!(
                 filter
                     .accepts(r#"{"order":{"id":7}}"#, &attributes)

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use hearth_core::Arn;
 use hearth_core::ids::AccountId;
-use hearth_kit::{Answer, Context, Error, Front, Mirror, Served};
+use hearth_kit::{Context, Error, FrontendFuture, HttpFrontend, Mirror, SerializedOutput};
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
@@ -15,10 +15,10 @@ use crate::model::codes;
 use crate::{MODEL, subscriptions};
 
 /// Returns the endpoints that the service serves itself.
-pub(crate) fn front() -> Front {
-    Front {
+pub(crate) fn front() -> HttpFrontend {
+    HttpFrontend {
         name: "SubscriptionLink",
-        body_max_bytes: Front::SMALL_BODY_MAX_BYTES,
+        body_max_bytes: HttpFrontend::SMALL_BODY_MAX_BYTES,
         owner,
         serve,
     }
@@ -59,12 +59,12 @@ fn owner(mirror: &Mirror, parts: &Parts) -> Option<AccountId> {
     Arn::parse(&named)?.owner()
 }
 
-fn serve(cx: &Context, request: Request<Bytes>) -> Served<'_> {
+fn serve(cx: &Context, request: Request<Bytes>) -> FrontendFuture<'_> {
     Box::pin(async move {
         let (parts, _) = request.into_parts();
         let Some(id) = certificate(parts.uri.path()) else {
-            let answered = answer(cx, &parts).await;
-            return answered.unwrap_or_else(|error| MODEL.failure(&error, &cx.asked.id));
+            let answered = handle_link(cx, &parts).await;
+            return answered.unwrap_or_else(|error| MODEL.error_response(&error, &cx.asked.id));
         };
         let found = cx.platform.mirror().by_id::<Certificate>(id);
         let mut response = Response::default();
@@ -79,7 +79,7 @@ fn serve(cx: &Context, request: Request<Bytes>) -> Served<'_> {
 }
 
 /// Runs the operation of a link.
-async fn answer(cx: &Context, parts: &Parts) -> Result<Response<Bytes>, Error> {
+async fn handle_link(cx: &Context, parts: &Parts) -> Result<Response<Bytes>, Error> {
     let form = Bytes::from(parts.uri.query().unwrap_or_default().to_owned());
     let route = MODEL.route(parts, &form)?;
     let members = MODEL.members(&route, parts, &form)?;
@@ -87,11 +87,11 @@ async fn answer(cx: &Context, parts: &Parts) -> Result<Response<Bytes>, Error> {
     let output = match route.operation.name {
         "ConfirmSubscription" => {
             let input = members.into_input()?;
-            Answer::of(&subscriptions::confirm(cx, input, false).await?)?
+            SerializedOutput::from_output(&subscriptions::confirm(cx, input, false).await?)?
         }
         "Unsubscribe" => {
             let input = members.into_input()?;
-            Answer::of(&subscriptions::cancel(cx, input, false).await?)?
+            SerializedOutput::from_output(&subscriptions::cancel(cx, input, false).await?)?
         }
         _ => {
             return Err(Error::new(

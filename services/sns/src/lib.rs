@@ -50,7 +50,7 @@ const PRINCIPAL: &str = "sns.amazonaws.com";
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, |_, _, _| Vec::new())
-        .providing(&cloudformation::PROVIDER)
+        .with_provider(&cloudformation::PROVIDER)
         .tagging_on_create("TagResource", &["CreateTopic"])
         .on(topics::create_topic)
         .on(topics::delete_topic)
@@ -85,7 +85,7 @@ pub fn service() -> Service {
         .on(push::get_endpoint)
         .on(push::set_endpoint)
         .on(push::list_endpoints)
-        .lacking(
+        .with_unsupported(
             "it sends no text messages",
             &[
                 "CheckIfPhoneNumberIsOptedOut",
@@ -93,20 +93,20 @@ pub fn service() -> Service {
                 "OptInPhoneNumber",
             ],
         )
-        .lacking(
+        .with_unsupported(
             "it does not look for personal data in messages",
             &["GetDataProtectionPolicy", "PutDataProtectionPolicy"],
         )
-        .authorizing(policies::authorize)
+        .with_authorizer(policies::authorize)
         .with_keys(&[("sns:endpoint", "Endpoint"), ("sns:protocol", "Protocol")])
-        .tagged(|cx, arn| Box::pin(cx.tags::<documents::Topic>(arn.resource)))
-        .watching::<Topic>()
-        .watching::<Subscription>()
-        .watching::<Certificate>()
-        .having::<signer::Signers>()
-        .having::<publish::Sequence>()
-        .serving(front::front())
-        .delivering(deliver::attempt)
+        .with_resource_tags(|cx, arn| Box::pin(cx.tags::<documents::Topic>(arn.resource)))
+        .with_watched::<Topic>()
+        .with_watched::<Subscription>()
+        .with_watched::<Certificate>()
+        .with_component::<signer::Signers>()
+        .with_component::<publish::Sequence>()
+        .with_frontend(front::front())
+        .with_delivery_handler(deliver::attempt)
 }
 
 /// Returns the error for an invalid parameter, in AWS's format.

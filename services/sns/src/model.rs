@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use hearth_aws_protocol::model::{Input, Output};
-use hearth_aws_protocol::types::{Blob, Shown};
+use hearth_aws_protocol::types::{Blob, RedactedMember};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -45,7 +45,7 @@ impl fmt::Debug for CheckIfPhoneNumberIsOptedOutInput {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("CheckIfPhoneNumberIsOptedOutInput")
-            .field("phone_number", &Shown(true))
+            .field("phone_number", &RedactedMember(true))
             .finish()
     }
 }
@@ -350,7 +350,7 @@ impl fmt::Debug for OptInPhoneNumberInput {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("OptInPhoneNumberInput")
-            .field("phone_number", &Shown(true))
+            .field("phone_number", &RedactedMember(true))
             .finish()
     }
 }
@@ -427,7 +427,7 @@ impl fmt::Debug for PublishInput {
             .debug_struct("PublishInput")
             .field("topic_arn", &self.topic_arn)
             .field("target_arn", &self.target_arn)
-            .field("phone_number", &Shown(self.phone_number.is_some()))
+            .field("phone_number", &RedactedMember(self.phone_number.is_some()))
             .field("message", &self.message)
             .field("subject", &self.subject)
             .field("message_structure", &self.message_structure)

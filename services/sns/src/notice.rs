@@ -7,26 +7,26 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
-/// The type of messages from publishers. The other types belong to [`Link`].
+/// The type of messages from publishers. The other types belong to [`ConfirmationLink`].
 const NOTIFICATION: &str = "Notification";
 
 /// A message for subscribers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Notice {
+pub(crate) struct SubscriberMessage {
     pub(crate) id: String,
     pub(crate) topic_arn: String,
     pub(crate) subject: Option<String>,
     pub(crate) text: String,
     /// The time of the publication, as text.
     pub(crate) time: String,
-    pub(crate) attributes: BTreeMap<String, Attribute>,
+    pub(crate) attributes: BTreeMap<String, PublishedAttribute>,
     /// The group of messages that keep their order.
     pub(crate) group_id: Option<String>,
     /// The FIFO metadata of a message.
-    pub(crate) fifo: Option<Fifo>,
-    pub(crate) signed: Option<Signed>,
+    pub(crate) fifo: Option<FifoMetadata>,
+    pub(crate) signed: Option<MessageSignature>,
     /// The link of a message about the subscription itself.
-    pub(crate) link: Option<Link>,
+    pub(crate) link: Option<ConfirmationLink>,
     /// Scheme and host of links in the message.
     pub(crate) origin: String,
     /// The trace of the publisher's request.
@@ -35,14 +35,14 @@ pub(crate) struct Notice {
 
 /// An attribute that a publisher gave a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Attribute {
+pub(crate) struct PublishedAttribute {
     /// Such as `String` or `Number`.
     pub(crate) kind: String,
     /// The value. Binary values are in base64.
     pub(crate) value: String,
 }
 
-impl Attribute {
+impl PublishedAttribute {
     /// Whether the value is binary.
     pub(crate) fn is_binary(&self) -> bool {
         self.kind.starts_with("Binary")
@@ -51,14 +51,14 @@ impl Attribute {
 
 /// The FIFO metadata of a message.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Fifo {
+pub(crate) struct FifoMetadata {
     pub(crate) deduplication_id: String,
     pub(crate) sequence_number: String,
 }
 
 /// A signature.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Signed {
+pub(crate) struct MessageSignature {
     /// 1: SHA-1, 2: SHA-256.
     pub(crate) version: String,
     pub(crate) signature: String,
@@ -67,7 +67,7 @@ pub(crate) struct Signed {
 
 /// The link by which a receiver confirms or restores a subscription.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Link {
+pub(crate) struct ConfirmationLink {
     /// `SubscriptionConfirmation` or `UnsubscribeConfirmation`.
     pub(crate) kind: String,
     pub(crate) token: String,
@@ -96,7 +96,7 @@ fn object(members: Vec<(&str, Option<Value>)>) -> String {
     format!("{{{}}}", written.collect::<Vec<_>>().join(","))
 }
 
-impl Notice {
+impl SubscriberMessage {
     /// Returns the type of the message.
     pub(crate) fn kind(&self) -> &str {
         self.link.as_ref().map_or(NOTIFICATION, |link| &link.kind)

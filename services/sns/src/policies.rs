@@ -3,7 +3,9 @@
 use hearth_aws_protocol::model::Operation;
 use hearth_core::Arn;
 use hearth_core::policy::Policy;
-use hearth_kit::{Checked, Context, Error, Found, Identity, KeyUse, Members, Question};
+use hearth_kit::{
+    AccessQuery, AuthorizeFuture, Context, Error, Identity, InputMembers, KeyUse, StoredDocument,
+};
 use serde_json::{Value, json};
 
 use crate::arn::{self, TopicArn};
@@ -45,15 +47,15 @@ pub(crate) fn check(text: &str, arn: &str) -> Result<(), Error> {
 pub(crate) fn authorize<'a>(
     cx: &'a Context,
     operation: &'static Operation,
-    members: &'a Members,
-) -> Checked<'a> {
+    members: &'a InputMembers,
+) -> AuthorizeFuture<'a> {
     Box::pin(async move {
         // The token is the permission to confirm.
         if cx.caller.is_root() && is_own(cx, members) || operation.name == "ConfirmSubscription" {
             return Ok(());
         }
         let named = |member: &str| members.named.get(member).and_then(Value::as_str);
-        let topic = arn::named(named("TopicArn"), named("TargetArn"))?;
+        let topic = arn::topic_member(named("TopicArn"), named("TargetArn"))?;
         let topic = topic.map(|(_, arn)| arn).or_else(|| named("ResourceArn"));
         // A malformed ARN gets its error from the handler.
         let topic = match (topic, named("SubscriptionArn")) {
@@ -72,7 +74,7 @@ pub(crate) fn authorize<'a>(
             };
             return cx.permissions.check(&action, &resource);
         };
-        let home = topic.home(cx);
+        let home = topic.owner_context(cx);
         let view = view(&home, &topic.name).await?;
         let resource = &arn_of(&home, &topic.name);
         // The default policy matters only for services. The account's own callers need their policies.
@@ -80,7 +82,7 @@ pub(crate) fn authorize<'a>(
         let default = is_service.then(|| default_policy(resource, topic.account.as_str()));
         let default: Option<Policy> = default.and_then(|one| serde_json::from_value(one).ok());
         let own = view.as_ref().and_then(|view| view.policy.as_ref());
-        let question = Question {
+        let question = AccessQuery {
             action: &action,
             resource,
             policy: own.or(default.as_ref()),
@@ -88,7 +90,7 @@ pub(crate) fn authorize<'a>(
             context: &[],
         };
         // The root user needs no check for its own resources. Other accounts' topics must allow it.
-        if cx.caller.is_root() && !cx.permissions.is_let(&question) {
+        if cx.caller.is_root() && !cx.permissions.resource_policy_allows(&question) {
             let text = format!(
                 "User: {} is not authorized to perform: {} on resource: {}",
                 cx.caller.arn(),
@@ -97,7 +99,7 @@ pub(crate) fn authorize<'a>(
             );
             return Err(Error::access_denied(text));
         }
-        cx.permissions.ask(&question)
+        cx.permissions.check_access(&question)
     })
 }
 
@@ -117,7 +119,7 @@ pub(crate) async fn check_key(
         .await;
     checked.map_err(|failure| {
         let code = match failure.code.as_str() {
-            _ if failure.is_passing() => codes::KMS_THROTTLING,
+            _ if failure.is_retryable() => codes::KMS_THROTTLING,
             "DisabledException" => codes::KMS_DISABLED,
             "NotFoundException" => codes::KMS_NOT_FOUND,
             "KMSInvalidStateException" => codes::KMS_INVALID_STATE,
@@ -128,7 +130,7 @@ pub(crate) async fn check_key(
 }
 
 /// Whether a request names no topic of another account.
-fn is_own(cx: &Context, members: &Members) -> bool {
+fn is_own(cx: &Context, members: &InputMembers) -> bool {
     let mut arns = ["TopicArn", "TargetArn", "ResourceArn", "SubscriptionArn"]
         .iter()
         .filter_map(|member| members.named.get(*member)?.as_str());
@@ -153,9 +155,9 @@ async fn change(
     arn: &TopicArn,
     change: impl Fn(&mut Vec<Value>) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let cx = &arn.home(cx);
+    let cx = &arn.owner_context(cx);
     let topic_arn = arn_of(cx, &arn.name);
-    let changed = cx.update(&arn.name, |found: &mut Found<Topic>| {
+    let changed = cx.update(&arn.name, |found: &mut StoredDocument<Topic>| {
         let attributes = &mut found.value.attributes;
         let own = attributes
             .get("Policy")
@@ -195,7 +197,7 @@ pub(crate) async fn add_permission(cx: &Context, input: AddPermissionInput) -> R
         "Effect": "Allow",
         "Principal": {"AWS": one_or_many(principals)},
         "Action": one_or_many(actions.iter().map(|action| format!("SNS:{action}")).collect()),
-        "Resource": arn_of(&arn.home(cx), &arn.name),
+        "Resource": arn_of(&arn.owner_context(cx), &arn.name),
     });
     change(cx, &arn, |statements| {
         if !actions.iter().all(is_known) {

@@ -8,18 +8,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
-use hearth_kit::deliveries::{Attempt, Outcome};
-use hearth_kit::{Context, Error, Found};
+use hearth_kit::deliveries::{DeliveryAttempt, DeliveryOutcome};
+use hearth_kit::{Context, Error, StoredDocument};
 use sha2::{Digest as _, Sha256};
 
 use crate::arn::TopicArn;
 use crate::documents::{Subscription, SubscriptionView, TopicView};
-use crate::entries::{self, Entry};
+use crate::entries::{self, PublishedMessage};
 use crate::model::{
     BatchResultErrorEntry, PublishBatchInput, PublishBatchResponse, PublishBatchResultEntry,
     PublishInput, PublishResponse, codes,
 };
-use crate::notice::{Fifo, Notice, time};
+use crate::notice::{FifoMetadata, SubscriberMessage, time};
 use crate::topics::arn_of;
 use crate::{arn, deliver, endpoints, filters, invalid, metrics, no_topic, policies, push, signer};
 
@@ -45,7 +45,7 @@ impl Sequence {
 }
 
 /// A topic with its subscribers.
-struct Target {
+struct PublishTarget {
     home: Context,
     topic_arn: String,
     view: Arc<TopicView>,
@@ -53,8 +53,8 @@ struct Target {
     subscriptions: Vec<(String, Arc<SubscriptionView>)>,
 }
 
-async fn target(cx: &Context, arn: TopicArn) -> Result<Target, Error> {
-    let home = arn.home(cx);
+async fn target(cx: &Context, arn: TopicArn) -> Result<PublishTarget, Error> {
+    let home = arn.owner_context(cx);
     let is_known = home.watched::<crate::documents::Topic>(&arn.name).is_some();
     let view = policies::view(&home, &arn.name)
         .await?
@@ -68,13 +68,13 @@ async fn target(cx: &Context, arn: TopicArn) -> Result<Target, Error> {
             .mirror()
             .all::<Subscription>(home.account(), &prefix);
     } else {
-        let add = |found: Found<Subscription>| {
+        let add = |found: StoredDocument<Subscription>| {
             subscriptions.push((found.name, Arc::new(SubscriptionView::of(found.value))));
         };
         home.each(&prefix, add).await?;
     }
     subscriptions.retain(|(_, view)| view.subscription.is_served());
-    Ok(Target {
+    Ok(PublishTarget {
         topic_arn: arn_of(&home, &arn.name),
         home,
         view,
@@ -82,19 +82,19 @@ async fn target(cx: &Context, arn: TopicArn) -> Result<Target, Error> {
     })
 }
 
-impl Target {
+impl PublishTarget {
     /// Returns the message without its text and signature.
-    fn notice(&self, entry: &Entry) -> Notice {
+    fn notice(&self, entry: &PublishedMessage) -> SubscriberMessage {
         let cx = &self.home;
         let now = cx.platform.unix_ms();
-        let fifo = self.view.topic.is_fifo().then(|| Fifo {
+        let fifo = self.view.topic.is_fifo().then(|| FifoMetadata {
             deduplication_id: entry
                 .deduplication_id
                 .clone()
                 .unwrap_or_else(|| hex::encode(Sha256::digest(&entry.text))),
             sequence_number: cx.part::<Sequence>().next(now),
         });
-        Notice {
+        SubscriberMessage {
             id: cx.uuid(),
             topic_arn: self.topic_arn.clone(),
             subject: entry.subject.clone(),
@@ -111,7 +111,10 @@ impl Target {
     }
 
     /// Returns the subscribers whose filters match a message, each with the text for its protocol.
-    fn wanted<'a>(&'a self, entry: &'a Entry) -> Vec<(&'a str, &'a Subscription, &'a str)> {
+    fn matching_subscribers<'a>(
+        &'a self,
+        entry: &'a PublishedMessage,
+    ) -> Vec<(&'a str, &'a Subscription, &'a str)> {
         let attributes = filters::object(&entry.attributes);
         let all = self.subscriptions.iter().map(|(name, view)| {
             let text = entry.text_for(&view.subscription.protocol);
@@ -132,7 +135,7 @@ impl Target {
     }
 
     /// Returns the bytes of a message with a text. Messages of FIFO topics have no signature.
-    async fn signed(&self, notice: &Notice, text: &str) -> Result<Bytes, Error> {
+    async fn signed_payload(&self, notice: &SubscriberMessage, text: &str) -> Result<Bytes, Error> {
         let mut notice = notice.clone();
         text.clone_into(&mut notice.text);
         if notice.fifo.is_none() {
@@ -144,21 +147,21 @@ impl Target {
     }
 
     /// Delivers a message to all matching subscribers.
-    async fn publish(&self, entry: &Entry) -> Result<PublishResponse, Error> {
+    async fn publish(&self, entry: &PublishedMessage) -> Result<PublishResponse, Error> {
         let notice = self.notice(entry);
-        let wanted = self.wanted(entry);
+        let wanted = self.matching_subscribers(entry);
         let bytes = f64::from(u32::try_from(entry.text.len()).unwrap_or(u32::MAX));
         let published = [
             ("NumberOfMessagesPublished", "Count", 1.0),
             ("PublishSize", "Bytes", bytes),
         ];
         metrics::count(&self.home, &self.topic_arn, &published);
-        metrics::used(&self.home, &self.topic_arn, entry.text.len());
+        metrics::record_usage(&self.home, &self.topic_arn, entry.text.len());
         // Subscribers with the same text share the signature.
         let mut payloads: BTreeMap<&str, Bytes> = BTreeMap::new();
         for (_, _, text) in &wanted {
             if !payloads.contains_key(text) {
-                payloads.insert(text, self.signed(&notice, text).await?);
+                payloads.insert(text, self.signed_payload(&notice, text).await?);
             }
         }
         let mut sending: Vec<BoxFuture<'_, Result<(), Error>>> = Vec::new();
@@ -176,19 +179,21 @@ impl Target {
 
     async fn send(
         &self,
-        notice: &Notice,
+        notice: &SubscriberMessage,
         name: &str,
         subscription: &Subscription,
         payload: Bytes,
     ) -> Result<(), Error> {
-        let delivery = deliver::delivery(name, (notice, payload), None)?;
+        let delivery = deliver::delivery(name, notice, payload, None)?;
         match &notice.fifo {
-            None if endpoints::is_web(&subscription.protocol) => self.home.promise(delivery).await,
+            None if endpoints::is_web(&subscription.protocol) => {
+                self.home.enqueue_delivery(delivery).await
+            }
             None => self.home.deliver(delivery, deliver::attempt).await,
             // The queue deduplicates, and a later message must not overtake this one. So the
             // publisher retries after a transient failure.
             Some(_) if subscription.endpoint.ends_with(".fifo") => {
-                let attempt = Attempt {
+                let attempt = DeliveryAttempt {
                     id: notice.id.clone(),
                     to: delivery.to,
                     details: delivery.details,
@@ -197,8 +202,8 @@ impl Target {
                     age: std::time::Duration::ZERO,
                 };
                 match deliver::attempt(&self.home, &attempt).await {
-                    Outcome::Done | Outcome::Failed { .. } => Ok(()),
-                    Outcome::Again { .. } | Outcome::Retry { .. } => {
+                    DeliveryOutcome::Done | DeliveryOutcome::Failed { .. } => Ok(()),
+                    DeliveryOutcome::Again { .. } | DeliveryOutcome::Retry { .. } => {
                         let text = "A subscribed queue does not answer. Try again.";
                         Err(Error::new(codes::INTERNAL_ERROR, text))
                     }
@@ -209,7 +214,7 @@ impl Target {
                 let id = format!("{}\n{name}\n{}", notice.topic_arn, fifo.deduplication_id);
                 let id = hex::encode(Sha256::digest(id));
                 let at_once = std::time::Duration::ZERO;
-                self.home.promise_once(id, at_once, delivery).await
+                self.home.enqueue_delivery_once(id, at_once, delivery).await
             }
         }
     }
@@ -221,12 +226,13 @@ fn receiver(cx: &Context, input: &PublishInput) -> Result<TopicArn, Error> {
         let is_number = number.strip_prefix('+').is_some_and(|digits| {
             (2..=15).contains(&digits.len()) && digits.bytes().all(|byte| byte.is_ascii_digit())
         });
-        return Err(invalid(match is_number {
-            true => "PhoneNumber Reason: Hearth sends no text messages".to_owned(),
-            false => format!("PhoneNumber Reason: {number} is not valid to publish to"),
+        return Err(invalid(if is_number {
+            "PhoneNumber Reason: Hearth sends no text messages".to_owned()
+        } else {
+            format!("PhoneNumber Reason: {number} is not valid to publish to")
         }));
     }
-    let named = arn::named(input.topic_arn.as_deref(), input.target_arn.as_deref())?;
+    let named = arn::topic_member(input.topic_arn.as_deref(), input.target_arn.as_deref())?;
     let Some((member, arn)) = named else {
         let text = "TopicArn or TargetArn Reason: no value for required parameter";
         return Err(invalid(text));
@@ -237,9 +243,9 @@ fn receiver(cx: &Context, input: &PublishInput) -> Result<TopicArn, Error> {
 pub(crate) async fn publish(cx: &Context, input: PublishInput) -> Result<PublishResponse, Error> {
     let arn = receiver(cx, &input)?;
     if let Some(device) = arn.name.strip_prefix("endpoint/") {
-        return Err(push::refusal(cx, device).await?);
+        return Err(push::device_rejection(cx, device).await?);
     }
-    let entry = Entry::read(input)?;
+    let entry = PublishedMessage::read(input)?;
     let target = target(cx, arn).await?;
     entry.check_order(&target.view.topic)?;
     target.publish(&entry).await

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, Found, New, Stored, too_many_writers};
+use hearth_kit::{Context, DocumentType, Error, NewDocument, StoredDocument, too_many_writers};
 use serde::{Deserialize, Serialize};
 
 use crate::attributes::Attributes;
@@ -49,11 +49,11 @@ const DELETED: usize = 200;
 
 /// An app. Its document has the name `platform/name`. The secret part has the credentials.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct App {
+pub(crate) struct PushApp {
     attributes: Attributes,
 }
 
-impl Stored for App {
+impl DocumentType for PushApp {
     const KIND: &'static str = "sns/app";
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct Device {
     attributes: Attributes,
 }
 
-impl Stored for Device {
+impl DocumentType for Device {
     const KIND: &'static str = "sns/device";
 }
 
@@ -146,16 +146,16 @@ pub(crate) async fn create_application(
     let document = format!("{platform}/{name}");
     for mut plan in cx.attempts() {
         // A second request overwrites the attributes.
-        match cx.get::<App>(&document).await? {
+        match cx.get::<PushApp>(&document).await? {
             Some(found) => plan.unchanged(&found),
             None => {
                 let text = "The account has too many platform applications.";
-                plan.fewer::<App>("", APPS_MAX, invalid(text));
+                plan.require_fewer_than::<PushApp>("", APPS_MAX, invalid(text));
             }
         }
-        plan.write(New {
+        plan.write(NewDocument {
             name: &document,
-            value: &App {
+            value: &PushApp {
                 attributes: attributes.clone(),
             },
             tags: &BTreeMap::new(),
@@ -185,8 +185,8 @@ pub(crate) async fn delete_application(
         }
         if found.is_empty() {
             let text = "The application gets new endpoints. Try again.";
-            plan.none::<Device>(&prefix, Error::new(codes::CONCURRENT_ACCESS, text));
-            plan.remove::<App>(name);
+            plan.require_none::<Device>(&prefix, Error::new(codes::CONCURRENT_ACCESS, text));
+            plan.remove::<PushApp>(name);
         }
         cx.commit(plan).await?;
         if found.is_empty() {
@@ -200,7 +200,7 @@ pub(crate) async fn get_application(
     input: GetPlatformApplicationAttributesInput,
 ) -> Result<GetPlatformApplicationAttributesResponse, Error> {
     let name = document(cx, APP, &input.platform_application_arn)?;
-    let found = cx.get::<App>(name).await?.ok_or_else(no_app)?;
+    let found = cx.get::<PushApp>(name).await?.ok_or_else(no_app)?;
     Ok(GetPlatformApplicationAttributesResponse {
         attributes: Some(found.value.attributes),
     })
@@ -212,7 +212,7 @@ pub(crate) async fn set_application(
 ) -> Result<(), Error> {
     let name = document(cx, APP, &input.platform_application_arn)?;
     let (attributes, secrets) = split(input.attributes);
-    let changed = cx.update(name, |found: &mut Found<App>| {
+    let changed = cx.update(name, |found: &mut StoredDocument<PushApp>| {
         found.value.attributes.extend(attributes.clone());
         let known = found.secret.as_deref().unwrap_or("{}");
         let mut all: Attributes = hearth_core::json::from_str(known).unwrap_or_default();
@@ -228,7 +228,7 @@ pub(crate) async fn list_applications(
     input: ListPlatformApplicationsInput,
 ) -> Result<ListPlatformApplicationsResponse, Error> {
     let after = after(input.next_token.as_deref())?;
-    let show = |found: Found<App>| {
+    let show = |found: StoredDocument<PushApp>| {
         Some(PlatformApplication {
             platform_application_arn: Some(arn_of(cx, &format!("app/{}", found.name))),
             attributes: Some(found.value.attributes),
@@ -274,11 +274,11 @@ pub(crate) async fn create_endpoint(
     attributes.insert("Token".to_owned(), token.clone());
     let name = format!(
         "{app}/{}",
-        subscriptions::id_of_text(&format!("{app}\n{token}"))
+        subscriptions::uuid_from_text(&format!("{app}\n{token}"))
     );
     let arn = arn_of(cx, &format!("endpoint/{name}"));
     for mut plan in cx.attempts() {
-        let app = cx.get::<App>(app).await?.ok_or_else(no_app)?;
+        let app = cx.get::<PushApp>(app).await?.ok_or_else(no_app)?;
         match cx.get::<Device>(&name).await? {
             Some(found) if found.value.attributes == attributes => {}
             Some(_) => {
@@ -290,8 +290,8 @@ pub(crate) async fn create_endpoint(
             None => {
                 plan.unchanged(&app);
                 let full = invalid("The application has too many endpoints.");
-                plan.fewer::<Device>(&format!("{}/", app.name), DEVICES_MAX, full);
-                plan.create(New {
+                plan.require_fewer_than::<Device>(&format!("{}/", app.name), DEVICES_MAX, full);
+                plan.create(NewDocument {
                     name: &name,
                     value: &Device {
                         attributes: attributes.clone(),
@@ -315,7 +315,7 @@ pub(crate) async fn create_endpoint(
 ///
 /// # Errors
 /// The documents cannot be read.
-pub(crate) async fn refusal(cx: &Context, name: &str) -> Result<Error, Error> {
+pub(crate) async fn device_rejection(cx: &Context, name: &str) -> Result<Error, Error> {
     let found = cx.get::<Device>(name).await?;
     let why = match found.map(|found| found.value.attributes) {
         None => "No endpoint found for the target arn specified",
@@ -356,7 +356,7 @@ pub(crate) async fn set_endpoint(
     let name = document(cx, DEVICE, &input.endpoint_arn)?;
     let attributes = input.attributes;
     check_device(&attributes)?;
-    let changed = cx.update(name, |found: &mut Found<Device>| {
+    let changed = cx.update(name, |found: &mut StoredDocument<Device>| {
         found.value.attributes.extend(attributes.clone());
         Ok(())
     });
@@ -368,9 +368,9 @@ pub(crate) async fn list_endpoints(
     input: ListEndpointsByPlatformApplicationInput,
 ) -> Result<ListEndpointsByPlatformApplicationResponse, Error> {
     let app = document(cx, APP, &input.platform_application_arn)?;
-    cx.get::<App>(app).await?.ok_or_else(no_app)?;
+    cx.get::<PushApp>(app).await?.ok_or_else(no_app)?;
     let after = after(input.next_token.as_deref())?;
-    let show = |found: Found<Device>| {
+    let show = |found: StoredDocument<Device>| {
         Some(ShownEndpoint {
             endpoint_arn: Some(arn_of(cx, &format!("endpoint/{}", found.name))),
             attributes: Some(found.value.attributes),

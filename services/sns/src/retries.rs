@@ -16,7 +16,7 @@ const RETRIES_MAX: u32 = 100;
 /// A retry policy. Its phases are, in order: no delay, minimum delay, backoff, and maximum delay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Retries {
+pub(crate) struct DeliveryRetryPolicy {
     /// The minimum delay in seconds.
     min_delay_target: u32,
     /// The maximum delay in seconds.
@@ -41,7 +41,7 @@ enum Backoff {
 }
 
 /// The policy for HTTP endpoints without a policy of their own.
-impl Default for Retries {
+impl Default for DeliveryRetryPolicy {
     fn default() -> Self {
         Self {
             min_delay_target: 20,
@@ -55,7 +55,7 @@ impl Default for Retries {
     }
 }
 
-impl Retries {
+impl DeliveryRetryPolicy {
     /// The policy for functions and queues: "100,015 times, over 23 days".
     pub(crate) const OF_SERVICES: Self = Self {
         min_delay_target: 1,
@@ -68,12 +68,12 @@ impl Retries {
     };
 
     /// Reads the `DeliveryPolicy` of a topic.
-    pub(crate) fn of_topic(text: &str) -> Result<Self, String> {
+    pub(crate) fn from_topic_policy(text: &str) -> Result<Self, String> {
         Self::read(text, "/http/defaultHealthyRetryPolicy")
     }
 
     /// Reads the `DeliveryPolicy` of a subscription.
-    pub(crate) fn of_subscription(text: &str) -> Result<Self, String> {
+    pub(crate) fn from_subscription_policy(text: &str) -> Result<Self, String> {
         Self::read(text, "/healthyRetryPolicy")
     }
 
@@ -120,7 +120,7 @@ impl Retries {
             f64::from(self.min_delay_target)
         } else if retry < growing_to {
             let steps = f64::from((growing_to - growing_from).saturating_sub(1).max(1));
-            self.grown(f64::from(retry - growing_from) / steps)
+            self.backoff_delay(f64::from(retry - growing_from) / steps)
         } else {
             f64::from(self.max_delay_target)
         };
@@ -128,7 +128,7 @@ impl Retries {
     }
 
     /// Returns the delay at a fraction of the way from the minimum to the maximum.
-    fn grown(&self, part: f64) -> f64 {
+    fn backoff_delay(&self, part: f64) -> f64 {
         let (least, most) = (
             f64::from(self.min_delay_target),
             f64::from(self.max_delay_target),
@@ -146,7 +146,7 @@ impl Retries {
 mod tests {
     use super::*;
 
-    fn pauses(policy: &Retries, count: u32) -> Vec<Option<u64>> {
+    fn pauses(policy: &DeliveryRetryPolicy, count: u32) -> Vec<Option<u64>> {
         let pauses = (1..=count).map(|failed| policy.pause(failed));
         pauses.map(|pause| Some(pause?.as_secs())).collect()
     }
@@ -155,15 +155,15 @@ mod tests {
     fn phases_follow_each_other() {
         let text = r#"{"healthyRetryPolicy": {"minDelayTarget": 2, "maxDelayTarget": 8, "numRetries": 7,
             "numNoDelayRetries": 1, "numMinDelayRetries": 1, "numMaxDelayRetries": 1}}"#;
-        let policy = Retries::of_subscription(text).unwrap();
+        let policy = DeliveryRetryPolicy::from_subscription_policy(text).unwrap();
         let expected = [0, 2, 2, 4, 6, 8, 8].map(Some);
         assert_eq!(pauses(&policy, 7), expected);
         assert_eq!(policy.pause(8), None);
         assert_eq!(
-            pauses(&Retries::default(), 4),
+            pauses(&DeliveryRetryPolicy::default(), 4),
             [Some(20), Some(20), Some(20), None]
         );
-        let services = &Retries::OF_SERVICES;
+        let services = &DeliveryRetryPolicy::OF_SERVICES;
         assert_eq!(pauses(services, 6), [0, 0, 0, 1, 1, 1].map(Some));
         assert_eq!(
             (pauses(services, 15)[14], services.pause(100_016)),
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn impossible_policies_are_refused() {
+    fn impossible_policies_are_rejected() {
         for own in [
             r#"{"numRetries": 101}"#,
             r#"{"numRetries": 1, "numNoDelayRetries": 2}"#,
@@ -181,7 +181,10 @@ mod tests {
             r#"{"backoffFunction": "none"}"#,
         ] {
             let text = format!(r#"{{"http": {{"defaultHealthyRetryPolicy": {own}}}}}"#);
-            assert!(Retries::of_topic(&text).is_err(), "{own}");
+            assert!(
+                DeliveryRetryPolicy::from_topic_policy(&text).is_err(),
+                "{own}"
+            );
         }
     }
 }

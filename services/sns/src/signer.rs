@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hearth_core::ids::AccountId;
-use hearth_kit::{Context, Error, New, too_many_writers};
+use hearth_kit::{Context, Error, NewDocument, too_many_writers};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rcgen::{CertificateParams, DnType, KeyPair, PKCS_RSA_SHA256, RsaKeySize};
@@ -18,7 +18,7 @@ use sha2::Sha256;
 
 use crate::PRINCIPAL;
 use crate::documents::Certificate;
-use crate::notice::{Notice, Signed};
+use crate::notice::{MessageSignature, SubscriberMessage};
 
 /// The name of the certificate's document. A later key would have a different one.
 const CURRENT: &str = "1";
@@ -43,7 +43,7 @@ fn broken(error: impl std::fmt::Display) -> Error {
 
 /// Generates a key and its certificate. The system's random numbers are used, as for the keys of
 /// nodes. This takes some tens of milliseconds, once for each account.
-fn make() -> Result<(String, String), rcgen::Error> {
+fn generate_certificate() -> Result<(String, String), rcgen::Error> {
     let key = KeyPair::generate_rsa_for(&PKCS_RSA_SHA256, RsaKeySize::_2048)?;
     let mut params = CertificateParams::new(vec![PRINCIPAL.to_owned()])?;
     params
@@ -73,9 +73,9 @@ async fn signer(home: &Context) -> Result<Arc<Signer>, Error> {
             signers.insert(home.account().clone(), Arc::clone(&signer));
             return Ok(signer);
         }
-        let (secret, pem) = make().map_err(broken)?;
+        let (secret, pem) = generate_certificate().map_err(broken)?;
         let id = home.uuid().replace('-', "");
-        plan.create(New {
+        plan.create(NewDocument {
             name: CURRENT,
             value: &Certificate { id, pem },
             tags: &BTreeMap::new(),
@@ -87,7 +87,11 @@ async fn signer(home: &Context) -> Result<Arc<Signer>, Error> {
 }
 
 /// Signs a message. `version` is the topic's `SignatureVersion`.
-pub(crate) async fn sign(home: &Context, notice: &Notice, version: &str) -> Result<Signed, Error> {
+pub(crate) async fn sign(
+    home: &Context,
+    notice: &SubscriberMessage,
+    version: &str,
+) -> Result<MessageSignature, Error> {
     let signer = signer(home).await?;
     let mut seed = [0; 32];
     home.platform.fill_random(&mut seed);
@@ -104,7 +108,7 @@ pub(crate) async fn sign(home: &Context, notice: &Notice, version: &str) -> Resu
             .pkcs1v15_sign_with_rng::<Sha1, _>(&mut random, text.as_bytes()),
     };
     let (origin, id) = (&notice.origin, &signer.id);
-    Ok(Signed {
+    Ok(MessageSignature {
         version: version.to_owned(),
         signature: STANDARD.encode(signature.map_err(broken)?),
         certificate_url: format!("{origin}/SimpleNotificationService-{id}.pem"),

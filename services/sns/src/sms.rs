@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, New, Stored, too_many_writers};
+use hearth_kit::{Context, DocumentType, Error, NewDocument, too_many_writers};
 use serde::{Deserialize, Serialize};
 
 use crate::attributes::Attributes;
@@ -26,11 +26,11 @@ const KNOWN: [(&str, Option<&str>); 6] = [
 
 /// The settings of an account that differ from their defaults.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Settings {
+pub(crate) struct SmsSettings {
     attributes: Attributes,
 }
 
-impl Stored for Settings {
+impl DocumentType for SmsSettings {
     const KIND: &'static str = "sns/sms";
 }
 
@@ -50,9 +50,10 @@ fn check(name: &str, value: &str) -> Result<(), String> {
         _ if KNOWN.iter().any(|(known, _)| *known == name) => true,
         _ => return Err(format!("{name} is not a valid attribute")),
     };
-    match is_valid {
-        true => Ok(()),
-        false => Err(format!("{name} is invalid")),
+    if is_valid {
+        Ok(())
+    } else {
+        Err(format!("{name} is invalid"))
     }
 }
 
@@ -66,13 +67,13 @@ pub(crate) async fn set(
         checked.map_err(|why| Error::new(codes::INVALID_PARAMETER, why))?;
     }
     for mut plan in cx.attempts() {
-        let found = cx.get::<Settings>(NAME).await?;
+        let found = cx.get::<SmsSettings>(NAME).await?;
         if let Some(found) = &found {
             plan.unchanged(found);
         }
         let mut settings = found.map(|found| found.value).unwrap_or_default();
         settings.attributes.extend(wanted.clone());
-        plan.write(New {
+        plan.write(NewDocument {
             name: NAME,
             value: &settings,
             tags: &BTreeMap::new(),
@@ -93,7 +94,7 @@ pub(crate) async fn get(
         .iter()
         .filter_map(|(name, value)| Some(((*name).to_owned(), value.as_ref()?.to_string())));
     let mut shown: Attributes = defaults.collect();
-    let found = cx.get::<Settings>(NAME).await?;
+    let found = cx.get::<SmsSettings>(NAME).await?;
     shown.extend(
         found
             .map(|found| found.value.attributes)

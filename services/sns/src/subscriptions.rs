@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, Found, New, Target, too_many_writers};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, Target, too_many_writers};
 use sha2::{Digest as _, Sha256};
 
 use crate::arn::{self, TopicArn};
 use crate::attributes::{self, Attributes, ROLE};
-use crate::deliver::{self, Occasion};
-use crate::documents::{Cancelled, SUBSCRIPTIONS_MAX, Subscription, Topic};
+use crate::deliver::{self, ConfirmationKind};
+use crate::documents::{CancelledSubscription, SUBSCRIPTIONS_MAX, Subscription, Topic};
 use crate::endpoints;
 use crate::model::{
     ConfirmSubscriptionInput, ConfirmSubscriptionResponse, GetSubscriptionAttributesInput,
@@ -32,11 +32,11 @@ const FORGOTTEN: usize = 100;
 /// Returns the id of a subscription. The same receiver of the same topic has the same id, so that
 /// no receiver has two subscriptions.
 fn id_of(topic: &Topic, protocol: &str, endpoint: &str) -> String {
-    id_of_text(&format!("{}\n{protocol}\n{endpoint}", topic.id))
+    uuid_from_text(&format!("{}\n{protocol}\n{endpoint}", topic.id))
 }
 
 /// Derives a UUID-formatted id from a string.
-pub(crate) fn id_of_text(text: &str) -> String {
+pub(crate) fn uuid_from_text(text: &str) -> String {
     let hex = hex::encode(&Sha256::digest(text)[..16]);
     let parts = [
         &hex[..8],
@@ -71,14 +71,14 @@ fn id_in(token: &str) -> Result<String, Error> {
     Ok(parts.join("-"))
 }
 
-fn settings(asked: &Attributes, is_fifo: bool) -> Result<Attributes, Error> {
+fn settings(request: &Attributes, is_fifo: bool) -> Result<Attributes, Error> {
     let mut wanted = Attributes::new();
     // The filter scope determines which filter format is valid.
-    let (scope, others): (Vec<_>, Vec<_>) = asked
+    let (scope, others): (Vec<_>, Vec<_>) = request
         .iter()
         .partition(|(name, _)| *name == "FilterPolicyScope");
     for (name, value) in scope.into_iter().chain(others) {
-        let set = attributes::set_on_subscription(&mut wanted, (name, value), is_fifo);
+        let set = attributes::set_on_subscription(&mut wanted, name, value, is_fifo);
         set.map_err(|why| invalid(format!("Attributes Reason: {why}")))?;
     }
     Ok(wanted)
@@ -100,10 +100,10 @@ pub(crate) async fn subscribe(
     let (arn, topic) = topics::find(cx, "TopicArn", &input.topic_arn).await?;
     let (protocol, endpoint) = (input.protocol, input.endpoint.unwrap_or_default());
     let is_fifo = topic.value.is_fifo();
-    let asked = input.attributes.unwrap_or_default();
-    let wanted = settings(&asked, endpoint.ends_with(".fifo"))?;
+    let request = input.attributes.unwrap_or_default();
+    let wanted = settings(&request, endpoint.ends_with(".fifo"))?;
     let is_trusted = endpoints::check(&protocol, &endpoint, is_fifo, cx.account())?;
-    let home = &arn.home(cx);
+    let home = &arn.owner_context(cx);
     if protocol == "firehose" {
         let role = wanted.get(ROLE).map_or("", String::as_str);
         check_role(cx, role, &topics::arn_of(home, &arn.name))?;
@@ -122,30 +122,40 @@ pub(crate) async fn subscribe(
         is_authenticated: is_trusted,
         is_guarded: false,
     };
-    let subscription = make(home, (&arn, &topic), &name, (new, &asked)).await?;
+    let subscription = create_subscription(home, &arn, &topic, &name, new, &request).await?;
     let is_pending = !subscription.is_confirmed;
     if is_pending {
-        deliver::ask(home, &arn, &name, &subscription, Occasion::Subscribed).await?;
+        deliver::request_confirmation(
+            home,
+            &arn,
+            &name,
+            &subscription,
+            ConfirmationKind::Subscribed,
+        )
+        .await?;
     }
     let must_wait = is_pending && input.return_subscription_arn != Some(true);
     Ok(SubscribeResponse {
-        subscription_arn: Some(match must_wait {
-            true => "pending confirmation".to_owned(),
-            false => full_arn(home, &name),
+        subscription_arn: Some(if must_wait {
+            "pending confirmation".to_owned()
+        } else {
+            full_arn(home, &name)
         }),
     })
 }
 
 /// Stores a subscription, or returns the one that the receiver has already.
-async fn make(
+async fn create_subscription(
     home: &Context,
-    (arn, topic): (&TopicArn, &Found<Topic>),
+    arn: &TopicArn,
+    topic: &StoredDocument<Topic>,
     name: &str,
-    (new, asked): (Subscription, &Attributes),
+    new: Subscription,
+    request: &Attributes,
 ) -> Result<Subscription, Error> {
     for mut plan in home.attempts() {
         if let Some(found) = home.get::<Subscription>(name).await? {
-            if attributes::agree(&found.value.attributes, asked, &new.attributes) {
+            if attributes::attributes_match(&found.value.attributes, request, &new.attributes) {
                 return Ok(found.value);
             }
             let text = "Attributes Reason: Subscription already exists with different attributes";
@@ -156,8 +166,8 @@ async fn make(
         plan.unchanged(&current.ok_or_else(no_topic)?);
         let text = "The topic has too many subscriptions.";
         let full = Error::new(codes::SUBSCRIPTION_LIMIT_EXCEEDED, text);
-        plan.fewer::<Subscription>(&format!("{}/", arn.name), SUBSCRIPTIONS_MAX, full);
-        plan.create(New {
+        plan.require_fewer_than::<Subscription>(&format!("{}/", arn.name), SUBSCRIPTIONS_MAX, full);
+        plan.create(NewDocument {
             name,
             value: &new,
             tags: &BTreeMap::new(),
@@ -192,9 +202,9 @@ pub(crate) async fn confirm(
     let arn = arn.map_err(|_| invalid("Topic"))?;
     let token = input.token;
     let name = format!("{}/{}", arn.name, id_in(&token)?);
-    let home = &arn.home(cx);
+    let home = &arn.owner_context(cx);
     let is_guarded = is_signed && input.authenticate_on_unsubscribe.as_deref() == Some("true");
-    let changed = home.update(&name, |found: &mut Found<Subscription>| {
+    let changed = home.update(&name, |found: &mut StoredDocument<Subscription>| {
         let subscription = &mut found.value;
         if subscription.token.as_ref() != Some(&token) {
             return Err(invalid("Token"));
@@ -218,12 +228,12 @@ pub(crate) async fn confirm(
 async fn restore(home: &Context, arn: &TopicArn, name: &str, token: &str) -> Result<(), Error> {
     let oldest = home.platform.unix_ms().saturating_sub(RESTORABLE_MS);
     for mut plan in home.attempts() {
-        let cancelled = home.get::<Cancelled>(name).await?;
+        let cancelled = home.get::<CancelledSubscription>(name).await?;
         let topic = home.get::<Topic>(&arn.name).await?;
         let (Some(cancelled), Some(topic)) = (cancelled, topic) else {
             return Err(invalid("Token"));
         };
-        let Cancelled {
+        let CancelledSubscription {
             subscription,
             cancelled_ms,
         } = &cancelled.value;
@@ -234,7 +244,7 @@ async fn restore(home: &Context, arn: &TopicArn, name: &str, token: &str) -> Res
         }
         plan.unchanged(&topic);
         plan.delete(&cancelled);
-        plan.create(New {
+        plan.create(NewDocument {
             name,
             value: subscription,
             tags: &BTreeMap::new(),
@@ -259,7 +269,7 @@ pub(crate) async fn cancel(
     is_signed: bool,
 ) -> Result<(), Error> {
     let (arn, id) = arn::subscription(cx, &input.subscription_arn)?;
-    let (home, name) = (&arn.home(cx), format!("{}/{id}", arn.name));
+    let (home, name) = (&arn.owner_context(cx), format!("{}/{id}", arn.name));
     for mut plan in home.attempts() {
         let Some(found) = home.get::<Subscription>(&name).await? else {
             return Ok(());
@@ -279,14 +289,18 @@ pub(crate) async fn cancel(
             subscription.token = Some(token(cx, &id));
             let now = home.platform.unix_ms();
             let prefix = format!("{}/", arn.name);
-            let (old, _) = home.scan::<Cancelled>(&prefix, None, FORGOTTEN).await?;
-            let is_old = |one: &&Found<Cancelled>| one.value.cancelled_ms + RESTORABLE_MS < now;
+            let (old, _) = home
+                .scan::<CancelledSubscription>(&prefix, None, FORGOTTEN)
+                .await?;
+            let is_old = |one: &&StoredDocument<CancelledSubscription>| {
+                one.value.cancelled_ms + RESTORABLE_MS < now
+            };
             for one in old.iter().filter(is_old).filter(|one| one.name != name) {
-                plan.remove::<Cancelled>(&one.name);
+                plan.remove::<CancelledSubscription>(&one.name);
             }
-            plan.write(New {
+            plan.write(NewDocument {
                 name: &name,
-                value: &Cancelled {
+                value: &CancelledSubscription {
                     subscription: subscription.clone(),
                     cancelled_ms: now,
                 },
@@ -296,7 +310,14 @@ pub(crate) async fn cancel(
         }
         if home.commit(plan).await? {
             if is_notified {
-                deliver::ask(home, &arn, &name, &subscription, Occasion::Unsubscribed).await?;
+                deliver::request_confirmation(
+                    home,
+                    &arn,
+                    &name,
+                    &subscription,
+                    ConfirmationKind::Unsubscribed,
+                )
+                .await?;
             }
             return Ok(());
         }
@@ -309,10 +330,10 @@ pub(crate) async fn get_subscription_attributes(
     input: GetSubscriptionAttributesInput,
 ) -> Result<GetSubscriptionAttributesResponse, Error> {
     let (arn, id) = arn::subscription(cx, &input.subscription_arn)?;
-    let (home, name) = (&arn.home(cx), format!("{}/{id}", arn.name));
+    let (home, name) = (&arn.owner_context(cx), format!("{}/{id}", arn.name));
     let found = home.get::<Subscription>(&name).await?;
     let subscription = found.ok_or_else(no_subscription)?.value;
-    let mut shown = attributes::shown_of_subscription(&subscription);
+    let mut shown = attributes::subscription_attributes(&subscription);
     let own = [
         ("SubscriptionArn", full_arn(home, &name)),
         ("TopicArn", arn_of(home, &arn.name)),
@@ -330,26 +351,27 @@ pub(crate) async fn set_subscription_attributes(
     let (arn, id) = arn::subscription(cx, &input.subscription_arn)?;
     let attribute = input.attribute_name;
     let value = input.attribute_value.unwrap_or_default();
-    let home = &arn.home(cx);
+    let home = &arn.owner_context(cx);
     if attribute == ROLE {
         check_role(cx, &value, &topics::arn_of(home, &arn.name))?;
     }
-    let change = |found: &mut Found<Subscription>| {
+    let change = |found: &mut StoredDocument<Subscription>| {
         let is_fifo = found.value.endpoint.ends_with(".fifo");
         let attributes = &mut found.value.attributes;
-        attributes::set_on_subscription(attributes, (&attribute, &value), is_fifo).map_err(invalid)
+        attributes::set_on_subscription(attributes, &attribute, &value, is_fifo).map_err(invalid)
     };
     let changed = home.update(&format!("{}/{id}", arn.name), change).await?;
     changed.ok_or_else(no_subscription)
 }
 
-fn show(home: &Context, found: &Found<Subscription>) -> Shown {
+fn show(home: &Context, found: &StoredDocument<Subscription>) -> Shown {
     let subscription = &found.value;
     let topic = found.name.split('/').next().unwrap_or_default();
     Shown {
-        subscription_arn: Some(match subscription.is_confirmed {
-            true => full_arn(home, &found.name),
-            false => "PendingConfirmation".to_owned(),
+        subscription_arn: Some(if subscription.is_confirmed {
+            full_arn(home, &found.name)
+        } else {
+            "PendingConfirmation".to_owned()
         }),
         owner: Some(subscription.owner.clone()),
         protocol: Some(subscription.protocol.clone()),
@@ -363,7 +385,7 @@ pub(crate) async fn list_subscriptions(
     input: ListSubscriptionsInput,
 ) -> Result<ListSubscriptionsResponse, Error> {
     let after = after(input.next_token.as_deref())?;
-    let shown = |found: Found<Subscription>| Some(show(cx, &found));
+    let shown = |found: StoredDocument<Subscription>| Some(show(cx, &found));
     let (subscriptions, next_token) = cx.list("", after, PAGE, shown).await?;
     Ok(ListSubscriptionsResponse {
         subscriptions: Some(subscriptions),
@@ -377,8 +399,8 @@ pub(crate) async fn list_subscriptions_by_topic(
 ) -> Result<ListSubscriptionsByTopicResponse, Error> {
     let (arn, _) = topics::find(cx, "TopicArn", &input.topic_arn).await?;
     let after = after(input.next_token.as_deref())?;
-    let home = &arn.home(cx);
-    let shown = |found: Found<Subscription>| Some(show(home, &found));
+    let home = &arn.owner_context(cx);
+    let shown = |found: StoredDocument<Subscription>| Some(show(home, &found));
     let prefix = format!("{}/", arn.name);
     let (subscriptions, next_token) = home.list(&prefix, after, PAGE, shown).await?;
     Ok(ListSubscriptionsByTopicResponse {

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hearth_aws_protocol::model::Model;
 use hearth_core::ids::AccountId;
-use hearth_kit::{Answer, Context, Error, ErrorCode, Memory, Service, run};
+use hearth_kit::{Context, Error, ErrorCode, InMemoryPlatform, SerializedOutput, Service, run};
 use http::{Request, Response};
 use rsa::PublicKey;
 use rsa::pkcs8::DecodePublicKey as _;
@@ -21,11 +21,11 @@ const ACCOUNT: &str = "123456789012";
 const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function:f";
 
 /// The inputs that a fake service received.
-type Seen = Arc<Mutex<Vec<Value>>>;
+type RecordedInputs = Arc<Mutex<Vec<Value>>>;
 
 /// Creates a fake service with one operation, which records its inputs. Texts with `gone` are for a
 /// resource that does not exist.
-fn fake(name: &str, operation: &'static str, seen: &Seen) -> Service {
+fn fake(name: &str, operation: &'static str, seen: &RecordedInputs) -> Service {
     let any = json!({"shape": "Any"});
     let model = json!({
         "metadata": {"apiVersion": "1", "endpointPrefix": name, "jsonVersion": "1.0", "protocol": "json",
@@ -37,7 +37,7 @@ fn fake(name: &str, operation: &'static str, seen: &Seen) -> Service {
         }}},
     });
     let model: &'static Model = Box::leak(Box::new(Model::read(&model.to_string())));
-    let seen: &'static Seen = Box::leak(Box::new(Arc::clone(seen)));
+    let seen: &'static RecordedInputs = Box::leak(Box::new(Arc::clone(seen)));
     Service::new(model, |_, _, _| Vec::new()).on_each(&[operation], move |_, _, members| {
         Box::pin(async move {
             let input = Value::Object(members.named);
@@ -45,7 +45,7 @@ fn fake(name: &str, operation: &'static str, seen: &Seen) -> Service {
                 return Err(Error::new(codes::RESOURCE_NOT_FOUND, "gone"));
             }
             seen.lock().unwrap().push(input);
-            Ok(Answer {
+            Ok(SerializedOutput {
                 json: r#"{"MessageId": "m"}"#.into(),
                 payload: None,
             })
@@ -53,25 +53,29 @@ fn fake(name: &str, operation: &'static str, seen: &Seen) -> Service {
     })
 }
 
-struct World {
-    memory: Arc<Memory>,
+struct TestEnv {
+    memory: Arc<InMemoryPlatform>,
     service: Service,
     cx: Context,
-    queue: Seen,
-    function: Seen,
+    queue: RecordedInputs,
+    function: RecordedInputs,
     web: Arc<Mutex<Vec<Request<Bytes>>>>,
 }
 
-impl World {
+impl TestEnv {
     fn new() -> Self {
-        let (queue, function, web) = (Seen::default(), Seen::default(), Arc::default());
+        let (queue, function, web) = (
+            RecordedInputs::default(),
+            RecordedInputs::default(),
+            Arc::default(),
+        );
         let services = vec![
             crate::service(),
             fake("sqs", "SendMessage", &queue),
             fake("lambda", "Invoke", &function),
         ];
         let requests: Arc<Mutex<Vec<Request<Bytes>>>> = Arc::clone(&web);
-        let memory = Memory::serving(NOW_MS, services, move |_, request| {
+        let memory = InMemoryPlatform::serving(NOW_MS, services, move |_, request| {
             let mut requests = requests.lock().unwrap();
             requests.push(request);
             let mut response = Response::default();
@@ -96,15 +100,15 @@ impl World {
 
     fn call(&self, operation: &str, input: &Value) -> Result<Value, (ErrorCode, String)> {
         let members = input.as_object().unwrap().clone().into();
-        let answer = run(self.service.call(&self.cx, operation, members));
-        answer
-            .map(|answer| answer.members().into())
+        let response = run(self.service.call(&self.cx, operation, members));
+        response
+            .map(|response| response.members().into())
             .map_err(|error| (error.code(), error.message().to_owned()))
     }
 
     fn ok(&self, operation: &str, input: Value) -> Value {
-        let answer = self.call(operation, &input);
-        answer.unwrap_or_else(|error| panic!("{operation} {input}: {error:?}"))
+        let response = self.call(operation, &input);
+        response.unwrap_or_else(|error| panic!("{operation} {input}: {error:?}"))
     }
 
     fn topic(&self, name: &str, attributes: Value) -> Value {
@@ -145,7 +149,7 @@ fn queue(name: &str) -> String {
 
 #[test]
 fn subscribers_get_the_messages_that_pass_their_filters() {
-    let world = World::new();
+    let world = TestEnv::new();
     let topic = world.topic("t", json!({}));
     world.subscribe(&topic, "lambda", FUNCTION, json!({}));
     let filter = r#"{"kind":["wanted"]}"#;
@@ -189,7 +193,7 @@ fn subscribers_get_the_messages_that_pass_their_filters() {
 
 #[test]
 fn clients_can_check_signatures_with_the_certificate() {
-    let world = World::new();
+    let world = TestEnv::new();
     for version in ["1", "2"] {
         let topic = world.topic(&format!("t{version}"), json!({"SignatureVersion": version}));
         world.subscribe(&topic, "sqs", &queue("q"), json!({}));
@@ -228,14 +232,14 @@ fn clients_can_check_signatures_with_the_certificate() {
 
 #[test]
 fn web_servers_confirm_and_get_messages_again_until_they_take_them() {
-    let world = World::new();
+    let world = TestEnv::new();
     let topic = world.topic("t", json!({}));
     let policy = r#"{"healthyRetryPolicy":{"numRetries":1,"minDelayTarget":5,"maxDelayTarget":5}}"#;
     let attributes = json!({"DeliveryPolicy": policy});
     let subscription = world.subscribe(&topic, "http", "http://example.com/a", attributes);
     let deliver = || {
         for _ in 0..2 {
-            run(world.memory.make_deliveries(world.cx.account()));
+            run(world.memory.run_deliveries(world.cx.account()));
             world.memory.advance(5_000);
         }
         let mut requests = world.web.lock().unwrap();
@@ -255,10 +259,10 @@ fn web_servers_confirm_and_get_messages_again_until_they_take_them() {
         "Publish",
         json!({"TopicArn": topic, "Message": "too early"}),
     );
-    let (status, answer) = world.follow(asked["SubscribeURL"].as_str().unwrap());
+    let (status, response) = world.follow(asked["SubscribeURL"].as_str().unwrap());
     assert!(
-        status == 200 && answer.contains(subscription.as_str().unwrap()),
-        "{answer}"
+        status == 200 && response.contains(subscription.as_str().unwrap()),
+        "{response}"
     );
     world.ok("Publish", json!({"TopicArn": topic, "Message": "hello"}));
     let message = deliver();
@@ -280,7 +284,7 @@ fn web_servers_confirm_and_get_messages_again_until_they_take_them() {
 
 #[test]
 fn messages_for_a_missing_queue_go_to_the_dead_letter_queue() {
-    let world = World::new();
+    let world = TestEnv::new();
     let topic = world.topic("t", json!({}));
     let policy = json!({"deadLetterTargetArn": queue("dead")}).to_string();
     world.subscribe(
@@ -299,7 +303,7 @@ fn messages_for_a_missing_queue_go_to_the_dead_letter_queue() {
 
 #[test]
 fn messages_of_fifo_topics_have_an_order_and_no_duplicates() {
-    let world = World::new();
+    let world = TestEnv::new();
     let topic = world.topic(
         "t.fifo",
         json!({"FifoTopic": "true", "ContentBasedDeduplication": "true"}),
@@ -312,13 +316,13 @@ fn messages_of_fifo_topics_have_an_order_and_no_duplicates() {
             json!({"TopicArn": topic, "Message": "m", "MessageGroupId": "g"}),
         )
     };
-    let numbers =
-        [publish(), publish()].map(|answer| answer["SequenceNumber"].as_str().unwrap().to_owned());
+    let numbers = [publish(), publish()]
+        .map(|response| response["SequenceNumber"].as_str().unwrap().to_owned());
     assert!(
         numbers[0] < numbers[1] && numbers[0].len() == 20,
         "{numbers:?}"
     );
-    run(world.memory.make_deliveries(world.cx.account()));
+    run(world.memory.run_deliveries(world.cx.account()));
     let queued = world.queue.lock().unwrap();
     let of = |name: &str| {
         let all = queued
@@ -338,7 +342,7 @@ fn messages_of_fifo_topics_have_an_order_and_no_duplicates() {
 
 #[test]
 fn impossible_messages_get_awss_errors() {
-    let world = World::new();
+    let world = TestEnv::new();
     let topic = world.topic("t", json!({}));
     let fifo = world.topic("t.fifo", json!({"FifoTopic": "true"}));
     let missing = "arn:aws:sns:us-east-1:123456789012:missing";
@@ -404,7 +408,7 @@ fn impossible_messages_get_awss_errors() {
 
 #[test]
 fn impossible_subscriptions_get_awss_errors() {
-    let world = World::new();
+    let world = TestEnv::new();
     let topic = world.topic("t", json!({}));
     for (operation, input, code, text) in [
         (
@@ -444,7 +448,7 @@ fn impossible_subscriptions_get_awss_errors() {
 
 #[test]
 fn a_deleted_topic_leaves_no_subscriptions() {
-    let world = World::new();
+    let world = TestEnv::new();
     let topic = world.topic("t", json!({}));
     for name in ["a", "b"] {
         world.subscribe(&topic, "sqs", &queue(name), json!({}));
@@ -464,7 +468,7 @@ fn a_deleted_topic_leaves_no_subscriptions() {
 
 #[test]
 fn devices_are_registered_but_get_no_messages() {
-    let world = World::new();
+    let world = TestEnv::new();
     let secrets = json!({"PlatformPrincipal": "p", "PlatformCredential": "c"});
     let app = json!({"Name": "a", "Platform": "ADM", "Attributes": secrets});
     let app = world.ok("CreatePlatformApplication", app)["PlatformApplicationArn"].clone();
@@ -496,10 +500,10 @@ fn devices_are_registered_but_get_no_messages() {
 
 #[test]
 fn messages_for_phones_leave_no_failures() {
-    let world = World::new();
+    let world = TestEnv::new();
     let topic = world.topic("t", json!({}));
     world.subscribe(&topic, "sms", "+4912345", json!({}));
     world.ok("Publish", json!({"TopicArn": topic, "Message": "m"}));
-    run(world.memory.make_deliveries(world.cx.account()));
+    run(world.memory.run_deliveries(world.cx.account()));
     assert_eq!(world.memory.redrive(), [""; 0]);
 }

@@ -1,7 +1,8 @@
 //! Topics: their lifecycle and their attributes.
 
 use hearth_kit::{
-    Context, Error, Found, New, TagError, TagRequest, TagRules, Tags, too_many_writers,
+    Context, Error, NewDocument, StoredDocument, TagError, TagRequest, TagRules, Tags,
+    too_many_writers,
 };
 
 use crate::arn::{self, TopicArn};
@@ -29,16 +30,17 @@ pub(crate) async fn find(
     cx: &Context,
     member: &str,
     arn: &str,
-) -> Result<(TopicArn, Found<Topic>), Error> {
+) -> Result<(TopicArn, StoredDocument<Topic>), Error> {
     let arn = arn::topic(cx, member, arn)?;
-    let found = arn.home(cx).get::<Topic>(&arn.name).await?;
+    let found = arn.owner_context(cx).get::<Topic>(&arn.name).await?;
     Ok((arn, found.ok_or_else(no_topic)?))
 }
 
 fn is_name(name: &str, is_fifo: bool) -> bool {
-    let stem = match is_fifo {
-        true => name.strip_suffix(".fifo").unwrap_or_default(),
-        false => name,
+    let stem = if is_fifo {
+        name.strip_suffix(".fifo").unwrap_or_default()
+    } else {
+        name
     };
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     !stem.is_empty() && name.len() <= 256 && stem.bytes().all(is_plain)
@@ -58,10 +60,10 @@ pub(crate) async fn create_topic(
         return Err(invalid(text));
     }
     let name = input.name;
-    let asked = input.attributes.unwrap_or_default();
+    let request = input.attributes.unwrap_or_default();
     let mut wanted = Attributes::new();
-    for (attribute, value) in &asked {
-        let set = attributes::set_on_topic(&mut wanted, (attribute, value), true);
+    for (attribute, value) in &request {
+        let set = attributes::set_on_topic(&mut wanted, attribute, value, true);
         set.map_err(|why| invalid(format!("Attributes Reason: {why}")))?;
     }
     if !is_name(&name, wanted.contains_key("FifoTopic")) {
@@ -79,7 +81,7 @@ pub(crate) async fn create_topic(
     };
     for mut plan in cx.attempts() {
         if let Some(found) = cx.get::<Topic>(&name).await? {
-            if !attributes::agree(&found.value.attributes, &asked, &topic.attributes) {
+            if !attributes::attributes_match(&found.value.attributes, &request, &topic.attributes) {
                 let text = "Attributes Reason: Topic already exists with different attributes";
                 return Err(invalid(text));
             }
@@ -99,8 +101,8 @@ pub(crate) async fn create_topic(
             codes::TOPIC_LIMIT_EXCEEDED,
             "The account has too many topics.",
         );
-        plan.fewer::<Topic>("", TOPICS_MAX, full);
-        plan.create(New {
+        plan.require_fewer_than::<Topic>("", TOPICS_MAX, full);
+        plan.create(NewDocument {
             name: &name,
             value: &topic,
             tags: &tags,
@@ -118,7 +120,7 @@ pub(crate) async fn create_topic(
 /// Deletes a topic with its subscriptions. A topic that does not exist is not an error.
 pub(crate) async fn delete_topic(cx: &Context, input: DeleteTopicInput) -> Result<(), Error> {
     let arn = arn::topic(cx, "TopicArn", &input.topic_arn)?;
-    let cx = &arn.home(cx);
+    let cx = &arn.owner_context(cx);
     let prefix = format!("{}/", arn.name);
     // The subscriptions are deleted first, so a recreated topic never has old ones.
     loop {
@@ -137,8 +139,8 @@ pub(crate) async fn delete_topic(cx: &Context, input: DeleteTopicInput) -> Resul
             return Ok(());
         };
         let text = "The topic gets new subscriptions. Try again.";
-        let refusal = Error::new(codes::CONCURRENT_ACCESS, text);
-        plan.none::<Subscription>(&prefix, refusal);
+        let rejection = Error::new(codes::CONCURRENT_ACCESS, text);
+        plan.require_none::<Subscription>(&prefix, rejection);
         plan.delete(&topic);
         if cx.commit(plan).await? {
             return Ok(());
@@ -152,16 +154,19 @@ pub(crate) async fn get_topic_attributes(
     input: GetTopicAttributesInput,
 ) -> Result<GetTopicAttributesResponse, Error> {
     let (arn, found) = find(cx, "TopicArn", &input.topic_arn).await?;
-    let cx = &arn.home(cx);
+    let cx = &arn.owner_context(cx);
     let (mut confirmed, mut pending) = (0_u64, 0_u64);
-    let count = |one: Found<Subscription>| match one.value.is_confirmed {
-        true => confirmed += 1,
-        false => pending += 1,
+    let count = |one: StoredDocument<Subscription>| {
+        if one.value.is_confirmed {
+            confirmed += 1
+        } else {
+            pending += 1
+        }
     };
     cx.each::<Subscription>(&format!("{}/", arn.name), count)
         .await?;
     let place = (&*arn_of(cx, &arn.name), arn.account.as_str());
-    let mut shown = attributes::shown_of_topic(&found.value.attributes, place);
+    let mut shown = attributes::derived_topic_attributes(&found.value.attributes, place);
     let counts = [
         ("SubscriptionsConfirmed", confirmed),
         ("SubscriptionsPending", pending),
@@ -180,13 +185,13 @@ pub(crate) async fn set_topic_attributes(
     let arn = arn::topic(cx, "TopicArn", &input.topic_arn)?;
     let name = input.attribute_name;
     let value = input.attribute_value.unwrap_or_default();
-    let cx = &arn.home(cx);
+    let cx = &arn.owner_context(cx);
     if name == "Policy" && !value.is_empty() {
         policies::check(&value, &arn_of(cx, &arn.name))?;
     }
-    let change = |found: &mut Found<Topic>| {
+    let change = |found: &mut StoredDocument<Topic>| {
         let attributes = &mut found.value.attributes;
-        attributes::set_on_topic(attributes, (&name, &value), false).map_err(invalid)
+        attributes::set_on_topic(attributes, &name, &value, false).map_err(invalid)
     };
     let changed = cx.update(&arn.name, change).await?;
     changed.ok_or_else(no_topic)
@@ -197,7 +202,7 @@ pub(crate) async fn list_topics(
     input: ListTopicsInput,
 ) -> Result<ListTopicsResponse, Error> {
     let after = after(input.next_token.as_deref())?;
-    let show = |found: Found<Topic>| {
+    let show = |found: StoredDocument<Topic>| {
         Some(ShownTopic {
             topic_arn: Some(arn_of(cx, &found.name)),
         })
@@ -223,7 +228,7 @@ pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
 pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Error> {
     let arn = arn::topic(cx, "ResourceArn", &request.resource)?;
     let tags = arn
-        .home(cx)
+        .owner_context(cx)
         .apply_tags::<Topic>(&arn.name, &request)
         .await?;
     tags.ok_or_else(|| Error::new(codes::RESOURCE_NOT_FOUND, "Resource does not exist"))

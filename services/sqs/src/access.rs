@@ -1,10 +1,10 @@
 //! Checks that a caller may use a queue. Queue policies authorize services and other accounts.
 
 use hearth_aws_protocol::model::Operation;
-use hearth_kit::{Checked, Context, Error, KeyUse, Members, Question};
+use hearth_kit::{AccessQuery, AuthorizeFuture, Context, Error, InputMembers, KeyUse};
 use serde_json::Value;
 
-use crate::address::Address;
+use crate::address::QueueRef;
 use crate::documents::QueueView;
 use crate::model::codes;
 use crate::{documents, moves};
@@ -23,21 +23,21 @@ const SHARED: [&str; 8] = [
 ];
 
 /// Returns the queue that a request names.
-fn named(cx: &Context, members: &Members) -> Option<Address> {
+fn named_queue(cx: &Context, members: &InputMembers) -> Option<QueueRef> {
     let text = |member: &str| members.named.get(member).and_then(Value::as_str);
     if let Some(url) = text("QueueUrl") {
-        return Address::of_url(cx, url).ok();
+        return QueueRef::from_url(cx, url).ok();
     }
     if let Some(arn) = text("SourceArn") {
-        return Address::of_arn(arn);
+        return QueueRef::from_arn(arn);
     }
     if let Some(handle) = text("TaskHandle") {
         let (_, arn) = moves::read_handle(handle)?;
-        return Address::of_arn(&arn);
+        return QueueRef::from_arn(&arn);
     }
     let owner = text("QueueOwnerAWSAccountId")
         .map_or_else(|| Some(cx.account().clone()), |id| id.parse().ok());
-    Some(Address {
+    Some(QueueRef {
         account: owner?,
         name: text("QueueName")?.to_owned(),
     })
@@ -47,12 +47,12 @@ fn named(cx: &Context, members: &Members) -> Option<Address> {
 pub(crate) fn authorize<'a>(
     cx: &'a Context,
     operation: &'static Operation,
-    members: &'a Members,
-) -> Checked<'a> {
+    members: &'a InputMembers,
+) -> AuthorizeFuture<'a> {
     Box::pin(async move {
         // "Actions such as `SendMessageBatch` need the permission of the single action."
         let action = format!("sqs:{}", operation.name.trim_end_matches("Batch"));
-        match named(cx, members) {
+        match named_queue(cx, members) {
             // For the caller, tasks of other accounts' queues do not exist.
             Some(address)
                 if operation.name.contains("MessageMoveTask")
@@ -60,21 +60,25 @@ pub(crate) fn authorize<'a>(
             {
                 cx.permissions.check(&action, &address.arn(cx))
             }
-            Some(address) => ask(cx, &action, &address).await,
+            Some(address) => check_action(cx, &action, &address).await,
             None => cx.permissions.check(&action, "*"),
         }
     })
 }
 
 /// Checks that the caller may perform an action on a queue.
-pub(crate) async fn ask(cx: &Context, action: &str, address: &Address) -> Result<(), Error> {
+pub(crate) async fn check_action(
+    cx: &Context,
+    action: &str,
+    address: &QueueRef,
+) -> Result<(), Error> {
     let is_own = address.account == *cx.account();
     if is_own && cx.caller.is_root() {
         return Ok(());
     }
     let view = documents::view(cx, address).await?;
     let policy = view.as_ref().and_then(|view| view.policy.as_ref());
-    let question = Question {
+    let question = AccessQuery {
         action,
         resource: &address.arn(cx),
         policy: policy.filter(|_| is_own || SHARED.contains(&action)),
@@ -82,7 +86,7 @@ pub(crate) async fn ask(cx: &Context, action: &str, address: &Address) -> Result
         context: &[],
     };
     // The root user needs no check for its own queues. Other accounts' queues must allow it.
-    if cx.caller.is_root() && !cx.permissions.is_let(&question) {
+    if cx.caller.is_root() && !cx.permissions.resource_policy_allows(&question) {
         let (caller, resource) = (cx.caller.arn(), question.resource);
         let text = format!(
             "User: {caller} is not authorized to perform: {action} on resource: {resource} because no resource-based policy allows the {action} action"
@@ -95,7 +99,7 @@ pub(crate) async fn ask(cx: &Context, action: &str, address: &Address) -> Result
 /// Checks that the caller can use the queue's customer managed key, if it has one.
 pub(crate) async fn check_key(
     cx: &Context,
-    address: &Address,
+    address: &QueueRef,
     view: &QueueView,
     key_use: KeyUse,
 ) -> Result<(), Error> {
@@ -103,12 +107,12 @@ pub(crate) async fn check_key(
         return Ok(());
     };
     let arn = address.arn(cx);
-    let key = address.home(cx).key_arn(key);
+    let key = address.owner_context(cx).key_arn(key);
     let context = [("aws:sqs:arn", arn.as_str())];
     let checked = cx.check_key("sqs", &key, key_use, &context).await;
     checked.map_err(|failure| {
         let code = match failure.code.as_str() {
-            _ if failure.is_passing() => codes::KMS_THROTTLED,
+            _ if failure.is_retryable() => codes::KMS_THROTTLED,
             "DisabledException" => codes::KMS_DISABLED,
             "NotFoundException" => codes::KMS_NOT_FOUND,
             "KMSInvalidStateException" => codes::KMS_INVALID_STATE,

@@ -14,15 +14,15 @@ const FIFO: &str = ".fifo";
 
 /// A queue, by its owner and its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Address {
+pub(crate) struct QueueRef {
     pub(crate) account: AccountId,
     pub(crate) name: String,
 }
 
-impl Address {
+impl QueueRef {
     /// Parses a queue URL: `http://HOST/ACCOUNT/NAME`. The host differs between clients. AWS also
     /// accepts the bare name of a queue in the caller's account.
-    pub(crate) fn of_url(cx: &Context, url: &str) -> Result<Self, Error> {
+    pub(crate) fn from_url(cx: &Context, url: &str) -> Result<Self, Error> {
         if url.is_empty() {
             return Err(missing("QueueUrl"));
         }
@@ -43,7 +43,7 @@ impl Address {
     }
 
     /// Parses the ARN of a queue.
-    pub(crate) fn of_arn(arn: &str) -> Option<Self> {
+    pub(crate) fn from_arn(arn: &str) -> Option<Self> {
         let arn = Arn::parse_for("sqs", arn).filter(|arn| is_name(arn.resource))?;
         Some(Self {
             account: arn.owner()?,
@@ -67,7 +67,7 @@ impl Address {
     }
 
     /// Returns the context in which the owner's documents are read and changed.
-    pub(crate) fn home(&self, cx: &Context) -> Context {
+    pub(crate) fn owner_context(&self, cx: &Context) -> Context {
         cx.in_account(&self.account)
     }
 
@@ -112,7 +112,7 @@ mod tests {
             ("q", Some("q")),
             ("http://h/123456789012/a.b", None),
         ] {
-            let address = Address::read(url, &"123456789012".parse().unwrap());
+            let address = QueueRef::read(url, &"123456789012".parse().unwrap());
             assert_eq!(
                 address.as_ref().map(|one| one.name.as_str()),
                 found,

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use hearth_core::policy::Policy;
 use hearth_kit::Error;
 
-use crate::errors::{invalid, unfit};
+use crate::errors::{invalid, invalid_parameter};
 use crate::model::codes;
-use crate::redrive::{Allowed, Redrive};
+use crate::redrive::{RedriveAllowPolicy, RedrivePolicy};
 
 /// The attributes of a queue by name.
 pub(crate) type Attributes = BTreeMap<String, String>;
 
 /// The values that an attribute can have.
-enum Values {
+enum AllowedValues {
     Number(u64, u64),
     Bool,
     OneOf(&'static [&'static str]),
@@ -22,17 +22,17 @@ enum Values {
 }
 
 /// The definition of an attribute.
-struct Attribute {
+struct AttributeSpec {
     name: &'static str,
-    values: Values,
+    values: AllowedValues,
     /// The default. Empty: the attribute is absent.
     default: &'static str,
     is_of_fifo: bool,
 }
 
-const fn number(name: &'static str, default: &'static str, min: u64, max: u64) -> Attribute {
-    let values = Values::Number(min, max);
-    Attribute {
+const fn number(name: &'static str, default: &'static str, min: u64, max: u64) -> AttributeSpec {
+    let values = AllowedValues::Number(min, max);
+    AttributeSpec {
         name,
         values,
         default,
@@ -40,17 +40,21 @@ const fn number(name: &'static str, default: &'static str, min: u64, max: u64) -
     }
 }
 
-const fn text(name: &'static str) -> Attribute {
-    Attribute {
+const fn text(name: &'static str) -> AttributeSpec {
+    AttributeSpec {
         name,
-        values: Values::Text,
+        values: AllowedValues::Text,
         default: "",
         is_of_fifo: false,
     }
 }
 
-const fn of_fifo(name: &'static str, default: &'static str, values: Values) -> Attribute {
-    Attribute {
+const fn of_fifo(
+    name: &'static str,
+    default: &'static str,
+    values: AllowedValues,
+) -> AttributeSpec {
+    AttributeSpec {
         name,
         values,
         default,
@@ -58,7 +62,7 @@ const fn of_fifo(name: &'static str, default: &'static str, values: Values) -> A
     }
 }
 
-const ATTRIBUTES: [Attribute; 15] = [
+const ATTRIBUTES: [AttributeSpec; 15] = [
     number("DelaySeconds", "0", 0, 900),
     number("MaximumMessageSize", "1048576", 1_024, 1_048_576),
     number("MessageRetentionPeriod", "345600", 60, 1_209_600),
@@ -69,28 +73,28 @@ const ATTRIBUTES: [Attribute; 15] = [
     text("Policy"),
     text("RedriveAllowPolicy"),
     text("RedrivePolicy"),
-    Attribute {
+    AttributeSpec {
         name: "SqsManagedSseEnabled",
-        values: Values::Bool,
+        values: AllowedValues::Bool,
         default: "true",
         is_of_fifo: false,
     },
-    of_fifo("ContentBasedDeduplication", "false", Values::Bool),
+    of_fifo("ContentBasedDeduplication", "false", AllowedValues::Bool),
     of_fifo(
         "DeduplicationScope",
         "queue",
-        Values::OneOf(&["queue", "messageGroup"]),
+        AllowedValues::OneOf(&["queue", "messageGroup"]),
     ),
-    of_fifo("FifoQueue", "true", Values::Bool),
+    of_fifo("FifoQueue", "true", AllowedValues::Bool),
     of_fifo(
         "FifoThroughputLimit",
         "perQueue",
-        Values::OneOf(&["perQueue", "perMessageGroupId"]),
+        AllowedValues::OneOf(&["perQueue", "perMessageGroupId"]),
     ),
 ];
 
-fn find(name: &str, is_fifo: bool) -> Option<&'static Attribute> {
-    let known = |one: &&Attribute| one.name == name && (is_fifo || !one.is_of_fifo);
+fn find(name: &str, is_fifo: bool) -> Option<&'static AttributeSpec> {
+    let known = |one: &&AttributeSpec| one.name == name && (is_fifo || !one.is_of_fifo);
     ATTRIBUTES.iter().find(known)
 }
 
@@ -179,7 +183,7 @@ pub(crate) fn set(attributes: &mut Attributes, changed: Attributes) -> Result<()
     Ok(())
 }
 
-impl Attribute {
+impl AttributeSpec {
     fn check(&self, value: &str) -> Result<String, Error> {
         let name = self.name;
         let invalid = || {
@@ -187,7 +191,7 @@ impl Attribute {
             Error::new(codes::INVALID_ATTRIBUTE_VALUE, text)
         };
         match self.values {
-            Values::Number(min, max) => {
+            AllowedValues::Number(min, max) => {
                 let number = value
                     .parse()
                     .ok()
@@ -196,29 +200,31 @@ impl Attribute {
                     .map(|number: u64| number.to_string())
                     .ok_or_else(invalid)
             }
-            Values::Bool => {
+            AllowedValues::Bool => {
                 let value = value.to_ascii_lowercase();
                 let is_bool = value == "true" || value == "false";
                 is_bool.then_some(value).ok_or_else(invalid)
             }
-            Values::OneOf(values) => {
+            AllowedValues::OneOf(values) => {
                 let is_known = values.contains(&value);
                 is_known.then(|| value.to_owned()).ok_or_else(invalid)
             }
-            Values::Text if value.is_empty() => Ok(String::new()),
-            Values::Text => match name {
+            AllowedValues::Text if value.is_empty() => Ok(String::new()),
+            AllowedValues::Text => match name {
                 "Policy" => {
                     let policy: Result<Policy, _> = hearth_core::json::from_str(value);
                     let is_fit = policy.is_ok_and(|policy| policy.check_size().is_ok());
                     is_fit.then(|| value.to_owned()).ok_or_else(invalid)
                 }
                 "RedrivePolicy" => {
-                    let policy = Redrive::read(value);
-                    let policy = policy.map_err(|reason| unfit(value, name, &reason))?;
+                    let policy = RedrivePolicy::read(value);
+                    let policy =
+                        policy.map_err(|reason| invalid_parameter(value, name, &reason))?;
                     Ok(policy.text())
                 }
                 "RedriveAllowPolicy" => {
-                    Allowed::read(value).map_err(|reason| unfit(value, name, &reason))?;
+                    RedriveAllowPolicy::read(value)
+                        .map_err(|reason| invalid_parameter(value, name, &reason))?;
                     Ok(value.to_owned())
                 }
                 _ => Ok(value.to_owned()),

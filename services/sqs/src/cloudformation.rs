@@ -1,9 +1,9 @@
 //! CloudFormation's resource types of SQS.
 
-use hearth_kit::Failure;
+use hearth_kit::CallError;
 use hearth_kit::cloudformation::{
-    Job, Physical, Provider, Reader, Reading, TagFormat, TagOperations, TagTarget, Type, member,
-    name_conflict, physical, text,
+    PhysicalResource, Provider, ReadOperations, ReadPropertiesFn, ResourceHandlers, ResourceJob,
+    TagFormat, TagOperations, TagTarget, member, name_conflict, physical, text,
 };
 use serde_json::{Map, Value, json};
 
@@ -19,8 +19,8 @@ pub(crate) static PROVIDER: Provider = Provider::new(
 .with_readers(READERS)
 .with_tags(tags);
 
-const TYPES: &[Type] = &[
-    Type {
+const TYPES: &[ResourceHandlers] = &[
+    ResourceHandlers {
         name: "AWS::SQS::Queue",
         attributes: &["Arn", "QueueName", "QueueUrl"],
         create: |job| Box::pin(queue(job)),
@@ -32,14 +32,14 @@ const TYPES: &[Type] = &[
             })
         },
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::SQS::QueuePolicy",
         attributes: &["Id"],
         create: |job| Box::pin(queue_policy(job)),
         update: |job| Box::pin(queue_policy(job)),
         delete: |job| Box::pin(remove_policies(job, job.handle_items("Queues"))),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::SQS::QueueInlinePolicy",
         attributes: &[],
         create: |job| Box::pin(inline_policy(job)),
@@ -49,15 +49,15 @@ const TYPES: &[Type] = &[
 ];
 
 /// Returns the attributes that the template gives a queue. All of them are strings.
-fn attributes(job: &Job<'_>) -> Map<String, Value> {
+fn attributes(job: &ResourceJob<'_>) -> Map<String, Value> {
     let names = job.properties.keys().chain(&job.changed);
     let names = names.filter(|name| !NOT_ATTRIBUTES.contains(&name.as_str()));
-    let names = names.filter(|name| job.is_due(name));
+    let names = names.filter(|name| job.needs_setting(name));
     let attribute = |name: &String| (name.clone(), job.text(name).unwrap_or_default().into());
     names.map(attribute).collect()
 }
 
-async fn queue(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn queue(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let is_fifo = job.text("FifoQueue").as_deref() == Some("true");
     let name = match (job.text("QueueName"), is_fifo) {
         (Some(name), _) => name,
@@ -76,13 +76,13 @@ async fn queue(job: &Job<'_>) -> Result<Physical, Failure> {
         }
     }
     let input = json!({ "QueueName": name, "Attributes": attributes, "tags": job.tag_map() });
-    let answer = job.call("sqs", "CreateQueue", input).await?;
-    let url = member(&answer, "QueueUrl");
+    let response = job.call("sqs", "CreateQueue", input).await?;
+    let url = member(&response, "QueueUrl");
     let attributes = json!({ "Arn": job.cx.arn("sqs", &name), "QueueName": name, "QueueUrl": url });
     Ok(physical(url, attributes, Value::Null))
 }
 
-async fn update_queue(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn update_queue(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let mut changed = attributes(job);
     // A queue has one kind of encryption, and that of SQS is the default.
     if job.is_removed("KmsMasterKeyId") {
@@ -101,13 +101,13 @@ async fn update_queue(job: &Job<'_>) -> Result<Physical, Failure> {
     job.unchanged().await
 }
 
-async fn set_policy(job: &Job<'_>, queue: &Value) -> Result<(), Failure> {
+async fn set_policy(job: &ResourceJob<'_>, queue: &Value) -> Result<(), CallError> {
     let policy = job.property("PolicyDocument").map(text);
     let input = json!({ "QueueUrl": queue, "Attributes": { "Policy": policy } });
     job.call("sqs", "SetQueueAttributes", input).await.map(drop)
 }
 
-async fn remove_policies(job: &Job<'_>, queues: Vec<Value>) -> Result<(), Failure> {
+async fn remove_policies(job: &ResourceJob<'_>, queues: Vec<Value>) -> Result<(), CallError> {
     for queue in queues {
         let input = json!({ "QueueUrl": queue, "Attributes": { "Policy": "" } });
         job.remove("sqs", "SetQueueAttributes", input).await?;
@@ -116,7 +116,7 @@ async fn remove_policies(job: &Job<'_>, queues: Vec<Value>) -> Result<(), Failur
 }
 
 /// Sets the policy of several queues. A queue that the template no longer names loses it.
-async fn queue_policy(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn queue_policy(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let queues = job.items("Queues");
     let id = job.label(80);
     let mut policy = physical(id.as_str(), json!({ "Id": id }), json!({ "Queues": [] }));
@@ -125,7 +125,7 @@ async fn queue_policy(job: &Job<'_>) -> Result<Physical, Failure> {
         policy
             .handle
             .insert("Queues".to_owned(), queues[..=index].into());
-        job.note(&policy);
+        job.record_partial(&policy);
     }
     let mut earlier = job.handle_items("Queues");
     earlier.retain(|queue| !queues.contains(queue));
@@ -134,26 +134,26 @@ async fn queue_policy(job: &Job<'_>) -> Result<Physical, Failure> {
 }
 
 /// Sets the policy of one queue, whose URL is the id of the resource.
-async fn inline_policy(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn inline_policy(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let queue = job.text("Queue").unwrap_or_default();
     set_policy(job, &json!(queue)).await?;
     Ok(physical(queue, json!({}), Value::Null))
 }
 
-const READINGS: &[Reading] =
+const READINGS: &[ReadOperations] =
     &[
-        Reading::new("AWS::SQS::Queue", "sqs", "GetQueueAttributes", "ListQueues")
+        ReadOperations::new("AWS::SQS::Queue", "sqs", "GetQueueAttributes", "ListQueues")
             .inside(&["Attributes"])
-            .named(&[], &[("Arn", "QueueArn")])
-            .tagged("ListQueueTags", "QueueUrl", "QueueUrl")
-            .completed(|_, properties| Box::pin(add_name(properties))),
+            .with_renames(&[], &[("Arn", "QueueArn")])
+            .with_tag_operation("ListQueueTags", "QueueUrl", "QueueUrl")
+            .with_extra_properties(|_, properties| Box::pin(add_name(properties))),
     ];
 
-const READERS: &[(&str, Reader)] = &[("AWS::SQS::QueueInlinePolicy", |job| {
+const READERS: &[(&str, ReadPropertiesFn)] = &[("AWS::SQS::QueueInlinePolicy", |job| {
     Box::pin(read_inline_policy(job))
 })];
 
-fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
+fn tags(job: &ResourceJob<'_>, physical: &PhysicalResource) -> Option<TagTarget> {
     let target = TagOperations {
         format: TagFormat::Map,
         ..TagOperations::named(
@@ -162,18 +162,18 @@ fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
             "QueueUrl",
         )
     }
-    .of(&physical.id);
+    .for_resource(&physical.id);
     (job.kind == "AWS::SQS::Queue").then_some(target)
 }
 
 /// Adds the name, which is the last part of `QueueUrl`.
-async fn add_name(properties: &mut Map<String, Value>) -> Result<(), Failure> {
+async fn add_name(properties: &mut Map<String, Value>) -> Result<(), CallError> {
     let whole = properties.get("QueueUrl").map(text).unwrap_or_default();
     properties.insert("QueueName".to_owned(), whole.rsplit('/').next().into());
     Ok(())
 }
 
-async fn read_inline_policy(job: &Job<'_>) -> Result<Value, Failure> {
+async fn read_inline_policy(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let input = json!({ "QueueUrl": job.text("Queue"), "AttributeNames": ["Policy"] });
     let policy = job
         .fetch("sqs", "GetQueueAttributes", input, "/Attributes/Policy")

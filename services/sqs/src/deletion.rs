@@ -5,13 +5,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hearth_core::store::{Body, Key, Stored};
-use hearth_kit::deliveries::{Delivery, Outcome};
+use hearth_core::store::{DocumentType, JsonBody, Key};
+use hearth_kit::deliveries::{Delivery, DeliveryOutcome};
 use hearth_kit::messages::Target;
-use hearth_kit::{Context, Error, Found, New, Plan, too_many_writers};
+use hearth_kit::{
+    Context, Error, NewDocument, StoredDocument, TransactionBuilder, too_many_writers,
+};
 use serde::{Deserialize, Serialize};
 
-use crate::address::Address;
+use crate::address::QueueRef;
 use crate::documents::Queue;
 use crate::errors::no_queue;
 use crate::model::DeleteQueueRequest;
@@ -23,28 +25,28 @@ const RECEIVER: &str = "deleted:";
 
 /// The tombstone of a deleted queue. Its document has the queue's name.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Deleted {
+struct QueueTombstone {
     /// The time of the deletion, in milliseconds since 1970.
     at_ms: u64,
 }
 
-impl Stored for Deleted {
+impl DocumentType for QueueTombstone {
     const KIND: &'static str = "sqs/deleted";
 }
 
 /// Deletes a queue with its messages. Those that other gateways accept a moment later are deleted
 /// too. If the gateway is lost before that, the messages expire after the retention period.
 pub(crate) async fn delete_queue(cx: &Context, input: DeleteQueueRequest) -> Result<(), Error> {
-    let address = Address::of_url(cx, &input.queue_url)?;
-    let home = address.home(cx);
+    let address = QueueRef::from_url(cx, &input.queue_url)?;
+    let home = address.owner_context(cx);
     for mut plan in home.attempts() {
         let found = home.get::<Queue>(&address.name).await?;
         let found = found.ok_or_else(no_queue)?;
         plan.delete(&found);
         let at_ms = cx.platform.unix_ms();
-        plan.write(New {
+        plan.write(NewDocument {
             name: &address.name,
-            value: &Deleted { at_ms },
+            value: &QueueTombstone { at_ms },
             tags: &BTreeMap::new(),
             secret: None,
         })?;
@@ -55,11 +57,12 @@ pub(crate) async fn delete_queue(cx: &Context, input: DeleteQueueRequest) -> Res
             let purge = Delivery {
                 service: "sqs",
                 to: format!("{RECEIVER}{}", target.key.name),
-                details: Body::of(&()).map_err(|why| Error::internal_failure(why.to_string()))?,
+                details: JsonBody::from_value(&())
+                    .map_err(|why| Error::internal_failure(why.to_string()))?,
                 payload: Bytes::new(),
             };
             let after = Duration::from_millis(2 * MIRRORED_MS);
-            drop(home.promise_once(cx.uuid(), after, purge).await);
+            drop(home.enqueue_delivery_once(cx.uuid(), after, purge).await);
             return Ok(());
         }
     }
@@ -67,8 +70,12 @@ pub(crate) async fn delete_queue(cx: &Context, input: DeleteQueueRequest) -> Res
 }
 
 /// Waits until no gateway knows an earlier queue with a name, and removes its tombstone.
-pub(crate) async fn wait(cx: &Context, plan: &mut Plan, name: &str) -> Result<(), Error> {
-    if let Some(found) = cx.get::<Deleted>(name).await? {
+pub(crate) async fn wait(
+    cx: &Context,
+    plan: &mut TransactionBuilder,
+    name: &str,
+) -> Result<(), Error> {
+    if let Some(found) = cx.get::<QueueTombstone>(name).await? {
         let known_until = found.value.at_ms.saturating_add(MIRRORED_MS);
         let rest = known_until.saturating_sub(cx.platform.unix_ms());
         let rest = Duration::from_millis(rest.min(MIRRORED_MS));
@@ -79,7 +86,7 @@ pub(crate) async fn wait(cx: &Context, plan: &mut Plan, name: &str) -> Result<()
 }
 
 /// Deletes the messages of a deleted queue. Returns `None` if the delivery is for something else.
-pub(crate) async fn attempt(cx: &Context, to: &str) -> Option<Outcome> {
+pub(crate) async fn attempt(cx: &Context, to: &str) -> Option<DeliveryOutcome> {
     let queue = to.strip_prefix(RECEIVER)?;
     let target = Target {
         account: cx.account().clone(),
@@ -87,19 +94,20 @@ pub(crate) async fn attempt(cx: &Context, to: &str) -> Option<Outcome> {
     };
     let purged = cx.platform.messages().purge(&target).await;
     let name = queue.split('/').next().unwrap_or_default();
-    let forgotten = forget(cx, name).await;
-    Some(match purged.is_ok() && forgotten.is_ok() {
-        true => Outcome::Done,
-        false => Outcome::Again {
+    let forgotten = remove_tombstone(cx, name).await;
+    Some(if purged.is_ok() && forgotten.is_ok() {
+        DeliveryOutcome::Done
+    } else {
+        DeliveryOutcome::Again {
             after: Duration::from_secs(5),
-        },
+        }
     })
 }
 
 /// Removes the tombstone of a deletion that all gateways know of.
-async fn forget(cx: &Context, name: &str) -> Result<(), Error> {
+async fn remove_tombstone(cx: &Context, name: &str) -> Result<(), Error> {
     let latest = cx.platform.unix_ms().saturating_sub(MIRRORED_MS);
-    let found: Option<Found<Deleted>> = cx.get(name).await?;
+    let found: Option<StoredDocument<QueueTombstone>> = cx.get(name).await?;
     if let Some(found) = found.filter(|found| found.value.at_ms <= latest) {
         let mut plan = cx.plan();
         plan.delete(&found);

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use hearth_core::policy::Policy;
 use hearth_core::store::Key;
 use hearth_kit::messages::Target;
-use hearth_kit::{Context, Error, Found, Stored, Watched};
+use hearth_kit::{Context, DocumentType, Error, StoredDocument, WatchedDocument};
 use serde::{Deserialize, Serialize};
 
-use crate::address::Address;
+use crate::address::QueueRef;
 use crate::attributes::Attributes;
 use crate::errors::no_queue;
-use crate::redrive::{Allowed, Redrive};
+use crate::redrive::{RedriveAllowPolicy, RedrivePolicy};
 
 /// A queue. Its document has the queue's name, and its tags.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -37,7 +37,7 @@ pub(crate) struct Queue {
 /// A client that resends in the meantime does not create a duplicate.
 const CHANGE_MS: u64 = 60_000;
 
-impl Stored for Queue {
+impl DocumentType for Queue {
     const KIND: &'static str = "sqs/queue";
 }
 
@@ -46,7 +46,7 @@ impl Stored for Queue {
 pub(crate) struct QueueView {
     pub(crate) queue: Queue,
     pub(crate) policy: Option<Policy>,
-    pub(crate) redrive: Option<Redrive>,
+    pub(crate) redrive: Option<RedrivePolicy>,
 }
 
 impl QueueView {
@@ -54,7 +54,7 @@ impl QueueView {
         let text = |name: &str| queue.attributes.get(name);
         // An unreadable policy cannot be stored.
         let policy = text("Policy").and_then(|text| hearth_core::json::from_str(text).ok());
-        let redrive = text("RedrivePolicy").and_then(|text| Redrive::read(text).ok());
+        let redrive = text("RedrivePolicy").and_then(|text| RedrivePolicy::read(text).ok());
         Self {
             policy,
             redrive,
@@ -63,10 +63,10 @@ impl QueueView {
     }
 }
 
-impl Watched for Queue {
+impl WatchedDocument for Queue {
     type View = QueueView;
 
-    fn view(found: Found<Self>) -> QueueView {
+    fn view(found: StoredDocument<Self>) -> QueueView {
         QueueView::of(found.value)
     }
 }
@@ -104,14 +104,14 @@ impl Queue {
     }
 
     /// Returns the rule for the queues that may use this one for dead letters.
-    pub(crate) fn allowed(&self) -> Allowed {
+    pub(crate) fn redrive_allow_policy(&self) -> RedriveAllowPolicy {
         let text = self.attributes.get("RedriveAllowPolicy");
-        let allowed = text.and_then(|text| Allowed::read(text).ok());
+        let allowed = text.and_then(|text| RedriveAllowPolicy::read(text).ok());
         allowed.unwrap_or_default()
     }
 
     /// Returns the target of the queue's messages in the log.
-    pub(crate) fn target(&self, address: &Address) -> Target {
+    pub(crate) fn target(&self, address: &QueueRef) -> Target {
         Target {
             account: address.account.clone(),
             key: Key::new(Self::KIND, format!("{}/{}", address.name, self.id)),
@@ -120,8 +120,11 @@ impl Queue {
 }
 
 /// Returns a queue from the mirror, or from the store if it is new.
-pub(crate) async fn view(cx: &Context, address: &Address) -> Result<Option<Arc<QueueView>>, Error> {
-    let home = address.home(cx);
+pub(crate) async fn view(
+    cx: &Context,
+    address: &QueueRef,
+) -> Result<Option<Arc<QueueView>>, Error> {
+    let home = address.owner_context(cx);
     if let Some(view) = home.watched::<Queue>(&address.name) {
         return Ok(Some(view));
     }
@@ -133,15 +136,18 @@ pub(crate) async fn view(cx: &Context, address: &Address) -> Result<Option<Arc<Q
 ///
 /// # Errors
 /// There is no such queue.
-pub(crate) async fn of_url(cx: &Context, url: &str) -> Result<(Address, Arc<QueueView>), Error> {
-    let address = Address::of_url(cx, url)?;
+pub(crate) async fn queue_by_url(
+    cx: &Context,
+    url: &str,
+) -> Result<(QueueRef, Arc<QueueView>), Error> {
+    let address = QueueRef::from_url(cx, url)?;
     let view = view(cx, &address).await?.ok_or_else(no_queue)?;
     Ok((address, view))
 }
 
 /// The state of a message move task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Status {
+pub(crate) enum MoveTaskState {
     Running,
     Cancelling,
     Cancelled,
@@ -154,7 +160,7 @@ pub(crate) enum Status {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct MoveTask {
     pub(crate) id: String,
-    pub(crate) status: Status,
+    pub(crate) status: MoveTaskState,
     pub(crate) source: String,
     /// The queue that gets the messages. `None`: each message goes back to its own source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -171,6 +177,6 @@ pub(crate) struct MoveTask {
     pub(crate) changed_ms: u64,
 }
 
-impl Stored for MoveTask {
+impl DocumentType for MoveTask {
     const KIND: &'static str = "sqs/move";
 }

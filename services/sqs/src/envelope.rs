@@ -27,7 +27,7 @@ const BYTES: u8 = 2;
 
 /// The details of a message in the log.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Details {
+pub(crate) struct MessageMetadata {
     /// The id of the message, for clients.
     pub(crate) id: String,
     /// The user id of the sender.
@@ -52,7 +52,7 @@ pub(crate) struct Details {
 }
 
 /// Whether a string contains only characters allowed in messages: those of XML.
-pub(crate) fn is_clean(text: &str) -> bool {
+pub(crate) fn has_valid_chars(text: &str) -> bool {
     let is_fit = |c: char| {
         matches!(c, '\t' | '\n' | '\r') || ((' '..'\u{fffe}').contains(&c) || c > '\u{ffff}')
     };
@@ -104,19 +104,19 @@ fn content<'a>(
     kind: &str,
     value: &'a MessageAttributeValue,
 ) -> Result<(u8, &'a [u8]), Error> {
-    let refuse = |reason: &str| Err(invalid(format!("The message attribute '{name}' {reason}")));
+    let reject = |reason: &str| Err(invalid(format!("The message attribute '{name}' {reason}")));
     let prefix = kind.split('.').next().unwrap_or_default();
     let content = match prefix {
-        "" => return refuse("must contain a non-empty message attribute type."),
+        "" => return reject("must contain a non-empty message attribute type."),
         "String" | "Number" => {
             let text = value.string_value.as_deref().unwrap_or_default();
-            if !is_clean(text) {
-                return refuse(
+            if !has_valid_chars(text) {
+                return reject(
                     "has an invalid value. Reason: It has characters that messages cannot have.",
                 );
             }
             if prefix == "Number" && !text.is_empty() && text.parse::<f64>().is_err() {
-                return refuse("with type 'Number' must use a valid number format.");
+                return reject("with type 'Number' must use a valid number format.");
             }
             (TEXT, text.as_bytes())
         }
@@ -128,13 +128,13 @@ fn content<'a>(
                 .map_or(&[][..], |blob| &blob[..]),
         ),
         _ => {
-            return refuse(
+            return reject(
                 "has an invalid message attribute type, the set of supported type prefixes is Binary, Number, and String.",
             );
         }
     };
     if content.1.is_empty() {
-        return refuse(&format!(
+        return reject(&format!(
             "must contain a non-empty message attribute value for message attribute type '{kind}'."
         ));
     }
@@ -159,9 +159,10 @@ fn next(bytes: &mut Bytes) -> Option<(String, MessageAttributeValue)> {
         data_type: Some(kind),
         ..MessageAttributeValue::default()
     };
-    match is_text {
-        true => value.string_value = Some(text(content)),
-        false => value.binary_value = Some(Blob(content)),
+    if is_text {
+        value.string_value = Some(text(content))
+    } else {
+        value.binary_value = Some(Blob(content))
     }
     Some((name, value))
 }

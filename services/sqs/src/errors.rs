@@ -4,7 +4,7 @@ use hearth_kit::{Error, ErrorCode};
 
 /// Returns a code with its name in the query protocol.
 const fn code(name: &'static str, query: &'static str) -> ErrorCode {
-    ErrorCode::new(name, 400).shared(400, query, 400)
+    ErrorCode::new(name, 400).with_protocol_overrides(400, query, 400)
 }
 
 const EMPTY_BATCH: ErrorCode = code(
@@ -42,7 +42,11 @@ pub(crate) fn invalid(text: impl Into<String>) -> Error {
 }
 
 /// Returns the error for an invalid parameter value, with the reason.
-pub(crate) fn unfit(value: impl std::fmt::Display, parameter: &str, reason: &str) -> Error {
+pub(crate) fn invalid_parameter(
+    value: impl std::fmt::Display,
+    parameter: &str,
+    reason: &str,
+) -> Error {
     let text = format!("Value {value} for parameter {parameter} is invalid. Reason: {reason}");
     invalid(text)
 }
@@ -95,7 +99,7 @@ pub(crate) fn batch_too_long(limit: usize, bytes: usize) -> Error {
 }
 
 /// Converts a message log error.
-pub(crate) fn of_log(error: hearth_core::Error) -> Error {
+pub(crate) fn from_log_error(error: hearth_core::Error) -> Error {
     use hearth_aws_protocol::codes;
     use hearth_core::error::ErrorCode as Core;
     let code = match error.code {

@@ -33,18 +33,18 @@ mod tests;
 
 use std::sync::LazyLock;
 
-use hearth_aws_protocol::model::{Flat, Model, Operation};
-use hearth_kit::{Error, Members, Service};
+use hearth_aws_protocol::model::{FlattenedNames, Model, Operation};
+use hearth_kit::{Error, InputMembers, Service};
 use serde_json::Value;
 
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> = LazyLock::new(|| {
     let model = Model::read(include_str!("../model.json"));
-    model.also_in_forms("http://queue.amazonaws.com/doc/2012-11-05/", &FORMS)
+    model.with_query_protocol("http://queue.amazonaws.com/doc/2012-11-05/", &FORMS)
 });
 
 /// The names in the query protocol, which older clients speak.
-static FORMS: Flat = Flat {
+static FORMS: FlattenedNames = FlattenedNames {
     names: &[
         ("AWSAccountIds", "AWSAccountId"),
         ("Actions", "ActionName"),
@@ -69,16 +69,16 @@ static FORMS: Flat = Flat {
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, |_, _, _| Vec::new())
-        .providing(&cloudformation::PROVIDER)
+        .with_provider(&cloudformation::PROVIDER)
         .tagging_on_create("TagQueue", &["CreateQueue"])
-        .authorizing(access::authorize)
-        .tagged(|cx, arn| Box::pin(cx.tags::<documents::Queue>(arn.resource)))
-        .validating(validate)
-        .delivering(metrics::attempt)
-        .working(metrics::work)
+        .with_authorizer(access::authorize)
+        .with_resource_tags(|cx, arn| Box::pin(cx.tags::<documents::Queue>(arn.resource)))
+        .with_validator(validate)
+        .with_delivery_handler(metrics::attempt)
+        .with_background_task(metrics::work)
         // Messages for a client that has disconnected would be hidden from the other consumers.
-        .abandoning(&["ReceiveMessage"])
-        .watching::<documents::Queue>()
+        .with_cancel_on_disconnect(&["ReceiveMessage"])
+        .with_watched::<documents::Queue>()
         .on(moves::cancel_message_move_task)
         .on(moves::list_message_move_tasks)
         .on(moves::start_message_move_task)
@@ -107,7 +107,7 @@ pub fn service() -> Service {
 
 /// Checks that a request has its required members. The handlers check the values, with SQS's error
 /// messages.
-fn validate(operation: &'static Operation, members: &Members) -> Result<(), Error> {
+fn validate(operation: &'static Operation, members: &InputMembers) -> Result<(), Error> {
     let shape = operation.input.into_iter();
     let mut required = shape
         .flat_map(|shape| shape.members())

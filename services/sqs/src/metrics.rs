@@ -10,13 +10,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use hearth_core::ids::AccountId;
-use hearth_core::store::Body;
+use hearth_core::store::JsonBody;
 use hearth_core::usage::items::{FIFO_MESSAGES, QUEUE_MESSAGES, chunks};
-use hearth_kit::deliveries::{Attempt, Delivering, Delivery, Outcome};
+use hearth_kit::deliveries::{Delivery, DeliveryAttempt, DeliveryFuture, DeliveryOutcome};
 use hearth_kit::messages::Target;
-use hearth_kit::{Context, Counted, Error, Working};
+use hearth_kit::{BackgroundTaskFuture, Context, Error, MetricScope};
 
-use crate::address::Address;
+use crate::address::QueueRef;
 use crate::documents::{Queue, QueueView};
 use crate::moves;
 
@@ -27,12 +27,8 @@ const DEPTHS: &str = "*depths";
 const AT_ONCE: usize = 16;
 
 /// Records metrics for a queue. Each has a name, a unit and a value.
-pub(crate) fn count(
-    cx: &Context,
-    (account, queue): (&AccountId, &str),
-    values: &[(&str, &str, f64)],
-) {
-    let counted = Counted {
+pub(crate) fn count(cx: &Context, account: &AccountId, queue: &str, values: &[(&str, &str, f64)]) {
+    let counted = MetricScope {
         namespace: "AWS/SQS",
         dimensions: &[&[("QueueName", queue)]],
     };
@@ -45,39 +41,40 @@ pub(crate) fn number<T: TryInto<u32>>(count: T) -> f64 {
 }
 
 /// Counts a message that a producer has sent.
-pub(crate) fn sent(cx: &Context, target: &Target, bytes: usize) {
+pub(crate) fn record_sent(cx: &Context, target: &Target, bytes: usize) {
     let name = target.key.name.split('/').next().unwrap_or_default();
     let values = [
         ("NumberOfMessagesSent", "Count", 1.0),
         ("SentMessageSize", "Bytes", number(bytes)),
     ];
-    count(cx, (&target.account, name), &values);
-    let item = match name.ends_with(".fifo") {
-        true => FIFO_MESSAGES,
-        false => QUEUE_MESSAGES,
+    count(cx, &target.account, name, &values);
+    let item = if name.ends_with(".fifo") {
+        FIFO_MESSAGES
+    } else {
+        QUEUE_MESSAGES
     };
-    cx.used(&target.account, item, &format!("sqs:{name}"), chunks(bytes));
+    cx.record_usage(&target.account, item, &format!("sqs:{name}"), chunks(bytes));
 }
 
 /// Counts the messages that are in a queue: visible, hidden and delayed ones.
-pub(crate) fn depths(cx: &Context, address: &Address, [visible, hidden, delayed]: [f64; 3]) {
+pub(crate) fn depths(cx: &Context, address: &QueueRef, [visible, hidden, delayed]: [f64; 3]) {
     let values = [
         ("ApproximateNumberOfMessagesVisible", "Count", visible),
         ("ApproximateNumberOfMessagesNotVisible", "Count", hidden),
         ("ApproximateNumberOfMessagesDelayed", "Count", delayed),
     ];
-    count(cx, (&address.account, &address.name), &values);
+    count(cx, &address.account, &address.name, &values);
 }
 
 /// Schedules the counts for a minute. All gateways do so, and the log deduplicates them into one
 /// delivery.
-async fn ask(cx: &Context) -> Result<(), Error> {
+async fn schedule_counts(cx: &Context) -> Result<(), Error> {
     let mirror = cx.platform.mirror();
     let mut accounts = mirror.accounts().into_iter();
     let Some(account) = accounts.find(|one| !mirror.all::<Queue>(one, "").is_empty()) else {
         return Ok(());
     };
-    let details = Body::of(&());
+    let details = JsonBody::from_value(&());
     let delivery = Delivery {
         service: "sqs",
         to: DEPTHS.to_owned(),
@@ -86,18 +83,20 @@ async fn ask(cx: &Context) -> Result<(), Error> {
     };
     let id = format!("depths/{}", cx.platform.unix_ms() / MINUTE_MS);
     let owner = cx.in_account(&account);
-    owner.promise_once(id, Duration::ZERO, delivery).await
+    owner
+        .enqueue_delivery_once(id, Duration::ZERO, delivery)
+        .await
 }
 
 /// Schedules the counts for each minute.
-pub(crate) fn work(cx: Context) -> Working {
+pub(crate) fn work(cx: Context) -> BackgroundTaskFuture {
     Box::pin(async move {
         loop {
             let passed_ms = cx.platform.unix_ms() % MINUTE_MS;
             let pause = Duration::from_millis(MINUTE_MS - passed_ms);
             cx.platform.wait(pause).await;
             // Without the log, the minute has no counts.
-            drop(ask(&cx).await);
+            drop(schedule_counts(&cx).await);
         }
     })
 }
@@ -105,11 +104,11 @@ pub(crate) fn work(cx: Context) -> Working {
 /// Counts the messages of all queues of all accounts.
 async fn measure(cx: &Context) {
     let mirror = cx.platform.mirror();
-    let mut queues: Vec<(Address, Arc<QueueView>)> = Vec::new();
+    let mut queues: Vec<(QueueRef, Arc<QueueView>)> = Vec::new();
     for account in mirror.accounts() {
         for (name, view) in mirror.all::<Queue>(&account, "") {
             let account = account.clone();
-            queues.push((Address { account, name }, view));
+            queues.push((QueueRef { account, name }, view));
         }
     }
     let counting = futures::stream::iter(queues);
@@ -124,12 +123,12 @@ async fn measure(cx: &Context) {
 }
 
 /// Attempts a delivery: the counts of a minute, or a task that moves or deletes messages.
-pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'a> {
+pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> DeliveryFuture<'a> {
     if attempt.to != DEPTHS {
         return moves::attempt(cx, attempt);
     }
     Box::pin(async move {
         measure(cx).await;
-        Outcome::Done
+        DeliveryOutcome::Done
     })
 }

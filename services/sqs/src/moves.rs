@@ -9,18 +9,18 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use hearth_core::store::Body;
-use hearth_kit::deliveries::{Attempt, Delivering, Delivery, Outcome};
-use hearth_kit::messages::{From, Leased, Wanted};
-use hearth_kit::{Context, Error, Found, New, too_many_writers};
+use hearth_core::store::JsonBody;
+use hearth_kit::deliveries::{Delivery, DeliveryAttempt, DeliveryFuture, DeliveryOutcome};
+use hearth_kit::messages::{LeaseRequest, LeaseSource, QueueLease};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, too_many_writers};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use crate::access::ask;
-use crate::address::Address;
+use crate::access::check_action;
+use crate::address::QueueRef;
 use crate::deletion;
-use crate::documents::{self, MoveTask, Queue, Status};
-use crate::errors::{invalid, not_found, of_log, unfit};
+use crate::documents::{self, MoveTask, MoveTaskState, Queue};
+use crate::errors::{from_log_error, invalid, invalid_parameter, not_found};
 use crate::model::{
     CancelMessageMoveTaskRequest, CancelMessageMoveTaskResult, ListMessageMoveTasksRequest,
     ListMessageMoveTasksResult, ListMessageMoveTasksResultEntry, StartMessageMoveTaskRequest,
@@ -50,15 +50,15 @@ fn no_resource(parameter: &str) -> Error {
 }
 
 /// Returns the queue of a parameter that is an ARN, if it exists in the caller's account.
-async fn existing(cx: &Context, arn: &str, parameter: &str) -> Result<Address, Error> {
-    let address = Address::of_arn(arn).filter(|address| address.account == *cx.account());
+async fn existing_queue(cx: &Context, arn: &str, parameter: &str) -> Result<QueueRef, Error> {
+    let address = QueueRef::from_arn(arn).filter(|address| address.account == *cx.account());
     let address = address.ok_or_else(|| no_resource(parameter))?;
     let found = documents::view(cx, &address).await?;
     found.map(|_| address).ok_or_else(|| no_resource(parameter))
 }
 
 /// Returns the tasks of a source, the newest first.
-async fn tasks(cx: &Context, source: &Address) -> Result<Vec<Found<MoveTask>>, Error> {
+async fn tasks(cx: &Context, source: &QueueRef) -> Result<Vec<StoredDocument<MoveTask>>, Error> {
     let (found, _) = cx
         .scan::<MoveTask>(&format!("{}/", source.name), None, KEPT * 2)
         .await?;
@@ -66,20 +66,24 @@ async fn tasks(cx: &Context, source: &Address) -> Result<Vec<Found<MoveTask>>, E
 }
 
 fn is_active(task: &MoveTask) -> bool {
-    matches!(task.status, Status::Running | Status::Cancelling)
+    matches!(
+        task.status,
+        MoveTaskState::Running | MoveTaskState::Cancelling
+    )
 }
 
 /// Checks that messages of a queue can be moved as a request asks.
 async fn check_start(
     cx: &Context,
-    (source, arn): (&Address, &str),
+    source: &QueueRef,
+    arn: &str,
     input: &StartMessageMoveTaskRequest,
 ) -> Result<(), Error> {
     let mut sources = Vec::new();
-    cx.each("", |found: Found<Queue>| {
+    cx.each("", |found: StoredDocument<Queue>| {
         if is_source(&found.value, arn) {
             let account = cx.account().clone();
-            sources.push(Address {
+            sources.push(QueueRef {
                 account,
                 name: found.name,
             });
@@ -92,19 +96,23 @@ async fn check_start(
         ));
     }
     if let Some(destination) = &input.destination_arn {
-        sources = vec![existing(cx, destination, "DestinationArn").await?];
+        sources = vec![existing_queue(cx, destination, "DestinationArn").await?];
     }
     // The task itself runs without the caller.
     for action in ["sqs:ReceiveMessage", "sqs:DeleteMessage"] {
-        ask(cx, action, source).await?;
+        check_action(cx, action, source).await?;
     }
     for target in &sources {
-        ask(cx, "sqs:SendMessage", target).await?;
+        check_action(cx, "sqs:SendMessage", target).await?;
     }
     let rate = input.max_number_of_messages_per_second;
     if let Some(rate) = rate.filter(|rate| !(1..=RATE_MAX).contains(rate)) {
         let reason = "Must be between 1 and 500, if provided.";
-        return Err(unfit(rate, "MaxNumberOfMessagesPerSecond", reason));
+        return Err(invalid_parameter(
+            rate,
+            "MaxNumberOfMessagesPerSecond",
+            reason,
+        ));
     }
     Ok(())
 }
@@ -114,8 +122,8 @@ pub(crate) async fn start_message_move_task(
     input: StartMessageMoveTaskRequest,
 ) -> Result<StartMessageMoveTaskResult, Error> {
     let arn = input.source_arn.clone();
-    let source = existing(cx, &arn, "SourceArn").await?;
-    check_start(cx, (&source, &arn), &input).await?;
+    let source = existing_queue(cx, &arn, "SourceArn").await?;
+    check_start(cx, &source, &arn, &input).await?;
     let view = documents::view(cx, &source)
         .await?
         .ok_or_else(|| no_resource("SourceArn"))?;
@@ -127,12 +135,12 @@ pub(crate) async fn start_message_move_task(
     let started_ms = cx.platform.unix_ms();
     let task = MoveTask {
         id: cx.uuid(),
-        status: Status::Running,
+        status: MoveTaskState::Running,
         source: arn,
         destination: input.destination_arn,
         rate: input.max_number_of_messages_per_second,
         moved: 0,
-        to_move: i64::try_from(counts.map_err(of_log)?.visible).unwrap_or(i64::MAX),
+        to_move: i64::try_from(counts.map_err(from_log_error)?.visible).unwrap_or(i64::MAX),
         failure: None,
         started_ms,
         changed_ms: started_ms,
@@ -151,7 +159,7 @@ pub(crate) async fn start_message_move_task(
             plan.unchanged(newest);
         }
         known.iter().skip(KEPT - 1).for_each(|old| plan.delete(old));
-        plan.create(New {
+        plan.create(NewDocument {
             name: &name,
             value: &task,
             tags: &BTreeMap::new(),
@@ -159,7 +167,7 @@ pub(crate) async fn start_message_move_task(
         })?;
         // Without the delivery, a task would be active forever if this gateway were lost now.
         if !std::mem::replace(&mut is_promised, true) {
-            cx.promise(delivery(&name)?).await?;
+            cx.enqueue_delivery(delivery(&name)?).await?;
         }
         if cx.commit(plan).await? {
             let task_handle = Some(handle(&task));
@@ -170,7 +178,8 @@ pub(crate) async fn start_message_move_task(
 }
 
 fn delivery(name: &str) -> Result<Delivery, Error> {
-    let details = Body::of(&()).map_err(|error| Error::internal_failure(error.to_string()))?;
+    let details =
+        JsonBody::from_value(&()).map_err(|error| Error::internal_failure(error.to_string()))?;
     Ok(Delivery {
         service: "sqs",
         to: name.to_owned(),
@@ -196,7 +205,7 @@ pub(crate) async fn list_message_move_tasks(
     input: ListMessageMoveTasksRequest,
 ) -> Result<ListMessageMoveTasksResult, Error> {
     let arn = input.source_arn;
-    let source = existing(cx, &arn, "SourceArn").await?;
+    let source = existing_queue(cx, &arn, "SourceArn").await?;
     let count = usize::try_from(input.max_results.unwrap_or(1))
         .unwrap_or(1)
         .clamp(1, KEPT);
@@ -207,15 +216,15 @@ pub(crate) async fn list_message_move_tasks(
         .map(|found| {
             let task = found.value;
             let status = match task.status {
-                Status::Running => "RUNNING",
-                Status::Cancelling => "CANCELLING",
-                Status::Cancelled => "CANCELLED",
-                Status::Completed => "COMPLETED",
-                Status::Failed => "FAILED",
+                MoveTaskState::Running => "RUNNING",
+                MoveTaskState::Cancelling => "CANCELLING",
+                MoveTaskState::Cancelled => "CANCELLED",
+                MoveTaskState::Completed => "COMPLETED",
+                MoveTaskState::Failed => "FAILED",
             };
             ListMessageMoveTasksResultEntry {
                 // "If the status is RUNNING, the TaskHandle is returned."
-                task_handle: (task.status == Status::Running).then(|| handle(&task)),
+                task_handle: (task.status == MoveTaskState::Running).then(|| handle(&task)),
                 status: Some(status.to_owned()),
                 source_arn: Some(task.source),
                 destination_arn: task.destination,
@@ -237,17 +246,17 @@ pub(crate) async fn cancel_message_move_task(
     let text = input.task_handle;
     let named = read_handle(&text);
     let (id, arn) = named.ok_or_else(|| invalid("Value for parameter TaskHandle is invalid."))?;
-    let source = existing(cx, &arn, "SourceArn").await?;
+    let source = existing_queue(cx, &arn, "SourceArn").await?;
     let found = tasks(cx, &source)
         .await?
         .into_iter()
         .find(|found| found.value.id == id);
     let found = found.ok_or_else(|| not_found("Task does not exist."))?;
-    let cancelled = cx.update(&found.name, |found: &mut Found<MoveTask>| {
-        if found.value.status != Status::Running {
+    let cancelled = cx.update(&found.name, |found: &mut StoredDocument<MoveTask>| {
+        if found.value.status != MoveTaskState::Running {
             return Err(invalid("Only active tasks can be cancelled."));
         }
-        found.value.status = Status::Cancelling;
+        found.value.status = MoveTaskState::Cancelling;
         Ok(found.value.moved)
     });
     let moved = cancelled
@@ -260,7 +269,7 @@ pub(crate) async fn cancel_message_move_task(
 }
 
 /// Attempts a task, or the deletion of a queue's messages.
-pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'a> {
+pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> DeliveryFuture<'a> {
     Box::pin(async move {
         if let Some(outcome) = deletion::attempt(cx, &attempt.to).await {
             return outcome;
@@ -271,18 +280,18 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a Attempt) -> Delivering<'
         };
         // The delivery is queued before the task is stored.
         if !is_known && attempt.age > STORED_AFTER {
-            return Outcome::Done;
+            return DeliveryOutcome::Done;
         }
         let second = Duration::from_secs(1);
-        match go_on(cx, &attempt.to).await {
-            Ok(true) => Outcome::Done,
-            Ok(false) | Err(_) => Outcome::Again { after: second },
+        match continue_task(cx, &attempt.to).await {
+            Ok(true) => DeliveryOutcome::Done,
+            Ok(false) | Err(_) => DeliveryOutcome::Again { after: second },
         }
     })
 }
 
 /// Moves some messages. Returns whether the task has finished.
-async fn go_on(cx: &Context, name: &str) -> Result<bool, Error> {
+async fn continue_task(cx: &Context, name: &str) -> Result<bool, Error> {
     let end = cx.platform.unix_ms() + ATTEMPT_MS;
     while cx.platform.unix_ms() < end {
         let Some(found) = cx.get::<MoveTask>(name).await? else {
@@ -292,30 +301,35 @@ async fn go_on(cx: &Context, name: &str) -> Result<bool, Error> {
         if !is_active(task) {
             return Ok(true);
         }
-        if task.status == Status::Cancelling {
-            return note(cx, name, (0, Status::Cancelled, None)).await;
+        if task.status == MoveTaskState::Cancelling {
+            return record_progress(cx, name, 0, MoveTaskState::Cancelled, None).await;
         }
-        let source = Address::of_arn(&task.source).ok_or_else(|| no_resource("SourceArn"))?;
+        let source = QueueRef::from_arn(&task.source).ok_or_else(|| no_resource("SourceArn"))?;
         let Some(view) = documents::view(cx, &source).await? else {
-            return note(cx, name, (0, Status::Failed, Some(NO_QUEUE))).await;
+            return record_progress(cx, name, 0, MoveTaskState::Failed, Some(NO_QUEUE)).await;
         };
         let rate = task.rate.and_then(|rate| u32::try_from(rate).ok());
-        let wanted = Wanted {
-            from: From::Target(view.queue.target(&source)),
+        let wanted = LeaseRequest {
+            from: LeaseSource::Target(view.queue.target(&source)),
             count: rate.unwrap_or(BATCH).min(BATCH),
             lease: LEASE,
             wait: Duration::ZERO,
         };
-        let leased = cx.platform.messages().lease(wanted).await.map_err(of_log)?;
+        let leased = cx
+            .platform
+            .messages()
+            .lease(wanted)
+            .await
+            .map_err(from_log_error)?;
         if leased.is_empty() {
             // An attempt that was lost may hold messages until its lease expires.
             let is_recent = cx.platform.unix_ms() < task.changed_ms + 2 * LEASE_MS;
             let target = view.queue.target(&source);
             let counts = cx.platform.messages().count(&target).await;
-            if is_recent && counts.map_err(of_log)?.leased > 0 {
+            if is_recent && counts.map_err(from_log_error)?.leased > 0 {
                 return Ok(false);
             }
-            return note(cx, name, (0, Status::Completed, None)).await;
+            return record_progress(cx, name, 0, MoveTaskState::Completed, None).await;
         }
         let (mut moved, mut last) = (0, Ok(true));
         for one in &leased {
@@ -328,10 +342,10 @@ async fn go_on(cx: &Context, name: &str) -> Result<bool, Error> {
             }
         }
         let (status, failure) = match last {
-            Ok(false) => (Status::Failed, Some(NO_QUEUE)),
-            _ => (Status::Running, None),
+            Ok(false) => (MoveTaskState::Failed, Some(NO_QUEUE)),
+            _ => (MoveTaskState::Running, None),
         };
-        let has_ended = note(cx, name, (moved, status, failure)).await?;
+        let has_ended = record_progress(cx, name, moved, status, failure).await?;
         if !last? || has_ended || rate.is_some() {
             return Ok(has_ended);
         }
@@ -343,34 +357,36 @@ async fn go_on(cx: &Context, name: &str) -> Result<bool, Error> {
 const NO_QUEUE: &str = "AWS.SimpleQueueService.NonExistentQueue";
 
 /// Records the progress of a task. Returns whether it has finished.
-async fn note(
+async fn record_progress(
     cx: &Context,
     name: &str,
-    (moved, status, failure): (i64, Status, Option<&str>),
+    moved: i64,
+    status: MoveTaskState,
+    failure: Option<&str>,
 ) -> Result<bool, Error> {
-    cx.update(name, |found: &mut Found<MoveTask>| {
+    cx.update(name, |found: &mut StoredDocument<MoveTask>| {
         let task = &mut found.value;
         task.moved += moved;
         task.changed_ms = cx.platform.unix_ms();
         task.failure = failure.map(str::to_owned);
         // A task that was cancelled in the meantime stays cancelled.
-        if status != Status::Running {
+        if status != MoveTaskState::Running {
             task.status = status;
         }
         Ok(())
     })
     .await?;
-    Ok(status != Status::Running)
+    Ok(status != MoveTaskState::Running)
 }
 
 /// Moves a message to the task's destination, or to the queue that it came from. "Redriven messages
 /// are considered new messages with a new messageID and enqueueTime". Returns false if there is no
 /// such queue.
-async fn move_one(cx: &Context, leased: &Leased, task: &MoveTask) -> Result<bool, Error> {
+async fn move_one(cx: &Context, leased: &QueueLease, task: &MoveTask) -> Result<bool, Error> {
     let mut details = details(leased)?;
     let source = details.source.take();
     let target = task.destination.as_deref().or(source.as_deref());
-    let target = target.and_then(Address::of_arn);
+    let target = target.and_then(QueueRef::from_arn);
     let Some(target) = target else {
         return Ok(false);
     };
@@ -378,14 +394,14 @@ async fn move_one(cx: &Context, leased: &Leased, task: &MoveTask) -> Result<bool
         return Ok(false);
     };
     // A repeated move by the same task must produce the same message.
-    details.id = successor(&format!("{} {}", task.id, details.id));
+    details.id = derived_uuid(&format!("{} {}", task.id, details.id));
     details.sent_ms = leased.message.accepted.0.max(task.started_ms);
-    forward(cx, leased, (details, 0), (&target, &view)).await?;
+    forward(cx, leased, details, 0, &target, &view).await?;
     Ok(true)
 }
 
 /// Derives a UUID from a string.
-fn successor(text: &str) -> String {
+fn derived_uuid(text: &str) -> String {
     let digest = Sha256::digest(text.as_bytes());
     let hex: String = digest[..16]
         .iter()

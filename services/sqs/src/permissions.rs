@@ -3,8 +3,8 @@
 use hearth_kit::{Context, Error};
 use serde_json::{Value, json};
 
-use crate::address::Address;
-use crate::errors::{invalid, unfit};
+use crate::address::QueueRef;
+use crate::errors::{invalid, invalid_parameter};
 use crate::model::{AddPermissionRequest, RemovePermissionRequest};
 use crate::queues::change;
 
@@ -23,7 +23,7 @@ const ACTIONS: [&str; 8] = [
 /// Changes the statements of a queue's policy.
 async fn change_policy(
     cx: &Context,
-    address: &Address,
+    address: &QueueRef,
     edit: impl Fn(&mut Vec<Value>) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let id = format!("{}/SQSDefaultPolicy", address.arn(cx));
@@ -61,7 +61,7 @@ fn one_or_many(mut values: Vec<String>) -> Value {
 }
 
 pub(crate) async fn add_permission(cx: &Context, input: AddPermissionRequest) -> Result<(), Error> {
-    let address = Address::of_url(cx, &input.queue_url)?;
+    let address = QueueRef::from_url(cx, &input.queue_url)?;
     let label = input.label;
     let actions = input.actions;
     if let Some(action) = actions.iter().find(|action| !ACTIONS.contains(&&***action)) {
@@ -87,7 +87,7 @@ pub(crate) async fn add_permission(cx: &Context, input: AddPermissionRequest) ->
     });
     change_policy(cx, &address, |statements| {
         if statements.iter().any(|one| one["Sid"] == label.as_str()) {
-            return Err(unfit(&label, "Label", "Already exists."));
+            return Err(invalid_parameter(&label, "Label", "Already exists."));
         }
         statements.push(statement.clone());
         Ok(())
@@ -99,13 +99,13 @@ pub(crate) async fn remove_permission(
     cx: &Context,
     input: RemovePermissionRequest,
 ) -> Result<(), Error> {
-    let address = Address::of_url(cx, &input.queue_url)?;
+    let address = QueueRef::from_url(cx, &input.queue_url)?;
     let label = input.label;
     change_policy(cx, &address, |statements| {
         let before = statements.len();
         statements.retain(|one| one["Sid"] != label.as_str());
         let is_removed = statements.len() < before;
-        let missing = || unfit(&label, "Label", "can't find label on existing policy.");
+        let missing = || invalid_parameter(&label, "Label", "can't find label on existing policy.");
         is_removed.then_some(()).ok_or_else(missing)
     })
     .await

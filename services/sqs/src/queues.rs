@@ -1,21 +1,23 @@
 //! Queues: creation, attributes, lists and deletion.
 
 use hearth_kit::{
-    Context, Error, Found, New, TagChange, TagError, TagRequest, TagRules, Tags, page,
-    too_many_writers,
+    Context, Error, NewDocument, StoredDocument, TagChange, TagError, TagRequest, TagRules, Tags,
+    page, too_many_writers,
 };
 
-use crate::address::{Address, check_name};
+use crate::address::{QueueRef, check_name};
 use crate::attributes::{self, Attributes};
 use crate::documents::{self, Queue};
-use crate::errors::{invalid, missing, no_queue, of_log, other_queue_exists, unfit};
+use crate::errors::{
+    from_log_error, invalid, invalid_parameter, missing, no_queue, other_queue_exists,
+};
 use crate::model::{
     CreateQueueRequest, CreateQueueResult, GetQueueAttributesRequest, GetQueueAttributesResult,
     GetQueueUrlRequest, GetQueueUrlResult, ListDeadLetterSourceQueuesRequest,
     ListDeadLetterSourceQueuesResult, ListQueueTagsRequest, ListQueueTagsResult, ListQueuesRequest,
     ListQueuesResult, PurgeQueueRequest, SetQueueAttributesRequest,
 };
-use crate::redrive::Redrive;
+use crate::redrive::RedrivePolicy;
 use crate::{deletion, metrics};
 
 /// The maximum number of queues per page.
@@ -32,7 +34,7 @@ pub(crate) async fn create_queue(
         .get("FifoQueue")
         .is_some_and(|value| value.eq_ignore_ascii_case("true"));
     check_name(&name, is_fifo)?;
-    let address = Address {
+    let address = QueueRef {
         account: cx.account().clone(),
         name,
     };
@@ -63,7 +65,7 @@ pub(crate) async fn create_queue(
             earlier_scope: None,
             purged_ms: None,
         };
-        plan.create(New {
+        plan.create(NewDocument {
             name: &address.name,
             value: &queue,
             tags: &tags,
@@ -80,16 +82,16 @@ pub(crate) async fn create_queue(
 /// Checks that the dead-letter queue of a redrive policy exists and accepts the queue's messages.
 async fn check_redrive(
     cx: &Context,
-    address: &Address,
+    address: &QueueRef,
     attributes: &Attributes,
 ) -> Result<(), Error> {
     let Some(text) = attributes.get("RedrivePolicy") else {
         return Ok(());
     };
-    let refuse = |reason: &str| unfit(text, "RedrivePolicy", reason);
-    let target = Redrive::read(text).ok();
-    let target = target.and_then(|policy| Address::of_arn(&policy.dead_letter_target_arn));
-    let target = target.ok_or_else(|| refuse("Invalid value for deadLetterTargetArn."))?;
+    let reject = |reason: &str| invalid_parameter(text, "RedrivePolicy", reason);
+    let target = RedrivePolicy::read(text).ok();
+    let target = target.and_then(|policy| QueueRef::from_arn(&policy.dead_letter_target_arn));
+    let target = target.ok_or_else(|| reject("Invalid value for deadLetterTargetArn."))?;
     // "The dead-letter queue of a queue must be in the same account and the same region."
     let is_own = target.account == address.account;
     let found = if is_own {
@@ -97,14 +99,14 @@ async fn check_redrive(
     } else {
         None
     };
-    let found = found.ok_or_else(|| refuse("Dead letter target does not exist."))?;
+    let found = found.ok_or_else(|| reject("Dead letter target does not exist."))?;
     if target.is_fifo() != address.is_fifo() {
-        return Err(refuse(
+        return Err(reject(
             "Dead-letter queue must be same type of queue as the source.",
         ));
     }
-    if !found.queue.allowed().has(&address.arn(cx)) {
-        return Err(refuse(
+    if !found.queue.redrive_allow_policy().allows(&address.arn(cx)) {
+        return Err(reject(
             "The redrive allow policy of the dead-letter queue does not allow this queue.",
         ));
     }
@@ -115,7 +117,7 @@ pub(crate) async fn set_queue_attributes(
     cx: &Context,
     input: SetQueueAttributesRequest,
 ) -> Result<(), Error> {
-    let address = Address::of_url(cx, &input.queue_url)?;
+    let address = QueueRef::from_url(cx, &input.queue_url)?;
     let given = input.attributes;
     let given = attributes::check(&given, address.is_fifo())?;
     check_redrive(cx, &address, &given_only(&given, "RedrivePolicy")).await?;
@@ -137,11 +139,11 @@ fn given_only(given: &Attributes, name: &str) -> Attributes {
 /// Changes the attributes of a queue.
 pub(crate) async fn change(
     cx: &Context,
-    address: &Address,
+    address: &QueueRef,
     change: impl Fn(&mut Attributes) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let home = address.home(cx);
-    let changed = home.update(&address.name, |found: &mut Found<Queue>| {
+    let home = address.owner_context(cx);
+    let changed = home.update(&address.name, |found: &mut StoredDocument<Queue>| {
         let mut attributes = found.value.attributes.clone();
         change(&mut attributes)?;
         found.value.change(attributes, cx.platform.unix_ms());
@@ -154,8 +156,11 @@ pub(crate) async fn get_queue_attributes(
     cx: &Context,
     input: GetQueueAttributesRequest,
 ) -> Result<GetQueueAttributesResult, Error> {
-    let address = Address::of_url(cx, &input.queue_url)?;
-    let found = address.home(cx).get::<Queue>(&address.name).await?;
+    let address = QueueRef::from_url(cx, &input.queue_url)?;
+    let found = address
+        .owner_context(cx)
+        .get::<Queue>(&address.name)
+        .await?;
     let queue = found.ok_or_else(no_queue)?.value;
     let names = input.attribute_names.unwrap_or_default();
     let has = |name: &str| names.iter().any(|one| one == name || one == "All");
@@ -174,7 +179,7 @@ pub(crate) async fn get_queue_attributes(
     ];
     if COUNTS.iter().any(|name| has(name)) {
         let counts = cx.platform.messages().count(&queue.target(&address)).await;
-        let counts = counts.map_err(of_log)?;
+        let counts = counts.map_err(from_log_error)?;
         let counts = [counts.visible, counts.leased, counts.delayed];
         COUNTS
             .iter()
@@ -207,7 +212,7 @@ pub(crate) async fn get_queue_url(
         Some(id) => id.parse().map_err(|_| no_queue())?,
         None => cx.account().clone(),
     };
-    let address = Address { account, name };
+    let address = QueueRef { account, name };
     documents::view(cx, &address).await?.ok_or_else(no_queue)?;
     let queue_url = Some(address.url(cx));
     Ok(GetQueueUrlResult { queue_url })
@@ -221,7 +226,7 @@ fn page_of(token: Option<&str>, max: Option<i32>) -> Result<(Option<String>, usi
             .ok()
             .filter(|max| (1..=PAGE_MAX).contains(max))
             .ok_or_else(|| {
-                unfit(
+                invalid_parameter(
                     max,
                     "MaxResults",
                     "MaxResults must be an integer between 1 and 1000.",
@@ -240,7 +245,7 @@ fn page_of(token: Option<&str>, max: Option<i32>) -> Result<(Option<String>, usi
 /// Returns the URL of a queue of the caller's account.
 fn url_of(cx: &Context, name: String) -> String {
     let account = cx.account().clone();
-    Address { account, name }.url(cx)
+    QueueRef { account, name }.url(cx)
 }
 
 pub(crate) async fn list_queues(
@@ -249,7 +254,7 @@ pub(crate) async fn list_queues(
 ) -> Result<ListQueuesResult, Error> {
     let (after, limit) = page_of(input.next_token.as_deref(), input.max_results)?;
     let prefix = input.queue_name_prefix.unwrap_or_default();
-    let url = |found: Found<Queue>| Some(url_of(cx, found.name));
+    let url = |found: StoredDocument<Queue>| Some(url_of(cx, found.name));
     let (urls, next_token) = cx.list(&prefix, after, limit, url).await?;
     Ok(ListQueuesResult {
         queue_urls: (!urls.is_empty()).then_some(urls),
@@ -262,11 +267,13 @@ pub(crate) async fn list_dead_letter_source_queues(
     cx: &Context,
     input: ListDeadLetterSourceQueuesRequest,
 ) -> Result<ListDeadLetterSourceQueuesResult, Error> {
-    let (address, _) = documents::of_url(cx, &input.queue_url).await?;
+    let (address, _) = documents::queue_by_url(cx, &input.queue_url).await?;
     let (after, limit) = page_of(input.next_token.as_deref(), input.max_results)?;
     let arn = address.arn(cx);
-    let home = address.home(cx);
-    let url = |found: Found<Queue>| is_source(&found.value, &arn).then(|| url_of(cx, found.name));
+    let home = address.owner_context(cx);
+    let url = |found: StoredDocument<Queue>| {
+        is_source(&found.value, &arn).then(|| url_of(cx, found.name))
+    };
     let (urls, next_token) = home.list("", after, limit, url).await?;
     Ok(ListDeadLetterSourceQueuesResult {
         queue_urls: Some(urls),
@@ -277,20 +284,20 @@ pub(crate) async fn list_dead_letter_source_queues(
 /// Whether a queue sends its dead letters to the queue of an ARN.
 pub(crate) fn is_source(queue: &Queue, arn: &str) -> bool {
     let policy = queue.attributes.get("RedrivePolicy");
-    let policy = policy.and_then(|text| Redrive::read(text).ok());
+    let policy = policy.and_then(|text| RedrivePolicy::read(text).ok());
     policy.is_some_and(|policy| policy.dead_letter_target_arn == arn)
 }
 
 pub(crate) async fn purge_queue(cx: &Context, input: PurgeQueueRequest) -> Result<(), Error> {
-    let (address, view) = documents::of_url(cx, &input.queue_url).await?;
+    let (address, view) = documents::queue_by_url(cx, &input.queue_url).await?;
     let target = view.queue.target(&address);
     cx.platform
         .messages()
         .purge(&target)
         .await
-        .map_err(of_log)?;
+        .map_err(from_log_error)?;
     if address.is_fifo() {
-        let (home, now_ms) = (address.home(cx), cx.platform.unix_ms());
+        let (home, now_ms) = (address.owner_context(cx), cx.platform.unix_ms());
         let marked = home.update::<Queue, _>(&address.name, |found| {
             found.value.purged_ms = Some(now_ms);
             Ok(())
@@ -304,8 +311,11 @@ pub(crate) async fn list_queue_tags(
     cx: &Context,
     input: ListQueueTagsRequest,
 ) -> Result<ListQueueTagsResult, Error> {
-    let address = Address::of_url(cx, &input.queue_url)?;
-    let found = address.home(cx).get::<Queue>(&address.name).await?;
+    let address = QueueRef::from_url(cx, &input.queue_url)?;
+    let found = address
+        .owner_context(cx)
+        .get::<Queue>(&address.name)
+        .await?;
     let tags = found.ok_or_else(no_queue)?.tags;
     let tags = (!tags.is_empty()).then_some(tags);
     Ok(ListQueueTagsResult { tags })
@@ -313,7 +323,7 @@ pub(crate) async fn list_queue_tags(
 
 pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
     TagError::TooMany => invalid("Too many tags added for queue. Maximum is 50."),
-    TagError::Length(key) => unfit(
+    TagError::Length(key) => invalid_parameter(
         &key,
         "Tag",
         "A key has 1 to 128 characters, and a value up to 256.",
@@ -326,9 +336,9 @@ pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Erro
     if request.change == Some(TagChange::Set(Vec::new())) {
         return Err(missing("Tags"));
     }
-    let address = Address::of_url(cx, &request.resource)?;
+    let address = QueueRef::from_url(cx, &request.resource)?;
     address
-        .home(cx)
+        .owner_context(cx)
         .apply_tags::<Queue>(&address.name, &request)
         .await?
         .ok_or_else(no_queue)

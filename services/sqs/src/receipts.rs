@@ -4,13 +4,13 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hearth_core::ids::UnixMs;
-use hearth_kit::messages::{Change, LeaseId, Leased, Step};
+use hearth_kit::messages::{LeaseId, MessageChange, MessageStep, QueueLease};
 use hearth_kit::{Context, Error};
 use sha2::{Digest as _, Sha256};
 
-use crate::address::Address;
+use crate::address::QueueRef;
 use crate::documents::{self, QueueView};
-use crate::errors::{missing, of_log, unfit};
+use crate::errors::{from_log_error, invalid_parameter, missing};
 use crate::model::{
     ChangeMessageVisibilityBatchRequest, ChangeMessageVisibilityBatchResult,
     ChangeMessageVisibilityBatchResultEntry, ChangeMessageVisibilityRequest,
@@ -72,7 +72,7 @@ fn digest(numbers: &[u8], queue_id: &str) -> [u8; DIGEST_BYTES] {
 }
 
 /// Returns the handle of a message that a consumer has received.
-pub(crate) fn handle(leased: &Leased, queue_id: &str) -> String {
+pub(crate) fn handle(leased: &QueueLease, queue_id: &str) -> String {
     let receipt = Receipt {
         group: leased.group,
         lease: leased.message.lease_id(),
@@ -82,7 +82,12 @@ pub(crate) fn handle(leased: &Leased, queue_id: &str) -> String {
 }
 
 /// Applies a step to one message. Returns whether it was applied.
-async fn take(cx: &Context, view: &QueueView, handle: &str, step: Step) -> Result<bool, Error> {
+async fn apply_step(
+    cx: &Context,
+    view: &QueueView,
+    handle: &str,
+    step: MessageStep,
+) -> Result<bool, Error> {
     if handle.is_empty() {
         return Err(missing("ReceiptHandle"));
     }
@@ -90,27 +95,27 @@ async fn take(cx: &Context, view: &QueueView, handle: &str, step: Step) -> Resul
         let text = format!("The input receipt handle \"{handle}\" is not a valid receipt handle.");
         Error::new(codes::RECEIPT_HANDLE_IS_INVALID, text)
     })?;
-    let change = [Change {
+    let change = [MessageChange {
         lease: receipt.lease,
         step,
     }];
     let taken = cx.platform.messages().change(receipt.group, &change).await;
-    Ok(taken.map_err(of_log)?.contains(&true))
+    Ok(taken.map_err(from_log_error)?.contains(&true))
 }
 
 async fn delete(
     cx: &Context,
-    (address, view): (&Address, &QueueView),
+    (address, view): (&QueueRef, &QueueView),
     handle: &str,
 ) -> Result<(), Error> {
     let in_time = address.is_fifo();
-    let is_deleted = take(cx, view, handle, Step::Delete { in_time }).await?;
+    let is_deleted = apply_step(cx, view, handle, MessageStep::Delete { in_time }).await?;
     if is_deleted {
         let deleted = [("NumberOfMessagesDeleted", "Count", 1.0)];
-        metrics::count(cx, (&address.account, &address.name), &deleted);
+        metrics::count(cx, &address.account, &address.name, &deleted);
     }
     if in_time && !is_deleted {
-        return Err(unfit(
+        return Err(invalid_parameter(
             handle,
             "ReceiptHandle",
             "The receipt handle has expired.",
@@ -128,24 +133,24 @@ async fn hide(
     let seconds = seconds.ok_or_else(|| missing("VisibilityTimeout"))?;
     let time_ms = hidden_ms(seconds)?;
     let until = UnixMs(cx.platform.unix_ms().saturating_add(time_ms));
-    if take(cx, view, handle, Step::Hold { until }).await? {
+    if apply_step(cx, view, handle, MessageStep::Hold { until }).await? {
         return Ok(());
     }
     let reason = "Message does not exist or is not available for visibility timeout change.";
-    Err(unfit(handle, "ReceiptHandle", reason))
+    Err(invalid_parameter(handle, "ReceiptHandle", reason))
 }
 
 /// Returns a visibility timeout in milliseconds.
 pub(crate) fn hidden_ms(seconds: i32) -> Result<u64, Error> {
     if !(0..=HIDDEN_MAX).contains(&seconds) {
         let reason = "VisibilityTimeout must be an integer between 0 and 43200";
-        return Err(unfit(seconds, "VisibilityTimeout", reason));
+        return Err(invalid_parameter(seconds, "VisibilityTimeout", reason));
     }
     Ok(u64::try_from(seconds).unwrap_or_default() * 1_000)
 }
 
 pub(crate) async fn delete_message(cx: &Context, input: DeleteMessageRequest) -> Result<(), Error> {
-    let (address, view) = documents::of_url(cx, &input.queue_url).await?;
+    let (address, view) = documents::queue_by_url(cx, &input.queue_url).await?;
     delete(cx, (&address, &view), &input.receipt_handle).await
 }
 
@@ -153,7 +158,7 @@ pub(crate) async fn delete_message_batch(
     cx: &Context,
     input: DeleteMessageBatchRequest,
 ) -> Result<DeleteMessageBatchResult, Error> {
-    let (address, view) = documents::of_url(cx, &input.queue_url).await?;
+    let (address, view) = documents::queue_by_url(cx, &input.queue_url).await?;
     let entries = input.entries;
     batch::check(
         "DeleteMessageBatchRequestEntry",
@@ -176,7 +181,7 @@ pub(crate) async fn change_message_visibility(
     cx: &Context,
     input: ChangeMessageVisibilityRequest,
 ) -> Result<(), Error> {
-    let (_, view) = documents::of_url(cx, &input.queue_url).await?;
+    let (_, view) = documents::queue_by_url(cx, &input.queue_url).await?;
     hide(
         cx,
         &view,
@@ -190,7 +195,7 @@ pub(crate) async fn change_message_visibility_batch(
     cx: &Context,
     input: ChangeMessageVisibilityBatchRequest,
 ) -> Result<ChangeMessageVisibilityBatchResult, Error> {
-    let (_, view) = documents::of_url(cx, &input.queue_url).await?;
+    let (_, view) = documents::queue_by_url(cx, &input.queue_url).await?;
     let entries = input.entries;
     let ids = entries.iter().map(|entry| entry.id.as_deref());
     batch::check("ChangeMessageVisibilityBatchRequestEntry", ids)?;

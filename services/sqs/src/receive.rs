@@ -5,14 +5,17 @@ use std::time::Duration;
 
 use hearth_core::error::ErrorCode;
 use hearth_core::ids::UnixMs;
-use hearth_kit::messages::{Change, From, Leased, Outgoing, Step, Terms, Wanted};
+use hearth_kit::messages::{
+    LeaseRequest, LeaseSource, MessageChange, MessageOptions, MessageStep, OutgoingMessage,
+    QueueLease,
+};
 use hearth_kit::{Context, Error, KeyUse};
 
 use crate::access::check_key;
-use crate::address::Address;
+use crate::address::QueueRef;
 use crate::documents::{self, QueueView};
-use crate::envelope::{self, Attributes, Details};
-use crate::errors::{of_log, unfit};
+use crate::envelope::{self, Attributes, MessageMetadata};
+use crate::errors::{from_log_error, invalid_parameter};
 use crate::model::{Message, ReceiveMessageRequest, ReceiveMessageResult, codes};
 use crate::send::{encoded, sequence};
 use crate::{metrics, receipts};
@@ -30,16 +33,16 @@ const ELECTION_MS: u64 = 5_000;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns a numeric request parameter, checking its range.
-fn within(value: Option<i32>, name: &str, (min, max): (i32, i32)) -> Result<Option<u64>, Error> {
-    let refuse = |value| {
+fn within(value: Option<i32>, name: &str, min: i32, max: i32) -> Result<Option<u64>, Error> {
+    let reject = |value| {
         let reason = match name {
             "WaitTimeSeconds" => format!("Must be >= {min} and <= {max}, if provided."),
             _ => format!("Must be between {min} and {max}, if provided."),
         };
-        Err(unfit(value, name, &reason))
+        Err(invalid_parameter(value, name, &reason))
     };
     match value {
-        Some(value) if !(min..=max).contains(&value) => refuse(value),
+        Some(value) if !(min..=max).contains(&value) => reject(value),
         value => Ok(value.and_then(|value| u64::try_from(value).ok())),
     }
 }
@@ -48,44 +51,45 @@ pub(crate) async fn receive_message(
     cx: &Context,
     input: ReceiveMessageRequest,
 ) -> Result<ReceiveMessageResult, Error> {
-    let (address, view) = documents::of_url(cx, &input.queue_url).await?;
+    let (address, view) = documents::queue_by_url(cx, &input.queue_url).await?;
     check_key(cx, &address, &view, KeyUse::Decrypt).await?;
     let received = receive(cx, (&address, &view), &input).await?;
     let counted = match received.messages.as_ref().map_or(0, Vec::len) {
         0 => ("NumberOfEmptyReceives", "Count", 1.0),
         count => ("NumberOfMessagesReceived", "Count", metrics::number(count)),
     };
-    metrics::count(cx, (&address.account, &address.name), &[counted]);
+    metrics::count(cx, &address.account, &address.name, &[counted]);
     Ok(received)
 }
 
 async fn receive(
     cx: &Context,
-    (address, view): (&Address, &QueueView),
+    (address, view): (&QueueRef, &QueueView),
     input: &ReceiveMessageRequest,
 ) -> Result<ReceiveMessageResult, Error> {
     let queue = &view.queue;
     let count = within(
         input.max_number_of_messages,
         "MaxNumberOfMessages",
-        (1, COUNT_MAX),
+        1,
+        COUNT_MAX,
     )?;
-    let wait = within(input.wait_time_seconds, "WaitTimeSeconds", (0, WAIT_MAX))?;
+    let wait = within(input.wait_time_seconds, "WaitTimeSeconds", 0, WAIT_MAX)?;
     let wait_ms = wait.unwrap_or_else(|| queue.number("ReceiveMessageWaitTimeSeconds")) * 1_000;
     let hidden_ms = match input.visibility_timeout {
         Some(seconds) => receipts::hidden_ms(seconds)?,
         None => queue.number("VisibilityTimeout") * 1_000,
     };
     let begin = cx.platform.unix_ms();
-    let wanted = |wait_ms| Wanted {
-        from: From::Target(queue.target(address)),
+    let wanted = |wait_ms| LeaseRequest {
+        from: LeaseSource::Target(queue.target(address)),
         count: count
             .and_then(|count| u32::try_from(count).ok())
             .unwrap_or(1),
         lease: Duration::from_millis(hidden_ms),
         wait: Duration::from_millis(wait_ms),
     };
-    let wishes = Wishes::of(input);
+    let wishes = AttributeSelection::of(input);
     let mut moved = 0;
     loop {
         let passed = cx.platform.unix_ms().saturating_sub(begin);
@@ -99,7 +103,7 @@ async fn receive(
             Err(error) if error.code == ErrorCode::Throttled => {
                 return Err(Error::new(codes::OVER_LIMIT, error.message));
             }
-            Err(error) if passed > wait_ms.max(ELECTION_MS) => return Err(of_log(error)),
+            Err(error) if passed > wait_ms.max(ELECTION_MS) => return Err(from_log_error(error)),
             Err(_) => {
                 cx.platform.wait(PAUSE).await;
                 continue;
@@ -120,12 +124,12 @@ async fn receive(
 }
 
 /// The parts of messages that a consumer asks for.
-struct Wishes<'a> {
+struct AttributeSelection<'a> {
     system: Vec<&'a str>,
     attributes: Vec<&'a str>,
 }
 
-impl<'a> Wishes<'a> {
+impl<'a> AttributeSelection<'a> {
     fn of(input: &'a ReceiveMessageRequest) -> Self {
         let names = |names: &'a Option<Vec<String>>| names.iter().flatten().map(String::as_str);
         let system = names(&input.attribute_names);
@@ -152,12 +156,12 @@ impl<'a> Wishes<'a> {
     async fn messages(
         &self,
         cx: &Context,
-        (address, view): (&Address, &QueueView),
-        leased: &[Leased],
+        (address, view): (&QueueRef, &QueueView),
+        leased: &[QueueLease],
     ) -> Result<Vec<Message>, Error> {
         let (mut messages, mut failure) = (Vec::new(), None);
         for one in leased {
-            let message = match expel(cx, (address, view), one).await {
+            let message = match dead_letter_if_exhausted(cx, address, view, one).await {
                 Ok(true) => continue,
                 Ok(false) => self.message(one, view, address.is_fifo()),
                 Err(error) => Err(error),
@@ -176,7 +180,12 @@ impl<'a> Wishes<'a> {
         }
     }
 
-    fn message(&self, leased: &Leased, view: &QueueView, is_fifo: bool) -> Result<Message, Error> {
+    fn message(
+        &self,
+        leased: &QueueLease,
+        view: &QueueView,
+        is_fifo: bool,
+    ) -> Result<Message, Error> {
         let details = details(leased)?;
         let content = &leased.payload;
         let (body, attributes) = content.split_at(details.body.min(content.len()));
@@ -185,9 +194,10 @@ impl<'a> Wishes<'a> {
             .into_iter()
             .filter(|(name, _)| self.has_attribute(name));
         let wanted: Attributes = wanted.collect();
-        let digest = match wanted.is_empty() {
-            true => None,
-            false => Some(envelope::md5(&envelope::encode(&wanted)?)),
+        let digest = if wanted.is_empty() {
+            None
+        } else {
+            Some(envelope::md5(&envelope::encode(&wanted)?))
         };
         let mut system = system(leased, &details, is_fifo);
         system.retain(|name, _| self.system.iter().any(|one| one == name || *one == "All"));
@@ -203,14 +213,18 @@ impl<'a> Wishes<'a> {
     }
 }
 
-pub(crate) fn details(leased: &Leased) -> Result<Details, Error> {
+pub(crate) fn details(leased: &QueueLease) -> Result<MessageMetadata, Error> {
     leased.message.details.read().map_err(|error| {
         Error::internal_failure("A message of the queue cannot be read.").with_source(error)
     })
 }
 
 /// Returns the attributes that SQS itself gives a message.
-fn system(leased: &Leased, details: &Details, is_fifo: bool) -> BTreeMap<String, String> {
+fn system(
+    leased: &QueueLease,
+    details: &MessageMetadata,
+    is_fifo: bool,
+) -> BTreeMap<String, String> {
     let message = &leased.message;
     let first = message.first_leased.map(|at| at.0.to_string());
     let all = [
@@ -235,10 +249,11 @@ fn system(leased: &Leased, details: &Details, is_fifo: bool) -> BTreeMap<String,
 
 /// Sends a message to the dead-letter queue if consumers have received it too often. Returns
 /// whether it has left the queue.
-async fn expel(
+async fn dead_letter_if_exhausted(
     cx: &Context,
-    (address, view): (&Address, &QueueView),
-    leased: &Leased,
+    address: &QueueRef,
+    view: &QueueView,
+    leased: &QueueLease,
 ) -> Result<bool, Error> {
     let Some(redrive) = &view.redrive else {
         return Ok(false);
@@ -246,7 +261,7 @@ async fn expel(
     if leased.message.progress.attempts <= redrive.max_receive_count {
         return Ok(false);
     }
-    let Some(target) = Address::of_arn(&redrive.dead_letter_target_arn) else {
+    let Some(target) = QueueRef::from_arn(&redrive.dead_letter_target_arn) else {
         return Ok(false);
     };
     // Without its dead-letter queue, the queue keeps the message.
@@ -257,16 +272,16 @@ async fn expel(
     details.source = Some(address.arn(cx));
     // "the expiration of a message is always based on its original enqueue timestamp"
     let age_ms = cx.platform.unix_ms().saturating_sub(details.sent_ms);
-    forward(cx, leased, (details, age_ms), (&target, &other)).await?;
+    forward(cx, leased, details, age_ms, &target, &other).await?;
     Ok(true)
 }
 
 /// Makes a message visible again. If the log does not respond, this happens when the lease expires.
-pub(crate) async fn release(cx: &Context, leased: &Leased) {
+pub(crate) async fn release(cx: &Context, leased: &QueueLease) {
     let until = UnixMs(cx.platform.unix_ms());
-    let change = [Change {
+    let change = [MessageChange {
         lease: leased.message.lease_id(),
-        step: Step::Hold { until },
+        step: MessageStep::Hold { until },
     }];
     drop(cx.platform.messages().change(leased.group, &change).await);
 }
@@ -275,30 +290,34 @@ pub(crate) async fn release(cx: &Context, leased: &Leased) {
 /// never lost. The id makes a repeated move the same message. The age shortens the retention.
 pub(crate) async fn forward(
     cx: &Context,
-    leased: &Leased,
-    (mut details, age_ms): (Details, u64),
-    (address, view): (&Address, &QueueView),
+    leased: &QueueLease,
+    mut details: MessageMetadata,
+    age_ms: u64,
+    address: &QueueRef,
+    view: &QueueView,
 ) -> Result<(), Error> {
     details.moves += 1;
     let retention_ms = view.queue.number("MessageRetentionPeriod") * 1_000;
-    let message = Outgoing {
+    let message = OutgoingMessage {
         id: format!("{}/{}", details.id, details.moves),
         target: view.queue.target(address),
         details: encoded(&details)?,
         payload: leased.payload.clone(),
         delay: Duration::ZERO,
     };
-    let terms = Terms {
+    let terms = MessageOptions {
         keep: Duration::from_millis(retention_ms.saturating_sub(age_ms)),
         group: details.group.filter(|_| address.is_fifo()),
         unique: None,
     };
     let log = cx.platform.messages();
-    log.send(message, terms).await.map_err(of_log)?;
-    let change = [Change {
+    log.send(message, terms).await.map_err(from_log_error)?;
+    let change = [MessageChange {
         lease: leased.message.lease_id(),
-        step: Step::Delete { in_time: false },
+        step: MessageStep::Delete { in_time: false },
     }];
-    log.change(leased.group, &change).await.map_err(of_log)?;
+    log.change(leased.group, &change)
+        .await
+        .map_err(from_log_error)?;
     Ok(())
 }

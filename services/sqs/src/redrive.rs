@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::address::Address;
+use crate::address::QueueRef;
 
 /// The maximum receive count of a redrive policy.
 const RECEIVES_MAX: u64 = 1_000;
@@ -14,14 +14,14 @@ const SOURCES_MAX: usize = 10;
 /// The redrive policy of a queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Redrive {
+pub(crate) struct RedrivePolicy {
     /// The ARN of the dead-letter queue.
     pub(crate) dead_letter_target_arn: String,
     /// The number of receives after which a message goes there.
     pub(crate) max_receive_count: u32,
 }
 
-impl Redrive {
+impl RedrivePolicy {
     /// Parses a policy. The error is the reason in AWS's response.
     pub(crate) fn read(text: &str) -> Result<Self, String> {
         let policy: Value = hearth_core::json::from_str(text).unwrap_or_default();
@@ -42,7 +42,7 @@ impl Redrive {
         let max_receive_count = number.ok_or_else(|| {
             format!("Invalid value for maxReceiveCount: {count}, valid values are from 1 to 1000 both inclusive.")
         })?;
-        let arn = arn.as_str().filter(|arn| Address::of_arn(arn).is_some());
+        let arn = arn.as_str().filter(|arn| QueueRef::from_arn(arn).is_some());
         Ok(Self {
             dead_letter_target_arn: arn
                 .ok_or("Invalid value for deadLetterTargetArn.")?
@@ -60,7 +60,7 @@ impl Redrive {
 /// The queues that may use a queue for dead letters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(tag = "redrivePermission", rename_all = "camelCase")]
-pub(crate) enum Allowed {
+pub(crate) enum RedriveAllowPolicy {
     /// All queues of the account.
     #[default]
     AllowAll,
@@ -71,7 +71,7 @@ pub(crate) enum Allowed {
     ByQueue { source_queue_arns: Vec<String> },
 }
 
-impl Allowed {
+impl RedriveAllowPolicy {
     /// Parses a policy. The error is the reason in the response.
     pub(crate) fn read(text: &str) -> Result<Self, String> {
         let allowed = hearth_core::json::from_str(text);
@@ -86,7 +86,7 @@ impl Allowed {
     }
 
     /// Whether a queue may send its dead letters.
-    pub(crate) fn has(&self, arn: &str) -> bool {
+    pub(crate) fn allows(&self, arn: &str) -> bool {
         match self {
             Self::AllowAll => true,
             Self::DenyAll => false,
@@ -109,26 +109,27 @@ mod tests {
             ("1001", None),
         ] {
             let text = format!(r#"{{"deadLetterTargetArn":"{arn}","maxReceiveCount":{count}}}"#);
-            let policy = Redrive::read(&text).ok();
+            let policy = RedrivePolicy::read(&text).ok();
             assert_eq!(
                 policy.map(|policy| policy.max_receive_count),
                 expected,
                 "{count}"
             );
         }
-        let error = Redrive::read(&format!(r#"{{"deadLetterTargetArn":"{arn}"}}"#)).unwrap_err();
+        let error =
+            RedrivePolicy::read(&format!(r#"{{"deadLetterTargetArn":"{arn}"}}"#)).unwrap_err();
         assert_eq!(
             error,
             "Redrive policy does not contain mandatory attribute: maxReceiveCount."
         );
         let text = format!(r#"{{"redrivePermission":"byQueue","sourceQueueArns":["{arn}"]}}"#);
-        let allowed = Allowed::read(&text).unwrap();
-        assert!(allowed.has(arn) && !allowed.has("other"));
+        let allowed = RedriveAllowPolicy::read(&text).unwrap();
+        assert!(allowed.allows(arn) && !allowed.allows("other"));
         assert!(
-            !Allowed::read(r#"{"redrivePermission":"denyAll"}"#)
+            !RedriveAllowPolicy::read(r#"{"redrivePermission":"denyAll"}"#)
                 .unwrap()
-                .has(arn)
+                .allows(arn)
         );
-        assert!(Allowed::read("{}").is_err());
+        assert!(RedriveAllowPolicy::read("{}").is_err());
     }
 }

@@ -7,16 +7,16 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use futures::future::join_all;
-use hearth_core::store::Body;
-use hearth_kit::messages::{Outgoing, Terms};
+use hearth_core::store::JsonBody;
+use hearth_kit::messages::{MessageOptions, OutgoingMessage};
 use hearth_kit::{Context, Error, KeyUse};
 use sha2::{Digest as _, Sha256};
 
 use crate::access::check_key;
-use crate::address::Address;
+use crate::address::QueueRef;
 use crate::documents::{self, Queue, QueueView};
-use crate::envelope::{self, Details};
-use crate::errors::{batch_too_long, invalid, missing, of_log, unfit};
+use crate::envelope::{self, MessageMetadata};
+use crate::errors::{batch_too_long, from_log_error, invalid, invalid_parameter, missing};
 use crate::model::{
     MessageAttributeValue, MessageSystemAttributeValue, SendMessageBatchRequest,
     SendMessageBatchRequestEntry, SendMessageBatchResult, SendMessageBatchResultEntry,
@@ -35,9 +35,9 @@ const ID_MAX: usize = 128;
 const SEQUENCE_BEGIN: u64 = 18_123_456_789_123_456_789;
 
 /// A message that is ready for the log.
-struct Ready {
-    message: Outgoing,
-    terms: Terms,
+struct PreparedMessage {
+    message: OutgoingMessage,
+    terms: MessageOptions,
     result: SendMessageBatchResultEntry,
 }
 
@@ -50,7 +50,7 @@ pub(crate) async fn send_message(
     cx: &Context,
     input: SendMessageRequest,
 ) -> Result<SendMessageResult, Error> {
-    let (address, view) = documents::of_url(cx, &input.queue_url).await?;
+    let (address, view) = documents::queue_by_url(cx, &input.queue_url).await?;
     check_key(cx, &address, &view, KeyUse::GenerateDataKey).await?;
     let entry = SendMessageBatchRequestEntry {
         id: None,
@@ -76,7 +76,7 @@ pub(crate) async fn send_message_batch(
     cx: &Context,
     input: SendMessageBatchRequest,
 ) -> Result<SendMessageBatchResult, Error> {
-    let (address, view) = documents::of_url(cx, &input.queue_url).await?;
+    let (address, view) = documents::queue_by_url(cx, &input.queue_url).await?;
     check_key(cx, &address, &view, KeyUse::GenerateDataKey).await?;
     let entries = input.entries;
     batch::check(
@@ -130,7 +130,7 @@ fn size(entry: &SendMessageBatchRequestEntry) -> usize {
 
 /// Checks the group id and the deduplication id.
 fn check_ids(
-    address: &Address,
+    address: &QueueRef,
     view: &QueueView,
     entry: &SendMessageBatchRequestEntry,
 ) -> Result<(), Error> {
@@ -145,13 +145,13 @@ fn check_ids(
             let reason = format!(
                 "{name} can only include alphanumeric and punctuation characters. 1 to 128 in length."
             );
-            return Err(unfit(id, name, &reason));
+            return Err(invalid_parameter(id, name, &reason));
         }
     }
     const UNFIT: &str = "The request include parameter that is not valid for this queue type.";
     if !address.is_fifo() {
         return match unique {
-            Some(id) => Err(unfit(id, "MessageDeduplicationId", UNFIT)),
+            Some(id) => Err(invalid_parameter(id, "MessageDeduplicationId", UNFIT)),
             None => Ok(()),
         };
     }
@@ -164,7 +164,7 @@ fn check_ids(
         ));
     }
     match entry.delay_seconds {
-        Some(delay) if delay != 0 => Err(unfit(delay, "DelaySeconds", UNFIT)),
+        Some(delay) if delay != 0 => Err(invalid_parameter(delay, "DelaySeconds", UNFIT)),
         _ => Ok(()),
     }
 }
@@ -178,13 +178,13 @@ fn own_trace(cx: &Context) -> Option<String> {
 /// Validates a message and converts it to a log message.
 fn prepare(
     cx: &Context,
-    address: &Address,
+    address: &QueueRef,
     view: &QueueView,
     entry: SendMessageBatchRequestEntry,
-) -> Result<Ready, Error> {
+) -> Result<PreparedMessage, Error> {
     let queue = &view.queue;
     let bytes = size(&entry);
-    let body = checked(entry.message_body)?;
+    let body = validated_body(entry.message_body)?;
     let attributes = envelope::encode(&entry.message_attributes.unwrap_or_default())?;
     let limit = queue.number("MaximumMessageSize");
     if u64::try_from(bytes).is_ok_and(|bytes| bytes > limit) {
@@ -211,7 +211,8 @@ fn prepare(
         sequence_number: address.is_fifo().then(String::new),
     };
     let deduplication = entry.message_deduplication_id;
-    let deduplication = deduplication.or_else(|| address.is_fifo().then(|| of_content(&body)));
+    let deduplication =
+        deduplication.or_else(|| address.is_fifo().then(|| content_dedup_id(&body)));
     let group = entry.message_group_id;
     let now_ms = cx.platform.unix_ms();
     let unique = deduplication.as_ref().map(|id| {
@@ -221,12 +222,12 @@ fn prepare(
         let parts = [&queue.id, scope.unwrap_or_default(), id].into_iter();
         unique(&parts.chain(purged.as_deref()).collect::<Vec<_>>())
     });
-    let terms = Terms {
+    let terms = MessageOptions {
         keep: Duration::from_secs(queue.number("MessageRetentionPeriod")),
         group: group.clone().filter(|_| address.is_fifo()),
         unique,
     };
-    let details = Details {
+    let details = MessageMetadata {
         id: id.clone(),
         sender: cx.caller.user_id(),
         sent_ms: now_ms,
@@ -237,14 +238,14 @@ fn prepare(
         source: None,
         moves: 0,
     };
-    let message = Outgoing {
+    let message = OutgoingMessage {
         id,
         target: queue.target(address),
         details: encoded(&details)?,
         payload: joined(body, &attributes),
         delay: Duration::from_secs(delay),
     };
-    Ok(Ready {
+    Ok(PreparedMessage {
         message,
         terms,
         result,
@@ -252,10 +253,10 @@ fn prepare(
 }
 
 /// Returns the body of a message if it is present and valid.
-fn checked(body: Option<String>) -> Result<String, Error> {
+fn validated_body(body: Option<String>) -> Result<String, Error> {
     let body = body.filter(|body| !body.is_empty());
     let body = body.ok_or_else(|| missing("MessageBody"))?;
-    if !envelope::is_clean(&body) {
+    if !envelope::has_valid_chars(&body) {
         let text = "Invalid characters found. Valid unicode characters are #x9 | #xA | #xD | #x20 to #xD7FF | #xE000 to #xFFFD | #x10000 to #x10FFFF";
         return Err(Error::new(codes::INVALID_MESSAGE_CONTENTS, text));
     }
@@ -267,7 +268,7 @@ fn delay(queue: &Queue, given: Option<i32>, is_fifo: bool) -> Result<u64, Error>
     Ok(match given {
         Some(delay) if !(0..=DELAY_MAX).contains(&delay) => {
             let reason = "DelaySeconds must be >= 0 and <= 900.";
-            return Err(unfit(delay, "DelaySeconds", reason));
+            return Err(invalid_parameter(delay, "DelaySeconds", reason));
         }
         Some(delay) if !is_fifo => u64::try_from(delay).unwrap_or_default(),
         _ => queue.number("DelaySeconds"),
@@ -290,8 +291,8 @@ fn encode_system(system: BTreeMap<String, MessageSystemAttributeValue>) -> Resul
 }
 
 /// Encodes the details for the log.
-pub(crate) fn encoded(details: &Details) -> Result<Body, Error> {
-    Body::of(details).map_err(|error| Error::internal_failure(error.to_string()))
+pub(crate) fn encoded(details: &MessageMetadata) -> Result<JsonBody, Error> {
+    JsonBody::from_value(details).map_err(|error| Error::internal_failure(error.to_string()))
 }
 
 fn joined(body: String, attributes: &[u8]) -> Bytes {
@@ -305,7 +306,7 @@ fn joined(body: String, attributes: &[u8]) -> Bytes {
 }
 
 /// Returns the deduplication id that a queue derives from a body: "a SHA-256 hash".
-fn of_content(body: &str) -> String {
+fn content_dedup_id(body: &str) -> String {
     let digest = Sha256::digest(body.as_bytes());
     digest.iter().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -320,7 +321,7 @@ fn unique(parts: &[&str]) -> String {
     URL_SAFE_NO_PAD.encode(digest.finalize())
 }
 
-async fn send(cx: &Context, ready: Ready) -> Result<SendMessageBatchResultEntry, Error> {
+async fn send(cx: &Context, ready: PreparedMessage) -> Result<SendMessageBatchResultEntry, Error> {
     let mut result = ready.result;
     let (target, bytes) = (ready.message.target.clone(), ready.message.payload.len());
     let sent = cx
@@ -328,8 +329,8 @@ async fn send(cx: &Context, ready: Ready) -> Result<SendMessageBatchResultEntry,
         .messages()
         .send(ready.message, ready.terms)
         .await;
-    let sent = sent.map_err(of_log)?;
-    metrics::sent(cx, &target, bytes);
+    let sent = sent.map_err(from_log_error)?;
+    metrics::record_sent(cx, &target, bytes);
     if result.sequence_number.is_some() {
         result.sequence_number = Some(sequence(sent.number));
         // A duplicate has the id of the first message.

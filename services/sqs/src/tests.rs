@@ -4,20 +4,20 @@ use std::sync::Arc;
 
 use futures::executor::block_on;
 use hearth_core::ids::AccountId;
-use hearth_kit::{Context, Memory, run};
+use hearth_kit::{Context, InMemoryPlatform, run};
 use serde_json::{Value, json};
 
 const NOW_MS: u64 = 1_700_000_000_000;
 
-struct Sqs {
-    memory: Arc<Memory>,
+struct SqsFixture {
+    memory: Arc<InMemoryPlatform>,
     cx: Context,
 }
 
-impl Sqs {
+impl SqsFixture {
     fn new() -> Self {
         let nowhere = |_: &str, _| http::Response::default();
-        let memory = Memory::serving(NOW_MS, vec![crate::service()], nowhere);
+        let memory = InMemoryPlatform::serving(NOW_MS, vec![crate::service()], nowhere);
         let account: AccountId = "123456789012".parse().unwrap();
         let mut cx = memory.context(&account);
         cx.asked.origin = "http://h:1".to_owned();
@@ -25,16 +25,16 @@ impl Sqs {
     }
 
     fn call(&self, operation: &str, input: Value) -> Result<Value, (String, String)> {
-        let answer = block_on(self.cx.call("sqs", operation, input));
-        answer
+        let response = block_on(self.cx.call("sqs", operation, input));
+        response
             .map(Value::Object)
             .map_err(|failure| (failure.code, failure.message))
     }
 
     fn ok(&self, operation: &str, input: Value) -> Value {
         let shown = input.to_string();
-        let answer = self.call(operation, input);
-        answer.unwrap_or_else(|error| panic!("{operation} {shown}: {error:?}"))
+        let response = self.call(operation, input);
+        response.unwrap_or_else(|error| panic!("{operation} {shown}: {error:?}"))
     }
 
     fn queue(&self, name: &str, attributes: Value) -> String {
@@ -56,8 +56,8 @@ impl Sqs {
     fn receive(&self, url: &str) -> Vec<Value> {
         let input = json!({"QueueUrl": url, "MaxNumberOfMessages": 10,
                            "AttributeNames": ["All"], "MessageAttributeNames": ["All"]});
-        let answer = self.ok("ReceiveMessage", input);
-        answer["Messages"].as_array().cloned().unwrap_or_default()
+        let response = self.ok("ReceiveMessage", input);
+        response["Messages"].as_array().cloned().unwrap_or_default()
     }
 
     fn delete(&self, url: &str, message: &Value) -> Result<Value, (String, String)> {
@@ -70,12 +70,12 @@ impl Sqs {
 
     /// Returns the numbers of visible, hidden and delayed messages.
     fn counts(&self, url: &str) -> [String; 3] {
-        let answer = self.ok(
+        let response = self.ok(
             "GetQueueAttributes",
             json!({"QueueUrl": url, "AttributeNames": ["All"]}),
         );
         ["", "NotVisible", "Delayed"].map(|kind| {
-            let count = &answer["Attributes"][format!("ApproximateNumberOfMessages{kind}")];
+            let count = &response["Attributes"][format!("ApproximateNumberOfMessages{kind}")];
             count.as_str().unwrap().to_owned()
         })
     }
@@ -90,7 +90,7 @@ fn bodies(messages: &[Value]) -> Vec<&str> {
 
 #[test]
 fn a_message_is_sent_received_hidden_and_deleted() {
-    let sqs = Sqs::new();
+    let sqs = SqsFixture::new();
     let url = sqs.queue("q", json!({}));
     assert_eq!(url, "http://h:1/123456789012/q");
     let attributes = json!({"Foo": {"DataType": "String", "StringValue": "Bar"}});
@@ -135,7 +135,7 @@ fn a_message_is_sent_received_hidden_and_deleted() {
 
 #[test]
 fn a_fifo_queue_keeps_order_and_sends_nothing_twice() {
-    let sqs = Sqs::new();
+    let sqs = SqsFixture::new();
     let url = sqs.queue(
         "q.fifo",
         json!({"FifoQueue": "true", "ContentBasedDeduplication": "true"}),
@@ -169,7 +169,7 @@ fn a_fifo_queue_keeps_order_and_sends_nothing_twice() {
 
 #[test]
 fn dead_letters_go_to_their_queue_and_back() {
-    let sqs = Sqs::new();
+    let sqs = SqsFixture::new();
     let dead = sqs.queue("dead", json!({}));
     let arn = "arn:aws:sqs:us-east-1:123456789012:dead";
     let start = |arn: &str| sqs.call("StartMessageMoveTask", json!({"SourceArn": arn}));
@@ -205,7 +205,7 @@ fn dead_letters_go_to_their_queue_and_back() {
             .starts_with("There is already a task running.")
     );
     for (status, moved) in [("RUNNING", 0), ("COMPLETED", 1)] {
-        run(sqs.memory.make_deliveries(sqs.cx.account()));
+        run(sqs.memory.run_deliveries(sqs.cx.account()));
         let tasks = sqs.ok("ListMessageMoveTasks", json!({"SourceArn": arn}));
         let task = &tasks["Results"][0];
         assert_eq!(
@@ -223,7 +223,7 @@ fn dead_letters_go_to_their_queue_and_back() {
 
 #[test]
 fn one_request_moves_few_dead_letters() {
-    let sqs = Sqs::new();
+    let sqs = SqsFixture::new();
     sqs.queue("dead", json!({}));
     let arn = "arn:aws:sqs:us-east-1:123456789012:dead";
     let policy = json!({"deadLetterTargetArn": arn, "maxReceiveCount": "1"}).to_string();
@@ -240,12 +240,12 @@ fn one_request_moves_few_dead_letters() {
 
 #[test]
 fn a_policy_shares_the_messages_of_a_queue_but_not_the_queue() {
-    let sqs = Sqs::new();
+    let sqs = SqsFixture::new();
     let statement =
         json!({"Effect": "Allow", "Principal": "*", "Action": "sqs:*", "Resource": "*"});
     let policy = json!({"Version": "2012-10-17", "Statement": [statement]}).to_string();
     sqs.queue("q", json!({"Policy": policy}));
-    let queue = crate::address::Address {
+    let queue = crate::address::QueueRef {
         account: sqs.cx.account().clone(),
         name: "q".to_owned(),
     };
@@ -257,15 +257,15 @@ fn a_policy_shares_the_messages_of_a_queue_but_not_the_queue() {
         ("sqs:SetQueueAttributes", false),
     ] {
         for (cx, is_let) in [(&sqs.cx, true), (&other, is_shared)] {
-            let answer = run(crate::access::ask(cx, action, &queue));
-            assert_eq!(answer.is_ok(), is_let, "{action}");
+            let response = run(crate::access::check_action(cx, action, &queue));
+            assert_eq!(response.is_ok(), is_let, "{action}");
         }
     }
 }
 
 #[test]
 fn a_queue_is_made_once_and_deleted_with_its_messages() {
-    let sqs = Sqs::new();
+    let sqs = SqsFixture::new();
     let url = sqs.queue("q", json!({"VisibilityTimeout": "60"}));
     assert_eq!(sqs.queue("q", json!({})), url);
     let other = json!({"QueueName": "q", "Attributes": {"VisibilityTimeout": "61"}});
@@ -295,8 +295,8 @@ fn a_queue_is_made_once_and_deleted_with_its_messages() {
 }
 
 #[test]
-fn faulty_requests_are_refused_with_the_texts_of_aws() {
-    let sqs = Sqs::new();
+fn faulty_requests_are_rejected_with_the_texts_of_aws() {
+    let sqs = SqsFixture::new();
     let url = sqs.queue("q", json!({}));
     let fifo = sqs.queue("q.fifo", json!({"FifoQueue": "true"}));
     let entry = |id: &str, body: &str| json!({"Id": id, "MessageBody": body});
@@ -356,14 +356,14 @@ fn faulty_requests_are_refused_with_the_texts_of_aws() {
         assert!(text.starts_with(expected), "{text}");
     }
     let batch = json!({"QueueUrl": url, "Entries": [entry("a", "1"), entry("b", "\u{1}")]});
-    let answer = sqs.ok("SendMessageBatch", batch);
-    assert_eq!(answer["Successful"][0]["Id"], "a");
-    assert_eq!(answer["Failed"][0]["Code"], "InvalidMessageContents");
+    let response = sqs.ok("SendMessageBatch", batch);
+    assert_eq!(response["Successful"][0]["Id"], "a");
+    assert_eq!(response["Failed"][0]["Code"], "InvalidMessageContents");
 }
 
 #[test]
 fn tags_and_permissions_are_changed_one_by_one() {
-    let sqs = Sqs::new();
+    let sqs = SqsFixture::new();
     let url = sqs.queue("q", json!({}));
     sqs.ok(
         "TagQueue",

@@ -1,8 +1,9 @@
 //! CloudFormation's resource types of Parameter Store.
 
-use hearth_kit::Failure;
+use hearth_kit::CallError;
 use hearth_kit::cloudformation::{
-    Job, Physical, Provider, Reading, TagOperations, TagTarget, Type, physical,
+    PhysicalResource, Provider, ReadOperations, ResourceHandlers, ResourceJob, TagOperations,
+    TagTarget, physical,
 };
 use serde_json::{Value, json};
 
@@ -14,7 +15,7 @@ pub(crate) static PROVIDER: Provider = Provider::new(
 .with_readings(READINGS)
 .with_tags(tags);
 
-const TYPES: &[Type] = &[Type {
+const TYPES: &[ResourceHandlers] = &[ResourceHandlers {
     name: "AWS::SSM::Parameter",
     attributes: &["Arn", "Type", "Value"],
     create: |job| Box::pin(parameter(job)),
@@ -27,7 +28,7 @@ const TYPES: &[Type] = &[Type {
     },
 }];
 
-async fn parameter(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn parameter(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.id_or_name("Name", 2_048);
     let mut input = job.properties.clone();
     input.insert("Name".to_owned(), name.as_str().into());
@@ -46,16 +47,16 @@ async fn parameter(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(physical(name, attributes, Value::Null))
 }
 
-const READINGS: &[Reading] = &[Reading::new(
+const READINGS: &[ReadOperations] = &[ReadOperations::new(
     "AWS::SSM::Parameter",
     "ssm",
     "GetParameter",
     "DescribeParameters",
 )
 .inside(&["Parameter"])
-.tagged("ListTagsForResource", "ResourceId", "Name")];
+.with_tag_operation("ListTagsForResource", "ResourceId", "Name")];
 
-fn tags(_: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
+fn tags(_: &ResourceJob<'_>, physical: &PhysicalResource) -> Option<TagTarget> {
     Some(
         TagOperations {
             resource_type: Some("Parameter"),
@@ -69,6 +70,6 @@ fn tags(_: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
                 "ResourceId",
             )
         }
-        .of(&physical.id),
+        .for_resource(&physical.id),
     )
 }

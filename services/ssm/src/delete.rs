@@ -7,8 +7,8 @@ use crate::model::{
 };
 use hearth_kit::{Context, Error, too_many_writers};
 
-use crate::documents::{Parameter, Version};
-use crate::names::{Name, Reference};
+use crate::documents::{Parameter, StoredVersion};
+use crate::names::{ParameterName, ParameterRef};
 use crate::not_found;
 
 /// Deletes a parameter with all its versions.
@@ -17,10 +17,11 @@ pub(crate) async fn delete_parameter(
     input: DeleteParameterRequest,
 ) -> Result<DeleteParameterResult, Error> {
     let name = input.name.as_str();
-    let name = Reference::whole(cx.scope(), name)?;
-    match delete(cx, &name).await? {
-        true => Ok(DeleteParameterResult::default()),
-        false => Err(not_found()),
+    let name = ParameterRef::parse_unversioned(cx.scope(), name)?;
+    if delete(cx, &name).await? {
+        Ok(DeleteParameterResult::default())
+    } else {
+        Err(not_found())
     }
 }
 
@@ -32,7 +33,7 @@ pub(crate) async fn delete_parameters(
     let names: BTreeSet<String> = input.names.into_iter().collect();
     let (mut deleted, mut missing) = (Vec::new(), Vec::new());
     for text in names {
-        let is_deleted = match Reference::whole(cx.scope(), &text) {
+        let is_deleted = match ParameterRef::parse_unversioned(cx.scope(), &text) {
             Ok(name) => delete(cx, &name).await?,
             Err(_) => false,
         };
@@ -50,14 +51,14 @@ pub(crate) async fn delete_parameters(
 }
 
 /// Deletes a parameter, if it exists. All its documents fit into one transaction.
-async fn delete(cx: &Context, name: &Name) -> Result<bool, Error> {
+async fn delete(cx: &Context, name: &ParameterName) -> Result<bool, Error> {
     for mut plan in cx.attempts() {
         let Some(found) = cx.get::<Parameter>(name.document()).await? else {
             return Ok(false);
         };
         plan.delete(&found);
         for number in found.value.oldest()..found.value.latest.number {
-            plan.remove::<Version>(&name.version(number));
+            plan.remove::<StoredVersion>(&name.version(number));
         }
         if cx.commit(plan).await? {
             return Ok(true);

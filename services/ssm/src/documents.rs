@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hearth_kit::{Context, Error, Found, KeyUse, Stored};
+use hearth_kit::{Context, DocumentType, Error, KeyUse, StoredDocument};
 use serde::{Deserialize, Serialize};
 
-use crate::names::Name;
+use crate::names::ParameterName;
 
 /// The maximum number of versions that a parameter retains.
 pub(crate) const VERSIONS_MAX: i64 = 100;
@@ -23,13 +23,13 @@ pub(crate) const SECURE: &str = "SecureString";
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Parameter {
     /// The latest version.
-    pub(crate) latest: Version,
+    pub(crate) latest: StoredVersion,
     /// Labels, each with the number of its version.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) labels: BTreeMap<String, i64>,
 }
 
-impl Stored for Parameter {
+impl DocumentType for Parameter {
     const KIND: &'static str = "ssm/parameter";
 }
 
@@ -54,7 +54,7 @@ impl Parameter {
 
 /// A version of a parameter. The secret part of its document is the value of a SecureString.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Version {
+pub(crate) struct StoredVersion {
     /// The number, from 1.
     pub(crate) number: i64,
     /// `String`, `StringList` or `SecureString`.
@@ -81,11 +81,11 @@ pub(crate) struct Version {
     pub(crate) modified_by: String,
 }
 
-impl Stored for Version {
+impl DocumentType for StoredVersion {
     const KIND: &'static str = "ssm/version";
 }
 
-impl Version {
+impl StoredVersion {
     /// Checks that the caller can use the key of a SecureString.
     pub(crate) async fn check_key(
         &self,
@@ -97,24 +97,28 @@ impl Version {
         let checked = cx
             .check_key("ssm", key.unwrap_or_default(), key_use, &context)
             .await;
-        checked.map_err(|failure| match failure.code.starts_with("AccessDenied") {
-            true => Error::access_denied(failure.message),
-            false if failure.is_passing() => Error::service_unavailable(failure.message),
-            false => Error::new(crate::model::codes::INVALID_KEY_ID, failure.message),
+        checked.map_err(|failure| {
+            if failure.code.starts_with("AccessDenied") {
+                Error::access_denied(failure.message)
+            } else if failure.is_retryable() {
+                Error::service_unavailable(failure.message)
+            } else {
+                Error::new(crate::model::codes::INVALID_KEY_ID, failure.message)
+            }
         })
     }
 }
 
 /// A version that was read, with its value. Not to be logged.
-pub(crate) struct Revealed {
+pub(crate) struct VersionWithValue {
     /// The version.
-    pub(crate) version: Version,
+    pub(crate) version: StoredVersion,
     secret: Option<String>,
 }
 
-impl Revealed {
+impl VersionWithValue {
     /// Returns the latest version of a parameter.
-    pub(crate) fn latest(found: &Found<Parameter>) -> Self {
+    pub(crate) fn latest(found: &StoredDocument<Parameter>) -> Self {
         Self {
             version: found.value.latest.clone(),
             secret: found.secret.clone(),
@@ -132,7 +136,7 @@ impl Revealed {
         arn: &str,
         with_decryption: Option<bool>,
     ) -> Result<String, Error> {
-        let Version {
+        let StoredVersion {
             number,
             modified_ms,
             value,
@@ -153,9 +157,11 @@ impl Revealed {
 /// was deleted.
 pub(crate) async fn versions(
     cx: &Context,
-    wanted: &[(&Found<Parameter>, i64)],
-) -> Result<Vec<Option<Revealed>>, Error> {
-    let document = |found: &Found<Parameter>, number| Name::stored(&found.name).version(number);
+    wanted: &[(&StoredDocument<Parameter>, i64)],
+) -> Result<Vec<Option<VersionWithValue>>, Error> {
+    let document = |found: &StoredDocument<Parameter>, number| {
+        ParameterName::stored(&found.name).version(number)
+    };
     let older = wanted
         .iter()
         .filter(|(found, number)| found.value.latest.number != *number);
@@ -165,16 +171,16 @@ pub(crate) async fn versions(
     let mut read = BTreeMap::new();
     if !names.is_empty() {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        for found in cx.get_all::<Version>(&names).await? {
+        for found in cx.get_all::<StoredVersion>(&names).await? {
             read.insert(found.name.clone(), found);
         }
     }
     let revealed = wanted.iter().map(|(found, number)| {
         if found.value.latest.number == *number {
-            return Some(Revealed::latest(found));
+            return Some(VersionWithValue::latest(found));
         }
         let older = read.get(&document(found, *number))?;
-        Some(Revealed {
+        Some(VersionWithValue {
             version: older.value.clone(),
             secret: older.secret.clone(),
         })

@@ -2,21 +2,21 @@
 
 use crate::model::ParameterStringFilter;
 use crate::model::codes;
-use hearth_kit::{Error, Found};
+use hearth_kit::{Error, StoredDocument};
 
 use crate::documents::Parameter;
-use crate::names::Path;
+use crate::names::ParameterPath;
 
 /// A list that can be filtered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum List {
+pub(crate) enum ListKind {
     /// DescribeParameters, which also allows filters by tag.
     Described,
     /// GetParametersByPath.
     ByPath,
 }
 
-impl List {
+impl ListKind {
     fn keys(self) -> &'static [&'static str] {
         match self {
             Self::Described => &["Path", "Name", "Type", "KeyId", "Tier", "DataType"],
@@ -27,30 +27,30 @@ impl List {
 
 /// Filters of one request. A parameter must match all of them.
 #[derive(Debug)]
-pub(crate) struct Filters(Vec<Filter>);
+pub(crate) struct FilterSet(Vec<Filter>);
 
 /// A filter. A parameter matches if one of the tests holds, or if there are none and it has a text.
 #[derive(Debug)]
 struct Filter {
     key: String,
-    tests: Vec<Test>,
+    tests: Vec<StringMatcher>,
 }
 
 /// A test of a string: a name, a type, a tag's value.
 #[derive(Debug)]
-enum Test {
+enum StringMatcher {
     Equals(String),
     BeginsWith(String),
     /// Contains the text, ignoring case.
     Contains(String),
     /// Below a path: at any depth if true, directly if false.
-    Below(Path, bool),
+    Below(ParameterPath, bool),
 }
 
-impl Filters {
+impl FilterSet {
     /// Reads the filters of a request.
     pub(crate) fn new(
-        list: List,
+        list: ListKind,
         filters: Option<Vec<ParameterStringFilter>>,
     ) -> Result<Self, Error> {
         let mut read: Vec<Filter> = Vec::new();
@@ -70,7 +70,7 @@ impl Filters {
     }
 
     /// Whether a parameter matches all filters.
-    pub(crate) fn match_parameter(&self, found: &Found<Parameter>) -> bool {
+    pub(crate) fn match_parameter(&self, found: &StoredDocument<Parameter>) -> bool {
         self.0.iter().all(|filter| filter.matches(found))
     }
 
@@ -92,9 +92,9 @@ impl Filters {
 }
 
 impl Filter {
-    fn new(list: List, filter: ParameterStringFilter) -> Result<Self, Error> {
+    fn new(list: ListKind, filter: ParameterStringFilter) -> Result<Self, Error> {
         let key = filter.key;
-        let is_tag = list == List::Described && key.starts_with("tag:");
+        let is_tag = list == ListKind::Described && key.starts_with("tag:");
         if !is_tag && !list.keys().contains(&key.as_str()) {
             let keys = list.keys().join(", ");
             let text = format!(
@@ -124,8 +124,11 @@ impl Filter {
             return Err(Error::new(codes::INVALID_FILTER_VALUE, text));
         }
         let test = |value: String| match (key.as_str(), option) {
-            ("Path", option) => Ok(Test::Below(Path::new(&value)?, option == "Recursive")),
-            (_, "Contains") => Ok(Test::Contains(value.to_ascii_lowercase())),
+            ("Path", option) => Ok(StringMatcher::Below(
+                ParameterPath::new(&value)?,
+                option == "Recursive",
+            )),
+            (_, "Contains") => Ok(StringMatcher::Contains(value.to_ascii_lowercase())),
             ("Name", option) => Ok(compare(
                 option,
                 format!("/{}", value.trim_start_matches('/')),
@@ -136,7 +139,7 @@ impl Filter {
         Ok(Self { key, tests })
     }
 
-    fn matches(&self, found: &Found<Parameter>) -> bool {
+    fn matches(&self, found: &StoredDocument<Parameter>) -> bool {
         let latest = &found.value.latest;
         let text = match self.key.as_str() {
             "Path" | "Name" => Some(found.name.as_str()),
@@ -155,10 +158,10 @@ impl Filter {
 
     fn holds(&self, text: &str) -> bool {
         self.tests.iter().any(|test| match test {
-            Test::Equals(value) => text == value,
-            Test::BeginsWith(value) => text.starts_with(value),
-            Test::Contains(value) => text.to_ascii_lowercase().contains(value),
-            Test::Below(path, is_recursive) => path.has(text, *is_recursive),
+            StringMatcher::Equals(value) => text == value,
+            StringMatcher::BeginsWith(value) => text.starts_with(value),
+            StringMatcher::Contains(value) => text.to_ascii_lowercase().contains(value),
+            StringMatcher::Below(path, is_recursive) => path.contains(text, *is_recursive),
         })
     }
 
@@ -168,9 +171,9 @@ impl Filter {
             return String::new();
         }
         let prefixes = self.tests.iter().map(|test| match test {
-            Test::Equals(value) | Test::BeginsWith(value) => value.as_str(),
-            Test::Contains(_) => "",
-            Test::Below(path, _) => path.prefix(),
+            StringMatcher::Equals(value) | StringMatcher::BeginsWith(value) => value.as_str(),
+            StringMatcher::Contains(_) => "",
+            StringMatcher::Below(path, _) => path.prefix(),
         });
         let common = |one: &str, other: &str| {
             let pairs = one.chars().zip(other.chars());
@@ -184,10 +187,10 @@ impl Filter {
     }
 }
 
-fn compare(option: &str, value: String) -> Test {
+fn compare(option: &str, value: String) -> StringMatcher {
     match option {
-        "BeginsWith" => Test::BeginsWith(value),
-        _ => Test::Equals(value),
+        "BeginsWith" => StringMatcher::BeginsWith(value),
+        _ => StringMatcher::Equals(value),
     }
 }
 
@@ -196,10 +199,10 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::documents::Version;
+    use crate::documents::StoredVersion;
 
-    fn found() -> Found<Parameter> {
-        let version = Version {
+    fn found() -> StoredDocument<Parameter> {
+        let version = StoredVersion {
             number: 3,
             kind: "SecureString".to_owned(),
             value: None,
@@ -211,7 +214,7 @@ mod tests {
             modified_ms: 0,
             modified_by: String::new(),
         };
-        Found {
+        StoredDocument {
             name: "/app/Top".to_owned(),
             revision: 1,
             value: Parameter {
@@ -255,7 +258,7 @@ mod tests {
             ("tag:other", "", &[], false),
         ] {
             let filters = vec![filter(key, option, values)];
-            let filters = Filters::new(List::Described, Some(filters)).unwrap();
+            let filters = FilterSet::new(ListKind::Described, Some(filters)).unwrap();
             let found = found();
             assert_eq!(
                 filters.match_parameter(&found),
@@ -265,7 +268,7 @@ mod tests {
             assert!(!expected || found.name.starts_with(&filters.prefix()));
         }
         let both = vec![filter("Type", "", &["String"]), filter("tag:team", "", &[])];
-        let both = Filters::new(List::Described, Some(both)).unwrap();
+        let both = FilterSet::new(ListKind::Described, Some(both)).unwrap();
         assert!(!both.match_parameter(&found()));
     }
 
@@ -281,7 +284,7 @@ mod tests {
             (vec![filter("Name", "Contains", &["a"])], ""),
             (vec![filter("Type", "", &["String"])], ""),
         ] {
-            let filters = Filters::new(List::Described, Some(filters)).unwrap();
+            let filters = FilterSet::new(ListKind::Described, Some(filters)).unwrap();
             assert_eq!(filters.prefix(), expected);
         }
     }
@@ -290,7 +293,7 @@ mod tests {
     fn a_filter_by_label_chooses_the_version() {
         for (label, matches, number) in [("old", true, 1), ("live", true, 2), ("x", false, 3)] {
             let filters = vec![filter("Label", "", &[label])];
-            let filters = Filters::new(List::ByPath, Some(filters)).unwrap();
+            let filters = FilterSet::new(ListKind::ByPath, Some(filters)).unwrap();
             let found = found();
             assert_eq!(filters.match_parameter(&found), matches);
             assert_eq!(filters.version(&found.value), number);
@@ -298,55 +301,57 @@ mod tests {
     }
 
     #[test]
-    fn filters_that_a_list_does_not_have_are_refused() {
+    fn filters_that_a_list_does_not_have_are_rejected() {
         let name = || filter("Name", "", &["a"]);
         for (list, filters, code, text) in [
             (
-                List::Described,
+                ListKind::Described,
                 vec![filter("Label", "", &["a"])],
                 codes::INVALID_FILTER_KEY,
                 "The following filter key is not valid: Label. \
                  Valid filter keys include: [Path, Name, Type, KeyId, Tier, DataType].",
             ),
             (
-                List::ByPath,
+                ListKind::ByPath,
                 vec![name()],
                 codes::INVALID_FILTER_KEY,
                 "The following filter key is not valid: Name. \
                  Valid filter keys include: [Type, KeyId, Label].",
             ),
             (
-                List::ByPath,
+                ListKind::ByPath,
                 vec![filter("Label", "BeginsWith", &["a"])],
                 codes::INVALID_FILTER_OPTION,
                 "The following filter option is not valid: BeginsWith. \
                  Valid options include: [Equals].",
             ),
             (
-                List::Described,
+                ListKind::Described,
                 vec![filter("Type", "Contains", &["a"])],
                 codes::INVALID_FILTER_OPTION,
                 "The following filter option is not valid: Contains. \
                  Valid options include: [BeginsWith, Equals].",
             ),
             (
-                List::Described,
+                ListKind::Described,
                 vec![filter("Name", "", &[])],
                 codes::INVALID_FILTER_VALUE,
                 "The following filter values are missing : null for filter key Name.",
             ),
             (
-                List::Described,
+                ListKind::Described,
                 vec![name(), name()],
                 codes::INVALID_FILTER_KEY,
                 "The following filter is duplicated in the request: Name. \
                  A request can contain only one occurrence of a specific filter.",
             ),
         ] {
-            let refused = Filters::new(list, Some(filters)).unwrap_err();
-            assert_eq!((refused.code(), refused.message()), (code, text));
+            let rejected = FilterSet::new(list, Some(filters)).unwrap_err();
+            assert_eq!((rejected.code(), rejected.message()), (code, text));
         }
-        assert!(Filters::new(List::ByPath, Some(vec![filter("tag:a", "", &[])])).is_err());
-        assert!(Filters::new(List::Described, Some(vec![filter("Path", "", &["a"])])).is_err());
+        assert!(FilterSet::new(ListKind::ByPath, Some(vec![filter("tag:a", "", &[])])).is_err());
+        assert!(
+            FilterSet::new(ListKind::Described, Some(vec![filter("Path", "", &["a"])])).is_err()
+        );
     }
 }

@@ -3,8 +3,8 @@
 use crate::model::{GetParameterHistoryRequest, GetParameterHistoryResult, ParameterHistory};
 use hearth_kit::{Context, Error, page, timestamp};
 
-use crate::documents::{Parameter, Revealed, versions};
-use crate::names::Reference;
+use crate::documents::{Parameter, VersionWithValue, versions};
+use crate::names::ParameterRef;
 use crate::{after, limit, not_found};
 
 /// Lists the versions of a parameter, the oldest first.
@@ -13,7 +13,7 @@ pub(crate) async fn get_parameter_history(
     input: GetParameterHistoryRequest,
 ) -> Result<GetParameterHistoryResult, Error> {
     let name = input.name.as_str();
-    let name = Reference::whole(cx.scope(), name)?;
+    let name = ParameterRef::parse_unversioned(cx.scope(), name)?;
     let after = after(input.next_token.as_deref())?;
     // The token of a page has the number of its last version.
     let after: i64 = after.and_then(|number| number.parse().ok()).unwrap_or(0);
@@ -31,7 +31,7 @@ pub(crate) async fn get_parameter_history(
     for revealed in read.into_iter().flatten() {
         let value = revealed.value(cx, &arn, input.with_decryption).await?;
         let labels = found.value.labels_of(revealed.version.number);
-        history.push(entry(name.shown(), value, labels, revealed));
+        history.push(entry(name.display_name(), value, labels, revealed));
     }
     Ok(GetParameterHistoryResult {
         parameters: Some(history),
@@ -39,7 +39,12 @@ pub(crate) async fn get_parameter_history(
     })
 }
 
-fn entry(name: &str, value: String, labels: Vec<String>, revealed: Revealed) -> ParameterHistory {
+fn entry(
+    name: &str,
+    value: String,
+    labels: Vec<String>,
+    revealed: VersionWithValue,
+) -> ParameterHistory {
     let version = revealed.version;
     ParameterHistory {
         name: Some(name.to_owned()),

@@ -5,10 +5,10 @@ use crate::model::{
     LabelParameterVersionRequest, LabelParameterVersionResult, UnlabelParameterVersionRequest,
     UnlabelParameterVersionResult,
 };
-use hearth_kit::{Context, Error, Found};
+use hearth_kit::{Context, Error, StoredDocument};
 
 use crate::documents::Parameter;
-use crate::names::Reference;
+use crate::names::ParameterRef;
 use crate::read::no_version;
 
 /// The maximum number of labels per version.
@@ -21,10 +21,10 @@ pub(crate) async fn label_parameter_version(
     input: LabelParameterVersionRequest,
 ) -> Result<LabelParameterVersionResult, Error> {
     let text = input.name;
-    let name = Reference::whole(cx.scope(), &text)?;
+    let name = ParameterRef::parse_unversioned(cx.scope(), &text)?;
     let labels = input.labels;
-    let (valid, refused): (Vec<_>, Vec<_>) = labels.into_iter().partition(|label| is_valid(label));
-    let change = |found: &mut Found<Parameter>| {
+    let (valid, rejected): (Vec<_>, Vec<_>) = labels.into_iter().partition(|label| is_valid(label));
+    let change = |found: &mut StoredDocument<Parameter>| {
         let latest = found.value.latest.number;
         let number = input.parameter_version.unwrap_or(latest);
         attach(&mut found.value, &text, number, &valid)?;
@@ -33,7 +33,7 @@ pub(crate) async fn label_parameter_version(
     let number = cx.update(name.document(), change).await?;
     let number = number.ok_or_else(|| no_parameter(&text))?;
     Ok(LabelParameterVersionResult {
-        invalid_labels: Some(refused),
+        invalid_labels: Some(rejected),
         parameter_version: Some(number),
     })
 }
@@ -44,10 +44,10 @@ pub(crate) async fn unlabel_parameter_version(
     input: UnlabelParameterVersionRequest,
 ) -> Result<UnlabelParameterVersionResult, Error> {
     let text = input.name;
-    let name = Reference::whole(cx.scope(), &text)?;
+    let name = ParameterRef::parse_unversioned(cx.scope(), &text)?;
     let number = input.parameter_version;
     let labels = input.labels;
-    let change = |found: &mut Found<Parameter>| {
+    let change = |found: &mut StoredDocument<Parameter>| {
         if !found.value.has(number) {
             return Err(no_version(&text, number));
         }
@@ -57,10 +57,10 @@ pub(crate) async fn unlabel_parameter_version(
         Ok((own, other))
     };
     let changed = cx.update(name.document(), change).await?;
-    let (removed, refused) = changed.ok_or_else(|| no_parameter(&text))?;
+    let (removed, rejected) = changed.ok_or_else(|| no_parameter(&text))?;
     Ok(UnlabelParameterVersionResult {
         removed_labels: Some(removed),
-        invalid_labels: Some(refused),
+        invalid_labels: Some(rejected),
     })
 }
 

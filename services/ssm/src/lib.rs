@@ -31,14 +31,14 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
     Service::new(&MODEL, resources::resources)
-        .providing(&cloudformation::PROVIDER)
+        .with_provider(&cloudformation::PROVIDER)
         .tagging_on_create("AddTagsToResource", &["PutParameter"])
         .with_keys(&[
             ("ssm:overwrite", "Overwrite"),
             ("ssm:policies", "Policies"),
             ("ssm:recursive", "Recursive"),
         ])
-        .tagged(|cx, arn| {
+        .with_resource_tags(|cx, arn| {
             let name = arn.resource.strip_prefix("parameter").unwrap_or_default();
             Box::pin(cx.tags::<documents::Parameter>(name))
         })

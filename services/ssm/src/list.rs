@@ -4,12 +4,12 @@ use crate::model::{
     DescribeParametersRequest, DescribeParametersResult, GetParametersByPathRequest,
     GetParametersByPathResult, ParameterMetadata, ParameterStringFilter, ParametersFilter,
 };
-use hearth_kit::{Context, Error, Found, timestamp};
+use hearth_kit::{Context, Error, StoredDocument, timestamp};
 
 use crate::documents::{Parameter, versions};
-use crate::filters::{Filters, List};
-use crate::names::{Name, Path};
-use crate::read::answer;
+use crate::filters::{FilterSet, ListKind};
+use crate::names::{ParameterName, ParameterPath};
+use crate::read::to_response;
 use crate::{after, invalid, limit};
 
 /// The default page size.
@@ -20,12 +20,12 @@ pub(crate) async fn get_parameters_by_path(
     cx: &Context,
     input: GetParametersByPathRequest,
 ) -> Result<GetParametersByPathResult, Error> {
-    let path = Path::new(&input.path)?;
-    let filters = Filters::new(List::ByPath, input.parameter_filters)?;
+    let path = ParameterPath::new(&input.path)?;
+    let filters = FilterSet::new(ListKind::ByPath, input.parameter_filters)?;
     let after = after(input.next_token.as_deref())?;
     let is_recursive = input.recursive == Some(true);
-    let take = |found: Found<Parameter>| {
-        let is_below = path.has(&found.name, is_recursive);
+    let take = |found: StoredDocument<Parameter>| {
+        let is_below = path.contains(&found.name, is_recursive);
         (is_below && filters.match_parameter(&found)).then_some(found)
     };
     let limit = limit(input.max_results, PAGE);
@@ -37,8 +37,8 @@ pub(crate) async fn get_parameters_by_path(
     let mut parameters = Vec::new();
     for (found, revealed) in found.iter().zip(read) {
         if let Some(revealed) = revealed {
-            let name = Name::stored(&found.name);
-            parameters.push(answer(cx, &name, &revealed, input.with_decryption).await?);
+            let name = ParameterName::stored(&found.name);
+            parameters.push(to_response(cx, &name, &revealed, input.with_decryption).await?);
         }
     }
     Ok(GetParametersByPathResult {
@@ -58,10 +58,10 @@ pub(crate) async fn describe_parameters(
         return Err(invalid(text));
     }
     let filters = input.parameter_filters;
-    let filters = filters.unwrap_or_else(|| old.into_iter().map(modern).collect());
-    let filters = Filters::new(List::Described, Some(filters))?;
+    let filters = filters.unwrap_or_else(|| old.into_iter().map(from_legacy_filter).collect());
+    let filters = FilterSet::new(ListKind::Described, Some(filters))?;
     let after = after(input.next_token.as_deref())?;
-    let take = |found: Found<Parameter>| {
+    let take = |found: StoredDocument<Parameter>| {
         let matches = filters.match_parameter(&found);
         matches.then(|| metadata(cx, found))
     };
@@ -80,7 +80,7 @@ pub(crate) async fn describe_parameters(
 }
 
 /// Converts a filter of the deprecated member `Filters`, in which names match by prefix.
-fn modern(filter: ParametersFilter) -> ParameterStringFilter {
+fn from_legacy_filter(filter: ParametersFilter) -> ParameterStringFilter {
     let is_name = filter.key == "Name";
     ParameterStringFilter {
         key: filter.key,
@@ -89,11 +89,11 @@ fn modern(filter: ParametersFilter) -> ParameterStringFilter {
     }
 }
 
-fn metadata(cx: &Context, found: Found<Parameter>) -> ParameterMetadata {
-    let name = Name::stored(&found.name);
+fn metadata(cx: &Context, found: StoredDocument<Parameter>) -> ParameterMetadata {
+    let name = ParameterName::stored(&found.name);
     let version = found.value.latest;
     ParameterMetadata {
-        name: Some(name.shown().to_owned()),
+        name: Some(name.display_name().to_owned()),
         arn: Some(name.arn(cx.scope())),
         type_: Some(version.kind),
         key_id: version.key_id,

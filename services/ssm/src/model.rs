@@ -7,7 +7,7 @@
 use std::fmt;
 
 use hearth_aws_protocol::model::{Input, Output};
-use hearth_aws_protocol::types::{Shown, Timestamp};
+use hearth_aws_protocol::types::{RedactedMember, Timestamp};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -113,7 +113,7 @@ impl fmt::Debug for GetMaintenanceWindowResult {
             .debug_struct("GetMaintenanceWindowResult")
             .field("window_id", &self.window_id)
             .field("name", &self.name)
-            .field("description", &Shown(self.description.is_some()))
+            .field("description", &RedactedMember(self.description.is_some()))
             .field("start_date", &self.start_date)
             .field("end_date", &self.end_date)
             .field("schedule", &self.schedule)
@@ -261,7 +261,7 @@ impl fmt::Debug for Parameter {
             .debug_struct("Parameter")
             .field("name", &self.name)
             .field("type_", &self.type_)
-            .field("value", &Shown(self.value.is_some()))
+            .field("value", &RedactedMember(self.value.is_some()))
             .field("version", &self.version)
             .field("selector", &self.selector)
             .field("source_result", &self.source_result)
@@ -313,7 +313,7 @@ impl fmt::Debug for ParameterHistory {
             .field("last_modified_date", &self.last_modified_date)
             .field("last_modified_user", &self.last_modified_user)
             .field("description", &self.description)
-            .field("value", &Shown(self.value.is_some()))
+            .field("value", &RedactedMember(self.value.is_some()))
             .field("allowed_pattern", &self.allowed_pattern)
             .field("version", &self.version)
             .field("labels", &self.labels)
@@ -401,7 +401,7 @@ impl fmt::Debug for PutParameterRequest {
             .debug_struct("PutParameterRequest")
             .field("name", &self.name)
             .field("description", &self.description)
-            .field("value", &Shown(true))
+            .field("value", &RedactedMember(true))
             .field("type_", &self.type_)
             .field("key_id", &self.key_id)
             .field("overwrite", &self.overwrite)

@@ -5,7 +5,7 @@
 
 use crate::model::codes;
 use hearth_core::Arn;
-use hearth_kit::{Error, Scope};
+use hearth_kit::{ArnScope, Error};
 
 use crate::invalid;
 
@@ -30,11 +30,11 @@ const MALFORMED_PATH: &str = "The parameter doesn't meet the parameter name requ
 
 /// The name of a parameter, always with a leading slash. Documents are stored under it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Name(String);
+pub(crate) struct ParameterName(String);
 
-impl Name {
+impl ParameterName {
     /// Checks the name of a new parameter.
-    pub(crate) fn new(scope: Scope<'_>, text: &str) -> Result<Self, Error> {
+    pub(crate) fn new(scope: ArnScope<'_>, text: &str) -> Result<Self, Error> {
         let text = text.trim();
         let levels: Vec<&str> = text.strip_prefix('/').unwrap_or(text).split('/').collect();
         let is_path = levels.len() > 1;
@@ -89,20 +89,20 @@ impl Name {
     }
 
     /// Returns the name in the list format: without its slash, if it has one level.
-    pub(crate) fn shown(&self) -> &str {
+    pub(crate) fn display_name(&self) -> &str {
         let bare = &self.0[1..];
         if bare.contains('/') { &self.0 } else { bare }
     }
 
     /// Returns the parameter's ARN.
-    pub(crate) fn arn(&self, scope: Scope<'_>) -> String {
+    pub(crate) fn arn(&self, scope: ArnScope<'_>) -> String {
         scope.arn("ssm", &format!("parameter{}", self.0))
     }
 }
 
 /// A version of a parameter as a request names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Selector {
+pub(crate) enum VersionSelector {
     /// The latest version.
     Latest,
     /// The version with a number.
@@ -113,25 +113,26 @@ pub(crate) enum Selector {
 
 /// An existing parameter as a request names it: `name`, `name:3`, `name:label` or an ARN.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Reference {
+pub(crate) struct ParameterRef {
     /// The parameter.
-    pub(crate) name: Name,
+    pub(crate) name: ParameterName,
     /// The name as responses echo it, with or without a slash.
     pub(crate) spelling: String,
     /// The version.
-    pub(crate) selector: Selector,
+    pub(crate) selector: VersionSelector,
 }
 
-impl Reference {
+impl ParameterRef {
     /// Parses a reference to any version.
-    pub(crate) fn new(scope: Scope<'_>, text: &str) -> Result<Self, Error> {
+    pub(crate) fn new(scope: ArnScope<'_>, text: &str) -> Result<Self, Error> {
         let text = text.trim();
-        let (resource, is_arn) = match text.starts_with("arn:") {
-            true => (resource_of(scope, text)?, true),
-            false => (text, false),
+        let (resource, is_arn) = if text.starts_with("arn:") {
+            (resource_of(scope, text)?, true)
+        } else {
+            (text, false)
         };
         let (spelling, selector) = match resource.split_once(':') {
-            None => (resource, Selector::Latest),
+            None => (resource, VersionSelector::Latest),
             Some((_, selector)) if selector.contains(':') || selector.is_empty() => {
                 return Err(invalid(
                     "Invalid parameter name. Please use correct syntax for referencing a \
@@ -139,8 +140,8 @@ impl Reference {
                 ));
             }
             Some((name, selector)) => match selector.parse() {
-                Ok(number) => (name, Selector::Number(number)),
-                Err(_) => (name, Selector::Label(selector.to_owned())),
+                Ok(number) => (name, VersionSelector::Number(number)),
+                Err(_) => (name, VersionSelector::Label(selector.to_owned())),
             },
         };
         let bare = spelling.strip_prefix('/').unwrap_or(spelling);
@@ -149,8 +150,13 @@ impl Reference {
         if !is_whole || !bare.chars().all(is_allowed) || (is_path && bare == spelling) {
             return Err(invalid(MALFORMED));
         }
-        let name = Name(format!("/{bare}"));
-        let spelling = if is_arn { name.shown() } else { spelling }.to_owned();
+        let name = ParameterName(format!("/{bare}"));
+        let spelling = if is_arn {
+            name.display_name()
+        } else {
+            spelling
+        }
+        .to_owned();
         Ok(Self {
             name,
             spelling,
@@ -159,17 +165,20 @@ impl Reference {
     }
 
     /// Parses a reference to a parameter with all its versions.
-    pub(crate) fn whole(scope: Scope<'_>, text: &str) -> Result<Name, Error> {
+    pub(crate) fn parse_unversioned(
+        scope: ArnScope<'_>,
+        text: &str,
+    ) -> Result<ParameterName, Error> {
         let reference = Self::new(scope, text)?;
         match reference.selector {
-            Selector::Latest => Ok(reference.name),
-            Selector::Number(_) | Selector::Label(_) => Err(invalid(MALFORMED)),
+            VersionSelector::Latest => Ok(reference.name),
+            VersionSelector::Number(_) | VersionSelector::Label(_) => Err(invalid(MALFORMED)),
         }
     }
 }
 
 /// Returns the name in an ARN, with its slash and its selector.
-fn resource_of<'a>(scope: Scope<'_>, arn: &'a str) -> Result<&'a str, Error> {
+fn resource_of<'a>(scope: ArnScope<'_>, arn: &'a str) -> Result<&'a str, Error> {
     let Arn {
         region,
         account,
@@ -192,9 +201,9 @@ fn resource_of<'a>(scope: Scope<'_>, arn: &'a str) -> Result<&'a str, Error> {
 
 /// A level of the hierarchy: `/`, or a path such as `/app/production`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Path(String);
+pub(crate) struct ParameterPath(String);
 
-impl Path {
+impl ParameterPath {
     /// Parses a path, with or without a trailing slash.
     pub(crate) fn new(text: &str) -> Result<Self, Error> {
         let text = text.trim();
@@ -216,7 +225,7 @@ impl Path {
     }
 
     /// Whether the document of a parameter is below the path: directly, or at any depth.
-    pub(crate) fn has(&self, document: &str, is_recursive: bool) -> bool {
+    pub(crate) fn contains(&self, document: &str, is_recursive: bool) -> bool {
         let rest = document.strip_prefix(&self.0);
         rest.is_some_and(|rest| is_recursive || !rest.contains('/'))
     }

@@ -7,9 +7,9 @@ use super::*;
 
 const ARN: &str = "arn:aws:ssm:us-east-1:123456789012:parameter";
 
-fn with_scope<T>(run: impl FnOnce(Scope<'_>) -> T) -> T {
+fn with_scope<T>(run: impl FnOnce(ArnScope<'_>) -> T) -> T {
     let account: AccountId = "123456789012".parse().unwrap();
-    run(Scope {
+    run(ArnScope {
         region: "us-east-1",
         account: &account,
     })
@@ -17,8 +17,8 @@ fn with_scope<T>(run: impl FnOnce(Scope<'_>) -> T) -> T {
 
 /// Returns the display name, or the code and message of the error.
 fn created(text: &str) -> Result<String, (hearth_kit::ErrorCode, String)> {
-    let name = with_scope(|scope| Name::new(scope, text));
-    name.map(|name| name.shown().to_owned())
+    let name = with_scope(|scope| ParameterName::new(scope, text));
+    name.map(|name| name.display_name().to_owned())
         .map_err(|error| (error.code(), error.message().to_owned()))
 }
 
@@ -71,18 +71,18 @@ fn names_of_new_parameters_follow_the_rules_of_aws() {
 
 #[test]
 fn references_are_names_or_arns_with_a_version_or_a_label() {
-    let label = || Selector::Label("live".to_owned());
+    let label = || VersionSelector::Label("live".to_owned());
     for (text, document, spelling, selector) in [
-        ("a", "/a", "a", Selector::Latest),
-        ("/a", "/a", "/a", Selector::Latest),
-        (" /a/b:12 ", "/a/b", "/a/b", Selector::Number(12)),
+        ("a", "/a", "a", VersionSelector::Latest),
+        ("/a", "/a", "/a", VersionSelector::Latest),
+        (" /a/b:12 ", "/a/b", "/a/b", VersionSelector::Number(12)),
         ("a:live", "/a", "a", label()),
-        (&format!("{ARN}/a"), "/a", "a", Selector::Latest),
+        (&format!("{ARN}/a"), "/a", "a", VersionSelector::Latest),
         (&format!("{ARN}/a/b:live"), "/a/b", "/a/b", label()),
     ] {
-        let reference = with_scope(|scope| Reference::new(scope, text)).unwrap();
-        let expected = Reference {
-            name: Name::stored(document),
+        let reference = with_scope(|scope| ParameterRef::new(scope, text)).unwrap();
+        let expected = ParameterRef {
+            name: ParameterName::stored(document),
             spelling: spelling.to_owned(),
             selector,
         };
@@ -108,11 +108,14 @@ fn references_are_names_or_arns_with_a_version_or_a_label() {
             "Incorrect resource type document in: ",
         ),
     ] {
-        let refused = with_scope(|scope| Reference::new(scope, text)).unwrap_err();
-        assert!(refused.message().starts_with(expected), "{text}: {refused}");
+        let rejected = with_scope(|scope| ParameterRef::new(scope, text)).unwrap_err();
+        assert!(
+            rejected.message().starts_with(expected),
+            "{text}: {rejected}"
+        );
     }
-    assert!(with_scope(|scope| Reference::whole(scope, "/a")).is_ok());
-    assert!(with_scope(|scope| Reference::whole(scope, "/a:1")).is_err());
+    assert!(with_scope(|scope| ParameterRef::parse_unversioned(scope, "/a")).is_ok());
+    assert!(with_scope(|scope| ParameterRef::parse_unversioned(scope, "/a:1")).is_err());
 }
 
 #[test]
@@ -125,10 +128,14 @@ fn paths_have_the_names_below_them() {
         ("/a/", "/a/b/c", false, true),
         ("/a", "/ab/c", false, false),
     ] {
-        let path = Path::new(path).unwrap();
-        assert_eq!(path.has(document, false), directly, "{path:?} {document}");
+        let path = ParameterPath::new(path).unwrap();
         assert_eq!(
-            path.has(document, true),
+            path.contains(document, false),
+            directly,
+            "{path:?} {document}"
+        );
+        assert_eq!(
+            path.contains(document, true),
             at_any_depth,
             "{path:?} {document}"
         );
@@ -136,7 +143,7 @@ fn paths_have_the_names_below_them() {
     }
     for text in ["", "a", "a/b", "//", "/a//", "/a//b", "/a b", "/é"] {
         assert_eq!(
-            Path::new(text).unwrap_err().message(),
+            ParameterPath::new(text).unwrap_err().message(),
             MALFORMED_PATH,
             "{text}"
         );
@@ -147,11 +154,11 @@ fn paths_have_the_names_below_them() {
 fn arns_have_one_slash_before_the_name() {
     with_scope(|scope| {
         assert_eq!(
-            Name::new(scope, "a").unwrap().arn(scope),
+            ParameterName::new(scope, "a").unwrap().arn(scope),
             format!("{ARN}/a")
         );
         assert_eq!(
-            Name::new(scope, "/a/b").unwrap().arn(scope),
+            ParameterName::new(scope, "/a/b").unwrap().arn(scope),
             format!("{ARN}/a/b")
         );
     });

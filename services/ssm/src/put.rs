@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 
 use crate::model::{PutParameterRequest, PutParameterResult};
 use hearth_kit::{
-    Context, Error, Found, KeyUse, New, TagError, TagRequest, TagRules, Tags, too_many_writers,
+    Context, Error, KeyUse, NewDocument, StoredDocument, TagError, TagRequest, TagRules, Tags,
+    too_many_writers,
 };
 
-use crate::documents::{Parameter, SECURE, VERSIONS_MAX, Version};
-use crate::names::{Name, Reference};
+use crate::documents::{Parameter, SECURE, StoredVersion, VERSIONS_MAX};
+use crate::names::{ParameterName, ParameterRef};
 use crate::{invalid, values};
 
 /// The maximum number of parameters per account, across all tiers.
@@ -22,7 +23,7 @@ pub(crate) async fn put_parameter(
     cx: &Context,
     input: PutParameterRequest,
 ) -> Result<PutParameterResult, Error> {
-    let name = Name::new(cx.scope(), &input.name)?;
+    let name = ParameterName::new(cx.scope(), &input.name)?;
     let overwrite = input.overwrite == Some(true);
     let tags = TAGS.create(input.tags.clone())?;
     if overwrite && !tags.is_empty() {
@@ -39,8 +40,8 @@ pub(crate) async fn put_parameter(
                 let (latest, secret) = next(cx, &input, None)?;
                 let labels = BTreeMap::new();
                 let value = Parameter { latest, labels };
-                plan.fewer::<Parameter>("", PARAMETERS_MAX, too_many_parameters());
-                plan.create(New {
+                plan.require_fewer_than::<Parameter>("", PARAMETERS_MAX, too_many_parameters());
+                plan.create(NewDocument {
                     name: name.document(),
                     value: &value,
                     tags: &tags,
@@ -52,9 +53,9 @@ pub(crate) async fn put_parameter(
             Some(mut found) => {
                 let (latest, secret) = next(cx, &input, Some(&found.value.latest))?;
                 if let Some(number) = expired(&name, &found, latest.number)? {
-                    plan.remove::<Version>(&name.version(number));
+                    plan.remove::<StoredVersion>(&name.version(number));
                 }
-                plan.write(New {
+                plan.write(NewDocument {
                     name: &name.version(found.value.latest.number),
                     value: &found.value.latest,
                     tags: &BTreeMap::new(),
@@ -84,11 +85,11 @@ pub(crate) async fn put_parameter(
 fn next(
     cx: &Context,
     input: &PutParameterRequest,
-    current: Option<&Version>,
-) -> Result<(Version, Option<String>), Error> {
+    current: Option<&StoredVersion>,
+) -> Result<(StoredVersion, Option<String>), Error> {
     let value = input.value.clone();
     values::check(&value)?;
-    let kept = |given: &Option<String>, of: fn(&Version) -> Option<&String>| {
+    let kept = |given: &Option<String>, of: fn(&StoredVersion) -> Option<&String>| {
         let kept = || current.and_then(of).cloned();
         given.clone().or_else(kept).filter(|text| !text.is_empty())
     };
@@ -116,11 +117,12 @@ fn next(
     }
     let current_tier = current.map(|version| version.tier.as_str());
     let tier = values::tier(input.tier.as_deref(), current_tier, &value)?;
-    let (value, secret) = match is_secure {
-        true => (None, Some(value)),
-        false => (Some(value), None),
+    let (value, secret) = if is_secure {
+        (None, Some(value))
+    } else {
+        (Some(value), None)
     };
-    let version = Version {
+    let version = StoredVersion {
         number: current.map_or(1, |version| version.number + 1),
         kind,
         value,
@@ -136,7 +138,11 @@ fn next(
 }
 
 /// Returns the version that a new one evicts, if the parameter is at its version limit.
-fn expired(name: &Name, found: &Found<Parameter>, new: i64) -> Result<Option<i64>, Error> {
+fn expired(
+    name: &ParameterName,
+    found: &StoredDocument<Parameter>,
+    new: i64,
+) -> Result<Option<i64>, Error> {
     let oldest = new - VERSIONS_MAX;
     if oldest < 1 {
         return Ok(None);
@@ -185,7 +191,8 @@ pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Erro
         return Err(Error::new(codes::INVALID_RESOURCE_TYPE, text));
     }
     let missing = || Error::new(codes::INVALID_RESOURCE_ID, "");
-    let name = Reference::whole(cx.scope(), &request.resource).map_err(|_| missing())?;
+    let name =
+        ParameterRef::parse_unversioned(cx.scope(), &request.resource).map_err(|_| missing())?;
     cx.apply_tags::<Parameter>(name.document(), &request)
         .await?
         .ok_or_else(missing)

@@ -7,10 +7,10 @@ use crate::model::{
     GetParameterRequest, GetParameterResult, GetParametersRequest, GetParametersResult,
     Parameter as Answer,
 };
-use hearth_kit::{Context, Error, Found, timestamp};
+use hearth_kit::{Context, Error, StoredDocument, timestamp};
 
-use crate::documents::{Parameter, Revealed, versions};
-use crate::names::{Name, Reference, Selector};
+use crate::documents::{Parameter, VersionWithValue, versions};
+use crate::names::{ParameterName, ParameterRef, VersionSelector};
 use crate::not_found;
 
 /// Reads a version of a parameter.
@@ -19,11 +19,11 @@ pub(crate) async fn get_parameter(
     input: GetParameterRequest,
 ) -> Result<GetParameterResult, Error> {
     let name = input.name.as_str();
-    let reference = Reference::new(cx.scope(), name)?;
-    let mut answers = read(cx, &[reference], input.with_decryption).await?;
-    let answer = answers.pop().unwrap_or_else(|| Err(not_found()))?;
+    let reference = ParameterRef::new(cx.scope(), name)?;
+    let mut responses = read(cx, &[reference], input.with_decryption).await?;
+    let response = responses.pop().unwrap_or_else(|| Err(not_found()))?;
     Ok(GetParameterResult {
-        parameter: Some(answer),
+        parameter: Some(response),
     })
 }
 
@@ -33,21 +33,21 @@ pub(crate) async fn get_parameters(
     input: GetParametersRequest,
 ) -> Result<GetParametersResult, Error> {
     let names: BTreeSet<String> = input.names.into_iter().collect();
-    let (mut asked, mut references, mut missing) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut request, mut references, mut missing) = (Vec::new(), Vec::new(), Vec::new());
     for name in names {
-        match Reference::new(cx.scope(), &name) {
+        match ParameterRef::new(cx.scope(), &name) {
             Ok(reference) => {
-                asked.push(name);
+                request.push(name);
                 references.push(reference);
             }
             Err(_) => missing.push(name),
         }
     }
     let mut parameters = Vec::new();
-    let answers = read(cx, &references, input.with_decryption).await?;
-    for (name, answer) in asked.into_iter().zip(answers) {
-        match answer {
-            Ok(answer) => parameters.push(answer),
+    let responses = read(cx, &references, input.with_decryption).await?;
+    for (name, response) in request.into_iter().zip(responses) {
+        match response {
+            Ok(response) => parameters.push(response),
             Err(_) => missing.push(name),
         }
     }
@@ -62,7 +62,7 @@ pub(crate) async fn get_parameters(
 /// Reads the versions that the references name, in their order.
 async fn read(
     cx: &Context,
-    references: &[Reference],
+    references: &[ParameterRef],
     with_decryption: Option<bool>,
 ) -> Result<Vec<Result<Answer, Error>>, Error> {
     let names = references.iter().map(|reference| reference.name.document());
@@ -71,46 +71,46 @@ async fn read(
         return Ok(Vec::new());
     }
     let found = cx.get_all::<Parameter>(&names).await?;
-    let found: BTreeMap<&str, &Found<Parameter>> = found
+    let found: BTreeMap<&str, &StoredDocument<Parameter>> = found
         .iter()
         .map(|found| (found.name.as_str(), found))
         .collect();
-    let choose = |reference: &Reference| {
+    let choose = |reference: &ParameterRef| {
         let found = *found.get(reference.name.document()).ok_or_else(not_found)?;
         Ok((found, number(reference, &found.value)?))
     };
     let chosen: Vec<Result<_, Error>> = references.iter().map(choose).collect();
     let wanted: Vec<_> = chosen.iter().flatten().copied().collect();
     let mut read = versions(cx, &wanted).await?.into_iter();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for (reference, chosen) in references.iter().zip(chosen) {
         let revealed = match chosen.and_then(|_| read.next().flatten().ok_or_else(not_found)) {
             Ok(revealed) => revealed,
             Err(error) => {
-                answers.push(Err(error));
+                responses.push(Err(error));
                 continue;
             }
         };
-        let mut answer = answer(cx, &reference.name, &revealed, with_decryption).await?;
-        answer.name = Some(reference.spelling.clone());
-        answer.selector = match &reference.selector {
-            Selector::Latest => None,
-            Selector::Number(number) => Some(format!(":{number}")),
-            Selector::Label(label) => Some(format!(":{label}")),
+        let mut response = to_response(cx, &reference.name, &revealed, with_decryption).await?;
+        response.name = Some(reference.spelling.clone());
+        response.selector = match &reference.selector {
+            VersionSelector::Latest => None,
+            VersionSelector::Number(number) => Some(format!(":{number}")),
+            VersionSelector::Label(label) => Some(format!(":{label}")),
         };
-        answers.push(Ok(answer));
+        responses.push(Ok(response));
     }
-    Ok(answers)
+    Ok(responses)
 }
 
 /// Returns the number of the version that a reference names.
-fn number(reference: &Reference, parameter: &Parameter) -> Result<i64, Error> {
+fn number(reference: &ParameterRef, parameter: &Parameter) -> Result<i64, Error> {
     let name = &reference.spelling;
     match &reference.selector {
-        Selector::Latest => Ok(parameter.latest.number),
-        Selector::Number(number) if parameter.has(*number) => Ok(*number),
-        Selector::Number(number) => Err(no_version(name, *number)),
-        Selector::Label(label) => parameter.labels.get(label).copied().ok_or_else(|| {
+        VersionSelector::Latest => Ok(parameter.latest.number),
+        VersionSelector::Number(number) if parameter.has(*number) => Ok(*number),
+        VersionSelector::Number(number) => Err(no_version(name, *number)),
+        VersionSelector::Label(label) => parameter.labels.get(label).copied().ok_or_else(|| {
             let text = format!(
                 "Systems Manager could not find a version of {name} that has the specified label, \
                  {label}. Verify the parameter label and try again."
@@ -130,16 +130,16 @@ pub(crate) fn no_version(name: &str, number: i64) -> Error {
 }
 
 /// Returns a version in the format of read responses.
-pub(crate) async fn answer(
+pub(crate) async fn to_response(
     cx: &Context,
-    name: &Name,
-    revealed: &Revealed,
+    name: &ParameterName,
+    revealed: &VersionWithValue,
     with_decryption: Option<bool>,
 ) -> Result<Answer, Error> {
     let arn = name.arn(cx.scope());
     let version = &revealed.version;
     Ok(Answer {
-        name: Some(name.shown().to_owned()),
+        name: Some(name.display_name().to_owned()),
         type_: Some(version.kind.clone()),
         value: Some(revealed.value(cx, &arn, with_decryption).await?),
         version: Some(version.number),

@@ -1,14 +1,14 @@
 //! The ARNs that policies are evaluated for.
 
-use hearth_kit::Scope;
+use hearth_kit::ArnScope;
 use serde_json::{Map, Value};
 
-use crate::names::Reference;
+use crate::names::ParameterRef;
 
 /// Returns the ARNs of the parameters or of the path of a request. DescribeParameters applies to
 /// all parameters, regardless of the members of the request.
 pub(crate) fn resources(
-    scope: Scope<'_>,
+    scope: ArnScope<'_>,
     operation: &str,
     members: &Map<String, Value>,
 ) -> Vec<String> {
@@ -27,7 +27,7 @@ pub(crate) fn resources(
         return path.map(as_sent).into_iter().collect();
     }
     let arn = |text| {
-        let reference = Reference::new(scope, text);
+        let reference = ParameterRef::new(scope, text);
         reference.map_or_else(|_| as_sent(text), |reference| reference.name.arn(scope))
     };
     let one = ["Name", "ResourceId"]
@@ -48,7 +48,7 @@ mod tests {
     #[test]
     fn requests_are_about_parameters_paths_or_everything() {
         let account: AccountId = "123456789012".parse().unwrap();
-        let scope = Scope {
+        let scope = ArnScope {
             region: "us-east-1",
             account: &account,
         };

@@ -4,22 +4,22 @@ use crate::model::codes;
 use std::sync::Arc;
 
 use hearth_core::ids::AccountId;
-use hearth_kit::{Context, ErrorCode, Memory, Service, run};
+use hearth_kit::{Context, ErrorCode, InMemoryPlatform, Service, run};
 use serde_json::{Value, json};
 
 /// The time of the first request.
 const NOW_MS: u64 = 1_700_000_000_000;
 const ARN: &str = "arn:aws:ssm:us-east-1:123456789012:parameter";
 
-struct Store {
+struct SsmFixture {
     service: Service,
-    memory: Arc<Memory>,
+    memory: Arc<InMemoryPlatform>,
     cx: Context,
 }
 
-impl Store {
+impl SsmFixture {
     fn new() -> Self {
-        let memory = Memory::new(NOW_MS);
+        let memory = InMemoryPlatform::new(NOW_MS);
         let account: AccountId = "123456789012".parse().unwrap();
         Self {
             service: crate::service(),
@@ -30,15 +30,15 @@ impl Store {
 
     fn call(&self, operation: &str, input: &Value) -> Result<Value, (ErrorCode, String)> {
         let members = input.as_object().unwrap().clone().into();
-        let answer = run(self.service.call(&self.cx, operation, members));
-        answer
-            .map(|answer| answer.members().into())
+        let response = run(self.service.call(&self.cx, operation, members));
+        response
+            .map(|response| response.members().into())
             .map_err(|error| (error.code(), error.message().to_owned()))
     }
 
     fn ok(&self, operation: &str, input: Value) -> Value {
-        let answer = self.call(operation, &input);
-        answer.unwrap_or_else(|error| panic!("{operation} {input}: {error:?}"))
+        let response = self.call(operation, &input);
+        response.unwrap_or_else(|error| panic!("{operation} {input}: {error:?}"))
     }
 
     fn refused(&self, operation: &str, input: Value) -> (ErrorCode, String) {
@@ -53,11 +53,11 @@ impl Store {
     }
 
     fn value(&self, name: &str) -> Value {
-        let answer = self.ok(
+        let response = self.ok(
             "GetParameter",
             json!({"Name": name, "WithDecryption": true}),
         );
-        answer["Parameter"]["Value"].clone()
+        response["Parameter"]["Value"].clone()
     }
 
     /// Returns the parameters of all pages of a list.
@@ -82,10 +82,10 @@ impl Store {
 
 #[test]
 fn a_parameter_is_read_as_aws_answers_it() {
-    let store = Store::new();
+    let store = SsmFixture::new();
     let created = json!({"Name": "/app/a", "Value": "1", "Type": "String"});
-    let answer = store.ok("PutParameter", created.clone());
-    assert_eq!(answer, json!({"Version": 1, "Tier": "Standard"}));
+    let response = store.ok("PutParameter", created.clone());
+    assert_eq!(response, json!({"Version": 1, "Tier": "Standard"}));
     let expected = json!({"Parameter": {
         "Name": "/app/a", "Type": "String", "Value": "1", "Version": 1, "DataType": "text",
         "LastModifiedDate": 1_700_000_000, "ARN": format!("{ARN}/app/a"),
@@ -102,7 +102,7 @@ fn a_parameter_is_read_as_aws_answers_it() {
 
 #[test]
 fn a_name_of_one_level_is_the_same_with_and_without_a_slash() {
-    let store = Store::new();
+    let store = SsmFixture::new();
     store.put("/root", "1");
     let again = json!({"Name": "root", "Value": "1", "Type": "String"});
     let (code, _) = store.refused("PutParameter", again);
@@ -124,7 +124,7 @@ fn a_name_of_one_level_is_the_same_with_and_without_a_slash() {
 
 #[test]
 fn an_overwrite_keeps_the_members_that_it_leaves_out() {
-    let store = Store::new();
+    let store = SsmFixture::new();
     store.ok(
         "PutParameter",
         json!({"Name": "a", "Value": "v1", "Type": "SecureString", "Description": "d",
@@ -163,8 +163,8 @@ fn an_overwrite_keeps_the_members_that_it_leaves_out() {
 }
 
 #[test]
-fn puts_that_contradict_themselves_are_refused() {
-    let store = Store::new();
+fn puts_that_contradict_themselves_are_rejected() {
+    let store = SsmFixture::new();
     for (input, code, expected) in [
         (
             json!({"Value": "1"}),
@@ -200,8 +200,8 @@ fn puts_that_contradict_themselves_are_refused() {
     ] {
         let mut input = input;
         input["Name"] = json!("a");
-        let (refused, text) = store.refused("PutParameter", input);
-        assert_eq!(refused, code, "{text}");
+        let (rejected, text) = store.refused("PutParameter", input);
+        assert_eq!(rejected, code, "{text}");
         assert!(text.starts_with(expected), "{text}");
     }
     assert!(store.all("DescribeParameters", json!({})).is_empty());
@@ -209,7 +209,7 @@ fn puts_that_contradict_themselves_are_refused() {
 
 #[test]
 fn a_secret_value_is_shown_only_with_decryption() {
-    let store = Store::new();
+    let store = SsmFixture::new();
     for value in ["hush-1", "hush-2"] {
         store.ok(
             "PutParameter",
@@ -251,7 +251,7 @@ fn a_secret_value_is_shown_only_with_decryption() {
 
 #[test]
 fn versions_and_labels_select_a_value() {
-    let store = Store::new();
+    let store = SsmFixture::new();
     for value in ["one", "two", "three"] {
         store.put("/a/b", value);
     }
@@ -321,7 +321,7 @@ fn versions_and_labels_select_a_value() {
 
 #[test]
 fn a_version_has_at_most_ten_labels() {
-    let store = Store::new();
+    let store = SsmFixture::new();
     store.put("a", "1");
     let ten: Vec<String> = (0..10).map(|number| format!("l{number}")).collect();
     store.ok("LabelParameterVersion", json!({"Name": "a", "Labels": ten}));
@@ -349,7 +349,7 @@ fn a_version_has_at_most_ten_labels() {
 
 #[test]
 fn a_parameter_keeps_a_hundred_versions_and_is_deleted_whole() {
-    let store = Store::new();
+    let store = SsmFixture::new();
     for number in 1..=100 {
         assert_eq!(store.put("/a/b", &number.to_string())["Version"], number);
     }
@@ -401,7 +401,7 @@ fn a_parameter_keeps_a_hundred_versions_and_is_deleted_whole() {
 
 #[test]
 fn several_parameters_are_read_and_deleted_at_once() {
-    let store = Store::new();
+    let store = SsmFixture::new();
     for name in ["/a/2", "/a/1"] {
         store.put(name, name);
     }
@@ -423,7 +423,7 @@ fn several_parameters_are_read_and_deleted_at_once() {
 
 #[test]
 fn lists_have_pages_paths_and_filters() {
-    let store = Store::new();
+    let store = SsmFixture::new();
     for number in 0..12 {
         store.put(&format!("/app/k{number:02}"), "v");
     }
@@ -472,7 +472,7 @@ fn lists_have_pages_paths_and_filters() {
 
 #[test]
 fn tags_are_added_listed_and_removed() {
-    let store = Store::new();
+    let store = SsmFixture::new();
     store.put("/a/b", "1");
     let resource = |members: Value| {
         let mut input = members;
@@ -485,8 +485,8 @@ fn tags_are_added_listed_and_removed() {
         .collect();
     store.ok("AddTagsToResource", resource(json!({"Tags": many})));
     let one_more = resource(json!({"Tags": [{"Key": "more", "Value": ""}]}));
-    let refused = store.refused("AddTagsToResource", one_more);
-    assert_eq!(refused, (codes::TOO_MANY_TAGS_ERROR, String::new()));
+    let rejected = store.refused("AddTagsToResource", one_more);
+    assert_eq!(rejected, (codes::TOO_MANY_TAGS_ERROR, String::new()));
     let keys: Vec<_> = (1..60).map(|key| format!("k{key}")).collect();
     store.ok("RemoveTagsFromResource", resource(json!({"TagKeys": keys})));
     let left = store.ok("ListTagsForResource", resource(json!({})));
@@ -504,8 +504,8 @@ fn tags_are_added_listed_and_removed() {
 
 #[test]
 fn there_are_no_maintenance_windows() {
-    let asked = json!({"WindowId": "mw-00000000000000000"});
-    let (code, text) = Store::new().refused("GetMaintenanceWindow", asked);
+    let request = json!({"WindowId": "mw-00000000000000000"});
+    let (code, text) = SsmFixture::new().refused("GetMaintenanceWindow", request);
     assert_eq!(code, codes::DOES_NOT_EXIST);
     assert_eq!(
         text,

@@ -56,22 +56,24 @@ pub(crate) fn tier(
     }
     let is_long = requested == Some(INTELLIGENT) && chars > STANDARD_CHARS;
     if !is_advanced && !is_long && requested != Some(ADVANCED) {
-        return match chars > STANDARD_CHARS {
-            false => Ok(STANDARD),
-            true => Err(invalid(
+        return if chars > STANDARD_CHARS {
+            Err(invalid(
                 "Standard tier parameters support a maximum parameter value of 4096 characters. \
                  To create a larger parameter value, upgrade the parameter to use the \
                  advanced-parameter tier. For more information, see https://docs.aws.amazon.com/\
                  systems-manager/latest/userguide/parameter-store-advanced-parameters.html",
-            )),
+            ))
+        } else {
+            Ok(STANDARD)
         };
     }
-    match chars > ADVANCED_CHARS {
-        false => Ok(ADVANCED),
-        true => Err(invalid(
+    if chars > ADVANCED_CHARS {
+        Err(invalid(
             "The specified parameter value is too large. Advanced-tier parameters support a \
              maximum parameter value of 8192 characters.",
-        )),
+        ))
+    } else {
+        Ok(ADVANCED)
     }
 }
 
@@ -143,9 +145,9 @@ mod tests {
             assert!(check(value).is_ok(), "{value}");
         }
         for value in ["", "{{ssm:a}}", "a {{b}} c"] {
-            let refused = check(value).unwrap_err();
-            assert_eq!(refused.code(), codes::VALIDATION);
-            assert!(!refused.message().contains("ssm:a"));
+            let rejected = check(value).unwrap_err();
+            assert_eq!(rejected.code(), codes::VALIDATION);
+            assert!(!rejected.message().contains("ssm:a"));
         }
     }
 
@@ -203,8 +205,8 @@ mod tests {
             r"Parameter value, cannot be validated against allowedPattern: \d{1,4}"
         );
         for pattern in ["(", "a)(b", r"(\w{1000}){1000}"] {
-            let refused = check_pattern(pattern, "a").unwrap_err();
-            assert_eq!(refused.code(), codes::INVALID_ALLOWED_PATTERN);
+            let rejected = check_pattern(pattern, "a").unwrap_err();
+            assert_eq!(rejected.code(), codes::INVALID_ALLOWED_PATTERN);
         }
     }
 

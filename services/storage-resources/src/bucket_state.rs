@@ -1,7 +1,7 @@
 //! The state of buckets. S3 responds with XML, and each setting has its own URL.
 
-use hearth_kit::cloudformation::{Job, get_s3, is_equivalent, is_filled, text};
-use hearth_kit::{Context, Failure};
+use hearth_kit::cloudformation::{ResourceJob, get_s3, is_equivalent, is_non_empty, text};
+use hearth_kit::{CallError, Context};
 use serde_json::{Map, Value, json};
 
 use crate::xml;
@@ -28,14 +28,17 @@ pub(super) fn attributes(region: &str, name: &str) -> Value {
 }
 
 /// Adds the settings of a bucket to its name.
-pub(super) async fn read(cx: &Context, properties: &mut Map<String, Value>) -> Result<(), Failure> {
+pub(super) async fn read(
+    cx: &Context,
+    properties: &mut Map<String, Value>,
+) -> Result<(), CallError> {
     let name = properties.get("BucketName").map(text).unwrap_or_default();
     get_s3(cx, &format!("/{name}?location")).await?;
     for (property, subresource) in SETTINGS {
         let path = format!("/{name}?{subresource}");
         let document = match get_s3(cx, &path).await {
             Ok(document) => document,
-            Err(failure) if failure.is_missing() => continue,
+            Err(failure) if failure.is_not_found() => continue,
             Err(failure) => return Err(failure),
         };
         let value = match xml::read_setting(property, &document) {
@@ -46,7 +49,8 @@ pub(super) async fn read(cx: &Context, properties: &mut Map<String, Value>) -> R
             }
             value => value,
         };
-        properties.extend(Some((property.to_owned(), value)).filter(|(_, value)| is_filled(value)));
+        properties
+            .extend(Some((property.to_owned(), value)).filter(|(_, value)| is_non_empty(value)));
     }
     if let Value::Object(attributes) = attributes(&cx.region, &name) {
         properties.extend(attributes);
@@ -55,7 +59,7 @@ pub(super) async fn read(cx: &Context, properties: &mut Map<String, Value>) -> R
 }
 
 /// Lists the buckets of the account.
-pub(super) async fn list(cx: &Context) -> Result<Vec<Map<String, Value>>, Failure> {
+pub(super) async fn list(cx: &Context) -> Result<Vec<Map<String, Value>>, CallError> {
     let document = get_s3(cx, "/").await?;
     let names = document.split("<Name>").skip(1);
     let names = names.filter_map(|rest| Some(rest.split_once("</Name>")?.0));
@@ -66,7 +70,7 @@ pub(super) async fn list(cx: &Context) -> Result<Vec<Map<String, Value>>, Failur
 
 /// Reads the settings that [`read`] lacks. Templates have several forms of each, so a setting is
 /// compared as the document that it becomes, and one that differs is reported in S3's form.
-pub(super) async fn read_others(job: &Job<'_>) -> Result<Value, Failure> {
+pub(super) async fn read_others(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let mut found = json!({});
     for (property, subresource, root) in crate::buckets::SETTINGS {
         let is_read =
@@ -75,7 +79,7 @@ pub(super) async fn read_others(job: &Job<'_>) -> Result<Value, Failure> {
             continue;
         };
         let actual = match get_s3(job.cx, &format!("/{}?{subresource}", job.id())).await {
-            Err(failure) if failure.is_missing() => continue,
+            Err(failure) if failure.is_not_found() => continue,
             document => xml::read_setting(property, &document?),
         };
         let expected = xml::read_setting(property, &xml::bucket_setting(property, root, wanted));
@@ -113,7 +117,7 @@ fn without_additions(expected: &Value, actual: Value) -> Value {
     }
 }
 
-pub(super) async fn read_policy(job: &Job<'_>) -> Result<Value, Failure> {
+pub(super) async fn read_policy(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let bucket = job.text("Bucket").unwrap_or_default();
     let policy = get_s3(job.cx, &format!("/{bucket}?policy")).await?;
     Ok(json!({ "PolicyDocument": policy }))

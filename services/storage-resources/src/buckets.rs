@@ -1,8 +1,10 @@
 //! S3's CloudFormation resource types.
 
 use bytes::Bytes;
-use hearth_kit::Failure;
-use hearth_kit::cloudformation::{Job, Physical, Type, name_conflict, physical, send_s3, text};
+use hearth_kit::CallError;
+use hearth_kit::cloudformation::{
+    PhysicalResource, ResourceHandlers, ResourceJob, name_conflict, physical, send_s3, text,
+};
 use http::{Method, Request};
 use serde_json::{Value, json};
 
@@ -57,8 +59,8 @@ pub(super) const SETTINGS: [(&str, &str, &str); 12] = [
         "NotificationConfiguration",
     ),
 ];
-pub(super) const TYPES: &[Type] = &[
-    Type {
+pub(super) const TYPES: &[ResourceHandlers] = &[
+    ResourceHandlers {
         name: "AWS::S3::Bucket",
         attributes: &[
             "Arn",
@@ -73,7 +75,7 @@ pub(super) const TYPES: &[Type] = &[
             Box::pin(async move {
                 let deleted = s3(job, (Method::DELETE, job.id(), ""), Bytes::new()).await;
                 deleted.or_else(|failure| {
-                    if failure.is_missing() {
+                    if failure.is_not_found() {
                         Ok(())
                     } else {
                         Err(failure)
@@ -82,7 +84,7 @@ pub(super) const TYPES: &[Type] = &[
             })
         },
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::S3::BucketPolicy",
         attributes: &[],
         create: |job| Box::pin(bucket_policy(job)),
@@ -92,7 +94,7 @@ pub(super) const TYPES: &[Type] = &[
                 let bucket = text(&job.handle("Bucket"));
                 let deleted = s3(job, (Method::DELETE, &bucket, "policy"), Bytes::new()).await;
                 deleted.or_else(|failure| {
-                    if failure.is_missing() {
+                    if failure.is_not_found() {
                         Ok(())
                     } else {
                         Err(failure)
@@ -105,10 +107,10 @@ pub(super) const TYPES: &[Type] = &[
 
 /// Sends a request about a bucket: method, bucket and subresource.
 async fn s3(
-    job: &Job<'_>,
+    job: &ResourceJob<'_>,
     (method, bucket, subresource): (Method, &str, &str),
     body: Bytes,
-) -> Result<(), Failure> {
+) -> Result<(), CallError> {
     let query = if subresource.is_empty() {
         String::new()
     } else {
@@ -119,16 +121,17 @@ async fn s3(
         .uri(format!("/{bucket}{query}"));
     let request = request.header("content-type", "application/xml");
     // S3 requires a checksum of the document.
-    let request = match body.is_empty() {
-        true => request.body(body),
-        false => request
+    let request = if body.is_empty() {
+        request.body(body)
+    } else {
+        request
             .header("x-amz-checksum-sha256", xml::checksum(&body))
-            .body(body),
+            .body(body)
     };
     send_s3(job.cx, request).await.map(drop)
 }
 
-async fn bucket(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn bucket(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = match job.before {
         Some(before) => before.id.clone(),
         None => job
@@ -144,19 +147,21 @@ async fn bucket(job: &Job<'_>) -> Result<Physical, Failure> {
         }
         let made = s3(job, (Method::PUT, &name, ""), Bytes::new()).await;
         match made {
-            Err(failure) if failure.is_taken() && job.is_own("BucketName") => {}
+            Err(failure) if failure.is_already_exists() && job.is_own("BucketName") => {}
             made => made?,
         }
     }
-    job.note(&physical(name.as_str(), Value::Null, Value::Null));
+    job.record_partial(&physical(name.as_str(), Value::Null, Value::Null));
     settings(job, &name).await?;
     let attributes = bucket_state::attributes(&job.cx.region, &name);
     Ok(physical(name, attributes, Value::Null))
 }
 
 /// Applies a bucket's changed settings.
-async fn settings(job: &Job<'_>, name: &str) -> Result<(), Failure> {
-    if job.is_due("ObjectLockEnabled") && job.text("ObjectLockEnabled").as_deref() == Some("true") {
+async fn settings(job: &ResourceJob<'_>, name: &str) -> Result<(), CallError> {
+    if job.needs_setting("ObjectLockEnabled")
+        && job.text("ObjectLockEnabled").as_deref() == Some("true")
+    {
         enable_object_lock(job, name).await?;
     }
     for (property, subresource, root) in SETTINGS {
@@ -184,7 +189,7 @@ async fn settings(job: &Job<'_>, name: &str) -> Result<(), Failure> {
             Err(failure) if failure.status == 501 && is_reset => {}
             Err(failure) if failure.status == 501 => {
                 let text = format!("The S3 server does not implement {property}.");
-                return Err(Failure::new(failure.code, text, failure.status));
+                return Err(CallError::new(failure.code, text, failure.status));
             }
             result => result?,
         }
@@ -192,15 +197,15 @@ async fn settings(job: &Job<'_>, name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn has_object_lock(job: &Job<'_>, name: &str) -> Result<bool, Failure> {
+async fn has_object_lock(job: &ResourceJob<'_>, name: &str) -> Result<bool, CallError> {
     match s3(job, (Method::GET, name, "object-lock"), Bytes::new()).await {
-        Err(failure) if failure.is_missing() || failure.status == 501 => Ok(false),
+        Err(failure) if failure.is_not_found() || failure.status == 501 => Ok(false),
         result => result.map(|()| true),
     }
 }
 
 /// Enables Object Lock, and the versioning that it needs.
-async fn enable_object_lock(job: &Job<'_>, name: &str) -> Result<(), Failure> {
+async fn enable_object_lock(job: &ResourceJob<'_>, name: &str) -> Result<(), CallError> {
     if has_object_lock(job, name).await? {
         return Ok(());
     }
@@ -212,7 +217,7 @@ async fn enable_object_lock(job: &Job<'_>, name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn bucket_policy(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn bucket_policy(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let bucket = job.text("Bucket").unwrap_or_default();
     let policy = job.property("PolicyDocument").map(text).unwrap_or_default();
     s3(job, (Method::PUT, &bucket, "policy"), policy.into()).await?;

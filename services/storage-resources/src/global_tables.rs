@@ -3,13 +3,15 @@
 
 use std::sync::Mutex;
 
-use hearth_kit::Failure;
-use hearth_kit::cloudformation::{Job, Physical, Type, reconcile_tags, text};
+use hearth_kit::CallError;
+use hearth_kit::cloudformation::{
+    PhysicalResource, ResourceHandlers, ResourceJob, reconcile_tags, text,
+};
 use serde_json::{Map, Value, json};
 
 use super::tables::{table, update_table};
 
-pub(super) const TYPES: &[Type] = &[Type {
+pub(super) const TYPES: &[ResourceHandlers] = &[ResourceHandlers {
     name: "AWS::DynamoDB::GlobalTable",
     attributes: &["Arn", "StreamArn"],
     create: |job| Box::pin(as_table(job)),
@@ -26,14 +28,17 @@ pub(super) const TYPES: &[Type] = &[Type {
 ///
 /// # Errors
 /// The template has no replica for this region alone.
-fn of_region(properties: &Map<String, Value>, region: &str) -> Result<Map<String, Value>, Failure> {
+fn regional_properties(
+    properties: &Map<String, Value>,
+    region: &str,
+) -> Result<Map<String, Value>, CallError> {
     let replicas = properties.get("Replicas").and_then(Value::as_array);
     let replicas = replicas.map(Vec::as_slice).unwrap_or_default();
     let own = match replicas {
         [Value::Object(own)] if own.get("Region").map(text).as_deref() == Some(region) => own,
         _ => {
             let text = format!("A table has one replica here, in the region {region}.");
-            return Err(Failure::new("ValidationException", text, 400));
+            return Err(CallError::new("ValidationException", text, 400));
         }
     };
     let mut table = properties.clone();
@@ -58,7 +63,7 @@ fn of_region(properties: &Map<String, Value>, region: &str) -> Result<Map<String
     Ok(table)
 }
 
-async fn as_table(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn as_table(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let mut changed = job.changed.clone();
     if changed.contains("Replicas") {
         let of_replica = ["PointInTimeRecoverySpecification", "Tags"];
@@ -68,14 +73,14 @@ async fn as_table(job: &Job<'_>) -> Result<Physical, Failure> {
         .property("Replicas")
         .is_some_and(|all| all[0].get("ResourcePolicy").is_some())
     {
-        return Err(Failure::new(
+        return Err(CallError::new(
             "InvalidRequest",
             "Hearth does not support ResourcePolicy.",
             400,
         ));
     }
-    let table_job = Job {
-        properties: of_region(&job.properties, &job.cx.region)?,
+    let table_job = ResourceJob {
+        properties: regional_properties(&job.properties, &job.cx.region)?,
         given: job.given.clone(),
         changed,
         begun: Mutex::default(),
@@ -85,8 +90,8 @@ async fn as_table(job: &Job<'_>) -> Result<Physical, Failure> {
         None => table(&table_job).await,
         Some(_) => update_table(&table_job).await,
     };
-    if let Some(begun) = table_job.take_begun() {
-        job.note(&begun);
+    if let Some(begun) = table_job.take_partial() {
+        job.record_partial(&begun);
     }
     // The tags are in the replica.
     let physical = made?;

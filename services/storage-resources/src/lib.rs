@@ -8,9 +8,10 @@ mod streams;
 mod tables;
 mod xml;
 
-use hearth_kit::Failure;
+use hearth_kit::CallError;
 use hearth_kit::cloudformation::{
-    Job, Physical, Provider, Reader, Reading, TagFormat, TagOperations, TagTarget, items, text,
+    PhysicalResource, Provider, ReadOperations, ReadPropertiesFn, ResourceJob, TagFormat,
+    TagOperations, TagTarget, items, text,
 };
 use serde_json::{Value, json};
 
@@ -29,27 +30,27 @@ pub static PROVIDER: Provider = Provider::new(
 .with_readers(READERS)
 .with_tags(tags);
 
-const READINGS: &[Reading] = &[
-    Reading::new(
+const READINGS: &[ReadOperations] = &[
+    ReadOperations::new(
         "AWS::DynamoDB::Table",
         "dynamodb",
         "DescribeTable",
         "ListTables",
     )
     .inside(&["Table", "Table.BillingModeSummary"])
-    .named(
+    .with_renames(
         &[],
         &[("Arn", "TableArn"), ("StreamArn", "LatestStreamArn")],
     )
-    .tagged("ListTagsOfResource", "ResourceArn", "Arn"),
-    Reading::new(
+    .with_tag_operation("ListTagsOfResource", "ResourceArn", "Arn"),
+    ReadOperations::new(
         "AWS::Kinesis::Stream",
         "kinesis",
         "DescribeStreamSummary",
         "ListStreams",
     )
     .inside(&["StreamDescriptionSummary"])
-    .named(
+    .with_renames(
         &[("Name", "StreamName")],
         &[
             ("Name", "StreamName"),
@@ -57,19 +58,19 @@ const READINGS: &[Reading] = &[
             ("ShardCount", "OpenShardCount"),
         ],
     ),
-    Reading::new(
+    ReadOperations::new(
         "AWS::Kinesis::StreamConsumer",
         "kinesis",
         "DescribeStreamConsumer",
         "ListStreamConsumers",
     )
     .inside(&["ConsumerDescription"]),
-    Reading::new("AWS::S3::Bucket", "s3", "", "")
-        .completed(|cx, properties| Box::pin(bucket_state::read(cx, properties)))
-        .listed(|cx| Box::pin(bucket_state::list(cx))),
+    ReadOperations::new("AWS::S3::Bucket", "s3", "", "")
+        .with_extra_properties(|cx, properties| Box::pin(bucket_state::read(cx, properties)))
+        .with_list_fn(|cx| Box::pin(bucket_state::list(cx))),
 ];
 
-const READERS: &[(&str, Reader)] = &[
+const READERS: &[(&str, ReadPropertiesFn)] = &[
     ("AWS::DynamoDB::GlobalTable", |job| {
         Box::pin(read_table(job))
     }),
@@ -83,7 +84,7 @@ const READERS: &[(&str, Reader)] = &[
     }),
 ];
 
-fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
+fn tags(job: &ResourceJob<'_>, physical: &PhysicalResource) -> Option<TagTarget> {
     let of_streams = TagOperations {
         format: TagFormat::Map,
         is_set_by_creation: false,
@@ -100,14 +101,14 @@ fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
     let of_tables = TagOperations::listed_by("dynamodb", "ListTagsOfResource", "ResourceArn");
     match job.kind {
         "AWS::DynamoDB::GlobalTable" | "AWS::DynamoDB::Table" => {
-            Some(of_tables.of(&physical.attribute("Arn")))
+            Some(of_tables.for_resource(&physical.attribute("Arn")))
         }
-        "AWS::Kinesis::Stream" => Some(of_streams.of(&physical.id)),
+        "AWS::Kinesis::Stream" => Some(of_streams.for_resource(&physical.id)),
         _ => None,
     }
 }
 
-async fn read_table(job: &Job<'_>) -> Result<Value, Failure> {
+async fn read_table(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let named = json!({ "TableName": job.id() });
     let mut table = job
         .fetch("dynamodb", "DescribeTable", named.clone(), "/Table")
@@ -142,7 +143,7 @@ async fn read_table(job: &Job<'_>) -> Result<Value, Failure> {
     Ok(table)
 }
 
-async fn read_stream(job: &Job<'_>) -> Result<Value, Failure> {
+async fn read_stream(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let input = json!({ "StreamName": job.id() });
     let stream = job
         .fetch(

@@ -1,15 +1,15 @@
 //! Kinesis's CloudFormation resource types.
 
-use hearth_kit::Failure;
-use hearth_kit::cloudformation::{Job, Physical, Type, physical, text};
+use hearth_kit::CallError;
+use hearth_kit::cloudformation::{PhysicalResource, ResourceHandlers, ResourceJob, physical, text};
 use serde_json::{Value, json};
 
 use super::tables::{LOOK_EVERY, LOOKS_MAX};
 
 const SERVICE: &str = "kinesis";
 
-pub(super) const TYPES: &[Type] = &[
-    Type {
+pub(super) const TYPES: &[ResourceHandlers] = &[
+    ResourceHandlers {
         name: "AWS::Kinesis::Stream",
         attributes: &["Arn"],
         create: |job| Box::pin(stream(job)),
@@ -21,7 +21,7 @@ pub(super) const TYPES: &[Type] = &[
             })
         },
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::Kinesis::StreamConsumer",
         attributes: &[
             "ConsumerARN",
@@ -46,7 +46,7 @@ pub(super) const TYPES: &[Type] = &[
 ];
 
 /// Waits until a stream is active, and returns its summary.
-async fn active(job: &Job<'_>, name: &str) -> Result<Value, Failure> {
+async fn wait_until_active(job: &ResourceJob<'_>, name: &str) -> Result<Value, CallError> {
     for _ in 0..LOOKS_MAX {
         let input = json!({ "StreamName": name });
         let mut response = job.call(SERVICE, "DescribeStreamSummary", input).await?;
@@ -59,15 +59,15 @@ async fn active(job: &Job<'_>, name: &str) -> Result<Value, Failure> {
         job.cx.platform.wait(LOOK_EVERY).await;
     }
     let text = format!("The stream {name} is not ready in time.");
-    Err(Failure::new("NotStabilized", text, 400))
+    Err(CallError::new("NotStabilized", text, 400))
 }
 
-fn number(job: &Job<'_>, property: &str) -> Option<u64> {
+fn number(job: &ResourceJob<'_>, property: &str) -> Option<u64> {
     job.text(property).and_then(|text| text.trim().parse().ok())
 }
 
 /// Creates a stream if it is new, and reconciles it.
-async fn stream(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn stream(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.id_or_name("Name", 128);
     if job.before.is_none() {
         let mut input = json!({ "StreamName": name });
@@ -76,25 +76,25 @@ async fn stream(job: &Job<'_>) -> Result<Physical, Failure> {
             (shards, _) => input["ShardCount"] = shards.unwrap_or(1).into(),
         }
         match job.call(SERVICE, "CreateStream", input).await {
-            Err(failure) if failure.is_taken() && job.is_own("Name") => {}
+            Err(failure) if failure.is_already_exists() && job.is_own("Name") => {}
             response => drop(response?),
         }
     }
-    job.note(&physical(name.as_str(), Value::Null, Value::Null));
-    let summary = active(job, &name).await?;
+    job.record_partial(&physical(name.as_str(), Value::Null, Value::Null));
+    let summary = wait_until_active(job, &name).await?;
     for (operation, mut input) in changes(job, &summary) {
         if input.get("StreamARN").is_none() {
             input["StreamName"] = name.as_str().into();
         }
         job.call(SERVICE, operation, input).await?;
-        active(job, &name).await?;
+        wait_until_active(job, &name).await?;
     }
     let attributes = json!({ "Arn": summary["StreamARN"] });
     Ok(physical(name, attributes, Value::Null))
 }
 
 /// Returns the calls that bring a stream from its reported summary to its desired state.
-fn changes(job: &Job<'_>, current: &Value) -> Vec<(&'static str, Value)> {
+fn changes(job: &ResourceJob<'_>, current: &Value) -> Vec<(&'static str, Value)> {
     let mut calls = Vec::new();
     let mode = job
         .property("StreamModeDetails")
@@ -116,7 +116,7 @@ fn changes(job: &Job<'_>, current: &Value) -> Vec<(&'static str, Value)> {
         _ => {}
     }
     match job.property("StreamEncryption") {
-        Some(wanted) if job.is_due("StreamEncryption") => {
+        Some(wanted) if job.needs_setting("StreamEncryption") => {
             calls.push(("StartStreamEncryption", wanted.clone()));
         }
         None if job.is_removed("StreamEncryption") && current["EncryptionType"] == "KMS" => {
@@ -132,7 +132,7 @@ fn changes(job: &Job<'_>, current: &Value) -> Vec<(&'static str, Value)> {
         ));
     }
     let metrics = job.items("DesiredShardLevelMetrics");
-    if job.is_due("DesiredShardLevelMetrics") && !metrics.is_empty() {
+    if job.needs_setting("DesiredShardLevelMetrics") && !metrics.is_empty() {
         calls.push((
             "EnableEnhancedMonitoring",
             json!({ "ShardLevelMetrics": metrics }),
@@ -141,11 +141,11 @@ fn changes(job: &Job<'_>, current: &Value) -> Vec<(&'static str, Value)> {
     calls
 }
 
-async fn consumer(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn consumer(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let input =
         json!({ "StreamARN": job.text("StreamARN"), "ConsumerName": job.text("ConsumerName") });
-    let answer = job.call("kinesis", "RegisterStreamConsumer", input).await?;
-    let found = answer.get("Consumer").cloned().unwrap_or_default();
+    let response = job.call("kinesis", "RegisterStreamConsumer", input).await?;
+    let found = response.get("Consumer").cloned().unwrap_or_default();
     let mut attributes = found.clone();
     attributes["StreamARN"] = job.text("StreamARN").into();
     Ok(physical(

@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use hearth_kit::Failure;
-use hearth_kit::cloudformation::{Job, Physical, Type, member, physical, text};
+use hearth_kit::CallError;
+use hearth_kit::cloudformation::{
+    PhysicalResource, ResourceHandlers, ResourceJob, member, physical, text,
+};
 use serde_json::{Map, Value, json};
 
 /// The polling interval for a table or a stream that is being created.
@@ -31,7 +33,7 @@ const OF_TABLES: [&str; 9] = [
     "TableClass",
 ];
 
-pub(super) const TYPES: &[Type] = &[Type {
+pub(super) const TYPES: &[ResourceHandlers] = &[ResourceHandlers {
     name: "AWS::DynamoDB::Table",
     attributes: &["Arn", "StreamArn"],
     create: |job| Box::pin(table(job)),
@@ -65,7 +67,7 @@ fn with_numbers(value: Value) -> Value {
 }
 
 /// Returns the parts of a table's properties that have another form in the operations.
-fn table_input(job: &Job<'_>, name: &str) -> Map<String, Value> {
+fn table_input(job: &ResourceJob<'_>, name: &str) -> Map<String, Value> {
     let own = job
         .properties
         .iter()
@@ -91,7 +93,7 @@ fn table_input(job: &Job<'_>, name: &str) -> Map<String, Value> {
     input
 }
 
-pub(super) async fn table(job: &Job<'_>) -> Result<Physical, Failure> {
+pub(super) async fn table(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.name("TableName", 255);
     let mut input = table_input(job, &name);
     let tags = job.tag_list();
@@ -102,21 +104,21 @@ pub(super) async fn table(job: &Job<'_>) -> Result<Physical, Failure> {
         .call("dynamodb", "CreateTable", Value::Object(input))
         .await
     {
-        Err(failure) if failure.is_taken() && job.is_own("TableName") => {}
+        Err(failure) if failure.is_already_exists() && job.is_own("TableName") => {}
         made => drop(made?),
     }
-    job.note(&physical(name.as_str(), Value::Null, Value::Null));
+    job.record_partial(&physical(name.as_str(), Value::Null, Value::Null));
     table_settings(job, &name).await
 }
 
 /// Waits until a table is ready, applies the settings that have their own operations, and returns
 /// its record.
-async fn table_settings(job: &Job<'_>, name: &str) -> Result<Physical, Failure> {
+async fn table_settings(job: &ResourceJob<'_>, name: &str) -> Result<PhysicalResource, CallError> {
     let table = active_table(job, name).await?;
-    if job.is_due("TimeToLiveSpecification") {
+    if job.needs_setting("TimeToLiveSpecification") {
         time_to_live(job, name).await?;
     }
-    if job.is_due("PointInTimeRecoverySpecification") {
+    if job.needs_setting("PointInTimeRecoverySpecification") {
         let off = json!({ "PointInTimeRecoveryEnabled": false });
         let recovery = job
             .property("PointInTimeRecoverySpecification")
@@ -134,7 +136,7 @@ async fn table_settings(job: &Job<'_>, name: &str) -> Result<Physical, Failure> 
 
 /// Reconciles the expiry of items. The service rejects a call that changes nothing, and another
 /// attribute while one is in use.
-async fn time_to_live(job: &Job<'_>, name: &str) -> Result<(), Failure> {
+async fn time_to_live(job: &ResourceJob<'_>, name: &str) -> Result<(), CallError> {
     let rule = job.property("TimeToLiveSpecification");
     let rule = rule.filter(|rule| text(&rule["Enabled"]) == "true");
     let wanted = rule.map(|rule| &rule["AttributeName"]);
@@ -159,12 +161,12 @@ async fn time_to_live(job: &Job<'_>, name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn active_table(job: &Job<'_>, name: &str) -> Result<Map<String, Value>, Failure> {
+async fn active_table(job: &ResourceJob<'_>, name: &str) -> Result<Map<String, Value>, CallError> {
     for _ in 0..LOOKS_MAX {
-        let answer = job
+        let response = job
             .call("dynamodb", "DescribeTable", json!({ "TableName": name }))
             .await?;
-        let table = answer
+        let table = response
             .get("Table")
             .and_then(Value::as_object)
             .cloned()
@@ -184,7 +186,7 @@ async fn active_table(job: &Job<'_>, name: &str) -> Result<Map<String, Value>, F
         }
         job.cx.platform.wait(LOOK_EVERY).await;
     }
-    Err(Failure::new(
+    Err(CallError::new(
         "NotStabilized",
         format!("The table {name} is not ready in time."),
         400,
@@ -192,7 +194,7 @@ async fn active_table(job: &Job<'_>, name: &str) -> Result<Map<String, Value>, F
 }
 
 /// Reads a table, and changes what differs from the desired state.
-pub(super) async fn update_table(job: &Job<'_>) -> Result<Physical, Failure> {
+pub(super) async fn update_table(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.id();
     let current = Value::Object(active_table(job, name).await?);
     let desired = Value::Object(table_input(job, name));
@@ -217,7 +219,7 @@ pub(super) async fn update_table(job: &Job<'_>) -> Result<Physical, Failure> {
 }
 
 /// Returns the changes of settings, one for each call.
-fn setting_changes(job: &Job<'_>, current: &Value, desired: &Value) -> Vec<Value> {
+fn setting_changes(job: &ResourceJob<'_>, current: &Value, desired: &Value) -> Vec<Value> {
     let mut changes = Vec::new();
     let is_protected = desired["DeletionProtectionEnabled"] == true;
     // A global table has some settings in its replica.
@@ -281,7 +283,7 @@ fn same_index<'t>(table: &'t Value, index: &Value) -> Option<&'t Value> {
 
 /// Returns the change of the billing mode and of the capacities, which the service requires in one
 /// call.
-fn capacity_change(job: &Job<'_>, current: &Value, desired: &Value) -> Option<Value> {
+fn capacity_change(job: &ResourceJob<'_>, current: &Value, desired: &Value) -> Option<Value> {
     let mut change = Map::new();
     let mode = desired["BillingMode"].as_str().unwrap_or("PROVISIONED");
     let old_mode = current["BillingModeSummary"]["BillingMode"].as_str();
@@ -316,10 +318,10 @@ fn capacity_change(job: &Job<'_>, current: &Value, desired: &Value) -> Option<Va
 /// # Errors
 /// An index has other keys or another projection, which the service cannot change.
 fn index_changes(
-    job: &Job<'_>,
+    job: &ResourceJob<'_>,
     current: &Value,
     desired: &Value,
-) -> Result<(Vec<Value>, Vec<Value>), Failure> {
+) -> Result<(Vec<Value>, Vec<Value>), CallError> {
     let (mut deletions, mut creations) = (Vec::new(), Vec::new());
     if !job.changed.contains("GlobalSecondaryIndexes") {
         return Ok((deletions, creations));
@@ -350,7 +352,7 @@ fn index_changes(
             Some(old) if layout(old) == layout(new) || job.stack.is_rollback => {}
             Some(_) => {
                 let text = "Cannot update GSI's properties other than Provisioned Throughput and Contributor Insights Specification. You can create a new GSI with a different name.";
-                return Err(Failure::new("InvalidRequest", text, 400));
+                return Err(CallError::new("InvalidRequest", text, 400));
             }
         }
     }

@@ -229,9 +229,10 @@ fn read<'d>(property: &str, document: &'d str, depth: usize) -> (Value, &'d str)
             return (value, inside);
         }
         let name = tag.split([' ', '/']).next().unwrap_or_default();
-        let (value, after) = match tag.ends_with('/') {
-            true => (Value::Null, inside),
-            false => read(property, inside, depth - 1),
+        let (value, after) = if tag.ends_with('/') {
+            (Value::Null, inside)
+        } else {
+            read(property, inside, depth - 1)
         };
         rest = after;
         let value = match name {

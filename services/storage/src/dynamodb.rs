@@ -13,13 +13,13 @@ use std::path::PathBuf;
 use dynoxide::streams::{LOCAL_ACCOUNT, LOCAL_REGION};
 use dynoxide::{Database, DynoxideError};
 use hearth_node::clock::SharedClock;
-use hearth_node::{Seams, blocking};
+use hearth_node::{NodeEnv, blocking};
 use http::StatusCode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tracing::{error, warn};
 
-use crate::json::{Answer, Backend, Front, Problem};
+use crate::json::{Backend, JsonFrontend, JsonResponse, RequestFailure};
 use crate::limits::{self, LimitError};
 use crate::{Options, StartError};
 
@@ -33,19 +33,19 @@ pub(crate) struct Tables {
     file: PathBuf,
     clock: SharedClock,
     /// The region and account of the tables as clients see it, and as dynoxide does.
-    ours: Place,
-    theirs: Place,
+    ours: ArnScope,
+    theirs: ArnScope,
 }
 
 /// The region and the account of tables.
 #[derive(Clone, Debug)]
-struct Place {
+struct ArnScope {
     region: String,
     /// The region and the account in ARNs.
     part: String,
 }
 
-impl Place {
+impl ArnScope {
     fn new(region: &str, account: &str) -> Self {
         Self {
             region: region.to_owned(),
@@ -55,7 +55,10 @@ impl Place {
 }
 
 /// Opens the tables of a directory.
-pub(crate) async fn open(options: Options, seams: &Seams) -> Result<Front<Tables>, StartError> {
+pub(crate) async fn open(
+    options: Options,
+    seams: &NodeEnv,
+) -> Result<JsonFrontend<Tables>, StartError> {
     let Options {
         dir,
         region,
@@ -71,7 +74,8 @@ pub(crate) async fn open(options: Options, seams: &Seams) -> Result<Front<Tables
         std::fs::create_dir_all(&dir)?;
         let opened = Database::new(&path.to_string_lossy());
         let database = opened.map_err(|error| failed(error.to_string()))?;
-        let prepared = streams::index(&path).and_then(|()| unchanged::watch(&path));
+        let prepared =
+            streams::create_indexes(&path).and_then(|()| unchanged::create_triggers(&path));
         prepared.map_err(|error| failed(error.to_string()))?;
         Ok::<_, StartError>(database)
     });
@@ -82,17 +86,18 @@ pub(crate) async fn open(options: Options, seams: &Seams) -> Result<Front<Tables
         database,
         file,
         clock: seams.clock.clone(),
-        ours: Place::new(&region, &account),
-        theirs: Place::new(LOCAL_REGION, LOCAL_ACCOUNT),
+        ours: ArnScope::new(&region, &account),
+        theirs: ArnScope::new(LOCAL_REGION, LOCAL_ACCOUNT),
     };
-    Ok(Front::new(
+    Ok(JsonFrontend::new(
         tables,
-        (access_key_id, secret_access_key),
+        access_key_id,
+        secret_access_key,
         seams,
     ))
 }
 
-fn error_answer(error: &DynoxideError) -> Answer {
+fn error_response(error: &DynoxideError) -> JsonResponse {
     let status = StatusCode::from_u16(error.status_code());
     (
         status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
@@ -104,30 +109,33 @@ impl Backend for Tables {
     const NAME: &'static str = "dynamodb";
     const CONTENT_TYPE: &'static str = "application/x-amz-json-1.0";
 
-    fn answer(&self, operation: &str, body: &[u8]) -> Answer {
+    fn answer(&self, operation: &str, body: &[u8]) -> JsonResponse {
         if let Err(error) = limits::check_request(body) {
-            return error_answer(&match error {
+            return error_response(&match error {
                 LimitError::Document(text) => DynoxideError::SerializationException(text),
                 LimitError::Expression(text) => DynoxideError::ValidationException(text),
                 LimitError::Memory => DynoxideError::ValidationException(error.to_string()),
             });
         }
-        let text = renamed(&String::from_utf8_lossy(body), &self.ours, &self.theirs);
+        let text = rewrite_arns(&String::from_utf8_lossy(body), &self.ours, &self.theirs);
         match call(&self.database, operation, &text) {
             None => (StatusCode::BAD_REQUEST, UNKNOWN_OPERATION.to_owned()),
             Some(Ok(text)) => {
                 if operation == "CreateTable"
-                    && let Err(error) = unchanged::watch(&self.file)
+                    && let Err(error) = unchanged::create_triggers(&self.file)
                 {
                     warn!(%error, "the stream of a table will have writes that change nothing");
                 }
-                (StatusCode::OK, renamed(&text, &self.theirs, &self.ours))
+                (
+                    StatusCode::OK,
+                    rewrite_arns(&text, &self.theirs, &self.ours),
+                )
             }
             Some(Err(error)) => {
                 if error.status_code() >= 500 {
                     error!(%error, operation, "a request to DynamoDB failed");
                 }
-                let (status, mut text) = error_answer(&error);
+                let (status, mut text) = error_response(&error);
                 // This operation has a code of its own for a missing table.
                 if operation == "DescribeContinuousBackups" {
                     text = text.replacen("ResourceNotFound", "TableNotFound", 1);
@@ -137,11 +145,11 @@ impl Backend for Tables {
         }
     }
 
-    fn problem(problem: Problem, text: String) -> Answer {
-        error_answer(&match problem {
-            Problem::Denied => DynoxideError::AccessDeniedException(text),
-            Problem::Unreadable => DynoxideError::SerializationException(text),
-            Problem::Internal => DynoxideError::InternalServerError(text),
+    fn problem(problem: RequestFailure, text: String) -> JsonResponse {
+        error_response(&match problem {
+            RequestFailure::Denied => DynoxideError::AccessDeniedException(text),
+            RequestFailure::Unreadable => DynoxideError::SerializationException(text),
+            RequestFailure::Internal => DynoxideError::InternalServerError(text),
         })
     }
 
@@ -161,7 +169,7 @@ impl Backend for Tables {
 /// because a string of an item is never the value of such a member itself.
 ///
 /// The document is not parsed, since its parsed form may be a hundred times as large.
-fn renamed(text: &str, from: &Place, to: &Place) -> String {
+fn rewrite_arns(text: &str, from: &ArnScope, to: &ArnScope) -> String {
     if !text.contains(&from.region) {
         return text.to_owned();
     }
@@ -192,7 +200,7 @@ fn next_string(text: &str) -> Option<(&str, &str, &str)> {
 }
 
 /// Returns the new value of a member that names a resource. Both values are JSON strings.
-fn rename(name: &str, string: &str, from: &Place, to: &Place) -> Option<String> {
+fn rename(name: &str, string: &str, from: &ArnScope, to: &ArnScope) -> Option<String> {
     let text = || serde_json::from_str::<String>(string).ok();
     let new = match name {
         // Requests may name a table by its ARN, which dynoxide does not know. Policies treat a
@@ -202,10 +210,10 @@ fn rename(name: &str, string: &str, from: &Place, to: &Place) -> Option<String> 
             text()?.strip_prefix(&prefix)?.to_owned()
         }
         "awsRegion" => to.region.clone(),
-        _ if name.ends_with("StreamLabel") => streams::shown(&text()?)?,
+        _ if name.ends_with("StreamLabel") => streams::client_form(&text()?)?,
         _ if name.ends_with("Arn") => {
             let arn = text()?.replacen(&from.part, &to.part, 1);
-            let of_stream = arn.contains("/stream/").then(|| streams::shown(&arn));
+            let of_stream = arn.contains("/stream/").then(|| streams::client_form(&arn));
             of_stream.flatten().unwrap_or(arn)
         }
         _ => return None,
@@ -299,8 +307,8 @@ mod tests {
 
     #[test]
     fn names_of_resources_change_and_items_do_not() {
-        let (ours, theirs) = (Place::new("r", "1"), Place::new("dynoxide", "0"));
-        let text = |place: &Place| {
+        let (ours, theirs) = (ArnScope::new("r", "1"), ArnScope::new("dynoxide", "0"));
+        let text = |place: &ArnScope| {
             let part = &place.part;
             let item = r#"{"TableArn":{"S":"arn:aws:dynamodb:dynoxide:0:table/t"}}"#;
             format!(
@@ -308,14 +316,14 @@ mod tests {
                 place.region
             )
         };
-        assert_eq!(renamed(&text(&theirs), &theirs, &ours), text(&ours));
-        assert_eq!(renamed(&text(&ours), &ours, &theirs), text(&theirs));
+        assert_eq!(rewrite_arns(&text(&theirs), &theirs, &ours), text(&ours));
+        assert_eq!(rewrite_arns(&text(&ours), &ours, &theirs), text(&theirs));
         for (name, table) in [
             ("arn:aws:dynamodb:r:1:table/t", "t"),
             ("mine:r:1:table/t", "mine:r:1:table/t"),
         ] {
             let text = |name: &str| format!(r#"{{"TableName":"{name}"}}"#);
-            assert_eq!(renamed(&text(name), &ours, &theirs), text(table));
+            assert_eq!(rewrite_arns(&text(name), &ours, &theirs), text(table));
         }
     }
 

@@ -15,7 +15,7 @@ use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::sigv4::{Scope, SecretKey, Verifier, digest};
 use hearth_node::clock::SharedClock;
 use hearth_node::config::Secret;
-use hearth_node::{Seams, blocking};
+use hearth_node::{NodeEnv, blocking};
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{HeaderValue, Request, Response, StatusCode};
@@ -26,8 +26,8 @@ use time::OffsetDateTime;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-use form::Form;
-use subscription::Events;
+use form::WireFormat;
+use subscription::EventStreamBody;
 
 /// The largest request. Source:
 /// <https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/ServiceQuotas.html>
@@ -45,11 +45,11 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 const WRITES: Duration = Duration::from_millis(5);
 
 /// The status and the document of a response.
-pub(crate) type Answer = (StatusCode, String);
+pub(crate) type JsonResponse = (StatusCode, String);
 
 /// Why a request fails without a result from its operation.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Problem {
+pub(crate) enum RequestFailure {
     /// The key or the signature is wrong.
     Denied,
     /// The request cannot be read.
@@ -67,17 +67,17 @@ pub(crate) trait Backend: Send + Sync + 'static {
     const BLOB: Option<&'static str> = None;
 
     /// Executes an operation.
-    fn answer(&self, operation: &str, body: &[u8]) -> Answer;
+    fn answer(&self, operation: &str, body: &[u8]) -> JsonResponse;
 
     /// Formats a failure as this service's error response.
-    fn problem(problem: Problem, text: String) -> Answer;
+    fn problem(problem: RequestFailure, text: String) -> JsonResponse;
 
     /// Deletes expired data.
     fn tidy(&self);
 }
 
 /// The HTTP frontend of a service that is stored in one directory.
-pub(crate) struct Front<B>(Arc<Inner<B>>);
+pub(crate) struct JsonFrontend<B>(Arc<Inner<B>>);
 
 struct Inner<B> {
     backend: B,
@@ -91,19 +91,15 @@ struct Inner<B> {
     secret: SecretKey,
 }
 
-impl<B> Clone for Front<B> {
+impl<B> Clone for JsonFrontend<B> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 }
 
-impl<B: Backend> Front<B> {
+impl<B: Backend> JsonFrontend<B> {
     /// Returns the service for clients with this key.
-    pub(crate) fn new(
-        backend: B,
-        (access_key_id, secret): (String, Secret),
-        seams: &Seams,
-    ) -> Self {
+    pub(crate) fn new(backend: B, access_key_id: String, secret: Secret, seams: &NodeEnv) -> Self {
         let scope = Scope {
             service: B::NAME.to_owned(),
             region: None,
@@ -135,7 +131,7 @@ impl<B: Backend> Front<B> {
 }
 
 /// A request whose key has been verified. The body is JSON.
-struct Asked {
+struct VerifiedRequest {
     operation: String,
     body: Bytes,
     /// The longest wait for a record.
@@ -143,14 +139,14 @@ struct Asked {
 }
 
 /// Whether a response has no records and more may come.
-fn is_empty(answer: &str) -> bool {
+fn is_empty(response: &str) -> bool {
     let has_next = ["NextShardIterator", "ContinuationSequenceNumber"];
-    let has_next = || has_next.iter().any(|name| answer.contains(name));
-    answer.contains(r#""Records":[]"#) && has_next()
+    let has_next = || has_next.iter().any(|name| response.contains(name));
+    response.contains(r#""Records":[]"#) && has_next()
 }
 
-impl<B: Backend> Service<Request<Incoming>> for Front<B> {
-    type Response = Response<Either<Full<Bytes>, Events>>;
+impl<B: Backend> Service<Request<Incoming>> for JsonFrontend<B> {
+    type Response = Response<Either<Full<Bytes>, EventStreamBody>>;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
 
@@ -158,13 +154,13 @@ impl<B: Backend> Service<Request<Incoming>> for Front<B> {
         let inner = Arc::clone(&self.0);
         Box::pin(async move {
             let (parts, body) = request.into_parts();
-            let form = Form::of::<B>(&parts.headers);
+            let form = WireFormat::of::<B>(&parts.headers);
             let (status, text) = match inner.read(&parts, body, form).await {
                 Err(problem) => problem,
                 Ok(asked) => {
-                    let (status, text) = inner.answer(&asked).await;
+                    let (status, text) = inner.respond(&asked).await;
                     if status.is_success() && asked.operation == subscription::OPERATION {
-                        return Ok(subscription::begin(inner, form, (asked, text)).await);
+                        return Ok(subscription::begin(inner, form, asked, text).await);
                     }
                     (status, text)
                 }
@@ -181,20 +177,25 @@ impl<B: Backend> Service<Request<Incoming>> for Front<B> {
 
 impl<B: Backend> Inner<B> {
     /// Reads a request, or returns the response that rejects it.
-    async fn read(&self, parts: &Parts, body: Incoming, form: Form) -> Result<Asked, Answer> {
-        let unreadable = |text: String| B::problem(Problem::Unreadable, text);
+    async fn read(
+        &self,
+        parts: &Parts,
+        body: Incoming,
+        form: WireFormat,
+    ) -> Result<VerifiedRequest, JsonResponse> {
+        let unreadable = |text: String| B::problem(RequestFailure::Unreadable, text);
         let body = Limited::new(body, BODY_MAX_BYTES).collect().await;
         let body = body.map_err(|error| unreadable(error.to_string()))?;
         let body = body.to_bytes();
         self.check(parts, &body)
-            .map_err(|refused| B::problem(Problem::Denied, refused.to_string()))?;
+            .map_err(|rejected| B::problem(RequestFailure::Denied, rejected.to_string()))?;
         let text = |name: &str| parts.headers.get(name)?.to_str().ok();
         let operation = text("x-amz-target").and_then(|target| target.split_once('.'));
         let operation = operation.map_or("", |(_, operation)| operation);
         let wait = text(WAIT).filter(|_| operation == "GetRecords");
         let wait = Duration::from_millis(wait.and_then(|wait| wait.parse().ok()).unwrap_or(0));
         let body = form.read(body).await;
-        Ok(Asked {
+        Ok(VerifiedRequest {
             operation: operation.to_owned(),
             body: body.ok_or_else(|| unreadable("The body is no CBOR.".to_owned()))?,
             wait: wait.min(WAIT_MAX),
@@ -202,14 +203,14 @@ impl<B: Backend> Inner<B> {
     }
 
     /// Executes an operation. A reader of records waits until there is one.
-    async fn answer(self: &Arc<Self>, asked: &Asked) -> Answer {
+    async fn respond(self: &Arc<Self>, request: &VerifiedRequest) -> JsonResponse {
         let mut written = self.written.subscribe();
-        let until = tokio::time::sleep(asked.wait);
+        let until = tokio::time::sleep(request.wait);
         tokio::pin!(until);
         loop {
-            let once = Arc::clone(self).once(&asked.operation, asked.body.clone());
+            let once = Arc::clone(self).once(&request.operation, request.body.clone());
             let (status, text) = once.await;
-            if asked.wait.is_zero() || until.is_elapsed() || !is_empty(&text) {
+            if request.wait.is_zero() || until.is_elapsed() || !is_empty(&text) {
                 return (status, text);
             }
             tokio::select! {
@@ -220,7 +221,7 @@ impl<B: Backend> Inner<B> {
     }
 
     /// Executes an operation.
-    async fn once(self: Arc<Self>, operation: &str, body: Bytes) -> Answer {
+    async fn once(self: Arc<Self>, operation: &str, body: Bytes) -> JsonResponse {
         let operation = operation.to_owned();
         // The semaphore is never closed.
         let _turn = self.turns.acquire().await;
@@ -231,7 +232,7 @@ impl<B: Backend> Inner<B> {
         if !is_read {
             self.written.send_modify(|count| *count += 1);
         }
-        done.unwrap_or_else(|error| B::problem(Problem::Internal, error.to_string()))
+        done.unwrap_or_else(|error| B::problem(RequestFailure::Internal, error.to_string()))
     }
 
     fn check(&self, parts: &Parts, body: &[u8]) -> Result<(), ApiError> {

@@ -15,14 +15,14 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
 use hearth_node::clock::SharedClock;
-use hearth_node::{Seams, blocking};
+use hearth_node::{NodeEnv, blocking};
 use http::StatusCode;
 use rusqlite::{Connection, OptionalExtension as _, Transaction, TransactionBehavior, params};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use tracing::{error, warn};
 
-use crate::json::{Answer, Backend, Front, Problem};
+use crate::json::{Backend, JsonFrontend, JsonResponse, RequestFailure};
 use crate::{Options, StartError};
 use shards::Shard;
 
@@ -69,26 +69,26 @@ struct Stream {
 
 /// The reason why an operation was not executed.
 #[derive(Debug)]
-enum Failure {
+enum KinesisError {
     /// The name of AWS's exception, and its message.
     Refused(&'static str, String),
     Database(String),
 }
 
-impl<E: std::error::Error> From<E> for Failure {
+impl<E: std::error::Error> From<E> for KinesisError {
     fn from(error: E) -> Self {
         Self::Database(error.to_string())
     }
 }
 
-type Outcome = Result<Value, Failure>;
+type OperationResult = Result<Value, KinesisError>;
 
-fn invalid(text: impl Display) -> Failure {
-    Failure::Refused("InvalidArgumentException", text.to_string())
+fn invalid(text: impl Display) -> KinesisError {
+    KinesisError::Refused("InvalidArgumentException", text.to_string())
 }
 
-fn missing(text: impl Display) -> Failure {
-    Failure::Refused("ResourceNotFoundException", text.to_string())
+fn missing(text: impl Display) -> KinesisError {
+    KinesisError::Refused("ResourceNotFoundException", text.to_string())
 }
 
 /// One request: its transaction, its time and its members.
@@ -116,22 +116,22 @@ impl Request<'_> {
 
     /// Returns the size of a page.
     fn limit(&self, member: &str, most: usize) -> usize {
-        let asked = self.number(member).and_then(|n| usize::try_from(n).ok());
-        asked.unwrap_or(most).clamp(1, most)
+        let request = self.number(member).and_then(|n| usize::try_from(n).ok());
+        request.unwrap_or(most).clamp(1, most)
     }
 
     /// Returns a required member.
-    fn wanted(&self, member: &str) -> Result<&str, Failure> {
+    fn required(&self, member: &str) -> Result<&str, KinesisError> {
         self.text(member).ok_or_else(|| {
             let text = format!(
                 "1 validation error detected: Value null at '{member}' failed to satisfy constraint: Member must not be null"
             );
-            Failure::Refused("ValidationException", text)
+            KinesisError::Refused("ValidationException", text)
         })
     }
 
     /// Returns the number and the stream that the request names, by its name or by an ARN.
-    fn stream(&self) -> Result<(i64, Stream), Failure> {
+    fn stream(&self) -> Result<(i64, Stream), KinesisError> {
         let arns = ["StreamARN", "ResourceARN", "ConsumerARN"];
         let arn = arns.iter().find_map(|member| self.text(member));
         // After the name, the ARN of a consumer has more parts.
@@ -152,7 +152,7 @@ impl Request<'_> {
         })
     }
 
-    fn named(&self, name: &str) -> Result<Option<(i64, Stream)>, Failure> {
+    fn named(&self, name: &str) -> Result<Option<(i64, Stream)>, KinesisError> {
         let found = self
             .tx
             .prepare_cached("SELECT id, document FROM streams WHERE name = ?1")?
@@ -165,7 +165,7 @@ impl Request<'_> {
     }
 
     /// Returns all streams with their numbers.
-    fn all(&self) -> Result<Vec<(i64, Stream)>, Failure> {
+    fn all(&self) -> Result<Vec<(i64, Stream)>, KinesisError> {
         let mut select = self.tx.prepare("SELECT id, document FROM streams")?;
         let found = select.query_map([], |row| Ok((row.get(0)?, row.get::<_, String>(1)?)))?;
         let mut all = Vec::new();
@@ -177,8 +177,8 @@ impl Request<'_> {
     }
 
     /// Returns the name of a new stream or consumer.
-    fn new_name(&self, member: &str) -> Result<&str, Failure> {
-        let name = self.wanted(member)?;
+    fn new_name(&self, member: &str) -> Result<&str, KinesisError> {
+        let name = self.required(member)?;
         let is_valid = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
         if (1..=128).contains(&name.len()) && name.chars().all(is_valid) {
             return Ok(name);
@@ -186,10 +186,10 @@ impl Request<'_> {
         let text = format!(
             "1 validation error detected: Value '{name}' at '{member}' failed to satisfy constraint: Member must satisfy regular expression pattern: [a-zA-Z0-9_.-]+"
         );
-        Err(Failure::Refused("ValidationException", text))
+        Err(KinesisError::Refused("ValidationException", text))
     }
 
-    fn save(&self, id: i64, stream: &Stream) -> Outcome {
+    fn save(&self, id: i64, stream: &Stream) -> OperationResult {
         let document = serde_json::to_string(stream)?;
         let statement = "UPDATE streams SET document = ?2 WHERE id = ?1";
         self.tx.execute(statement, params![id, document])?;
@@ -197,14 +197,14 @@ impl Request<'_> {
     }
 
     /// Returns the number of the last record that was written to any stream.
-    fn last_record(&self) -> Result<i64, Failure> {
+    fn last_record(&self) -> Result<i64, KinesisError> {
         let statement = "SELECT seq FROM sqlite_sequence WHERE name = 'records'";
         let found = self.tx.query_row(statement, [], |row| row.get(0));
         Ok(found.optional()?.unwrap_or_default())
     }
 }
 
-type Handler = fn(&Request<'_>) -> Outcome;
+type Handler = fn(&Request<'_>) -> OperationResult;
 
 const OPERATIONS: [(&str, Handler); 32] = [
     ("AddTagsToStream", streams::tag),
@@ -242,7 +242,10 @@ const OPERATIONS: [(&str, Handler); 32] = [
 ];
 
 /// Opens the streams of a directory.
-pub(crate) async fn open(options: Options, seams: &Seams) -> Result<Front<Streams>, StartError> {
+pub(crate) async fn open(
+    options: Options,
+    seams: &NodeEnv,
+) -> Result<JsonFrontend<Streams>, StartError> {
     let Options {
         dir,
         region,
@@ -260,9 +263,10 @@ pub(crate) async fn open(options: Options, seams: &Seams) -> Result<Front<Stream
     let streams = opened
         .await
         .map_err(|error| StartError::Database(error.to_string()))??;
-    Ok(Front::new(
+    Ok(JsonFrontend::new(
         streams,
-        (access_key_id, secret_access_key),
+        access_key_id,
+        secret_access_key,
         seams,
     ))
 }
@@ -290,8 +294,8 @@ impl Streams {
     fn run(
         &self,
         input: Map<String, Value>,
-        work: impl FnOnce(&Request<'_>) -> Outcome,
-    ) -> Outcome {
+        work: impl FnOnce(&Request<'_>) -> OperationResult,
+    ) -> OperationResult {
         // A transaction that was lost with its thread was rolled back.
         let mut database = self.database.lock().unwrap_or_else(PoisonError::into_inner);
         let tx = database.transaction_with_behavior(TransactionBehavior::Immediate)?;
@@ -307,7 +311,7 @@ impl Streams {
     }
 }
 
-fn refusal(status: StatusCode, kind: &str, text: &str) -> Answer {
+fn refusal(status: StatusCode, kind: &str, text: &str) -> JsonResponse {
     (
         status,
         json!({ "__type": kind, "message": text }).to_string(),
@@ -319,34 +323,34 @@ impl Backend for Streams {
     const CONTENT_TYPE: &'static str = "application/x-amz-json-1.1";
     const BLOB: Option<&'static str> = Some("Data");
 
-    fn answer(&self, operation: &str, body: &[u8]) -> Answer {
+    fn answer(&self, operation: &str, body: &[u8]) -> JsonResponse {
         let known = OPERATIONS.iter().find(|(name, _)| *name == operation);
         let Some((_, handler)) = known else {
             return refusal(StatusCode::BAD_REQUEST, "UnknownOperationException", "");
         };
         if let Err(error) = crate::limits::check_kinesis_request(body) {
-            return Self::problem(Problem::Unreadable, error.to_string());
+            return Self::problem(RequestFailure::Unreadable, error.to_string());
         }
         let input = match serde_json::from_slice(body) {
             Ok(input) => input,
-            Err(error) => return Self::problem(Problem::Unreadable, error.to_string()),
+            Err(error) => return Self::problem(RequestFailure::Unreadable, error.to_string()),
         };
         match self.run(input, handler) {
             Ok(Value::Null) => (StatusCode::OK, String::new()),
-            Ok(answer) => (StatusCode::OK, answer.to_string()),
-            Err(Failure::Refused(kind, text)) => refusal(StatusCode::BAD_REQUEST, kind, &text),
-            Err(Failure::Database(error)) => {
+            Ok(response) => (StatusCode::OK, response.to_string()),
+            Err(KinesisError::Refused(kind, text)) => refusal(StatusCode::BAD_REQUEST, kind, &text),
+            Err(KinesisError::Database(error)) => {
                 error!(error, operation, "a request to Kinesis failed");
-                Self::problem(Problem::Internal, error)
+                Self::problem(RequestFailure::Internal, error)
             }
         }
     }
 
-    fn problem(problem: Problem, text: String) -> Answer {
+    fn problem(problem: RequestFailure, text: String) -> JsonResponse {
         let (status, kind) = match problem {
-            Problem::Denied => (StatusCode::BAD_REQUEST, "AccessDeniedException"),
-            Problem::Unreadable => (StatusCode::BAD_REQUEST, "SerializationException"),
-            Problem::Internal => (StatusCode::INTERNAL_SERVER_ERROR, "InternalFailure"),
+            RequestFailure::Denied => (StatusCode::BAD_REQUEST, "AccessDeniedException"),
+            RequestFailure::Unreadable => (StatusCode::BAD_REQUEST, "SerializationException"),
+            RequestFailure::Internal => (StatusCode::INTERNAL_SERVER_ERROR, "InternalFailure"),
         };
         refusal(status, kind, &text)
     }

@@ -17,7 +17,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::config::Secret;
 use hearth_node::listen::{self, ListenError};
 use serde::{Deserialize, Serialize};
@@ -77,7 +77,7 @@ pub struct Server {
 pub async fn start(
     service: Service,
     options: Options,
-    seams: &Seams,
+    seams: &NodeEnv,
 ) -> Result<Server, StartError> {
     let listener = listen::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, options.port)))?;
     let addr = listener.local_addr()?;

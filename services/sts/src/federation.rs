@@ -5,12 +5,13 @@
 use hearth_aws_protocol::ApiError;
 use hearth_core::iam::SessionAttributes;
 use hearth_core::limits::SESSION_POLICY_MAX_CHARS;
-use hearth_kit::authority::Facts;
-use hearth_kit::{Context, Question};
-use hearth_node::credentials::Whose;
+use hearth_kit::authority::ConditionContext;
+use hearth_kit::{AccessQuery, Context};
+use hearth_node::credentials::SessionOwner;
 
 use crate::sessions::{
-    ROOT_MAX_S, checked_policy, fitting, issue, pairs, session_owner, shown, unexpected, unsigned,
+    ROOT_MAX_S, checked_policy, issue, pairs, session_owner, shown, unexpected, unsigned,
+    validated_attributes,
 };
 use crate::{FederatedUser, GetFederationTokenRequest, GetFederationTokenResponse};
 
@@ -22,14 +23,14 @@ pub(super) async fn token(
     input: GetFederationTokenRequest,
 ) -> Result<GetFederationTokenResponse, ApiError> {
     let user = match session_owner(&cx.caller, "GetFederationToken")? {
-        Whose::User { name, id } => Some((name, id)),
-        Whose::Root | Whose::Role { .. } | Whose::Federated { .. } => None,
+        SessionOwner::User { name, id } => Some((name, id)),
+        SessionOwner::Root | SessionOwner::Role { .. } | SessionOwner::Federated { .. } => None,
     };
     let (account, name) = (cx.account().as_str(), input.name);
     let arn = format!("arn:aws:sts::{account}:federated-user/{name}");
     let tags = || pairs(input.tags.as_deref());
-    let attributes = fitting(SessionAttributes::asked(tags(), &[], None))?;
-    let mut facts = Facts::default();
+    let attributes = validated_attributes(SessionAttributes::asked(tags(), &[], None))?;
+    let mut facts = ConditionContext::default();
     tags().for_each(|(key, value)| facts.add_request_tag(&key, &value));
     for key in ["aws:resourcetag/", "aws:requesttag/", "aws:tagkeys"] {
         facts.declare(key);
@@ -37,9 +38,9 @@ pub(super) async fn token(
     let has_tags = !attributes.tags.is_empty();
     let tagging = has_tags.then_some("sts:TagSession");
     for action in ["sts:GetFederationToken"].into_iter().chain(tagging) {
-        cx.permissions.ask(&Question {
+        cx.permissions.check_access(&AccessQuery {
             context: &facts.context(),
-            ..Question::new(action, &arn)
+            ..AccessQuery::new(action, &arn)
         })?;
     }
     let longest_s = user.as_ref().map_or(ROOT_MAX_S, |_| u32::MAX);
@@ -49,7 +50,7 @@ pub(super) async fn token(
     let packed = (chars * 100).div_ceil(SESSION_POLICY_MAX_CHARS);
     let packed = packed.max(attributes.packed_percent());
     let arns = input.policy_arns.into_iter().flatten();
-    let owner = Whose::Federated {
+    let owner = SessionOwner::Federated {
         name: name.clone(),
         user,
         policy,

@@ -18,7 +18,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 /// Handlers check permissions themselves: a role says who may assume it.
 pub fn service() -> Service {
     Service::new(&MODEL, |_, _, _| Vec::new())
-        .authorizing(|_, _, _| Box::pin(async { Ok(()) }))
+        .with_authorizer(|_, _, _| Box::pin(async { Ok(()) }))
         .on(sessions::assume_role)
         .on(sessions::caller_identity)
         .on(sessions::session_token)

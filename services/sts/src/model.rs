@@ -7,7 +7,7 @@
 use std::fmt;
 
 use hearth_aws_protocol::model::{Input, Output};
-use hearth_aws_protocol::types::{Shown, Timestamp};
+use hearth_aws_protocol::types::{RedactedMember, Timestamp};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -74,7 +74,7 @@ impl fmt::Debug for Credentials {
             .field("access_key_id", &self.access_key_id)
             .field(
                 "secret_access_key",
-                &Shown(self.secret_access_key.is_some()),
+                &RedactedMember(self.secret_access_key.is_some()),
             )
             .field("session_token", &self.session_token)
             .field("expiration", &self.expiration)

@@ -1,8 +1,8 @@
 //! STS: the caller's identity, and temporary credentials.
 
 use hearth_iam::{Vaults, codes, query_error};
-use hearth_kit::authority::Facts;
-use hearth_kit::{Caller, Context, Directory, Identity, Question, Record};
+use hearth_kit::authority::ConditionContext;
+use hearth_kit::{AccessQuery, Caller, Context, Directory, DirectoryEntry, Identity};
 use std::sync::Arc;
 
 use crate::{
@@ -10,11 +10,11 @@ use crate::{
     GetCallerIdentityResponse, GetSessionTokenRequest, GetSessionTokenResponse, Tag,
 };
 use hearth_aws_protocol::{ApiError, ErrorCode, Timestamp};
-use hearth_core::iam::{IamEntity, IamKind, SessionAttributes, role_named};
+use hearth_core::iam::{IamEntity, IamKind, SessionAttributes, role_key_from_arn};
 use hearth_core::ids::AccountId;
 use hearth_core::limits::{SESSION_DEFAULT_S, SESSION_MAX_S, SESSION_POLICY_MAX_CHARS};
 use hearth_core::policy::Policy;
-use hearth_node::credentials::{Issued, Session, Whose};
+use hearth_node::credentials::{Session, SessionOwner, TemporaryCredentials};
 
 use crate::codes as own;
 
@@ -61,7 +61,7 @@ pub(super) async fn assume_role(
 ) -> Result<AssumeRoleResponse, ApiError> {
     let caller = &cx.caller;
     let attributes = attributes(caller, &input)?;
-    let (account, role) = assumed(cx, &input, &attributes)?;
+    let (account, role) = assumable_role(cx, &input, &attributes)?;
     let IamKind::Role { max_session_s, .. } = role.entity.kind else {
         return Err(unexpected());
     };
@@ -69,7 +69,7 @@ pub(super) async fn assume_role(
     check_lifetime(caller, lifetime_s, max_session_s)?;
     let session = input.role_session_name;
     let arns = input.policy_arns.into_iter().flatten();
-    let owner = Whose::Role {
+    let owner = SessionOwner::Role {
         name: role.entity.name.clone(),
         id: role.entity.id.clone(),
         session: session.clone(),
@@ -98,16 +98,18 @@ pub(super) async fn assume_role(
 fn attributes(caller: &Caller, input: &AssumeRoleRequest) -> Result<SessionAttributes, ApiError> {
     let tags = pairs(input.tags.as_deref());
     let transitive = input.transitive_tag_keys.as_deref().unwrap_or_default();
-    let asked = SessionAttributes::asked(tags, transitive, input.source_identity.clone());
+    let request = SessionAttributes::asked(tags, transitive, input.source_identity.clone());
     let given = match &caller.identity {
-        Identity::Role { attributes, .. } => asked.and_then(|asked| attributes.handed_on(asked)),
+        Identity::Role { attributes, .. } => {
+            request.and_then(|request| attributes.for_chained_session(request))
+        }
         Identity::Root
         | Identity::User { .. }
         | Identity::Federated { .. }
         | Identity::Anonymous
-        | Identity::Service { .. } => asked,
+        | Identity::Service { .. } => request,
     };
-    fitting(given)
+    validated_attributes(given)
 }
 
 /// Returns the tags of a request.
@@ -119,7 +121,7 @@ pub(super) fn pairs(tags: Option<&[Tag]>) -> impl Iterator<Item = (String, Strin
 }
 
 /// Returns the attributes of a new session if they are valid and fit in its token.
-pub(super) fn fitting(
+pub(super) fn validated_attributes(
     given: hearth_core::Result<SessionAttributes>,
 ) -> Result<SessionAttributes, ApiError> {
     let given = given.map_err(|error| match error.code {
@@ -137,13 +139,14 @@ pub(super) fn fitting(
 }
 
 /// Returns the requested role, if the caller may assume it with these attributes.
-fn assumed(
+fn assumable_role(
     cx: &Context,
     input: &AssumeRoleRequest,
     attributes: &SessionAttributes,
-) -> Result<(AccountId, Arc<Record>), ApiError> {
+) -> Result<(AccountId, Arc<DirectoryEntry>), ApiError> {
     let arn = input.role_arn.as_str();
-    let (account, key) = role_named(arn).ok_or_else(|| validation(format!("{arn} is invalid")))?;
+    let (account, key) =
+        role_key_from_arn(arn).ok_or_else(|| validation(format!("{arn} is invalid")))?;
     let denied = |action: &str| {
         let text = format!(
             "User: {} is not authorized to perform: {action} on resource: {arn}",
@@ -164,18 +167,18 @@ fn assumed(
     let role = role.filter(|_| !is_federated);
     let role = role.ok_or_else(|| denied(ASSUME))?;
     let trust = role.trust.as_ref().ok_or_else(|| denied(ASSUME))?;
-    let facts = facts(input, attributes, &role.entity);
+    let facts = condition_values(input, attributes, &role.entity);
     for action in actions(attributes) {
-        let question = Question {
+        let question = AccessQuery {
             policy: Some(trust),
             is_own: account == *cx.account(),
             context: &facts.context(),
-            ..Question::new(action, arn)
+            ..AccessQuery::new(action, arn)
         };
-        if !cx.permissions.is_let(&question) {
+        if !cx.permissions.resource_policy_allows(&question) {
             return Err(denied(action));
         }
-        let checked = cx.permissions.ask(&question);
+        let checked = cx.permissions.check_access(&question);
         checked.map_err(|error| match error.code() {
             codes::ACCESS_DENIED => denied(action),
             _ => error,
@@ -199,8 +202,12 @@ fn actions(attributes: &SessionAttributes) -> impl Iterator<Item = &'static str>
 }
 
 /// Returns the condition keys of the request and of its role.
-fn facts(input: &AssumeRoleRequest, attributes: &SessionAttributes, role: &IamEntity) -> Facts {
-    let mut facts = Facts::default();
+fn condition_values(
+    input: &AssumeRoleRequest,
+    attributes: &SessionAttributes,
+    role: &IamEntity,
+) -> ConditionContext {
+    let mut facts = ConditionContext::default();
     let session = input.role_session_name.as_str();
     facts.add("sts:rolesessionname", session);
     if let Some(id) = &input.external_id {
@@ -246,16 +253,16 @@ pub(super) fn checked_policy(policy: Option<String>) -> Result<Option<String>, A
                 format!("The policy is larger than {SESSION_POLICY_MAX_CHARS} characters"),
             ));
         }
-        Policy::of_new_identity(document).map_err(query_error)?;
+        Policy::parse_new_identity(document).map_err(query_error)?;
     }
     Ok(policy)
 }
 
 pub(super) fn issue(
     cx: &Context,
-    owner: (String, Whose),
+    owner: (String, SessionOwner),
     lifetime_s: u32,
-) -> Result<Issued, ApiError> {
+) -> Result<TemporaryCredentials, ApiError> {
     let now_ms = cx.platform.unix_ms();
     let life = (now_ms, now_ms.saturating_add(u64::from(lifetime_s) * 1_000));
     let vaults: &Vaults = cx.part();
@@ -263,7 +270,7 @@ pub(super) fn issue(
     issued.ok_or_else(unexpected)
 }
 
-pub(super) fn shown(issued: Issued) -> Credentials {
+pub(super) fn shown(issued: TemporaryCredentials) -> Credentials {
     Credentials {
         access_key_id: Some(issued.access_key_id),
         secret_access_key: Some(issued.secret),
@@ -275,10 +282,10 @@ pub(super) fn shown(issued: Issued) -> Credentials {
 
 /// Returns the user or account that a session is created for. "you cannot call GetSessionToken with
 /// session credentials", and the same is true of GetFederationToken.
-pub(super) fn session_owner(caller: &Caller, operation: &str) -> Result<Whose, ApiError> {
+pub(super) fn session_owner(caller: &Caller, operation: &str) -> Result<SessionOwner, ApiError> {
     match &caller.identity {
-        Identity::Root if caller.issued_ms.is_none() => Ok(Whose::Root),
-        Identity::User { name, id, .. } if caller.issued_ms.is_none() => Ok(Whose::User {
+        Identity::Root if caller.issued_ms.is_none() => Ok(SessionOwner::Root),
+        Identity::User { name, id, .. } if caller.issued_ms.is_none() => Ok(SessionOwner::User {
             name: name.clone(),
             id: id.clone(),
         }),
@@ -301,8 +308,8 @@ pub(super) async fn session_token(
     let owner = session_owner(&cx.caller, "GetSessionToken")?;
     let asked_s = input.duration_seconds.map(unsigned);
     let lifetime_s = match owner {
-        Whose::Root => asked_s.unwrap_or(ROOT_MAX_S).min(ROOT_MAX_S),
-        Whose::User { .. } | Whose::Role { .. } | Whose::Federated { .. } => {
+        SessionOwner::Root => asked_s.unwrap_or(ROOT_MAX_S).min(ROOT_MAX_S),
+        SessionOwner::User { .. } | SessionOwner::Role { .. } | SessionOwner::Federated { .. } => {
             asked_s.unwrap_or(SESSION_MAX_S)
         }
     };
@@ -316,7 +323,7 @@ pub(super) async fn session_token(
 
 #[cfg(test)]
 mod tests {
-    use hearth_core::iam::Rights;
+    use hearth_core::iam::IdentityPermissions;
     use hearth_core::ids::UnixMs;
 
     use super::*;
@@ -333,11 +340,11 @@ mod tests {
             kind: IamKind::Role {
                 trust: String::new(),
                 max_session_s: 3_600,
-                rights: Rights::default(),
+                rights: IdentityPermissions::default(),
             },
         };
         let (input, attributes) = (AssumeRoleRequest::default(), SessionAttributes::default());
-        let facts = facts(&input, &attributes, &role);
+        let facts = condition_values(&input, &attributes, &role);
         let context = facts.context();
         assert!(context.contains(&("aws:resourcetag/env", "prod")));
         assert!(context.contains(&("iam:resourcetag/env", "prod")));
@@ -346,7 +353,7 @@ mod tests {
     #[test]
     fn a_session_gets_no_further_session() {
         let root = Caller::root("000000000000".parse().unwrap());
-        assert_eq!(session_owner(&root, "").unwrap(), Whose::Root);
+        assert_eq!(session_owner(&root, "").unwrap(), SessionOwner::Root);
         let again = Caller {
             issued_ms: Some(1),
             ..root

@@ -9,9 +9,9 @@ use hearth_core::control::{ClusterSummary, ControlReply, ControlRequest};
 use hearth_core::function::{CodeRef, FunctionConfig};
 use hearth_core::ids::{AccountId, Digest};
 use hearth_core::name::FunctionName;
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::grpc::{ChannelOptions, ClusterChannel, ClusterIdentity, channel};
-use hearth_proto::convert::{decode_answer, encode_request};
+use hearth_proto::convert::{decode_response, encode_request};
 use hearth_proto::internal::v1 as pb;
 use pb::blobs_client::BlobsClient;
 use pb::catalog_client::CatalogClient;
@@ -36,7 +36,7 @@ pub(crate) struct Controllers {
 impl Controllers {
     pub(crate) fn new(addresses: &[String], account: &str) -> anyhow::Result<Self> {
         let identity = ClusterIdentity::known(CLUSTER_ID).context("naming the cluster")?;
-        let net = Seams::system().net;
+        let net = NodeEnv::system().net;
         let channels = addresses
             .iter()
             .map(|addr| channel(&net, addr, &ChannelOptions::default(), &identity));
@@ -60,11 +60,11 @@ impl Controllers {
     ) -> anyhow::Result<ControlReply> {
         let mut control = self.control(turn).max_decoding_message_size(64 << 20);
         let call = control.execute(encode_request(request));
-        let answer = tokio::time::timeout(TIMEOUT, call)
+        let response = tokio::time::timeout(TIMEOUT, call)
             .await
             .context("waiting for a controller")?
             .context("asking a controller")?;
-        decode_answer(answer.get_ref()).map_err(|error| anyhow::anyhow!("refused: {error}"))
+        decode_response(response.get_ref()).map_err(|error| anyhow::anyhow!("refused: {error}"))
     }
 
     pub(crate) async fn cluster(&self, turn: usize) -> anyhow::Result<ClusterSummary> {
@@ -125,7 +125,11 @@ impl Controllers {
 
     /// Requests one cold-start decision: a worker that holds a permit of the function, committed
     /// and taken.
-    pub(crate) async fn need(&self, turn: usize, name: &FunctionName) -> anyhow::Result<()> {
+    pub(crate) async fn request_capacity(
+        &self,
+        turn: usize,
+        name: &FunctionName,
+    ) -> anyhow::Result<()> {
         let request = pb::NeedCapacityRequest {
             version: String::new(),
             gateway_id: 1,

@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use hearth_node::config::HumanDuration;
 use hearth_worker::sandbox::driver::ExitStatus;
 use hearth_worker::sandbox::fake::{FakeDriver, FakeSandbox};
-use hearth_worker::{Options, Seams};
+use hearth_worker::{NodeEnv, Options};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
@@ -22,7 +22,7 @@ const MEMORY_MIB: u64 = 16_384;
 
 /// The arguments of the process.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Fleet {
+pub(crate) struct FleetArgs {
     pub(crate) dir: PathBuf,
     pub(crate) workers: u64,
     pub(crate) cluster_id: String,
@@ -32,16 +32,16 @@ pub(crate) struct Fleet {
 /// Runs until its standard input is closed.
 pub(crate) async fn run(file: &Path) -> anyhow::Result<()> {
     let text = std::fs::read(file).with_context(|| format!("reading {}", file.display()))?;
-    let fleet: Fleet = serde_json::from_slice(&text).context("reading the fleet's file")?;
+    let fleet: FleetArgs = serde_json::from_slice(&text).context("reading the fleet's file")?;
     let runtimes = fleet.dir.join("runtimes");
     fake_pack(&runtimes).context("making a runtime pack")?;
     let ids: Vec<u64> = (FIRST_ID..FIRST_ID + fleet.workers).collect();
     let mut workers = Vec::new();
     for step in ids.chunks(START_STEP) {
         let starts = step.iter().map(|id| {
-            let driver = Arc::new(FakeDriver::new(play));
+            let driver = Arc::new(FakeDriver::new(simulate_function));
             let options = options(&fleet, *id, &runtimes);
-            hearth_worker::start(options, Seams::system(), driver)
+            hearth_worker::start(options, NodeEnv::system(), driver)
         });
         workers.extend(futures::future::try_join_all(starts).await?);
     }
@@ -52,7 +52,7 @@ pub(crate) async fn run(file: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn options(fleet: &Fleet, id: u64, runtimes: &Path) -> Options {
+fn options(fleet: &FleetArgs, id: u64, runtimes: &Path) -> Options {
     let mut options = Options {
         node_id: id,
         cluster_id: fleet.cluster_id.clone(),
@@ -86,14 +86,14 @@ fn fake_pack(dir: &Path) -> std::io::Result<()> {
 }
 
 /// Simulates a function that responds to every event with `{}`.
-async fn play(sandbox: FakeSandbox) -> ExitStatus {
-    match answer_events(&sandbox).await {
+async fn simulate_function(sandbox: FakeSandbox) -> ExitStatus {
+    match response_events(&sandbox).await {
         Ok(()) => ExitStatus::Exited(0),
         Err(_) => ExitStatus::Exited(1),
     }
 }
 
-async fn answer_events(sandbox: &FakeSandbox) -> std::io::Result<()> {
+async fn response_events(sandbox: &FakeSandbox) -> std::io::Result<()> {
     const NEXT: &str =
         "GET /2018-06-01/runtime/invocation/next HTTP/1.1\r\nhost: 127.0.0.1:9001\r\n\r\n";
     let mut connection = sandbox.runtime_api.connect().await?;
@@ -102,11 +102,11 @@ async fn answer_events(sandbox: &FakeSandbox) -> std::io::Result<()> {
         let Some(id) = header(&head, "lambda-runtime-aws-request-id") else {
             return Ok(());
         };
-        let answer = format!(
+        let response = format!(
             "POST /2018-06-01/runtime/invocation/{id}/response HTTP/1.1\r\nhost: 127.0.0.1:9001\r\n\
              content-type: application/json\r\ncontent-length: 2\r\n\r\n{{}}"
         );
-        exchange(&mut connection, answer.as_bytes()).await?;
+        exchange(&mut connection, response.as_bytes()).await?;
     }
 }
 

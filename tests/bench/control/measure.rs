@@ -13,13 +13,13 @@ use futures::StreamExt as _;
 use hearth_core::control::{ControlReply, ControlRequest};
 use hearth_core::function::State;
 use hearth_core::name::FunctionName;
-use hearth_node::Seams;
-use hearth_tests::http::{Answer, Connection, signed};
+use hearth_node::NodeEnv;
+use hearth_tests::http::{Connection, RawResponse, signed};
 use tokio::sync::mpsc;
 
 use super::client::Controllers;
 use super::nodes::{Nodes, resident_bytes};
-use super::report::{self, Catalog, Gateway, Leader, Rate, Report};
+use super::report::{self, CatalogPropagation, GatewayReport, LeaderCost, Report, Throughput};
 use super::{Scale, cpu};
 
 /// The number of concurrent operations, as from several gateways.
@@ -97,7 +97,7 @@ impl Bench {
         self.all_workers().await?;
         let fleet_ms = now_ms() - begin;
         let with_workers = resident_bytes(pid)?;
-        let quiet_cpu = self.quiet(pid).await?;
+        let quiet_cpu = self.idle_cpu_share(pid).await?;
 
         let create = self.create(names).await?;
         let active = self.all_active(names).await?;
@@ -115,7 +115,7 @@ impl Bench {
         say("changes of the catalog");
         let catalog = self.catalog(&names[0]).await?;
 
-        let leader = Leader {
+        let leader = LeaderCost {
             changes: self.controllers.cluster(0).await?.term - first_term,
             bytes_per_worker: per(with_workers.saturating_sub(empty), self.scale.workers),
             bytes_per_function: per(
@@ -147,7 +147,7 @@ impl Bench {
         &mut self,
         dir: &Path,
         names: &[FunctionName],
-    ) -> anyhow::Result<Gateway> {
+    ) -> anyhow::Result<GatewayReport> {
         say("starting the gateway");
         self.nodes.start_gateway(dir)?;
         self.gateway_is_ready().await?;
@@ -164,18 +164,18 @@ impl Bench {
                 Err(error) => *failures.entry(error.root_cause().to_string()).or_default() += 1,
             }
         }
-        Ok(Gateway {
+        Ok(GatewayReport {
             wanted: names.len(),
             failed: failures.values().sum(),
             failures,
             leader_us_per_cold_start: per(leader_us, served.len() as u64),
-            cold_starts: Rate::of(served, took),
+            cold_starts: Throughput::of(served, took),
             resident_bytes: resident_bytes(self.nodes.gateway_pid)?,
         })
     }
 
     /// Creates all functions.
-    async fn create(&self, names: &[FunctionName]) -> anyhow::Result<Rate> {
+    async fn create(&self, names: &[FunctionName]) -> anyhow::Result<Throughput> {
         say(&format!("creating {} functions", names.len()));
         let code = self.controllers.put(package()?).await?;
         let create = |name| self.controllers.create(name, &code);
@@ -210,7 +210,7 @@ impl Bench {
     async fn gateway_is_ready(&mut self) -> anyhow::Result<()> {
         let wanted = self.scale.workers.to_string();
         until("the gateway hears all workers", async || {
-            self.nodes.all_run()?;
+            self.nodes.check_all_running()?;
             let metrics = self.nodes.gateway_metrics().await.unwrap_or_default();
             let streams = metrics.lines().find_map(|line| {
                 let (name, value) = line.split_once(' ')?;
@@ -223,7 +223,7 @@ impl Bench {
 
     /// Returns the share of one core that the leader needs for the heartbeats of its workers.
     #[expect(clippy::cast_precision_loss, reason = "a share for reading")]
-    async fn quiet(&self, pid: u32) -> anyhow::Result<f64> {
+    async fn idle_cpu_share(&self, pid: u32) -> anyhow::Result<f64> {
         let (before, begin) = (cpu::micros(pid)?, now_ms());
         tokio::time::sleep(QUIET).await;
         let used = cpu::micros(pid)? - before;
@@ -260,18 +260,18 @@ impl Bench {
         Ok(now_ms() - begin)
     }
 
-    async fn operations(&self, requests: Vec<ControlRequest>) -> anyhow::Result<Rate> {
+    async fn operations(&self, requests: Vec<ControlRequest>) -> anyhow::Result<Throughput> {
         let controllers = &self.controllers;
-        at_once(requests, |turn, request| async move {
+        run_concurrently(requests, |turn, request| async move {
             controllers.execute(turn, &request).await.map(drop)
         })
         .await
     }
 
-    async fn decisions(&self, names: &[FunctionName]) -> anyhow::Result<Rate> {
+    async fn decisions(&self, names: &[FunctionName]) -> anyhow::Result<Throughput> {
         let controllers = &self.controllers;
-        at_once(names.to_vec(), |turn, name| async move {
-            controllers.need(turn, &name).await
+        run_concurrently(names.to_vec(), |turn, name| async move {
+            controllers.request_capacity(turn, &name).await
         })
         .await
     }
@@ -281,7 +281,7 @@ impl Bench {
         let ready = &self.nodes.ready;
         let idle: Mutex<Vec<Connection>> = Mutex::default();
         let idle = &idle;
-        within(COLD_STARTS, names.to_vec(), |_, name| async move {
+        run_for(COLD_STARTS, names.to_vec(), |_, name| async move {
             let path = format!("/2015-03-31/functions/{name}/invocations");
             let request = signed(ready, "POST", &path, b"{}")?;
             let open = idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
@@ -289,9 +289,9 @@ impl Bench {
                 Some(connection) => connection,
                 None => Connection::open(&ready.endpoint).await?,
             };
-            let answer = connection.send(&request).await?;
-            if answer.status != 200 {
-                return Err(refusal(&answer));
+            let response = connection.send(&request).await?;
+            if response.status != 200 {
+                return Err(rejection(&response));
             }
             let mut idle = idle.lock().unwrap_or_else(PoisonError::into_inner);
             idle.push(connection);
@@ -301,7 +301,7 @@ impl Bench {
     }
 
     /// Measures the time until a change is acknowledged, and until it reaches every watcher.
-    async fn catalog(&self, name: &FunctionName) -> anyhow::Result<Catalog> {
+    async fn catalog(&self, name: &FunctionName) -> anyhow::Result<CatalogPropagation> {
         let (seen, mut arrivals) = mpsc::channel(WATCHERS * CHANGES);
         let ready = Arc::new(AtomicUsize::new(0));
         let mut tasks = tokio::task::JoinSet::new();
@@ -344,7 +344,7 @@ impl Bench {
             everywhere.push(micros(begin));
         }
         tasks.shutdown().await;
-        Ok(Catalog::of(acknowledged, everywhere))
+        Ok(CatalogPropagation::of(acknowledged, everywhere))
     }
 }
 
@@ -377,12 +377,12 @@ async fn watch(
 }
 
 /// Returns an error with the status and AWS's reason, or with the message if there is no reason.
-fn refusal(answer: &Answer) -> anyhow::Error {
-    let body: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+fn rejection(response: &RawResponse) -> anyhow::Error {
+    let body: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
     let text = ["Reason", "message", "Message"]
         .into_iter()
         .find_map(|key| body.get(key)?.as_str());
-    anyhow!("{} {}", answer.status, text.unwrap_or("without a word"))
+    anyhow!("{} {}", response.status, text.unwrap_or("without a word"))
 }
 
 fn per(total: u64, count: u64) -> u64 {
@@ -390,18 +390,21 @@ fn per(total: u64, count: u64) -> u64 {
 }
 
 /// Runs the work for all items, with a limited number at a time. No item may fail.
-async fn at_once<T, F>(items: Vec<T>, work: impl Fn(usize, T) -> F) -> anyhow::Result<Rate>
+async fn run_concurrently<T, F>(
+    items: Vec<T>,
+    work: impl Fn(usize, T) -> F,
+) -> anyhow::Result<Throughput>
 where
     F: Future<Output = anyhow::Result<()>>,
 {
-    let (results, took) = within(Duration::MAX, items, work).await;
+    let (results, took) = run_for(Duration::MAX, items, work).await;
     let latencies = results.into_iter().collect::<anyhow::Result<Vec<u64>>>()?;
-    Ok(Rate::of(latencies, took))
+    Ok(Throughput::of(latencies, took))
 }
 
 /// Runs the work for all items, with a limited number at a time, until the time is up. Returns the
 /// latencies and failures of the items that completed, and the time taken.
-async fn within<T, F>(
+async fn run_for<T, F>(
     span: Duration,
     items: Vec<T>,
     work: impl Fn(usize, T) -> F,
@@ -469,7 +472,7 @@ fn micros(begin: std::time::Instant) -> u64 {
 }
 
 fn now_ms() -> u64 {
-    Seams::system().clock.monotonic_ms()
+    NodeEnv::system().clock.monotonic_ms()
 }
 
 async fn until(

@@ -9,13 +9,13 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context as _, bail};
 use hearth_node::config::HumanDuration;
 use hearth_node::telemetry::TelemetryOptions;
-use hearth_tests::cluster::{Ready, build_dir};
+use hearth_tests::cluster::{ReadyFile, build_dir};
 use hearth_tests::http::Connection;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde::Serialize;
 
 use super::Scale;
-use super::fleet::Fleet;
+use super::fleet::FleetArgs;
 
 const CLUSTER_ID: &str = "bench-control";
 const GATEWAY_ID: u64 = 9_001;
@@ -36,7 +36,7 @@ pub(crate) struct Nodes {
     /// gateway starts.
     gateway_addrs: [SocketAddr; 2],
     /// The gateway, in the form that the HTTP client of the tests needs.
-    pub(crate) ready: Ready,
+    pub(crate) ready: ReadyFile,
 }
 
 impl Drop for Nodes {
@@ -97,7 +97,7 @@ impl Nodes {
     }
 
     /// Returns an error as soon as one of the processes has exited.
-    pub(crate) fn all_run(&mut self) -> anyhow::Result<()> {
+    pub(crate) fn check_all_running(&mut self) -> anyhow::Result<()> {
         for child in &mut self.children {
             if let Some(status) = child.try_wait().context("looking for a process")? {
                 bail!("process {} ended ({status}); see its log", child.id());
@@ -111,15 +111,15 @@ impl Nodes {
         let addr = self.gateway_addrs[1];
         let mut connection = Connection::open(&format!("http://{addr}")).await?;
         let request = format!("GET /metrics HTTP/1.1\r\nhost: {addr}\r\n\r\n");
-        let answer = connection.send(request.as_bytes()).await?;
-        String::from_utf8(answer.body).context("reading metrics")
+        let response = connection.send(request.as_bytes()).await?;
+        String::from_utf8(response.body).context("reading metrics")
     }
 
     /// Starts the simulated workers.
     pub(crate) fn start_fleet(&mut self, dir: &Path, workers: u64) -> anyhow::Result<()> {
         // Real workers have a disk each. On one disk, their checks alone are 2,000 syncs a second.
         let disks = tempfile::tempdir_in("/dev/shm").context("making a directory in memory")?;
-        let fleet = Fleet {
+        let fleet = FleetArgs {
             dir: self.fleet_disks.insert(disks).path().to_owned(),
             workers,
             cluster_id: CLUSTER_ID.to_owned(),
@@ -243,9 +243,9 @@ fn gateway(nodes: &Nodes) -> hearth_gateway::Options {
     }
 }
 
-fn ready(gateway: SocketAddr) -> Ready {
+fn ready(gateway: SocketAddr) -> ReadyFile {
     let endpoint = format!("http://{gateway}");
-    Ready {
+    ReadyFile {
         endpoints: vec![endpoint.clone()],
         endpoint,
         access_key_id: "AKIABENCH".to_owned(),

@@ -15,27 +15,27 @@ pub(crate) struct Report {
     /// The time from the start of the fleet's process until all its workers are in session, in
     /// milliseconds.
     pub(crate) fleet_ms: u64,
-    pub(crate) create: Rate,
+    pub(crate) create: Throughput,
     /// The time from the last creation's acknowledgement until every function was active, in
     /// milliseconds.
     pub(crate) active_ms: u64,
-    pub(crate) reserve: Rate,
-    pub(crate) decisions: Rate,
-    pub(crate) catalog: Catalog,
-    pub(crate) leader: Leader,
+    pub(crate) reserve: Throughput,
+    pub(crate) decisions: Throughput,
+    pub(crate) catalog: CatalogPropagation,
+    pub(crate) leader: LeaderCost,
     pub(crate) fleet_bytes_per_worker: u64,
     /// The numbers of the gateway, which are measured last. `None` if the run did not get that far.
-    pub(crate) gateway: Option<Gateway>,
+    pub(crate) gateway: Option<GatewayReport>,
 }
 
 /// Cold starts end to end, through one gateway.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Gateway {
+pub(crate) struct GatewayReport {
     /// The number of functions to be started. Functions beyond `cold_starts` and `failed` were
     /// never attempted, or got no response in time.
     pub(crate) wanted: usize,
     /// The cold starts with a successful response.
-    pub(crate) cold_starts: Rate,
+    pub(crate) cold_starts: Throughput,
     pub(crate) failed: usize,
     /// The number of failures by status and reason.
     pub(crate) failures: BTreeMap<String, usize>,
@@ -45,14 +45,14 @@ pub(crate) struct Gateway {
 
 /// The measurements of a set of concurrent operations.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Rate {
+pub(crate) struct Throughput {
     pub(crate) count: usize,
     pub(crate) per_second: f64,
     pub(crate) p50_us: u64,
     pub(crate) p99_us: u64,
 }
 
-impl Rate {
+impl Throughput {
     #[expect(clippy::cast_precision_loss, reason = "a rate for reading")]
     pub(crate) fn of(mut latencies: Vec<u64>, took: Duration) -> Self {
         latencies.sort_unstable();
@@ -67,7 +67,7 @@ impl Rate {
 
 /// The propagation of a change to the catalog's watchers.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Catalog {
+pub(crate) struct CatalogPropagation {
     pub(crate) changes: usize,
     /// The time until the write was acknowledged, in microseconds.
     pub(crate) acknowledged_p50_us: u64,
@@ -76,7 +76,7 @@ pub(crate) struct Catalog {
     pub(crate) everywhere_max_us: u64,
 }
 
-impl Catalog {
+impl CatalogPropagation {
     pub(crate) fn of(mut acknowledged: Vec<u64>, mut everywhere: Vec<u64>) -> Self {
         acknowledged.sort_unstable();
         everywhere.sort_unstable();
@@ -91,7 +91,7 @@ impl Catalog {
 
 /// The cost of the leader.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Leader {
+pub(crate) struct LeaderCost {
     /// The number of terms that started during the run. If there are any, the numbers mix several
     /// leaders.
     pub(crate) changes: u64,
@@ -154,7 +154,7 @@ pub(crate) fn table(report: &Report) -> String {
     out
 }
 
-pub(crate) fn gateway_table(gateway: &Gateway) -> String {
+pub(crate) fn gateway_table(gateway: &GatewayReport) -> String {
     let mut out = format!(
         "{}of {} functions; {} failed\n\
          leader: {} us CPU a cold start; gateway: {:.0} MB\n",
@@ -170,7 +170,7 @@ pub(crate) fn gateway_table(gateway: &Gateway) -> String {
     out
 }
 
-fn line(what: &str, rate: &Rate) -> String {
+fn line(what: &str, rate: &Throughput) -> String {
     format!(
         "{what:<38} {:>7} {:>11.0} {:>8.1} {:>8.1}\n",
         rate.count,

@@ -7,8 +7,8 @@ use anyhow::{Context as _, ensure};
 use hearth_tests::cluster::TestCluster;
 use hearth_tests::http::{Connection, signed};
 
-use super::super::fake_runtime::first_answer;
-use super::super::functions::{Kind, LONG_SLEEP_S, deploy, invoke_path};
+use super::super::fake_runtime::time_first_response;
+use super::super::functions::{FunctionKind, LONG_SLEEP_S, deploy, invoke_path};
 use super::super::load::now;
 use super::first::bare_command;
 use super::{Row, median, ms};
@@ -31,7 +31,7 @@ pub(crate) async fn measure() -> anyhow::Result<Row> {
         deploy(
             &cluster.ready,
             &format!("burst-{number}"),
-            Kind::LongSleeper,
+            FunctionKind::LongSleeper,
             128,
             &[],
         )
@@ -51,9 +51,9 @@ pub(crate) async fn measure() -> anyhow::Result<Row> {
     }
     let mut sandboxes = BTreeSet::new();
     for task in tasks {
-        let answer = task.await.context("an invocation")??;
-        let text = String::from_utf8_lossy(&answer.body).into_owned();
-        ensure!(answer.status == 200, "{}: {text}", answer.status);
+        let response = task.await.context("an invocation")??;
+        let text = String::from_utf8_lossy(&response.body).into_owned();
+        ensure!(response.status == 200, "{}: {text}", response.status);
         sandboxes.insert(text);
     }
     let took = begin.elapsed() - Duration::from_secs(LONG_SLEEP_S);
@@ -78,12 +78,14 @@ pub(crate) async fn measure() -> anyhow::Result<Row> {
 }
 
 async fn bare_runs() -> anyhow::Result<Vec<f64>> {
-    let task = super::first::task_of(Kind::Python)?;
+    let task = super::first::task_of(FunctionKind::Python)?;
     let mut took = Vec::new();
     for _ in 0..BARE {
-        took.push(ms(
-            first_answer(bare_command(Kind::Python, task.path())).await?
-        ));
+        took.push(ms(time_first_response(bare_command(
+            FunctionKind::Python,
+            task.path(),
+        ))
+        .await?));
     }
     Ok(took)
 }

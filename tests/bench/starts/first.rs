@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use hearth_tests::cluster::{Running, repository};
+use hearth_tests::cluster::{RunningCluster, repository};
 use hearth_tests::http::{Connection, signed};
 use serde::Serialize;
 use tokio::process::Command;
 
-use super::super::fake_runtime::first_answer;
-use super::super::functions::{Kind, bootstrap, deploy, invoke_path};
+use super::super::fake_runtime::time_first_response;
+use super::super::functions::{FunctionKind, bootstrap, deploy, invoke_path};
 use super::super::load::now;
 use super::{Row, median, ms};
 
@@ -26,7 +26,7 @@ const PAUSE: Duration = Duration::from_millis(400);
 
 /// The cold start results for one kind of function.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Cold {
+pub(crate) struct ColdStartResult {
     pub(crate) function: &'static str,
     pub(crate) rounds: usize,
     pub(crate) p50_us: u64,
@@ -35,13 +35,13 @@ pub(crate) struct Cold {
 }
 
 /// Measures the rows of `make bench`.
-pub(crate) async fn measure(cluster: &Running) -> anyhow::Result<Vec<Cold>> {
+pub(crate) async fn measure(cluster: &RunningCluster) -> anyhow::Result<Vec<ColdStartResult>> {
     let mut rows = Vec::new();
-    for kind in [Kind::Rust, Kind::Python] {
+    for kind in [FunctionKind::Rust, FunctionKind::Python] {
         let (mut hearth, mut bare) = interleaved(cluster, kind, kind.name(), &[], ROUNDS).await?;
         hearth.sort_unstable();
         bare.sort_unstable();
-        rows.push(Cold {
+        rows.push(ColdStartResult {
             function: kind.name(),
             rounds: ROUNDS,
             p50_us: hearth[ROUNDS / 2],
@@ -57,13 +57,13 @@ type Environment = [(&'static str, &'static str)];
 
 /// Measures the rows of `make bench-cold`: the rows in `only`, or all rows if `only` is empty. A
 /// function with a variable that the runtime reads at its start does not come from a stem.
-pub(crate) async fn rows(cluster: &Running, only: &[String]) -> anyhow::Result<Vec<Row>> {
+pub(crate) async fn rows(cluster: &RunningCluster, only: &[String]) -> anyhow::Result<Vec<Row>> {
     let python_miss = [("AWS_LAMBDA_LOG_LEVEL", "INFO")];
     let node_miss = [("NODE_NO_WARNINGS", "0")];
     let bare_exec = "bare exec, first answer";
-    let cases: [(Kind, &str, &'static str, &Environment, f64, f64); 5] = [
+    let cases: [(FunctionKind, &str, &'static str, &Environment, f64, f64); 5] = [
         (
-            Kind::Rust,
+            FunctionKind::Rust,
             "rust",
             "Rust bootstrap, first response",
             &[],
@@ -71,7 +71,7 @@ pub(crate) async fn rows(cluster: &Running, only: &[String]) -> anyhow::Result<V
             1.6,
         ),
         (
-            Kind::Python,
+            FunctionKind::Python,
             "python-hit",
             "python, from a stem",
             &[],
@@ -79,16 +79,23 @@ pub(crate) async fn rows(cluster: &Running, only: &[String]) -> anyhow::Result<V
             0.08,
         ),
         (
-            Kind::Python,
+            FunctionKind::Python,
             "python-miss",
             "python, no stem",
             &python_miss,
             1.3,
             1.1,
         ),
-        (Kind::Node, "node-hit", "node, from a stem", &[], 0.5, 0.35),
         (
-            Kind::Node,
+            FunctionKind::Node,
+            "node-hit",
+            "node, from a stem",
+            &[],
+            0.5,
+            0.35,
+        ),
+        (
+            FunctionKind::Node,
             "node-miss",
             "node, no stem",
             &node_miss,
@@ -123,8 +130,8 @@ pub(crate) async fn rows(cluster: &Running, only: &[String]) -> anyhow::Result<V
 
 /// Measures the first responses of a number of functions and of as many bare programs, alternately.
 async fn interleaved(
-    cluster: &Running,
-    kind: Kind,
+    cluster: &RunningCluster,
+    kind: FunctionKind,
     name: &str,
     env: &[(&str, &str)],
     rounds: usize,
@@ -145,40 +152,40 @@ async fn interleaved(
     for round in 0..rounds {
         tokio::time::sleep(PAUSE).await;
         hearth.push(first_invoke(cluster, &format!("cold-{name}-{round}")).await?);
-        bare.push(first_answer(bare_command(kind, task.path())).await?);
+        bare.push(time_first_response(bare_command(kind, task.path())).await?);
     }
     Ok((hearth, bare))
 }
 
 /// Returns the function's code as it is under /var/task.
-pub(crate) fn task_of(kind: Kind) -> anyhow::Result<tempfile::TempDir> {
+pub(crate) fn task_of(kind: FunctionKind) -> anyhow::Result<tempfile::TempDir> {
     let task = tempfile::tempdir().context("making a directory")?;
     let (name, content) = kind.file()?;
     std::fs::write(task.path().join(name), content).context("writing the handler")?;
     Ok(task)
 }
 
-async fn first_invoke(cluster: &Running, name: &str) -> anyhow::Result<u64> {
+async fn first_invoke(cluster: &RunningCluster, name: &str) -> anyhow::Result<u64> {
     let request = signed(&cluster.ready, "POST", &invoke_path(name), b"{}")?;
     let mut connection = Connection::open(&cluster.ready.endpoint).await?;
     let begin = now();
-    let answer = connection.send(&request).await?;
+    let response = connection.send(&request).await?;
     let took = begin.elapsed();
     ensure!(
-        answer.status == 200,
+        response.status == 200,
         "{name}: {} {}",
-        answer.status,
-        String::from_utf8_lossy(&answer.body)
+        response.status,
+        String::from_utf8_lossy(&response.body)
     );
     Ok(u64::try_from(took.as_micros()).unwrap_or(u64::MAX))
 }
 
 /// Returns the command of the same program as in the sandbox, without a sandbox.
-pub(crate) fn bare_command(kind: Kind, task: &std::path::Path) -> Command {
+pub(crate) fn bare_command(kind: FunctionKind, task: &std::path::Path) -> Command {
     let packs = repository().join("target/runtimes");
     let mut command = match kind {
-        Kind::Rust => Command::new(bootstrap()),
-        Kind::Node => {
+        FunctionKind::Rust => Command::new(bootstrap()),
+        FunctionKind::Node => {
             let root = packs.join("nodejs22.x/root");
             let mut command = Command::new(root.join("usr/bin/node"));
             command
@@ -187,7 +194,10 @@ pub(crate) fn bare_command(kind: Kind, task: &std::path::Path) -> Command {
                 .arg("app.handler");
             command
         }
-        Kind::Python | Kind::Page | Kind::Sleeper | Kind::LongSleeper => {
+        FunctionKind::Python
+        | FunctionKind::Page
+        | FunctionKind::Sleeper
+        | FunctionKind::LongSleeper => {
             let client = packs.join("python3.11/root/var/runtime");
             let script = format!(
                 "import sys; sys.path[:0] = ['{}', '{}']; from awslambdaric.__main__ import main; main(['x', 'app.handler'])",

@@ -84,7 +84,7 @@ async fn python(driver: &hearth_worker::sandbox::native::NativeDriver) -> anyhow
             .prepare(spec("python3.11", &argv, 100_000 + round))
             .await?;
         let new = processes()?.into_iter().filter(|pid| !before.contains(pid));
-        let all: f64 = new.filter(|pid| is_below_us(*pid)).map(private_mib).sum();
+        let all: f64 = new.filter(|pid| is_descendant(*pid)).map(private_mib).sum();
         boxed.push(all);
         drop(waiting);
         let mut child = Command::new("/usr/bin/python3")
@@ -118,7 +118,7 @@ fn processes() -> anyhow::Result<Vec<u32>> {
 }
 
 /// Whether this process is an ancestor of the process `pid`.
-fn is_below_us(mut pid: u32) -> bool {
+fn is_descendant(mut pid: u32) -> bool {
     while pid > 1 {
         let Ok(stat) = fs::read_to_string(format!("/proc/{pid}/stat")) else {
             return false;

@@ -74,7 +74,7 @@ pub(crate) async fn bench() -> anyhow::Result<()> {
 }
 
 /// Measures some of the first responses alone, by their short names. Nothing is written.
-pub(crate) async fn first_answers(only: &[String]) -> anyhow::Result<()> {
+pub(crate) async fn first_responses(only: &[String]) -> anyhow::Result<()> {
     let dir = tempfile::tempdir().context("making a directory")?;
     let cluster = TestCluster::new(dir.path(), 1, 1, 1).start().await?;
     println!("{}", table(&first::rows(&cluster, only).await?));

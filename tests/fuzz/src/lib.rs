@@ -39,10 +39,10 @@ mod targets;
 mod vtl;
 
 /// A function that runs one input.
-pub type Target = fn(&[u8]);
+pub type FuzzTarget = fn(&[u8]);
 
 /// The targets by the names of their folders in `corpus/`.
-pub const TARGETS: &[(&str, Target)] = &[
+pub const TARGETS: &[(&str, FuzzTarget)] = &[
     ("cloudformation", targets::cloudformation),
     ("dynamodb", targets::dynamodb),
     ("event_pattern", targets::event_pattern),

@@ -4,9 +4,9 @@
 
 use std::sync::LazyLock;
 
-use hearth_fuzz::{TARGETS, Target};
+use hearth_fuzz::{FuzzTarget, TARGETS};
 
-static TARGET: LazyLock<Target> = LazyLock::new(|| {
+static TARGET: LazyLock<FuzzTarget> = LazyLock::new(|| {
     let name = std::env::var("HEARTH_FUZZ_TARGET").unwrap_or_default();
     let found = TARGETS.iter().find(|(known, _)| *known == name);
     found.expect("HEARTH_FUZZ_TARGET names a target").1

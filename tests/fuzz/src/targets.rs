@@ -12,7 +12,7 @@ use hearth_core::schedule::{Schedule, Utc};
 use hearth_core::{logs, metrics, pattern};
 use serde_json::{Map, Value, json};
 
-use crate::functions::{Known, Output, Unresolved};
+use crate::functions::{OutputBudget, ResolveContext, ResolveError};
 use crate::{calculate, document, expression, foreach, functions, limits, math, partiql};
 
 const NOW_MS: u64 = 1_700_000_000_000;
@@ -96,23 +96,23 @@ pub(crate) fn yaml(input: &[u8]) {
 #[derive(Default)]
 struct Stack {
     mappings: Map<String, Value>,
-    output: Output,
+    output: OutputBudget,
 }
 
-impl Known for Stack {
-    fn reference(&self, name: &str) -> Result<Option<Value>, Unresolved> {
+impl ResolveContext for Stack {
+    fn reference(&self, name: &str) -> Result<Option<Value>, ResolveError> {
         Ok(Some(name.repeat(8).into()))
     }
 
-    fn attribute(&self, resource: &str, attribute: &str) -> Result<Value, Unresolved> {
+    fn attribute(&self, resource: &str, attribute: &str) -> Result<Value, ResolveError> {
         Ok(vec![resource, attribute].into())
     }
 
-    fn condition(&self, name: &str, _: usize) -> Result<bool, Unresolved> {
+    fn condition(&self, name: &str, _: usize) -> Result<bool, ResolveError> {
         Ok(name.len() == 1)
     }
 
-    fn import(&self, name: &str) -> Result<Value, Unresolved> {
+    fn import(&self, name: &str) -> Result<Value, ResolveError> {
         Ok(name.into())
     }
 
@@ -124,7 +124,7 @@ impl Known for Stack {
         vec!["a".to_owned()]
     }
 
-    fn output(&self) -> &Output {
+    fn output(&self) -> &OutputBudget {
         &self.output
     }
 }
@@ -164,8 +164,8 @@ pub(crate) fn event_pattern(input: &[u8]) {
         return;
     };
     let event: Value = bounded::json::from_str(&event).unwrap_or_default();
-    let event = pattern::Event::from(&event);
-    let candidates = pattern::Index::new([&parsed]).candidates(&event);
+    let event = pattern::NormalizedEvent::from(&event);
+    let candidates = pattern::PatternIndex::new([&parsed]).candidates(&event);
     assert!(parsed.matches(&event) != Ok(true) || candidates == [0]);
 }
 
@@ -189,13 +189,13 @@ pub(crate) fn policy(input: &[u8]) {
         context: &[("aws:username", &user), ("k", &value), ("k", &user)],
     };
     let policies = [
-        Policy::of_new_identity(&text),
-        Policy::of_new_trust(&text),
-        Policy::of_bucket(&text, "b"),
+        Policy::parse_new_identity(&text),
+        Policy::parse_new_trust(&text),
+        Policy::parse_bucket(&text, "b"),
         Policy::parse(&text, &resource),
     ];
     for policy in policies.into_iter().flatten() {
-        policy.said(&request);
+        policy.evaluate(&request);
     }
 }
 
@@ -247,7 +247,7 @@ pub(crate) fn insights(input: &[u8]) {
     let Ok(query) = crate::insights::Query::parse(&text, true) else {
         return;
     };
-    let mut run = crate::insights::Run::new(query, 100, NOW_MS);
+    let mut run = crate::insights::QueryRun::new(query, 100, NOW_MS);
     for message in messages {
         run.push(crate::insights::Event {
             at_ms: NOW_MS,
@@ -280,7 +280,7 @@ pub(crate) fn metric_math(input: &[u8]) {
         ..metrics::Query::default()
     };
     let expressions = BTreeMap::from([("e".to_owned(), expression)]);
-    drop(calculate::Scope::new(&expressions, &metrics, &[], &span).series("e"));
+    drop(calculate::EvaluationScope::new(&expressions, &metrics, &[], &span).series("e"));
 }
 
 /// Fields: an expression or a PartiQL statement, and the JSON of its request. The gateway reads the text

@@ -3,9 +3,9 @@
 
 /// The SplitMix64 generator (Steele, Lea, Flood 2014).
 #[derive(Clone, Debug)]
-pub struct Chance(u64);
+pub struct SimRng(u64);
 
-impl Chance {
+impl SimRng {
     /// Creates a generator. The same seed gives the same draws.
     #[must_use]
     pub fn new(seed: u64) -> Self {

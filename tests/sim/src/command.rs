@@ -13,7 +13,7 @@ use std::sync::{Mutex, PoisonError};
 
 use rand::SeedableRng as _;
 
-use crate::tally::Histories;
+use crate::tally::HistoryCounts;
 use crate::world;
 
 /// The processor time after which a run that does not finish is killed. Wall time is meaningless on
@@ -46,7 +46,9 @@ pub fn main() -> ExitCode {
             (Some(from), Some(count), Some(jobs)) => many(from, count, jobs),
             _ => usage(),
         },
-        ["known", file, jobs] => number(jobs).map_or_else(usage, |jobs| known(file, jobs)),
+        ["known", file, jobs] => {
+            number(jobs).map_or_else(usage, |jobs| run_known_seeds(file, jobs))
+        }
         ["same", from, count, jobs] => match (number(from), number(count), number(jobs)) {
             (Some(from), Some(count), Some(jobs)) => same(from, count, jobs),
             _ => usage(),
@@ -121,12 +123,12 @@ fn scratch(seed: u64) -> PathBuf {
 }
 
 /// The output of a run in its own process.
-struct Ran {
+struct RunOutput {
     is_good: bool,
     text: String,
 }
 
-fn run_apart(seed: u64, more: &[&str]) -> Ran {
+fn run_apart(seed: u64, more: &[&str]) -> RunOutput {
     let exe = std::env::current_exe().unwrap_or_else(|_| "hearth-sim".into());
     let output = Command::new("sh")
         .args([
@@ -154,9 +156,9 @@ fn run_apart(seed: u64, more: &[&str]) -> Ran {
                     tail.join("\n")
                 );
             }
-            Ran { is_good, text }
+            RunOutput { is_good, text }
         }
-        Err(error) => Ran {
+        Err(error) => RunOutput {
             is_good: false,
             text: format!("seed {seed} BROKEN cannot be run: {error}\n"),
         },
@@ -165,7 +167,12 @@ fn run_apart(seed: u64, more: &[&str]) -> Ran {
 
 /// Runs seeds in parallel. `each` gets the output of each run, in the order in which the runs
 /// finish, until `each` has enough.
-fn side_by_side(seeds: &[u64], jobs: u64, more: &[&str], each: impl Fn(u64, Ran) -> bool + Sync) {
+fn run_parallel(
+    seeds: &[u64],
+    jobs: u64,
+    more: &[&str],
+    each: impl Fn(u64, RunOutput) -> bool + Sync,
+) {
     let next = AtomicU64::new(0);
     std::thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
@@ -193,7 +200,7 @@ fn many(from: u64, count: u64, jobs: u64) -> ExitCode {
 }
 
 /// Runs the seeds in a file, each of which once failed. Each line has a seed and then its failure.
-fn known(file: &str, jobs: u64) -> ExitCode {
+fn run_known_seeds(file: &str, jobs: u64) -> ExitCode {
     let text = match std::fs::read_to_string(file) {
         Ok(text) => text,
         Err(error) => {
@@ -217,8 +224,8 @@ fn known(file: &str, jobs: u64) -> ExitCode {
 }
 
 fn every(seeds: &[u64], jobs: u64, what: &str) -> ExitCode {
-    let heard = Mutex::new((Vec::new(), Histories::default()));
-    side_by_side(seeds, jobs, &[], |seed, ran| {
+    let heard = Mutex::new((Vec::new(), HistoryCounts::default()));
+    run_parallel(seeds, jobs, &[], |seed, ran| {
         let mut heard = heard.lock().unwrap_or_else(PoisonError::into_inner);
         heard.1.add(&ran.text);
         if !ran.is_good {
@@ -245,7 +252,7 @@ fn same(from: u64, count: u64, jobs: u64) -> ExitCode {
         .flat_map(|seed| [seed, seed])
         .collect();
     let said: Mutex<BTreeMap<u64, Vec<String>>> = Mutex::default();
-    side_by_side(&seeds, jobs, &[], |seed, ran| {
+    run_parallel(&seeds, jobs, &[], |seed, ran| {
         let mut said = said.lock().unwrap_or_else(PoisonError::into_inner);
         said.entry(seed).or_default().push(ran.text);
         true

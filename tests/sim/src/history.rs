@@ -1,10 +1,10 @@
 //! Metadata calls for one function, and their sequential semantics. The search is in `linear`.
 
-use crate::linear::{self, Model, Timed, Verdict};
+use crate::linear::{self, LinearizabilityResult, Model, TimedCall};
 
 /// A request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ask {
+pub enum MetadataRequest {
     /// CreateFunction with this value in its environment.
     Create(u64),
     /// GetFunctionConfiguration.
@@ -21,7 +21,7 @@ pub enum Ask {
 
 /// A response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum MetadataResponse {
     /// The call was applied.
     Done,
     /// The value.
@@ -39,13 +39,13 @@ pub enum Answer {
 
 /// A call. `answer` is `None` when the outcome is unknown.
 #[derive(Clone, Copy, Debug)]
-pub struct Call {
+pub struct MetadataCall {
     /// The request.
-    pub ask: Ask,
+    pub ask: MetadataRequest,
     /// The response.
-    pub answer: Option<Answer>,
+    pub answer: Option<MetadataResponse>,
     /// The position of the request among all requests and responses
-    /// ([`crate::ledger::Seen::moment`]). One millisecond may have many of them.
+    /// ([`crate::ledger::Observations::moment`]). One millisecond may have many of them.
     pub began: u64,
     /// The position of the response.
     pub ended: u64,
@@ -54,51 +54,66 @@ pub struct Call {
 }
 
 /// A function: its value and its limit. `None`: the function does not exist.
-type Function = Option<(u64, Option<u64>)>;
+type FunctionState = Option<(u64, Option<u64>)>;
 
 struct OneFunction;
 
 /// Returns the state after a call that is applied, regardless of its response.
-fn effect(state: Function, ask: Ask) -> Function {
+fn effect(state: FunctionState, ask: MetadataRequest) -> FunctionState {
     match (ask, state) {
-        (Ask::Create(value), None) => Some((value, None)),
-        (Ask::Update(value), Some((_, limit))) => Some((value, limit)),
-        (Ask::SetLimit(limit), Some((value, _))) => Some((value, Some(limit))),
-        (Ask::Delete, Some(_)) => None,
-        (Ask::Create(_), Some(_))
-        | (Ask::Update(_) | Ask::SetLimit(_) | Ask::Delete, None)
-        | (Ask::Get | Ask::GetLimit, _) => state,
+        (MetadataRequest::Create(value), None) => Some((value, None)),
+        (MetadataRequest::Update(value), Some((_, limit))) => Some((value, limit)),
+        (MetadataRequest::SetLimit(limit), Some((value, _))) => Some((value, Some(limit))),
+        (MetadataRequest::Delete, Some(_)) => None,
+        (MetadataRequest::Create(_), Some(_))
+        | (
+            MetadataRequest::Update(_) | MetadataRequest::SetLimit(_) | MetadataRequest::Delete,
+            None,
+        )
+        | (MetadataRequest::Get | MetadataRequest::GetLimit, _) => state,
     }
 }
 
 impl Model for OneFunction {
-    type State = Function;
-    type Call = (Ask, Option<Answer>);
+    type State = FunctionState;
+    type Call = (MetadataRequest, Option<MetadataResponse>);
 
-    fn initial(&self) -> Function {
+    fn initial(&self) -> FunctionState {
         None
     }
 
-    fn step(&self, state: &Function, (ask, answer): &Self::Call) -> Vec<Function> {
+    fn step(&self, state: &FunctionState, (ask, response): &Self::Call) -> Vec<FunctionState> {
         let state = *state;
-        let is_right = match (ask, answer) {
+        let is_right = match (ask, response) {
             // The outcome is unknown. The order without this call stands for a call that was not
             // applied.
             (_, None) => return vec![effect(state, *ask)],
-            (Ask::Create(_), Some(Answer::Done)) => state.is_none(),
-            (Ask::Get, Some(Answer::Value(value))) => state.is_some_and(|(v, _)| v == *value),
-            (Ask::GetLimit, Some(Answer::Limit(limit))) => state.is_some_and(|(_, l)| l == *limit),
-            (Ask::Update(_) | Ask::SetLimit(_) | Ask::Delete, Some(Answer::Done)) => {
-                state.is_some()
+            (MetadataRequest::Create(_), Some(MetadataResponse::Done)) => state.is_none(),
+            (MetadataRequest::Get, Some(MetadataResponse::Value(value))) => {
+                state.is_some_and(|(v, _)| v == *value)
             }
-            (_, Some(Answer::Refused)) => return vec![state],
-            (_, Some(Answer::Conflict)) => {
+            (MetadataRequest::GetLimit, Some(MetadataResponse::Limit(limit))) => {
+                state.is_some_and(|(_, l)| l == *limit)
+            }
+            (
+                MetadataRequest::Update(_) | MetadataRequest::SetLimit(_) | MetadataRequest::Delete,
+                Some(MetadataResponse::Done),
+            ) => state.is_some(),
+            (_, Some(MetadataResponse::Refused)) => return vec![state],
+            (_, Some(MetadataResponse::Conflict)) => {
                 return state
                     .map(|function| vec![Some(function)])
                     .unwrap_or_default();
             }
-            (_, Some(Answer::Missing)) => state.is_none(),
-            (_, Some(Answer::Done | Answer::Value(_) | Answer::Limit(_))) => false,
+            (_, Some(MetadataResponse::Missing)) => state.is_none(),
+            (
+                _,
+                Some(
+                    MetadataResponse::Done
+                    | MetadataResponse::Value(_)
+                    | MetadataResponse::Limit(_),
+                ),
+            ) => false,
         };
         if is_right {
             vec![effect(state, *ask)]
@@ -107,11 +122,16 @@ impl Model for OneFunction {
         }
     }
 
-    fn only_reads(&self, (ask, answer): &Self::Call) -> bool {
-        match answer {
-            Some(Answer::Missing | Answer::Conflict | Answer::Refused) => true,
-            Some(Answer::Done | Answer::Value(_) | Answer::Limit(_)) | None => {
-                matches!(ask, Ask::Get | Ask::GetLimit)
+    fn only_reads(&self, (ask, response): &Self::Call) -> bool {
+        match response {
+            Some(
+                MetadataResponse::Missing | MetadataResponse::Conflict | MetadataResponse::Refused,
+            ) => true,
+            Some(
+                MetadataResponse::Done | MetadataResponse::Value(_) | MetadataResponse::Limit(_),
+            )
+            | None => {
+                matches!(ask, MetadataRequest::Get | MetadataRequest::GetLimit)
             }
         }
     }
@@ -119,7 +139,7 @@ impl Model for OneFunction {
 
 /// The result of the check for calls that do not violate the invariant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fits {
+pub enum HistoryCheck {
     /// The calls can be linearized.
     Yes,
     /// The search gave up.
@@ -128,16 +148,17 @@ pub enum Fits {
 
 /// Whether the call matters to the check. A call that did nothing, or a read without a response,
 /// fits everywhere. Such a call would double the work of the search.
-fn matters(call: &Call) -> bool {
+fn matters(call: &MetadataCall) -> bool {
     match (call.ask, call.answer) {
-        (Ask::Get | Ask::GetLimit, None) | (_, Some(Answer::Refused)) => false,
+        (MetadataRequest::Get | MetadataRequest::GetLimit, None)
+        | (_, Some(MetadataResponse::Refused)) => false,
         (
-            Ask::Create(_)
-            | Ask::Update(_)
-            | Ask::SetLimit(_)
-            | Ask::Delete
-            | Ask::Get
-            | Ask::GetLimit,
+            MetadataRequest::Create(_)
+            | MetadataRequest::Update(_)
+            | MetadataRequest::SetLimit(_)
+            | MetadataRequest::Delete
+            | MetadataRequest::Get
+            | MetadataRequest::GetLimit,
             _,
         ) => true,
     }
@@ -147,20 +168,20 @@ fn matters(call: &Call) -> bool {
 ///
 /// # Errors
 /// The calls that fit nowhere.
-pub fn check_function(calls: &[Call]) -> Result<Fits, String> {
-    let calls: Vec<Call> = calls.iter().copied().filter(matters).collect();
+pub fn check_function(calls: &[MetadataCall]) -> Result<HistoryCheck, String> {
+    let calls: Vec<MetadataCall> = calls.iter().copied().filter(matters).collect();
     let history: Vec<_> = calls
         .iter()
-        .map(|call| Timed {
+        .map(|call| TimedCall {
             began: call.began,
             ended: call.answer.map(|_| call.ended),
             call: (call.ask, call.answer),
         })
         .collect();
     match linear::check(&OneFunction, &history) {
-        Verdict::Linearizable => Ok(Fits::Yes),
-        Verdict::Undecided => Ok(Fits::Undecided),
-        Verdict::Violated { ordered, stuck } => {
+        LinearizabilityResult::Linearizable => Ok(HistoryCheck::Yes),
+        LinearizabilityResult::Undecided => Ok(HistoryCheck::Undecided),
+        LinearizabilityResult::Violated { ordered, stuck } => {
             let stuck: Vec<_> = stuck.iter().map(|i| calls[*i]).collect();
             Err(format!(
                 "after {ordered} of {} calls none of these fits: {stuck:?}",
@@ -174,8 +195,13 @@ pub fn check_function(calls: &[Call]) -> Result<Fits, String> {
 mod tests {
     use super::*;
 
-    fn call(ask: Ask, answer: Option<Answer>, began: u64, ended: u64) -> Call {
-        Call {
+    fn call(
+        ask: MetadataRequest,
+        answer: Option<MetadataResponse>,
+        began: u64,
+        ended: u64,
+    ) -> MetadataCall {
+        MetadataCall {
             ask,
             answer,
             began,
@@ -188,22 +214,47 @@ mod tests {
     fn a_lost_update_is_found() {
         let calls = |seen| {
             [
-                call(Ask::Create(1), Some(Answer::Done), 0, 1),
-                call(Ask::Update(2), Some(Answer::Done), 2, 3),
-                call(Ask::Get, Some(Answer::Value(seen)), 4, 5),
+                call(
+                    MetadataRequest::Create(1),
+                    Some(MetadataResponse::Done),
+                    0,
+                    1,
+                ),
+                call(
+                    MetadataRequest::Update(2),
+                    Some(MetadataResponse::Done),
+                    2,
+                    3,
+                ),
+                call(
+                    MetadataRequest::Get,
+                    Some(MetadataResponse::Value(seen)),
+                    4,
+                    5,
+                ),
             ]
         };
-        assert_eq!(check_function(&calls(2)), Ok(Fits::Yes));
+        assert_eq!(check_function(&calls(2)), Ok(HistoryCheck::Yes));
         assert!(check_function(&calls(1)).is_err());
     }
 
     #[test]
-    fn a_delete_that_takes_effect_after_its_answer_is_found() {
+    fn a_delete_that_takes_effect_after_its_response_is_found() {
         let calls = [
-            call(Ask::Create(1), Some(Answer::Done), 0, 1),
-            call(Ask::Delete, Some(Answer::Done), 2, 3),
-            call(Ask::Create(2), Some(Answer::Done), 4, 5),
-            call(Ask::Get, Some(Answer::Missing), 6, 7),
+            call(
+                MetadataRequest::Create(1),
+                Some(MetadataResponse::Done),
+                0,
+                1,
+            ),
+            call(MetadataRequest::Delete, Some(MetadataResponse::Done), 2, 3),
+            call(
+                MetadataRequest::Create(2),
+                Some(MetadataResponse::Done),
+                4,
+                5,
+            ),
+            call(MetadataRequest::Get, Some(MetadataResponse::Missing), 6, 7),
         ];
         assert!(check_function(&calls).is_err());
     }
@@ -212,11 +263,21 @@ mod tests {
     fn an_unknown_outcome_may_be_either() {
         for seen in [1, 2] {
             let calls = [
-                call(Ask::Create(1), Some(Answer::Done), 0, 1),
-                call(Ask::Update(2), None, 2, 3),
-                call(Ask::Get, Some(Answer::Value(seen)), 4, 5),
+                call(
+                    MetadataRequest::Create(1),
+                    Some(MetadataResponse::Done),
+                    0,
+                    1,
+                ),
+                call(MetadataRequest::Update(2), None, 2, 3),
+                call(
+                    MetadataRequest::Get,
+                    Some(MetadataResponse::Value(seen)),
+                    4,
+                    5,
+                ),
             ];
-            assert_eq!(check_function(&calls), Ok(Fits::Yes));
+            assert_eq!(check_function(&calls), Ok(HistoryCheck::Yes));
         }
     }
 
@@ -224,9 +285,24 @@ mod tests {
     fn a_conflict_needs_a_function() {
         for (deleted, is_good) in [(10, true), (2, false)] {
             let calls = [
-                call(Ask::Create(1), Some(Answer::Done), 0, 1),
-                call(Ask::Delete, Some(Answer::Done), deleted, deleted + 1),
-                call(Ask::Create(2), Some(Answer::Conflict), 5, 6),
+                call(
+                    MetadataRequest::Create(1),
+                    Some(MetadataResponse::Done),
+                    0,
+                    1,
+                ),
+                call(
+                    MetadataRequest::Delete,
+                    Some(MetadataResponse::Done),
+                    deleted,
+                    deleted + 1,
+                ),
+                call(
+                    MetadataRequest::Create(2),
+                    Some(MetadataResponse::Conflict),
+                    5,
+                    6,
+                ),
             ];
             assert_eq!(check_function(&calls).is_ok(), is_good);
         }
@@ -236,10 +312,25 @@ mod tests {
     #[test]
     fn a_deletion_that_is_done_twice_is_found() {
         let calls = [
-            call(Ask::Create(1), Some(Answer::Done), 0, 1),
-            call(Ask::Delete, Some(Answer::Done), 2, 9),
-            call(Ask::Create(2), Some(Answer::Done), 4, 5),
-            call(Ask::Get, Some(Answer::Missing), 10, 11),
+            call(
+                MetadataRequest::Create(1),
+                Some(MetadataResponse::Done),
+                0,
+                1,
+            ),
+            call(MetadataRequest::Delete, Some(MetadataResponse::Done), 2, 9),
+            call(
+                MetadataRequest::Create(2),
+                Some(MetadataResponse::Done),
+                4,
+                5,
+            ),
+            call(
+                MetadataRequest::Get,
+                Some(MetadataResponse::Missing),
+                10,
+                11,
+            ),
         ];
         assert!(check_function(&calls).is_err());
     }
@@ -247,14 +338,44 @@ mod tests {
     #[test]
     fn limits_are_part_of_the_function_and_end_with_it() {
         let calls = [
-            call(Ask::Create(1), Some(Answer::Done), 0, 1),
-            call(Ask::SetLimit(5), Some(Answer::Done), 2, 3),
-            call(Ask::GetLimit, Some(Answer::Limit(Some(5))), 4, 5),
-            call(Ask::Delete, Some(Answer::Done), 6, 7),
-            call(Ask::GetLimit, Some(Answer::Missing), 8, 9),
-            call(Ask::Create(2), Some(Answer::Done), 10, 11),
-            call(Ask::GetLimit, Some(Answer::Limit(None)), 12, 13),
+            call(
+                MetadataRequest::Create(1),
+                Some(MetadataResponse::Done),
+                0,
+                1,
+            ),
+            call(
+                MetadataRequest::SetLimit(5),
+                Some(MetadataResponse::Done),
+                2,
+                3,
+            ),
+            call(
+                MetadataRequest::GetLimit,
+                Some(MetadataResponse::Limit(Some(5))),
+                4,
+                5,
+            ),
+            call(MetadataRequest::Delete, Some(MetadataResponse::Done), 6, 7),
+            call(
+                MetadataRequest::GetLimit,
+                Some(MetadataResponse::Missing),
+                8,
+                9,
+            ),
+            call(
+                MetadataRequest::Create(2),
+                Some(MetadataResponse::Done),
+                10,
+                11,
+            ),
+            call(
+                MetadataRequest::GetLimit,
+                Some(MetadataResponse::Limit(None)),
+                12,
+                13,
+            ),
         ];
-        assert_eq!(check_function(&calls), Ok(Fits::Yes));
+        assert_eq!(check_function(&calls), Ok(HistoryCheck::Yes));
     }
 }

@@ -5,33 +5,33 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::history::Call;
+use crate::history::MetadataCall;
 
 /// A function of an account.
-pub type Key = (String, String);
+pub type AccountFunction = (String, String);
 
 /// Returns the key of an alias, which has its own values.
 #[must_use]
-pub fn qualified(key: &Key, alias: &str) -> Key {
+pub fn qualified(key: &AccountFunction, alias: &str) -> AccountFunction {
     (key.0.clone(), format!("{}:{alias}", key.1))
 }
 
 /// An event in a sandbox.
 #[derive(Clone, Debug)]
-pub struct Running {
+pub struct RunningEvent {
     /// The worker's host.
     pub worker: String,
     /// The sandbox, unique in the run.
     pub sandbox: String,
     /// The function that the sandbox was created for.
-    pub function: Key,
+    pub function: AccountFunction,
     /// The start of the event, in milliseconds of the run.
     pub since_ms: u64,
 }
 
 /// The outcome of an invocation as its client saw it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum InvocationOutcome {
     /// Status 200 without a function error, and the value of the configuration that ran.
     Ran {
         /// The value in the sandbox.
@@ -42,7 +42,7 @@ pub enum Ending {
     /// Another status.
     Refused(u16),
     /// No response: the connection broke, or the client gave up.
-    NoAnswer,
+    NoResponse,
 }
 
 /// An invocation as its client saw it.
@@ -51,9 +51,9 @@ pub struct Invocation {
     /// The gateway that got the request.
     pub gateway: String,
     /// The function.
-    pub function: Key,
+    pub function: AccountFunction,
     /// The target of the request: the function, or its alias ([`qualified`]).
-    pub target: Key,
+    pub target: AccountFunction,
     /// The time of the request.
     pub began_ms: u64,
     /// The time of the response.
@@ -61,14 +61,14 @@ pub struct Invocation {
     /// The number of times that the event was in a sandbox.
     pub runs: u32,
     /// The outcome of the invocation.
-    pub ending: Option<Ending>,
+    pub ending: Option<InvocationOutcome>,
 }
 
 /// An event invocation.
 #[derive(Clone, Debug)]
 pub struct EventSent {
     /// The function.
-    pub function: Key,
+    pub function: AccountFunction,
     /// The time of the request.
     pub sent_ms: u64,
     /// The time at which the client got the response that accepted the event. `None`: the event was
@@ -82,7 +82,7 @@ pub struct EventSent {
 
 /// A change of a function's value or limit by a client.
 #[derive(Clone, Copy, Debug)]
-pub struct Written {
+pub struct ValueWrite {
     /// The new value.
     pub value: u64,
     /// The value of the other version, for an alias with weights.
@@ -95,7 +95,7 @@ pub struct Written {
 
 /// An acknowledged update of a parameter.
 #[derive(Clone, Copy, Debug)]
-pub struct Update {
+pub struct ParameterUpdate {
     /// The number of the update, which is also the parameter's new value.
     pub number: u64,
     /// The version that the update created.
@@ -104,7 +104,7 @@ pub struct Update {
 
 /// The position of a message in the order of its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct MessagePosition {
     /// The queue.
     pub queue: &'static str,
     /// The group.
@@ -115,7 +115,7 @@ pub struct Place {
 
 /// A message of a queue.
 #[derive(Debug, Default)]
-pub struct Queued {
+pub struct QueuedMessage {
     /// Whether its sender got the response that the queue accepted it.
     pub is_accepted: bool,
     /// The times of the request and of the response, for each time that it was received. The keys
@@ -127,42 +127,42 @@ pub struct Queued {
 
 /// Everything that was observed in the run.
 #[derive(Debug, Default)]
-pub struct Seen {
+pub struct Observations {
     /// Events in sandboxes now, by number.
-    pub running: BTreeMap<u64, Running>,
-    numbers: Numbers,
+    pub running: BTreeMap<u64, RunningEvent>,
+    numbers: IdCounters,
     /// Invocations by nonce.
     pub invocations: BTreeMap<u64, Invocation>,
     /// Event invocations by nonce.
     pub events: BTreeMap<u64, EventSent>,
     /// Reserved limits that were written, in the order of the requests. The first is the initial
     /// limit.
-    pub limits: BTreeMap<Key, Vec<Written>>,
+    pub limits: BTreeMap<AccountFunction, Vec<ValueWrite>>,
     /// Values that were written, in the order of the requests.
-    pub values: BTreeMap<Key, Vec<Written>>,
+    pub values: BTreeMap<AccountFunction, Vec<ValueWrite>>,
     /// The highest number of concurrent events of each function since the last check.
-    pub peaks: BTreeMap<Key, usize>,
+    pub peaks: BTreeMap<AccountFunction, usize>,
     /// Calls to the metadata, for the check of linearizability.
-    pub calls: BTreeMap<Key, Vec<Call>>,
+    pub calls: BTreeMap<AccountFunction, Vec<MetadataCall>>,
     /// Updates of parameters, by the name of the parameter.
-    pub updates: BTreeMap<String, Vec<Update>>,
+    pub updates: BTreeMap<String, Vec<ParameterUpdate>>,
     /// Messages of queues.
-    pub queued: BTreeMap<Place, Queued>,
+    pub queued: BTreeMap<MessagePosition, QueuedMessage>,
     /// The invariant violations.
-    pub broken: Broken,
+    pub broken: Violations,
     trace: Trace,
 }
 
 /// The counters from which the run allocates numbers.
 #[derive(Debug, Default)]
-struct Numbers {
+struct IdCounters {
     next: u64,
     moments: u64,
 }
 
 /// The invariant violations.
 #[derive(Debug, Default)]
-pub struct Broken {
+pub struct Violations {
     /// One line for each.
     pub violations: Vec<String>,
     /// The names of the violations that were found. Each is reported once.
@@ -192,19 +192,19 @@ impl Default for Trace {
 /// The shared ledger.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<Observations>>,
     /// The panics. They have their own lock, as the task that panics may hold the other one.
     panics: Arc<Mutex<Vec<String>>>,
 }
 
 impl Ledger {
     /// Returns the record of the run until now.
-    pub fn seen(&self) -> MutexGuard<'_, Seen> {
+    pub fn seen(&self) -> MutexGuard<'_, Observations> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records the panic of a task.
-    pub fn panicked(&self, detail: &str) {
+    pub fn record_panic(&self, detail: &str) {
         let mut panics = self.panics.lock().unwrap_or_else(PoisonError::into_inner);
         panics.push(detail.to_owned());
     }
@@ -236,7 +236,7 @@ impl Ledger {
     }
 }
 
-impl Seen {
+impl Observations {
     /// Adds a line to the trace.
     pub fn trace(&mut self, at_ms: u64, line: &str) {
         if self.trace.print {
@@ -266,8 +266,8 @@ impl Seen {
         }
     }
 
-    /// Records that an event enters a sandbox. The returned number is for [`Seen::leave`].
-    pub fn enter(&mut self, running: Running) -> u64 {
+    /// Records that an event enters a sandbox. The returned number is for [`Observations::leave`].
+    pub fn enter(&mut self, running: RunningEvent) -> u64 {
         self.numbers.next += 1;
         let key = running.function.clone();
         self.running.insert(self.numbers.next, running);
@@ -284,7 +284,7 @@ impl Seen {
 
     /// Returns the number of events of a function in sandboxes now.
     #[must_use]
-    pub fn count(&self, key: &Key) -> usize {
+    pub fn count(&self, key: &AccountFunction) -> usize {
         let of_it = self.running.values().filter(|r| r.function == *key);
         of_it.count()
     }

@@ -25,7 +25,7 @@ pub trait Model {
 
 /// A call with its times, on one clock.
 #[derive(Clone, Debug)]
-pub struct Timed<C> {
+pub struct TimedCall<C> {
     /// The time of the request.
     pub began: u64,
     /// The time of the response. `None`: there was no response.
@@ -39,7 +39,7 @@ const LIMIT: usize = 400_000;
 
 /// The result of the check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum LinearizabilityResult {
     /// An order exists.
     Linearizable,
     /// No order exists. The longest order has `ordered` completed calls, and then the calls in
@@ -62,7 +62,7 @@ fn contains(set: &[u64], index: usize) -> bool {
 }
 
 /// Searches for an order.
-pub fn check<M: Model>(model: &M, history: &[Timed<M::Call>]) -> Verdict {
+pub fn check<M: Model>(model: &M, history: &[TimedCall<M::Call>]) -> LinearizabilityResult {
     let words = history.len().div_ceil(64);
     let answered = history.iter().filter(|c| c.ended.is_some()).count();
     let mut tried: BTreeSet<Configuration<M::State>> = BTreeSet::new();
@@ -70,21 +70,21 @@ pub fn check<M: Model>(model: &M, history: &[Timed<M::Call>]) -> Verdict {
     let (mut furthest, mut stuck) = (0, Vec::new());
     while let Some((set, state, done)) = stack.pop() {
         if done == answered {
-            return Verdict::Linearizable;
+            return LinearizabilityResult::Linearizable;
         }
         if tried.len() >= LIMIT {
-            return Verdict::Undecided;
+            return LinearizabilityResult::Undecided;
         }
         let left = |i: &usize| !contains(&set, *i);
         // A call that completed before another call was sent comes first.
-        let first_answer = (0..history.len())
+        let first_response = (0..history.len())
             .filter(left)
             .filter_map(|i| history[i].ended)
             .min()
             .unwrap_or(u64::MAX);
         let candidates: Vec<usize> = (0..history.len())
             .filter(left)
-            .filter(|i| history[*i].began <= first_answer)
+            .filter(|i| history[*i].began <= first_response)
             .collect();
         if done > furthest || stuck.is_empty() {
             furthest = done;
@@ -116,7 +116,7 @@ pub fn check<M: Model>(model: &M, history: &[Timed<M::Call>]) -> Verdict {
             }
         }
     }
-    Verdict::Violated {
+    LinearizabilityResult::Violated {
         ordered: furthest,
         stuck,
     }
@@ -156,10 +156,10 @@ mod tests {
         }
     }
 
-    fn verdict(calls: &[(u64, Option<u64>, Call)]) -> Verdict {
+    fn verdict(calls: &[(u64, Option<u64>, Call)]) -> LinearizabilityResult {
         let history: Vec<_> = calls
             .iter()
-            .map(|(began, ended, call)| Timed {
+            .map(|(began, ended, call)| TimedCall {
                 began: *began,
                 ended: *ended,
                 call: *call,
@@ -172,9 +172,9 @@ mod tests {
     fn one_call_after_the_other_must_agree() {
         use Call::{Read, Write};
         let good = [(0, Some(1), Write(1)), (2, Some(3), Read(1))];
-        assert_eq!(verdict(&good), Verdict::Linearizable);
+        assert_eq!(verdict(&good), LinearizabilityResult::Linearizable);
         let stale = [(0, Some(1), Write(1)), (2, Some(3), Read(0))];
-        let stuck = Verdict::Violated {
+        let stuck = LinearizabilityResult::Violated {
             ordered: 1,
             stuck: vec![1],
         };
@@ -186,7 +186,7 @@ mod tests {
         use Call::{Read, Write};
         for seen in [0, 1] {
             let calls = [(0, Some(10), Write(1)), (2, Some(3), Read(seen))];
-            assert_eq!(verdict(&calls), Verdict::Linearizable);
+            assert_eq!(verdict(&calls), LinearizabilityResult::Linearizable);
         }
     }
 
@@ -198,20 +198,23 @@ mod tests {
             (2, Some(3), Read(1)),
             (4, Some(5), Read(0)),
         ];
-        assert!(matches!(verdict(&calls), Verdict::Violated { .. }));
+        assert!(matches!(
+            verdict(&calls),
+            LinearizabilityResult::Violated { .. }
+        ));
     }
 
     #[test]
-    fn a_call_without_answer_may_take_effect_late_or_never_but_once() {
+    fn a_call_without_response_may_take_effect_late_or_never_but_once() {
         use Call::{Read, Write};
         let never = [(0, None, Write(1)), (9, Some(10), Read(0))];
-        assert_eq!(verdict(&never), Verdict::Linearizable);
+        assert_eq!(verdict(&never), LinearizabilityResult::Linearizable);
         let late = [
             (0, None, Write(1)),
             (9, Some(10), Read(0)),
             (11, Some(12), Read(1)),
         ];
-        assert_eq!(verdict(&late), Verdict::Linearizable);
+        assert_eq!(verdict(&late), LinearizabilityResult::Linearizable);
         let twice = [
             (0, None, Write(1)),
             (1, Some(2), Read(1)),
@@ -219,7 +222,10 @@ mod tests {
             (5, Some(6), Read(2)),
             (7, Some(8), Read(1)),
         ];
-        assert!(matches!(verdict(&twice), Verdict::Violated { .. }));
+        assert!(matches!(
+            verdict(&twice),
+            LinearizabilityResult::Violated { .. }
+        ));
     }
 
     /// A write of the current value changes nothing at its position, but may be needed later.
@@ -232,7 +238,7 @@ mod tests {
             (2, Some(9), Write(1)),
             (10, Some(11), Read(3)),
         ];
-        assert_eq!(verdict(&calls), Verdict::Linearizable);
+        assert_eq!(verdict(&calls), LinearizabilityResult::Linearizable);
     }
 
     /// All responses are correct except the last one. The check must rule out every other order.
@@ -244,9 +250,12 @@ mod tests {
             let value = u8::try_from(i / 25).unwrap();
             calls.push((10 * i + 1, Some(10 * i + 30), Read(value)));
         }
-        assert_eq!(verdict(&calls), Verdict::Linearizable);
+        assert_eq!(verdict(&calls), LinearizabilityResult::Linearizable);
         calls.push((9_000, Some(9_001), Read(77)));
-        assert!(matches!(verdict(&calls), Verdict::Violated { .. }));
+        assert!(matches!(
+            verdict(&calls),
+            LinearizabilityResult::Violated { .. }
+        ));
     }
 
     #[test]
@@ -256,8 +265,11 @@ mod tests {
             .map(|i| (0, if i % 2 == 0 { None } else { Some(100) }, Write(i)))
             .collect();
         calls.extend([(101, Some(102), Read(3)), (103, Some(104), Read(3))]);
-        assert_eq!(verdict(&calls), Verdict::Linearizable);
+        assert_eq!(verdict(&calls), LinearizabilityResult::Linearizable);
         calls.push((105, Some(106), Read(77)));
-        assert!(matches!(verdict(&calls), Verdict::Violated { .. }));
+        assert!(matches!(
+            verdict(&calls),
+            LinearizabilityResult::Violated { .. }
+        ));
     }
 }

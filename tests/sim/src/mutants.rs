@@ -4,31 +4,33 @@
 use std::process::ExitCode;
 use std::sync::{Mutex, PoisonError};
 
-use hearth_core::planted::Bug;
+use hearth_core::planted::PlantedBug;
 
-use super::side_by_side;
+use super::run_parallel;
 
 /// The bugs that the simulation of permits finds (`crates/core/tests/permits_planted.rs`). That
 /// simulation is a hundred times as fast, so these bugs are searched for here only when named.
-const OF_PERMITS: [Bug; 9] = [
-    Bug::StaleGrantAccepted,
-    Bug::ShrinkBaseIgnored,
-    Bug::ShrinkBelowInFlight,
-    Bug::ReleaseByHeartbeat,
-    Bug::ReuseBeforeWait,
-    Bug::NoSelfFence,
-    Bug::IncarnationIgnored,
-    Bug::SessionIgnored,
-    Bug::GrantsAboveLimit,
+const OF_PERMITS: [PlantedBug; 9] = [
+    PlantedBug::StaleGrantAccepted,
+    PlantedBug::ShrinkBaseIgnored,
+    PlantedBug::ShrinkBelowInFlight,
+    PlantedBug::ReleaseByHeartbeat,
+    PlantedBug::ReuseBeforeWait,
+    PlantedBug::NoSelfFence,
+    PlantedBug::IncarnationIgnored,
+    PlantedBug::SessionIgnored,
+    PlantedBug::GrantsAboveLimit,
 ];
 
 /// Returns a bug by its name in the code.
-pub(super) fn bug_named(name: &str) -> Option<Bug> {
-    Bug::ALL.into_iter().find(|bug| format!("{bug:?}") == name)
+pub(super) fn bug_named(name: &str) -> Option<PlantedBug> {
+    PlantedBug::ALL
+        .into_iter()
+        .find(|bug| format!("{bug:?}") == name)
 }
 
 /// The first invariant violation that a bug caused, and the number of runs until then.
-struct Found {
+struct BugDetection {
     seed: u64,
     promise: String,
 }
@@ -50,7 +52,7 @@ pub(super) fn run(most: u64, jobs: u64, only: &[&str]) -> ExitCode {
     let seeds: Vec<u64> = (1..=most).collect();
     let mut missed = 0;
     println!("| bug | seeds needed | promise that was broken |\n|---|---|---|");
-    for bug in Bug::ALL {
+    for bug in PlantedBug::ALL {
         let name = format!("{bug:?}");
         let is_asked_for = if only.is_empty() {
             !OF_PERMITS.contains(&bug)
@@ -60,15 +62,15 @@ pub(super) fn run(most: u64, jobs: u64, only: &[&str]) -> ExitCode {
         if !is_asked_for {
             continue;
         }
-        let found: Mutex<Option<Found>> = Mutex::new(None);
-        side_by_side(&seeds, jobs, &["--bug", &name], |seed, ran| {
+        let found: Mutex<Option<BugDetection>> = Mutex::new(None);
+        run_parallel(&seeds, jobs, &["--bug", &name], |seed, ran| {
             if ran.is_good {
                 return true;
             }
             let promise = promise_of(&ran.text);
             let mut found = found.lock().unwrap_or_else(PoisonError::into_inner);
             if found.as_ref().is_none_or(|found| seed < found.seed) {
-                *found = Some(Found { seed, promise });
+                *found = Some(BugDetection { seed, promise });
             }
             false
         });

@@ -1,6 +1,6 @@
 //! The plan of a run, drawn from its seed: sizes, times, load and faults.
 
-use crate::chance::Chance;
+use crate::chance::SimRng;
 
 /// The two accounts of a run. The first is the gateways' own.
 pub const ACCOUNTS: [&str; 2] = ["111111111111", "222222222222"];
@@ -85,17 +85,17 @@ pub struct Fault {
 
 /// The plan of a run.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct RunPlan {
     /// The seed of the plan.
     pub seed: u64,
     /// The numbers of hosts.
-    pub size: Size,
+    pub size: ClusterSize,
     /// The times of the network, the disks and the leases.
     pub timing: Timing,
     /// The log of the controllers.
     pub log: LogPlan,
     /// The calls of the clients.
-    pub load: Load,
+    pub load: LoadPlan,
     /// Whether the faults are a storm of controller crashes, rather than a mix of all kinds.
     pub is_storm: bool,
     /// The time in which faults may start, in milliseconds.
@@ -104,14 +104,14 @@ pub struct Plan {
     pub healed_ms: u64,
     /// The faults.
     pub faults: Vec<Fault>,
-    /// The clocks of the hosts, in the order of [`Plan::hosts`]: the drift of each clock (per
+    /// The clocks of the hosts, in the order of [`RunPlan::hosts`]: the drift of each clock (per
     /// mille) and the skew of the wall clock (ms).
     pub clocks: Vec<(i64, i64)>,
 }
 
 /// The numbers of hosts.
 #[derive(Clone, Debug)]
-pub struct Size {
+pub struct ClusterSize {
     /// The number of controllers: 3 or 5.
     pub controllers: u64,
     /// The number of workers.
@@ -146,7 +146,7 @@ pub struct LogPlan {
 
 /// The calls of the clients.
 #[derive(Clone, Debug)]
-pub struct Load {
+pub struct LoadPlan {
     /// The limit of concurrent executions of each account.
     pub account_limit: u64,
     /// Functions that are invoked.
@@ -166,16 +166,16 @@ pub struct Load {
     pub has_queues: bool,
 }
 
-fn signed(chance: &mut Chance, most: u64) -> i64 {
+fn signed(chance: &mut SimRng, most: u64) -> i64 {
     let n = i64::try_from(chance.below(2 * most + 1)).unwrap_or(0);
     n - i64::try_from(most).unwrap_or(0)
 }
 
-impl Plan {
+impl RunPlan {
     /// Generates the plan for a seed.
     #[must_use]
-    pub fn of(seed: u64) -> Self {
-        let mut chance = Chance::new(seed.wrapping_mul(0x2545_F491_4F6C_DD1D) ^ 0x5EED);
+    pub fn from_seed(seed: u64) -> Self {
+        let mut chance = SimRng::new(seed.wrapping_mul(0x2545_F491_4F6C_DD1D) ^ 0x5EED);
         let functions = functions(&mut chance);
         let reserved: u64 = functions
             .iter()
@@ -184,7 +184,7 @@ impl Plan {
             .sum();
         let mut plan = Self {
             seed,
-            size: Size {
+            size: ClusterSize {
                 controllers: if chance.percent(80) { 3 } else { 5 },
                 workers: chance.between(2, 4),
                 gateways: chance.between(1, 2),
@@ -200,7 +200,7 @@ impl Plan {
                 snapshot_every: *chance.pick(&[20, 50, 100, 5_000]),
                 keep_applied: *chance.pick(&[5, 20, 50]),
             },
-            load: Load {
+            load: LoadPlan {
                 // The sum leaves room for limits that clients raise, and for the unreserved part.
                 account_limit: 100 + reserved + 10,
                 functions,
@@ -220,7 +220,7 @@ impl Plan {
             faults: Vec::new(),
             clocks: Vec::new(),
         };
-        if Chance::new(seed ^ 0x512E).percent(80) {
+        if SimRng::new(seed ^ 0x512E).percent(80) {
             plan.shrink();
         }
         let hosts = plan.hosts().len();
@@ -275,11 +275,11 @@ impl Plan {
         hosts
     }
 
-    fn draw_faults(&self, chance: &mut Chance) -> Vec<Fault> {
+    fn draw_faults(&self, chance: &mut SimRng) -> Vec<Fault> {
         if self.is_storm {
             return self.draw_storm(chance);
         }
-        if Chance::new(self.seed ^ 0x5117).percent(8) {
+        if SimRng::new(self.seed ^ 0x5117).percent(8) {
             return self.two_leaders(chance);
         }
         let hosts = self.hosts();
@@ -311,7 +311,7 @@ impl Plan {
 
     /// Partitions the leader with half of the workers until the end, without another fault. The new
     /// leader gives the permits of these workers to the others, as soon as it may.
-    fn two_leaders(&self, chance: &mut Chance) -> Vec<Fault> {
+    fn two_leaders(&self, chance: &mut SimRng) -> Vec<Fault> {
         vec![Fault {
             at_ms: chance.between(200, 1_500),
             for_ms: self.faulty_ms,
@@ -324,7 +324,7 @@ impl Plan {
 
     /// Generates a storm: controllers lose power repeatedly. They are back before a new leader is
     /// elected, or a little later.
-    fn draw_storm(&self, chance: &mut Chance) -> Vec<Fault> {
+    fn draw_storm(&self, chance: &mut SimRng) -> Vec<Fault> {
         let controllers = Self::names('c', self.size.controllers);
         let mut faults = Vec::new();
         let mut at_ms = chance.pause_ms(300);
@@ -359,7 +359,7 @@ impl Plan {
         faults
     }
 
-    fn draw_fault(&self, chance: &mut Chance, hosts: &[String]) -> FaultKind {
+    fn draw_fault(&self, chance: &mut SimRng, hosts: &[String]) -> FaultKind {
         let controllers = Self::names('c', self.size.controllers);
         let workers = Self::names('w', self.size.workers);
         let everyone = || hosts.iter().cloned().chain(["client".to_owned()]);
@@ -419,7 +419,7 @@ impl Plan {
 }
 
 /// Returns a majority of the hosts, or all of them.
-fn most_of(chance: &mut Chance, mut hosts: Vec<String>) -> Vec<String> {
+fn most_of(chance: &mut SimRng, mut hosts: Vec<String>) -> Vec<String> {
     let spared = chance.below(u64::try_from(hosts.len().div_ceil(2)).unwrap_or(1));
     for _ in 0..spared {
         let one = chance.pick(&hosts).clone();
@@ -428,7 +428,7 @@ fn most_of(chance: &mut Chance, mut hosts: Vec<String>) -> Vec<String> {
     hosts
 }
 
-fn functions(chance: &mut Chance) -> Vec<FunctionPlan> {
+fn functions(chance: &mut SimRng) -> Vec<FunctionPlan> {
     let mut function = |account, name, reserved, limit_varies, value_varies| FunctionPlan {
         account,
         name,
@@ -462,17 +462,17 @@ mod tests {
 
     #[test]
     fn one_seed_gives_one_plan_and_seeds_differ() {
-        let text = |seed| format!("{:?}", Plan::of(seed));
+        let text = |seed| format!("{:?}", RunPlan::from_seed(seed));
         assert_eq!(text(7), text(7));
         assert_ne!(text(7), text(8));
     }
 
     #[test]
     fn a_power_cut_takes_a_majority() {
-        let mut chance = Chance::new(1);
+        let mut chance = SimRng::new(1);
         for _ in 0..100 {
             for (all, majority) in [(3, 2), (5, 3)] {
-                let hosts = most_of(&mut chance, Plan::names('c', all));
+                let hosts = most_of(&mut chance, RunPlan::names('c', all));
                 assert!(hosts.len() >= majority);
             }
         }
@@ -481,7 +481,7 @@ mod tests {
     #[test]
     fn every_kind_of_fault_is_drawn() {
         let mut kinds = [false; 9];
-        for fault in (0..50).flat_map(|seed| Plan::of(seed).faults) {
+        for fault in (0..50).flat_map(|seed| RunPlan::from_seed(seed).faults) {
             let kind = match fault.kind {
                 FaultKind::Crash(_) => 0,
                 FaultKind::Cut { .. } => 1,

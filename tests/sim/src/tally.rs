@@ -6,14 +6,14 @@ const UNDECIDED_PERCENT_MAX: u64 = 1;
 
 /// The number of histories in the runs, and the number of undecided ones.
 #[derive(Debug, Default)]
-pub struct Histories {
+pub struct HistoryCounts {
     /// All histories.
     pub all: u64,
     /// The histories that the check gave up on.
     pub undecided: u64,
 }
 
-impl Histories {
+impl HistoryCounts {
     /// Adds the output of a run: "... 2 of 14 histories undecided".
     pub fn add(&mut self, text: &str) {
         for line in text.lines() {
@@ -41,7 +41,7 @@ mod tests {
 
     #[test]
     fn undecided_histories_are_added_up() {
-        let mut histories = Histories::default();
+        let mut histories = HistoryCounts::default();
         histories.add("seed 1 hash 0, 40 metadata calls, 0 of 140 histories undecided\n");
         assert!(!histories.are_too_many_undecided());
         histories

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use hearth_core::behind::Leaving;
+use hearth_core::behind::ControllerFailover;
 use hearth_core::ids::MonotonicMs;
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_proto::internal::v1 as pb;
 use pb::catalog_client::CatalogClient;
 use tokio::sync::mpsc;
@@ -40,11 +40,11 @@ pub(crate) async fn run(
     catalog: Catalog,
     controllers: Controllers,
     node_id: u64,
-    seams: Seams,
+    seams: NodeEnv,
     token: CancellationToken,
 ) {
     let mut pause = BACKOFF_MIN;
-    let mut leaving = Leaving::default();
+    let mut leaving = ControllerFailover::default();
     let mut last = String::new();
     while !token.is_cancelled() {
         let mut all = controllers.in_random_order(&seams);
@@ -77,7 +77,7 @@ async fn follow_one(
     controllers: &Controllers,
     addr: &str,
     node_id: u64,
-    leaving: &mut Leaving,
+    leaving: &mut ControllerFailover,
 ) -> Result<(), String> {
     let channel = controllers.channel(addr).map_err(|e| e.to_string())?;
     let (requests, outgoing) = mpsc::channel(REQUESTS);
@@ -91,7 +91,7 @@ async fn follow_one(
     let opening = client.follow(ReceiverStream::new(outgoing));
     let opened = hearth_node::grpc::with_deadline(opening, SILENCE).await;
     let mut updates = opened.map_err(|e| e.message().to_owned())?.into_inner();
-    say(&requests, catalog.all_wanted()).await?;
+    say(&requests, catalog.full_subscription_requests()).await?;
     listen(catalog, controllers, &mut updates, &requests, leaving).await
 }
 
@@ -100,7 +100,7 @@ async fn listen(
     controllers: &Controllers,
     updates: &mut Streaming<pb::FollowUpdate>,
     requests: &mpsc::Sender<pb::FollowRequest>,
-    leaving: &mut Leaving,
+    leaving: &mut ControllerFailover,
 ) -> Result<(), String> {
     let began = catalog.clock.monotonic_ms();
     let mut spoke = false;
@@ -110,7 +110,7 @@ async fn listen(
         let update = tokio::select! {
             update = updates.message() => update,
             () = catalog.wanted.notified() => {
-                say(requests, catalog.newly_wanted()).await?;
+                say(requests, catalog.subscription_change_requests()).await?;
                 continue;
             }
             // Another controller may have the data that this one lacks.
@@ -153,7 +153,7 @@ async fn say(
 
 impl Catalog {
     /// Returns requests for all followed functions, for a controller that does not know them yet.
-    pub(super) fn all_wanted(&self) -> Vec<pb::FollowRequest> {
+    pub(super) fn full_subscription_requests(&self) -> Vec<pb::FollowRequest> {
         let mut state = self.write();
         state.to_follow.clear();
         state.to_leave.clear();
@@ -174,7 +174,7 @@ impl Catalog {
     }
 
     /// Returns requests for the changes in the followed functions.
-    pub(super) fn newly_wanted(&self) -> Vec<pb::FollowRequest> {
+    pub(super) fn subscription_change_requests(&self) -> Vec<pb::FollowRequest> {
         let mut state = self.write();
         let mut leave = std::mem::take(&mut state.to_leave);
         let mut follow = std::mem::take(&mut state.to_follow);

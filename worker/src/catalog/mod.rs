@@ -26,7 +26,7 @@ use tokio::sync::Notify;
 use tracing::warn;
 
 pub(crate) use follow::run as follow;
-use requested::Requested;
+use requested::SandboxSettings;
 pub(crate) use roles::RoleCredentials;
 
 /// The number of functions to keep, with documents of a few kilobytes each. Above it, functions
@@ -43,17 +43,17 @@ const BEHIND: Duration = Duration::from_millis(400);
 
 /// A version that can run here.
 #[derive(Debug)]
-pub(crate) struct Runnable {
+pub(crate) struct RunnableVersion {
     pub(crate) version: Arc<FunctionVersion>,
     /// The permit pools that its invocations use.
     pub(crate) pools: Pools,
     /// The sandbox settings requested in its function's tags.
-    pub(crate) requested: Requested,
+    pub(crate) requested: SandboxSettings,
     /// Whether each tenant has its own sandboxes.
     isolates_tenants: bool,
 }
 
-impl Runnable {
+impl RunnableVersion {
     /// Whether sandboxes with this key are allowed. If the function isolates tenants, the key must
     /// name a tenant. Otherwise it must not. This holds for every request of a gateway.
     pub(crate) fn may_serve(&self, key: &VersionKey) -> bool {
@@ -78,8 +78,8 @@ pub(crate) struct Catalog {
 
 #[derive(Debug, Default)]
 struct State {
-    runnable: HashMap<VersionKey, Arc<Runnable>>,
-    functions: HashMap<FunctionKey, Known>,
+    runnable: HashMap<VersionKey, Arc<RunnableVersion>>,
+    functions: HashMap<FunctionKey, CatalogEntry>,
     /// The changes that the followed controller does not know yet.
     to_follow: Vec<FunctionKey>,
     to_leave: Vec<FunctionKey>,
@@ -87,7 +87,7 @@ struct State {
 
 /// A function that is followed.
 #[derive(Debug, Default)]
-struct Known {
+struct CatalogEntry {
     /// The keys of its current versions. `before` has the keys of the previous generation, which
     /// gateways may still request.
     now: Vec<VersionKey>,
@@ -125,14 +125,17 @@ impl Catalog {
     }
 
     /// Returns the version. The key's tenant does not matter.
-    pub(crate) fn find(&self, key: &VersionKey) -> Option<Arc<Runnable>> {
+    pub(crate) fn find(&self, key: &VersionKey) -> Option<Arc<RunnableVersion>> {
         let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
         state.runnable.get(&*key.without_tenant()).cloned()
     }
 
     /// Returns the version of a provisioned concurrency pool. An unknown function is followed from
     /// now on, and arrives soon.
-    pub(crate) fn find_provisioned(&self, pool: &PoolKey) -> Option<(VersionKey, Arc<Runnable>)> {
+    pub(crate) fn find_provisioned(
+        &self,
+        pool: &PoolKey,
+    ) -> Option<(VersionKey, Arc<RunnableVersion>)> {
         let name = (pool.account.clone(), pool.function.clone()?);
         let version = Version::Number(pool.provisioned?);
         let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
@@ -143,7 +146,7 @@ impl Catalog {
             return Some((key.clone(), Arc::clone(runnable)));
         }
         drop(state);
-        self.want(name);
+        self.subscribe(name);
         None
     }
 
@@ -160,7 +163,7 @@ impl Catalog {
     }
 
     /// Follows a function from now on, because it is needed.
-    pub(crate) fn want(&self, function: FunctionKey) {
+    pub(crate) fn subscribe(&self, function: FunctionKey) {
         let now = MonotonicMs(self.clock.monotonic_ms());
         let mut state = self.write();
         if let Some(known) = state.functions.get_mut(&function) {
@@ -171,9 +174,9 @@ impl Catalog {
             return;
         }
         state.to_follow.push(function.clone());
-        let known = Known {
+        let known = CatalogEntry {
             wanted_at: now,
-            ..Known::default()
+            ..CatalogEntry::default()
         };
         state.functions.insert(function, known);
         drop(state);
@@ -186,8 +189,8 @@ impl Catalog {
         &self,
         key: &VersionKey,
         limit: Duration,
-    ) -> Option<Arc<Runnable>> {
-        self.want(function_of(key));
+    ) -> Option<Arc<RunnableVersion>> {
+        self.subscribe(function_of(key));
         let waiting = async {
             loop {
                 // The listener must exist before the lookup, so that no signal is missed.
@@ -218,7 +221,7 @@ impl Catalog {
     pub(crate) fn trim(&self, running: impl FnOnce() -> HashSet<FunctionKey>) {
         let now = MonotonicMs(self.clock.monotonic_ms());
         let mut state = self.write();
-        let is_absent = |known: &Known| {
+        let is_absent = |known: &CatalogEntry| {
             known.is_answered && known.now.is_empty() && now.since(known.wanted_at) >= ABSENT_MS
         };
         let functions = state.functions.iter();
@@ -259,16 +262,16 @@ impl Catalog {
         let mut state = self.write();
         for bytes in &update.functions {
             match decode_function(bytes) {
-                Ok(function) => state.take(&function, bytes),
+                Ok(function) => state.apply_document(&function, bytes),
                 Err(error) => warn!(%error, "a function in the catalog was skipped"),
             }
         }
         for role in &update.roles {
-            state.take_role(role);
+            state.store_role(role);
         }
         for absent in &update.absent {
             if let (Ok(account), Ok(name)) = (absent.account.parse(), absent.name.parse()) {
-                state.take_absence(&(account, name), update.index);
+                state.apply_not_found(&(account, name), update.index);
             }
         }
         drop(state);
@@ -279,7 +282,7 @@ impl Catalog {
 impl State {
     /// Applies a document as it was sent. A document has no effect if its function was dropped in
     /// the meantime, or if newer data is known.
-    fn take(&mut self, function: &Function, bytes: &[u8]) {
+    fn apply_document(&mut self, function: &Function, bytes: &[u8]) {
         let name = (function.account.clone(), function.name.clone());
         let known = self.functions.get(&name);
         if known.is_some_and(|known| known.last_change <= function.last_change()) {
@@ -295,7 +298,7 @@ impl State {
 
     /// Records that a controller with the log up to `index` does not know the function. This has no
     /// effect if the controller is behind.
-    fn take_absence(&mut self, name: &FunctionKey, index: u64) {
+    fn apply_not_found(&mut self, name: &FunctionKey, index: u64) {
         let Some(known) = self.functions.get_mut(name) else {
             return;
         };
@@ -311,7 +314,7 @@ impl State {
         let versions = std::iter::once(&function.latest)
             .chain(&function.serving)
             .chain(published);
-        let requested = Requested::of(&function.tags);
+        let requested = SandboxSettings::of(&function.tags);
         let mut now: Vec<VersionKey> = Vec::new();
         for version in versions {
             let key = function.version_key(version);
@@ -339,7 +342,7 @@ impl State {
         // The pools may have changed for the previous generation as well.
         for key in &known.before {
             if let Some(old) = self.runnable.get_mut(key) {
-                *old = Arc::new(Runnable {
+                *old = Arc::new(RunnableVersion {
                     version: Arc::clone(&old.version),
                     pools: function.pools(key.version),
                     requested: requested.clone(),
@@ -359,7 +362,7 @@ impl State {
         key: &VersionKey,
         version: &FunctionVersion,
         pools: Pools,
-        requested: &Requested,
+        requested: &SandboxSettings,
     ) {
         let mut version = Cow::Borrowed(version);
         if version.config.sealed_environment.is_some()
@@ -372,13 +375,13 @@ impl State {
                 .environment
                 .clone_from(&known.version.config.environment);
         }
-        let is_same = |known: &Arc<Runnable>| {
+        let is_same = |known: &Arc<RunnableVersion>| {
             known.pools == pools && known.requested == *requested && *known.version == *version
         };
         if self.runnable.get(key).is_some_and(is_same) {
             return;
         }
-        let runnable = Runnable {
+        let runnable = RunnableVersion {
             isolates_tenants: version.config.isolates_tenants(),
             version: Arc::new(version.into_owned()),
             pools,

@@ -12,7 +12,7 @@ const NETWORK_TAG: &str = "hearth:network";
 
 /// The settings for new sandboxes. Running sandboxes do not change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Requested {
+pub(crate) struct SandboxSettings {
     /// The name of the sandbox driver. `None` means the default driver.
     pub(crate) driver: Option<String>,
     /// Whether the sandbox has no network but the loopback device.
@@ -21,7 +21,7 @@ pub(crate) struct Requested {
     pub(crate) mistake: Option<String>,
 }
 
-impl Requested {
+impl SandboxSettings {
     pub(crate) fn of(tags: &BTreeMap<String, String>) -> Self {
         let network = tags.get(NETWORK_TAG).map(String::as_str);
         Self {
@@ -41,17 +41,20 @@ impl Requested {
 mod tests {
     use super::*;
 
-    fn of(tags: &[(&str, &str)]) -> Requested {
+    fn of(tags: &[(&str, &str)]) -> SandboxSettings {
         let tags = tags
             .iter()
             .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-        Requested::of(&tags.collect())
+        SandboxSettings::of(&tags.collect())
     }
 
     #[test]
     fn other_tags_ask_for_nothing() {
-        assert_eq!(of(&[("team", "isolated")]), Requested::default());
-        assert_eq!(of(&[("hearth:network", "default")]), Requested::default());
+        assert_eq!(of(&[("team", "isolated")]), SandboxSettings::default());
+        assert_eq!(
+            of(&[("hearth:network", "default")]),
+            SandboxSettings::default()
+        );
     }
 
     #[test]

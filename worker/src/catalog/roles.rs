@@ -47,7 +47,7 @@ impl Catalog {
 impl State {
     /// Stores the credentials of a role. They are useless if the function was dropped in the
     /// meantime.
-    pub(super) fn take_role(&mut self, received: &pb::RoleCredentials) {
+    pub(super) fn store_role(&mut self, received: &pb::RoleCredentials) {
         let Some(known) = received
             .function
             .as_ref()

@@ -25,9 +25,9 @@ fn catalog() -> (Catalog, Arc<ManualClock>) {
 }
 
 /// Returns a catalog that follows `f`.
-fn wanting() -> Catalog {
+fn subscribed_catalog() -> Catalog {
     let (catalog, _) = catalog();
-    catalog.want(function_of(&version("f", 1).0));
+    catalog.subscribe(function_of(&version("f", 1).0));
     catalog
 }
 
@@ -38,7 +38,7 @@ fn at(name: &str, generation: u64) -> (VersionKey, Function) {
 
 #[test]
 fn the_generation_before_stays_and_the_one_before_it_goes() {
-    let catalog = wanting();
+    let catalog = subscribed_catalog();
     let keys: Vec<VersionKey> = (1..=3)
         .map(|generation| {
             let (key, function) = at("f", generation);
@@ -52,7 +52,7 @@ fn the_generation_before_stays_and_the_one_before_it_goes() {
 
 #[test]
 fn a_reservation_moves_all_generations_to_the_functions_own_pool() {
-    let catalog = wanting();
+    let catalog = subscribed_catalog();
     let (old, function) = at("f", 1);
     catalog.put(&function);
     let (new, mut function) = at("f", 2);
@@ -66,7 +66,7 @@ fn a_reservation_moves_all_generations_to_the_functions_own_pool() {
 
 #[test]
 fn functions_that_were_not_requested_are_not_kept() {
-    let catalog = wanting();
+    let catalog = subscribed_catalog();
     let (key, function) = at("other", 1);
     catalog.apply(&update(1, &[function], &[]));
     assert!(!catalog.contains(&key));
@@ -74,7 +74,7 @@ fn functions_that_were_not_requested_are_not_kept() {
 
 #[test]
 fn a_controller_that_is_behind_takes_nothing_back() {
-    let catalog = wanting();
+    let catalog = subscribed_catalog();
     let (old, older) = at("f", 4);
     let (new, newer) = at("f", 5);
     catalog.apply(&update(5, &[newer], &[]));
@@ -87,7 +87,7 @@ fn a_controller_that_is_behind_takes_nothing_back() {
 
 #[test]
 fn variables_that_are_known_stay_while_a_controller_lacks_their_key() {
-    let catalog = wanting();
+    let catalog = subscribed_catalog();
     let (key, opened) = at("f", 1);
     let mut sealed = opened.clone();
     sealed.latest.config.sealed_environment = Some("x".into());
@@ -108,13 +108,13 @@ async fn a_wait_for_a_version_ends_with_its_document() {
     let second = Duration::from_secs(60);
     let mut waiting = std::pin::pin!(catalog.wait_for(&key, second));
     assert!(futures::poll!(waiting.as_mut()).is_pending());
-    let asked = catalog.newly_wanted();
-    assert_eq!(asked[0].follow[0].key.as_ref().unwrap().name, "f");
+    let request = catalog.subscription_change_requests();
+    assert_eq!(request[0].follow[0].key.as_ref().unwrap().name, "f");
     catalog.apply(&update(2, &[at("f", 2).1], &[]));
     assert!(futures::poll!(waiting.as_mut()).is_pending());
     catalog.apply(&update(3, &[function], &[]));
     assert_eq!(waiting.await.unwrap().version.generation, 3);
-    let known = catalog.all_wanted();
+    let known = catalog.full_subscription_requests();
     assert_eq!(known[0].follow[0].digest.len(), 32, "not sent again");
 }
 
@@ -124,21 +124,21 @@ fn the_longest_unused_functions_that_run_nothing_are_let_go() {
     let keys: Vec<VersionKey> = (0..FUNCTIONS_MAX + 3)
         .map(|n| {
             let (key, function) = at(&format!("f{n}"), 1);
-            catalog.want(function_of(&key));
+            catalog.subscribe(function_of(&key));
             catalog.apply(&update(1, &[function], &[]));
             clock.advance_ms(1);
             key
         })
         .collect();
-    catalog.want(function_of(&keys[1]));
-    catalog.newly_wanted();
+    catalog.subscribe(function_of(&keys[1]));
+    catalog.subscription_change_requests();
     catalog.trim(|| HashSet::from([function_of(&keys[2])]));
     let dropped: Vec<usize> = (0..keys.len())
         .filter(|n| !catalog.contains(&keys[*n]))
         .collect();
     assert_eq!(dropped, [0, 3, 4]);
-    catalog.want(function_of(&keys[3]));
-    let said = catalog.newly_wanted();
+    catalog.subscribe(function_of(&keys[3]));
+    let said = catalog.subscription_change_requests();
     let (left, followed) = (&said[0].leave, &said[1].follow);
     assert_eq!((left.len(), followed.len()), (2, 1));
     assert!(
@@ -150,13 +150,13 @@ fn the_longest_unused_functions_that_run_nothing_are_let_go() {
 #[test]
 fn a_function_that_does_not_exist_is_followed_for_a_while_only() {
     let (catalog, clock) = catalog();
-    catalog.want(function_of(&version("f", 1).0));
+    catalog.subscribe(function_of(&version("f", 1).0));
     catalog.apply(&update(1, &[], &["f"]));
     catalog.trim(HashSet::new);
-    assert_eq!(catalog.all_wanted()[0].follow.len(), 1);
+    assert_eq!(catalog.full_subscription_requests()[0].follow.len(), 1);
     clock.advance_ms(ABSENT_MS);
     catalog.trim(HashSet::new);
-    assert!(catalog.all_wanted().is_empty());
+    assert!(catalog.full_subscription_requests().is_empty());
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn a_published_version_uses_its_provisioned_pool_first() {
     use hearth_core::function::State;
     use hearth_core::versions::{ProvisionedConcurrency, PublishedVersion};
 
-    let catalog = wanting();
+    let catalog = subscribed_catalog();
     let (_, mut function) = at("f", 7);
     let mut snapshot = function.latest.clone();
     (snapshot.version, snapshot.generation) = (Version::Number(1), 5);

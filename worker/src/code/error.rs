@@ -60,7 +60,7 @@ impl CodeError {
     /// Returns AWS's reason code, and whether another worker would return the same error.
     pub(crate) fn reason_code(&self) -> (&'static str, bool) {
         match self {
-            Self::Unpack { source, .. } if source.is_archive_fault() => {
+            Self::Unpack { source, .. } if source.is_caused_by_archive() => {
                 ("InvalidZipFileException", true)
             }
             Self::Registry(error) => match error {
@@ -75,7 +75,7 @@ impl CodeError {
                 | RegistryError::Credentials { .. }
                 | RegistryError::Disk { .. } => ("InternalError", false),
             },
-            Self::Image { source, .. } if source.is_image_fault() => ("InvalidImage", true),
+            Self::Image { source, .. } if source.is_caused_by_image() => ("InvalidImage", true),
             Self::Part(part) => part.reason_code(),
             Self::Fetch { .. } | Self::Unpack { .. } | Self::Image { .. } | Self::Disk { .. } => {
                 ("InternalError", false)
@@ -90,7 +90,7 @@ impl CodeError {
             Self::Registry(error) if !matches!(error, RegistryError::Disk { .. }) => {
                 error.to_string()
             }
-            Self::Image { source, .. } if source.is_image_fault() => source.to_string(),
+            Self::Image { source, .. } if source.is_caused_by_image() => source.to_string(),
             Self::Part(part) => part.user_message(),
             // For an archive, the second of two errors names the problem. For a disk error, the
             // paths are for the operator and the last cause is for the user.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use hearth_core::function::CodeRef;
 use hearth_core::ids::Digest;
 use hearth_core::image::{Descriptor, Reference};
-use hearth_node::{Seams, blocking};
+use hearth_node::{NodeEnv, blocking};
 use hearth_oci_registry::{Image, Registry};
 use hearth_proto::internal::v1 as pb;
 use pb::blob_peer_client::BlobPeerClient;
@@ -35,15 +35,15 @@ const CHUNK_MAX_BYTES: usize = 1 << 20;
 
 /// The source of packages (the controllers) and of images (the registries).
 #[derive(Debug)]
-pub(crate) struct FromControllers {
+pub(crate) struct RemotePackageSource {
     pub(crate) controllers: Controllers,
     pub(crate) cluster_id: String,
-    pub(crate) seams: Seams,
+    pub(crate) seams: NodeEnv,
     pub(crate) registry: Registry,
 }
 
 #[async_trait]
-impl PackageSource for FromControllers {
+impl PackageSource for RemotePackageSource {
     async fn fetch(&self, code: &CodeRef, file: &Path) -> Result<(), CodeError> {
         let mut reasons = Vec::new();
         for round in 0..ROUNDS {
@@ -56,11 +56,11 @@ impl PackageSource for FromControllers {
             for controller in self.controllers.in_random_order(&self.seams) {
                 match self.fetch_from(&controller, code, file).await {
                     Ok(()) => return Ok(()),
-                    Err(Failure::Peer(reason)) => {
+                    Err(FetchFailure::Peer(reason)) => {
                         debug!(%controller, reason, "a code package could not be fetched");
                         reasons.push(format!("{controller}: {reason}"));
                     }
-                    Err(Failure::Own(error)) => return Err(error),
+                    Err(FetchFailure::Own(error)) => return Err(error),
                 }
             }
         }
@@ -88,7 +88,7 @@ impl PackageSource for FromControllers {
     }
 }
 
-enum Failure {
+enum FetchFailure {
     /// The controller failed. Another controller may succeed.
     Peer(String),
     /// The disk of this worker failed.
@@ -106,12 +106,17 @@ async fn write(mut file: File, data: Bytes) -> io::Result<File> {
     written.unwrap_or_else(|ended| Err(io::Error::other(ended)))
 }
 
-impl FromControllers {
-    async fn fetch_from(&self, addr: &str, code: &CodeRef, path: &Path) -> Result<(), Failure> {
-        let peer = |status: &dyn std::fmt::Display| Failure::Peer(status.to_string());
+impl RemotePackageSource {
+    async fn fetch_from(
+        &self,
+        addr: &str,
+        code: &CodeRef,
+        path: &Path,
+    ) -> Result<(), FetchFailure> {
+        let peer = |status: &dyn std::fmt::Display| FetchFailure::Peer(status.to_string());
         let own = |source| {
             let path = path.to_owned();
-            Failure::Own(CodeError::Disk { path, source })
+            FetchFailure::Own(CodeError::Disk { path, source })
         };
         let channel = self.controllers.channel(addr).map_err(|e| peer(&e))?;
         let mut client = BlobPeerClient::new(channel).max_decoding_message_size(CHUNK_MAX_BYTES);

@@ -33,7 +33,7 @@ use crate::metrics::WorkerMetrics;
 pub use error::CodeError;
 pub(crate) use error::causes;
 use evicted::remove_all;
-use size::Size;
+use size::TreeSize;
 use unpack::UnpackLimits;
 
 /// The staging directory. Its old contents are removed at startup.
@@ -75,7 +75,7 @@ pub(crate) trait PackageSource: Send + Sync + std::fmt::Debug {
     ) -> Result<(), CodeError>;
 }
 
-type Making = Shared<BoxFuture<'static, Result<Arc<CodeDir>, Arc<CodeError>>>>;
+type SharedBuild = Shared<BoxFuture<'static, Result<Arc<CodeDir>, Arc<CodeError>>>>;
 
 /// The cache of unpacked code.
 #[derive(Debug)]
@@ -101,9 +101,9 @@ struct State {
     /// The finished trees by key. Every sandbox start takes this lock, so no disk access happens
     /// under it. A tree is renamed into place before it is added here, and moved away after it is
     /// removed from here.
-    ready: HashMap<Digest, Entry>,
+    ready: HashMap<Digest, CacheEntry>,
     /// The builds in progress, by task key.
-    making: HashMap<Digest, Making>,
+    making: HashMap<Digest, SharedBuild>,
     bytes: u64,
     /// The number of uses so far. The entry with the smallest value is the least recently used.
     uses: u64,
@@ -119,7 +119,7 @@ impl std::fmt::Debug for State {
     }
 }
 
-struct Entry {
+struct CacheEntry {
     code: Arc<CodeDir>,
     used: u64,
 }
@@ -150,7 +150,7 @@ impl CodeStore {
             };
             next = next.max(number.saturating_add(1));
             if let Ok(digest) = key.parse() {
-                match Size::of(&path) {
+                match TreeSize::measure(&path) {
                     Ok(size) => {
                         let code = Arc::new(CodeDir::new(path, size));
                         useless.extend(state.insert(digest, code));
@@ -158,7 +158,7 @@ impl CodeStore {
                     // The code is fetched again under another name.
                     Err(error) => warn!(?path, %error, "a damaged code directory is ignored"),
                 }
-            } else if let Some(key) = image::key_of(key) {
+            } else if let Some(key) = image::key_from_dir_name(key) {
                 images.push((key, path));
             }
         }
@@ -177,7 +177,7 @@ impl CodeStore {
             assembling: Semaphore::new(image::ASSEMBLED_AT_A_TIME),
             state: Mutex::new(state),
         };
-        remove_all(&store.with_graves(useless));
+        remove_all(&store.with_removal_paths(useless));
         store.shrink(0);
         Ok(Arc::new(store))
     }
@@ -278,7 +278,7 @@ impl CodeStore {
         let mut state = self.state();
         if let Some(ready) = state.use_ready(digest) {
             drop(state);
-            remove_all(&self.with_graves(vec![dir.path]));
+            remove_all(&self.with_removal_paths(vec![dir.path]));
             return Ok(ready);
         }
         let dir = Arc::new(dir);
@@ -288,7 +288,7 @@ impl CodeStore {
 
     /// Gives each unused tree a unique path in the staging directory, where it is removed. The same
     /// key may be there more than once.
-    fn with_graves(&self, trees: Vec<PathBuf>) -> Vec<(PathBuf, PathBuf)> {
+    fn with_removal_paths(&self, trees: Vec<PathBuf>) -> Vec<(PathBuf, PathBuf)> {
         let with_grave = |tree| (tree, self.new_file());
         trees.into_iter().map(with_grave).collect()
     }
@@ -305,11 +305,11 @@ impl CodeStore {
         let _place = place(&self.archives, digest).await?;
         self.shrink(code.size_bytes);
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let making = Workplace::new(self.dir.join(MAKING), number);
+        let making = StagingArea::new(self.dir.join(MAKING), number);
         self.source.fetch(code, &making.archive).await?;
         let this = Arc::clone(self);
         let unpack = move || making.unpack(&this, digest);
-        in_place(&self.unpacking_archives, digest, unpack).await
+        run_in_slot(&self.unpacking_archives, digest, unpack).await
     }
 
     async fn merge(
@@ -318,10 +318,10 @@ impl CodeStore {
         layers: Vec<Arc<CodeDir>>,
     ) -> Result<Arc<CodeDir>, CodeError> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let making = Workplace::new(self.dir.join(MAKING), number);
+        let making = StagingArea::new(self.dir.join(MAKING), number);
         let this = Arc::clone(self);
         let merge = move || making.merge(&this, digest, &layers);
-        in_place(&self.unpacking_archives, digest, merge).await
+        run_in_slot(&self.unpacking_archives, digest, merge).await
     }
 
     /// Records that a tree has grown. The caller uses the tree, so it is not evicted.
@@ -349,7 +349,7 @@ impl CodeStore {
             .set(i64::try_from(state.bytes).unwrap_or(i64::MAX));
         drop(state);
         if !evicted.is_empty() {
-            let evicted = self.with_graves(evicted);
+            let evicted = self.with_removal_paths(evicted);
             // Removing large trees is slow.
             tokio::spawn(hearth_node::blocking::run(move || remove_all(&evicted)));
         }
@@ -366,7 +366,7 @@ async fn place(places: &Semaphore, digest: Digest) -> Result<SemaphorePermit<'_>
 
 /// Runs CPU- and disk-heavy work in one of the `places` slots. Waiting for a registry or a
 /// controller holds no slot, so a slow one does not delay the unpacking of other packages.
-async fn in_place(
+async fn run_in_slot(
     places: &Semaphore,
     digest: Digest,
     work: impl FnOnce() -> Result<Arc<CodeDir>, CodeError> + Send + 'static,
@@ -382,7 +382,7 @@ async fn in_place(
 }
 
 impl CodeDir {
-    fn new(path: PathBuf, size: Size) -> Self {
+    fn new(path: PathBuf, size: TreeSize) -> Self {
         Self {
             path,
             bytes: AtomicU64::new(size.disk),
@@ -420,7 +420,7 @@ impl State {
         self.uses += 1;
         self.bytes += code.bytes.load(Ordering::Relaxed);
         let used = self.uses;
-        let old = self.ready.insert(digest, Entry { code, used })?;
+        let old = self.ready.insert(digest, CacheEntry { code, used })?;
         self.bytes -= old.code.bytes.load(Ordering::Relaxed);
         Some(old.code.path.clone())
     }
@@ -441,12 +441,12 @@ impl State {
 
 /// The temporary files of a package being processed. All are removed in any case, except for the
 /// finished tree.
-struct Workplace {
+struct StagingArea {
     archive: PathBuf,
     tree: PathBuf,
 }
 
-impl Workplace {
+impl StagingArea {
     fn new(dir: PathBuf, number: u64) -> Self {
         Self {
             archive: dir.join(format!("{number}.zip")),
@@ -477,7 +477,7 @@ impl Workplace {
 
     /// Finishes a tree that has its digest as its name.
     fn finish(&self, store: &CodeStore, digest: Digest) -> Result<Arc<CodeDir>, CodeError> {
-        let size = Size::of(&self.tree).map_err(disk(&self.tree))?;
+        let size = TreeSize::measure(&self.tree).map_err(disk(&self.tree))?;
         let path = store.dir.join(digest.to_string());
         self.keep_in(store, digest, CodeDir::new(path, size))
     }
@@ -493,7 +493,7 @@ impl Workplace {
     }
 }
 
-impl Drop for Workplace {
+impl Drop for StagingArea {
     fn drop(&mut self) {
         // Either may be absent, because it was not created yet or was renamed.
         let _ = fs::remove_file(&self.archive);

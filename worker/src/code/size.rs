@@ -10,29 +10,29 @@ use std::path::Path;
 /// as one block too, because it uses an inode and a name, which are also limited.
 const BLOCK_BYTES: u64 = 4_096;
 
-/// The size of a tree, see [`Size::of`].
+/// The size of a tree, see [`TreeSize::measure`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Size {
+pub(crate) struct TreeSize {
     /// The bytes in files.
     pub(crate) content: u64,
     /// The bytes on the disk, for entries of all kinds.
     pub(crate) disk: u64,
 }
 
-impl Size {
+impl TreeSize {
     /// Returns the size of a tree. A file counts once, even if it has several hard links.
-    pub(crate) fn of(root: &Path) -> io::Result<Self> {
-        Walk::over(root, |found, _| found == 1)
+    pub(crate) fn measure(root: &Path) -> io::Result<Self> {
+        SizeWalker::over(root, |found, _| found == 1)
     }
 
     /// Returns the size of a tree without the files that also have hard links elsewhere.
-    pub(crate) fn of_own(root: &Path) -> io::Result<Self> {
-        Walk::over(root, |found, all| found == all)
+    pub(crate) fn measure_exclusive(root: &Path) -> io::Result<Self> {
+        SizeWalker::over(root, |found, all| found == all)
     }
 }
 
-struct Walk {
-    size: Size,
+struct SizeWalker {
+    size: TreeSize,
     /// The number of hard links found so far for each inode with several hard links.
     found: HashMap<u64, u64>,
     /// Whether to count a file now, given the number of its hard links found so far and their
@@ -40,10 +40,10 @@ struct Walk {
     counts: fn(u64, u64) -> bool,
 }
 
-impl Walk {
-    fn over(root: &Path, counts: fn(u64, u64) -> bool) -> io::Result<Size> {
+impl SizeWalker {
+    fn over(root: &Path, counts: fn(u64, u64) -> bool) -> io::Result<TreeSize> {
         let mut walk = Self {
-            size: Size {
+            size: TreeSize {
                 content: 0,
                 disk: BLOCK_BYTES,
             },
@@ -97,11 +97,14 @@ mod tests {
         for name in ["shared", "directory/shared"] {
             fs::hard_link(&other, tree.join(name)).unwrap();
         }
-        let size = |content, blocks| Size {
+        let size = |content, blocks| TreeSize {
             content,
             disk: blocks * BLOCK_BYTES,
         };
-        assert_eq!(Size::of(&tree).unwrap(), size(15_000, 4 + 2 + 3));
-        assert_eq!(Size::of_own(&tree).unwrap(), size(5_000, 4 + 2));
+        assert_eq!(TreeSize::measure(&tree).unwrap(), size(15_000, 4 + 2 + 3));
+        assert_eq!(
+            TreeSize::measure_exclusive(&tree).unwrap(),
+            size(5_000, 4 + 2)
+        );
     }
 }

@@ -6,18 +6,18 @@ use std::sync::atomic::Ordering;
 use hearth_node::metrics::Metrics;
 
 use super::*;
-use crate::test_support::{Packages, code_of, zip_of};
+use crate::test_support::{FakePackageSource, code_of, zip_of};
 
 struct Fixture {
     dir: tempfile::TempDir,
-    packages: Arc<Packages>,
+    packages: Arc<FakePackageSource>,
 }
 
 impl Fixture {
     fn new(archives: &[Vec<u8>]) -> Self {
         Self {
             dir: tempfile::tempdir().unwrap(),
-            packages: Arc::new(Packages::of(archives)),
+            packages: Arc::new(FakePackageSource::of(archives)),
         }
     }
 
@@ -96,10 +96,10 @@ async fn a_tree_is_named_by_its_key_alone_unless_that_name_is_taken() {
         let evicted = store.state().remove_oldest_unused().unwrap();
         let new = store.ensure(&code).await.unwrap().path.clone();
         assert_ne!(new, plain, "the disk still has the one before");
-        remove_all(&store.with_graves(vec![evicted]));
+        remove_all(&store.with_removal_paths(vec![evicted]));
         assert!(new.exists() && !plain.exists());
         let evicted = store.state().remove_oldest_unused().unwrap();
-        remove_all(&store.with_graves(vec![evicted]));
+        remove_all(&store.with_removal_paths(vec![evicted]));
     }
     // An empty tree is a tree too.
     let new = store.new_file();

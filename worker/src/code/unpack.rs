@@ -90,7 +90,7 @@ pub enum UnpackError {
 
 impl UnpackError {
     /// Whether the archive caused the error. Then every other worker will fail too.
-    pub(crate) fn is_archive_fault(&self) -> bool {
+    pub(crate) fn is_caused_by_archive(&self) -> bool {
         !matches!(self, Self::Disk { .. })
     }
 }
@@ -167,12 +167,12 @@ fn modified(field: &ExtraField) -> Option<SystemTime> {
 /// Returns the entry's path below the root. Absolute paths, `..` and NUL are rejected, as are empty
 /// paths except for the root itself.
 fn clean_path(name: &str) -> Result<PathBuf, UnpackError> {
-    let refuse = |rule| UnpackError::Entry {
+    let reject = |rule| UnpackError::Entry {
         name: name.to_owned(),
         rule,
     };
     if name.contains('\0') {
-        return Err(refuse("has a NUL byte in its name"));
+        return Err(reject("has a NUL byte in its name"));
     }
     if name.len() > PATH_MAX_BYTES {
         let name = format!("{}...", name.chars().take(64).collect::<String>());
@@ -183,18 +183,18 @@ fn clean_path(name: &str) -> Result<PathBuf, UnpackError> {
     for component in Path::new(name).components() {
         match component {
             Component::Normal(part) if part.len() > NAME_MAX_BYTES => {
-                return Err(refuse("has too long a name in its path"));
+                return Err(reject("has too long a name in its path"));
             }
             Component::Normal(part) => path.push(part),
             Component::CurDir => {}
             Component::RootDir | Component::Prefix(_) => {
-                return Err(refuse("has an absolute path"));
+                return Err(reject("has an absolute path"));
             }
-            Component::ParentDir => return Err(refuse("leads out of the package")),
+            Component::ParentDir => return Err(reject("leads out of the package")),
         }
     }
     if path.components().count() > DEPTH_MAX {
-        return Err(refuse("lies too deep"));
+        return Err(reject("lies too deep"));
     }
     Ok(path)
 }
@@ -286,7 +286,7 @@ impl Unpacker<'_> {
         path: PathBuf,
         content: &mut impl Read,
     ) -> Result<(), UnpackError> {
-        let refuse = |rule| UnpackError::Entry {
+        let reject = |rule| UnpackError::Entry {
             name: name.to_owned(),
             rule,
         };
@@ -296,12 +296,12 @@ impl Unpacker<'_> {
             .read_to_string(&mut target)
             .map_err(|e| UnpackError::Archive(e.to_string()))?;
         if target.is_empty() || target.contains('\0') || target.len() as u64 > LINK_TARGET_MAX {
-            return Err(refuse("is a symbolic link without a usable target"));
+            return Err(reject("is a symbolic link without a usable target"));
         }
         let target = PathBuf::from(target);
         self.link_bytes += path.as_os_str().len() + target.as_os_str().len();
         if self.link_bytes > LINKS_MAX_BYTES {
-            return Err(refuse("is one symbolic link too many"));
+            return Err(reject("is one symbolic link too many"));
         }
         self.links.push((path, target));
         Ok(())

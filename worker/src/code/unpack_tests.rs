@@ -8,25 +8,25 @@ use zip::write::SimpleFileOptions;
 
 use super::*;
 
-enum Item<'a> {
+enum ZipEntry<'a> {
     File(&'a str, u32, &'a [u8]),
     Link(&'a str, &'a str),
     Dir(&'a str),
 }
 
-fn archive(items: &[Item<'_>]) -> Vec<u8> {
+fn archive(items: &[ZipEntry<'_>]) -> Vec<u8> {
     let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
     for item in items {
         match item {
-            Item::File(name, mode, content) => {
+            ZipEntry::File(name, mode, content) => {
                 let options = SimpleFileOptions::default().unix_permissions(*mode);
                 zip.start_file(*name, options).unwrap();
                 zip.write_all(content).unwrap();
             }
-            Item::Link(name, target) => zip
+            ZipEntry::Link(name, target) => zip
                 .add_symlink(*name, *target, SimpleFileOptions::default())
                 .unwrap(),
-            Item::Dir(name) => zip
+            ZipEntry::Dir(name) => zip
                 .add_directory(*name, SimpleFileOptions::default())
                 .unwrap(),
         }
@@ -34,7 +34,7 @@ fn archive(items: &[Item<'_>]) -> Vec<u8> {
     zip.finish().unwrap().into_inner()
 }
 
-fn run(items: &[Item<'_>]) -> (tempfile::TempDir, Result<(), UnpackError>) {
+fn run(items: &[ZipEntry<'_>]) -> (tempfile::TempDir, Result<(), UnpackError>) {
     run_bytes(archive(items), UnpackLimits::default())
 }
 
@@ -49,10 +49,10 @@ fn run_bytes(bytes: Vec<u8>, limits: UnpackLimits) -> (tempfile::TempDir, Result
 #[test]
 fn a_package_keeps_content_and_execute_bits_and_is_readable() {
     let (dir, result) = run(&[
-        Item::File("app.py", 0o600, b"print(1)"),
-        Item::File("bin/tool", 0o4711, b"#!/bin/sh"),
-        Item::Dir("empty/"),
-        Item::Link("bin/alias", "../app.py"),
+        ZipEntry::File("app.py", 0o600, b"print(1)"),
+        ZipEntry::File("bin/tool", 0o4711, b"#!/bin/sh"),
+        ZipEntry::Dir("empty/"),
+        ZipEntry::Link("bin/alias", "../app.py"),
     ]);
     result.unwrap();
     let root = dir.path().join("root");
@@ -65,27 +65,27 @@ fn a_package_keeps_content_and_execute_bits_and_is_readable() {
 }
 
 #[test]
-fn entries_that_lead_out_are_refused_and_write_nothing_outside() {
+fn entries_that_lead_out_are_rejected_and_write_nothing_outside() {
     for items in [
-        &[Item::File("../evil", 0o644, b"x")][..],
-        &[Item::File("a/../../evil", 0o644, b"x")],
-        &[Item::File("/evil", 0o644, b"x")],
+        &[ZipEntry::File("../evil", 0o644, b"x")][..],
+        &[ZipEntry::File("a/../../evil", 0o644, b"x")],
+        &[ZipEntry::File("/evil", 0o644, b"x")],
         // This is a link, then a file through the link. The link is created last and finds a
         // directory there.
         &[
-            Item::Link("d", "elsewhere"),
-            Item::File("d/evil", 0o644, b"x"),
+            ZipEntry::Link("d", "elsewhere"),
+            ZipEntry::File("d/evil", 0o644, b"x"),
         ],
         // This is a link through a link.
         &[
-            Item::Link("p/q/a", "../../.."),
-            Item::Link("p/q/a/evil", "x"),
+            ZipEntry::Link("p/q/a", "../../.."),
+            ZipEntry::Link("p/q/a/evil", "x"),
         ],
-        &[Item::File("f", 0o644, b"x"), Item::Link("./f", "y")],
+        &[ZipEntry::File("f", 0o644, b"x"), ZipEntry::Link("./f", "y")],
     ] {
         let (dir, result) = run(items);
         let error = result.unwrap_err();
-        assert!(error.is_archive_fault(), "{error}");
+        assert!(error.is_caused_by_archive(), "{error}");
         assert!(!dir.path().join("evil").exists());
     }
 }
@@ -97,7 +97,7 @@ fn links_lead_where_they_do_inside_the_sandbox() {
         ("node_modules", "/opt/nodejs/node_modules"),
         ("a/b/l", "../../../evil"),
     ];
-    let (dir, result) = run(&links.map(|(name, target)| Item::Link(name, target)));
+    let (dir, result) = run(&links.map(|(name, target)| ZipEntry::Link(name, target)));
     result.unwrap();
     for (name, target) in links {
         let made = fs::read_link(dir.path().join("root").join(name)).unwrap();
@@ -109,7 +109,7 @@ fn links_lead_where_they_do_inside_the_sandbox() {
 fn the_package_is_open_to_the_functions_user_whatever_the_umask_was() {
     let root = tempfile::tempdir().unwrap();
     fs::set_permissions(root.path(), fs::Permissions::from_mode(0o700)).unwrap();
-    let bytes = archive(&[Item::File("f", 0o644, b"x")]);
+    let bytes = archive(&[ZipEntry::File("f", 0o644, b"x")]);
     unpack(Cursor::new(bytes), root.path(), UnpackLimits::default()).unwrap();
     let mode = fs::metadata(root.path()).unwrap().mode();
     assert_eq!(mode & 0o777, 0o755);
@@ -131,15 +131,18 @@ fn files_keep_their_times() {
 }
 
 #[test]
-fn a_file_under_a_file_is_refused() {
-    let (_dir, result) = run(&[Item::File("f", 0o644, b"x"), Item::File("f/g", 0o644, b"x")]);
-    assert!(result.unwrap_err().is_archive_fault());
+fn a_file_under_a_file_is_rejected() {
+    let (_dir, result) = run(&[
+        ZipEntry::File("f", 0o644, b"x"),
+        ZipEntry::File("f/g", 0o644, b"x"),
+    ]);
+    assert!(result.unwrap_err().is_caused_by_archive());
 }
 
 #[test]
 fn bombs_stop_at_the_limit() {
     let zeros = vec![0; 1 << 20];
-    let bytes = archive(&[Item::File("big", 0o644, &zeros)]);
+    let bytes = archive(&[ZipEntry::File("big", 0o644, &zeros)]);
     let limits = UnpackLimits {
         bytes: 1_000,
         entries: 10,
@@ -149,7 +152,10 @@ fn bombs_stop_at_the_limit() {
         Err(UnpackError::TooLarge(1_000))
     ));
     let names: Vec<String> = (0..11).map(|n| n.to_string()).collect();
-    let items: Vec<_> = names.iter().map(|n| Item::File(n, 0o644, b"")).collect();
+    let items: Vec<_> = names
+        .iter()
+        .map(|n| ZipEntry::File(n, 0o644, b""))
+        .collect();
     assert!(matches!(
         run_bytes(archive(&items), limits).1,
         Err(UnpackError::TooManyEntries(10))
@@ -158,7 +164,7 @@ fn bombs_stop_at_the_limit() {
 
 #[test]
 fn damage_is_the_archives_fault() {
-    let good = archive(&[Item::File("f", 0o644, &[7; 5_000])]);
+    let good = archive(&[ZipEntry::File("f", 0o644, &[7; 5_000])]);
     let mut flipped = good.clone();
     flipped[40] ^= 0xff;
     for bytes in [
@@ -168,7 +174,7 @@ fn damage_is_the_archives_fault() {
         flipped,
     ] {
         let error = run_bytes(bytes, UnpackLimits::default()).1.unwrap_err();
-        assert!(error.is_archive_fault(), "{error}");
+        assert!(error.is_caused_by_archive(), "{error}");
     }
 }
 
@@ -180,20 +186,25 @@ fn a_path_too_long_or_too_deep_is_an_error_of_the_archive() {
     let long_name = "n".repeat(256);
     let deep = format!("{}f", "d/".repeat(DEPTH_MAX));
     for name in [&deepest, &long_name, &deep] {
-        for item in [Item::File(name, 0o644, b""), Item::Link(name, "x")] {
+        for item in [ZipEntry::File(name, 0o644, b""), ZipEntry::Link(name, "x")] {
             let (_dir, result) = run(&[item]);
-            assert!(matches!(&result, Err(e @ UnpackError::Entry { .. }) if e.is_archive_fault()));
+            assert!(
+                matches!(&result, Err(e @ UnpackError::Entry { .. }) if e.is_caused_by_archive())
+            );
             assert!(result.unwrap_err().to_string().len() < 512);
         }
     }
     let fits = format!("{}f", "d/".repeat(DEPTH_MAX - 1));
-    run(&[Item::File(&fits, 0o644, b"x")]).1.unwrap();
+    run(&[ZipEntry::File(&fits, 0o644, b"x")]).1.unwrap();
 }
 
 #[test]
 fn directories_made_for_paths_are_bounded_too() {
     let names: Vec<String> = (0..3).map(|i| format!("{i}/a/b/c/f")).collect();
-    let items: Vec<_> = names.iter().map(|n| Item::File(n, 0o644, b"")).collect();
+    let items: Vec<_> = names
+        .iter()
+        .map(|n| ZipEntry::File(n, 0o644, b""))
+        .collect();
     let limits = UnpackLimits {
         bytes: 100,
         entries: 10,
@@ -208,9 +219,12 @@ fn links_take_a_bounded_part_of_the_memory() {
     let names: Vec<String> = (0..LINKS_MAX_BYTES / target.len() + 1)
         .map(|number| number.to_string())
         .collect();
-    let links: Vec<_> = names.iter().map(|name| Item::Link(name, &target)).collect();
+    let links: Vec<_> = names
+        .iter()
+        .map(|name| ZipEntry::Link(name, &target))
+        .collect();
     let (dir, result) = run(&links);
-    assert!(matches!(&result, Err(e @ UnpackError::Entry { .. }) if e.is_archive_fault()));
+    assert!(matches!(&result, Err(e @ UnpackError::Entry { .. }) if e.is_caused_by_archive()));
     let made = fs::read_dir(dir.path().join("root")).unwrap();
     assert_eq!(made.count(), 0);
 }

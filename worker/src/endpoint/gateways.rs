@@ -11,11 +11,11 @@ const TRIES_MAX: usize = 3;
 /// The gateways with a stream to this worker.
 #[derive(Debug, Default)]
 pub(super) struct Gateways {
-    table: Mutex<Table>,
+    table: Mutex<GatewayTable>,
 }
 
 #[derive(Debug, Default)]
-struct Table {
+struct GatewayTable {
     /// The address of each stream's gateway, by the number of the stream.
     addresses: BTreeMap<u64, Arc<str>>,
     /// The number of the next stream.
@@ -26,35 +26,35 @@ struct Table {
 
 /// The registration of one stream, removed when this value is dropped.
 #[derive(Debug)]
-pub(crate) struct Listed {
+pub(crate) struct GatewayRegistration {
     gateways: Arc<Gateways>,
     number: u64,
 }
 
-impl Drop for Listed {
+impl Drop for GatewayRegistration {
     fn drop(&mut self) {
         self.gateways.lock().addresses.remove(&self.number);
     }
 }
 
 impl Gateways {
-    fn lock(&self) -> MutexGuard<'_, Table> {
+    fn lock(&self) -> MutexGuard<'_, GatewayTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn list(self: &Arc<Self>, address: String) -> Listed {
+    pub(super) fn list(self: &Arc<Self>, address: String) -> GatewayRegistration {
         let mut table = self.lock();
         let number = table.next;
         table.next += 1;
         table.addresses.insert(number, address.into());
-        Listed {
+        GatewayRegistration {
             gateways: Arc::clone(self),
             number,
         }
     }
 
     /// Returns the addresses to try for the next connection, best first.
-    pub(super) fn in_turn(&self) -> Vec<Arc<str>> {
+    pub(super) fn candidates(&self) -> Vec<Arc<str>> {
         let mut table = self.lock();
         let first = table.turn;
         table.turn = first.wrapping_add(1);
@@ -75,7 +75,7 @@ impl Gateways {
 /// A loopback address refers to the gateway only on the gateway's own host. On another host it may
 /// be any service. A gateway on this host connects from loopback, or from the address to which it
 /// connects.
-pub(super) fn reachable(
+pub(super) fn reachable_address(
     advertised: &str,
     peer: Option<IpAddr>,
     own: Option<IpAddr>,
@@ -113,7 +113,7 @@ mod tests {
             ("g-1.gateways:9100", "10.0.0.6", Some("g-1.gateways:9100")),
             ("nonsense", "10.0.0.6", None),
         ] {
-            let found = reachable(advertised, peer.parse().ok(), own.parse().ok());
+            let found = reachable_address(advertised, peer.parse().ok(), own.parse().ok());
             assert_eq!(found.as_deref(), reached, "{advertised} from {peer}");
         }
     }
@@ -121,13 +121,15 @@ mod tests {
     #[test]
     fn connections_take_turns_with_the_gateways_that_are_there() {
         let gateways = Arc::new(Gateways::default());
-        assert!(gateways.in_turn().is_empty());
+        assert!(gateways.candidates().is_empty());
         let kept = ["a", "b"].map(|address| gateways.list(address.to_owned()));
-        let firsts: Vec<_> = (0..4).map(|_| gateways.in_turn()[0].to_string()).collect();
+        let firsts: Vec<_> = (0..4)
+            .map(|_| gateways.candidates()[0].to_string())
+            .collect();
         assert_eq!(firsts, ["b", "a", "b", "a"]);
-        assert_eq!(gateways.in_turn().len(), 2);
+        assert_eq!(gateways.candidates().len(), 2);
         let [_kept, dropped] = kept;
         drop(dropped);
-        assert_eq!(gateways.in_turn(), ["a".into()]);
+        assert_eq!(gateways.candidates(), ["a".into()]);
     }
 }

@@ -26,8 +26,8 @@ use tracing::{debug, warn};
 
 use crate::options::{EndpointUrl, Options};
 use crate::sandbox::driver::{CERTIFICATE, ENDPOINT_ADDRESS, RuntimeApiListener, RuntimeApiStream};
+pub(crate) use gateways::GatewayRegistration;
 use gateways::Gateways;
-pub(crate) use gateways::Listed;
 
 /// The maximum number of connections per sandbox. The limit is Hearth-specific. The SDK for
 /// JavaScript uses up to 50 for each client.
@@ -104,11 +104,16 @@ impl Endpoint {
 
     /// Registers a gateway that has opened a stream from `peer`. `advertised` is the client address
     /// that the gateway advertises. The gateway is deregistered when the result is dropped.
-    pub(crate) fn list(&self, advertised: &str, peer: Option<SocketAddr>) -> Option<Listed> {
+    pub(crate) fn register_gateway(
+        &self,
+        advertised: &str,
+        peer: Option<SocketAddr>,
+    ) -> Option<GatewayRegistration> {
         if self.url != EndpointUrl::Auto || advertised.is_empty() {
             return None;
         }
-        let Some(address) = gateways::reachable(advertised, peer.map(|peer| peer.ip()), self.own)
+        let Some(address) =
+            gateways::reachable_address(advertised, peer.map(|peer| peer.ip()), self.own)
         else {
             warn!(
                 address = advertised,
@@ -140,11 +145,11 @@ impl Endpoint {
         let mut connections = JoinSet::new();
         let mut accepted: io::Result<_> = Ok(first);
         while let Ok(inside) = accepted {
-            let place = self.place(&mut connections).await;
+            let place = self.acquire_slot(&mut connections).await;
             let endpoint = Arc::clone(&self);
             connections.spawn(async move {
                 let _place = place;
-                if let Err(error) = endpoint.pass(inside).await {
+                if let Err(error) = endpoint.relay_connection(inside).await {
                     debug!(%error, "a function's connection was closed");
                 }
             });
@@ -154,7 +159,7 @@ impl Endpoint {
     }
 
     /// Relays one connection to a gateway. Terminates TLS if the client uses it.
-    async fn pass(&self, mut inside: Box<dyn RuntimeApiStream>) -> io::Result<()> {
+    async fn relay_connection(&self, mut inside: Box<dyn RuntimeApiStream>) -> io::Result<()> {
         let mut first = [0; FIRST_BYTES];
         let reading = tokio::time::timeout(FIRST_LIMIT, inside.read(&mut first));
         let length = reading.await??;
@@ -179,7 +184,7 @@ impl Endpoint {
     }
 
     /// Waits until the sandbox may have one more connection.
-    async fn place(&self, connections: &mut JoinSet<()>) -> OwnedSemaphorePermit {
+    async fn acquire_slot(&self, connections: &mut JoinSet<()>) -> OwnedSemaphorePermit {
         loop {
             while connections.try_join_next().is_some() {}
             if may_connect(connections.len(), self.places.available_permits())
@@ -195,7 +200,7 @@ impl Endpoint {
     async fn connect(&self) -> Option<NetStream> {
         let connecting = async {
             loop {
-                for address in self.gateways.in_turn() {
+                for address in self.gateways.candidates() {
                     let connected = self.net.connect(&address);
                     match tokio::time::timeout(CONNECT_LIMIT, connected).await {
                         Ok(Ok(gateway)) => return gateway,

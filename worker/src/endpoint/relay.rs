@@ -27,13 +27,13 @@ const HALF_CLOSED_LIMIT: Duration = Duration::from_secs(10);
 
 /// The progress of both directions together.
 #[derive(Debug, Default)]
-struct Progress {
+struct RelayProgress {
     pieces: AtomicU64,
     is_half_closed: AtomicBool,
     half_closed: Notify,
 }
 
-impl Progress {
+impl RelayProgress {
     /// Waits until no byte has moved for the time limit.
     async fn stopped(&self) {
         loop {
@@ -60,23 +60,23 @@ pub(super) async fn relay(
     inside: impl AsyncRead + AsyncWrite + Unpin,
     gateway: impl AsyncRead + AsyncWrite + Unpin,
 ) {
-    let progress = Progress::default();
+    let progress = RelayProgress::default();
     let (from_inside, to_inside) = tokio::io::split(inside);
     let (from_gateway, to_gateway) = tokio::io::split(gateway);
-    let requests = pass(from_inside, to_gateway, &progress);
-    let answers = pass(from_gateway, to_inside, &progress);
+    let requests = copy_one_way(from_inside, to_gateway, &progress);
+    let responses = copy_one_way(from_gateway, to_inside, &progress);
     tokio::select! {
-        _ = join(requests, answers) => {}
+        _ = join(requests, responses) => {}
         () = progress.stopped() => {}
     }
 }
 
 /// Copies one direction until EOF. The other direction continues after an error, because a gateway
 /// may respond to a request without reading all of it.
-async fn pass(
+async fn copy_one_way(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
-    progress: &Progress,
+    progress: &RelayProgress,
 ) {
     let mut buffer = vec![0; BUFFER_BYTES];
     while let Ok(length @ 1..) = from.read(&mut buffer).await {
@@ -123,26 +123,26 @@ mod tests {
         assert_eq!(got, sent);
         gateway.write_all(b"answer").await.unwrap();
         drop(gateway);
-        let mut answer = String::new();
-        function.read_to_string(&mut answer).await.unwrap();
-        assert_eq!(answer, "answer");
+        let mut response = String::new();
+        function.read_to_string(&mut response).await.unwrap();
+        assert_eq!(response, "answer");
         relaying.await.unwrap();
     }
 
     /// A gateway that rejects a large body responds and stops reading.
     #[tokio::test(start_paused = true)]
-    async fn an_answer_arrives_though_the_request_is_not_read() {
+    async fn a_response_arrives_though_the_request_is_not_read() {
         let (mut function, mut gateway, relaying) = connected();
         gateway.write_all(b"too large").await.unwrap();
-        let (mut answer, mut begin) = ([0; 9], [0; 10]);
+        let (mut response, mut begin) = ([0; 9], [0; 10]);
         let sent = vec![0; 1 << 20];
         let (sent, read) = tokio::join!(
             timeout(Duration::from_secs(1), function.write_all(&sent)),
             gateway.read_exact(&mut begin),
         );
         assert!(sent.is_err() && read.is_ok());
-        function.read_exact(&mut answer).await.unwrap();
-        assert_eq!(&answer, b"too large");
+        function.read_exact(&mut response).await.unwrap();
+        assert_eq!(&response, b"too large");
         drop((function, gateway));
         relaying.await.unwrap();
     }

@@ -13,7 +13,7 @@ use crate::sandbox::fake::{self, FakeRuntimeApi};
 const LIMIT: Duration = Duration::from_secs(20);
 
 /// Returns an endpoint, and its address inside a sandbox.
-fn served(url: EndpointUrl) -> (Arc<Endpoint>, FakeRuntimeApi) {
+fn start_endpoint(url: EndpointUrl) -> (Arc<Endpoint>, FakeRuntimeApi) {
     let mut options = Options::default();
     options.network.endpoint_url = url;
     let tls = LoopbackTls::generate("test").unwrap();
@@ -40,33 +40,36 @@ async fn gateway() -> String {
 async fn call(inside: &FakeRuntimeApi) -> String {
     let mut function = inside.connect().await.unwrap();
     let _ = function.write_all(b"ping").await;
-    let mut answer = String::new();
-    let reading = function.read_to_string(&mut answer);
+    let mut response = String::new();
+    let reading = function.read_to_string(&mut response);
     tokio::time::timeout(LIMIT, reading).await.unwrap().unwrap();
-    answer
+    response
 }
 
 #[tokio::test]
 async fn functions_reach_the_gateways_that_are_there() {
-    let (endpoint, inside) = served(EndpointUrl::Auto);
+    let (endpoint, inside) = start_endpoint(EndpointUrl::Auto);
     let peer = Some(SocketAddr::from(([127, 0, 0, 1], 1)));
     // This gateway has just exited, and its stream is not yet detected as dead.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let ended = listener.local_addr().unwrap().to_string();
     drop(listener);
-    let _ended = endpoint.list(&ended, peer).unwrap();
+    let _ended = endpoint.register_gateway(&ended, peer).unwrap();
     // This one comes back while the function waits.
     let waiting = call(&inside);
     let returning = async {
         tokio::time::sleep(GATEWAY_PAUSE * 3).await;
-        endpoint.list(&gateway().await, peer).unwrap()
+        endpoint.register_gateway(&gateway().await, peer).unwrap()
     };
-    let (answer, _listed) = tokio::join!(waiting, returning);
-    assert_eq!(answer, "ping");
+    let (response, _listed) = tokio::join!(waiting, returning);
+    assert_eq!(response, "ping");
     for _ in 0..4 {
         assert_eq!(call(&inside).await, "ping");
     }
-    assert!(endpoint.list("127.0.0.1:1", None).is_none(), "another host");
+    assert!(
+        endpoint.register_gateway("127.0.0.1:1", None).is_none(),
+        "another host"
+    );
 }
 
 #[tokio::test]
@@ -76,10 +79,10 @@ async fn nothing_is_relayed_where_the_operator_names_another_address() {
         (EndpointUrl::Off, None),
         (EndpointUrl::Url(url.to_owned()), Some(url)),
     ] {
-        let (endpoint, inside) = served(option);
+        let (endpoint, inside) = start_endpoint(option);
         assert_eq!(endpoint.url().as_deref(), expected);
         let peer = Some(SocketAddr::from(([127, 0, 0, 1], 1)));
-        assert!(endpoint.list("127.0.0.1:1", peer).is_none());
+        assert!(endpoint.register_gateway("127.0.0.1:1", peer).is_none());
         tokio::task::yield_now().await;
         inside.connect().await.unwrap_err();
     }

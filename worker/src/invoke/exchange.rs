@@ -22,13 +22,13 @@ use tokio::sync::Semaphore;
 use tonic::{Extensions, Streaming};
 use tracing::{debug, debug_span, warn};
 
-use super::heartbeat::Terms;
-use super::outbox::{Free, Outbox, Received};
+use super::heartbeat::HeartbeatLease;
+use super::outbox::{IdleReport, Outbox, RequestCounter};
 use crate::catalog::function_of;
-use crate::endpoint::Listed;
+use crate::endpoint::GatewayRegistration;
 use crate::pool::gates::HeldPermit;
-use crate::pool::invocation::{Invocation, Reply};
-use crate::pool::version::{Taken, VersionPool};
+use crate::pool::invocation::{Invocation, Responder};
+use crate::pool::version::{AcquiredSandbox, VersionPool};
 use crate::pool::{Engine, give_back};
 
 /// The maximum number of start requests from one gateway that wait concurrently for their
@@ -42,28 +42,28 @@ const DOCUMENT_LIMIT: Duration = Duration::from_millis(900);
 /// An admitted invocation with an event that is still arriving. It has a permit and a sandbox, so
 /// their number limits these invocations.
 #[derive(Debug)]
-struct Assembling {
+struct PartialInvocation {
     invoke: pb::Invoke,
     key: VersionKey,
     event: BytesMut,
     permit: HeldPermit,
     pool: Arc<VersionPool>,
-    taken: Taken,
-    received: Received,
+    taken: AcquiredSandbox,
+    received: RequestCounter,
 }
 
 /// The reader of one stream.
-struct Reader {
+struct FrameReader {
     engine: Arc<Engine>,
     outbox: Arc<Outbox>,
-    terms: Arc<Terms>,
-    assembling: HashMap<u64, Assembling>,
+    terms: Arc<HeartbeatLease>,
+    assembling: HashMap<u64, PartialInvocation>,
     /// Slots for starts that wait for their function's document.
     learning: Arc<Semaphore>,
     /// The address from which the gateway connects.
     peer: Option<SocketAddr>,
     /// The gateway's registration with the functions' AWS endpoint.
-    listed: Option<Listed>,
+    listed: Option<GatewayRegistration>,
 }
 
 /// Reads until the gateway closes the stream.
@@ -72,9 +72,9 @@ pub(super) async fn run(
     caller: &Extensions,
     mut frames: Streaming<pb::GatewayFrame>,
     outbox: Arc<Outbox>,
-    terms: Arc<Terms>,
+    terms: Arc<HeartbeatLease>,
 ) {
-    let mut reader = Reader {
+    let mut reader = FrameReader {
         engine,
         outbox,
         terms,
@@ -84,9 +84,9 @@ pub(super) async fn run(
         listed: None,
     };
     loop {
-        reader.outbox.room().await;
+        reader.outbox.wait_for_capacity().await;
         match frames.message().await {
-            Ok(Some(frame)) if is_of(caller, &frame) => reader.on_frame(frame),
+            Ok(Some(frame)) if matches_certificate(caller, &frame) => reader.on_frame(frame),
             Ok(Some(_)) => return,
             Ok(None) => return,
             Err(status) => {
@@ -98,14 +98,14 @@ pub(super) async fn run(
 }
 
 /// Whether the gateway's certificate matches the name that the gateway claims.
-fn is_of(caller: &Extensions, frame: &pb::GatewayFrame) -> bool {
+fn matches_certificate(caller: &Extensions, frame: &pb::GatewayFrame) -> bool {
     let Some(Frame::Hello(hello)) = &frame.frame else {
         return true;
     };
     grpc::check_claim(caller, NodeRole::Gateway, hello.gateway_id).is_ok()
 }
 
-impl Drop for Reader {
+impl Drop for FrameReader {
     fn drop(&mut self) {
         for (_, assembling) in self.assembling.drain() {
             give_back(&assembling.pool, assembling.taken);
@@ -113,7 +113,7 @@ impl Drop for Reader {
     }
 }
 
-impl Reader {
+impl FrameReader {
     fn on_frame(&mut self, frame: pb::GatewayFrame) {
         match frame.frame {
             Some(Frame::Invoke(invoke)) => self.on_invoke(invoke),
@@ -125,9 +125,9 @@ impl Reader {
                 debug!(gateway = hello.gateway_id, "a gateway connected");
                 self.terms.on_hello(hello.answers_heartbeats);
                 let endpoint = &self.engine.sources.endpoint;
-                self.listed = endpoint.list(&hello.client_address, self.peer);
+                self.listed = endpoint.register_gateway(&hello.client_address, self.peer);
             }
-            Some(Frame::HeartbeatAnswer(answer)) => self.terms.on_answer(&answer),
+            Some(Frame::HeartbeatAnswer(response)) => self.terms.on_response(&response),
             // This frame is from a newer gateway.
             None => {}
         }
@@ -145,28 +145,30 @@ impl Reader {
                 warn!(%error, "an invocation was refused");
                 return self
                     .outbox
-                    .refuse(id, Reason::UnknownVersion, Free::default());
+                    .reject(id, Reason::UnknownVersion, IdleReport::default());
             }
         };
         let received = self
             .outbox
             .on_received(&key, |key| self.engine.may_be_invoked(key));
         if !self.has_lease() {
-            return self
-                .outbox
-                .refuse(id, Reason::Late, received.with(|| self.engine.free(&key)));
+            return self.outbox.reject(
+                id,
+                Reason::Late,
+                received.count_idle(|| self.engine.free_count(&key)),
+            );
         }
         let admitted = match self.engine.admit(&key) {
             Ok(admitted) => admitted,
             Err(no) => {
-                let free = received.with(|| no.idle);
-                return self.outbox.refuse(id, no.reason, free);
+                let free = received.count_idle(|| no.idle);
+                return self.outbox.reject(id, no.reason, free);
             }
         };
         let (permit, pool, taken) = admitted.into_parts();
         let event = std::mem::take(&mut invoke.payload);
         let last = invoke.last;
-        let assembling = Assembling {
+        let assembling = PartialInvocation {
             invoke,
             key,
             event: BytesMut::new(),
@@ -194,15 +196,19 @@ impl Reader {
         };
         if assembling.event.len() + chunk.payload.len() > SYNC_REQUEST_MAX_BYTES {
             warn!(id = chunk.id, "a gateway sent an event over the limit");
-            let free = assembling.received.with(|| assembling.pool.free());
+            let free = assembling
+                .received
+                .count_idle(|| assembling.pool.free_count());
             self.abandon(chunk.id);
-            return self.outbox.refuse(chunk.id, Reason::Unspecified, free);
+            return self.outbox.reject(chunk.id, Reason::Unspecified, free);
         }
         assembling.event.extend_from_slice(&chunk.payload);
         if is_late {
-            let free = assembling.received.with(|| assembling.pool.free());
+            let free = assembling
+                .received
+                .count_idle(|| assembling.pool.free_count());
             self.abandon(chunk.id);
-            return self.outbox.refuse(chunk.id, Reason::Late, free);
+            return self.outbox.reject(chunk.id, Reason::Late, free);
         }
         if chunk.last
             && let Some(mut assembling) = self.assembling.remove(&chunk.id)
@@ -212,8 +218,8 @@ impl Reader {
         }
     }
 
-    fn begin(&self, assembling: Assembling, payload: Bytes) {
-        let Assembling {
+    fn begin(&self, assembling: PartialInvocation, payload: Bytes) {
+        let PartialInvocation {
             invoke,
             key,
             permit,
@@ -229,7 +235,7 @@ impl Reader {
         let window = (invoke.stream_window > 0)
             .then(|| self.outbox.open_window(invoke.id, invoke.stream_window));
         // This comes first, because the event and the permit are moved below.
-        self.outbox.taken(invoke.id, permit.pool());
+        self.outbox.mark_started(invoke.id, permit.pool());
         let invocation = Invocation {
             span,
             request_id: invoke.request_id,
@@ -240,7 +246,7 @@ impl Reader {
             payload,
             log_tail: invoke.log_tail,
             permit: Some(permit),
-            reply: Reply {
+            reply: Responder {
                 outbox: Arc::clone(&self.outbox),
                 id: invoke.id,
                 received,
@@ -251,7 +257,8 @@ impl Reader {
     }
 
     fn has_lease(&self) -> bool {
-        self.terms.allow(self.engine.seams.clock.monotonic_ms())
+        self.terms
+            .allows_invocation(self.engine.seams.clock.monotonic_ms())
     }
 
     fn abandon(&mut self, id: u64) {
@@ -273,19 +280,19 @@ impl Reader {
     /// document from a controller.
     fn on_start(&self, start: pb::StartSandboxes) {
         use pb::start_refused::Reason as No;
-        self.outbox.on_start_asked();
+        self.outbox.on_start_requested();
         let key = match required_version(start.version.as_ref()) {
             Ok(key) => key,
             Err(error) => {
-                return refuse_start(&self.outbox, start, No::UnknownVersion, error.to_string());
+                return reject_start(&self.outbox, start, No::UnknownVersion, error.to_string());
             }
         };
-        self.engine.sources.catalog.want(function_of(&key));
+        self.engine.sources.catalog.subscribe(function_of(&key));
         if self.engine.sources.catalog.contains(&key) {
             return begin_start(&self.engine, &self.outbox, &key, start);
         }
         let Ok(place) = Arc::clone(&self.learning).try_acquire_owned() else {
-            return refuse_start(&self.outbox, start, No::UnknownVersion, String::new());
+            return reject_start(&self.outbox, start, No::UnknownVersion, String::new());
         };
         let (engine, outbox) = (Arc::clone(&self.engine), Arc::clone(&self.outbox));
         self.engine.work.tasks.spawn(async move {
@@ -299,17 +306,17 @@ impl Reader {
 
 fn begin_start(engine: &Arc<Engine>, outbox: &Outbox, key: &VersionKey, start: pb::StartSandboxes) {
     if let Err(no) = engine.start(key, start.count, &start.traceparent) {
-        refuse_start(outbox, start, no.reason, no.detail);
+        reject_start(outbox, start, no.reason, no.detail);
     }
 }
 
-fn refuse_start(
+fn reject_start(
     outbox: &Outbox,
     start: pb::StartSandboxes,
     reason: pb::start_refused::Reason,
     detail: String,
 ) {
-    outbox.say(Say::StartRefused(pb::StartRefused {
+    outbox.send_frame(Say::StartRefused(pb::StartRefused {
         version: start.version,
         reason: reason.into(),
         detail,

@@ -14,25 +14,25 @@ use super::outbox::Outbox;
 use crate::pool::Engine;
 
 /// Sends one heartbeat.
-pub(super) fn say(engine: &Engine, outbox: &Outbox) {
+pub(super) fn send_heartbeat(engine: &Engine, outbox: &Outbox) {
     let sent_at_ms = engine.seams.clock.monotonic_ms();
-    outbox.say(Frame::Heartbeat(pb::StreamHeartbeat { sent_at_ms }));
+    outbox.send_frame(Frame::Heartbeat(pb::StreamHeartbeat { sent_at_ms }));
 }
 
 /// Sends heartbeats for as long as the stream lives, at the gateway's interval.
-pub(super) async fn send(engine: &Engine, outbox: &Outbox, terms: &Terms) {
+pub(super) async fn send(engine: &Engine, outbox: &Outbox, terms: &HeartbeatLease) {
     loop {
         tokio::time::sleep(terms.until_next()).await;
         // If the gateway does not read, more heartbeats would only fill the queue.
         if outbox.is_read() {
-            say(engine, outbox);
+            send_heartbeat(engine, outbox);
         }
     }
 }
 
 /// The heartbeat interval that one gateway requests, and the lease granted by its responses.
 #[derive(Debug, Default)]
-pub(super) struct Terms(Mutex<State>);
+pub(super) struct HeartbeatLease(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -43,7 +43,7 @@ struct State {
     interval: HeartbeatInterval,
 }
 
-impl Terms {
+impl HeartbeatLease {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -58,17 +58,17 @@ impl Terms {
     }
 
     /// Handles the gateway's response to a heartbeat.
-    pub(super) fn on_answer(&self, answer: &pb::HeartbeatAnswer) {
+    pub(super) fn on_response(&self, response: &pb::HeartbeatAnswer) {
         let mut state = self.lock();
-        state.interval = HeartbeatInterval::requested(answer.interval_ms);
+        state.interval = HeartbeatInterval::requested(response.interval_ms);
         let interval = state.interval;
         state
             .lease
-            .on_answer(MonotonicMs(answer.sent_at_ms), interval);
+            .on_reply(MonotonicMs(response.sent_at_ms), interval);
     }
 
     /// Whether an invocation can start.
-    pub(super) fn allow(&self, now_ms: u64) -> bool {
+    pub(super) fn allows_invocation(&self, now_ms: u64) -> bool {
         let state = self.lock();
         !state.is_lease_needed || state.lease.holds(MonotonicMs(now_ms))
     }
@@ -87,23 +87,26 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_lasts_from_the_newest_answer_to_a_heartbeat() {
-        let terms = Terms::default();
-        assert!(terms.allow(9_999), "a gateway of an earlier release");
+    fn a_lease_lasts_from_the_newest_response_to_a_heartbeat() {
+        let terms = HeartbeatLease::default();
+        assert!(
+            terms.allows_invocation(9_999),
+            "a gateway of an earlier release"
+        );
         terms.on_hello(true);
-        assert!(!terms.allow(0), "no answer yet");
-        terms.on_answer(&answer(1_000, 0));
-        terms.on_answer(&answer(900, 0));
-        assert!(terms.allow(1_000 + LEASE_MS - 1));
-        assert!(!terms.allow(1_000 + LEASE_MS));
+        assert!(!terms.allows_invocation(0), "no answer yet");
+        terms.on_response(&answer(1_000, 0));
+        terms.on_response(&answer(900, 0));
+        assert!(terms.allows_invocation(1_000 + LEASE_MS - 1));
+        assert!(!terms.allows_invocation(1_000 + LEASE_MS));
     }
 
     #[test]
     fn longer_heartbeat_intervals_give_longer_leases() {
-        let terms = Terms::default();
+        let terms = HeartbeatLease::default();
         terms.on_hello(true);
-        terms.on_answer(&answer(0, 500));
+        terms.on_response(&answer(0, 500));
         assert_eq!(terms.lock().interval.interval_ms, 500);
-        assert!(terms.allow(1_999) && !terms.allow(2_000));
+        assert!(terms.allows_invocation(1_999) && !terms.allows_invocation(2_000));
     }
 }

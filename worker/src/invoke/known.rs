@@ -12,19 +12,19 @@ use hearth_proto::internal::v1 as pb;
 /// rejection, and when the gateway requests sandboxes. The gateway then changes its tables in ways
 /// that this module does not track.
 #[derive(Debug, Default)]
-pub(super) struct Known {
+pub(super) struct GatewayView {
     /// The last report, without its versions and pools.
     head: Option<pb::Load>,
-    pools: HashMap<PoolKey, Pool>,
+    pools: HashMap<PoolKey, PoolView>,
 }
 
 #[derive(Debug, Default)]
-struct Pool {
+struct PoolView {
     /// The number of this gateway's invocations that were started with permits of the pool.
     own: u64,
     /// The idle state in the last report. `None` if the pool was in use then, or was not in a
     /// report yet.
-    reported: Option<AtRest>,
+    reported: Option<IdlePoolState>,
 }
 
 /// A pool that has permits, none of them in use.
@@ -33,20 +33,20 @@ struct Pool {
 /// completed. This is not true for any other state, because such a report does not include the
 /// invocations that were in transit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct AtRest {
+struct IdlePoolState {
     ceiling: u32,
     /// The number of invocations admitted for other gateways. Each gateway counts its own
     /// invocations by itself.
     others: u64,
 }
 
-impl Known {
+impl GatewayView {
     /// Records that an invocation of this gateway was started. Its permit is still in use.
-    pub(super) fn on_begun(&mut self, key: &PoolKey) {
+    pub(super) fn on_started(&mut self, key: &PoolKey) {
         if let Some(pool) = self.pools.get_mut(key) {
             pool.own += 1;
         } else {
-            let pool = Pool {
+            let pool = PoolView {
                 own: 1,
                 reported: None,
             };
@@ -70,7 +70,7 @@ impl Known {
     /// Whether the state of a pool in the new report contains changes. Records the state as known.
     pub(super) fn is_pool_new(&mut self, key: &PoolKey, report: &pb::PoolUse) -> bool {
         let pool = self.pools.entry(key.clone()).or_default();
-        let at_rest = AtRest {
+        let at_rest = IdlePoolState {
             ceiling: report.ceiling,
             // A pool that was recreated counts from zero.
             others: report.admitted.wrapping_sub(pool.own),
@@ -101,9 +101,9 @@ mod tests {
 
     #[test]
     fn an_idle_pool_is_reported_again_only_after_use_by_others() {
-        let (mut known, key) = (Known::default(), key());
+        let (mut known, key) = (GatewayView::default(), key());
         assert!(known.is_pool_new(&key, &report(5, 0, 7)));
-        known.on_begun(&key);
+        known.on_started(&key);
         assert!(!known.is_pool_new(&key, &report(5, 0, 8)), "its own");
         assert!(known.is_pool_new(&key, &report(5, 0, 9)), "another's");
         assert!(known.is_pool_new(&key, &report(6, 0, 9)));
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn a_pool_in_use_or_without_permits_is_always_reported() {
-        let (mut known, key) = (Known::default(), key());
+        let (mut known, key) = (GatewayView::default(), key());
         for (ceiling, in_flight) in [
             (2, 0),
             (2, 1),
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn a_complete_report_is_a_change_and_the_same_after_it_is_not() {
-        let mut known = Known::default();
+        let mut known = GatewayView::default();
         let head = |free_memory_mib, complete| pb::Load {
             free_memory_mib,
             complete,

@@ -11,9 +11,9 @@ use hearth_proto::internal::v1 as pb;
 use pb::worker_frame::Frame;
 use tokio::sync::broadcast::error::RecvError;
 
-use super::outbox::{Outbox, Received};
+use super::outbox::{Outbox, RequestCounter};
 use crate::pool::Engine;
-use crate::pool::changes::Changed;
+use crate::pool::changes::ChangeSet;
 use crate::pool::version::VersionPool;
 use crate::rules::pool::PoolCounts;
 
@@ -37,11 +37,11 @@ pub(super) async fn report(engine: Arc<Engine>, outbox: Arc<Outbox>) {
     let mut changes = engine.shared.changes.reader();
     loop {
         // If the gateway does not read, a report must not make the queue longer.
-        outbox.room().await;
+        outbox.wait_for_capacity().await;
         let mut is_in_doubt = false;
-        outbox.take_doubt();
+        outbox.take_missed_updates();
         changes.read();
-        let reported = say(&engine, &outbox, Changed::default());
+        let reported = send_report(&engine, &outbox, ChangeSet::default());
         let pause = COMPLETE_EACH.saturating_mul(u32::try_from(reported).unwrap_or(u32::MAX));
         let next_complete = tokio::time::sleep((COMPLETE_EVERY + pause).min(COMPLETE_MAX));
         tokio::pin!(next_complete);
@@ -52,11 +52,11 @@ pub(super) async fn report(engine: Arc<Engine>, outbox: Arc<Outbox>) {
             }
             tokio::select! {
                 () = tokio::time::sleep(COALESCE) => {}
-                () = changes.hurried() => {}
+                () = changes.urgent_change() => {}
             }
-            outbox.room().await;
-            say(&engine, &outbox, changes.read());
-            if !is_in_doubt && outbox.take_doubt() {
+            outbox.wait_for_capacity().await;
+            send_report(&engine, &outbox, changes.read());
+            if !is_in_doubt && outbox.take_missed_updates() {
                 is_in_doubt = true;
                 next_complete.set(tokio::time::sleep(COMPLETE_IN_DOUBT));
             }
@@ -65,13 +65,13 @@ pub(super) async fn report(engine: Arc<Engine>, outbox: Arc<Outbox>) {
 }
 
 /// Reports failed starts for as long as the stream lives.
-pub(super) async fn refusals(engine: &Engine, outbox: &Outbox) {
+pub(super) async fn report_failed_starts(engine: &Engine, outbox: &Outbox) {
     let mut refusals = engine.starts.refusals.subscribe();
     loop {
         match refusals.recv().await {
-            Ok(refused) => {
-                outbox.room().await;
-                outbox.say(Frame::StartRefused(refused));
+            Ok(rejected) => {
+                outbox.wait_for_capacity().await;
+                outbox.send_frame(Frame::StartRefused(rejected));
             }
             // The gateway retries after a while, and gets the rejection then.
             Err(RecvError::Lagged(_)) => {}
@@ -82,10 +82,10 @@ pub(super) async fn refusals(engine: &Engine, outbox: &Outbox) {
 
 /// Sends a report of the worker's load: everything, or the changes that the gateway does not know.
 /// Returns the number of versions and pools that were checked.
-fn say(engine: &Engine, outbox: &Outbox, changed: Changed) -> usize {
+fn send_report(engine: &Engine, outbox: &Outbox, changed: ChangeSet) -> usize {
     let complete = changed.versions.is_none() || changed.gates.is_none();
     let changed = if complete {
-        Changed::default()
+        ChangeSet::default()
     } else {
         changed
     };
@@ -123,14 +123,14 @@ fn say(engine: &Engine, outbox: &Outbox, changed: Changed) -> usize {
         };
         (key, pool)
     });
-    outbox.say_load(load, versions, uses.collect());
+    outbox.send_load(load, versions, uses.collect());
     looked_at
 }
 
-fn version_load(pool: &VersionPool, outbox: &Outbox) -> (Received, pb::VersionLoad) {
+fn version_load(pool: &VersionPool, outbox: &Outbox) -> (RequestCounter, pb::VersionLoad) {
     let mut counts = PoolCounts::default();
     let received = outbox.received(&pool.key);
-    let free = received.with(|| {
+    let free = received.count_idle(|| {
         counts = pool.counts();
         counts.idle
     });
@@ -140,7 +140,7 @@ fn version_load(pool: &VersionPool, outbox: &Outbox) -> (Received, pb::VersionLo
         starting: counts.starting,
         busy: counts.busy,
         received: free.received,
-        begun: pool.begun(),
+        begun: pool.started_count(),
     };
     (received, load)
 }

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt as _};
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use hearth_node::grpc::Gathered;
+use hearth_node::grpc::BatchingStream;
 use hearth_node::grpc::ServerOptions;
 use hearth_proto::internal::v1 as pb;
 use pb::invocations_server::{Invocations, InvocationsServer};
@@ -59,7 +59,7 @@ impl InvocationService {
 
 #[tonic::async_trait]
 impl Invocations for InvocationService {
-    type ExchangeStream = Gathered<OutboxStream>;
+    type ExchangeStream = BatchingStream<OutboxStream>;
 
     async fn exchange(
         &self,
@@ -70,37 +70,37 @@ impl Invocations for InvocationService {
         let frames = request.into_inner();
         let engine = Arc::clone(&self.engine);
         // The heartbeat is sent first, so that its response arrives before the first invocation.
-        heartbeat::say(&engine, &outbox);
-        let terms = Arc::new(heartbeat::Terms::default());
+        heartbeat::send_heartbeat(&engine, &outbox);
+        let terms = Arc::new(heartbeat::HeartbeatLease::default());
         let (token, to) = (self.token.clone(), Arc::clone(&outbox));
         self.tasks.spawn(async move {
-            let mut unasked = unasked(&engine, &to, &terms);
+            let mut unasked = send_unsolicited(&engine, &to, &terms);
             tokio::select! {
                 () = token.cancelled() => {}
                 () = exchange::run(engine, &caller, frames, Arc::clone(&to), terms) => {}
                 _ = unasked.next() => {}
             }
-            to.say_closing();
+            to.send_closing();
         });
-        Ok(Response::new(Gathered::new(OutboxStream(outbox))))
+        Ok(Response::new(BatchingStream::new(OutboxStream(outbox))))
     }
 }
 
 /// Sends unsolicited frames, for as long as the stream lives. Each kind has its own timer, so that
 /// an arriving frame does not trigger a check of all kinds.
-fn unasked(
+fn send_unsolicited(
     engine: &Arc<Engine>,
     to: &Arc<Outbox>,
-    terms: &Arc<heartbeat::Terms>,
+    terms: &Arc<heartbeat::HeartbeatLease>,
 ) -> FuturesUnordered<BoxFuture<'static, ()>> {
     let shared = || (Arc::clone(engine), Arc::clone(to));
     let (engine, outbox) = shared();
     let loads = load::report(engine, outbox).boxed();
     let (engine, outbox) = shared();
-    let refusals = async move { load::refusals(&engine, &outbox).await }.boxed();
+    let refusals = async move { load::report_failed_starts(&engine, &outbox).await }.boxed();
     let ((engine, outbox), terms) = (shared(), Arc::clone(terms));
     let heartbeats = async move { heartbeat::send(&engine, &outbox, &terms).await }.boxed();
     let outbox = Arc::clone(to);
-    let taken = async move { outbox.send_taken().await }.boxed();
+    let taken = async move { outbox.ack_long_invocations().await }.boxed();
     [loads, refusals, heartbeats, taken].into_iter().collect()
 }

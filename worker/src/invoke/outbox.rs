@@ -19,11 +19,11 @@ use pb::worker_frame::Frame;
 use tokio::sync::Notify;
 use tonic::Status;
 
-use super::known::Known;
-use super::parts::Window;
-use super::reported::{Counted, Reported};
-pub(crate) use super::reported::{Free, Received};
-use super::unacked::Unacked;
+use super::known::GatewayView;
+use super::parts::SendWindow;
+pub(crate) use super::reported::{IdleReport, RequestCounter};
+use super::reported::{ReportedState, RequestCounters};
+use super::unacked::UnackedInvocations;
 use crate::rules::pool::PoolCounts;
 
 /// The maximum number of frames queued for the network before the worker stops reading from the
@@ -37,7 +37,7 @@ const BYTES_MAX: usize = 128 << 20;
 
 /// The result of an invocation.
 #[derive(Debug, Default)]
-pub(crate) struct Outcome {
+pub(crate) struct InvocationOutcome {
     /// `Unhandled`, or empty.
     pub(crate) function_error: &'static str,
     /// The response or the error document.
@@ -47,7 +47,7 @@ pub(crate) struct Outcome {
     /// The billed duration of the invocation.
     pub(crate) billed_ms: u32,
     /// The free sandboxes when the invocation completed.
-    pub(crate) free: Free,
+    pub(crate) free: IdleReport,
 }
 
 /// The queue, with the waker of its reader.
@@ -58,7 +58,7 @@ pub(crate) struct Outbox {
     room: Notify,
     /// The signal that an invocation was started while no check for long invocations is scheduled.
     begun: Notify,
-    received: Mutex<Counted>,
+    received: Mutex<RequestCounters>,
     /// Whether the gateway may have missed state carried by a response.
     is_in_doubt: AtomicBool,
 }
@@ -76,32 +76,34 @@ struct State {
     /// The invocations for which the gateway still expects a response.
     wanted: HashSet<u64>,
     /// The flow-control windows of the invocations with a streamed response.
-    windows: HashMap<u64, Arc<Window>>,
+    windows: HashMap<u64, Arc<SendWindow>>,
     /// The invocations that were started and not acknowledged.
-    open: Unacked,
+    open: UnackedInvocations,
     /// The state that the gateway knows from sent and queued frames.
-    known: Known,
+    known: GatewayView,
     /// The number of the queue that was served last, so that every queue gets its turn.
     turn: u8,
     closed: bool,
 }
 
 /// A response that the gateway no longer expects.
-struct Unwanted {
+struct RemovedResponse {
     /// Whether parts of it were sent.
     is_streamed: bool,
 }
 
 impl State {
     /// Removes an invocation from the expected responses. Returns `None` if it was not expected.
-    fn unwant(&mut self, id: u64) -> Option<Unwanted> {
+    fn remove_expected(&mut self, id: u64) -> Option<RemovedResponse> {
         let window = self.windows.remove(&id);
         let is_streamed = window.is_some_and(|window| window.close());
-        self.wanted.remove(&id).then_some(Unwanted { is_streamed })
+        self.wanted
+            .remove(&id)
+            .then_some(RemovedResponse { is_streamed })
     }
 
     /// Acknowledges invocations that were started, in as few frames as possible.
-    fn say_taken(&mut self, mut ids: Vec<u64>) {
+    fn send_acks(&mut self, mut ids: Vec<u64>) {
         if ids.is_empty() {
             return;
         }
@@ -171,8 +173,8 @@ impl Outbox {
     }
 
     /// Records that the gateway wants a streamed response, with at most this many bytes in flight.
-    pub(crate) fn open_window(&self, id: u64, bytes: u32) -> Arc<Window> {
-        let window = Window::new(bytes);
+    pub(crate) fn open_window(&self, id: u64, bytes: u32) -> Arc<SendWindow> {
+        let window = SendWindow::new(bytes);
         let mut state = self.state();
         if state.wanted.contains(&id) {
             state.windows.insert(id, Arc::clone(&window));
@@ -190,7 +192,7 @@ impl Outbox {
     }
 
     /// Sends a part of a response, if the gateway still expects it.
-    pub(super) fn part(&self, id: u64, payload: Bytes, content_type: &str) {
+    pub(super) fn send_part(&self, id: u64, payload: Bytes, content_type: &str) {
         let mut state = self.state();
         if state.closed || !state.wanted.contains(&id) {
             return;
@@ -209,7 +211,7 @@ impl Outbox {
     /// Cancels an invocation, because its caller has disconnected. Returns whether the response was
     /// not sent yet. If it was sent, the gateway ignores the state it carries.
     pub(crate) fn cancel(&self, id: u64) -> bool {
-        let was_wanted = self.state().unwant(id).is_some();
+        let was_wanted = self.state().remove_expected(id).is_some();
         if !was_wanted {
             self.is_in_doubt.store(true, Ordering::Release);
         }
@@ -217,7 +219,7 @@ impl Outbox {
     }
 
     /// Whether the gateway may have missed updates since the last call.
-    pub(super) fn take_doubt(&self) -> bool {
+    pub(super) fn take_missed_updates(&self) -> bool {
         self.is_in_doubt.swap(false, Ordering::AcqRel)
     }
 
@@ -227,7 +229,7 @@ impl Outbox {
         &self,
         key: &VersionKey,
         is_known: impl Fn(&VersionKey) -> bool,
-    ) -> Received {
+    ) -> RequestCounter {
         let mut counted = self.counted();
         let received = counted.of(key);
         received.add_one();
@@ -237,22 +239,22 @@ impl Outbox {
         received
     }
 
-    fn counted(&self) -> MutexGuard<'_, Counted> {
+    fn counted(&self) -> MutexGuard<'_, RequestCounters> {
         self.received.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the count of a version's invocation requests.
-    pub(crate) fn received(&self, key: &VersionKey) -> Received {
+    pub(crate) fn received(&self, key: &VersionKey) -> RequestCounter {
         self.counted().of(key)
     }
 
     /// Sends the response, if the gateway still expects it.
-    pub(crate) fn respond(&self, id: u64, outcome: Outcome) {
+    pub(crate) fn respond(&self, id: u64, outcome: InvocationOutcome) {
         let mut state = self.state();
         if state.closed {
             return;
         }
-        let Some(unwanted) = state.unwant(id) else {
+        let Some(unwanted) = state.remove_expected(id) else {
             return;
         };
         let (mut rest, free) = (outcome.payload, outcome.free);
@@ -279,14 +281,14 @@ impl Outbox {
         state.bytes += response.payload.len() + rest.len();
         let head = frame(Frame::Response(response));
         if rest.is_empty() && !unwanted.is_streamed {
-            free.note_sent();
+            free.mark_sent();
             state.small.push_back(head);
         } else {
-            free.note_sent_late();
+            free.mark_sent_late();
             // The closing frame may overtake this response. It says that invocations without an
             // acknowledgement were not started.
             if state.open.take(id) {
-                state.say_taken(vec![id]);
+                state.send_acks(vec![id]);
             }
             if unwanted.is_streamed {
                 state.parts.push_back(head);
@@ -299,27 +301,27 @@ impl Outbox {
     }
 
     /// Sends a rejection, if the gateway still expects a response.
-    pub(crate) fn refuse(&self, id: u64, reason: pb::refused::Reason, free: Free) {
+    pub(crate) fn reject(&self, id: u64, reason: pb::refused::Reason, free: IdleReport) {
         let mut state = self.state();
-        if state.closed || state.unwant(id).is_none() {
+        if state.closed || state.remove_expected(id).is_none() {
             return;
         }
-        let refused = pb::Refused {
+        let rejected = pb::Refused {
             id,
             reason: reason.into(),
             idle: free.idle,
             received: free.received,
         };
-        free.note_sent();
+        free.mark_sent();
         // After a rejection the gateway may treat the pool as full, until it gets a new report.
-        state.known = Known::default();
-        state.small.push_back(frame(Frame::Refused(refused)));
+        state.known = GatewayView::default();
+        state.small.push_back(frame(Frame::Refused(rejected)));
         drop(state);
         self.reader.wake();
     }
 
     /// Sends a frame that is not a response. Callers limit its frequency.
-    pub(crate) fn say(&self, what: Frame) {
+    pub(crate) fn send_frame(&self, what: Frame) {
         let mut state = self.state();
         if !state.closed {
             state.small.push_back(frame(what));
@@ -330,16 +332,16 @@ impl Outbox {
 
     /// Resets the known state, because the gateway has requested sandboxes. The gateway assumes
     /// less capacity until it gets a new report.
-    pub(super) fn on_start_asked(&self) {
-        self.state().known = Known::default();
+    pub(super) fn on_start_requested(&self) {
+        self.state().known = GatewayView::default();
     }
 
     /// Sends a load report with the changes that the gateway does not know yet. Sends nothing if
     /// there are none. A complete report is sent as a whole.
-    pub(super) fn say_load(
+    pub(super) fn send_load(
         &self,
         mut load: pb::Load,
-        versions: Vec<(Received, pb::VersionLoad)>,
+        versions: Vec<(RequestCounter, pb::VersionLoad)>,
         pools: Vec<(PoolKey, pb::PoolUse)>,
     ) {
         if load.complete {
@@ -356,7 +358,7 @@ impl Outbox {
                 starting: version.starting,
                 busy: version.busy,
             };
-            let reported = Reported {
+            let reported = ReportedState {
                 counts,
                 received: version.received,
                 begun: version.begun,
@@ -365,7 +367,7 @@ impl Outbox {
         });
         let versions: Vec<_> = changed.collect();
         if load.complete {
-            state.known = Known::default();
+            state.known = GatewayView::default();
         }
         let known = &mut state.known;
         let is_changed = known.is_changed(&load);
@@ -382,14 +384,14 @@ impl Outbox {
     }
 
     /// Records that an invocation has started with a permit of the pool. The gateway learns of this
-    /// from the response. If the response takes longer, [`Outbox::send_taken`] acknowledges the
-    /// invocation.
-    pub(crate) fn taken(&self, id: u64, pool: &PoolKey) {
+    /// from the response. If the response takes longer, [`Outbox::ack_long_invocations`]
+    /// acknowledges the invocation.
+    pub(crate) fn mark_started(&self, id: u64, pool: &PoolKey) {
         let mut state = self.state();
         if state.closed {
             return;
         }
-        state.known.on_begun(pool);
+        state.known.on_started(pool);
         let is_first = state.open.add(id);
         drop(state);
         if is_first {
@@ -398,12 +400,12 @@ impl Outbox {
     }
 
     /// Acknowledges long invocations, for as long as the stream lives.
-    pub(super) async fn send_taken(&self) {
+    pub(super) async fn ack_long_invocations(&self) {
         loop {
             self.begun.notified().await;
             loop {
                 tokio::time::sleep(Duration::from_millis(TAKEN_LOOK_MS)).await;
-                if !self.look() {
+                if !self.ack_still_running() {
                     break;
                 }
             }
@@ -412,15 +414,15 @@ impl Outbox {
 
     /// Acknowledges the invocations that were running at the last check and still are. Returns
     /// whether another check is necessary.
-    fn look(&self) -> bool {
+    fn ack_still_running(&self) -> bool {
         let mut state = self.state();
         let State { open, wanted, .. } = &mut *state;
-        let lasting = open.look(|id| wanted.contains(id));
-        let is_watched = open.is_watched();
+        let lasting = open.take_long_running(|id| wanted.contains(id));
+        let is_watched = open.needs_check();
         if lasting.is_empty() {
             return is_watched;
         }
-        state.say_taken(lasting);
+        state.send_acks(lasting);
         drop(state);
         self.reader.wake();
         is_watched
@@ -428,12 +430,12 @@ impl Outbox {
 
     /// Sends the closing frame. The worker reads nothing after it. The gateway reassigns all
     /// invocations that were not acknowledged before it to other workers.
-    pub(super) fn say_closing(&self) {
+    pub(super) fn send_closing(&self) {
         let mut state = self.state();
         if !state.closed {
             let State { open, wanted, .. } = &mut *state;
             let running = open.take_all(|id| wanted.contains(id));
-            state.say_taken(running);
+            state.send_acks(running);
             let closing = frame(Frame::Closing(pb::Closing {}));
             state.small.push_back(closing);
         }
@@ -447,7 +449,7 @@ impl Outbox {
     }
 
     /// Waits while the queue is full.
-    pub(crate) async fn room(&self) {
+    pub(crate) async fn wait_for_capacity(&self) {
         loop {
             let room = self.room.notified();
             if !self.state().is_full() {

@@ -6,13 +6,13 @@ use futures::StreamExt as _;
 use pb::refused::Reason;
 
 use super::*;
-use crate::invoke::parts::Parts;
+use crate::invoke::parts::PartSender;
 use crate::invoke::reported::COUNTED_MAX;
 
-fn outcome(bytes: usize) -> Outcome {
-    Outcome {
+fn outcome(bytes: usize) -> InvocationOutcome {
+    InvocationOutcome {
         payload: vec![7; bytes].into(),
-        ..Outcome::default()
+        ..InvocationOutcome::default()
     }
 }
 
@@ -44,7 +44,7 @@ fn small_answers_leave_between_the_chunks_of_large_ones() {
     outbox.respond(1, outcome(2 * FRAME_BYTES + 1));
     outbox.respond(2, outcome(FRAME_BYTES + 1));
     outbox.respond(3, outcome(3));
-    outbox.refuse(4, Reason::NoSandbox, Free::default());
+    outbox.reject(4, Reason::NoSandbox, IdleReport::default());
     let full = FRAME_BYTES;
     let frames = drain(&mut stream);
     assert_eq!(
@@ -68,7 +68,7 @@ fn parts_leave_in_order_within_their_window_and_before_their_end() {
     let mut stream = OutboxStream(Arc::clone(&outbox));
     assert!(outbox.expect(1));
     let size = u32::try_from(FRAME_BYTES).unwrap() + 10;
-    let parts = Parts {
+    let parts = PartSender {
         outbox: Arc::clone(&outbox),
         id: 1,
         window: outbox.open_window(1, size),
@@ -110,14 +110,14 @@ fn waiting_parts_of_streams_do_not_delay_other_frames() {
     for id in 1..=2 {
         let window = outbox.open_window(id, 1 << 20);
         let outbox = Arc::clone(&outbox);
-        let parts = Parts { outbox, id, window };
+        let parts = PartSender { outbox, id, window };
         let sent = parts.send(vec![7; 2 * FRAME_BYTES].into(), "");
         assert!(sent.now_or_never().is_some());
     }
     outbox.respond(2, outcome(0));
     outbox.respond(3, outcome(FRAME_BYTES + 1));
     outbox.respond(4, outcome(3));
-    outbox.say(Frame::Heartbeat(pb::StreamHeartbeat::default()));
+    outbox.send_frame(Frame::Heartbeat(pb::StreamHeartbeat::default()));
     let full = FRAME_BYTES;
     let frames = drain(&mut stream);
     assert_eq!(
@@ -143,19 +143,19 @@ fn the_end_of_a_stream_undoes_no_report_that_overtook_it() {
     let mut stream = OutboxStream(Arc::clone(&outbox));
     assert!(outbox.expect(1));
     let window = outbox.open_window(1, 9);
-    let parts = Parts {
+    let parts = PartSender {
         outbox: Arc::clone(&outbox),
         id: 1,
         window,
     };
     let sent = parts.send(vec![7; 9].into(), "").now_or_never();
     assert!(sent.is_some());
-    let free = Free {
+    let free = IdleReport {
         idle: 1,
         received: 5,
-        ..Free::default()
+        ..IdleReport::default()
     };
-    outbox.respond(1, Outcome { free, ..outcome(0) });
+    outbox.respond(1, InvocationOutcome { free, ..outcome(0) });
     let frames = std::iter::from_fn(|| stream.next().now_or_never().flatten());
     let Some(Frame::Response(end)) = frames.last().unwrap().unwrap().frame else {
         panic!("its end is the last of it");
@@ -168,7 +168,7 @@ fn a_sender_whose_caller_left_is_not_held_up() {
     let outbox = Arc::new(Outbox::default());
     assert!(outbox.expect(1));
     let window = outbox.open_window(1, 1);
-    let parts = Parts {
+    let parts = PartSender {
         outbox: Arc::clone(&outbox),
         id: 1,
         window,
@@ -187,7 +187,7 @@ fn pool() -> PoolKey {
 
 #[test]
 fn a_report_that_says_nothing_new_does_not_leave() {
-    let (outbox, mut stream) = begun(1..=1);
+    let (outbox, mut stream) = with_started(1..=1);
     // Returns whether a report is sent, given the number of invocations admitted so far.
     let mut note_sent = |admitted, complete| {
         let load = pb::Load {
@@ -199,40 +199,40 @@ fn a_report_that_says_nothing_new_does_not_leave() {
             admitted,
             ..pb::PoolUse::default()
         };
-        outbox.say_load(load, Vec::new(), vec![(pool(), at_rest)]);
+        outbox.send_load(load, Vec::new(), vec![(pool(), at_rest)]);
         drain(&mut stream).contains(&(0, 0, true))
     };
     assert!(note_sent(2, true));
     assert!(!note_sent(2, false));
-    outbox.taken(3, &pool());
+    outbox.mark_started(3, &pool());
     assert!(!note_sent(3, false));
     assert!(note_sent(4, false), "another gateway's");
     assert!(note_sent(4, true));
-    outbox.on_start_asked();
+    outbox.on_start_requested();
     assert!(note_sent(4, false) && !note_sent(4, false));
-    outbox.refuse(1, Reason::NoPermit, Free::default());
+    outbox.reject(1, Reason::NoPermit, IdleReport::default());
     assert!(note_sent(4, false) && !note_sent(4, false));
 }
 
 /// Returns an outbox and its stream, with started invocations.
-fn begun(ids: std::ops::RangeInclusive<u64>) -> (Arc<Outbox>, OutboxStream) {
+fn with_started(ids: std::ops::RangeInclusive<u64>) -> (Arc<Outbox>, OutboxStream) {
     let outbox = Arc::new(Outbox::default());
     for id in ids {
         assert!(outbox.expect(id));
-        outbox.taken(id, &pool());
+        outbox.mark_started(id, &pool());
     }
     let stream = OutboxStream(Arc::clone(&outbox));
     (outbox, stream)
 }
 
 #[test]
-fn only_long_invocations_are_acknowledged_before_their_answer() {
-    let (outbox, mut stream) = begun(1..=4);
+fn only_long_invocations_are_acknowledged_before_their_response() {
+    let (outbox, mut stream) = with_started(1..=4);
     outbox.respond(1, outcome(5));
-    assert!(outbox.look());
-    outbox.refuse(2, Reason::SandboxDied, Free::default());
+    assert!(outbox.ack_still_running());
+    outbox.reject(2, Reason::SandboxDied, IdleReport::default());
     assert_eq!(drain(&mut stream), [(1, 5, true), (2, 0, true)]);
-    assert!(!outbox.look());
+    assert!(!outbox.ack_still_running());
     outbox.respond(3, outcome(6));
     assert_eq!(drain(&mut stream), [(3, 2, false), (3, 6, true)]);
 }
@@ -241,11 +241,11 @@ fn only_long_invocations_are_acknowledged_before_their_answer() {
 /// responded to before the closing frame.
 #[test]
 fn all_that_is_begun_is_acknowledged_before_the_last_word() {
-    let (outbox, mut stream) = begun(1..=3);
+    let (outbox, mut stream) = with_started(1..=3);
     outbox.respond(1, outcome(5));
     // The closing frame may overtake these frames.
     outbox.respond(2, outcome(FRAME_BYTES + 1));
-    outbox.say_closing();
+    outbox.send_closing();
     let frames = drain(&mut stream);
     let last_word = frames.iter().position(|frame| *frame == (0, 0, true));
     let before = &frames[..last_word.expect("a last word")];
@@ -263,12 +263,12 @@ fn cancelled_answers_are_dropped_and_a_full_queue_stops_reading() {
     assert_eq!(drain(&mut stream), []);
     assert!(outbox.expect(2));
     outbox.respond(2, outcome(BYTES_MAX));
-    assert!(outbox.room().now_or_never().is_none());
+    assert!(outbox.wait_for_capacity().now_or_never().is_none());
     assert!(outbox.is_read(), "a heartbeat would leave at once");
     drain(&mut stream);
-    assert!(outbox.room().now_or_never().is_some());
+    assert!(outbox.wait_for_capacity().now_or_never().is_some());
     drop(stream);
-    outbox.say(Frame::Load(pb::Load::default()));
+    outbox.send_frame(Frame::Load(pb::Load::default()));
     assert!(outbox.state().small.is_empty());
 }
 
@@ -278,7 +278,7 @@ fn a_reader_that_waits_for_room_goes_on_without_the_gateway() {
     let stream = OutboxStream(Arc::clone(&outbox));
     assert!(outbox.expect(1));
     outbox.respond(1, outcome(BYTES_MAX));
-    let mut room = Box::pin(outbox.room());
+    let mut room = Box::pin(outbox.wait_for_capacity());
     assert!(room.as_mut().now_or_never().is_none());
     drop(stream);
     assert!(room.now_or_never().is_some());

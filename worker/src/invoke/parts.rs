@@ -15,7 +15,7 @@ const WINDOW_MAX_BYTES: usize = 4 << 20;
 
 /// The flow-control window of one response: the bytes that may be sent.
 #[derive(Debug)]
-pub(crate) struct Window {
+pub(crate) struct SendWindow {
     state: Mutex<State>,
     /// Signals new credit. At most one task waits, because one task sends a response.
     more: Notify,
@@ -29,7 +29,7 @@ struct State {
     is_closed: bool,
 }
 
-impl Window {
+impl SendWindow {
     pub(super) fn new(bytes: u32) -> Arc<Self> {
         let left = usize::try_from(bytes).unwrap_or(usize::MAX);
         Arc::new(Self {
@@ -90,13 +90,13 @@ impl Window {
 
 /// The channel for the parts of a sandbox's response.
 #[derive(Clone, Debug)]
-pub(crate) struct Parts {
+pub(crate) struct PartSender {
     pub(crate) outbox: Arc<Outbox>,
     pub(crate) id: u64,
-    pub(crate) window: Arc<Window>,
+    pub(crate) window: Arc<SendWindow>,
 }
 
-impl Parts {
+impl PartSender {
     /// Sends a part in chunks, as soon as there is credit for them. Does nothing once no caller
     /// waits for it.
     pub(crate) async fn send(&self, mut payload: Bytes, content_type: &str) {
@@ -105,7 +105,7 @@ impl Parts {
                 return;
             };
             self.outbox
-                .part(self.id, payload.split_to(room), content_type);
+                .send_part(self.id, payload.split_to(room), content_type);
         }
     }
 }
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn no_more_is_taken_than_was_given_and_a_closed_window_gives_nothing() {
-        let window = Window::new(10);
+        let window = SendWindow::new(10);
         assert_eq!(window.take(4).now_or_never(), Some(Some(4)));
         assert_eq!(window.take(100).now_or_never(), Some(Some(6)));
         assert_eq!(window.take(1).now_or_never(), None);
@@ -127,12 +127,12 @@ mod tests {
         assert!(window.close());
         window.add(3);
         assert_eq!(window.take(1).now_or_never(), Some(None));
-        assert!(!Window::new(1).close(), "nothing was sent");
+        assert!(!SendWindow::new(1).close(), "nothing was sent");
     }
 
     #[test]
     fn a_gateway_cannot_make_a_worker_hold_more_than_its_limit() {
-        let window = Window::new(u32::MAX);
+        let window = SendWindow::new(u32::MAX);
         window.add(u32::MAX);
         assert_eq!(
             window.take(usize::MAX).now_or_never(),

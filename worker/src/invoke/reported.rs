@@ -14,40 +14,40 @@ pub(super) const COUNTED_MAX: usize = 4_096;
 
 /// The free sandboxes of a version, as reported to one gateway.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Free {
+pub(crate) struct IdleReport {
     /// The number of free sandboxes.
     pub(crate) idle: u32,
     /// The number of this gateway's invocation requests for the version, read before the free
     /// sandboxes were counted.
     pub(crate) received: u64,
     /// The counter in which to record the value once it is sent.
-    pub(super) of: Option<Received>,
+    pub(super) of: Option<RequestCounter>,
 }
 
 /// A counter of one version's invocation requests on one stream, with the state that the gateway
 /// knows.
 #[derive(Clone, Debug)]
-pub(crate) struct Received(Arc<Count>);
+pub(crate) struct RequestCounter(Arc<RequestCounterInner>);
 
 #[derive(Debug)]
-struct Count {
+struct RequestCounterInner {
     received: AtomicU64,
-    reported: Mutex<Option<Reported>>,
+    reported: Mutex<Option<ReportedState>>,
 }
 
 /// The state that the gateway assumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Reported {
+pub(super) struct ReportedState {
     /// The counts of sandboxes. `idle` includes those with a failed init phase.
     pub(super) counts: PoolCounts,
     pub(super) received: u64,
     pub(super) begun: u64,
 }
 
-impl Received {
+impl RequestCounter {
     /// Returns a counter that starts at `floor`, the highest value that the gateway may know.
     pub(super) fn new(floor: u64) -> Self {
-        Self(Arc::new(Count {
+        Self(Arc::new(RequestCounterInner {
             received: AtomicU64::new(floor),
             reported: Mutex::new(None),
         }))
@@ -65,16 +65,16 @@ impl Received {
     ///
     /// A request that arrives in between is counted twice, as in transit and as running. The next
     /// report corrects this. The other order would promise its sandbox twice.
-    pub(crate) fn with(&self, idle: impl FnOnce() -> u32) -> Free {
+    pub(crate) fn count_idle(&self, idle: impl FnOnce() -> u32) -> IdleReport {
         let received = self.count();
-        Free {
+        IdleReport {
             idle: idle(),
             received,
             of: Some(self.clone()),
         }
     }
 
-    fn reported(&self) -> std::sync::MutexGuard<'_, Option<Reported>> {
+    fn reported(&self) -> std::sync::MutexGuard<'_, Option<ReportedState>> {
         self.0
             .reported
             .lock()
@@ -83,7 +83,7 @@ impl Received {
 
     /// Whether a new report contains changes. The state is recorded in the order in which the
     /// reports are sent.
-    pub(super) fn is_changed(&self, report: Reported) -> bool {
+    pub(super) fn is_changed(&self, report: ReportedState) -> bool {
         let mut reported = self.reported();
         if *reported == Some(report) {
             return false;
@@ -104,9 +104,9 @@ impl Received {
     }
 }
 
-impl Free {
+impl IdleReport {
     /// Records that this state is being sent in one frame, with a response or a rejection.
-    pub(super) fn note_sent(&self) {
+    pub(super) fn mark_sent(&self) {
         let Some(received) = &self.of else {
             return;
         };
@@ -120,7 +120,7 @@ impl Free {
 
     /// Records that this state is sent in several frames, or after a stream. It is not known when
     /// the gateway reads the last frame.
-    pub(super) fn note_sent_late(&self) {
+    pub(super) fn mark_sent_late(&self) {
         if let Some(received) = &self.of {
             received.forget();
         }
@@ -129,8 +129,8 @@ impl Free {
 
 /// The counters of invocation requests, by version.
 #[derive(Debug, Default)]
-pub(super) struct Counted {
-    by_version: HashMap<VersionKey, Received>,
+pub(super) struct RequestCounters {
+    by_version: HashMap<VersionKey, RequestCounter>,
     /// The highest value of all dropped counters. New counters start here, because the values for a
     /// gateway never decrease.
     floor: u64,
@@ -139,12 +139,12 @@ pub(super) struct Counted {
     left: usize,
 }
 
-impl Counted {
-    pub(super) fn of(&mut self, key: &VersionKey) -> Received {
+impl RequestCounters {
+    pub(super) fn of(&mut self, key: &VersionKey) -> RequestCounter {
         if let Some(received) = self.by_version.get(key) {
             return received.clone();
         }
-        let received = Received::new(self.floor);
+        let received = RequestCounter::new(self.floor);
         self.by_version.insert(key.clone(), received.clone());
         received
     }
@@ -167,7 +167,7 @@ impl Counted {
 
     /// Forgets the known state, so that the next report has the full state of each version.
     pub(super) fn forget_reported(&self) {
-        self.by_version.values().for_each(Received::forget);
+        self.by_version.values().for_each(RequestCounter::forget);
     }
 }
 
@@ -175,13 +175,13 @@ impl Counted {
 mod tests {
     use super::*;
 
-    fn report(idle: u32, busy: u32, received: u64) -> Reported {
+    fn report(idle: u32, busy: u32, received: u64) -> ReportedState {
         let counts = PoolCounts {
             idle,
             starting: 0,
             busy,
         };
-        Reported {
+        ReportedState {
             counts,
             received,
             begun: 1,
@@ -189,36 +189,36 @@ mod tests {
     }
 
     #[test]
-    fn counts_in_an_answer_are_not_reported_again() {
-        let received = Received::new(0);
+    fn counts_in_a_response_are_not_reported_again() {
+        let received = RequestCounter::new(0);
         assert!(received.is_changed(report(1, 0, 0)));
         assert!(!received.is_changed(report(1, 0, 0)));
         received.add_one();
-        received.with(|| 1).note_sent();
+        received.count_idle(|| 1).mark_sent();
         assert!(!received.is_changed(report(1, 0, 1)));
         received.add_one();
         assert!(received.is_changed(report(0, 1, 2)), "seen at work");
-        received.with(|| 1).note_sent();
+        received.count_idle(|| 1).mark_sent();
         assert!(!received.is_changed(report(1, 0, 2)));
     }
 
     #[test]
-    fn an_answer_that_did_not_leave_is_made_up_for() {
-        let received = Received::new(5);
+    fn a_response_that_did_not_leave_is_made_up_for() {
+        let received = RequestCounter::new(5);
         assert!(received.is_changed(report(1, 0, 5)));
         received.add_one();
-        let _not_wanted = received.with(|| 1);
+        let _not_wanted = received.count_idle(|| 1);
         assert!(received.is_changed(report(1, 0, 6)));
-        received.with(|| 1).note_sent_late();
+        received.count_idle(|| 1).mark_sent_late();
         assert!(received.is_changed(report(1, 0, 6)));
     }
 
     #[test]
-    fn a_report_that_an_answer_has_overtaken_is_corrected() {
-        let received = Received::new(0);
+    fn a_report_that_a_response_has_overtaken_is_corrected() {
+        let received = RequestCounter::new(0);
         assert!(received.is_changed(report(2, 0, 0)));
         received.add_one();
-        received.with(|| 1).note_sent();
+        received.count_idle(|| 1).mark_sent();
         assert!(received.is_changed(report(2, 1, 0)), "older, sent later");
         // The gateway kept one sandbox as free, and recorded that one is busy.
         assert!(received.is_changed(report(1, 0, 1)));

@@ -5,7 +5,7 @@
 /// The invocations in start order. Some may have completed since. The caller says which of them are
 /// still running.
 #[derive(Debug, Default)]
-pub(super) struct Unacked {
+pub(super) struct UnackedInvocations {
     /// The invocations started before the last check.
     old: Vec<u64>,
     /// The invocations started since.
@@ -13,7 +13,7 @@ pub(super) struct Unacked {
     is_watched: bool,
 }
 
-impl Unacked {
+impl UnackedInvocations {
     /// Adds an invocation. Returns whether the checks must start, because none are scheduled.
     pub(super) fn add(&mut self, id: u64) -> bool {
         self.young.push(id);
@@ -30,7 +30,7 @@ impl Unacked {
 
     /// Removes and returns the invocations that were there at the last check and still run. No
     /// further check is necessary if no other invocation runs.
-    pub(super) fn look(&mut self, is_running: impl Fn(&u64) -> bool) -> Vec<u64> {
+    pub(super) fn take_long_running(&mut self, is_running: impl Fn(&u64) -> bool) -> Vec<u64> {
         let mut lasting = std::mem::replace(&mut self.old, std::mem::take(&mut self.young));
         lasting.retain(&is_running);
         self.old.retain(is_running);
@@ -47,7 +47,7 @@ impl Unacked {
     }
 
     /// Whether another check is necessary.
-    pub(super) fn is_watched(&self) -> bool {
+    pub(super) fn needs_check(&self) -> bool {
         self.is_watched
     }
 }
@@ -58,21 +58,21 @@ mod tests {
 
     #[test]
     fn a_running_invocation_is_acknowledged_once_at_the_second_look() {
-        let mut unacked = Unacked::default();
+        let mut unacked = UnackedInvocations::default();
         assert!(unacked.add(1) && !unacked.add(2));
-        assert!(unacked.look(|_| true).is_empty());
-        assert!(unacked.is_watched() && !unacked.add(3));
-        assert_eq!(unacked.look(|id| *id != 1), [2]);
-        assert!(unacked.is_watched());
-        assert!(unacked.look(|id| *id != 3).is_empty());
-        assert!(!unacked.is_watched() && unacked.add(4));
+        assert!(unacked.take_long_running(|_| true).is_empty());
+        assert!(unacked.needs_check() && !unacked.add(3));
+        assert_eq!(unacked.take_long_running(|id| *id != 1), [2]);
+        assert!(unacked.needs_check());
+        assert!(unacked.take_long_running(|id| *id != 3).is_empty());
+        assert!(!unacked.needs_check() && unacked.add(4));
     }
 
     #[test]
     fn a_removed_invocation_is_not_acknowledged_again() {
-        let mut unacked = Unacked::default();
+        let mut unacked = UnackedInvocations::default();
         unacked.add(1);
-        unacked.look(|_| true);
+        unacked.take_long_running(|_| true);
         unacked.add(2);
         unacked.add(3);
         assert!(unacked.take(1) && !unacked.take(1));

@@ -3,10 +3,10 @@
 use std::ops::Range;
 
 use hearth_core::ids::{AccountId, UnixMs};
-use hearth_core::logs::page::Position;
+use hearth_core::logs::page::EventPosition;
 use hearth_core::logs::select::STREAMS_MAX;
 use hearth_core::logs::tail::TAIL_GROUPS_MAX;
-use hearth_core::logs::{GroupName, LogGroupRule, RetentionDays, StreamName, Streams};
+use hearth_core::logs::{GroupName, LogGroupRule, RetentionDays, StreamName, StreamSelection};
 use hearth_logstore::{GroupSummary, NewEvent, ReadQuery, StoredEvent, StreamSummary};
 use hearth_proto::internal::v1 as pb;
 use tonic::Status;
@@ -43,9 +43,9 @@ pub(super) fn groups(names: &[String]) -> Result<Vec<GroupName>, Status> {
     names.iter().map(|name| group("groups", name)).collect()
 }
 
-pub(super) fn streams(sent: Option<&pb::LogStreams>) -> Result<Streams, Status> {
+pub(super) fn streams(sent: Option<&pb::LogStreams>) -> Result<StreamSelection, Status> {
     let Some(pb::LogStreams { names, prefixes }) = sent else {
-        return Ok(Streams::All);
+        return Ok(StreamSelection::All);
     };
     let parse = |field, list: &[String]| {
         if list.len() > STREAMS_MAX {
@@ -55,29 +55,36 @@ pub(super) fn streams(sent: Option<&pb::LogStreams>) -> Result<Streams, Status> 
         list.iter().map(one).collect::<Result<Vec<_>, Status>>()
     };
     match (names.as_slice(), prefixes.as_slice()) {
-        ([], []) => Ok(Streams::All),
+        ([], []) => Ok(StreamSelection::All),
         (names, []) => {
             let names = parse("streams.names", names)?;
-            Ok(Streams::Named(names.into_iter().collect()))
+            Ok(StreamSelection::Named(names.into_iter().collect()))
         }
-        ([], prefixes) => Ok(Streams::Prefixed(parse("streams.prefixes", prefixes)?)),
+        ([], prefixes) => Ok(StreamSelection::Prefixed(parse(
+            "streams.prefixes",
+            prefixes,
+        )?)),
         (_, _) => Err(malformed("streams", "both names and prefixes")),
     }
 }
 
 /// Returns a position, or `none` if the field is empty.
-fn position(field: &'static str, bytes: &[u8], none: Position) -> Result<Position, Status> {
+fn position(
+    field: &'static str,
+    bytes: &[u8],
+    none: EventPosition,
+) -> Result<EventPosition, Status> {
     if bytes.is_empty() {
         return Ok(none);
     }
     let bytes = bytes.try_into();
     let bytes = bytes.map_err(|_| malformed(field, "a position has 18 bytes"))?;
-    Ok(Position::from_bytes(bytes))
+    Ok(EventPosition::from_bytes(bytes))
 }
 
-fn bounds(request: &pb::ReadLogEventsRequest) -> Result<Range<Position>, Status> {
-    let from = position("from", &request.from, Position::FIRST)?;
-    let to = position("to", &request.to, Position::LAST)?;
+fn bounds(request: &pb::ReadLogEventsRequest) -> Result<Range<EventPosition>, Status> {
+    let from = position("from", &request.from, EventPosition::FIRST)?;
+    let to = position("to", &request.to, EventPosition::LAST)?;
     // A range that ends before it begins has no events.
     Ok(from..to.max(from))
 }

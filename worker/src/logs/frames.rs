@@ -9,7 +9,7 @@
 //! type (a5 5a 00 and level) | length, 4 bytes | time, 8 bytes | message      all big-endian
 //! ```
 
-use super::lines::{LINE_MAX_BYTES, cut};
+use super::lines::{LINE_MAX_BYTES, split_position};
 
 const BEGIN: [u8; 3] = [0xa5, 0x5a, 0];
 const HEADER_BYTES: usize = 16;
@@ -18,7 +18,7 @@ const KINDS: std::ops::Range<u8> = 1..0x20;
 
 /// A decoded piece of output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Found<'a> {
+pub(crate) enum OutputChunk<'a> {
     /// Printed output, which may be split anywhere.
     Printed(&'a [u8]),
     /// A complete record.
@@ -29,7 +29,7 @@ pub(crate) enum Found<'a> {
 
 /// The state of incomplete records in an output stream.
 #[derive(Debug, Default)]
-pub(crate) struct Frames {
+pub(crate) struct FrameDecoder {
     /// The bytes that may be a header.
     header: Vec<u8>,
     message: Vec<u8>,
@@ -39,17 +39,17 @@ pub(crate) struct Frames {
     is_cut: bool,
 }
 
-impl Frames {
+impl FrameDecoder {
     /// Handles new output.
-    pub(crate) fn push(&mut self, mut bytes: &[u8], found: &mut dyn FnMut(Found<'_>)) {
+    pub(crate) fn push(&mut self, mut bytes: &[u8], found: &mut dyn FnMut(OutputChunk<'_>)) {
         while !bytes.is_empty() {
             if self.missing > 0 {
                 bytes = self.take_message(bytes, found);
             } else if self.header.is_empty() {
-                let begin = begin_in(bytes);
+                let begin = find_header_start(bytes);
                 let (printed, rest) = bytes.split_at(begin);
                 if !printed.is_empty() {
-                    found(Found::Printed(printed));
+                    found(OutputChunk::Printed(printed));
                 }
                 // The first byte may be the start of a header.
                 self.header.extend(rest.first());
@@ -63,28 +63,32 @@ impl Frames {
     }
 
     /// Handles a pause in the output. Bytes that only looked like a header are treated as printed.
-    pub(crate) fn pause(&mut self, found: &mut dyn FnMut(Found<'_>)) {
+    pub(crate) fn pause(&mut self, found: &mut dyn FnMut(OutputChunk<'_>)) {
         if !self.header.is_empty() && self.header.len() <= BEGIN.len() {
-            found(Found::Printed(&std::mem::take(&mut self.header)));
+            found(OutputChunk::Printed(&std::mem::take(&mut self.header)));
         }
     }
 
     /// Handles the end of the output.
-    pub(crate) fn end(&mut self, found: &mut dyn FnMut(Found<'_>)) {
+    pub(crate) fn end(&mut self, found: &mut dyn FnMut(OutputChunk<'_>)) {
         let (header, message) = (
             std::mem::take(&mut self.header),
             std::mem::take(&mut self.message),
         );
         (self.missing, self.is_cut) = (0, false);
         if !header.is_empty() {
-            found(Found::Printed(&header));
+            found(OutputChunk::Printed(&header));
         }
         if !message.is_empty() {
-            found(Found::Piece(&message));
+            found(OutputChunk::Piece(&message));
         }
     }
 
-    fn take_message<'a>(&mut self, bytes: &'a [u8], found: &mut dyn FnMut(Found<'_>)) -> &'a [u8] {
+    fn take_message<'a>(
+        &mut self,
+        bytes: &'a [u8],
+        found: &mut dyn FnMut(OutputChunk<'_>),
+    ) -> &'a [u8] {
         let room = LINE_MAX_BYTES - self.message.len();
         let (now, later) = bytes.split_at(bytes.len().min(self.missing).min(room));
         self.message.extend_from_slice(now);
@@ -92,24 +96,27 @@ impl Frames {
         if self.missing == 0 {
             let message = std::mem::take(&mut self.message);
             found(if std::mem::take(&mut self.is_cut) {
-                Found::Piece(&message)
+                OutputChunk::Piece(&message)
             } else {
-                Found::Record(&message)
+                OutputChunk::Record(&message)
             });
         } else if self.message.len() == LINE_MAX_BYTES {
             self.is_cut = true;
-            let left = self.message.split_off(cut(&self.message));
-            found(Found::Piece(&std::mem::replace(&mut self.message, left)));
+            let left = self.message.split_off(split_position(&self.message));
+            found(OutputChunk::Piece(&std::mem::replace(
+                &mut self.message,
+                left,
+            )));
         }
         later
     }
 
-    fn look_at_header(&mut self, found: &mut dyn FnMut(Found<'_>)) {
+    fn look_at_header(&mut self, found: &mut dyn FnMut(OutputChunk<'_>)) {
         let begun = self.header.len().min(BEGIN.len());
         let is_kind = self.header.get(3).is_none_or(|kind| KINDS.contains(kind));
         if self.header[..begun] != BEGIN[..begun] || !is_kind {
             let printed = std::mem::take(&mut self.header);
-            found(Found::Printed(&printed[..1]));
+            found(OutputChunk::Printed(&printed[..1]));
             // Another header may begin within these bytes.
             self.push(&printed[1..], found);
         } else if self.header.len() == HEADER_BYTES {
@@ -121,7 +128,7 @@ impl Frames {
 }
 
 /// Returns the position at which the first header may begin, or the length if there is none.
-fn begin_in(bytes: &[u8]) -> usize {
+fn find_header_start(bytes: &[u8]) -> usize {
     let is_begin = |at: &usize| {
         let next = bytes.get(at + 1);
         bytes[*at] == BEGIN[0] && next.is_none_or(|next| *next == BEGIN[1])
@@ -142,10 +149,13 @@ mod tests {
 
     /// Returns the records, and all printed output around them.
     fn read(chunks: &[&[u8]]) -> (Vec<Vec<u8>>, Vec<u8>) {
-        let (mut frames, mut records, mut printed) = (Frames::default(), Vec::new(), Vec::new());
-        let mut take = |found: Found<'_>| match found {
-            Found::Printed(bytes) => printed.extend_from_slice(bytes),
-            Found::Record(message) | Found::Piece(message) => records.push(message.to_vec()),
+        let (mut frames, mut records, mut printed) =
+            (FrameDecoder::default(), Vec::new(), Vec::new());
+        let mut take = |found: OutputChunk<'_>| match found {
+            OutputChunk::Printed(bytes) => printed.extend_from_slice(bytes),
+            OutputChunk::Record(message) | OutputChunk::Piece(message) => {
+                records.push(message.to_vec())
+            }
         };
         for chunk in chunks {
             frames.push(chunk, &mut take);
@@ -176,10 +186,10 @@ mod tests {
     #[test]
     fn bytes_that_only_look_like_a_record_are_printed_later() {
         for text in [&b"\xa5"[..], "å".as_bytes()] {
-            let (mut frames, mut printed) = (Frames::default(), Vec::new());
-            let mut take = |found: Found<'_>| match found {
-                Found::Printed(bytes) => printed.extend_from_slice(bytes),
-                Found::Record(_) | Found::Piece(_) => panic!("it is none"),
+            let (mut frames, mut printed) = (FrameDecoder::default(), Vec::new());
+            let mut take = |found: OutputChunk<'_>| match found {
+                OutputChunk::Printed(bytes) => printed.extend_from_slice(bytes),
+                OutputChunk::Record(_) | OutputChunk::Piece(_) => panic!("it is none"),
             };
             frames.push(text, &mut take);
             frames.pause(&mut take);
@@ -207,8 +217,9 @@ mod tests {
         let long = vec![b'x'; LINE_MAX_BYTES + 1];
         let unfinished = &framed(b"abc")[..HEADER_BYTES + 2];
         let records = [framed(b"a"), framed(&long), framed(b"b")].concat();
-        let (mut frames, mut are_pieces) = (Frames::default(), Vec::new());
-        let mut take = |found: Found<'_>| are_pieces.push(matches!(found, Found::Piece(_)));
+        let (mut frames, mut are_pieces) = (FrameDecoder::default(), Vec::new());
+        let mut take =
+            |found: OutputChunk<'_>| are_pieces.push(matches!(found, OutputChunk::Piece(_)));
         frames.push(&records, &mut take);
         frames.push(unfinished, &mut take);
         frames.end(&mut take);

@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use hearth_core::function::FunctionConfig;
 use hearth_core::ids::{UnixMs, VersionKey};
-use hearth_core::logs::name::SandboxFacts;
+use hearth_core::logs::name::SandboxStreamInfo;
 use hearth_core::logs::{GroupName, LoggingConfig};
 use hearth_logstore::{LogStore, StoreError, Writer};
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::clock::SharedClock;
 
-use super::sink::{Place, Sink};
+use super::sink::{LogDestination, LogSink};
 use super::{SandboxLog, VersionLog};
-use crate::measured::Measured;
+use crate::measured::MetricsRecorder;
 use crate::metrics::WorkerMetrics;
 use crate::options::LogsOptions;
 
@@ -27,7 +27,7 @@ pub(crate) struct Logs {
     store: Option<LogStore>,
     clock: SharedClock,
     /// The counters for invocations and for metrics in log lines.
-    pub(crate) measured: Arc<Measured>,
+    pub(crate) measured: Arc<MetricsRecorder>,
 }
 
 impl Logs {
@@ -36,8 +36,8 @@ impl Logs {
         options: &LogsOptions,
         data_dir: &Path,
         node_id: u64,
-        seams: &Seams,
-        measured: Arc<Measured>,
+        seams: &NodeEnv,
+        measured: Arc<MetricsRecorder>,
     ) -> Result<(Self, Option<Writer>), StoreError> {
         let clock = Arc::clone(&seams.clock);
         if !options.enabled {
@@ -70,22 +70,22 @@ impl Logs {
 
     /// Returns the log of a new sandbox. `instance` has 32 hexadecimal digits that are unique to
     /// the sandbox.
-    pub(crate) fn of_sandbox(
+    pub(crate) fn sandbox_log(
         &self,
         version: Arc<VersionLog>,
         key: &VersionKey,
         config: &FunctionConfig,
         instance: &str,
     ) -> SandboxLog {
-        let logging = LoggingConfig::of(config);
-        let place = place(key, &logging, UnixMs(self.clock.unix_ms()), instance);
-        let mut sink = Sink::new(
+        let logging = LoggingConfig::from_config(config);
+        let place = destination(key, &logging, UnixMs(self.clock.unix_ms()), instance);
+        let mut sink = LogSink::new(
             self.store.clone(),
             Arc::clone(&self.clock),
             place,
             logging.application_level,
         );
-        sink.measured = self.measured.of_version(key);
+        sink.measured = self.measured.version_counters(key);
         let usage = self.measured.usage.as_ref();
         sink.meter = usage.map(|usage| usage.meter(key, config));
         SandboxLog::new(version, sink, logging, key.tenant.clone())
@@ -101,7 +101,7 @@ impl Logs {
     /// Updates the metrics of stored and lost events, and of usage.
     pub(crate) fn observe(&self, metrics: &WorkerMetrics) {
         if let Some(usage) = &self.measured.usage {
-            metrics.used(usage.take_counted());
+            metrics.record_usage(usage.take_counted());
         }
         let Some(store) = &self.store else { return };
         let stats = store.stats();
@@ -119,17 +119,22 @@ impl Logs {
 
 /// Returns the destination of a sandbox's events. An invalid group is treated like a missing one,
 /// so that the function still runs.
-fn place(key: &VersionKey, logging: &LoggingConfig, born: UnixMs, instance: &str) -> Place {
-    let configured = GroupName::written_by(&key.function, logging.group.as_deref());
-    let group = configured.unwrap_or_else(|_| GroupName::of_function(&key.function));
-    let facts = SandboxFacts {
+fn destination(
+    key: &VersionKey,
+    logging: &LoggingConfig,
+    born: UnixMs,
+    instance: &str,
+) -> LogDestination {
+    let configured = GroupName::configured_or_default(&key.function, logging.group.as_deref());
+    let group = configured.unwrap_or_else(|_| GroupName::for_function(&key.function));
+    let facts = SandboxStreamInfo {
         born,
         function: &key.function,
         version: &key.version,
         instance,
     };
     let stream = facts.stream_in(&group);
-    Place {
+    LogDestination {
         account: key.account.clone(),
         group,
         stream: stream.expect("dates, functions' names and versions are fit for a stream's name"),
@@ -149,7 +154,7 @@ mod tests {
                 group: group.map(str::to_owned),
                 ..LoggingConfig::default()
             };
-            let place = place(&key, &logging, UnixMs(1_709_251_199_999), "ab");
+            let place = destination(&key, &logging, UnixMs(1_709_251_199_999), "ab");
             (place.group.to_string(), place.stream.to_string())
         };
         let own = (

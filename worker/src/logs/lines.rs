@@ -7,13 +7,13 @@ pub(crate) const LINE_MAX_BYTES: usize = 256 * 1024;
 /// Splits one output stream into lines. Text without a line terminator is buffered, up to
 /// [`LINE_MAX_BYTES`].
 #[derive(Debug, Default)]
-pub(crate) struct Lines {
+pub(crate) struct LineSplitter {
     part: Vec<u8>,
     /// Whether the line was too long. Its remaining text is then emitted as fragments.
     is_cut: bool,
 }
 
-impl Lines {
+impl LineSplitter {
     /// Handles new output. `line` gets each line that is complete now, with its terminator, and
     /// whether it is a fragment of a split line. No line is empty.
     pub(crate) fn push(&mut self, bytes: &[u8], mut line: impl FnMut(&[u8], bool)) {
@@ -32,7 +32,7 @@ impl Lines {
                     line(&std::mem::take(&mut self.part), is_cut);
                 } else if self.part.len() == LINE_MAX_BYTES {
                     self.is_cut = true;
-                    let left = self.part.split_off(cut(&self.part));
+                    let left = self.part.split_off(split_position(&self.part));
                     line(&std::mem::replace(&mut self.part, left), true);
                 }
             }
@@ -50,7 +50,7 @@ impl Lines {
 
 /// Returns the position at which to split a line that is too long. In text this is never within a
 /// character.
-pub(super) fn cut(line: &[u8]) -> usize {
+pub(super) fn split_position(line: &[u8]) -> usize {
     let begins = |at: &usize| line[*at] & 0b1100_0000 != 0b1000_0000;
     let last = (line.len().saturating_sub(4)..line.len())
         .rev()
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     fn lines(chunks: &[&[u8]]) -> Vec<Vec<u8>> {
-        let (mut lines, mut found) = (Lines::default(), Vec::new());
+        let (mut lines, mut found) = (LineSplitter::default(), Vec::new());
         for chunk in chunks {
             lines.push(chunk, |line, _| found.push(line.to_vec()));
         }
@@ -109,7 +109,7 @@ mod tests {
     #[test]
     fn pieces_of_a_long_line_are_marked() {
         let long = "x".repeat(LINE_MAX_BYTES);
-        let mut lines = Lines::default();
+        let mut lines = LineSplitter::default();
         let mut are_cut = Vec::new();
         let mut note = |_: &[u8], is_cut: bool| are_cut.push(is_cut);
         lines.push(b"a\n", &mut note);

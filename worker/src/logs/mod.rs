@@ -30,14 +30,14 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
 use tokio::sync::{mpsc, oneshot};
 use tracing::debug;
 
-use crate::measured::Counters;
+use crate::measured::SandboxCounters;
 use crate::rules::report::{LogTail, start_line};
 use crate::rules::telemetry::event::Record;
 use crate::rules::telemetry::runtime::RuntimeVersion;
-use crate::rules::telemetry::subscription::Category;
-use crate::telemetry::Hub;
-use frames::{Found, Frames};
-use sink::{Sink, When};
+use crate::rules::telemetry::subscription::EventCategory;
+use crate::telemetry::TelemetryHub;
+use frames::{FrameDecoder, OutputChunk};
+use sink::{LinePosition, LogSink};
 
 /// The size of one read of a function's output in bytes, which is a pipe's capacity.
 const READ_BYTES: usize = 64 * 1024;
@@ -70,9 +70,9 @@ impl VersionLog {
     }
 }
 
-/// What the output reader observes next.
+/// The next observation of the output reader.
 #[derive(Debug)]
-enum Event {
+enum ReaderEvent {
     Output,
     /// There is nothing to read, and a drain request waits for that.
     Drained,
@@ -83,14 +83,14 @@ enum Event {
 
 /// A request that waits until there is nothing to read.
 #[derive(Debug)]
-enum Drain {
+enum DrainRequest {
     /// A caller to notify.
     Notify(oneshot::Sender<()>),
     /// The last lines of an invocation, in the sink.
     Lines,
 }
 
-impl Drain {
+impl DrainRequest {
     fn done(self) {
         match self {
             // The caller may have stopped waiting.
@@ -101,9 +101,9 @@ impl Drain {
 }
 
 /// A guard held while the output is being read. Dropping it marks the end of reading.
-struct Reading<'a>(&'a Sink);
+struct ReadGuard<'a>(&'a LogSink);
 
-impl Drop for Reading<'_> {
+impl Drop for ReadGuard<'_> {
     fn drop(&mut self) {
         self.0.set_read(false);
         self.0.flush();
@@ -117,18 +117,18 @@ pub(crate) struct SandboxLog {
     logging: LoggingConfig,
     /// The tenant of the sandbox, for functions that isolate tenants.
     tenant: Option<TenantId>,
-    sink: Sink,
+    sink: LogSink,
     tail: Mutex<LogTail>,
-    drains: mpsc::Sender<Drain>,
-    requests: Mutex<Option<mpsc::Receiver<Drain>>>,
+    drains: mpsc::Sender<DrainRequest>,
+    requests: Mutex<Option<mpsc::Receiver<DrainRequest>>>,
     /// The telemetry of the sandbox's extensions, if it has any.
-    hub: OnceLock<Hub>,
+    hub: OnceLock<TelemetryHub>,
 }
 
 impl SandboxLog {
     pub(crate) fn new(
         version: Arc<VersionLog>,
-        sink: Sink,
+        sink: LogSink,
         logging: LoggingConfig,
         tenant: Option<TenantId>,
     ) -> Self {
@@ -150,14 +150,14 @@ impl SandboxLog {
     }
 
     /// Returns the counters for metrics.
-    pub(crate) fn measured(&self) -> Option<&Counters> {
+    pub(crate) fn measured(&self) -> Option<&SandboxCounters> {
         self.sink.measured.as_ref()
     }
 
     /// Counts an invocation for billing. Its REPORT line comes after this.
-    pub(crate) fn billed(&self, billed_ms: u64, is_provisioned: bool) {
+    pub(crate) fn record_billing(&self, billed_ms: u64, is_provisioned: bool) {
         if let Some(meter) = &self.sink.meter {
-            meter.ended(billed_ms, is_provisioned);
+            meter.record_invocation(billed_ms, is_provisioned);
         }
     }
 
@@ -172,33 +172,33 @@ impl SandboxLog {
     }
 
     /// Sends all further output to telemetry too.
-    pub(crate) fn attach(&self, hub: Hub) {
+    pub(crate) fn attach(&self, hub: TelemetryHub) {
         // A sandbox gets only one hub in its lifetime.
         let _ = self.hub.set(hub);
     }
 
     /// Returns the telemetry hub, if the sandbox may have subscribers.
-    pub(crate) fn hub(&self) -> Option<&Hub> {
+    pub(crate) fn hub(&self) -> Option<&TelemetryHub> {
         self.hub.get()
     }
 
     /// Appends output of a process in the sandbox.
-    fn push_output(&self, category: Category, bytes: &[u8]) {
+    fn push_output(&self, category: EventCategory, bytes: &[u8]) {
         self.push(bytes);
         if let Some(hub) = self.hub() {
-            hub.printed(category, bytes);
+            hub.emit_output(category, bytes);
         }
-        if self.sink.printed(category, bytes) {
+        if self.sink.push_output(category, bytes) {
             self.sink.flush();
         }
     }
 
     /// Appends a decoded chunk of the function's output.
-    fn push_found(&self, found: Found<'_>) {
+    fn push_chunk(&self, found: OutputChunk<'_>) {
         let (message, is_cut) = match found {
-            Found::Printed(bytes) => return self.push_output(Category::Function, bytes),
-            Found::Record(message) => (message, false),
-            Found::Piece(message) => (message, true),
+            OutputChunk::Printed(bytes) => return self.push_output(EventCategory::Function, bytes),
+            OutputChunk::Record(message) => (message, false),
+            OutputChunk::Piece(message) => (message, true),
         };
         let line = if message.ends_with(b"\n") {
             Cow::Borrowed(message)
@@ -207,11 +207,11 @@ impl SandboxLog {
         };
         self.push(&line);
         if let Some(hub) = self.hub() {
-            hub.recorded(Category::Function, &line);
+            hub.emit_record(EventCategory::Function, &line);
         }
         // CloudWatch Logs shows a record as it was written, and errors have no line feed at the
         // end.
-        if self.sink.recorded(message, is_cut) {
+        if self.sink.push_record(message, is_cut) {
             self.sink.flush();
         }
     }
@@ -223,10 +223,10 @@ impl SandboxLog {
             if length == 0 {
                 break;
             }
-            self.push_output(Category::Extension, &buffer[..length]);
+            self.push_output(EventCategory::Extension, &buffer[..length]);
             self.sink.flush();
         }
-        self.sink.output_ended(Category::Extension);
+        self.sink.output_ended(EventCategory::Extension);
         self.sink.flush();
     }
 
@@ -241,65 +241,73 @@ impl SandboxLog {
 
     /// Writes a platform message. In a JSON log this is the record, if its level is enabled. In a
     /// text log it is the line, if there is one.
-    pub(crate) fn say(&self, when: When, record: &Record<'_>, line: impl FnOnce() -> String) {
+    pub(crate) fn write_platform(
+        &self,
+        when: LinePosition,
+        record: &Record<'_>,
+        line: impl FnOnce() -> String,
+    ) {
         match self.logging.format {
-            LogFormat::Text => self.say_line(when, &line()),
+            LogFormat::Text => self.write_platform_line(when, &line()),
             LogFormat::Json if record.is_within(self.logging.system_level) => {
                 let mut record = record
                     .render(self.clock().unix_ms(), self.tenant.as_ref())
                     .to_vec();
                 record.push(b'\n');
                 self.push(&record);
-                self.sink.say(when, &record);
+                self.sink.push_platform_line(when, &record);
             }
             LogFormat::Json => {}
         }
     }
 
     /// Writes a platform message that is a line in both log formats.
-    pub(crate) fn say_line(&self, when: When, line: &str) {
+    pub(crate) fn write_platform_line(&self, when: LinePosition, line: &str) {
         if !line.is_empty() {
             self.push(line.as_bytes());
-            self.sink.say(when, line.as_bytes());
+            self.sink.push_platform_line(when, line.as_bytes());
         }
     }
 
     /// Writes the start of an init phase. In a text log this line is not in the tail, because the
     /// tail has only the lines of an invocation.
-    pub(crate) fn say_init_start(&self, record: &Record<'_>, runtime: Option<&RuntimeVersion>) {
+    pub(crate) fn write_init_start(&self, record: &Record<'_>, runtime: Option<&RuntimeVersion>) {
         match (self.logging.format, runtime) {
             (LogFormat::Text, Some(runtime)) => {
                 let line = runtime.line();
                 self.version.push(line.as_bytes());
-                self.sink.say(When::Now, line.as_bytes());
+                self.sink
+                    .push_platform_line(LinePosition::Now, line.as_bytes());
             }
             (LogFormat::Text, None) => {}
-            (LogFormat::Json, _) => self.say(When::Now, record, String::new),
+            (LogFormat::Json, _) => self.write_platform(LinePosition::Now, record, String::new),
         }
     }
 
     /// Writes the start of an invocation.
-    pub(crate) fn say_start(&self, request_id: &str, version: &str, trace_id: &str) {
+    pub(crate) fn write_start(&self, request_id: &str, version: &str, trace_id: &str) {
         let record = Record::Start {
             request_id,
             version,
             trace_id,
         };
-        self.say(When::Now, &record, || start_line(request_id, version));
+        self.write_platform(LinePosition::Now, &record, || {
+            start_line(request_id, version)
+        });
     }
 
     /// Records that an invocation has completed. Its last lines come before the call to
-    /// [`Self::end_said`].
-    pub(crate) fn end_begins(&self) {
-        self.sink.end_begins();
+    /// [`Self::finish_end_lines`].
+    pub(crate) fn begin_end_lines(&self) {
+        self.sink.begin_end_lines();
     }
 
     /// Records that an invocation has completed and its response was sent. The store gets its lines
     /// once the invocation's output has been read.
-    pub(crate) fn end_said(&self) {
-        if self.sink.end_said() {
+    pub(crate) fn finish_end_lines(&self) {
+        if self.sink.finish_end_lines() {
             // If the channel is full, a drain is already waiting, and one is enough.
-            let _ = self.drains.try_send(Drain::Lines);
+            let _ = self.drains.try_send(DrainRequest::Lines);
         } else {
             self.sink.flush();
         }
@@ -312,7 +320,7 @@ impl SandboxLog {
 
     /// Waits until the store has the lines of all completed invocations.
     pub(crate) async fn settle(&self) {
-        if self.sink.waits() {
+        if self.sink.has_deferred_lines() {
             self.drain().await;
         }
         self.sink.flush();
@@ -336,7 +344,7 @@ impl SandboxLog {
     /// Waits until the log has all output that the function has printed by now.
     pub(crate) async fn drain(&self) {
         let (done, drained) = oneshot::channel();
-        if self.drains.send(Drain::Notify(done)).await.is_ok() {
+        if self.drains.send(DrainRequest::Notify(done)).await.is_ok() {
             // An error means that the output has ended, so everything was read.
             let _ = drained.await;
         }
@@ -353,12 +361,12 @@ impl SandboxLog {
             return;
         };
         self.sink.set_read(true);
-        let reading = Reading(&self.sink);
-        let mut frames = Frames::default();
+        let reading = ReadGuard(&self.sink);
+        let mut frames = FrameDecoder::default();
         let mut buffer = vec![0; READ_BYTES];
         // The waiting drain, and the number of bytes that may still be read before it completes. A
         // function that never stops printing must not delay the completion of its own invocation.
-        let mut draining: Option<(Drain, usize)> = None;
+        let mut draining: Option<(DrainRequest, usize)> = None;
         // Whether the store lacks some of the output or of the platform's lines.
         let mut is_behind = true;
         loop {
@@ -370,33 +378,35 @@ impl SandboxLog {
                     draining = Some((drain, DRAIN_BYTES));
                 }
                 match std::pin::Pin::new(&mut output).poll_read(cx, &mut read) {
-                    Poll::Ready(Ok(())) if !read.filled().is_empty() => Poll::Ready(Event::Output),
-                    Poll::Ready(_) => Poll::Ready(Event::End),
-                    Poll::Pending if draining.is_some() => Poll::Ready(Event::Drained),
-                    Poll::Pending if is_behind => Poll::Ready(Event::Quiet),
+                    Poll::Ready(Ok(())) if !read.filled().is_empty() => {
+                        Poll::Ready(ReaderEvent::Output)
+                    }
+                    Poll::Ready(_) => Poll::Ready(ReaderEvent::End),
+                    Poll::Pending if draining.is_some() => Poll::Ready(ReaderEvent::Drained),
+                    Poll::Pending if is_behind => Poll::Ready(ReaderEvent::Quiet),
                     Poll::Pending => Poll::Pending,
                 }
             })
             .await;
-            let push = &mut |found: Found<'_>| self.push_found(found);
+            let push = &mut |found: OutputChunk<'_>| self.push_chunk(found);
             match event {
-                Event::Output => frames.push(read.filled(), push),
-                Event::Drained => {
+                ReaderEvent::Output => frames.push(read.filled(), push),
+                ReaderEvent::Drained => {
                     frames.pause(push);
-                    self.drained(draining.take());
+                    self.finish_drain(draining.take());
                 }
-                Event::Quiet => {
+                ReaderEvent::Quiet => {
                     frames.pause(push);
                     reading.0.flush();
                 }
-                Event::End => return frames.end(push),
+                ReaderEvent::End => return frames.end(push),
             }
-            is_behind = matches!(event, Event::Output);
+            is_behind = matches!(event, ReaderEvent::Output);
             let length = read.filled().len();
             draining = draining.and_then(|(drain, left)| match left.checked_sub(length) {
                 Some(left) => Some((drain, left)),
                 None => {
-                    self.drained(Some((drain, 0)));
+                    self.finish_drain(Some((drain, 0)));
                     None
                 }
             });
@@ -405,8 +415,8 @@ impl SandboxLog {
 
     /// Completes a drain, because there is nothing to read or enough was read. The waiting caller
     /// is notified first, because it need not wait for the store.
-    fn drained(&self, drain: Option<(Drain, usize)>) {
-        self.sink.drained();
+    fn finish_drain(&self, drain: Option<(DrainRequest, usize)>) {
+        self.sink.on_drained();
         if let Some((drain, _)) = drain {
             drain.done();
         }

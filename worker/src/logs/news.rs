@@ -4,14 +4,14 @@
 use std::sync::Arc;
 
 use hearth_core::logs::GroupName;
-use hearth_logstore::{News, StoredEvent};
+use hearth_logstore::{NewEventsIter, StoredEvent};
 use hearth_node::blocking;
 use hearth_proto::internal::v1 as pb;
 use tokio::sync::Semaphore;
 use tonic::Status;
 
 use super::convert;
-use super::parts::{Sender, give, permit};
+use super::parts::{PartSender, permit, send_part};
 
 /// The maximum number of bytes of events in a part. A single message can be larger.
 const PART_BYTES: usize = 256 * 1024;
@@ -19,7 +19,7 @@ const PART_BYTES: usize = 256 * 1024;
 const EVENT_OVERHEAD_BYTES: usize = 128;
 
 /// Returns the last part of a response.
-pub(super) fn last(until: u64) -> pb::NewLogEventsPart {
+pub(super) fn final_part(until: u64) -> pb::NewLogEventsPart {
     pb::NewLogEventsPart {
         events: Vec::new(),
         last: true,
@@ -56,9 +56,9 @@ fn parts(group: &GroupName, events: Vec<StoredEvent>) -> Vec<pb::NewLogEventsPar
 
 /// Sends new events until there are no more, or until the client stops reading.
 pub(super) async fn send(
-    mut news: News,
+    mut news: NewEventsIter,
     permits: Arc<Semaphore>,
-    sender: Sender<pb::NewLogEventsPart>,
+    sender: PartSender<pb::NewLogEventsPart>,
 ) {
     let until = news.until();
     loop {
@@ -89,24 +89,24 @@ pub(super) async fn send(
             break;
         };
         for part in parts(&group, events) {
-            if !give(&sender, part).await {
+            if !send_part(&sender, part).await {
                 return;
             }
         }
     }
-    give(&sender, last(until)).await;
+    send_part(&sender, final_part(until)).await;
 }
 
 #[cfg(test)]
 mod tests {
-    use hearth_core::logs::page::Position;
+    use hearth_core::logs::page::EventPosition;
 
     use super::*;
 
     #[test]
     fn parts_are_bounded_and_have_all_events() {
         let event = |length: usize| StoredEvent {
-            at: Position::new(1, 2, 3),
+            at: EventPosition::new(1, 2, 3),
             ingested_ms: 1,
             stream: "s".parse().unwrap(),
             message: vec![b'x'; length].into(),

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearth_logstore::{Events, Step};
+use hearth_logstore::{EventReader, ReadStep};
 use hearth_node::blocking;
 use hearth_node::clock::SharedClock;
 use hearth_proto::internal::v1 as pb;
@@ -36,7 +36,7 @@ const FIRST_PART_BYTES: usize = 16 * 1024;
 /// then waits for each part, and not for the whole search.
 const PART_MS: u64 = 500;
 
-pub(super) type Sender<T> = mpsc::Sender<Result<T, Status>>;
+pub(super) type PartSender<T> = mpsc::Sender<Result<T, Status>>;
 
 pub(super) fn too_many_readers() -> Status {
     Status::resource_exhausted("this worker has too many readers of logs")
@@ -52,7 +52,7 @@ pub(super) async fn permit(permits: &Arc<Semaphore>) -> Result<OwnedSemaphorePer
 }
 
 /// Sends a part to the client. Returns false if the client has disconnected or stops reading.
-pub(super) async fn give<T>(sender: &Sender<T>, part: T) -> bool {
+pub(super) async fn send_part<T>(sender: &PartSender<T>, part: T) -> bool {
     let sending = sender.send(Ok(part));
     matches!(
         tokio::time::timeout(TAKEN_WITHIN, sending).await,
@@ -63,7 +63,7 @@ pub(super) async fn give<T>(sender: &Sender<T>, part: T) -> bool {
 /// Returns the next events, up to about `max_bytes`, and whether there may be more. `is_due` says
 /// whether the step has taken long enough.
 fn next_part(
-    events: &mut Events,
+    events: &mut EventReader,
     max_bytes: usize,
     is_due: impl Fn() -> bool,
 ) -> (pb::LogEventsPart, bool) {
@@ -71,12 +71,12 @@ fn next_part(
     let mut has_more = true;
     while part.len() < PART_EVENTS && bytes < max_bytes {
         match events.step() {
-            Step::Event(event) => {
+            ReadStep::Event(event) => {
                 bytes += event.message.len();
                 part.push(convert::event(event));
             }
-            Step::Searched => {}
-            Step::End => {
+            ReadStep::Searched => {}
+            ReadStep::End => {
                 has_more = false;
                 break;
             }
@@ -99,10 +99,10 @@ fn next_part(
 /// Sends events until there are no more, or until the client stops reading. The reader holds no
 /// permit while a part waits for the client.
 pub(super) async fn read(
-    mut events: Events,
+    mut events: EventReader,
     permits: Arc<Semaphore>,
     clock: SharedClock,
-    sender: Sender<pb::LogEventsPart>,
+    sender: PartSender<pb::LogEventsPart>,
 ) {
     let mut max_bytes = FIRST_PART_BYTES;
     loop {
@@ -136,7 +136,7 @@ pub(super) async fn read(
             last: !has_more,
             ..part
         };
-        if !give(&sender, part).await || !has_more {
+        if !send_part(&sender, part).await || !has_more {
             return;
         }
         max_bytes = (2 * max_bytes).min(PART_BYTES);
@@ -145,19 +145,22 @@ pub(super) async fn read(
 
 #[cfg(test)]
 mod tests {
-    use hearth_core::logs::Streams;
-    use hearth_core::logs::page::Position;
+    use hearth_core::logs::StreamSelection;
+    use hearth_core::logs::page::EventPosition;
     use hearth_logstore::{LogStore, NewEvent, ReadQuery, StoreOptions};
-    use hearth_node::Seams;
+    use hearth_node::NodeEnv;
     use tempfile::TempDir;
 
     use super::*;
 
     /// Returns a store with `count` events that all have this message, and a function that reads
     /// them.
-    fn kept(message: &'static [u8], count: usize) -> (TempDir, impl Fn() -> Events) {
+    fn store_with_events(
+        message: &'static [u8],
+        count: usize,
+    ) -> (TempDir, impl Fn() -> EventReader) {
         let dir = tempfile::tempdir().unwrap();
-        let Seams { clock, random, .. } = Seams::system();
+        let NodeEnv { clock, random, .. } = NodeEnv::system();
         let options = StoreOptions::default();
         let (store, mut writer) = LogStore::open(dir.path(), options, clock, random).unwrap();
         let (account, group) = ("123456789012".parse().unwrap(), "g".parse().unwrap());
@@ -168,8 +171,8 @@ mod tests {
         store.append(&account, &group, &"s".parse().unwrap(), &vec![event; count]);
         writer.step();
         let query = ReadQuery {
-            streams: Streams::All,
-            bounds: Position::FIRST..Position::LAST,
+            streams: StreamSelection::All,
+            bounds: EventPosition::FIRST..EventPosition::LAST,
             ingested_from_ms: 0,
             is_ascending: true,
             looked_at: usize::MAX,
@@ -182,11 +185,11 @@ mod tests {
     /// for their client.
     #[tokio::test]
     async fn a_reader_has_no_turn_while_its_parts_wait_to_be_taken() {
-        let (_dir, events) = kept(&[b'x'; 1_000], 1_000);
+        let (_dir, events) = store_with_events(&[b'x'; 1_000], 1_000);
         let permits = Arc::new(Semaphore::new(1));
         let begin = |_| {
             let (sender, parts) = mpsc::channel(1);
-            let clock = Seams::system().clock;
+            let clock = NodeEnv::system().clock;
             tokio::spawn(read(events(), Arc::clone(&permits), clock, sender));
             parts
         };
@@ -211,7 +214,7 @@ mod tests {
 
     #[test]
     fn a_part_that_is_due_has_what_there_is_and_the_search_goes_on() {
-        let (_dir, events) = kept(b"a", 2);
+        let (_dir, events) = store_with_events(b"a", 2);
         let mut events = events();
         let mut next = |is_due: bool| {
             let (part, has_more) = next_part(&mut events, PART_BYTES, || is_due);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use hearth_core::ids::AccountId;
 use hearth_core::logs::{GroupName, LogGroupRule};
 use hearth_logstore::LogStore;
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::clock::SharedClock;
 use hearth_proto::internal::v1 as pb;
 use pb::catalog_client::CatalogClient;
@@ -35,20 +35,20 @@ const DEADLINE: Duration = Duration::from_secs(2);
 
 /// The time of the next request. The type is pure.
 #[derive(Debug, Default)]
-struct Schedule {
+struct RefreshSchedule {
     /// The number of groups that had been created at the last request.
     begun: u64,
     due_ms: u64,
     failures: u32,
 }
 
-impl Schedule {
+impl RefreshSchedule {
     fn is_due(&self, begun: u64, now_ms: u64) -> bool {
         let is_new = self.failures == 0 && begun != self.begun;
         is_new || now_ms >= self.due_ms
     }
 
-    fn on_answer(&mut self, begun: u64, now_ms: u64) {
+    fn on_response(&mut self, begun: u64, now_ms: u64) {
         *self = Self {
             begun,
             due_ms: now_ms.saturating_add(ASK_MS),
@@ -67,18 +67,18 @@ impl Schedule {
 pub(crate) async fn follow(
     store: LogStore,
     controllers: Controllers,
-    seams: Seams,
+    seams: NodeEnv,
     token: CancellationToken,
 ) {
-    let mut schedule = Schedule::default();
+    let mut schedule = RefreshSchedule::default();
     loop {
-        let begun = store.groups_begun();
+        let begun = store.groups_started();
         if schedule.is_due(begun, seams.clock.monotonic_ms()) {
-            let asked = tokio::select! {
+            let request = tokio::select! {
                 () = token.cancelled() => return,
-                asked = ask(&store, &controllers, &seams) => asked,
+                request = fetch_rules(&store, &controllers, &seams) => request,
             };
-            on_result(&mut schedule, asked, begun, &seams.clock);
+            on_result(&mut schedule, request, begun, &seams.clock);
         }
         tokio::select! {
             () = token.cancelled() => return,
@@ -87,14 +87,19 @@ pub(crate) async fn follow(
     }
 }
 
-fn on_result(schedule: &mut Schedule, asked: Result<(), Status>, begun: u64, clock: &SharedClock) {
+fn on_result(
+    schedule: &mut RefreshSchedule,
+    request: Result<(), Status>,
+    begun: u64,
+    clock: &SharedClock,
+) {
     let now_ms = clock.monotonic_ms();
-    match asked {
-        Ok(()) => schedule.on_answer(begun, now_ms),
+    match request {
+        Ok(()) => schedule.on_response(begun, now_ms),
         // This controller has an older release that knows no rules.
         Err(status) if status.code() == Code::Unimplemented => {
             debug!("the controllers have no log groups");
-            schedule.on_answer(begun, now_ms);
+            schedule.on_response(begun, now_ms);
         }
         Err(status) => {
             info!(
@@ -107,7 +112,11 @@ fn on_result(schedule: &mut Schedule, asked: Result<(), Status>, begun: u64, clo
 }
 
 /// Requests the rules of all groups, in batches.
-async fn ask(store: &LogStore, controllers: &Controllers, seams: &Seams) -> Result<(), Status> {
+async fn fetch_rules(
+    store: &LogStore,
+    controllers: &Controllers,
+    seams: &NodeEnv,
+) -> Result<(), Status> {
     for groups in store.groups_all().chunks(PART) {
         let reply = ask_part(groups, controllers, seams).await?;
         for (account, group, rule) in merge(groups, &reply) {
@@ -124,14 +133,14 @@ async fn ask(store: &LogStore, controllers: &Controllers, seams: &Seams) -> Resu
 /// Returns the rule of each requested group, if there is one. A rule that cannot be parsed is
 /// ignored.
 fn merge<'a>(
-    asked: &'a [(AccountId, GroupName)],
+    request: &'a [(AccountId, GroupName)],
     reply: &pb::LogGroupsReply,
 ) -> impl Iterator<Item = (&'a AccountId, &'a GroupName, Option<LogGroupRule>)> {
     let rules = reply.groups.iter().filter_map(rule);
     let mut rules: std::collections::HashMap<_, _> = rules
         .map(|(account, rule)| ((account, rule.name.clone()), rule))
         .collect();
-    asked.iter().map(move |key| {
+    request.iter().map(move |key| {
         let rule = rules.remove(key);
         (&key.0, &key.1, rule)
     })
@@ -140,7 +149,7 @@ fn merge<'a>(
 async fn ask_part(
     groups: &[(AccountId, GroupName)],
     controllers: &Controllers,
-    seams: &Seams,
+    seams: &NodeEnv,
 ) -> Result<pb::LogGroupsReply, Status> {
     let mut last = Status::unavailable("no controller is known");
     for controller in controllers.in_random_order(seams) {
@@ -170,19 +179,19 @@ mod tests {
 
     #[test]
     fn it_is_asked_once_a_minute_and_when_a_group_begins() {
-        let mut schedule = Schedule::default();
+        let mut schedule = RefreshSchedule::default();
         assert!(schedule.is_due(0, 5));
-        schedule.on_answer(0, 5);
+        schedule.on_response(0, 5);
         assert!(!schedule.is_due(0, 1_000));
         assert!(schedule.is_due(1, 1_000));
-        schedule.on_answer(1, 1_000);
+        schedule.on_response(1, 1_000);
         assert!(!schedule.is_due(1, 60_999));
         assert!(schedule.is_due(1, 61_000));
     }
 
     #[test]
     fn after_a_failure_it_is_asked_soon_and_then_less_often() {
-        let (mut schedule, mut now) = (Schedule::default(), 0);
+        let (mut schedule, mut now) = (RefreshSchedule::default(), 0);
         let mut pauses = Vec::new();
         for _ in 0..9 {
             schedule.on_failure(now);
@@ -196,20 +205,20 @@ mod tests {
     }
 
     #[test]
-    fn a_group_without_an_answer_has_no_rule() {
+    fn a_group_without_a_response_has_no_rule() {
         let account: AccountId = "123456789012".parse().unwrap();
-        let asked = ["a", "b"].map(|name| (account.clone(), name.parse().unwrap()));
+        let request = ["a", "b"].map(|name| (account.clone(), name.parse().unwrap()));
         let reply = pb::LogGroupsReply {
             groups: vec![
                 pb::LogGroupRule {
-                    key: Some(group_key(&asked[1])),
+                    key: Some(group_key(&request[1])),
                     retention_days: 7,
                     deleted_ms: 5,
                 },
                 pb::LogGroupRule::default(),
             ],
         };
-        let merged: Vec<_> = merge(&asked, &reply).map(|(_, _, rule)| rule).collect();
+        let merged: Vec<_> = merge(&request, &reply).map(|(_, _, rule)| rule).collect();
         assert_eq!(merged[0], None);
         let rule = merged[1].as_ref().unwrap();
         assert_eq!(rule.retention.map(|days| days.days()), Some(7));

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::Stream;
 use hearth_core::ids::AccountId;
 use hearth_core::logs::GroupName;
-use hearth_logstore::{Heard, LogStore, StreamSummary, Subscription};
+use hearth_logstore::{LogStore, StreamSummary, Subscription, TailMessage};
 use hearth_node::blocking;
 use hearth_node::grpc::ServerOptions;
 use hearth_proto::internal::v1 as pb;
@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::{Request, Response, Status};
 
-use super::parts::{READS_MAX, Sender, give, permit, read, too_many_readers};
+use super::parts::{PartSender, READS_MAX, permit, read, send_part, too_many_readers};
 use super::{convert, news};
 use crate::pool::Engine;
 
@@ -40,7 +40,7 @@ const PARTS: usize = 2;
 /// The maximum number of groups or streams in a part. A name has up to 2 KB.
 const PART_NAMES: usize = 500;
 
-type Parts<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type PartStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The gRPC service.
 #[derive(Debug)]
@@ -76,7 +76,7 @@ impl LogService {
     }
 
     /// Runs a reader until it is done, its client disconnects, or the worker stops.
-    fn send<T, F>(&self, reader: impl FnOnce(Sender<T>) -> F) -> Response<Parts<T>>
+    fn send<T, F>(&self, reader: impl FnOnce(PartSender<T>) -> F) -> Response<PartStream<T>>
     where
         T: Send + 'static,
         F: Future<Output = ()> + Send + 'static,
@@ -94,7 +94,7 @@ impl LogService {
         Response::new(Box::pin(ReceiverStream::new(parts)))
     }
 
-    fn nothing<T: Send + 'static>(&self) -> Response<Parts<T>> {
+    fn nothing<T: Send + 'static>(&self) -> Response<PartStream<T>> {
         self.send(|_| std::future::ready(()))
     }
 
@@ -104,7 +104,7 @@ impl LogService {
         permit: OwnedSemaphorePermit,
         read: impl FnOnce() -> Vec<S> + Send + 'static,
         part: impl Fn(Vec<S>) -> T + Send + 'static,
-    ) -> Response<Parts<T>>
+    ) -> Response<PartStream<T>>
     where
         S: Send + 'static,
         T: Send + 'static,
@@ -117,7 +117,7 @@ impl LogService {
             let mut all = all.into_iter().peekable();
             while all.peek().is_some() {
                 let next = all.by_ref().take(PART_NAMES).collect();
-                if !give(&sender, part(next)).await {
+                if !send_part(&sender, part(next)).await {
                     return;
                 }
             }
@@ -145,17 +145,17 @@ fn newest_first(mut streams: Vec<StreamSummary>, prefix: &str) -> Vec<StreamSumm
     streams
 }
 
-async fn tail(mut heard: Subscription, sender: Sender<pb::LogTailPart>) {
-    if !give(&sender, pb::LogTailPart::default()).await {
+async fn tail(mut heard: Subscription, sender: PartSender<pb::LogTailPart>) {
+    if !send_part(&sender, pb::LogTailPart::default()).await {
         return;
     }
     while let Some(next) = heard.next().await {
         let part = match next {
-            Heard::Missed => pb::LogTailPart {
+            TailMessage::Missed => pb::LogTailPart {
                 missed: true,
                 events: Vec::new(),
             },
-            Heard::Events(events) => {
+            TailMessage::Events(events) => {
                 let event = |(group, event): (GroupName, _)| pb::TailedLogEvent {
                     group: group.into(),
                     event: Some(convert::event(event)),
@@ -166,7 +166,7 @@ async fn tail(mut heard: Subscription, sender: Sender<pb::LogTailPart>) {
                 }
             }
         };
-        if !give(&sender, part).await {
+        if !send_part(&sender, part).await {
             return;
         }
     }
@@ -174,11 +174,11 @@ async fn tail(mut heard: Subscription, sender: Sender<pb::LogTailPart>) {
 
 #[tonic::async_trait]
 impl FunctionLogs for LogService {
-    type ListGroupsStream = Parts<pb::LogGroupsPart>;
-    type ListStreamsStream = Parts<pb::LogStreamsPart>;
-    type ReadStream = Parts<pb::LogEventsPart>;
-    type TailStream = Parts<pb::LogTailPart>;
-    type ReadNewStream = Parts<pb::NewLogEventsPart>;
+    type ListGroupsStream = PartStream<pb::LogGroupsPart>;
+    type ListStreamsStream = PartStream<pb::LogStreamsPart>;
+    type ReadStream = PartStream<pb::LogEventsPart>;
+    type TailStream = PartStream<pb::LogTailPart>;
+    type ReadNewStream = PartStream<pb::NewLogEventsPart>;
 
     async fn list_groups(
         &self,
@@ -251,7 +251,7 @@ impl FunctionLogs for LogService {
                     last: true,
                     ..pb::LogEventsPart::default()
                 };
-                give(&sender, last).await;
+                send_part(&sender, last).await;
             }));
         };
         let reader = Arc::clone(&self.readers).try_acquire_owned();
@@ -287,7 +287,7 @@ impl FunctionLogs for LogService {
                 Some(heard) => tail(heard, sender).await,
                 // No events will come, but the stream does not end.
                 None => {
-                    give(&sender, pb::LogTailPart::default()).await;
+                    send_part(&sender, pb::LogTailPart::default()).await;
                     sender.closed().await;
                 }
             }
@@ -306,7 +306,7 @@ impl FunctionLogs for LogService {
         let after = request.after;
         let Some(store) = self.engine.logs.store() else {
             return Ok(self.send(|sender| async move {
-                give(&sender, news::last(after)).await;
+                send_part(&sender, news::final_part(after)).await;
             }));
         };
         let reader = Arc::clone(&self.readers).try_acquire_owned();

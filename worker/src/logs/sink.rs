@@ -1,7 +1,7 @@
 //! The queue between one sandbox and the log store. It has the sandbox's output and the platform's
-//! lines, in order. The store gets them only from [`Sink::flush`], which does not delay a response.
-//! Until then only the sandbox uses the lock. A quiet invocation sends its three lines together,
-//! when it has completed.
+//! lines, in order. The store gets them only from [`LogSink::flush`], which does not delay a
+//! response. Until then only the sandbox uses the lock. A quiet invocation sends its three lines
+//! together, when it has completed.
 //!
 //! The last lines of an invocation come after its output. Another task reads the output, and no
 //! caller waits for that. So the lines wait in the sink until the pipe was read. If a function
@@ -14,10 +14,10 @@ use hearth_core::logs::{ApplicationLevel, GroupName, StreamName};
 use hearth_logstore::{LogStore, NewEvent};
 use hearth_node::clock::SharedClock;
 
-use super::lines::Lines;
-use crate::measured::Counters;
-use crate::measured::usage::Meter;
-use crate::rules::telemetry::subscription::Category;
+use super::lines::LineSplitter;
+use crate::measured::SandboxCounters;
+use crate::measured::usage::UsageMeter;
+use crate::rules::telemetry::subscription::EventCategory;
 
 /// The number of bytes at which to flush. A sink holds this many, one read, and an unfinished line
 /// of each output.
@@ -37,7 +37,7 @@ const SET_BACK_MS: u64 = 300_000;
 
 /// The position of a platform line in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum When {
+pub(crate) enum LinePosition {
     /// After the lines written so far and the output read so far.
     Now,
     /// After all output printed so far, too. This is for the last lines of an invocation.
@@ -46,19 +46,19 @@ pub(crate) enum When {
 
 /// The destination of the events.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub(crate) struct LogDestination {
     pub(crate) account: AccountId,
     pub(crate) group: GroupName,
     pub(crate) stream: StreamName,
 }
 
 #[derive(Debug, Default)]
-struct Pending {
+struct PendingEvents {
     /// The concatenated messages. `events` has their times and lengths.
     text: Vec<u8>,
     events: Vec<(u64, usize)>,
-    function: Lines,
-    extension: Lines,
+    function: LineSplitter,
+    extension: LineSplitter,
     /// The last lines of invocations, and all lines after them. They wait until the earlier output
     /// was read.
     later: Vec<Vec<u8>>,
@@ -74,10 +74,10 @@ struct Pending {
     level: Option<ApplicationLevel>,
 }
 
-impl Pending {
+impl PendingEvents {
     /// Advances the stream's clock. It does not follow small backward jumps, because the events of
     /// a stream are ordered by time.
-    fn rotate(&mut self, now_ms: u64) {
+    fn advance_clock(&mut self, now_ms: u64) {
         let is_set_back = self.last_ms.saturating_sub(now_ms) > SET_BACK_MS;
         self.last_ms = if is_set_back {
             now_ms
@@ -95,24 +95,27 @@ impl Pending {
         }
     }
 
-    fn add_printed(&mut self, category: Category, bytes: &[u8]) {
-        let (lines, add) = self.printing(category);
+    fn add_printed(&mut self, category: EventCategory, bytes: &[u8]) {
+        let (lines, add) = self.splitter_and_handler(category);
         lines.push(bytes, add);
     }
 
-    fn end_line(&mut self, category: Category) {
-        let (lines, add) = self.printing(category);
+    fn end_line(&mut self, category: EventCategory) {
+        let (lines, add) = self.splitter_and_handler(category);
         lines.end(add);
     }
 
     /// Returns the lines of an output, and the function that accepts a complete line or a fragment
     /// of a split one. A fragment does not show the line's level, so all fragments are kept.
     /// Otherwise the longest errors would be missing.
-    fn printing(&mut self, category: Category) -> (&mut Lines, impl FnMut(&[u8], bool)) {
+    fn splitter_and_handler(
+        &mut self,
+        category: EventCategory,
+    ) -> (&mut LineSplitter, impl FnMut(&[u8], bool)) {
         let (text, events, at) = (&mut self.text, &mut self.events, self.last_ms);
         let (lines, level) = match category {
-            Category::Extension => (&mut self.extension, None),
-            Category::Function | Category::Platform => (&mut self.function, self.level),
+            EventCategory::Extension => (&mut self.extension, None),
+            EventCategory::Function | EventCategory::Platform => (&mut self.function, self.level),
         };
         let add = move |line: &[u8], is_cut: bool| {
             // CloudWatch Logs has no event for a blank line.
@@ -129,9 +132,9 @@ impl Pending {
         self.is_over || self.end_at.is_some() || !self.later.is_empty()
     }
 
-    fn add_later(&mut self, when: When, line: &[u8]) {
+    fn add_later(&mut self, when: LinePosition, line: &[u8]) {
         match &mut self.end_at {
-            Some(at) if when == When::AtEnd => {
+            Some(at) if when == LinePosition::AtEnd => {
                 self.later.insert(*at, line.to_owned());
                 *at += 1;
             }
@@ -141,7 +144,7 @@ impl Pending {
 
     /// Writes the deferred lines.
     fn release(&mut self) {
-        self.end_line(Category::Function);
+        self.end_line(EventCategory::Function);
         (self.is_over, self.end_at) = (false, None);
         let mut later = std::mem::take(&mut self.later);
         later.drain(..).for_each(|line| self.add(&line));
@@ -151,30 +154,30 @@ impl Pending {
 
 /// The queue between one sandbox and the log store. See the module documentation.
 #[derive(Debug)]
-pub(crate) struct Sink {
+pub(crate) struct LogSink {
     /// The store. `None` if no logs are stored.
     store: Option<LogStore>,
     clock: SharedClock,
-    pub(super) place: Place,
-    pending: Mutex<Pending>,
+    pub(super) place: LogDestination,
+    pending: Mutex<PendingEvents>,
     /// The lock that is held while pending events go to the store, so that they arrive in order.
     order: Mutex<()>,
     /// The counters for metrics, if enabled.
-    pub(super) measured: Option<Counters>,
+    pub(super) measured: Option<SandboxCounters>,
     /// The billing counters, if enabled.
-    pub(super) meter: Option<Arc<Meter>>,
+    pub(super) meter: Option<Arc<UsageMeter>>,
 }
 
-impl Sink {
+impl LogSink {
     pub(crate) fn new(
         store: Option<LogStore>,
         clock: SharedClock,
-        place: Place,
+        place: LogDestination,
         level: Option<ApplicationLevel>,
     ) -> Self {
-        let pending = Pending {
+        let pending = PendingEvents {
             level,
-            ..Pending::default()
+            ..PendingEvents::default()
         };
         Self {
             store,
@@ -191,21 +194,21 @@ impl Sink {
         &self.clock
     }
 
-    fn pending(&self) -> MutexGuard<'_, Pending> {
+    fn pending(&self) -> MutexGuard<'_, PendingEvents> {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the pending events with the current time set, or `None` if no logs are stored.
-    fn turned(&self) -> Option<MutexGuard<'_, Pending>> {
+    fn lock_pending(&self) -> Option<MutexGuard<'_, PendingEvents>> {
         self.store.as_ref()?;
         let mut pending = self.pending();
-        pending.rotate(self.clock.unix_ms());
+        pending.advance_clock(self.clock.unix_ms());
         Some(pending)
     }
 
     /// Adds output of a process in the sandbox. Returns true if it is time to flush.
-    pub(crate) fn printed(&self, category: Category, bytes: &[u8]) -> bool {
-        self.turned().is_some_and(|mut pending| {
+    pub(crate) fn push_output(&self, category: EventCategory, bytes: &[u8]) -> bool {
+        self.lock_pending().is_some_and(|mut pending| {
             pending.add_printed(category, bytes);
             pending.text.len() >= FLUSH_BYTES
         })
@@ -213,31 +216,31 @@ impl Sink {
 
     /// Adds a record from the function's runtime client, or a fragment of a split record. Returns
     /// true if it is time to flush.
-    pub(crate) fn recorded(&self, message: &[u8], is_cut: bool) -> bool {
-        self.turned().is_some_and(|mut pending| {
+    pub(crate) fn push_record(&self, message: &[u8], is_cut: bool) -> bool {
+        self.lock_pending().is_some_and(|mut pending| {
             // The unfinished line before the record ends here.
-            pending.end_line(Category::Function);
-            pending.printing(Category::Function).1(message, is_cut);
+            pending.end_line(EventCategory::Function);
+            pending.splitter_and_handler(EventCategory::Function).1(message, is_cut);
             pending.text.len() >= FLUSH_BYTES
         })
     }
 
     /// Ends the last line of an output.
-    pub(crate) fn output_ended(&self, category: Category) {
-        if let Some(mut pending) = self.turned() {
+    pub(crate) fn output_ended(&self, category: EventCategory) {
+        if let Some(mut pending) = self.lock_pending() {
             pending.end_line(category);
         }
     }
 
     /// Adds a platform line.
-    pub(crate) fn say(&self, when: When, line: &[u8]) {
-        let Some(mut pending) = self.turned() else {
+    pub(crate) fn push_platform_line(&self, when: LinePosition, line: &[u8]) {
+        let Some(mut pending) = self.lock_pending() else {
             return;
         };
         if pending.is_read && pending.later.len() >= LATER_MAX {
             pending.release();
         }
-        if pending.is_read && (when == When::AtEnd || pending.waits()) {
+        if pending.is_read && (when == LinePosition::AtEnd || pending.waits()) {
             pending.add_later(when, line);
         } else {
             pending.add(line);
@@ -246,16 +249,16 @@ impl Sink {
 
     /// Records that an invocation has completed. Its last lines follow soon. The lines of the next
     /// invocation come after them.
-    pub(crate) fn end_begins(&self) {
-        if let Some(mut pending) = self.turned() {
+    pub(crate) fn begin_end_lines(&self) {
+        if let Some(mut pending) = self.lock_pending() {
             pending.end_at = pending.is_read.then_some(pending.later.len());
         }
     }
 
     /// Records that the last lines of the invocation were written. Returns true if a reader must be
     /// notified, because the lines wait for it.
-    pub(crate) fn end_said(&self) -> bool {
-        self.turned().is_some_and(|mut pending| {
+    pub(crate) fn finish_end_lines(&self) -> bool {
+        self.lock_pending().is_some_and(|mut pending| {
             pending.end_at = None;
             pending.is_over = pending.is_read;
             if !pending.is_read {
@@ -267,7 +270,7 @@ impl Sink {
 
     /// Sets whether a task reads the output.
     pub(crate) fn set_read(&self, is_read: bool) {
-        if let Some(mut pending) = self.turned() {
+        if let Some(mut pending) = self.lock_pending() {
             pending.is_read = is_read;
             if !is_read {
                 pending.release();
@@ -276,8 +279,8 @@ impl Sink {
     }
 
     /// Records that the pipe was read completely.
-    pub(crate) fn drained(&self) {
-        if let Some(mut pending) = self.turned()
+    pub(crate) fn on_drained(&self) {
+        if let Some(mut pending) = self.lock_pending()
             && pending.is_over
             && pending.end_at.is_none()
         {
@@ -286,8 +289,8 @@ impl Sink {
     }
 
     /// Whether lines wait for the reader.
-    pub(crate) fn waits(&self) -> bool {
-        self.turned().is_some_and(|pending| pending.waits())
+    pub(crate) fn has_deferred_lines(&self) -> bool {
+        self.lock_pending().is_some_and(|pending| pending.waits())
     }
 
     /// Returns the number of events that the store does not have yet.
@@ -323,14 +326,14 @@ impl Sink {
         };
         let events: Vec<NewEvent<'_>> = events.iter().map(split).collect();
         if !events.is_empty() {
-            let Place {
+            let LogDestination {
                 account,
                 group,
                 stream,
             } = &self.place;
             if let Some(measured) = &self.measured {
                 let lines = events.iter().map(|event| event.message);
-                lines.for_each(|line| measured.printed(account, line));
+                lines.for_each(|line| measured.record_log_line(account, line));
             }
             // The store counts dropped events, and mentions them in the stream.
             store.append(account, group, stream, &events);

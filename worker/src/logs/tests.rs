@@ -1,21 +1,21 @@
 //! Tests of the contents of a sandbox's log, for each receiver, and of their order.
 
-use hearth_core::logs::page::Position;
-use hearth_core::logs::{ApplicationLevel, LogFormat, Streams, SystemLevel};
+use hearth_core::logs::page::EventPosition;
+use hearth_core::logs::{ApplicationLevel, LogFormat, StreamSelection, SystemLevel};
 use hearth_logstore::{LogStore, ReadQuery, StoreOptions, Writer};
 use hearth_node::clock::ManualClock;
 use hearth_node::random::SystemRandom;
 use tokio::io::AsyncWriteExt as _;
 
-use super::sink::Place;
+use super::sink::LogDestination;
 use super::*;
 
 const NOW_MS: u64 = 1_700_000_000_000;
 
 /// An output that never ends.
-struct Flood;
+struct EndlessOutput;
 
-impl AsyncRead for Flood {
+impl AsyncRead for EndlessOutput {
     fn poll_read(
         self: std::pin::Pin<&mut Self>,
         cx: &mut std::task::Context<'_>,
@@ -36,8 +36,8 @@ struct Fixture {
     _dir: tempfile::TempDir,
 }
 
-fn place() -> Place {
-    Place {
+fn place() -> LogDestination {
+    LogDestination {
         account: "123456789012".parse().unwrap(),
         group: "g".parse().unwrap(),
         stream: "s".parse().unwrap(),
@@ -54,7 +54,7 @@ fn fixture_of(logging: LoggingConfig, queue_bytes: usize) -> Fixture {
     let random = SystemRandom::shared();
     let (store, writer) = LogStore::open(dir.path(), options, clock.clone(), random).unwrap();
     let level = logging.application_level;
-    let sink = Sink::new(Some(store.clone()), clock.clone(), place(), level);
+    let sink = LogSink::new(Some(store.clone()), clock.clone(), place(), level);
     let version = Arc::new(VersionLog::new("f".to_owned()));
     Fixture {
         log: SandboxLog::new(version, sink, logging, None),
@@ -71,16 +71,16 @@ fn fixture() -> Fixture {
 
 impl Fixture {
     /// Returns the stored events, by time.
-    fn kept(&mut self) -> Vec<(u64, String)> {
+    fn stored_events(&mut self) -> Vec<(u64, String)> {
         self.writer.step();
         let query = ReadQuery {
-            streams: Streams::All,
-            bounds: Position::FIRST..Position::LAST,
+            streams: StreamSelection::All,
+            bounds: EventPosition::FIRST..EventPosition::LAST,
             ingested_from_ms: 0,
             is_ascending: true,
             looked_at: usize::MAX,
         };
-        let Place { account, group, .. } = place();
+        let LogDestination { account, group, .. } = place();
         let events = self.store.events(&account, &group, query);
         events
             .map(|event| {
@@ -91,7 +91,10 @@ impl Fixture {
     }
 
     fn texts(&mut self) -> Vec<String> {
-        self.kept().into_iter().map(|(_, text)| text).collect()
+        self.stored_events()
+            .into_iter()
+            .map(|(_, text)| text)
+            .collect()
     }
 }
 
@@ -114,17 +117,17 @@ async fn a_record_is_an_event_as_it_was_written() {
 
 /// Completes an invocation without output.
 fn end(log: &SandboxLog, id: &str) {
-    log.end_begins();
-    log.say_line(When::AtEnd, &format!("END {id}\n"));
-    log.say_line(When::AtEnd, &format!("REPORT {id}\n"));
-    log.end_said();
+    log.begin_end_lines();
+    log.write_platform_line(LinePosition::AtEnd, &format!("END {id}\n"));
+    log.write_platform_line(LinePosition::AtEnd, &format!("REPORT {id}\n"));
+    log.finish_end_lines();
 }
 
 #[tokio::test]
 async fn a_drain_ends_during_endless_output_and_the_log_says_so() {
     let mut f = fixture_of(LoggingConfig::default(), 1 << 20);
     tokio::select! {
-        () = f.log.read_from(Flood) => unreachable!("the flood has no end"),
+        () = f.log.read_from(EndlessOutput) => unreachable!("the flood has no end"),
         () = async { for _ in 0..4 { f.log.drain().await } } => {}
     }
     assert!(f.store.stats().dropped > 0);
@@ -165,13 +168,13 @@ async fn the_last_lines_of_an_invocation_come_after_what_it_printed() {
     let invoked = async {
         // The reader has started.
         log.drain().await;
-        log.say_line(When::Now, "START 1\n");
+        log.write_platform_line(LinePosition::Now, "START 1\n");
         function.write_all(b"one\ntw").await.unwrap();
-        log.end_begins();
+        log.begin_end_lines();
         // The next invocation starts before the last lines of this one.
-        log.say_line(When::Now, "START 2\n");
-        log.say_line(When::AtEnd, "END 1\n");
-        log.end_said();
+        log.write_platform_line(LinePosition::Now, "START 2\n");
+        log.write_platform_line(LinePosition::AtEnd, "END 1\n");
+        log.finish_end_lines();
         f.clock.advance_ms(5);
         log.settle().await;
         function.write_all(b"three\n").await.unwrap();
@@ -184,7 +187,7 @@ async fn the_last_lines_of_an_invocation_come_after_what_it_printed() {
     }
     let at = |ms, text: &str| (ms, text.to_owned());
     assert_eq!(
-        f.kept(),
+        f.stored_events(),
         [
             at(0, "START 1\n"),
             at(5, "one\n"),
@@ -205,9 +208,9 @@ async fn a_quiet_invocation_is_given_at_once_when_it_is_over() {
     let log = &f.log;
     let invoked = async {
         log.drain().await;
-        log.say_line(When::Now, "START 1\n");
+        log.write_platform_line(LinePosition::Now, "START 1\n");
         log.drain().await;
-        log.say_line(When::Now, "START 2\n");
+        log.write_platform_line(LinePosition::Now, "START 2\n");
         assert!(log.sink.pending_events() > 0, "nobody has been bothered");
         end(log, "1");
         log.settle().await;
@@ -261,11 +264,14 @@ async fn blank_lines_are_no_events() {
 #[test]
 fn a_clock_that_goes_back_changes_no_order() {
     let mut f = fixture();
-    f.log.say_line(When::Now, "a\n");
+    f.log.write_platform_line(LinePosition::Now, "a\n");
     f.clock.set_unix_ms(NOW_MS - 60_000);
-    f.log.say_line(When::Now, "b\n");
+    f.log.write_platform_line(LinePosition::Now, "b\n");
     f.log.flush();
-    assert_eq!(f.kept(), [(0, "a\n".to_owned()), (0, "b\n".to_owned())]);
+    assert_eq!(
+        f.stored_events(),
+        [(0, "a\n".to_owned()), (0, "b\n".to_owned())]
+    );
 }
 
 /// The machine starts with a clock that is hours ahead, and its sandboxes live on after the
@@ -275,15 +281,15 @@ fn a_stream_does_not_wait_for_a_clock_that_was_far_ahead() {
     const AHEAD_MS: u64 = 7_200_000;
     let mut f = fixture();
     f.clock.set_unix_ms(NOW_MS + AHEAD_MS);
-    f.log.say_line(When::Now, "ahead\n");
+    f.log.write_platform_line(LinePosition::Now, "ahead\n");
     f.clock.set_unix_ms(NOW_MS);
-    f.log.say_line(When::Now, "right\n");
+    f.log.write_platform_line(LinePosition::Now, "right\n");
     f.clock.advance_ms(5);
-    f.log.say_line(When::Now, "later\n");
+    f.log.write_platform_line(LinePosition::Now, "later\n");
     f.log.flush();
     let at = |ms, text: &str| (ms, text.to_owned());
     assert_eq!(
-        f.kept(),
+        f.stored_events(),
         [at(0, "right\n"), at(5, "later\n"), at(AHEAD_MS, "ahead\n")]
     );
 }
@@ -299,7 +305,7 @@ fn in_json_the_platform_has_records_of_the_level_that_was_chosen() {
             },
             16 << 20,
         );
-        f.log.say_start("r", "$LATEST", "Root=1");
+        f.log.write_start("r", "$LATEST", "Root=1");
         let done = Record::RuntimeDone {
             request_id: "r",
             status: &crate::rules::report::EndStatus::Success,
@@ -308,8 +314,9 @@ fn in_json_the_platform_has_records_of_the_level_that_was_chosen() {
             spans: Vec::new(),
             trace_id: "",
         };
-        f.log.say(When::AtEnd, &done, || "END\n".to_owned());
-        f.log.end_said();
+        f.log
+            .write_platform(LinePosition::AtEnd, &done, || "END\n".to_owned());
+        f.log.finish_end_lines();
         let tail = String::from_utf8(f.log.take_tail()).unwrap();
         let texts = f.texts();
         assert_eq!(tail, texts.concat());
@@ -336,18 +343,18 @@ fn a_tail_is_kept_only_where_it_is_wanted() {
     let f = fixture();
     for (is_wanted, tail) in [(true, "a\n"), (false, ""), (true, "a\n")] {
         f.log.begin_tail(is_wanted);
-        f.log.say_line(When::Now, "a\n");
+        f.log.write_platform_line(LinePosition::Now, "a\n");
         assert_eq!(f.log.take_tail(), tail.as_bytes());
     }
 }
 
 #[test]
 fn without_a_store_nothing_is_held() {
-    let sink = Sink::new(None, Arc::new(ManualClock::new(NOW_MS)), place(), None);
+    let sink = LogSink::new(None, Arc::new(ManualClock::new(NOW_MS)), place(), None);
     let version = Arc::new(VersionLog::new("f".to_owned()));
     let log = SandboxLog::new(version, sink, LoggingConfig::default(), None);
-    log.say_start("r", "1", "");
-    log.push_output(Category::Function, b"x\n");
+    log.write_start("r", "1", "");
+    log.push_output(EventCategory::Function, b"x\n");
     end(&log, "r");
     assert_eq!(log.sink.pending_events(), 0);
     assert!(log.take_tail().starts_with(b"START RequestId: r"));

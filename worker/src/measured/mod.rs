@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use hearth_core::Arn;
 use hearth_core::ids::{AccountId, Version, VersionKey};
-use hearth_core::metrics::{MINUTE_S, Metric, Point, Stats, Table, embedded};
+use hearth_core::metrics::{MINUTE_S, Metric, MetricBuffer, Point, Stats, embedded};
 use hearth_node::blocking;
 use hearth_node::clock::SharedClock;
 use tokio_util::sync::CancellationToken;
@@ -24,8 +24,8 @@ use tracing::warn;
 
 use crate::options::MetricsOptions;
 use crate::pool::Engine;
-use store::Store;
-use usage::Usage;
+use store::MetricDatabase;
+use usage::UsageStore;
 
 /// The time between two writes of the counters.
 const WRITE_EVERY: Duration = Duration::from_secs(10);
@@ -38,7 +38,7 @@ const FILE: &str = "metrics.sqlite";
 
 /// The invocations of a version in one minute, by the qualifier of the requests.
 #[derive(Debug)]
-struct Counts {
+struct InvocationCounts {
     at_s: u64,
     qualifier: String,
     errors: f64,
@@ -50,42 +50,42 @@ struct Counts {
 
 /// The measurements of a completed invocation.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Invoked {
+pub(crate) struct InvocationSample {
     pub(crate) is_error: bool,
     pub(crate) is_provisioned: bool,
     pub(crate) duration_us: u64,
 }
 
 /// The invocations of a version that are not written yet.
-type OfVersion = Arc<Mutex<Vec<Counts>>>;
+type VersionCounts = Arc<Mutex<Vec<InvocationCounts>>>;
 
 /// The metrics of this worker.
 #[derive(Debug)]
-pub(crate) struct Measured {
-    functions: Mutex<HashMap<VersionKey, OfVersion>>,
-    printed: Mutex<Table>,
+pub(crate) struct MetricsRecorder {
+    functions: Mutex<HashMap<VersionKey, VersionCounts>>,
+    printed: Mutex<MetricBuffer>,
     clock: SharedClock,
     /// The time of the last write triggered by a reader.
     read_ms: AtomicU64,
     /// The values on disk. `None`: this worker stores no metrics.
-    store: Option<Arc<Store>>,
+    store: Option<Arc<MetricDatabase>>,
     /// Billable usage. `None`: this worker stores no metrics.
-    pub(crate) usage: Option<Arc<Usage>>,
+    pub(crate) usage: Option<Arc<UsageStore>>,
 }
 
 /// The counters of a sandbox. It shares them only with other sandboxes of its version, so that
 /// invocations of different functions do not wait for each other.
 #[derive(Debug)]
-pub(crate) struct Counters {
-    all: Arc<Measured>,
-    invocations: OfVersion,
+pub(crate) struct SandboxCounters {
+    all: Arc<MetricsRecorder>,
+    invocations: VersionCounts,
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Measured {
+impl MetricsRecorder {
     /// Counts the metrics of a log line, if it has any.
     pub(crate) fn add_embedded(&self, account: &AccountId, line: &[u8]) {
         // Most lines of a quiet function are platform lines.
@@ -108,13 +108,18 @@ impl Measured {
         data_dir: &Path,
         clock: SharedClock,
     ) -> Result<Self, rusqlite::Error> {
-        let store = match options.enabled {
-            true => Some(Arc::new(Store::open(&data_dir.join(FILE), options)?)),
-            false => None,
+        let store = if options.enabled {
+            Some(Arc::new(MetricDatabase::open(
+                &data_dir.join(FILE),
+                options,
+            )?))
+        } else {
+            None
         };
-        let usage = match options.enabled {
-            true => Some(Usage::open(data_dir, &clock)?),
-            false => None,
+        let usage = if options.enabled {
+            Some(UsageStore::open(data_dir, &clock)?)
+        } else {
+            None
         };
         Ok(Self {
             functions: Mutex::default(),
@@ -127,12 +132,15 @@ impl Measured {
     }
 
     /// Returns the counters for a sandbox of a version. `None`: this worker stores no metrics.
-    pub(crate) fn of_version(self: &Arc<Self>, version: &VersionKey) -> Option<Counters> {
+    pub(crate) fn version_counters(
+        self: &Arc<Self>,
+        version: &VersionKey,
+    ) -> Option<SandboxCounters> {
         self.store.as_ref()?;
         let mut functions = locked(&self.functions);
         let invocations = Arc::clone(functions.entry(version.clone()).or_default());
         let all = Arc::clone(self);
-        Some(Counters { all, invocations })
+        Some(SandboxCounters { all, invocations })
     }
 
     fn minute_s(&self) -> u64 {
@@ -153,7 +161,7 @@ impl Measured {
             }
             is_used
         });
-        let mut table = Table::default();
+        let mut table = MetricBuffer::default();
         let mut running = busy.clone();
         for (version, all) in &functions {
             let function = (
@@ -193,30 +201,30 @@ impl Measured {
         }
         let now_s = self.clock.unix_ms() / 1_000;
         let written = blocking::run(move || {
-            let mut refused = 0;
+            let mut rejected = 0;
             for (account, points) in taken {
-                refused += store.add(&account, &points, now_s)?;
+                rejected += store.add(&account, &points, now_s)?;
             }
-            Ok::<u32, rusqlite::Error>(refused)
+            Ok::<u32, rusqlite::Error>(rejected)
         });
         match written.await {
             Ok(Ok(0)) => {}
-            Ok(Ok(refused)) => warn!(refused, "there was no room for the values of new metrics"),
+            Ok(Ok(rejected)) => warn!(rejected, "there was no room for the values of new metrics"),
             Ok(Err(error)) => warn!(%error, "metrics of functions are lost"),
             Err(error) => warn!(%error, "metrics of functions are lost"),
         }
     }
 }
 
-impl Counters {
+impl SandboxCounters {
     /// Counts a completed invocation.
-    pub(crate) fn ended(&self, arn: &str, invoked: Invoked) {
+    pub(crate) fn record_invocation(&self, arn: &str, invoked: InvocationSample) {
         let at_s = self.all.minute_s();
-        let function = Arn::parts(arn).typed().1;
+        let function = Arn::parts(arn).type_and_id().1;
         let qualifier = function
             .split_once(':')
             .map_or("", |(_, qualifier)| qualifier);
-        let duration = Stats::of(
+        let duration = Stats::from_value(
             Duration::from_micros(invoked.duration_us).as_secs_f64() * 1_000.0,
             1.0,
         );
@@ -224,14 +232,15 @@ impl Counters {
         let errors = one_if(invoked.is_error);
         let provisioned = one_if(invoked.is_provisioned);
         let mut all = locked(&self.invocations);
-        let is_same = |counts: &&mut Counts| counts.at_s == at_s && counts.qualifier == qualifier;
+        let is_same =
+            |counts: &&mut InvocationCounts| counts.at_s == at_s && counts.qualifier == qualifier;
         match all.iter_mut().find(is_same) {
             Some(counts) => {
                 counts.errors += errors;
                 counts.provisioned += provisioned;
                 counts.durations.merge(&duration);
             }
-            None => all.push(Counts {
+            None => all.push(InvocationCounts {
                 at_s,
                 qualifier: qualifier.to_owned(),
                 errors,
@@ -242,7 +251,7 @@ impl Counters {
     }
 
     /// Counts the metrics of a log line, if it has any.
-    pub(crate) fn printed(&self, account: &AccountId, line: &[u8]) {
+    pub(crate) fn record_log_line(&self, account: &AccountId, line: &[u8]) {
         self.all.add_embedded(account, line);
     }
 }
@@ -268,19 +277,19 @@ fn point(
 }
 
 fn concurrent(
-    table: &mut Table,
+    table: &mut MetricBuffer,
     (account, at_s): (&AccountId, u64),
     dimensions: &[(&str, &str)],
     count: u32,
 ) {
     let metric = ("ConcurrentExecutions", "Count");
-    let stats = Stats::of(f64::from(count), 1.0);
+    let stats = Stats::from_value(f64::from(count), 1.0);
     table.add(account, &point(metric, dimensions, at_s, stats));
 }
 
 /// Adds the metrics of a version's invocations, with AWS's dimensions. Source:
 /// <https://docs.aws.amazon.com/lambda/latest/dg/monitoring-metrics-types.html>
-fn add(table: &mut Table, version: &VersionKey, counts: &Counts) {
+fn add(table: &mut MetricBuffer, version: &VersionKey, counts: &InvocationCounts) {
     let function = version.function.as_str();
     let resource = match counts.qualifier.as_str() {
         "" => function.to_owned(),
@@ -300,16 +309,16 @@ fn add(table: &mut Table, version: &VersionKey, counts: &Counts) {
         sets.push(&executed[..]);
     }
     let all = counts.durations.count;
-    let mut errors = Stats::of(0.0, all - counts.errors);
-    errors.merge(&Stats::of(1.0, counts.errors));
+    let mut errors = Stats::from_value(0.0, all - counts.errors);
+    errors.merge(&Stats::from_value(1.0, counts.errors));
     for dimensions in sets {
         let values = [
-            (("Invocations", "Count"), Stats::of(1.0, all)),
+            (("Invocations", "Count"), Stats::from_value(1.0, all)),
             (("Errors", "Count"), errors.clone()),
             (("Duration", "Milliseconds"), counts.durations.clone()),
         ];
         let provisioned = ("ProvisionedConcurrencyInvocations", "Count");
-        let provisioned = (provisioned, Stats::of(1.0, counts.provisioned));
+        let provisioned = (provisioned, Stats::from_value(1.0, counts.provisioned));
         let provisioned = Some(provisioned).filter(|_| counts.provisioned > 0.0);
         for (metric, stats) in values.into_iter().chain(provisioned) {
             let point = point(metric, dimensions, counts.at_s, stats);
@@ -320,7 +329,7 @@ fn add(table: &mut Table, version: &VersionKey, counts: &Counts) {
 
 impl Engine {
     /// Returns the metrics of this worker.
-    pub(crate) fn measured(&self) -> &Arc<Measured> {
+    pub(crate) fn measured(&self) -> &Arc<MetricsRecorder> {
         &self.logs.measured
     }
 
@@ -349,7 +358,7 @@ impl Engine {
     }
 
     /// Writes the counters and deletes old values, until the token is cancelled.
-    pub(crate) async fn keep_metrics(self: Arc<Self>, token: CancellationToken) {
+    pub(crate) async fn run_metrics_writer(self: Arc<Self>, token: CancellationToken) {
         let Some(store) = self.measured().store.clone() else {
             return;
         };
@@ -376,7 +385,7 @@ impl Engine {
 
 #[cfg(test)]
 mod tests {
-    use hearth_core::metrics::{Query, Wanted};
+    use hearth_core::metrics::{Query, RequestedMetric};
     use hearth_node::clock::ManualClock;
 
     use super::*;
@@ -387,25 +396,25 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let clock = Arc::new(ManualClock::new(1_700_000_000_000));
         let options = MetricsOptions::default();
-        let measured = Arc::new(Measured::open(&options, dir.path(), clock).unwrap());
+        let measured = Arc::new(MetricsRecorder::open(&options, dir.path(), clock).unwrap());
         let (key, _) = version("f", 1);
-        let counters = measured.of_version(&key).unwrap();
+        let counters = measured.version_counters(&key).unwrap();
         let arn = "arn:aws:lambda:us-east-1:000000000000:function:f";
-        let mut invoked = Invoked {
+        let mut invoked = InvocationSample {
             is_error: false,
             is_provisioned: false,
             duration_us: 10_000,
         };
-        counters.ended(arn, invoked);
+        counters.record_invocation(arn, invoked);
         (invoked.is_error, invoked.duration_us) = (true, 30_000);
-        counters.ended(arn, invoked);
+        counters.record_invocation(arn, invoked);
         let line = br#"{"_aws":{"Timestamp":1700000000000,"CloudWatchMetrics":[{"Namespace":"n","Metrics":[{"Name":"m"}]}]},"m":5}"#;
-        counters.printed(&key.account, line);
-        counters.printed(&key.account, b"{}");
+        counters.record_log_line(&key.account, line);
+        counters.record_log_line(&key.account, b"{}");
         // The last invocation of a sandbox counts, too.
         drop(counters);
         measured.write(&BTreeMap::new()).await;
-        let metric = |namespace: &str, name: &str, function: Option<&str>| Wanted {
+        let metric = |namespace: &str, name: &str, function: Option<&str>| RequestedMetric {
             metric: Metric {
                 namespace: namespace.to_owned(),
                 name: name.to_owned(),

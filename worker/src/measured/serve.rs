@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::Stream;
 use hearth_core::ids::AccountId;
-use hearth_core::metrics::{Listing, Point, Query};
-use hearth_core::usage::{self, Used};
+use hearth_core::metrics::{MetricListQuery, Point, Query};
+use hearth_core::usage::{self, UsageRecord};
 use hearth_node::blocking;
 use hearth_node::grpc::ServerOptions;
 use hearth_proto::internal::v1 as pb;
@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use tonic::{Request, Response, Status};
 use tracing::warn;
 
-use super::store::Store;
+use super::store::MetricDatabase;
 use super::usage::ROWS_MAX;
 use crate::pool::Engine;
 
@@ -26,7 +26,7 @@ use crate::pool::Engine;
 /// part must fit in a message.
 const PART: usize = 100;
 
-type Parts = Pin<Box<dyn Stream<Item = Result<pb::MetricsPart, Status>> + Send>>;
+type PartStream = Pin<Box<dyn Stream<Item = Result<pb::MetricsPart, Status>> + Send>>;
 
 /// The gRPC service.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ impl MetricService {
     /// Runs work with the store on a thread that may block. `None`: this worker stores no metrics.
     async fn run<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Store) -> rusqlite::Result<T> + Send + 'static,
+        work: impl FnOnce(&MetricDatabase) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<Option<T>, Status> {
         let Some(store) = self.0.measured().store.clone() else {
             return Ok(None);
@@ -68,7 +68,7 @@ fn parse<T: DeserializeOwned>(content: &Bytes) -> Result<T, Status> {
 }
 
 /// Returns a list in parts.
-fn parts<T: Serialize>(all: &[T]) -> Response<Parts> {
+fn parts<T: Serialize>(all: &[T]) -> Response<PartStream> {
     let parts: Vec<_> = all
         .chunks(PART)
         .map(|part| match serde_json::to_vec(part) {
@@ -83,9 +83,9 @@ fn parts<T: Serialize>(all: &[T]) -> Response<Parts> {
 
 #[tonic::async_trait]
 impl MetricStore for MetricService {
-    type ReadStream = Parts;
-    type ListStream = Parts;
-    type UsageStream = Parts;
+    type ReadStream = PartStream;
+    type ListStream = PartStream;
+    type UsageStream = PartStream;
 
     async fn append(
         &self,
@@ -104,7 +104,7 @@ impl MetricStore for MetricService {
     async fn read(
         &self,
         request: Request<pb::ReadMetricsRequest>,
-    ) -> Result<Response<Parts>, Status> {
+    ) -> Result<Response<PartStream>, Status> {
         let request = request.into_inner();
         let account = account(&request.account)?;
         let query: Query = parse(&request.query)?;
@@ -116,10 +116,10 @@ impl MetricStore for MetricService {
     async fn list(
         &self,
         request: Request<pb::ListMetricsRequest>,
-    ) -> Result<Response<Parts>, Status> {
+    ) -> Result<Response<PartStream>, Status> {
         let request = request.into_inner();
         let account = account(&request.account)?;
-        let listing: Listing = parse(&request.listing)?;
+        let listing: MetricListQuery = parse(&request.listing)?;
         self.0.write_for_reader().await;
         let found = self.run(move |store| store.list(&account, &listing));
         Ok(parts(&found.await?.unwrap_or_default()))
@@ -129,22 +129,26 @@ impl MetricStore for MetricService {
         &self,
         request: Request<pb::AddUsageRequest>,
     ) -> Result<Response<pb::AddUsageReply>, Status> {
-        let used: Vec<Used> = parse(&request.into_inner().used)?;
+        let used: Vec<UsageRecord> = parse(&request.into_inner().used)?;
         let usage = self.0.measured().usage.clone();
         let usage = usage.ok_or_else(|| Status::unavailable("this worker keeps no usage"))?;
         let added = blocking::run(move || usage.add(&used)).await;
-        match added.map_err(|error| Status::internal(error.to_string()))? {
-            true => Ok(Response::new(pb::AddUsageReply {})),
+        if added.map_err(|error| Status::internal(error.to_string()))? {
+            Ok(Response::new(pb::AddUsageReply {}))
+        } else {
             // The gateway retains the usage, and another worker may accept it.
-            false => Err(Status::unavailable("usage cannot be written")),
+            Err(Status::unavailable("usage cannot be written"))
         }
     }
 
-    async fn usage(&self, request: Request<pb::UsageRequest>) -> Result<Response<Parts>, Status> {
+    async fn usage(
+        &self,
+        request: Request<pb::UsageRequest>,
+    ) -> Result<Response<PartStream>, Status> {
         let query: usage::Query = parse(&request.into_inner().query)?;
         self.0.write_usage().await;
         let Some(usage) = self.0.measured().usage.clone() else {
-            return Ok(parts::<Used>(&[]));
+            return Ok(parts::<UsageRecord>(&[]));
         };
         let read = blocking::run(move || usage.read(&query)).await;
         let read = read.map_err(|error| Status::internal(error.to_string()))?;
@@ -152,9 +156,10 @@ impl MetricStore for MetricService {
             warn!(%error, "usage cannot be read");
             Status::unavailable("usage cannot be read")
         })?;
-        match used.len() > ROWS_MAX {
-            true => Err(Status::resource_exhausted("the usage has too many parts")),
-            false => Ok(parts(&used)),
+        if used.len() > ROWS_MAX {
+            Err(Status::resource_exhausted("the usage has too many parts"))
+        } else {
+            Ok(parts(&used))
         }
     }
 }

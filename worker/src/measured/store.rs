@@ -10,7 +10,9 @@ use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use hearth_core::ids::AccountId;
-use hearth_core::metrics::{Listing, Metric, Point, Query, Row, Stats, Wanted};
+use hearth_core::metrics::{
+    Metric, MetricListQuery, MetricRow, Point, Query, RequestedMetric, Stats,
+};
 use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Result, Transaction, params};
 use tracing::warn;
 
@@ -45,7 +47,7 @@ const METRICS_OF_ACCOUNT_MAX: usize = 100_000;
 
 /// The on-disk metric store.
 #[derive(Debug)]
-pub(super) struct Store {
+pub(super) struct MetricDatabase {
     inner: Mutex<Inner>,
     max_bytes: u64,
     keep_s: u64,
@@ -73,7 +75,7 @@ pub(super) fn unsigned(number: i64) -> u64 {
 /// takes the most time, and many readers need no distribution.
 fn stats(row: &rusqlite::Row<'_>, from: usize, has_distribution: bool) -> Result<Stats> {
     let limits = (row.get(from + 2)?, row.get(from + 3)?);
-    let stats = Stats::of_set(row.get(from)?, row.get(from + 1)?, limits);
+    let stats = Stats::from_statistic_set(row.get(from)?, row.get(from + 1)?, limits);
     if !has_distribution {
         return Ok(stats);
     }
@@ -121,7 +123,7 @@ pub(super) fn open_or_replace<T>(file: &Path, open: impl Fn() -> Result<T>) -> R
     open()
 }
 
-impl Store {
+impl MetricDatabase {
     /// Opens the store in a file. Blocks, as all its methods do.
     pub(super) fn open(file: &Path, options: &MetricsOptions) -> Result<Self> {
         open_or_replace(file, || Self::open_file(file, options))
@@ -157,7 +159,7 @@ impl Store {
         if *is_full {
             return Ok(u32::try_from(points.len()).unwrap_or(u32::MAX));
         }
-        let (mut refused, mut new) = (0, 0);
+        let (mut rejected, mut new) = (0, 0);
         let known: usize = metrics.values().sum();
         let own = metrics.get(account.as_str()).copied().unwrap_or_default();
         let room =
@@ -167,7 +169,7 @@ impl Store {
         let kept = now_s.saturating_sub(self.keep_s)..=now_s + DAY_S;
         for point in points.iter().filter(|point| kept.contains(&point.at_s)) {
             let has_room = new < room;
-            match metric(&tx, account, point, has_room)? {
+            match find_or_create_metric(&tx, account, point, has_room)? {
                 Some((id, is_new)) => {
                     new += usize::from(is_new);
                     write(&tx, id, 0, point.at_s, &point.stats)?;
@@ -176,7 +178,7 @@ impl Store {
                         write(&tx, id, step_s, at_s, &point.stats)?;
                     }
                 }
-                None => refused += 1,
+                None => rejected += 1,
             }
         }
         tx.commit()?;
@@ -184,11 +186,11 @@ impl Store {
         if bytes(connection)? > self.max_bytes {
             self.free(&mut inner, now_s)?;
         }
-        Ok(refused)
+        Ok(rejected)
     }
 
     /// Returns the values that match a query.
-    pub(super) fn read(&self, account: &AccountId, query: &Query) -> Result<Vec<Row>> {
+    pub(super) fn read(&self, account: &AccountId, query: &Query) -> Result<Vec<MetricRow>> {
         let inner = self.inner();
         // Without a transaction, each of several thousand statements would lock the file.
         let connection = &inner.connection.unchecked_transaction()?;
@@ -208,8 +210,8 @@ impl Store {
             })?;
             let found: Vec<(i64, String)> = found.collect::<Result<_>>()?;
             for (id, unit) in found {
-                let periods = periods(connection, id, (query, wanted), &days)?;
-                rows.extend(periods.into_iter().map(|(at_s, stats)| Row {
+                let periods = periods(connection, id, query, wanted, &days)?;
+                rows.extend(periods.into_iter().map(|(at_s, stats)| MetricRow {
                     index,
                     unit: unit.clone(),
                     at_s,
@@ -221,7 +223,11 @@ impl Store {
     }
 
     /// Returns the metrics that match a query, sorted by their keys.
-    pub(super) fn list(&self, account: &AccountId, listing: &Listing) -> Result<Vec<Metric>> {
+    pub(super) fn list(
+        &self,
+        account: &AccountId,
+        listing: &MetricListQuery,
+    ) -> Result<Vec<Metric>> {
         let namespace = listing.namespace.as_deref();
         let begin = namespace.map_or_else(String::new, |namespace| format!("{namespace}\n"));
         let after = listing.after.as_str().max(&begin);
@@ -239,7 +245,7 @@ impl Store {
             if !key.starts_with(&begin) {
                 break;
             }
-            let metric = Metric::of_key(&key);
+            let metric = Metric::from_key(&key);
             found.extend(metric.filter(|metric| listing.includes(metric)));
         }
         Ok(found)
@@ -281,7 +287,7 @@ fn bytes(connection: &Connection) -> Result<u64> {
 
 /// Returns the id of a value's metric, and whether the metric is new. `None`: there is no room for
 /// a new metric.
-fn metric(
+fn find_or_create_metric(
     tx: &Transaction<'_>,
     account: &AccountId,
     point: &Point,
@@ -336,7 +342,7 @@ fn write(tx: &Transaction<'_>, id: i64, step_s: u64, at_s: u64, new: &Stats) -> 
 
 /// Divides a span of seconds into pieces, each with the longest step that fits. Only the two ends
 /// of a span need short steps.
-fn pieces(span: Range<u64>, steps_s: &[u64]) -> Vec<(u64, Range<u64>)> {
+fn split_span(span: Range<u64>, steps_s: &[u64]) -> Vec<(u64, Range<u64>)> {
     if span.is_empty() {
         return Vec::new();
     }
@@ -346,11 +352,11 @@ fn pieces(span: Range<u64>, steps_s: &[u64]) -> Vec<(u64, Range<u64>)> {
     let end = span.end - span.end % step_s;
     let start = span.start.checked_next_multiple_of(step_s);
     let Some(start) = start.filter(|start| *start < end) else {
-        return pieces(span, shorter);
+        return split_span(span, shorter);
     };
-    let mut all = pieces(span.start..start, shorter);
+    let mut all = split_span(span.start..start, shorter);
     all.push((step_s, start..end));
-    all.extend(pieces(end..span.end, shorter));
+    all.extend(split_span(end..span.end, shorter));
     all
 }
 
@@ -358,7 +364,8 @@ fn pieces(span: Range<u64>, steps_s: &[u64]) -> Vec<(u64, Range<u64>)> {
 fn periods(
     connection: &Connection,
     id: i64,
-    (query, wanted): (&Query, &Wanted),
+    query: &Query,
+    wanted: &RequestedMetric,
     days: &RangeInclusive<u64>,
 ) -> Result<BTreeMap<u64, Stats>> {
     let period_s = wanted.period_s;
@@ -370,7 +377,7 @@ fn periods(
         "SELECT at, count, sum, min, max, bins FROM points WHERE day = ?1 AND metric = ?2 AND step = ?3 AND at >= ?4 AND at < ?5",
     )?;
     let mut found: BTreeMap<u64, Stats> = BTreeMap::new();
-    for (step_s, span) in pieces(query.from_s..query.to_s, &steps_s) {
+    for (step_s, span) in split_span(query.from_s..query.to_s, &steps_s) {
         let own = span.start / DAY_S..=(span.end - 1) / DAY_S;
         let [step, from, to] = [step_s, span.start, span.end].map(signed);
         for day in days.clone().filter(|day| own.contains(day)) {

@@ -15,7 +15,7 @@ fn point(name: &str, at_s: u64, value: f64) -> Point {
         },
         unit: NO_UNIT.to_owned(),
         at_s,
-        stats: Stats::of(value, 1.0),
+        stats: Stats::from_value(value, 1.0),
     }
 }
 
@@ -35,13 +35,13 @@ fn values_are_merged_summed_listed_and_deleted() {
         point("c", 0, 5.0),
         point("d", u64::MAX, 6.0),
     ];
-    let store = Store::open(&file, &options).unwrap();
+    let store = MetricDatabase::open(&file, &options).unwrap();
     assert_eq!(store.add(&account, &points, NOW_S).unwrap(), 0);
     drop(store);
-    let store = Store::open(&file, &options).unwrap();
+    let store = MetricDatabase::open(&file, &options).unwrap();
     let sums = |period_s: u64, from_s: u64, to_s: u64| {
         let query = Query {
-            wanted: vec![Wanted {
+            wanted: vec![RequestedMetric {
                 metric: points[0].metric.clone(),
                 period_s,
                 has_distribution: false,
@@ -65,13 +65,13 @@ fn values_are_merged_summed_listed_and_deleted() {
         ),
         [6.0]
     );
-    let listing = |namespace: &str, after: &str| Listing {
+    let listing = |namespace: &str, after: &str| MetricListQuery {
         namespace: Some(namespace.to_owned()),
         after: after.to_owned(),
         limit: 9,
-        ..Listing::default()
+        ..MetricListQuery::default()
     };
-    let list = |listing: &Listing| {
+    let list = |listing: &MetricListQuery| {
         let found = store.list(&account, listing).unwrap();
         found
             .into_iter()
@@ -95,19 +95,19 @@ fn a_broken_file_is_replaced_and_a_full_one_takes_no_values() {
         max_size: hearth_node::config::HumanSize(1),
         ..MetricsOptions::default()
     };
-    let store = Store::open(&file, &options).unwrap();
+    let store = MetricDatabase::open(&file, &options).unwrap();
     assert!(dir.path().join("m.broken").exists());
     let account: AccountId = "123456789012".parse().unwrap();
     let points = [point("a", NOW_S, 1.0)];
-    let refused = [(); 2].map(|()| store.add(&account, &points, NOW_S).unwrap());
+    let rejected = [(); 2].map(|()| store.add(&account, &points, NOW_S).unwrap());
     // Today's values are kept, and there is no room for others.
-    assert_eq!(refused, [0, 1]);
+    assert_eq!(rejected, [0, 1]);
 }
 
 #[test]
-fn sums_give_the_same_answers_as_single_values() {
+fn sums_give_the_same_responses_as_single_values() {
     let dir = tempfile::tempdir().unwrap();
-    let store = Store::open(&dir.path().join("m"), &MetricsOptions::default()).unwrap();
+    let store = MetricDatabase::open(&dir.path().join("m"), &MetricsOptions::default()).unwrap();
     let account: AccountId = "123456789012".parse().unwrap();
     let times = (NOW_S - 2 * DAY_S..NOW_S).step_by(420);
     let points: Vec<Point> = times.map(|at_s| point("a", at_s, 1.0)).collect();
@@ -122,7 +122,7 @@ fn sums_give_the_same_answers_as_single_values() {
         ] {
             for origin_s in [0, from_s] {
                 let query = Query {
-                    wanted: vec![Wanted {
+                    wanted: vec![RequestedMetric {
                         metric: points[0].metric.clone(),
                         period_s,
                         has_distribution: false,

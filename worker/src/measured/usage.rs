@@ -1,9 +1,9 @@
 //! Billable usage, as this worker has counted it.
 //!
 //! An invocation adds to the counters of its sandbox, and then its REPORT line is logged. The log
-//! writer flushes the counters before the line ([`Usage::write`]). So the files have the usage of
-//! each REPORT line, even after a crash. One transaction adds what was taken from the counters, so
-//! nothing counts twice.
+//! writer flushes the counters before the line ([`UsageStore::write`]). So the files have the usage
+//! of each REPORT line, even after a crash. One transaction adds what was taken from the counters,
+//! so nothing counts twice.
 //!
 //! Each amount is stored twice: in its hour, and in the sum of its day. Days are read quickly, and
 //! hours are soon deleted.
@@ -17,7 +17,7 @@ use hearth_core::function::FunctionConfig;
 use hearth_core::ids::{AccountId, VersionKey};
 use hearth_core::limits::EPHEMERAL_STORAGE_DEFAULT_MIB;
 use hearth_core::usage::items::{DURATION, PROVISIONED, PROVISIONED_DURATION, REQUESTS, STORAGE};
-use hearth_core::usage::{DAY_S, HOUR_S, Item, KEEP_HOURS_S, Query, Used};
+use hearth_core::usage::{BillableItem, DAY_S, HOUR_S, KEEP_HOURS_S, Query, UsageRecord};
 use hearth_node::blocking;
 use hearth_node::clock::SharedClock;
 use rusqlite::{Connection, Result, params};
@@ -54,8 +54,8 @@ GROUP BY account, item, resource";
 
 /// The counters of a sandbox. Invocations of other sandboxes do not use them.
 #[derive(Debug)]
-pub(crate) struct Meter {
-    usage: Arc<Usage>,
+pub(crate) struct UsageMeter {
+    usage: Arc<UsageStore>,
     account: AccountId,
     resource: String,
     is_arm: bool,
@@ -71,11 +71,11 @@ pub(crate) struct Meter {
 
 /// The usage on disk, and the usage not yet written.
 #[derive(Debug)]
-pub(crate) struct Usage {
-    waiting: Mutex<Vec<Arc<Meter>>>,
-    /// The usage since the last call of [`Usage::take_counted`].
-    counted: Mutex<BTreeMap<Item, u64>>,
-    writer: Mutex<Writer>,
+pub(crate) struct UsageStore {
+    waiting: Mutex<Vec<Arc<UsageMeter>>>,
+    /// The usage since the last call of [`UsageStore::take_counted`].
+    counted: Mutex<BTreeMap<BillableItem, u64>>,
+    writer: Mutex<UsageWriter>,
     /// The connection for readers, so that the writer does not wait for them.
     reader: Mutex<Connection>,
     clock: SharedClock,
@@ -84,10 +84,10 @@ pub(crate) struct Usage {
 }
 
 #[derive(Debug)]
-struct Writer {
+struct UsageWriter {
     connection: Connection,
     /// The amounts not yet written to disk. The keys carry no amount.
-    unwritten: BTreeMap<Used, u64>,
+    unwritten: BTreeMap<UsageRecord, u64>,
     is_synced: bool,
     synced_ms: u64,
     /// The hour in which old usage was deleted.
@@ -103,9 +103,9 @@ fn is_arm(config: &FunctionConfig) -> bool {
     config.architectures.iter().any(|one| one == "arm64")
 }
 
-impl Meter {
+impl UsageMeter {
     /// Counts a completed invocation. Its response waits for this, so no lock is taken.
-    pub(crate) fn ended(&self, billed_ms: u64, is_provisioned: bool) {
+    pub(crate) fn record_invocation(&self, billed_ms: u64, is_provisioned: bool) {
         let sum = &self.billed_ms[usize::from(is_provisioned)];
         sum.fetch_add(billed_ms, Ordering::Relaxed);
         // A writer that sees the request also sees its duration.
@@ -121,7 +121,7 @@ impl Meter {
     }
 
     /// Takes the usage out of the counters.
-    fn take(&self, at_s: u64) -> impl Iterator<Item = Used> {
+    fn take(&self, at_s: u64) -> impl Iterator<Item = UsageRecord> {
         // An invocation that completes now puts the meter into the list again.
         self.is_waiting.swap(false, Ordering::AcqRel);
         let requests = self.requests.swap(0, Ordering::Acquire);
@@ -134,7 +134,7 @@ impl Meter {
             (PROVISIONED_DURATION[arm], provisioned_ms * memory),
             (STORAGE[arm], (ms + provisioned_ms) * storage),
         ];
-        amounts.into_iter().map(move |(item, amount)| Used {
+        amounts.into_iter().map(move |(item, amount)| UsageRecord {
             at_s,
             account: self.account.clone(),
             item: item.id(),
@@ -144,10 +144,10 @@ impl Meter {
     }
 }
 
-impl Writer {
+impl UsageWriter {
     /// Writes the amounts not yet on disk, and the amounts of a gateway. Either all of them are
     /// written, or none.
-    fn write(&mut self, more: &[Used], hour_s: u64) -> Result<()> {
+    fn write(&mut self, more: &[UsageRecord], hour_s: u64) -> Result<()> {
         if self.unwritten.is_empty() && more.is_empty() {
             return Ok(());
         }
@@ -188,7 +188,7 @@ impl Writer {
     }
 }
 
-impl Usage {
+impl UsageStore {
     /// Opens the files in the data directory. Blocks, like all methods that read or write.
     pub(crate) fn open(data_dir: &Path, clock: &SharedClock) -> Result<Arc<Self>> {
         let file = data_dir.join(FILE);
@@ -202,7 +202,7 @@ impl Usage {
         Ok(Arc::new(Self {
             waiting: Mutex::default(),
             counted: Mutex::default(),
-            writer: Mutex::new(Writer {
+            writer: Mutex::new(UsageWriter {
                 connection,
                 unwritten: BTreeMap::new(),
                 is_synced: true,
@@ -217,9 +217,13 @@ impl Usage {
     }
 
     /// Returns the counters of a new sandbox.
-    pub(crate) fn meter(self: &Arc<Self>, key: &VersionKey, config: &FunctionConfig) -> Arc<Meter> {
+    pub(crate) fn meter(
+        self: &Arc<Self>,
+        key: &VersionKey,
+        config: &FunctionConfig,
+    ) -> Arc<UsageMeter> {
         let storage_mib = config.ephemeral_storage_mib;
-        Arc::new(Meter {
+        Arc::new(UsageMeter {
             usage: Arc::clone(self),
             account: key.account.clone(),
             resource: resource(key),
@@ -239,16 +243,16 @@ impl Usage {
 
     /// Writes all usage of this worker that was counted so far, plus the given amounts. If the disk
     /// fails, it stays in memory until the next write.
-    pub(crate) fn write(&self, own: Vec<Used>) {
+    pub(crate) fn write(&self, own: Vec<UsageRecord>) {
         self.write_all(own, &[]);
     }
 
     /// Writes the usage of a gateway. Returns false if the disk fails. Then the gateway retains it.
-    pub(crate) fn add(&self, more: &[Used]) -> bool {
+    pub(crate) fn add(&self, more: &[UsageRecord]) -> bool {
         self.write_all(Vec::new(), more)
     }
 
-    fn write_all(&self, own: Vec<Used>, more: &[Used]) -> bool {
+    fn write_all(&self, own: Vec<UsageRecord>, more: &[UsageRecord]) -> bool {
         // The lock comes first. A second caller then returns after the first one has written.
         let mut writer = locked(&self.writer);
         let waiting = std::mem::take(&mut *locked(&self.waiting));
@@ -277,21 +281,21 @@ impl Usage {
         is_written
     }
 
-    /// Adds usage to the result of the next call to [`Usage::take_counted`].
-    fn count(&self, used: &Used) {
-        if let Some(item) = Item::of_id(&used.item) {
+    /// Adds usage to the result of the next call to [`UsageStore::take_counted`].
+    fn count(&self, used: &UsageRecord) {
+        if let Some(item) = BillableItem::from_id(&used.item) {
             *locked(&self.counted).entry(item).or_default() += used.amount;
         }
     }
 
     /// Returns the usage since the last call, by item.
-    pub(crate) fn take_counted(&self) -> BTreeMap<Item, u64> {
+    pub(crate) fn take_counted(&self) -> BTreeMap<BillableItem, u64> {
         std::mem::take(&mut *locked(&self.counted))
     }
 
     /// Returns the written usage that matches a query. A result with more than [`ROWS_MAX`] rows is
     /// incomplete.
-    pub(crate) fn read(&self, query: &Query) -> Result<Vec<Used>> {
+    pub(crate) fn read(&self, query: &Query) -> Result<Vec<UsageRecord>> {
         let reader = locked(&self.reader);
         let mut select = reader.prepare_cached(READ)?;
         let account = query.account.as_ref().map(AccountId::as_str);
@@ -308,7 +312,7 @@ impl Usage {
                 let Ok(account) = account.parse() else {
                     continue;
                 };
-                all.push(Used {
+                all.push(UsageRecord {
                     at_s: span[0],
                     account,
                     item: row.get(1)?,
@@ -334,7 +338,7 @@ impl Engine {
         let provisioned = provisioned.filter_map(|(pool, count)| {
             let (key, runnable) = self.sources.catalog.find_provisioned(&pool)?;
             let config = &runnable.version.config;
-            Some(Used {
+            Some(UsageRecord {
                 at_s,
                 item: PROVISIONED[usize::from(is_arm(config))].id(),
                 resource: resource(&key),
@@ -342,7 +346,7 @@ impl Engine {
                 account: key.account,
             })
         });
-        let provisioned: Vec<Used> = provisioned.collect();
+        let provisioned: Vec<UsageRecord> = provisioned.collect();
         if let Err(error) = blocking::run(move || usage.write(provisioned)).await {
             warn!(%error, "usage is not written");
         }
@@ -363,7 +367,7 @@ mod tests {
         Arc::new(ManualClock::new(1_700_000_000_000))
     }
 
-    fn amounts(usage: &Usage, limits_s: [u64; 2]) -> Vec<(String, u64)> {
+    fn amounts(usage: &UsageStore, limits_s: [u64; 2]) -> Vec<(String, u64)> {
         let query = Query {
             account: None,
             limits_s: limits_s.to_vec(),
@@ -375,7 +379,7 @@ mod tests {
     #[test]
     fn written_usage_survives_a_crash_and_counts_once() {
         let dir = tempfile::tempdir().unwrap();
-        let open = || Usage::open(dir.path(), &clock()).unwrap();
+        let open = || UsageStore::open(dir.path(), &clock()).unwrap();
         let (key, _) = version("f", 1);
         let mut config = FunctionConfig::with_defaults("role".to_owned());
         (config.memory_mib, config.ephemeral_storage_mib) = (128, 522);
@@ -383,13 +387,13 @@ mod tests {
         let meter = usage.meter(&key, &config);
         for ended in [&[(7, false), (5, true)][..], &[], &[(1, false)]] {
             for (billed_ms, is_provisioned) in ended {
-                meter.ended(*billed_ms, *is_provisioned);
+                meter.record_invocation(*billed_ms, *is_provisioned);
             }
             meter.submit();
             usage.write(Vec::new());
         }
         // This invocation has no REPORT line on disk yet.
-        meter.ended(1_000, false);
+        meter.record_invocation(1_000, false);
         drop((meter, usage));
         let usage = open();
         usage.write(Vec::new());
@@ -408,9 +412,9 @@ mod tests {
     #[test]
     fn a_failed_write_leaves_the_usage_of_gateways_to_them() {
         let dir = tempfile::tempdir().unwrap();
-        let usage = Usage::open(dir.path(), &clock()).unwrap();
+        let usage = UsageStore::open(dir.path(), &clock()).unwrap();
         let sql = |sql: &str| locked(&usage.reader).execute_batch(sql).unwrap();
-        let used = |item: Item, amount| Used {
+        let used = |item: BillableItem, amount| UsageRecord {
             at_s: HOUR,
             account: "123456789012".parse().unwrap(),
             item: item.id(),
@@ -426,11 +430,11 @@ mod tests {
         assert_eq!(amounts(&usage, [HOUR, HOUR + HOUR_S]), expected);
         // Daily sums are retained longer than hourly ones.
         let at_s = DAY - KEEP_HOURS_S;
-        let old = Used {
+        let old = UsageRecord {
             at_s,
             ..used(REQUESTS[1], 9)
         };
-        let usage = Usage::open(dir.path(), &clock()).unwrap();
+        let usage = UsageStore::open(dir.path(), &clock()).unwrap();
         assert!(usage.add(&[old]));
         assert!(amounts(&usage, [at_s, at_s + HOUR_S]).is_empty());
         let day = [at_s, at_s + DAY_S];

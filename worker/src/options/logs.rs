@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_size_that_is_too_small_is_refused_with_the_least() {
+    fn a_size_that_is_too_small_is_rejected_with_the_least() {
         let mut options = LogsOptions::default();
         options.validate().unwrap();
         assert_eq!(options.store(7).source, 7);

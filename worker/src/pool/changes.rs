@@ -6,20 +6,20 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use tokio::sync::watch;
 
-use super::gates::Gate;
-use super::recent::Recent;
+use super::gates::PermitGate;
+use super::recent::RecentChanges;
 use super::version::VersionPool;
 
 /// A counter of changes with a notification, and lists of the changed objects.
 ///
-/// Code that changes an object under a lock records the object and calls [`Changes::next`] under
-/// the same lock. A [`Reader`] reads the object under that lock too, so it misses no change between
-/// two reads.
+/// Code that changes an object under a lock records the object and calls [`ChangeTracker::next`]
+/// under the same lock. A [`ChangeReader`] reads the object under that lock too, so it misses no
+/// change between two reads.
 #[derive(Debug)]
-pub(crate) struct Changes {
+pub(crate) struct ChangeTracker {
     count: AtomicU64,
-    pub(super) versions: Recent<VersionPool>,
-    pub(super) gates: Recent<Gate>,
+    pub(super) versions: RecentChanges<VersionPool>,
+    pub(super) gates: RecentChanges<PermitGate>,
     /// Whether a reader waits for the notification. Under load no reader waits, and each change of
     /// an invocation costs only a counter.
     armed: AtomicBool,
@@ -27,12 +27,12 @@ pub(crate) struct Changes {
     urgent: watch::Sender<()>,
 }
 
-impl Default for Changes {
+impl Default for ChangeTracker {
     fn default() -> Self {
         Self {
             count: AtomicU64::new(1),
-            versions: Recent::default(),
-            gates: Recent::default(),
+            versions: RecentChanges::default(),
+            gates: RecentChanges::default(),
             armed: AtomicBool::new(false),
             signal: watch::Sender::new(()),
             urgent: watch::Sender::new(()),
@@ -40,11 +40,11 @@ impl Default for Changes {
     }
 }
 
-impl Changes {
+impl ChangeTracker {
     /// Counts a change that was just made and recorded, and notifies the readers that wait.
     pub(crate) fn next(&self) {
-        // This is sequentially consistent, as in `Reader::changed`. Either this call sees that the
-        // reader waits, or the reader sees the new count.
+        // This is sequentially consistent, as in `ChangeReader::changed`. Either this call sees
+        // that the reader waits, or the reader sees the new count.
         self.count.fetch_add(1, Ordering::SeqCst);
         if self.armed.load(Ordering::SeqCst) && self.armed.swap(false, Ordering::SeqCst) {
             self.signal.send_replace(());
@@ -58,8 +58,8 @@ impl Changes {
     }
 
     /// Returns a reader that has seen nothing yet.
-    pub(crate) fn reader(self: &Arc<Self>) -> Reader {
-        Reader {
+    pub(crate) fn reader(self: &Arc<Self>) -> ChangeReader {
+        ChangeReader {
             signal: self.signal.subscribe(),
             urgent: self.urgent.subscribe(),
             mark: 0,
@@ -72,8 +72,8 @@ impl Changes {
 
 /// A reader that sends changes to a gateway.
 #[derive(Debug)]
-pub(crate) struct Reader {
-    changes: Arc<Changes>,
+pub(crate) struct ChangeReader {
+    changes: Arc<ChangeTracker>,
     signal: watch::Receiver<()>,
     urgent: watch::Receiver<()>,
     mark: u64,
@@ -83,17 +83,17 @@ pub(crate) struct Reader {
 
 /// The objects that changed since the reader's last read. `None` means all objects.
 #[derive(Debug, Default)]
-pub(crate) struct Changed {
+pub(crate) struct ChangeSet {
     pub(crate) versions: Option<Vec<Arc<VersionPool>>>,
-    pub(crate) gates: Option<Vec<Arc<Gate>>>,
+    pub(crate) gates: Option<Vec<Arc<PermitGate>>>,
 }
 
-impl Reader {
+impl ChangeReader {
     /// Returns the changes since the last read.
-    pub(crate) fn read(&mut self) -> Changed {
+    pub(crate) fn read(&mut self) -> ChangeSet {
         self.urgent.mark_unchanged();
         self.mark = self.changes.count.load(Ordering::SeqCst);
-        Changed {
+        ChangeSet {
             versions: self.changes.versions.since(&mut self.versions_seen),
             gates: self.changes.gates.since(&mut self.gates_seen),
         }
@@ -110,7 +110,7 @@ impl Reader {
     }
 
     /// Waits for a change since the last read that must be sent immediately.
-    pub(crate) async fn hurried(&mut self) {
+    pub(crate) async fn urgent_change(&mut self) {
         let _ = self.urgent.changed().await;
     }
 }
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn every_reader_hears_of_a_change_once() {
-        let changes = Arc::new(Changes::default());
+        let changes = Arc::new(ChangeTracker::default());
         let (mut a, mut b) = (changes.reader(), changes.reader());
         let (of_a, of_b) = (a.read(), b.read());
         assert!(of_a.versions.is_none(), "everything is new at first");
@@ -142,12 +142,12 @@ mod tests {
 
     #[test]
     fn hurry_is_over_with_the_next_look() {
-        let changes = Arc::new(Changes::default());
+        let changes = Arc::new(ChangeTracker::default());
         let mut reader = changes.reader();
         changes.notify_urgent();
-        assert_eq!(reader.hurried().now_or_never(), Some(()));
+        assert_eq!(reader.urgent_change().now_or_never(), Some(()));
         changes.notify_urgent();
         reader.read();
-        assert_eq!(reader.hurried().now_or_never(), None);
+        assert_eq!(reader.urgent_change().now_or_never(), None);
     }
 }

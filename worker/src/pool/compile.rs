@@ -61,38 +61,38 @@ const SOURCE_EXTENSION: &str = "py";
 
 /// The role of a tree in a function, which determines its path in the sandbox.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Role {
+enum TreeRole {
     Code,
     Layers,
 }
 
 /// The key of a tree: a runtime, the tree's path and its role.
-type Key = (String, PathBuf, Role);
+type TreeKey = (String, PathBuf, TreeRole);
 
 /// The trees to be compiled when there is no other work.
 #[derive(Debug, Default)]
-pub(crate) struct Compiling {
+pub(crate) struct CompileQueue {
     inner: Mutex<Inner>,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
     /// The queued trees. The references are weak, because an evicted tree needs no byte code.
-    waiting: BTreeMap<Key, Weak<CodeDir>>,
+    waiting: BTreeMap<TreeKey, Weak<CodeDir>>,
     /// The trees that are done. An entry is valid as long as its tree lives, because a tree that is
     /// recreated has no byte code.
-    done: BTreeMap<Key, Weak<CodeDir>>,
+    done: BTreeMap<TreeKey, Weak<CodeDir>>,
 }
 
-impl Compiling {
+impl CompileQueue {
     /// Queues a package that, as far as is known, just arrived on this worker.
-    pub(crate) fn want(&self, config: &FunctionConfig, package: &Package) {
+    pub(crate) fn enqueue(&self, config: &FunctionConfig, package: &Package) {
         let (Some(runtime), Package::Archive { code, layers }) = (&config.runtime, package) else {
             return;
         };
-        let layers = layers.iter().map(|layers| (Role::Layers, layers));
+        let layers = layers.iter().map(|layers| (TreeRole::Layers, layers));
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
-        for (role, tree) in std::iter::once((Role::Code, code)).chain(layers) {
+        for (role, tree) in std::iter::once((TreeRole::Code, code)).chain(layers) {
             let key = (runtime.clone(), tree.path.clone(), role);
             let done = inner.done.get(&key);
             let is_done = done.is_some_and(|tree| tree.strong_count() > 0);
@@ -108,7 +108,7 @@ impl Compiling {
         }
     }
 
-    fn next(&self) -> Option<(Key, Arc<CodeDir>)> {
+    fn next(&self) -> Option<(TreeKey, Arc<CodeDir>)> {
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         let (key, tree) = loop {
             let (key, tree) = inner.waiting.pop_first()?;
@@ -125,7 +125,7 @@ impl Compiling {
 
     /// Handles a failure. Errors of the kind `Other` may be temporary, so the tree is compiled when
     /// it is queued again.
-    fn on_failed(&self, key: &Key, error: &io::Error) {
+    fn on_failed(&self, key: &TreeKey, error: &io::Error) {
         if error.kind() == io::ErrorKind::Other {
             let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
             inner.done.remove(key);
@@ -150,7 +150,7 @@ impl Engine {
         true
     }
 
-    async fn compile(&self, key: &Key, tree: &CodeDir) -> io::Result<usize> {
+    async fn compile(&self, key: &TreeKey, tree: &CodeDir) -> io::Result<usize> {
         let (runtime, _, role) = key;
         let pack = self
             .sources
@@ -161,8 +161,8 @@ impl Engine {
             return Ok(0);
         };
         let target = match role {
-            Role::Code => pack.manifest.code_target.clone(),
-            Role::Layers => PathBuf::from(LAYERS_TARGET),
+            TreeRole::Code => pack.manifest.code_target.clone(),
+            TreeRole::Layers => PathBuf::from(LAYERS_TARGET),
         };
         let serial = self
             .starts
@@ -212,11 +212,11 @@ impl Engine {
 }
 
 /// A file's path inside the sandbox, and its contents.
-type Compiled = (PathBuf, Vec<u8>);
+type CompiledFile = (PathBuf, Vec<u8>);
 
 /// Reads the compiler's output. Each file is a line `LENGTH PATH`, followed by that number of
 /// bytes.
-async fn read(output: Box<dyn OutputStream>, files: &mut Vec<Compiled>) -> io::Result<()> {
+async fn read(output: Box<dyn OutputStream>, files: &mut Vec<CompiledFile>) -> io::Result<()> {
     let mut output = BufReader::new(output);
     let mut left = BYTES_MAX;
     while files.len() < FILES_MAX {
@@ -229,7 +229,7 @@ async fn read(output: Box<dyn OutputStream>, files: &mut Vec<Compiled>) -> io::R
             return Ok(());
         }
         let invalid = || io::Error::from(io::ErrorKind::InvalidData);
-        let (length, path) = announced(&line).ok_or_else(invalid)?;
+        let (length, path) = parse_header(&line).ok_or_else(invalid)?;
         left = left.checked_sub(length).ok_or_else(invalid)?;
         let mut bytes = Vec::new();
         (&mut output).take(length).read_to_end(&mut bytes).await?;
@@ -243,7 +243,7 @@ async fn read(output: Box<dyn OutputStream>, files: &mut Vec<Compiled>) -> io::R
 
 /// Parses a file's header line. It must have only digits, and an absolute path without control
 /// characters.
-fn announced(line: &[u8]) -> Option<(u64, PathBuf)> {
+fn parse_header(line: &[u8]) -> Option<(u64, PathBuf)> {
     let text = std::str::from_utf8(line).ok()?.strip_suffix('\n')?;
     let (length, path) = text.split_once(' ')?;
     let is_plain = length.bytes().all(|byte| byte.is_ascii_digit())
@@ -253,7 +253,7 @@ fn announced(line: &[u8]) -> Option<(u64, PathBuf)> {
 }
 
 #[derive(Debug, Default)]
-struct Written {
+struct WriteStats {
     files: usize,
     /// The number of bytes by which the tree has grown.
     bytes: u64,
@@ -261,9 +261,14 @@ struct Written {
 
 /// Writes the allowed files into `tree`, which the sandbox sees as `target`. `making` is an unused
 /// path on the same disk.
-fn write_all(files: &[Compiled], target: &Path, tree: &Path, making: &Path) -> io::Result<Written> {
+fn write_all(
+    files: &[CompiledFile],
+    target: &Path,
+    tree: &Path,
+    making: &Path,
+) -> io::Result<WriteStats> {
     if files.is_empty() {
-        return Ok(Written::default());
+        return Ok(WriteStats::default());
     }
     fs::create_dir(making)?;
     let written = write_synced(files, target, tree, making);
@@ -272,15 +277,15 @@ fn write_all(files: &[Compiled], target: &Path, tree: &Path, making: &Path) -> i
 }
 
 fn write_synced(
-    files: &[Compiled],
+    files: &[CompiledFile],
     target: &Path,
     tree: &Path,
     making: &Path,
-) -> io::Result<Written> {
+) -> io::Result<WriteStats> {
     let mut ready = Vec::new();
     for (path, bytes) in files {
         let inner = path.strip_prefix(target).ok();
-        if let Some(place) = inner.and_then(|inner| place_of(tree, inner).ok()) {
+        if let Some(place) = inner.and_then(|inner| prepare_byte_code_path(tree, inner).ok()) {
             let file = making.join(ready.len().to_string());
             fs::write(&file, bytes)?;
             fs::set_permissions(&file, fs::Permissions::from_mode(0o644))?;
@@ -290,7 +295,7 @@ fn write_synced(
     // The files are synced before any is renamed into place. Python fails on byte code that a power
     // loss has truncated.
     sync_tree(making)?;
-    let mut written = Written::default();
+    let mut written = WriteStats::default();
     for (file, place, bytes) in ready {
         let before = fs::symlink_metadata(&place).map_or(0, |meta| meta.len());
         // Each file appears in full or not at all, because a sandbox may be reading there, or the
@@ -306,7 +311,7 @@ fn write_synced(
 /// Returns the path for a byte code file, and creates its directory. `inner` must be
 /// `DIR/__pycache__/NAME.TAG.pyc`. `DIR/NAME.py` must be a file, and the path to `DIR` must have no
 /// links.
-fn place_of(tree: &Path, inner: &Path) -> io::Result<PathBuf> {
+fn prepare_byte_code_path(tree: &Path, inner: &Path) -> io::Result<PathBuf> {
     let invalid = || io::Error::from(io::ErrorKind::InvalidInput);
     if !inner
         .components()
@@ -360,13 +365,13 @@ mod tests {
     use super::*;
     use crate::code::CodeStore;
     use crate::metrics::WorkerMetrics;
-    use crate::test_support::{Packages, code_of, version, zip_of};
+    use crate::test_support::{FakePackageSource, code_of, version, zip_of};
 
     #[tokio::test]
     async fn each_tree_is_compiled_alone_and_once() {
         let dir = tempfile::tempdir().unwrap();
         let archives = ["app.py", "dep.py"].map(|name| zip_of(&[(name, b"x = 1")]));
-        let source = Arc::new(Packages::of(&archives));
+        let source = Arc::new(FakePackageSource::of(&archives));
         let metrics = WorkerMetrics::new(&Metrics::new("worker"));
         let store = CodeStore::open(dir.path().join("code"), 1 << 20, source, metrics).unwrap();
         let code = store.ensure(&code_of(&archives[0])).await.unwrap();
@@ -376,9 +381,9 @@ mod tests {
             code: Arc::clone(&code),
             layers: layers.cloned(),
         };
-        let compiling = Compiling::default();
-        compiling.want(&version.config, &package(None));
-        compiling.want(&version.config, &package(Some(&layers)));
+        let compiling = CompileQueue::default();
+        compiling.enqueue(&version.config, &package(None));
+        compiling.enqueue(&version.config, &package(Some(&layers)));
         let mut runs = Vec::new();
         while let Some(((_, path, role), tree)) = compiling.next() {
             assert_eq!(path, tree.path);
@@ -386,11 +391,11 @@ mod tests {
         }
         runs.sort();
         let wanted = [
-            (Role::Code, code.path.clone()),
-            (Role::Layers, layers.path.clone()),
+            (TreeRole::Code, code.path.clone()),
+            (TreeRole::Layers, layers.path.clone()),
         ];
         assert_eq!(runs, wanted);
-        compiling.want(&version.config, &package(Some(&layers)));
+        compiling.enqueue(&version.config, &package(Some(&layers)));
         assert!(compiling.next().is_none());
     }
 
@@ -399,24 +404,24 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let archive = zip_of(&[("app.py", b"x = 1")]);
         let (_, version) = version("f", 1);
-        let compiling = Compiling::default();
+        let compiling = CompileQueue::default();
         // The trees of the first store are dropped with it.
         for _ in 0..2 {
-            let source = Arc::new(Packages::of(std::slice::from_ref(&archive)));
+            let source = Arc::new(FakePackageSource::of(std::slice::from_ref(&archive)));
             let metrics = WorkerMetrics::new(&Metrics::new("worker"));
             let store = CodeStore::open(dir.path().join("code"), 1 << 20, source, metrics).unwrap();
             let code = store.ensure(&code_of(&archive)).await.unwrap();
             let package = Package::Archive { code, layers: None };
-            compiling.want(&version.config, &package);
+            compiling.enqueue(&version.config, &package);
             let (key, _) = compiling.next().expect("a tree that is new");
-            compiling.want(&version.config, &package);
+            compiling.enqueue(&version.config, &package);
             assert!(compiling.next().is_none());
             for (error, is_tried_again) in [
                 (io::ErrorKind::InvalidData.into(), false),
                 (io::Error::other("no sandbox"), true),
             ] {
                 compiling.on_failed(&key, &error);
-                compiling.want(&version.config, &package);
+                compiling.enqueue(&version.config, &package);
                 assert_eq!(compiling.next().is_some(), is_tried_again, "{error}");
             }
         }
@@ -426,14 +431,14 @@ mod tests {
     async fn a_tree_that_waits_is_evicted_like_others() {
         let dir = tempfile::tempdir().unwrap();
         let archives = [b"x = 1", b"x = 2"].map(|source| zip_of(&[("app.py", source)]));
-        let source = Arc::new(Packages::of(&archives));
+        let source = Arc::new(FakePackageSource::of(&archives));
         let metrics = WorkerMetrics::new(&Metrics::new("worker"));
         // The store has room only for trees that are in use.
         let store = CodeStore::open(dir.path().join("code"), 1, source, metrics).unwrap();
         let code = store.ensure(&code_of(&archives[0])).await.unwrap();
         let (_, version) = version("f", 1);
-        let compiling = Compiling::default();
-        compiling.want(&version.config, &Package::Archive { code, layers: None });
+        let compiling = CompileQueue::default();
+        compiling.enqueue(&version.config, &Package::Archive { code, layers: None });
         store.ensure(&code_of(&archives[1])).await.unwrap();
         assert!(compiling.next().is_none());
     }
@@ -487,7 +492,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn invalid_output_of_a_compiler_is_refused() {
+    async fn invalid_output_of_a_compiler_is_rejected() {
         let mut files = Vec::new();
         let output = |text: &'static [u8]| Box::new(text);
         read(output(b"3 /a\nxyz0 /b c\n"), &mut files)

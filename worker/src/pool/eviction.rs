@@ -8,14 +8,14 @@ use hearth_core::ids::MonotonicMs;
 use tracing::debug;
 
 use super::Engine;
-use super::memory::MemoryHold;
+use super::memory::MemoryReservation;
 use super::sandbox::Sandbox;
 use super::version::VersionPool;
-use crate::rules::pool::{Evictable, plan_eviction};
+use crate::rules::pool::{EvictionCandidate, plan_eviction};
 
 /// The idle sandboxes that can be evicted for a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum GivingWay {
+pub(super) enum EvictionScope {
     /// The sandboxes of other versions. The version's own would have served the waiting invocation.
     /// Without this rule, a version that uses all memory would stop its sandboxes between two
     /// invocations.
@@ -30,8 +30,8 @@ impl Engine {
     pub(super) fn reserve(
         &self,
         wanted_by: &Arc<VersionPool>,
-        giving_way: GivingWay,
-    ) -> Option<MemoryHold> {
+        giving_way: EvictionScope,
+    ) -> Option<MemoryReservation> {
         let needed = u64::from(wanted_by.memory_mib());
         let hold = self.shared.memory.reserve(needed).or_else(|| {
             self.evict(wanted_by, giving_way, self.shared.memory.free_mib(), needed);
@@ -40,20 +40,20 @@ impl Engine {
         // Prepared sandboxes can use only the memory that is left over.
         let now = MonotonicMs(self.seams.clock.monotonic_ms());
         self.prepared_pool
-            .yield_to(self.shared.memory.free_mib(), now);
+            .shrink_to(self.shared.memory.free_mib(), now);
         Some(hold)
     }
 
     /// Evicts an idle sandbox when the driver is at its limit, so that the next attempt finds a
     /// slot.
-    pub(super) fn make_place(&self, refused: &Sandbox) {
-        let giving_way = if refused.is_provisioned {
-            GivingWay::AllVersions
+    pub(super) fn free_driver_slot(&self, rejected: &Sandbox) {
+        let giving_way = if rejected.is_provisioned {
+            EvictionScope::AllVersions
         } else {
-            GivingWay::OtherVersions
+            EvictionScope::OtherVersions
         };
         // Each sandbox has at least one megabyte, so this evicts one.
-        self.evict(&refused.pool, giving_way, 0, 1);
+        self.evict(&rejected.pool, giving_way, 0, 1);
     }
 
     /// Evicts idle sandboxes until `needed_mib` are free. Evicts none if all of them together would
@@ -61,14 +61,14 @@ impl Engine {
     fn evict(
         &self,
         wanted_by: &Arc<VersionPool>,
-        giving_way: GivingWay,
+        giving_way: EvictionScope,
         free_mib: u64,
         needed_mib: u64,
     ) {
         let mut owners = HashMap::new();
-        let mut candidates: Vec<Evictable> = Vec::new();
+        let mut candidates: Vec<EvictionCandidate> = Vec::new();
         for pool in self.all_pools() {
-            if giving_way == GivingWay::OtherVersions && Arc::ptr_eq(&pool, wanted_by) {
+            if giving_way == EvictionScope::OtherVersions && Arc::ptr_eq(&pool, wanted_by) {
                 continue;
             }
             for candidate in pool.evictable() {

@@ -8,8 +8,8 @@ use hearth_node::blocking;
 use tracing::warn;
 
 use super::sandbox::Sandbox;
-use crate::rules::extensions::{EXTENSIONS_MAX, Failure};
-use crate::runtime_api::fault::Fault;
+use crate::rules::extensions::{EXTENSIONS_MAX, ExtensionFailure};
+use crate::runtime_api::fault::FunctionFailure;
 use crate::sandbox::driver::{ExtensionsSpec, StartedExtensions};
 
 /// The directory of the extensions, below `/opt`.
@@ -76,10 +76,13 @@ fn list(layers: &Path) -> io::Result<Vec<String>> {
 }
 
 /// Returns the specification of the extensions for the driver.
-pub(super) fn specify(names: &[String], env: &[(String, String)]) -> Result<ExtensionsSpec, Fault> {
+pub(super) fn extensions_spec(
+    names: &[String],
+    env: &[(String, String)],
+) -> Result<ExtensionsSpec, FunctionFailure> {
     if names.len() > EXTENSIONS_MAX {
-        return Err(Fault::Extension {
-            failure: Failure::LaunchError,
+        return Err(FunctionFailure::Extension {
+            failure: ExtensionFailure::LaunchError,
             text: "ErrTooManyExtensions".to_owned(),
         });
     }
@@ -135,17 +138,20 @@ mod tests {
     #[test]
     fn they_have_the_environment_without_what_is_the_runtimes() {
         let env = |name: &str| (name.to_owned(), "x".to_owned());
-        let spec = specify(
+        let spec = extensions_spec(
             &["e".to_owned()],
             &[env("_HANDLER"), env("MINE"), env("LAMBDA_TASK_ROOT")],
         )
         .unwrap();
         assert_eq!(spec.programs, ["/opt/extensions/e"]);
         assert_eq!(spec.env, [env("MINE")]);
-        assert_eq!(specify(&[], &[env("MINE")]), Ok(ExtensionsSpec::default()));
+        assert_eq!(
+            extensions_spec(&[], &[env("MINE")]),
+            Ok(ExtensionsSpec::default())
+        );
         let many: Vec<String> = (0..11).map(|n| n.to_string()).collect();
         assert_eq!(
-            specify(&many, &[]).unwrap_err().error_type(),
+            extensions_spec(&many, &[]).unwrap_err().error_type(),
             "Extension.LaunchError"
         );
     }

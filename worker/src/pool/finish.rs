@@ -6,29 +6,31 @@ use hearth_proto::internal::v1::refused::Reason;
 use tracing::debug;
 
 use super::invocation::Invocation;
-use super::sandbox::{Current, Ending, Post, Posted, Sandbox, mib};
-use crate::invoke::outbox::Outcome;
-use crate::logs::sink::When;
-use crate::measured::Invoked;
-use crate::metrics::{Ended, seconds};
+use super::sandbox::{
+    CompletionCause, CurrentInvocation, PostRuntimePhase, PostedResult, Sandbox, mib,
+};
+use crate::invoke::outbox::InvocationOutcome;
+use crate::logs::sink::LinePosition;
+use crate::measured::InvocationSample;
+use crate::metrics::{OutcomeLabel, seconds};
 use crate::rules::metering::billed_ms;
 use crate::rules::report::{EndStatus, Report, end_line};
-use crate::rules::telemetry::event::{Record, ReportFacts, Span};
-use crate::runtime_api::fault::{self, Fault};
+use crate::rules::telemetry::event::{Record, ReportInfo, Span};
+use crate::runtime_api::fault::{self, FunctionFailure};
 
 /// The minimum interval between two reads of the peak memory from the kernel. If the caller wants
 /// the log tail, the peak is always read.
 const PEAK_EVERY_US: u64 = 1_000_000;
 
 /// The result of an invocation.
-struct Resolved {
+struct InvocationResult {
     payload: Bytes,
     status: EndStatus,
-    ended: Ended,
+    ended: OutcomeLabel,
 }
 
 /// The input for the log lines of a completed invocation.
-struct Lines<'a> {
+struct EndLinesInput<'a> {
     request_id: &'a str,
     trace_id: &'a str,
     duration_us: u64,
@@ -40,7 +42,7 @@ struct Lines<'a> {
     is_wanted: bool,
 }
 
-impl Posted {
+impl PostedResult {
     /// Returns the length of the response.
     pub(super) fn produced_bytes(&self) -> u64 {
         match self {
@@ -53,22 +55,22 @@ impl Posted {
 
 impl Sandbox {
     /// Writes the END and REPORT lines, updates the metrics and sends the response.
-    pub(super) fn finish(&self, current: Current, ending: Ending) {
-        let Current {
+    pub(super) fn finish(&self, current: CurrentInvocation, ending: CompletionCause) {
+        let CurrentInvocation {
             invocation,
             taken_us,
         } = current;
         let now = self.clock.monotonic_us();
         let produced_bytes = match &ending {
-            Ending::Posted(posted) => posted.produced_bytes(),
-            Ending::Fault(_) | Ending::TimedOut => 0,
+            CompletionCause::Posted(posted) => posted.produced_bytes(),
+            CompletionCause::Fault(_) | CompletionCause::TimedOut => 0,
         };
         let resolved = self.resolve(&invocation.request_id, ending);
         let duration_us = self.duration_us(now.saturating_sub(taken_us), &resolved.status);
         if let Some(hub) = self.log.hub() {
             hub.runtime_failed(&invocation, &resolved.status, duration_us);
         }
-        let lines = Lines {
+        let lines = EndLinesInput {
             request_id: &invocation.request_id,
             trace_id: &invocation.trace_id,
             duration_us,
@@ -80,22 +82,22 @@ impl Sandbox {
         self.push_lines(lines, now);
         let log_tail = self.log.take_tail();
         self.answer(invocation, resolved, duration_us, log_tail);
-        self.log.end_said();
+        self.log.finish_end_lines();
     }
 
     /// Rejects an invocation that was not started here. The gateway can send it to another sandbox.
-    pub(super) fn refuse(&self, invocation: Invocation, reason: Reason) {
+    pub(super) fn reject(&self, invocation: Invocation, reason: Reason) {
         if reason == Reason::Fenced {
             // The sandbox is still free.
-            self.pool.on_given_back(self.id);
+            self.pool.on_released(self.id);
         }
         self.metrics.in_flight.dec();
-        self.metrics.ended(Ended::Refused);
-        invocation.refuse(reason, || self.pool.free());
+        self.metrics.ended(OutcomeLabel::Refused);
+        invocation.reject(reason, || self.pool.free_count());
     }
 
     /// Sends only the response, because the extensions still have work to do.
-    pub(super) fn answer_early(&self, current: Current, ending: Ending) {
+    pub(super) fn respond_early(&self, current: CurrentInvocation, ending: CompletionCause) {
         let duration_us = self.clock.monotonic_us().saturating_sub(current.taken_us);
         let resolved = self.resolve(&current.invocation.request_id, ending);
         self.answer(current.invocation, resolved, duration_us, Vec::new());
@@ -103,20 +105,20 @@ impl Sandbox {
 
     /// Finishes an invocation after its response. Its extensions are done, or never will be.
     /// `status` is set if the final outcome differs from the runtime's response.
-    pub(super) fn finish_post(&self, mut post: Post, status: Option<EndStatus>) {
+    pub(super) fn finish_post(&self, mut post: PostRuntimePhase, status: Option<EndStatus>) {
         let now = self.clock.monotonic_us();
         let overhead_us = now.saturating_sub(post.runtime_done_us.unwrap_or(now));
         self.metrics.times.extensions.observe(seconds(overhead_us));
         let status = status.unwrap_or_else(|| post.status.clone());
         if status == EndStatus::Timeout {
-            self.say_timeout(&post.request_id);
+            self.log_timeout(&post.request_id);
         }
         let duration_us = self.duration_us(now.saturating_sub(post.taken_us), &status);
         if let Some(hub) = self.log.hub().filter(|_| post.runtime_done_us.is_none()) {
             post.status = status.clone();
             hub.runtime_done(&post, now);
         }
-        let lines = Lines {
+        let lines = EndLinesInput {
             request_id: &post.request_id,
             trace_id: &post.trace_id,
             duration_us,
@@ -130,10 +132,10 @@ impl Sandbox {
         // The permit is released first, so that it is free when the response arrives.
         drop(post.permit);
         if let Some((current, posted)) = post.held {
-            let resolved = self.resolve(&post.request_id, Ending::Posted(posted));
+            let resolved = self.resolve(&post.request_id, CompletionCause::Posted(posted));
             self.answer(current.invocation, resolved, duration_us, log_tail);
         }
-        self.log.end_said();
+        self.log.finish_end_lines();
     }
 
     /// Returns the reported duration of an invocation. For a timeout it is at most the timeout,
@@ -146,42 +148,49 @@ impl Sandbox {
     }
 
     /// Logs a timeout. Returns its duration in ms.
-    fn say_timeout(&self, request_id: &str) -> u64 {
+    fn log_timeout(&self, request_id: &str) -> u64 {
         let timeout_ms = self.pool.timeout_us() / 1_000;
         let line = fault::timeout_line(self.clock.unix_ms(), request_id, timeout_ms);
-        self.log.say_line(When::AtEnd, &format!("{line}\n\n"));
+        self.log
+            .write_platform_line(LinePosition::AtEnd, &format!("{line}\n\n"));
         timeout_ms
     }
 
-    fn resolve(&self, id: &str, ending: Ending) -> Resolved {
+    fn resolve(&self, id: &str, ending: CompletionCause) -> InvocationResult {
         let (payload, status, ended) = match ending {
-            Ending::Posted(Posted::Response(payload)) => {
-                (payload, EndStatus::Success, Ended::Success)
+            CompletionCause::Posted(PostedResult::Response(payload)) => {
+                (payload, EndStatus::Success, OutcomeLabel::Success)
             }
-            Ending::Posted(Posted::Error(payload)) => {
-                (payload, EndStatus::Success, Ended::FunctionError)
+            CompletionCause::Posted(PostedResult::Error(payload)) => {
+                (payload, EndStatus::Success, OutcomeLabel::FunctionError)
             }
-            Ending::Posted(Posted::Streamed(_)) => {
-                (Bytes::new(), EndStatus::Success, Ended::Success)
+            CompletionCause::Posted(PostedResult::Streamed(_)) => {
+                (Bytes::new(), EndStatus::Success, OutcomeLabel::Success)
             }
-            Ending::Posted(Posted::TooLarge(limit)) => {
-                let fault = Fault::ResponseTooLarge(limit);
-                (fault.document(id), fault.end_status(), Ended::FunctionError)
+            CompletionCause::Posted(PostedResult::TooLarge(limit)) => {
+                let fault = FunctionFailure::ResponseTooLarge(limit);
+                (
+                    fault.document(id),
+                    fault.end_status(),
+                    OutcomeLabel::FunctionError,
+                )
             }
-            Ending::Fault(fault) => {
+            CompletionCause::Fault(fault) => {
                 let ended = match fault {
-                    Fault::Exited(_) | Fault::Stopped | Fault::Extension { .. } => Ended::Exit,
-                    _ => Ended::InitError,
+                    FunctionFailure::Exited(_)
+                    | FunctionFailure::Stopped
+                    | FunctionFailure::Extension { .. } => OutcomeLabel::Exit,
+                    _ => OutcomeLabel::InitError,
                 };
                 (fault.document(id), fault.end_status(), ended)
             }
-            Ending::TimedOut => (
-                fault::timeout_document(id, self.say_timeout(id)),
+            CompletionCause::TimedOut => (
+                fault::timeout_document(id, self.log_timeout(id)),
                 EndStatus::Timeout,
-                Ended::Timeout,
+                OutcomeLabel::Timeout,
             ),
         };
-        Resolved {
+        InvocationResult {
             payload,
             status,
             ended,
@@ -191,22 +200,22 @@ impl Sandbox {
     fn answer(
         &self,
         invocation: Invocation,
-        resolved: Resolved,
+        resolved: InvocationResult,
         duration_us: u64,
         log_tail: Vec<u8>,
     ) {
-        let Resolved { payload, ended, .. } = resolved;
+        let InvocationResult { payload, ended, .. } = resolved;
         let wanted = invocation.log_tail;
         self.metrics.times.invoke.observe(seconds(duration_us));
         self.metrics.in_flight.dec();
         self.metrics.ended(ended);
         if let Some(measured) = self.log.measured() {
-            let invoked = Invoked {
-                is_error: ended != Ended::Success,
+            let invoked = InvocationSample {
+                is_error: ended != OutcomeLabel::Success,
                 is_provisioned: self.is_provisioned,
                 duration_us,
             };
-            measured.ended(&invocation.invoked_arn, invoked);
+            measured.record_invocation(&invocation.invoked_arn, invoked);
         }
         debug!(
             request_id = invocation.request_id,
@@ -214,9 +223,12 @@ impl Sandbox {
             ?ended,
             "an invocation ended"
         );
-        let free = invocation.reply.received.with(|| self.pool.free());
-        invocation.answer(Outcome {
-            function_error: if ended == Ended::Success {
+        let free = invocation
+            .reply
+            .received
+            .count_idle(|| self.pool.free_count());
+        invocation.respond(InvocationOutcome {
+            function_error: if ended == OutcomeLabel::Success {
                 ""
             } else {
                 "Unhandled"
@@ -232,7 +244,7 @@ impl Sandbox {
         });
     }
 
-    fn push_lines(&self, over: Lines<'_>, now: u64) {
+    fn push_lines(&self, over: EndLinesInput<'_>, now: u64) {
         let read_peak = {
             let life = self.life();
             let is_old = now.saturating_sub(life.peak.read_us) > PEAK_EVERY_US;
@@ -264,15 +276,15 @@ impl Sandbox {
         };
         drop(life);
         let billed_ms = billed_ms(report.billed_us());
-        self.log.billed(billed_ms, self.is_provisioned);
-        self.say_over(&over, &report);
+        self.log.record_billing(billed_ms, self.is_provisioned);
+        self.write_end_lines(&over, &report);
         if let Some(hub) = self.log.hub() {
             hub.report(&report, over.trace_id, over.overhead_us);
         }
     }
 
     /// Writes the log lines of a completed invocation.
-    fn say_over(&self, over: &Lines<'_>, report: &Report<'_>) {
+    fn write_end_lines(&self, over: &EndLinesInput<'_>, report: &Report<'_>) {
         let done = Record::RuntimeDone {
             request_id: over.request_id,
             status: &report.status,
@@ -282,14 +294,15 @@ impl Sandbox {
             trace_id: over.trace_id,
         };
         self.log
-            .say(When::AtEnd, &done, || end_line(over.request_id));
+            .write_platform(LinePosition::AtEnd, &done, || end_line(over.request_id));
         let start = |overhead_us| self.clock.unix_ms().saturating_sub(overhead_us / 1_000);
         let span = |us| Span::new("extensionOverhead", start(us), us);
-        let record = Record::Report(ReportFacts {
+        let record = Record::Report(ReportInfo {
             report,
             spans: over.overhead_us.map(span).into_iter().collect(),
             trace_id: over.trace_id,
         });
-        self.log.say(When::AtEnd, &record, || report.line());
+        self.log
+            .write_platform(LinePosition::AtEnd, &record, || report.line());
     }
 }

@@ -8,58 +8,58 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 
 use hearth_core::ids::{GrantSequence, Incarnation, MonotonicMs, NodeId, PoolKey};
 use hearth_core::permits::{
-    Acquire, Grant, Permit, PoolGate, PoolReport, Renewal, RenewalReply, SessionView, Shrink,
-    ShrinkAnswer, WorkerSession,
+    AcquireResult, Grant, Permit, PoolGate, PoolReport, Renewal, RenewalReply, SessionView,
+    ShrinkRequest, ShrinkResponse, WorkerSession,
 };
 use hearth_core::versions::Pools;
 use hearth_node::clock::SharedClock;
 use tokio::sync::Notify;
 
-use crate::pool::changes::Changes;
-use crate::pool::recent::Named;
+use crate::pool::changes::ChangeTracker;
+use crate::pool::recent::ChangePosition;
 
 /// All gates of this worker.
 #[derive(Debug)]
-pub(crate) struct Gates {
+pub(crate) struct PermitGates {
     worker: NodeId,
     clock: SharedClock,
     session: Mutex<WorkerSession>,
     /// A copy of the session's state for the invoke path, which must not wait for the session's
     /// lock.
     view: RwLock<SessionView>,
-    gates: RwLock<HashMap<PoolKey, Arc<Gate>>>,
+    gates: RwLock<HashMap<PoolKey, Arc<PermitGate>>>,
     /// The floor for [`PoolGate::new`].
     floor: AtomicU64,
     /// Notifies of each grant of provisioned concurrency.
     pub(crate) provisioned_granted: Notify,
-    changes: Arc<Changes>,
+    changes: Arc<ChangeTracker>,
 }
 
 /// The gate of one pool.
 #[derive(Debug)]
-pub(crate) struct Gate {
+pub(crate) struct PermitGate {
     pool: PoolKey,
     rules: Mutex<PoolGate>,
-    named: Named,
+    named: ChangePosition,
     this: Weak<Self>,
     /// The number of invocations that had both a permit and a sandbox.
     admitted: AtomicU64,
-    changes: Arc<Changes>,
+    changes: Arc<ChangeTracker>,
 }
 
-impl Gate {
+impl PermitGate {
     fn rules(&self) -> std::sync::MutexGuard<'_, PoolGate> {
         self.rules.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records a change, under the lock that the change was made under.
     fn touch(&self, _rules: &PoolGate) {
-        self.changes.gates.note(&self.named, &self.this);
+        self.changes.gates.record(&self.named, &self.this);
         self.changes.next();
     }
 }
 
-impl Gate {
+impl PermitGate {
     fn report(&self, view: SessionView, now: MonotonicMs) -> (PoolKey, PoolReport, u64) {
         let report = self.rules().report(view, now);
         let admitted = self.admitted.load(Ordering::Relaxed);
@@ -70,9 +70,9 @@ impl Gate {
 /// A permit in use. Dropping it releases it.
 #[derive(Debug)]
 pub(crate) struct HeldPermit {
-    gate: Arc<Gate>,
+    gate: Arc<PermitGate>,
     permit: Option<Permit>,
-    /// The latest start time of the invocation, see [`PoolGate::begin_before`].
+    /// The latest start time of the invocation, see [`PoolGate::start_deadline`].
     begin_before: Option<MonotonicMs>,
 }
 
@@ -107,20 +107,20 @@ impl Drop for HeldPermit {
 
 /// The reason why there is no permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NoPermit {
+pub(crate) enum AcquireError {
     /// The share is fully in use.
     Full,
-    /// The lease does not allow a permit, see [`Acquire::Fenced`].
+    /// The lease does not allow a permit, see [`AcquireResult::Fenced`].
     Fenced,
 }
 
-impl Gates {
+impl PermitGates {
     pub(crate) fn new(
         worker: NodeId,
         incarnation: Incarnation,
         ttl_ms: u64,
         clock: SharedClock,
-        changes: Arc<Changes>,
+        changes: Arc<ChangeTracker>,
     ) -> Self {
         let now = MonotonicMs(clock.monotonic_ms());
         let mut session = WorkerSession::new(worker, incarnation, ttl_ms, now);
@@ -155,19 +155,19 @@ impl Gates {
         self.with_session(|session, now| session.view(now))
     }
 
-    fn find(&self, pool: &PoolKey) -> Option<Arc<Gate>> {
+    fn find(&self, pool: &PoolKey) -> Option<Arc<PermitGate>> {
         let gates = self.gates.read().unwrap_or_else(PoisonError::into_inner);
         gates.get(pool).cloned()
     }
 
-    fn find_or_make(&self, pool: &PoolKey) -> Arc<Gate> {
+    fn find_or_make(&self, pool: &PoolKey) -> Arc<PermitGate> {
         let mut gates = self.gates.write().unwrap_or_else(PoisonError::into_inner);
         let gate = gates.entry(pool.clone()).or_insert_with(|| {
             let floor = GrantSequence(self.floor.load(Ordering::Acquire));
-            Arc::new_cyclic(|this| Gate {
+            Arc::new_cyclic(|this| PermitGate {
                 pool: pool.clone(),
                 rules: Mutex::new(PoolGate::new(pool, floor)),
-                named: Named::default(),
+                named: ChangePosition::default(),
                 this: Weak::clone(this),
                 admitted: AtomicU64::new(0),
                 changes: Arc::clone(&self.changes),
@@ -177,39 +177,42 @@ impl Gates {
     }
 
     /// Acquires one permit of the pool. Never waits.
-    pub(crate) fn try_acquire(&self, pool: &PoolKey) -> Result<HeldPermit, NoPermit> {
+    pub(crate) fn try_acquire(&self, pool: &PoolKey) -> Result<HeldPermit, AcquireError> {
         // The order is the view, then the clock, then the gate (see `hearth_core::permits`).
         let view = *self.view.read().unwrap_or_else(PoisonError::into_inner);
         let now = self.now();
         let Some(gate) = self.find(pool) else {
             return Err(if view.superseded {
-                NoPermit::Fenced
+                AcquireError::Fenced
             } else {
-                NoPermit::Full
+                AcquireError::Full
             });
         };
         let (acquired, begin_before) = {
             let mut rules = gate.rules();
             let acquired = rules.try_acquire(view, now);
-            if matches!(acquired, Acquire::Permit(_)) {
+            if matches!(acquired, AcquireResult::Permit(_)) {
                 gate.touch(&rules);
             }
-            (acquired, rules.begin_before(view))
+            (acquired, rules.start_deadline(view))
         };
         match acquired {
-            Acquire::Permit(permit) => Ok(HeldPermit {
+            AcquireResult::Permit(permit) => Ok(HeldPermit {
                 gate,
                 permit: Some(permit),
                 begin_before,
             }),
-            Acquire::NoPermit => Err(NoPermit::Full),
-            Acquire::Fenced => Err(NoPermit::Fenced),
+            AcquireResult::NoPermit => Err(AcquireError::Full),
+            AcquireResult::Fenced => Err(AcquireError::Fenced),
         }
     }
 
     /// Acquires one permit from the first of these pools that has one. Returns whether it is a
     /// provisioned concurrency permit.
-    pub(crate) fn try_acquire_any(&self, pools: &Pools) -> Result<(HeldPermit, bool), NoPermit> {
+    pub(crate) fn try_acquire_any(
+        &self,
+        pools: &Pools,
+    ) -> Result<(HeldPermit, bool), AcquireError> {
         if let Some(provisioned) = &pools.provisioned
             && let Ok(permit) = self.try_acquire(provisioned)
         {
@@ -245,13 +248,13 @@ impl Gates {
         taken
     }
 
-    pub(crate) fn on_shrink(&self, shrink: &Shrink) -> Option<ShrinkAnswer> {
+    pub(crate) fn on_shrink(&self, shrink: &ShrinkRequest) -> Option<ShrinkResponse> {
         let view = self.current();
         let gate = self.find_or_make(&shrink.pool);
         let mut rules = gate.rules();
-        let answer = rules.on_shrink(shrink, self.worker, view, self.now());
+        let response = rules.on_shrink(shrink, self.worker, view, self.now());
         gate.touch(&rules);
-        answer
+        response
     }
 
     pub(crate) fn on_reply(&self, reply: &RenewalReply) {
@@ -260,15 +263,15 @@ impl Gates {
 
     /// Closes all gates, because this worker is shutting down. Returns the permits that are still
     /// in use. The leader can reclaim the rest.
-    pub(crate) fn give_back(&self) -> Vec<ShrinkAnswer> {
+    pub(crate) fn close_all(&self) -> Vec<ShrinkResponse> {
         let gates = self.all();
-        let answers = gates.iter().map(|gate| {
+        let responses = gates.iter().map(|gate| {
             let mut rules = gate.rules();
-            let answer = rules.give_back(&gate.pool, self.worker);
+            let response = rules.give_back(&gate.pool, self.worker);
             gate.touch(&rules);
-            answer
+            response
         });
-        answers.collect()
+        responses.collect()
     }
 
     /// Returns the renewal to send now.
@@ -298,7 +301,7 @@ impl Gates {
         });
     }
 
-    fn all(&self) -> Vec<Arc<Gate>> {
+    fn all(&self) -> Vec<Arc<PermitGate>> {
         let gates = self.gates.read().unwrap_or_else(PoisonError::into_inner);
         gates.values().cloned().collect()
     }
@@ -307,7 +310,7 @@ impl Gates {
     /// of its admitted invocations.
     pub(crate) fn reports(
         &self,
-        changed: Option<Vec<Arc<Gate>>>,
+        changed: Option<Vec<Arc<PermitGate>>>,
     ) -> Vec<(PoolKey, PoolReport, u64)> {
         let view = *self.view.read().unwrap_or_else(PoisonError::into_inner);
         let gates = changed.unwrap_or_else(|| self.all());

@@ -4,7 +4,9 @@
 use hearth_core::ids::MonotonicMs;
 
 use crate::rules::pool::PoolCounts;
-use crate::rules::scaling::{Arrivals, Concurrency, HORIZON_MS, Keep, keep, prewarm_due, worth};
+use crate::rules::scaling::{
+    ArrivalHistogram, ConcurrencyWindows, HORIZON_MS, RetentionPolicy, keep, prewarm_due, worth,
+};
 
 /// The assumed duration of a cold start before one was measured, in microseconds.
 const COLD_START_US: u64 = 200_000;
@@ -15,9 +17,9 @@ const KNOWN_MS: u64 = 24 * 3_600_000;
 
 /// The history of one version. It takes about 2 KB.
 #[derive(Debug)]
-pub(super) struct History {
-    arrivals: Arrivals,
-    concurrency: Concurrency,
+pub(super) struct InvocationHistory {
+    arrivals: ArrivalHistogram,
+    concurrency: ConcurrencyWindows,
     /// The number of wanted sandboxes at the last check.
     wanted: u32,
     cold_start_us: u64,
@@ -27,11 +29,11 @@ pub(super) struct History {
     is_warmed: bool,
 }
 
-impl Default for History {
+impl Default for InvocationHistory {
     fn default() -> Self {
         Self {
-            arrivals: Arrivals::default(),
-            concurrency: Concurrency::default(),
+            arrivals: ArrivalHistogram::default(),
+            concurrency: ConcurrencyWindows::default(),
             wanted: 0,
             cold_start_us: COLD_START_US,
             last_us: None,
@@ -40,7 +42,7 @@ impl Default for History {
     }
 }
 
-impl History {
+impl InvocationHistory {
     /// Records that an invocation arrived.
     pub(super) fn on_arrival(&mut self, now: MonotonicMs) {
         self.arrivals.on_arrival(now);
@@ -76,7 +78,7 @@ impl History {
         counts: PoolCounts,
         idle_limit_ms: u64,
         now: MonotonicMs,
-    ) -> Keep {
+    ) -> RetentionPolicy {
         self.concurrency.on_busy(counts.busy, now);
         let have = counts.busy.saturating_add(counts.idle);
         self.wanted = self.concurrency.wanted(have);
@@ -125,7 +127,7 @@ mod tests {
 
     #[test]
     fn a_pause_is_warmed_for_once() {
-        let mut history = History::default();
+        let mut history = InvocationHistory::default();
         let hour = 3_600_000;
         for n in 0..20 {
             history.on_arrival(MonotonicMs(n * hour));
@@ -152,7 +154,7 @@ mod tests {
 
     #[test]
     fn recently_needed_sandboxes_are_worth_more_than_surplus_ones() {
-        let mut history = History::default();
+        let mut history = InvocationHistory::default();
         for second in 0..60 {
             history.on_arrival(MonotonicMs(second * 1_000));
             history.on_busy(4, MonotonicMs(second * 1_000));

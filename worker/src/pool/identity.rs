@@ -54,13 +54,17 @@ impl TokenFiles {
 
     /// Mounts the token of the program's role, if there is one. If the write fails, for example on
     /// a full disk, the program starts without the token.
-    pub(super) async fn show(&self, credentials: &Arc<RoleCredentials>, program: &mut Program) {
+    pub(super) async fn mount_token(
+        &self,
+        credentials: &Arc<RoleCredentials>,
+        program: &mut Program,
+    ) {
         if credentials.identity_token.is_empty() {
             return;
         }
         let written = credentials.file.get_or_try_init(|| self.write(credentials));
         match written.await {
-            Ok(file) => program.show(&file.0),
+            Ok(file) => program.mount_token_dir(&file.0),
             Err(error) => {
                 warn!(%error, base = %self.base.display(), "the identity token cannot be written")
             }
@@ -94,7 +98,7 @@ fn name() -> &'static str {
 
 impl Program {
     /// Mounts the directory. Sets the variable unless the user has set it.
-    fn show(&mut self, run: &Path) {
+    fn mount_token_dir(&mut self, run: &Path) {
         let is_image = self.base.is_none();
         let (source, target) = if is_image {
             (run.join(DIRECTORY), format!("/run/{DIRECTORY}"))

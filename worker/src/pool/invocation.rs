@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_core::ids::VersionKey;
-use hearth_core::planted::{self, Bug};
+use hearth_core::planted::{self, PlantedBug};
 use hearth_core::tenant::TenantId;
 use hearth_proto::internal::v1::refused::Reason;
 use tracing::Span;
 
-use crate::invoke::outbox::{Outbox, Outcome, Received};
-use crate::invoke::parts::{Parts, Window};
+use crate::invoke::outbox::{InvocationOutcome, Outbox, RequestCounter};
+use crate::invoke::parts::{PartSender, SendWindow};
 use crate::pool::gates::HeldPermit;
 
 /// An accepted invocation. It holds its permit until its response is sent. Its sandbox can keep the
@@ -36,12 +36,12 @@ pub(crate) struct Invocation {
     /// The permit, released when this value is dropped. `None` once the sandbox has it.
     pub(crate) permit: Option<HeldPermit>,
     /// The receiver of the response.
-    pub(crate) reply: Reply,
+    pub(crate) reply: Responder,
 }
 
 /// The event that the runtime gets from `GET /next`.
 #[derive(Debug)]
-pub(crate) struct Delivery {
+pub(crate) struct RuntimeEvent {
     pub(crate) request_id: String,
     pub(crate) deadline_unix_ms: u64,
     pub(crate) invoked_arn: String,
@@ -53,20 +53,20 @@ pub(crate) struct Delivery {
 
 /// The destination of the response. Responding consumes it.
 #[derive(Debug)]
-pub(crate) struct Reply {
+pub(crate) struct Responder {
     pub(crate) outbox: Arc<Outbox>,
     pub(crate) id: u64,
     /// The counter for this invocation and others like it.
-    pub(crate) received: Received,
+    pub(crate) received: RequestCounter,
     /// The flow-control window of a caller that accepts a streamed response.
-    pub(crate) window: Option<Arc<Window>>,
+    pub(crate) window: Option<Arc<SendWindow>>,
 }
 
-impl Reply {
+impl Responder {
     /// Returns the channel for the parts of a streamed response, if the caller accepts parts.
-    pub(crate) fn parts(&self) -> Option<Parts> {
+    pub(crate) fn parts(&self) -> Option<PartSender> {
         let window = Arc::clone(self.window.as_ref()?);
-        Some(Parts {
+        Some(PartSender {
             outbox: Arc::clone(&self.outbox),
             id: self.id,
             window,
@@ -76,8 +76,8 @@ impl Reply {
 
 impl Invocation {
     /// Returns the event for the runtime.
-    pub(crate) fn delivery(&self, deadline_unix_ms: u64) -> Delivery {
-        Delivery {
+    pub(crate) fn delivery(&self, deadline_unix_ms: u64) -> RuntimeEvent {
+        RuntimeEvent {
             request_id: self.request_id.clone(),
             deadline_unix_ms,
             invoked_arn: self.invoked_arn.clone(),
@@ -89,9 +89,9 @@ impl Invocation {
     }
 
     /// Sends the response. The function ran, or failed in a way that the caller must see.
-    pub(crate) fn answer(self, outcome: Outcome) {
+    pub(crate) fn respond(self, outcome: InvocationOutcome) {
         let Self { permit, reply, .. } = self;
-        if planted::is(Bug::PermitLeaked) && !outcome.function_error.is_empty() {
+        if planted::is_planted(PlantedBug::PermitLeaked) && !outcome.function_error.is_empty() {
             std::mem::forget(permit);
             return reply.outbox.respond(reply.id, outcome);
         }
@@ -102,10 +102,10 @@ impl Invocation {
 
     /// Rejects the invocation. The function did not get the event, so the gateway can send it to
     /// another sandbox.
-    pub(crate) fn refuse(self, reason: Reason, idle: impl FnOnce() -> u32) {
+    pub(crate) fn reject(self, reason: Reason, idle: impl FnOnce() -> u32) {
         let Self { permit, reply, .. } = self;
         drop(permit);
-        let free = reply.received.with(idle);
-        reply.outbox.refuse(reply.id, reason, free);
+        let free = reply.received.count_idle(idle);
+        reply.outbox.reject(reply.id, reason, free);
     }
 }

@@ -10,7 +10,7 @@ use futures::future::join;
 use hearth_core::function::{ENVIRONMENT_IS_SEALED, PackageType};
 use hearth_core::ids::MonotonicMs;
 use hearth_core::limits::SANDBOX_PIDS;
-use hearth_core::provider::Place;
+use hearth_core::provider::WorkerPlacement;
 use hearth_core::vpc::VpcConfig;
 use hearth_node::telemetry::set_parent;
 use hearth_proto::internal::v1 as pb;
@@ -19,22 +19,22 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 use tracing::{Instrument, Span, debug, debug_span, info_span, warn};
 
-use super::launch_error::{LaunchError, driver_fault, without_code};
+use super::launch_error::{LaunchError, classify_driver_error, missing_code_rejection};
 use super::package::{IMAGE_LIMIT, Package, ProgramError};
-use super::prepared_pool::Base;
+use super::prepared_pool::SandboxBase;
 use super::sandbox::Sandbox;
-use super::{Engine, StartRefusal, extensions};
+use super::{Engine, StartRejection, extensions};
 use crate::catalog::RoleCredentials;
 use crate::code::causes;
 use crate::metrics::seconds;
 use crate::rules::extensions::shutdown;
-use crate::rules::pool::retirement;
+use crate::rules::pool::retirement_time;
 use crate::runtime_api;
-use crate::runtimes::environment::Facts;
+use crate::runtimes::environment::EnvironmentInputs;
 use crate::sandbox::driver::{DriverError, SandboxSpec, StartedSandbox};
 use crate::sandbox::hosts::HOST_NAME;
 use crate::sandbox::private::SandboxNetwork;
-use crate::vpc::Lease;
+use crate::vpc::AddressLease;
 
 /// The maximum wait for sandboxes to exit when the worker stops.
 pub(super) const STOP_LIMIT: Duration = Duration::from_secs(10);
@@ -66,12 +66,12 @@ const LAST_WORDS: Duration = Duration::from_millis(500);
 pub(super) type StartSlot = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
 
 /// The resources that are held until no process runs in a sandbox.
-type Held = (Package, Option<Arc<RoleCredentials>>, Option<Lease>);
+type HeldResources = (Package, Option<Arc<RoleCredentials>>, Option<AddressLease>);
 
 /// Runs a sandbox from start to exit. `traceparent` is from the invocation that waits for it.
 pub(super) async fn launch(engine: Arc<Engine>, sandbox: Arc<Sandbox>, traceparent: String) {
     let span = info_span!("sandbox", id = sandbox.id.0, version = %sandbox.pool.key);
-    let phase = joined(
+    let phase = join_trace(
         debug_span!(parent: None, "sandbox_start", id = sandbox.id.0),
         &traceparent,
     );
@@ -90,17 +90,17 @@ pub(super) async fn launch(engine: Arc<Engine>, sandbox: Arc<Sandbox>, tracepare
             if let Ok(slot) = Arc::clone(&engine.starts.slots).acquire_owned().await {
                 sandbox.on_spawned((slot, None), 0, 0);
             }
-            let _ = sandbox.on_init_fault(fault);
+            let _ = sandbox.on_init_error(fault);
             sandbox.on_start_failed();
         }
-        Err(LaunchError::Platform(refusal)) => {
-            warn!(version = %sandbox.pool.key, reason = ?refusal.reason, detail = refusal.detail, "a sandbox could not be started");
+        Err(LaunchError::Platform(rejection)) => {
+            warn!(version = %sandbox.pool.key, reason = ?rejection.reason, detail = rejection.detail, "a sandbox could not be started");
             sandbox.on_start_failed();
             // An error means that no gateway is connected.
             let _ = engine.starts.refusals.send(pb::StartRefused {
                 version: Some((&sandbox.pool.key).into()),
-                reason: refusal.reason.into(),
-                detail: refusal.detail,
+                reason: rejection.reason.into(),
+                detail: rejection.detail,
             });
         }
         Err(LaunchError::Stopped) => sandbox.on_start_failed(),
@@ -108,7 +108,7 @@ pub(super) async fn launch(engine: Arc<Engine>, sandbox: Arc<Sandbox>, tracepare
 }
 
 /// Adds a phase of a cold start to the trace of the invocation that waits for it.
-fn joined(span: Span, traceparent: &str) -> Span {
+fn join_trace(span: Span, traceparent: &str) -> Span {
     if !traceparent.is_empty() {
         set_parent(&span, traceparent);
     }
@@ -119,11 +119,11 @@ async fn make(
     engine: &Arc<Engine>,
     sandbox: &Arc<Sandbox>,
     traceparent: &str,
-) -> Result<(StartedSandbox, Held), LaunchError> {
+) -> Result<(StartedSandbox, HeldResources), LaunchError> {
     // Leasing the address may need the controllers, so the sandbox must not hold a start slot
     // meanwhile.
     let wanted = async {
-        let lease = lease(engine, sandbox).await?;
+        let lease = lease_address(engine, sandbox).await?;
         Ok((lease, code_and_slot(engine, sandbox).await?))
     };
     let had = engine.work.stopping.run_until_cancelled(wanted).await;
@@ -131,11 +131,11 @@ async fn make(
     let config = &sandbox.pool.version.config;
     let clock = &engine.seams.clock;
     let began = clock.monotonic_us();
-    engine.sources.compiling.want(config, &package);
+    engine.sources.compiling.enqueue(config, &package);
     let extensions = package.extensions().await;
     let credentials = credentials(engine, sandbox);
     let given = credentials.as_ref();
-    let (mut spec, base) = specify(engine, sandbox, &package, (&extensions, given)).await?;
+    let (mut spec, base) = specify(engine, sandbox, &package, &extensions, given).await?;
     if let Some(lease) = lease
         .as_ref()
         .filter(|_| spec.network != SandboxNetwork::Isolated)
@@ -143,7 +143,7 @@ async fn make(
         spec.network = lease.network();
     }
     if let Some(base) = &base {
-        sandbox.on_made_of(&base.pack);
+        sandbox.set_pack(&base.pack);
     }
     let prepared = engine.prepared_for(&spec, base.as_ref());
     if prepared.is_some() {
@@ -154,9 +154,9 @@ async fn make(
     let starting = engine.start_sandbox(spec, prepared);
     let started = starting.await.map_err(|error| {
         if matches!(error, DriverError::TooManySandboxes { .. }) {
-            engine.make_place(sandbox);
+            engine.free_driver_slot(sandbox);
         }
-        driver_fault(&error)
+        classify_driver_error(&error)
     })?;
     engine
         .metrics
@@ -164,7 +164,7 @@ async fn make(
         .sandbox_start
         .observe(seconds(clock.monotonic_us() - began));
     let init = debug_span!(parent: None, "init", id = sandbox.id.0);
-    sandbox.on_init_span(joined(init, traceparent));
+    sandbox.on_init_span(join_trace(init, traceparent));
     let started = accept(engine, sandbox, started, slot)?;
     if started.extensions.is_some() {
         let name = |name: &String| (name.clone(), engine.seams.random.uuid());
@@ -207,7 +207,7 @@ async fn fetch_image(engine: &Engine, sandbox: &Sandbox) -> Result<Package, Laun
     let limit = image_wait(sandbox.is_provisioned, is_late.load(Ordering::Relaxed));
     let Ok(fetched) = tokio::time::timeout(limit, fetch(engine, sandbox)).await else {
         is_late.store(true, Ordering::Relaxed);
-        return Err(LaunchError::Platform(StartRefusal {
+        return Err(LaunchError::Platform(StartRejection {
             reason: Reason::NotRunnable,
             detail: "its image is still being pulled. Try again later".into(),
         }));
@@ -237,7 +237,7 @@ async fn fetch(engine: &Engine, sandbox: &Sandbox) -> Result<Package, LaunchErro
         .map_err(|error| {
             let chain: Vec<String> = causes(&*error).map(ToString::to_string).collect();
             warn!(version = %sandbox.pool.key, reason = chain.join(": "), "the code could not be fetched");
-            LaunchError::Platform(without_code(&error))
+            LaunchError::Platform(missing_code_rejection(&error))
         })?;
     let took = clock.monotonic_us() - began;
     engine.metrics.times.code_fetch.observe(seconds(took));
@@ -255,20 +255,23 @@ fn credentials(engine: &Engine, sandbox: &Sandbox) -> Option<Arc<RoleCredentials
     let seams = &engine.seams;
     let left_ms = credentials.expires_ms.saturating_sub(seams.clock.unix_ms());
     let now = MonotonicMs(seams.clock.monotonic_ms());
-    sandbox.retire_at(retirement(now, left_ms, seams.random.u64()));
+    sandbox.retire_at(retirement_time(now, left_ms, seams.random.u64()));
     Some(credentials)
 }
 
 /// Returns an address in the VPC of the sandbox's function, if the function has one.
-async fn lease(engine: &Engine, sandbox: &Sandbox) -> Result<Option<Lease>, LaunchError> {
-    let Some(config) = VpcConfig::of(&sandbox.pool.version.config.kept) else {
+async fn lease_address(
+    engine: &Engine,
+    sandbox: &Sandbox,
+) -> Result<Option<AddressLease>, LaunchError> {
+    let Some(config) = VpcConfig::from_stored_fields(&sandbox.pool.version.config.kept) else {
         return Ok(None);
     };
     let leased = engine.sources.interfaces.lease(&sandbox.pool.key, &config);
     // Most functions have no VPC, and boxing keeps this future out of their tasks.
     Box::pin(leased).await.map(Some).map_err(|detail| {
         let reason = Reason::NotRunnable;
-        LaunchError::Platform(StartRefusal { reason, detail })
+        LaunchError::Platform(StartRejection { reason, detail })
     })
 }
 
@@ -306,8 +309,9 @@ async fn specify(
     engine: &Engine,
     sandbox: &Sandbox,
     package: &Package,
-    (extension_names, credentials): (&[String], Option<&Arc<RoleCredentials>>),
-) -> Result<(SandboxSpec, Option<Base>), LaunchError> {
+    extension_names: &[String],
+    credentials: Option<&Arc<RoleCredentials>>,
+) -> Result<(SandboxSpec, Option<SandboxBase>), LaunchError> {
     let key = &sandbox.pool.key;
     // If the catalog has dropped the version in the meantime, the version has no more requirements.
     let found = engine.sources.catalog.find(key);
@@ -327,14 +331,14 @@ async fn specify(
     // Without its variables the function would behave differently.
     let is_sealed = config.sealed_environment.is_some();
     let sealed = is_sealed.then(|| ENVIRONMENT_IS_SEALED.to_owned());
-    let lacking = misplaced.map(Place::lacking);
+    let lacking = misplaced.map(WorkerPlacement::no_workers_message);
     if let Some(detail) = lacking.or(requested.mistake).or(sealed) {
-        return Err(LaunchError::Platform(StartRefusal {
+        return Err(LaunchError::Platform(StartRejection {
             reason: Reason::NotRunnable,
             detail,
         }));
     }
-    let facts = Facts {
+    let facts = EnvironmentInputs {
         key,
         version,
         region: &engine.settings.region,
@@ -350,16 +354,20 @@ async fn specify(
         .await
         .map_err(|error| match error {
             ProgramError::Fault(fault) => LaunchError::Fault(fault),
-            ProgramError::Platform(detail) => LaunchError::Platform(StartRefusal {
+            ProgramError::Platform(detail) => LaunchError::Platform(StartRejection {
                 reason: Reason::NotRunnable,
                 detail,
             }),
         })?;
     if let Some(credentials) = credentials {
-        engine.sources.tokens.show(credentials, &mut program).await;
+        engine
+            .sources
+            .tokens
+            .mount_token(credentials, &mut program)
+            .await;
     }
     let extensions =
-        extensions::specify(extension_names, &program.env).map_err(LaunchError::Fault)?;
+        extensions::extensions_spec(extension_names, &program.env).map_err(LaunchError::Fault)?;
     let spec = SandboxSpec {
         id: format!("{}-{}", engine.settings.incarnation, sandbox.id.0),
         root: program.root,
@@ -371,9 +379,10 @@ async fn specify(
         pids_max: SANDBOX_PIDS,
         tmp_mib: config.ephemeral_storage_mib,
         hostname: HOST_NAME.into(),
-        network: match requested.is_isolated {
-            true => SandboxNetwork::Isolated,
-            false => SandboxNetwork::Default,
+        network: if requested.is_isolated {
+            SandboxNetwork::Isolated
+        } else {
+            SandboxNetwork::Default
         },
         driver: requested.driver,
         extensions,
@@ -382,7 +391,12 @@ async fn specify(
 }
 
 /// Serves the sandbox and watches its deadlines until its last process has exited.
-async fn keep(engine: &Engine, sandbox: &Arc<Sandbox>, started: StartedSandbox, held: Held) {
+async fn keep(
+    engine: &Engine,
+    sandbox: &Arc<Sandbox>,
+    started: StartedSandbox,
+    held: HeldResources,
+) {
     let StartedSandbox {
         runtime_api,
         endpoint,
@@ -452,14 +466,14 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::*;
-    use crate::pool::tests::made;
+    use crate::pool::tests::new_sandbox;
     use crate::worker::tests::lone_worker;
 
     #[tokio::test]
     async fn however_much_is_to_be_kept_others_may_start() {
         let (worker, key, _dir) = lone_worker().await;
         let engine = &worker.engine;
-        let kept = made(engine, &key, None, true);
+        let kept = new_sandbox(engine, &key, None, true);
         let mut slots = Vec::new();
         while let Some(Ok(slot)) = start_slot(engine, &kept).now_or_never() {
             slots.push(slot);

@@ -4,39 +4,39 @@
 use hearth_proto::internal::v1::start_refused::Reason;
 use tracing::warn;
 
-use super::StartRefusal;
+use super::StartRejection;
 use crate::code::CodeError;
-use crate::runtime_api::fault::{Fault, errno_text};
+use crate::runtime_api::fault::{FunctionFailure, errno_text};
 use crate::sandbox::driver::DriverError;
 
 /// The reason why a sandbox could not be created.
 pub(super) enum LaunchError {
     /// A failure caused by the function. It is stored as an init error.
-    Fault(Fault),
+    Fault(FunctionFailure),
     /// A failure caused by the worker. There is no sandbox, and the gateways get the reason.
-    Platform(StartRefusal),
+    Platform(StartRejection),
     /// The sandbox was stopped in the meantime.
     Stopped,
 }
 
 /// Returns the rejection for missing code. The function's callers see its message, so it must not
 /// name the worker's files.
-pub(super) fn without_code(error: &CodeError) -> StartRefusal {
-    StartRefusal {
+pub(super) fn missing_code_rejection(error: &CodeError) -> StartRejection {
+    StartRejection {
         reason: Reason::NotRunnable,
         detail: error.user_message(),
     }
 }
 
 /// Returns whether the function or the worker caused a driver error.
-pub(super) fn driver_fault(error: &DriverError) -> LaunchError {
+pub(super) fn classify_driver_error(error: &DriverError) -> LaunchError {
     let platform = |reason| {
         let detail = error.to_string();
-        LaunchError::Platform(StartRefusal { reason, detail })
+        LaunchError::Platform(StartRejection { reason, detail })
     };
     match error {
         DriverError::Exec { program, source } => {
-            LaunchError::Fault(Fault::InvalidEntrypoint(format!(
+            LaunchError::Fault(FunctionFailure::InvalidEntrypoint(format!(
                 "fork/exec {program}: {}",
                 source
                     .raw_os_error()
@@ -48,7 +48,7 @@ pub(super) fn driver_fault(error: &DriverError) -> LaunchError {
         DriverError::Setup { source, .. } => {
             // The step names the worker's files, so only the log has it.
             warn!(reason = %error, cause = %source, "a sandbox could not be made");
-            LaunchError::Platform(StartRefusal {
+            LaunchError::Platform(StartRejection {
                 reason: Reason::NotRunnable,
                 detail: format!("its sandbox could not be made: {source}"),
             })
@@ -65,8 +65,8 @@ mod tests {
     fn the_error_for_a_full_disk_names_no_path() {
         let source = std::io::Error::from_raw_os_error(libc::ENOSPC);
         let path = "/var/lib/hearth/code".into();
-        let refusal = without_code(&CodeError::Disk { path, source });
-        assert_eq!(refusal.detail, "No space left on device (os error 28)");
+        let rejection = missing_code_rejection(&CodeError::Disk { path, source });
+        assert_eq!(rejection.detail, "No space left on device (os error 28)");
     }
 
     #[test]
@@ -75,9 +75,9 @@ mod tests {
             step: "clone the tree /var/lib/hearth/worker/code/1".into(),
             source: std::io::Error::from_raw_os_error(libc::ENOENT),
         };
-        let LaunchError::Platform(refusal) = driver_fault(&error) else {
+        let LaunchError::Platform(rejection) = classify_driver_error(&error) else {
             panic!("that is the worker's fault");
         };
-        assert!(!refusal.detail.contains("/var"), "{}", refusal.detail);
+        assert!(!rejection.detail.contains("/var"), "{}", rejection.detail);
     }
 }

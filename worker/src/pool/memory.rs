@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// All memory that this worker offers, and the reserved part of it.
 #[derive(Debug)]
-pub(crate) struct Memory {
+pub(crate) struct MemoryBudget {
     total_mib: u64,
     reserved_mib: AtomicU64,
     /// The memory of idle sandboxes, which can be evicted. The value is from the last check of each
@@ -23,12 +23,12 @@ const PEAK_EVERY_US: u64 = 10_000;
 
 /// The memory of one sandbox. Dropping this value releases it.
 #[derive(Debug)]
-pub(crate) struct MemoryHold {
-    memory: Arc<Memory>,
+pub(crate) struct MemoryReservation {
+    memory: Arc<MemoryBudget>,
     mib: u64,
 }
 
-impl Memory {
+impl MemoryBudget {
     pub(crate) fn new(total_mib: u64) -> Arc<Self> {
         Arc::new(Self {
             total_mib,
@@ -64,7 +64,7 @@ impl Memory {
                 .is_ok()
     }
 
-    pub(crate) fn reserve(self: &Arc<Self>, mib: u64) -> Option<MemoryHold> {
+    pub(crate) fn reserve(self: &Arc<Self>, mib: u64) -> Option<MemoryReservation> {
         let taken = |reserved: u64| {
             let after = reserved.checked_add(mib)?;
             (after <= self.total_mib).then_some(after)
@@ -72,14 +72,14 @@ impl Memory {
         self.reserved_mib
             .fetch_update(Ordering::AcqRel, Ordering::Acquire, taken)
             .ok()?;
-        Some(MemoryHold {
+        Some(MemoryReservation {
             memory: Arc::clone(self),
             mib,
         })
     }
 }
 
-impl Drop for MemoryHold {
+impl Drop for MemoryReservation {
     fn drop(&mut self) {
         self.memory
             .reserved_mib
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn use_is_read_seldom_however_many_sandboxes_there_are() {
-        let memory = Memory::new(256);
+        let memory = MemoryBudget::new(256);
         let reads = (1_000_000..1_100_000).step_by(100);
         let read = reads.filter(|now| memory.may_read_peak(*now)).count();
         assert_eq!(read, 10);
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn idle_memory_is_what_the_versions_counted_last() {
-        let memory = Memory::new(256);
+        let memory = MemoryBudget::new(256);
         memory.on_idle_counted(0, 128);
         memory.on_idle_counted(0, 64);
         memory.on_idle_counted(128, 0);
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn no_more_is_promised_than_there_is_and_all_of_it_comes_back() {
-        let memory = Memory::new(256);
+        let memory = MemoryBudget::new(256);
         let first = memory.reserve(128).unwrap();
         let second = memory.reserve(128).unwrap();
         assert!(memory.reserve(1).is_none());

@@ -31,25 +31,28 @@ use std::sync::{Arc, PoisonError};
 
 use hearth_core::ids::{AccountId, VersionKey};
 use hearth_core::name::FunctionName;
-use hearth_core::planted::{self, Bug};
-use hearth_node::Seams;
+use hearth_core::planted::{self, PlantedBug};
+use hearth_node::NodeEnv;
 use hearth_node::telemetry::traceparent;
 use hearth_proto::internal::v1 as pb;
 use pb::refused::Reason;
 use tracing::{debug, warn};
 
-use crate::catalog::{Runnable, function_of};
+use crate::catalog::{RunnableVersion, function_of};
 use crate::logs::keep::Logs;
-use crate::metrics::{Ended, WorkerMetrics};
+use crate::metrics::{OutcomeLabel, WorkerMetrics};
 use crate::rules::sandbox::SandboxId;
-use eviction::GivingWay;
-use gates::{Gates, HeldPermit, NoPermit};
+use eviction::EvictionScope;
+use gates::{AcquireError, HeldPermit, PermitGates};
 use invocation::Invocation;
-use memory::MemoryHold;
-pub(crate) use parts::{Condition, Settings, Shared, Sources, Starts, Versions, Work};
+use memory::MemoryReservation;
+pub(crate) use parts::{
+    BackgroundTasks, ColdStartState, EngineSettings, SandboxSources, SharedPoolState, VersionPools,
+    WorkerCondition,
+};
 use prepared_pool::PreparedPool;
 use sandbox::Sandbox;
-use version::{Taken, VersionPool};
+use version::{AcquiredSandbox, VersionPool};
 
 /// The maximum number of sandboxes that one frame can request. The value is Hearth-specific, and
 /// equals AWS's scale-out of 1,000 per 10 s per function.
@@ -58,38 +61,38 @@ const START_MAX: u32 = 1_000;
 /// The shared state of the invoke path, for all streams.
 #[derive(Debug)]
 pub(crate) struct Engine {
-    pub(crate) settings: Settings,
-    pub(crate) seams: Seams,
-    pub(crate) sources: Sources,
-    pub(crate) gates: Gates,
-    pub(crate) shared: Shared,
-    pub(crate) starts: Starts,
+    pub(crate) settings: EngineSettings,
+    pub(crate) seams: NodeEnv,
+    pub(crate) sources: SandboxSources,
+    pub(crate) gates: PermitGates,
+    pub(crate) shared: SharedPoolState,
+    pub(crate) starts: ColdStartState,
     pub(crate) prepared_pool: PreparedPool,
     pub(crate) metrics: WorkerMetrics,
     pub(crate) logs: Logs,
-    pub(crate) condition: Condition,
-    pub(crate) work: Work,
-    pub(crate) versions: Versions,
+    pub(crate) condition: WorkerCondition,
+    pub(crate) work: BackgroundTasks,
+    pub(crate) versions: VersionPools,
 }
 
 /// A permit and a sandbox, acquired together.
 #[derive(Debug)]
-pub(crate) struct Admitted {
+pub(crate) struct Admission {
     pub(crate) permit: HeldPermit,
     pub(crate) pool: Arc<VersionPool>,
-    taken: Taken,
+    taken: AcquiredSandbox,
 }
 
 /// The reason why an invocation is not started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct NotAdmitted {
+pub(crate) struct AdmissionError {
     pub(crate) reason: Reason,
     pub(crate) idle: u32,
 }
 
 /// The reason why no sandbox is started.
 #[derive(Debug)]
-pub(crate) struct StartRefusal {
+pub(crate) struct StartRejection {
     pub(crate) reason: pb::start_refused::Reason,
     pub(crate) detail: String,
 }
@@ -101,16 +104,16 @@ impl Engine {
             .pools
             .read()
             .unwrap_or_else(PoisonError::into_inner);
-        if planted::is(Bug::SandboxAcrossAccounts) {
+        if planted::is_planted(PlantedBug::SandboxAcrossAccounts) {
             let named = pools.iter().find(|(k, _)| k.function == key.function);
             return named.map(|(_, pool)| Arc::clone(pool));
         }
-        if planted::is(Bug::OldVersionServed) {
+        if planted::is_planted(PlantedBug::OldVersionServed) {
             let of_function =
                 |k: &VersionKey| (&k.account, &k.function) == (&key.account, &key.function);
             let old = pools
                 .iter()
-                .find(|(k, pool)| of_function(k) && pool.free() > 0);
+                .find(|(k, pool)| of_function(k) && pool.free_count() > 0);
             return old.map(|(_, pool)| Arc::clone(pool));
         }
         pools.get(key).cloned()
@@ -128,7 +131,7 @@ impl Engine {
     pub(crate) fn find_or_make_pool(
         &self,
         key: &VersionKey,
-        runnable: &Runnable,
+        runnable: &RunnableVersion,
     ) -> Arc<VersionPool> {
         let mut pools = self
             .versions
@@ -159,30 +162,30 @@ impl Engine {
     }
 
     /// Acquires a permit and a free sandbox. Never waits.
-    pub(crate) fn admit(&self, key: &VersionKey) -> Result<Admitted, NotAdmitted> {
-        let refuse = |reason, idle| NotAdmitted { reason, idle };
+    pub(crate) fn admit(&self, key: &VersionKey) -> Result<Admission, AdmissionError> {
+        let reject = |reason, idle| AdmissionError { reason, idle };
         if self.is_draining() {
-            return Err(refuse(Reason::Draining, 0));
+            return Err(reject(Reason::Draining, 0));
         }
         let runnable = self.sources.catalog.find(key);
         let Some(runnable) = runnable.filter(|runnable| runnable.may_serve(key)) else {
-            return Err(refuse(Reason::UnknownVersion, 0));
+            return Err(reject(Reason::UnknownVersion, 0));
         };
         let pool = self.find_pool(key);
         let acquired = self.gates.try_acquire_any(&runnable.pools);
         let (permit, is_provisioned) = acquired.map_err(|no| {
-            let idle = pool.as_ref().map_or(0, |pool| pool.free());
+            let idle = pool.as_ref().map_or(0, |pool| pool.free_count());
             match no {
-                NoPermit::Full => refuse(Reason::NoPermit, idle),
-                NoPermit::Fenced => refuse(Reason::Fenced, idle),
+                AcquireError::Full => reject(Reason::NoPermit, idle),
+                AcquireError::Fenced => reject(Reason::Fenced, idle),
             }
         })?;
-        let pool = pool.ok_or_else(|| refuse(Reason::NoSandbox, 0))?;
+        let pool = pool.ok_or_else(|| reject(Reason::NoSandbox, 0))?;
         match pool.take(is_provisioned) {
-            Taken::Nothing => Err(refuse(Reason::NoSandbox, 0)),
+            AcquiredSandbox::Nothing => Err(reject(Reason::NoSandbox, 0)),
             taken => {
                 permit.on_admitted();
-                Ok(Admitted {
+                Ok(Admission {
                     permit,
                     pool,
                     taken,
@@ -199,43 +202,43 @@ impl Engine {
     }
 
     /// Returns the number of free sandboxes of a version.
-    pub(crate) fn free(&self, key: &VersionKey) -> u32 {
-        self.find_pool(key).map_or(0, |pool| pool.free())
+    pub(crate) fn free_count(&self, key: &VersionKey) -> u32 {
+        self.find_pool(key).map_or(0, |pool| pool.free_count())
     }
 
     /// Runs an admitted invocation with its complete event.
     pub(crate) fn run(
         self: &Arc<Self>,
         pool: &Arc<VersionPool>,
-        taken: Taken,
+        taken: AcquiredSandbox,
         invocation: Invocation,
     ) {
         self.metrics.in_flight.inc();
         match taken {
-            Taken::Warm(sandbox) => {
+            AcquiredSandbox::Warm(sandbox) => {
                 if let Err(invocation) = sandbox.bind(invocation) {
-                    self.refuse(*invocation, || pool.free());
+                    self.reject(*invocation, || pool.free_count());
                 }
             }
-            Taken::InitError(sandbox) => {
+            AcquiredSandbox::InitError(sandbox) => {
                 sandbox.stop();
-                self.init_again(pool, invocation);
+                self.retry_init(pool, invocation);
             }
-            Taken::Nothing => self.refuse(invocation, || 0),
+            AcquiredSandbox::Nothing => self.reject(invocation, || 0),
         }
     }
 
-    fn refuse(&self, invocation: Invocation, idle: impl FnOnce() -> u32) {
+    fn reject(&self, invocation: Invocation, idle: impl FnOnce() -> u32) {
         self.metrics.in_flight.dec();
-        self.metrics.ended(Ended::Refused);
-        invocation.refuse(Reason::SandboxDied, idle);
+        self.metrics.ended(OutcomeLabel::Refused);
+        invocation.reject(Reason::SandboxDied, idle);
     }
 
     /// Runs a failed init phase again at the time of the first invocation, within the function's
     /// timeout, as AWS does.
-    fn init_again(self: &Arc<Self>, pool: &Arc<VersionPool>, invocation: Invocation) {
-        let Some(memory) = self.reserve(pool, GivingWay::OtherVersions) else {
-            return self.refuse(invocation, || pool.free());
+    fn retry_init(self: &Arc<Self>, pool: &Arc<VersionPool>, invocation: Invocation) {
+        let Some(memory) = self.reserve(pool, EvictionScope::OtherVersions) else {
+            return self.reject(invocation, || pool.free_count());
         };
         let traceparent = traceparent(&invocation.span).unwrap_or_default();
         self.begin(pool, memory, Some(invocation), traceparent, false);
@@ -248,23 +251,23 @@ impl Engine {
         key: &VersionKey,
         count: u32,
         traceparent: &str,
-    ) -> Result<u32, StartRefusal> {
+    ) -> Result<u32, StartRejection> {
         use pb::start_refused::Reason as No;
-        let refuse = |reason, detail: String| StartRefusal { reason, detail };
+        let reject = |reason, detail: String| StartRejection { reason, detail };
         if self.is_draining() {
-            return Err(refuse(No::Draining, String::new()));
+            return Err(reject(No::Draining, String::new()));
         }
         let runnable = self.sources.catalog.find(key);
         let Some(runnable) = runnable.filter(|runnable| runnable.may_serve(key)) else {
-            return Err(refuse(No::UnknownVersion, String::new()));
+            return Err(reject(No::UnknownVersion, String::new()));
         };
         if let Err(error) = package::check_runtime(&self.sources.runtimes, &runnable.version.config)
         {
-            return Err(refuse(No::NotRunnable, error.to_string()));
+            return Err(reject(No::NotRunnable, error.to_string()));
         }
         let pool = self.find_or_make_pool(key, &runnable);
         for begun in 0..count.min(START_MAX) {
-            match self.reserve(&pool, GivingWay::OtherVersions) {
+            match self.reserve(&pool, EvictionScope::OtherVersions) {
                 Some(memory) => {
                     self.begin(&pool, memory, None, traceparent.to_owned(), false);
                 }
@@ -272,7 +275,7 @@ impl Engine {
                 None => {
                     let free = self.shared.memory.free_mib();
                     let detail = format!("{free} MB free of {} wanted", pool.memory_mib());
-                    return Err(refuse(No::NoMemory, detail));
+                    return Err(reject(No::NoMemory, detail));
                 }
             }
         }
@@ -282,7 +285,7 @@ impl Engine {
     fn begin(
         self: &Arc<Self>,
         pool: &Arc<VersionPool>,
-        memory: MemoryHold,
+        memory: MemoryReservation,
         pending: Option<Invocation>,
         traceparent: String,
         is_provisioned: bool,
@@ -290,7 +293,7 @@ impl Engine {
         let id = SandboxId(self.starts.next_id.fetch_add(1, Ordering::Relaxed));
         let instance = self.seams.random.uuid().replace('-', "");
         let (version, config) = (Arc::clone(&pool.log), &pool.version.config);
-        let log = self.logs.of_sandbox(version, &pool.key, config, &instance);
+        let log = self.logs.sandbox_log(version, &pool.key, config, &instance);
         let sandbox = Sandbox::new(
             id,
             Arc::clone(pool),
@@ -312,10 +315,10 @@ impl Engine {
     pub(crate) fn sweep(self: &Arc<Self>) {
         let mut unused = Vec::new();
         self.logs.observe(&self.metrics);
-        self.sources.catalog.trim(|| self.running());
+        self.sources.catalog.trim(|| self.running_functions());
         for pool in self.all_pools() {
-            let is_wanted =
-                self.sources.catalog.contains(&pool.key) || planted::is(Bug::OldVersionServed);
+            let is_wanted = self.sources.catalog.contains(&pool.key)
+                || planted::is_planted(PlantedBug::OldVersionServed);
             let is_kept = is_wanted && !self.is_draining();
             let is_expected = pool.tidy(if is_kept {
                 self.settings.idle_timeout_ms
@@ -350,7 +353,7 @@ impl Engine {
     }
 
     /// Returns the functions with sandboxes on this worker.
-    fn running(&self) -> HashSet<(AccountId, FunctionName)> {
+    fn running_functions(&self) -> HashSet<(AccountId, FunctionName)> {
         let pools = self.all_pools();
         let full = pools.iter().filter(|pool| !pool.is_empty());
         let mut running: HashSet<_> = full.map(|pool| function_of(&pool.key)).collect();
@@ -382,7 +385,7 @@ impl Engine {
 
     /// Whether no work is in progress. A function or extension that keeps working after its
     /// response still has its permit, so this counts as work.
-    pub(crate) fn is_calm(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.metrics.in_flight.get() == 0 && self.gates.are_unused()
     }
 
@@ -410,20 +413,20 @@ impl Engine {
     }
 }
 
-impl Admitted {
+impl Admission {
     /// Returns the parts: the permit, the pool and the sandbox.
-    pub(crate) fn into_parts(self) -> (HeldPermit, Arc<VersionPool>, Taken) {
+    pub(crate) fn into_parts(self) -> (HeldPermit, Arc<VersionPool>, AcquiredSandbox) {
         (self.permit, self.pool, self.taken)
     }
 }
 
 /// Returns a taken sandbox to the pool unused, because its event never arrived.
-pub(crate) fn give_back(pool: &VersionPool, taken: Taken) {
+pub(crate) fn give_back(pool: &VersionPool, taken: AcquiredSandbox) {
     match taken {
-        Taken::Warm(sandbox) => pool.on_given_back(sandbox.id),
+        AcquiredSandbox::Warm(sandbox) => pool.on_released(sandbox.id),
         // This sandbox does not return to the pool, because the invocation that it was kept for did
         // not arrive.
-        Taken::InitError(sandbox) => sandbox.stop(),
-        Taken::Nothing => {}
+        AcquiredSandbox::InitError(sandbox) => sandbox.stop(),
+        AcquiredSandbox::Nothing => {}
     }
 }

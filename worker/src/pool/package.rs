@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_core::function::{FunctionConfig, FunctionVersion, PackageType};
-use hearth_core::image::{Overrides, Process};
+use hearth_core::image::{ImageOverrides, Process};
 
 use super::extensions;
-use super::prepared_pool::Base;
+use super::prepared_pool::SandboxBase;
 use crate::code::image::{ImageDir, find_program, has_directory};
 use crate::code::{CodeDir, CodeError, CodeStore};
-use crate::runtime_api::fault::Fault;
-use crate::runtimes::environment::{Facts, Origin, environment};
-use crate::runtimes::{EntryError, PackError, Runtimes};
+use crate::runtime_api::fault::FunctionFailure;
+use crate::runtimes::environment::{EnvironmentInputs, SandboxOrigin, environment};
+use crate::runtimes::{EntryError, PackError, RuntimePacks};
 use crate::sandbox::driver::Mount;
 
 /// The path of the layers in the sandbox.
@@ -48,20 +48,23 @@ pub(super) struct Program {
     pub(super) env: Vec<(String, String)>,
     pub(super) cwd: PathBuf,
     /// The base from which its sandbox can be created. `None` for an image.
-    pub(super) base: Option<Base>,
+    pub(super) base: Option<SandboxBase>,
 }
 
 /// The reason why there is no program.
 #[derive(Debug)]
 pub(super) enum ProgramError {
     /// A failure caused by the function.
-    Fault(Fault),
+    Fault(FunctionFailure),
     /// A failure caused by the worker.
     Platform(String),
 }
 
 /// Checks that this worker has the runtime of a configuration. An image brings its own runtime.
-pub(crate) fn check_runtime(runtimes: &Runtimes, config: &FunctionConfig) -> Result<(), PackError> {
+pub(crate) fn check_runtime(
+    runtimes: &RuntimePacks,
+    config: &FunctionConfig,
+) -> Result<(), PackError> {
     match config.package_type {
         PackageType::Image => Ok(()),
         PackageType::Zip => {
@@ -109,17 +112,20 @@ impl Package {
     /// Returns the program to start. `facts` are the inputs for its environment.
     pub(super) async fn program(
         &self,
-        runtimes: &Runtimes,
+        runtimes: &RuntimePacks,
         config: &FunctionConfig,
-        facts: &Facts<'_>,
+        facts: &EnvironmentInputs<'_>,
     ) -> Result<Program, ProgramError> {
         match self {
             Self::Archive { code, layers } => {
                 archive(code, layers.as_deref(), runtimes, config, facts)
             }
             Self::Image(image) => {
-                let (dir, overrides) = (image.clone(), Overrides::of(config));
-                let read = move || dir.file().map(|file| (overrides.over(&file), file.env));
+                let (dir, overrides) = (image.clone(), ImageOverrides::from_config(config));
+                let read = move || {
+                    dir.read_config()
+                        .map(|file| (overrides.resolve_process(&file), file.env))
+                };
                 let read = hearth_node::blocking::run(read).await;
                 let read = read.map_err(|error| ProgramError::Platform(error.to_string()))?;
                 let (process, env) =
@@ -127,7 +133,7 @@ impl Package {
                 of_image(
                     image.root(),
                     process,
-                    environment(facts, Origin::Image(&env)),
+                    environment(facts, SandboxOrigin::Image(&env)),
                 )
             }
         }
@@ -137,9 +143,9 @@ impl Package {
 fn archive(
     code: &CodeDir,
     layers: Option<&CodeDir>,
-    runtimes: &Runtimes,
+    runtimes: &RuntimePacks,
     config: &FunctionConfig,
-    facts: &Facts<'_>,
+    facts: &EnvironmentInputs<'_>,
 ) -> Result<Program, ProgramError> {
     let runtime = config.runtime.as_deref().unwrap_or_default();
     let pack = runtimes
@@ -151,20 +157,22 @@ fn archive(
     let argv = pack
         .argv(handler, &mounts, config.memory_mib)
         .map_err(|error| match error {
-            EntryError::Missing(text) => ProgramError::Fault(Fault::InvalidEntrypoint(text)),
+            EntryError::Missing(text) => {
+                ProgramError::Fault(FunctionFailure::InvalidEntrypoint(text))
+            }
             // The code is for another kind of machine, which another worker may be.
             EntryError::Foreign(text) => ProgramError::Platform(text),
         })?;
-    let env = environment(facts, Origin::Pack(&pack.manifest));
+    let env = environment(facts, SandboxOrigin::Pack(&pack.manifest));
     // AWS's base images run the wrapper themselves.
     let wrapper = wrapper(runtime, &env).filter(|_| pack.manifest.image.is_none());
     Ok(Program {
         root: pack.root.clone(),
         mounts,
-        argv: wrapped(argv, wrapper, code_target),
+        argv: with_wrapper(argv, wrapper, code_target),
         env,
         cwd: code_target.clone(),
-        base: Some(Base {
+        base: Some(SandboxBase {
             runtime: runtime.to_owned(),
             pack: Arc::clone(&pack),
         }),
@@ -181,7 +189,7 @@ pub(super) fn wrapper<'a>(runtime: &str, env: &'a [(String, String)]) -> Option<
 
 /// Adds the wrapper to the command line: "Lambda sends to your script the path to the interpreter
 /// and all of the original arguments for the standard runtime startup."
-fn wrapped(argv: Vec<String>, wrapper: Option<&str>, cwd: &Path) -> Vec<String> {
+fn with_wrapper(argv: Vec<String>, wrapper: Option<&str>, cwd: &Path) -> Vec<String> {
     let program = wrapper.map(|path| cwd.join(path).to_string_lossy().into_owned());
     program.into_iter().chain(argv).collect()
 }
@@ -206,7 +214,7 @@ fn of_image(
     process: Option<Process>,
     env: Vec<(String, String)>,
 ) -> Result<Program, ProgramError> {
-    let fault = |text: String| ProgramError::Fault(Fault::InvalidEntrypoint(text));
+    let fault = |text: String| ProgramError::Fault(FunctionFailure::InvalidEntrypoint(text));
     let Some(Process {
         mut argv,
         working_dir,
@@ -218,7 +226,9 @@ fn of_image(
     };
     if !has_directory(&root, &working_dir) {
         let text = format!("chdir {working_dir}: no such file or directory");
-        return Err(ProgramError::Fault(Fault::InvalidWorkingDir(text)));
+        return Err(ProgramError::Fault(FunctionFailure::InvalidWorkingDir(
+            text,
+        )));
     }
     let search = env.iter().find(|(name, _)| name == "PATH");
     let search = search.map_or("", |(_, value)| value);
@@ -242,7 +252,7 @@ mod tests {
         let command = |runtime: &str, path: &str| {
             let env = [(EXEC_WRAPPER.to_owned(), path.to_owned())];
             let argv = vec!["/bin/r".to_owned(), "/var/runtime/r".to_owned()];
-            wrapped(argv, wrapper(runtime, &env), Path::new("/var/task")).join(" ")
+            with_wrapper(argv, wrapper(runtime, &env), Path::new("/var/task")).join(" ")
         };
         let plain = "/bin/r /var/runtime/r";
         assert_eq!(command("python3.11", "/opt/x"), format!("/opt/x {plain}"));

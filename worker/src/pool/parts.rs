@@ -12,27 +12,27 @@ use tokio::sync::{Semaphore, broadcast};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::changes::Changes;
-use super::compile::Compiling;
+use super::changes::ChangeTracker;
+use super::compile::CompileQueue;
 use super::freezer::Freezer;
 use super::identity::TokenFiles;
-use super::memory::Memory;
+use super::memory::MemoryBudget;
 use super::version::VersionPool;
 use crate::catalog::Catalog;
 use crate::code::CodeStore;
-use crate::cpu::Cpus;
+use crate::cpu::CpuMonitor;
 use crate::endpoint::Endpoint;
-use crate::runtimes::Runtimes;
+use crate::runtimes::RuntimePacks;
 use crate::sandbox::driver::Driver;
-use crate::vpc::Interfaces;
+use crate::vpc::VpcInterfaces;
 
 /// The maximum number of start rejections queued for a gateway. Further ones are dropped, and recur
 /// later.
-const REFUSALS: usize = 64;
+const REJECTIONS: usize = 64;
 
 /// The settings that do not change while the worker runs.
 #[derive(Debug)]
-pub(crate) struct Settings {
+pub(crate) struct EngineSettings {
     /// The labels by which capacity providers select this worker.
     pub(crate) labels: Labels,
     pub(crate) incarnation: u64,
@@ -44,29 +44,29 @@ pub(crate) struct Settings {
 
 /// The inputs from which sandboxes are created.
 #[derive(Debug)]
-pub(crate) struct Sources {
+pub(crate) struct SandboxSources {
     pub(crate) driver: Arc<dyn Driver>,
     pub(crate) code: Arc<CodeStore>,
-    pub(crate) runtimes: Arc<Runtimes>,
+    pub(crate) runtimes: Arc<RuntimePacks>,
     pub(crate) catalog: Catalog,
     pub(crate) tokens: TokenFiles,
-    pub(crate) compiling: Compiling,
+    pub(crate) compiling: CompileQueue,
     pub(crate) endpoint: Arc<Endpoint>,
-    pub(crate) interfaces: Interfaces,
+    pub(crate) interfaces: VpcInterfaces,
 }
 
 /// The components that the pools of all versions share.
 #[derive(Clone, Debug)]
-pub(crate) struct Shared {
+pub(crate) struct SharedPoolState {
     pub(crate) clock: SharedClock,
-    pub(crate) changes: Arc<Changes>,
-    pub(crate) memory: Arc<Memory>,
+    pub(crate) changes: Arc<ChangeTracker>,
+    pub(crate) memory: Arc<MemoryBudget>,
     pub(crate) freezer: Arc<Freezer>,
 }
 
 /// The limits of cold starts, and their failures.
 #[derive(Debug)]
-pub(crate) struct Starts {
+pub(crate) struct ColdStartState {
     pub(crate) slots: Arc<Semaphore>,
     pub(crate) slots_total: usize,
     /// Half of the start slots, for provisioned concurrency sandboxes. No invocation waits for
@@ -79,13 +79,13 @@ pub(crate) struct Starts {
     pub(crate) next_id: AtomicU64,
 }
 
-impl Starts {
+impl ColdStartState {
     pub(crate) fn new(slots: usize) -> Self {
         Self {
             slots: Arc::new(Semaphore::new(slots)),
             slots_total: slots,
             kept_slots: Arc::new(Semaphore::new((slots / 2).max(1))),
-            refusals: broadcast::Sender::new(REFUSALS),
+            refusals: broadcast::Sender::new(REJECTIONS),
             next_id: AtomicU64::new(1),
         }
     }
@@ -93,19 +93,19 @@ impl Starts {
 
 /// The worker's status, which is reported to gateways.
 #[derive(Debug)]
-pub(crate) struct Condition {
+pub(crate) struct WorkerCondition {
     /// Whether this process is stopping.
     pub(crate) draining: AtomicBool,
     /// Whether the operator wants the worker to drain.
     pub(crate) drain_ordered: AtomicBool,
     /// Whether the disk stalls, see [`crate::disk`].
     pub(crate) disk_stalls: AtomicBool,
-    pub(crate) cpus: Cpus,
+    pub(crate) cpus: CpuMonitor,
 }
 
 /// The tasks that must complete before the worker exits.
 #[derive(Debug, Default)]
-pub(crate) struct Work {
+pub(crate) struct BackgroundTasks {
     /// The tasks that launch and run sandboxes.
     pub(crate) tasks: TaskTracker,
     /// The signal that cancels every wait for code.
@@ -116,7 +116,7 @@ pub(crate) struct Work {
 
 /// The pools of the function versions.
 #[derive(Debug, Default)]
-pub(crate) struct Versions {
+pub(crate) struct VersionPools {
     pub(crate) pools: RwLock<HashMap<VersionKey, Arc<VersionPool>>>,
     /// The version pools that keep sandboxes for provisioned concurrency.
     pub(crate) kept: Mutex<HashMap<PoolKey, Arc<VersionPool>>>,

@@ -1,7 +1,7 @@
 //! The prepared pool: sandboxes that are created before any invocation needs them. They are
 //! complete except for the code. Each is empty or has a pre-started runtime process (a stem cell).
 //! `crate::rules::prepared_pool` decides how many of each kind there are. The driver creates them
-//! ([`Prepared`]).
+//! ([`PreparedSandbox`]).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
@@ -17,13 +17,15 @@ use tracing::{debug, warn};
 
 use super::Engine;
 use super::package::wrapper;
-use crate::metrics::Start;
+use crate::metrics::StartKind;
 use crate::options::PoolsOptions;
-use crate::rules::prepared_pool::{Bounds, Demand, Kind, give_way, may_become, plan};
+use crate::rules::prepared_pool::{
+    Demand, KindState, PreparedLimits, may_become, plan, plan_shrink,
+};
 use crate::runtimes::environment::pack_environment;
 use crate::runtimes::{Manifest, Pack};
 use crate::sandbox::choice::NATIVE;
-use crate::sandbox::driver::{DriverError, Prepared, SandboxSpec, StartedSandbox};
+use crate::sandbox::driver::{DriverError, PreparedSandbox, SandboxSpec, StartedSandbox};
 use crate::sandbox::private::{PrivateInterface, SandboxNetwork};
 
 /// The memory of an empty sandbox, rounded up.
@@ -56,7 +58,7 @@ const KINDS_MAX: usize = 64;
 
 /// The name of a kind: a runtime, and the program that waits. An empty sandbox has no program.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Id {
+struct PreparedKindId {
     runtime: String,
     argv: Vec<String>,
     /// The memory address of the interface that the sandboxes are linked to. The group's weak
@@ -65,23 +67,23 @@ struct Id {
 }
 
 /// An interface in a private network, if it still exists.
-type Interface = Weak<dyn PrivateInterface>;
+type WeakInterface = Weak<dyn PrivateInterface>;
 
 /// The base from which a function's sandbox can be created.
 #[derive(Debug, Clone)]
-pub(crate) struct Base {
+pub(crate) struct SandboxBase {
     pub(crate) runtime: String,
     pub(crate) pack: Arc<Pack>,
 }
 
 #[derive(Debug)]
-struct Group {
+struct PreparedGroup {
     pack: Arc<Pack>,
-    interface: Option<Interface>,
+    interface: Option<WeakInterface>,
     memory_mib: u64,
     demand: Demand,
     is_always_kept: bool,
-    ready: VecDeque<Box<dyn Prepared>>,
+    ready: VecDeque<Box<dyn PreparedSandbox>>,
     failures: u32,
     not_before: MonotonicMs,
 }
@@ -89,8 +91,8 @@ struct Group {
 /// The prepared pool of a worker.
 #[derive(Debug)]
 pub(crate) struct PreparedPool {
-    bounds: Bounds,
-    groups: Mutex<BTreeMap<Id, Group>>,
+    bounds: PreparedLimits,
+    groups: Mutex<BTreeMap<PreparedKindId, PreparedGroup>>,
     /// The memory of all ready sandboxes.
     used_mib: AtomicU64,
     serial: AtomicU64,
@@ -101,7 +103,7 @@ pub(crate) struct PreparedPool {
 impl PreparedPool {
     pub(crate) fn new(options: &PoolsOptions, offered_mib: u64) -> Self {
         Self {
-            bounds: Bounds {
+            bounds: PreparedLimits {
                 each: options.each,
                 memory_mib: options.memory_mib(offered_mib),
             },
@@ -112,25 +114,25 @@ impl PreparedPool {
         }
     }
 
-    fn groups(&self) -> MutexGuard<'_, BTreeMap<Id, Group>> {
+    fn groups(&self) -> MutexGuard<'_, BTreeMap<PreparedKindId, PreparedGroup>> {
         self.groups.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Updates the used memory, under the lock.
-    fn count(&self, groups: &BTreeMap<Id, Group>) {
-        let used = groups.values().map(Group::used_mib).sum();
+    fn update_used_memory(&self, groups: &BTreeMap<PreparedKindId, PreparedGroup>) {
+        let used = groups.values().map(PreparedGroup::used_mib).sum();
         self.used_mib.store(used, Ordering::Relaxed);
     }
 
     /// Takes a sandbox of a kind, and records the demand for it.
     fn take(
         &self,
-        base: &Base,
+        base: &SandboxBase,
         (argv, memory_mib): (&[String], u64),
-        interface: Option<&Interface>,
+        interface: Option<&WeakInterface>,
         now: MonotonicMs,
-    ) -> Option<Box<dyn Prepared>> {
-        let id = Id {
+    ) -> Option<Box<dyn PreparedSandbox>> {
+        let id = PreparedKindId {
             runtime: base.runtime.clone(),
             argv: argv.to_vec(),
             interface: interface.map(|interface| interface.as_ptr().addr()),
@@ -143,14 +145,14 @@ impl PreparedPool {
             let least = least.map(|(id, _)| id.clone())?;
             groups.remove(&least);
         }
-        let group = groups.entry(id).or_insert_with(|| Group {
+        let group = groups.entry(id).or_insert_with(|| PreparedGroup {
             interface: interface.cloned(),
-            ..Group::new(Arc::clone(&base.pack), memory_mib)
+            ..PreparedGroup::new(Arc::clone(&base.pack), memory_mib)
         });
         group.demand.on_start(now);
-        group.keep_of(&base.pack);
+        group.retain_pack(&base.pack);
         let taken = group.take();
-        self.count(&groups);
+        self.update_used_memory(&groups);
         drop(groups);
         self.wake();
         taken
@@ -163,7 +165,7 @@ impl PreparedPool {
 
     /// Terminates the prepared sandboxes that do not fit into `free_mib`, the memory that no other
     /// sandbox has reserved.
-    pub(super) fn yield_to(&self, free_mib: u64, now: MonotonicMs) {
+    pub(super) fn shrink_to(&self, free_mib: u64, now: MonotonicMs) {
         let excess = self
             .used_mib
             .load(Ordering::Relaxed)
@@ -173,13 +175,13 @@ impl PreparedPool {
         }
         let mut groups = self.groups();
         let kinds = kinds(&groups, now);
-        let ended = give_way(&kinds, excess)
+        let ended = plan_shrink(&kinds, excess)
             .unwrap_or_else(|| kinds.keys().flat_map(|id| vec![id.clone(); 64]).collect());
         let ended: Vec<_> = ended
             .iter()
             .filter_map(|id| groups.get_mut(id)?.ready.pop_front())
             .collect();
-        self.count(&groups);
+        self.update_used_memory(&groups);
         drop(groups);
         drop(ended);
     }
@@ -192,7 +194,7 @@ impl PreparedPool {
     }
 }
 
-impl Group {
+impl PreparedGroup {
     fn new(pack: Arc<Pack>, memory_mib: u64) -> Self {
         Self {
             pack,
@@ -207,7 +209,7 @@ impl Group {
     }
 
     /// Whether the sandboxes' interface no longer exists.
-    fn is_cut_off(&self) -> bool {
+    fn is_interface_gone(&self) -> bool {
         let interface = self.interface.as_ref();
         interface.is_some_and(|interface| interface.strong_count() == 0)
     }
@@ -217,14 +219,14 @@ impl Group {
     }
 
     /// Drops the sandboxes of a replaced pack, which are useless.
-    fn keep_of(&mut self, pack: &Arc<Pack>) {
+    fn retain_pack(&mut self, pack: &Arc<Pack>) {
         if !Arc::ptr_eq(&self.pack, pack) {
             self.pack = Arc::clone(pack);
             self.ready.clear();
         }
     }
 
-    fn take(&mut self) -> Option<Box<dyn Prepared>> {
+    fn take(&mut self) -> Option<Box<dyn PreparedSandbox>> {
         while let Some(prepared) = self.ready.pop_front() {
             if prepared.is_alive() {
                 return Some(prepared);
@@ -234,8 +236,11 @@ impl Group {
     }
 }
 
-fn kinds(groups: &BTreeMap<Id, Group>, now: MonotonicMs) -> BTreeMap<Id, Kind> {
-    let kind = |group: &Group| Kind {
+fn kinds(
+    groups: &BTreeMap<PreparedKindId, PreparedGroup>,
+    now: MonotonicMs,
+) -> BTreeMap<PreparedKindId, KindState> {
+    let kind = |group: &PreparedGroup| KindState {
         recent: group.demand.recent(now),
         is_always_kept: group.is_always_kept,
         memory_mib: group.memory_mib,
@@ -246,7 +251,7 @@ fn kinds(groups: &BTreeMap<Id, Group>, now: MonotonicMs) -> BTreeMap<Id, Kind> {
 }
 
 /// Whether a prepared sandbox can serve this specification.
-fn is_usual(spec: &SandboxSpec) -> bool {
+fn can_use_prepared(spec: &SandboxSpec) -> bool {
     spec.tmp_mib == TMP_MIB
         && spec.network != SandboxNetwork::Isolated
         && spec.extensions.programs.is_empty()
@@ -258,7 +263,7 @@ impl Engine {
     pub(super) async fn start_sandbox(
         &self,
         spec: SandboxSpec,
-        prepared: Option<(Start, Box<dyn Prepared>)>,
+        prepared: Option<(StartKind, Box<dyn PreparedSandbox>)>,
     ) -> Result<StartedSandbox, DriverError> {
         if let Some((kind, prepared)) = prepared {
             match prepared.start(spec.clone()).await {
@@ -272,7 +277,7 @@ impl Engine {
                 Err(error) => debug!(%error, "a prepared sandbox could not be used"),
             }
         }
-        self.metrics.started_from(Start::Nothing);
+        self.metrics.started_from(StartKind::Nothing);
         self.sources.driver.start(spec).await
     }
 
@@ -280,9 +285,9 @@ impl Engine {
     pub(super) fn prepared_for(
         &self,
         spec: &SandboxSpec,
-        base: Option<&Base>,
-    ) -> Option<(Start, Box<dyn Prepared>)> {
-        let base = base.filter(|_| self.sources.driver.can_prepare() && is_usual(spec))?;
+        base: Option<&SandboxBase>,
+    ) -> Option<(StartKind, Box<dyn PreparedSandbox>)> {
+        let base = base.filter(|_| self.sources.driver.can_prepare() && can_use_prepared(spec))?;
         let now = MonotonicMs(self.seams.clock.monotonic_ms());
         let interface = match &spec.network {
             SandboxNetwork::Private(interface, _) => Some(Arc::downgrade(interface)),
@@ -303,8 +308,8 @@ impl Engine {
             .filter(|_| !is_wrapped)
             .filter(|stem| may_become(&stem.early, &self.pack_environment(manifest), &spec.env));
         let taken = stem.and_then(|stem| take((&stem.argv(spec.memory_mib), stem.memory_mib)));
-        let taken = taken.map(|taken| (Start::Stem, taken));
-        taken.or_else(|| Some((Start::Empty, take((&[], EMPTY_MIB))?)))
+        let taken = taken.map(|taken| (StartKind::Stem, taken));
+        taken.or_else(|| Some((StartKind::Empty, take((&[], EMPTY_MIB))?)))
     }
 
     /// Fills the pool, and compiles the waiting sources, for as long as the worker lives.
@@ -316,7 +321,7 @@ impl Engine {
             let pause = if self.is_starting() {
                 BUSY_PAUSE
             } else {
-                match self.next_to_make() {
+                match self.next_to_create() {
                     _ if self.is_draining() => EVERY,
                     Some((id, pack, interface)) => {
                         self.make_one(id, pack, interface).await;
@@ -341,23 +346,23 @@ impl Engine {
     }
 
     /// Returns the next kind to create. Terminates the sandboxes that are no longer wanted.
-    fn next_to_make(&self) -> Option<(Id, Arc<Pack>, Option<Interface>)> {
+    fn next_to_create(&self) -> Option<(PreparedKindId, Arc<Pack>, Option<WeakInterface>)> {
         let now = MonotonicMs(self.seams.clock.monotonic_ms());
         let packs = self.sources.runtimes.readable();
         let free_mib = self.shared.memory.free_mib();
         let prepared_pool = &self.prepared_pool;
         let mut groups = prepared_pool.groups();
-        groups.retain(|id, group| packs.contains_key(&id.runtime) && !group.is_cut_off());
+        groups.retain(|id, group| packs.contains_key(&id.runtime) && !group.is_interface_gone());
         for (name, pack) in &packs {
             always_keep(&mut groups, name, pack);
         }
         for (id, group) in groups.iter_mut() {
-            group.keep_of(&packs[&id.runtime]);
+            group.retain_pack(&packs[&id.runtime]);
             group.ready.retain(|prepared| prepared.is_alive());
         }
         let mut kinds = kinds(&groups, now);
         kinds.retain(|id, kind| kind.held > 0 || groups[id].not_before <= now);
-        let bounds = Bounds {
+        let bounds = PreparedLimits {
             memory_mib: prepared_pool.bounds.memory_mib.min(free_mib),
             ..prepared_pool.bounds
         };
@@ -367,7 +372,7 @@ impl Engine {
             .iter()
             .filter_map(|id| groups.get_mut(id)?.ready.pop_back())
             .collect();
-        prepared_pool.count(&groups);
+        prepared_pool.update_used_memory(&groups);
         let make = plan.make.filter(|id| groups[id].not_before <= now);
         let make = make.map(|id| {
             let group = &groups[&id];
@@ -382,7 +387,12 @@ impl Engine {
         pack_environment(manifest, self.sources.endpoint.certificate())
     }
 
-    async fn make_one(&self, id: Id, pack: Arc<Pack>, interface: Option<Interface>) {
+    async fn make_one(
+        &self,
+        id: PreparedKindId,
+        pack: Arc<Pack>,
+        interface: Option<WeakInterface>,
+    ) {
         let serial = self.prepared_pool.serial.fetch_add(1, Ordering::Relaxed);
         let (env, memory_mib) = if id.argv.is_empty() {
             (Vec::new(), FIRST_MEMORY_MIB)
@@ -432,24 +442,24 @@ impl Engine {
                 group.failures = group.failures.saturating_add(1);
             }
         }
-        self.prepared_pool.count(&groups);
+        self.prepared_pool.update_used_memory(&groups);
     }
 }
 
 /// Adds the kinds that each runtime always has: an empty sandbox, and a stem cell if the runtime
 /// supports one.
-fn always_keep(groups: &mut BTreeMap<Id, Group>, name: &str, pack: &Arc<Pack>) {
+fn always_keep(groups: &mut BTreeMap<PreparedKindId, PreparedGroup>, name: &str, pack: &Arc<Pack>) {
     let stem = pack.manifest.stem.as_ref();
     let stem = stem.map(|stem| (stem.argv(FIRST_MEMORY_MIB), stem.memory_mib));
     for (argv, memory_mib) in stem.into_iter().chain([(Vec::new(), EMPTY_MIB)]) {
-        let id = Id {
+        let id = PreparedKindId {
             runtime: name.to_owned(),
             argv,
             interface: None,
         };
         let group = groups
             .entry(id)
-            .or_insert_with(|| Group::new(Arc::clone(pack), memory_mib));
+            .or_insert_with(|| PreparedGroup::new(Arc::clone(pack), memory_mib));
         group.is_always_kept = true;
     }
 }

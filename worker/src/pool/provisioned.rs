@@ -10,9 +10,9 @@ use hearth_core::ids::{MonotonicMs, PoolKey};
 use hearth_proto::internal::v1 as pb;
 
 use super::Engine;
-use super::eviction::GivingWay;
+use super::eviction::EvictionScope;
 use super::version::VersionPool;
-use crate::rules::pool::KeptCounts;
+use crate::rules::pool::ProvisionedCounts;
 
 /// AWS's reason when the function's init phase fails.
 pub(super) const INIT_FAILURE: &str = "FUNCTION_ERROR_INIT_FAILURE";
@@ -30,7 +30,7 @@ const BEGUN_MAX: u32 = 64;
 
 /// The state of the provisioned sandboxes of one version.
 #[derive(Debug, Default)]
-pub(super) struct Keeping {
+pub(super) struct ProvisioningState {
     /// The number of failed attempts since a sandbox became ready.
     failures: u32,
     /// Whether the last attempt is counted as failed.
@@ -43,7 +43,7 @@ pub(super) struct Keeping {
     ready: u32,
 }
 
-impl Keeping {
+impl ProvisioningState {
     /// Records that a sandbox could not be created or initialised. Sandboxes that were started
     /// together fail together, and count as one attempt.
     pub(super) fn on_failed(&mut self, why: &str, now: MonotonicMs) {
@@ -63,7 +63,7 @@ impl Keeping {
     }
 
     /// Returns the number of sandboxes to start now.
-    fn begin(&mut self, kept: KeptCounts, wanted: u32, now: MonotonicMs) -> u32 {
+    fn count_to_start(&mut self, kept: ProvisionedCounts, wanted: u32, now: MonotonicMs) -> u32 {
         if kept.ready >= wanted || kept.ready > self.ready {
             // The starts succeed again.
             *self = Self::default();
@@ -87,7 +87,7 @@ impl Keeping {
 impl Engine {
     /// Adjusts the number of provisioned sandboxes to the grants. Returns whether there are any
     /// grants.
-    pub(crate) fn tend_provisioned(self: &Arc<Self>) -> bool {
+    pub(crate) fn reconcile_provisioned(self: &Arc<Self>) -> bool {
         let grants = self.gates.provisioned();
         let has_grants = !grants.is_empty();
         if self.condition.draining.load(Ordering::Acquire) {
@@ -134,19 +134,19 @@ impl Engine {
     }
 
     pub(super) fn keep(self: &Arc<Self>, pool: &Arc<VersionPool>, wanted: u32) {
-        let (begin, surplus) = pool.with_keeping(|kept, keeping, now| {
+        let (begin, surplus) = pool.with_provisioning_state(|kept, keeping, now| {
             let has = kept.ready + kept.starting;
-            let begin = keeping.begin(kept, wanted, now);
+            let begin = keeping.count_to_start(kept, wanted, now);
             (begin, has.saturating_sub(wanted))
         });
         if surplus > 0 {
             pool.keep_fewer(surplus);
         }
         for _ in 0..begin {
-            match self.reserve(pool, GivingWay::AllVersions) {
+            match self.reserve(pool, EvictionScope::AllVersions) {
                 Some(memory) => self.begin(pool, memory, None, String::new(), true),
                 None => {
-                    pool.with_keeping(|_, keeping, now| keeping.on_no_memory(now));
+                    pool.with_provisioning_state(|_, keeping, now| keeping.on_no_memory(now));
                     return;
                 }
             }
@@ -154,7 +154,7 @@ impl Engine {
     }
 
     /// Returns the state of the provisioned sandboxes for the leader.
-    pub(crate) fn kept_report(&self) -> Vec<pb::Kept> {
+    pub(crate) fn provisioned_report(&self) -> Vec<pb::Kept> {
         let kept = self
             .versions
             .kept
@@ -162,7 +162,7 @@ impl Engine {
             .unwrap_or_else(PoisonError::into_inner);
         kept.iter()
             .map(|(pool, version_pool)| {
-                version_pool.with_keeping(|kept, keeping, _| pb::Kept {
+                version_pool.with_provisioning_state(|kept, keeping, _| pb::Kept {
                     pool: Some(pool.into()),
                     ready: kept.ready,
                     starting: kept.starting,
@@ -176,7 +176,7 @@ impl Engine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pool::tests::{made, spawn};
+    use crate::pool::tests::{new_sandbox, spawn};
     use crate::sandbox::driver::{ExitReport, ExitStatus};
     use crate::worker::tests::lone_worker;
 
@@ -184,42 +184,50 @@ mod tests {
         MonotonicMs(ms)
     }
 
-    fn kept(ready: u32, starting: u32) -> KeptCounts {
-        KeptCounts { ready, starting }
+    fn kept(ready: u32, starting: u32) -> ProvisionedCounts {
+        ProvisionedCounts { ready, starting }
     }
 
     #[test]
     fn after_a_failure_one_is_tried_and_later_and_later() {
-        let mut keeping = Keeping::default();
-        assert_eq!(keeping.begin(kept(0, 0), 3, at(0)), 3);
-        assert_eq!(keeping.begin(kept(0, 3), 3, at(1)), 0);
+        let mut keeping = ProvisioningState::default();
+        assert_eq!(keeping.count_to_start(kept(0, 0), 3, at(0)), 3);
+        assert_eq!(keeping.count_to_start(kept(0, 3), 3, at(1)), 0);
         for now in [10, 11, 12] {
             keeping.on_failed(INIT_FAILURE, at(now));
         }
-        assert_eq!(keeping.begin(kept(0, 0), 3, at(1_011)), 0);
-        assert_eq!(keeping.begin(kept(0, 0), 3, at(1_012)), 1, "one try");
-        assert_eq!(keeping.begin(kept(0, 1), 3, at(1_013)), 0);
+        assert_eq!(keeping.count_to_start(kept(0, 0), 3, at(1_011)), 0);
+        assert_eq!(
+            keeping.count_to_start(kept(0, 0), 3, at(1_012)),
+            1,
+            "one try"
+        );
+        assert_eq!(keeping.count_to_start(kept(0, 1), 3, at(1_013)), 0);
         keeping.on_failed(INIT_FAILURE, at(1_014));
-        assert_eq!(keeping.begin(kept(0, 0), 3, at(3_013)), 0);
+        assert_eq!(keeping.count_to_start(kept(0, 0), 3, at(3_013)), 0);
         let mut now = at(3_014);
         for pause_s in [4, 8, 16, 32, 60, 60] {
-            assert_eq!(keeping.begin(kept(0, 0), 3, now), 1, "{pause_s}");
+            assert_eq!(keeping.count_to_start(kept(0, 0), 3, now), 1, "{pause_s}");
             keeping.on_failed(INIT_FAILURE, now);
             now = now.plus(1_000 * pause_s);
             assert_eq!(keeping.not_before, now);
         }
-        assert_eq!(keeping.begin(kept(3, 0), 3, now), 0);
+        assert_eq!(keeping.count_to_start(kept(3, 0), 3, now), 0);
         assert_eq!(keeping.failure, None, "all are there");
     }
 
     #[test]
     fn memory_is_looked_for_every_second_however_long_there_is_none() {
-        let mut keeping = Keeping::default();
+        let mut keeping = ProvisioningState::default();
         for second in 0..40 {
             let now = at(1_000 * second);
-            assert_eq!(keeping.begin(kept(0, 0), 3, now), 3, "second {second}");
+            assert_eq!(
+                keeping.count_to_start(kept(0, 0), 3, now),
+                3,
+                "second {second}"
+            );
             keeping.on_no_memory(now);
-            assert_eq!(keeping.begin(kept(0, 0), 3, now.plus(999)), 0);
+            assert_eq!(keeping.count_to_start(kept(0, 0), 3, now.plus(999)), 0);
         }
         assert_eq!(keeping.failure.as_deref(), Some(NO_MEMORY));
     }
@@ -227,32 +235,38 @@ mod tests {
     #[tokio::test]
     async fn a_sandbox_that_ends_before_its_first_event_is_a_failure() {
         let (worker, key, _dir) = lone_worker().await;
-        let sandbox = made(&worker.engine, &key, None, true);
+        let sandbox = new_sandbox(&worker.engine, &key, None, true);
         spawn(&worker.engine, &sandbox);
         let _event = sandbox.on_next().unwrap();
         sandbox.on_exited(ExitReport {
             status: ExitStatus::Exited(0),
             memory_peak_bytes: None,
         });
-        let failures = sandbox.pool.with_keeping(|_, keeping, _| keeping.failures);
+        let failures = sandbox
+            .pool
+            .with_provisioning_state(|_, keeping, _| keeping.failures);
         assert_eq!(failures, 1);
     }
 
     #[test]
     fn once_one_more_is_ready_all_others_are_made_at_once() {
-        let mut keeping = Keeping::default();
-        assert_eq!(keeping.begin(kept(0, 0), 9, at(0)), 9);
+        let mut keeping = ProvisioningState::default();
+        assert_eq!(keeping.count_to_start(kept(0, 0), 9, at(0)), 9);
         keeping.on_failed(INIT_FAILURE, at(10));
         assert_eq!(
-            keeping.begin(kept(4, 4), 9, at(11)),
+            keeping.count_to_start(kept(4, 4), 9, at(11)),
             1,
             "the others do well"
         );
         assert_eq!(keeping.failure, None);
         keeping.on_failed(INIT_FAILURE, at(20));
-        assert_eq!(keeping.begin(kept(4, 0), 9, at(21)), 0, "none came since");
-        assert_eq!(keeping.begin(kept(3, 0), 9, at(1_020)), 1);
-        assert_eq!(keeping.begin(kept(3, 1), 9, at(1_021)), 0);
-        assert_eq!(keeping.begin(kept(4, 0), 9, at(1_022)), 5);
+        assert_eq!(
+            keeping.count_to_start(kept(4, 0), 9, at(21)),
+            0,
+            "none came since"
+        );
+        assert_eq!(keeping.count_to_start(kept(3, 0), 9, at(1_020)), 1);
+        assert_eq!(keeping.count_to_start(kept(3, 1), 9, at(1_021)), 0);
+        assert_eq!(keeping.count_to_start(kept(4, 0), 9, at(1_022)), 5);
     }
 }

@@ -13,28 +13,28 @@ const KEPT: usize = 4_096;
 /// Code that changes an object records it under the lock of the change. A reader reads the object
 /// under that lock too, so it misses no change.
 #[derive(Debug)]
-pub(crate) struct Recent<T> {
-    list: Mutex<List<T>>,
+pub(crate) struct RecentChanges<T> {
+    list: Mutex<ChangeList<T>>,
     /// The end of the list at the last read. An object that was recorded after this position need
     /// not be recorded again.
     looked: AtomicU64,
 }
 
 #[derive(Debug)]
-struct List<T> {
+struct ChangeList<T> {
     things: VecDeque<Weak<T>>,
     /// The number of objects ever recorded.
     end: u64,
 }
 
-/// The position in a [`Recent`] at which an object was last recorded. Each object has one for each
-/// list.
+/// The position in a [`RecentChanges`] at which an object was last recorded. Each object has one
+/// for each list.
 #[derive(Debug, Default)]
-pub(crate) struct Named(AtomicU64);
+pub(crate) struct ChangePosition(AtomicU64);
 
-impl<T> Default for Recent<T> {
+impl<T> Default for RecentChanges<T> {
     fn default() -> Self {
-        let list = List {
+        let list = ChangeList {
             things: VecDeque::new(),
             end: 0,
         };
@@ -45,9 +45,9 @@ impl<T> Default for Recent<T> {
     }
 }
 
-impl<T> Recent<T> {
+impl<T> RecentChanges<T> {
     /// Records that the object changed. This is cheap, except for the first change after a read.
-    pub(crate) fn note(&self, named: &Named, thing: &Weak<T>) {
+    pub(crate) fn record(&self, named: &ChangePosition, thing: &Weak<T>) {
         if named.0.load(Ordering::Relaxed) > self.looked.load(Ordering::SeqCst) {
             return;
         }
@@ -79,29 +79,29 @@ mod tests {
     use super::*;
 
     #[derive(Debug)]
-    struct Thing {
+    struct TestObject {
         number: u32,
-        named: Named,
+        named: ChangePosition,
     }
 
-    fn thing(number: u32) -> Arc<Thing> {
-        Arc::new(Thing {
+    fn thing(number: u32) -> Arc<TestObject> {
+        Arc::new(TestObject {
             number,
-            named: Named::default(),
+            named: ChangePosition::default(),
         })
     }
 
-    fn note(recent: &Recent<Thing>, thing: &Arc<Thing>) {
-        recent.note(&thing.named, &Arc::downgrade(thing));
+    fn note(recent: &RecentChanges<TestObject>, thing: &Arc<TestObject>) {
+        recent.record(&thing.named, &Arc::downgrade(thing));
     }
 
-    fn numbers(things: Option<Vec<Arc<Thing>>>) -> Option<Vec<u32>> {
+    fn numbers(things: Option<Vec<Arc<TestObject>>>) -> Option<Vec<u32>> {
         Some(things?.iter().map(|thing| thing.number).collect())
     }
 
     #[test]
     fn each_reader_gets_an_object_once_for_all_its_changes() {
-        let recent = Recent::default();
+        let recent = RecentChanges::default();
         let (one, two) = (thing(1), thing(2));
         let (mut a, mut b) = (None, None);
         note(&recent, &one);
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn a_late_reader_reads_all_objects_and_dropped_ones_are_skipped() {
-        let recent = Recent::default();
+        let recent = RecentChanges::default();
         let (one, two) = (thing(1), thing(2));
         let (mut slow, mut fast) = (None, None);
         recent.since(&mut slow);

@@ -22,23 +22,23 @@ use tracing::{Span, warn};
 use crate::logs::SandboxLog;
 use crate::metrics::{WorkerMetrics, seconds};
 use crate::pool::gates::HeldPermit;
-use crate::pool::invocation::{Delivery, Invocation};
+use crate::pool::invocation::{Invocation, RuntimeEvent};
 use crate::pool::launch::StartSlot;
-use crate::pool::memory::MemoryHold;
+use crate::pool::memory::MemoryReservation;
 use crate::pool::provisioned::INIT_FAILURE;
 use crate::pool::version::VersionPool;
-use crate::rules::extensions::shutdown::Reason as EndReason;
-use crate::rules::extensions::{PermitBack, permit_back};
+use crate::rules::extensions::shutdown::ShutdownReason as EndReason;
+use crate::rules::extensions::{PermitRelease, permit_release};
 use crate::rules::report::EndStatus;
-use crate::rules::sandbox::{Event, Outcome as Step, SandboxId, State};
-use crate::runtime_api::fault::Fault;
+use crate::rules::sandbox::{Event, SandboxId, State, TransitionAction as Step};
+use crate::runtime_api::fault::FunctionFailure;
 use crate::runtimes::Pack;
-use crate::sandbox::driver::{Processes, SandboxControl};
-pub(crate) use extensions::Post;
-pub(crate) use extensions::{NotTaken, Registering};
+use crate::sandbox::driver::{ProcessControl, SandboxControl};
+pub(crate) use extensions::PostRuntimePhase;
+pub(crate) use extensions::{ExtensionRegistration, SubscribeRejection};
 use freeze::FreezeTimer;
-pub(super) use life::{Current, Life};
-pub(crate) use response::{BodyHold, Posted, Refusal};
+pub(super) use life::{CurrentInvocation, SandboxInner};
+pub(crate) use response::{BodyPermit, PostedResult, RuntimeApiRejection};
 
 /// The minimum time that a runtime has after its response to request the next event. The value is
 /// Hearth-specific, and covers a pause of the host.
@@ -62,51 +62,51 @@ pub(crate) struct Sandbox {
     /// Whether the sandbox was created for provisioned concurrency, before any invocation needed
     /// it.
     pub(crate) is_provisioned: bool,
-    pub(crate) launched: Launched,
+    pub(crate) launched: LaunchResources,
     pub(crate) log: SandboxLog,
     pub(crate) clock: SharedClock,
     pub(crate) metrics: WorkerMetrics,
     /// The signal to the sandbox's task: an earlier deadline, or the end of the launch.
     pub(crate) wake: Notify,
     this: WeakSandbox,
-    life: Mutex<Life>,
+    life: Mutex<SandboxInner>,
 }
 
 /// The resources that a sandbox gets when it is launched.
 #[derive(Debug, Default)]
-pub(crate) struct Launched {
+pub(crate) struct LaunchResources {
     /// The time after which the sandbox starts no more invocations, because its credentials expire.
     retires_at: OnceLock<MonotonicMs>,
     /// The runtime pack of the sandbox's root. Images have none.
     pack: OnceLock<Arc<Pack>>,
     pub(crate) control: OnceLock<Box<dyn SandboxControl>>,
     /// The processes of a sandbox with external extensions.
-    pub(crate) processes: OnceLock<Box<dyn Processes>>,
+    pub(crate) processes: OnceLock<Box<dyn ProcessControl>>,
 }
 
 /// The actions to perform once the lock is released. No slow or foreign code runs under the lock.
 #[derive(Debug, Default)]
 #[must_use]
-struct Todo {
+struct DeferredActions {
     kill: Option<EndReason>,
-    pool: ForPool,
+    pool: PoolUpdates,
     quota: bool,
     cold_start_us: Option<u64>,
     lost: Option<Invocation>,
     /// An invocation rejected by a sandbox that keeps running.
     refused: Option<(Invocation, Reason)>,
-    ended: Option<(Current, Ending)>,
+    ended: Option<(CurrentInvocation, CompletionCause)>,
     /// An invocation whose response is sent now, and which completes when its extensions are done.
-    answered: Option<(Current, Ending)>,
+    answered: Option<(CurrentInvocation, CompletionCause)>,
     /// An invocation that completed after its response, and its status if that differs.
-    over: Option<(Box<Post>, Option<EndStatus>)>,
+    over: Option<(Box<PostRuntimePhase>, Option<EndStatus>)>,
     /// The permit to release.
     permit: Option<HeldPermit>,
 }
 
 /// The changes to report to the pool.
 #[derive(Debug, Default)]
-struct ForPool {
+struct PoolUpdates {
     idle: bool,
     init_failed: bool,
     remove: bool,
@@ -117,9 +117,9 @@ struct ForPool {
 
 /// The reason why an invocation ended.
 #[derive(Debug)]
-pub(super) enum Ending {
-    Posted(Posted),
-    Fault(Fault),
+pub(super) enum CompletionCause {
+    Posted(PostedResult),
+    Fault(FunctionFailure),
     TimedOut,
 }
 
@@ -129,18 +129,18 @@ impl Sandbox {
         pool: Arc<VersionPool>,
         log: SandboxLog,
         metrics: WorkerMetrics,
-        memory: MemoryHold,
+        memory: MemoryReservation,
         pending: Option<Invocation>,
         is_provisioned: bool,
     ) -> Arc<Self> {
-        let life = Life::new(memory, pending);
+        let life = SandboxInner::new(memory, pending);
         metrics.sandboxes.inc();
         Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
             id,
             pool,
             is_provisioned,
-            launched: Launched::default(),
+            launched: LaunchResources::default(),
             clock: Arc::clone(log.clock()),
             log,
             metrics,
@@ -149,7 +149,7 @@ impl Sandbox {
         })
     }
 
-    pub(super) fn life(&self) -> MutexGuard<'_, Life> {
+    pub(super) fn life(&self) -> MutexGuard<'_, SandboxInner> {
         self.life.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -176,17 +176,17 @@ impl Sandbox {
         life.times.started_us = now;
         life.times.deadline_us = Some(now + init_timeout_us);
         life.freeze = FreezeTimer::new(freeze_after_us);
-        self.say_init_began(&life);
+        self.log_init_start(&life);
         step.outcome == Step::Nothing
     }
 
     /// Handles `GET /next`. The receiver gets the event when one arrives.
-    pub(crate) fn on_next(&self) -> Result<oneshot::Receiver<Delivery>, Refusal> {
+    pub(crate) fn on_next(&self) -> Result<oneshot::Receiver<RuntimeEvent>, RuntimeApiRejection> {
         let now = self.clock.monotonic_us();
-        let mut todo = Todo::default();
+        let mut todo = DeferredActions::default();
         let mut life = self.life();
         let (waiting, receiver) = oneshot::channel();
-        if let Some(delivery) = self.event_again(&life, now) {
+        if let Some(delivery) = self.redeliver_event(&life, now) {
             // This cannot fail, because the receiver exists here.
             let _ = waiting.send(delivery);
             return Ok(receiver);
@@ -194,7 +194,7 @@ impl Sandbox {
         let step = life
             .state
             .on(Event::NextCalled)
-            .map_err(|_| Refusal::InvalidState)?;
+            .map_err(|_| RuntimeApiRejection::InvalidState)?;
         life.requests.waiting = Some(waiting);
         if step.outcome != Step::Ready {
             life.state = step.next;
@@ -207,7 +207,7 @@ impl Sandbox {
     }
 
     /// Changes the state to Idle: the runtime and all extensions wait for an event.
-    fn on_ready(&self, life: &mut Life, now: u64, todo: &mut Todo) {
+    fn on_ready(&self, life: &mut SandboxInner, now: u64, todo: &mut DeferredActions) {
         let before = life.state;
         // An init phase that ran within an invocation is a part of that invocation.
         let is_within = before == State::Starting && life.requests.pending.is_some();
@@ -231,7 +231,7 @@ impl Sandbox {
             self.wake.notify_one();
             todo.pool.idle = true;
             let phase = self.init_phase(life);
-            self.report_init_over(life, init_us, phase, &EndStatus::Success);
+            self.report_init_done(life, init_us, phase, &EndStatus::Success);
         } else if let Some(ext) = &mut life.ext {
             todo.over = ext.post.take().map(|post| (post, None));
             todo.pool.idle = true;
@@ -242,7 +242,7 @@ impl Sandbox {
         }
         if let Some(invocation) = life.take_first() {
             todo.pool.idle = false;
-            self.deliver(life, invocation, (taken_us, now), todo);
+            self.deliver(life, invocation, taken_us, now, todo);
         }
         if life.state == State::Idle {
             self.freeze_soon(life, now);
@@ -251,12 +251,12 @@ impl Sandbox {
 
     /// Assigns the sandbox to an invocation. Returns the invocation if the sandbox has exited.
     pub(crate) fn bind(&self, invocation: Invocation) -> Result<(), Box<Invocation>> {
-        let mut todo = Todo::default();
+        let mut todo = DeferredActions::default();
         let mut life = self.life();
         match life.state {
             State::Idle => {
                 let now = self.clock.monotonic_us();
-                self.deliver(&mut life, invocation, (now, now), &mut todo);
+                self.deliver(&mut life, invocation, now, now, &mut todo);
             }
             // The runtime is about to call `GET /next` again.
             State::Finishing if life.requests.pending.is_none() => {
@@ -280,10 +280,11 @@ impl Sandbox {
     /// not start any more, the sandbox stays idle.
     fn deliver(
         &self,
-        life: &mut Life,
+        life: &mut SandboxInner,
         invocation: Invocation,
-        (taken_us, now): (u64, u64),
-        todo: &mut Todo,
+        taken_us: u64,
+        now: u64,
+        todo: &mut DeferredActions,
     ) {
         let permit = invocation.permit.as_ref();
         if permit.is_some_and(|permit| !permit.may_begin(taken_us)) {
@@ -300,7 +301,7 @@ impl Sandbox {
         }
         let version = invocation.version.version.to_string();
         self.log
-            .say_start(&invocation.request_id, &version, &invocation.trace_id);
+            .write_start(&invocation.request_id, &version, &invocation.trace_id);
         if life.ext.is_some() {
             self.send_invoke(life, &delivery, &version);
         }
@@ -322,28 +323,35 @@ impl Sandbox {
         if life.times.armed_us.is_none_or(|armed| armed > deadline) {
             self.wake.notify_one();
         }
-        life.requests.current = Some(Current {
+        life.requests.current = Some(CurrentInvocation {
             invocation,
             taken_us,
         });
     }
 
     /// Handles `POST /invocation/{id}/response` or `/error`.
-    pub(crate) fn on_posted(&self, request_id: &str, posted: Posted) -> Result<(), Refusal> {
+    pub(crate) fn on_posted(
+        &self,
+        request_id: &str,
+        posted: PostedResult,
+    ) -> Result<(), RuntimeApiRejection> {
         let now = self.clock.monotonic_us();
-        let mut todo = Todo::default();
+        let mut todo = DeferredActions::default();
         let mut life = self.life();
         let event = match posted {
-            Posted::Response(_) | Posted::Streamed(_) | Posted::TooLarge(_) => Event::Response,
-            Posted::Error(_) => Event::Error,
+            PostedResult::Response(_) | PostedResult::Streamed(_) | PostedResult::TooLarge(_) => {
+                Event::Response
+            }
+            PostedResult::Error(_) => Event::Error,
         };
-        let is_current = |current: &mut Current| current.invocation.request_id == request_id;
+        let is_current =
+            |current: &mut CurrentInvocation| current.invocation.request_id == request_id;
         let Some(mut current) = life.requests.current.take_if(is_current) else {
-            return Err(life.not_awaited(request_id));
+            return Err(life.unexpected_response_rejection(request_id));
         };
         let Ok(transition) = life.state.on(event) else {
             life.requests.current = Some(current);
-            return Err(Refusal::InvalidState);
+            return Err(RuntimeApiRejection::InvalidState);
         };
         life.state = transition.next;
         life.requests
@@ -360,23 +368,23 @@ impl Sandbox {
             self.wake.notify_one();
         }
         if life.ext.is_some() {
-            Self::on_answered(&mut life, current, posted, now, &mut todo);
+            Self::on_responded(&mut life, current, posted, now, &mut todo);
         } else {
-            let is_slow = life.finishing.on_answered(now);
-            life.requests.at_work = match permit_back(None, life.is_streaming() || is_slow) {
-                PermitBack::WithAnswer => None,
-                PermitBack::WhenReady => current.invocation.permit.take(),
+            let is_slow = life.finishing.on_responded(now);
+            life.requests.at_work = match permit_release(None, life.is_streaming() || is_slow) {
+                PermitRelease::WithResponse => None,
+                PermitRelease::WhenReady => current.invocation.permit.take(),
             };
             todo.pool.idle = life.requests.at_work.is_none();
-            self.log.end_begins();
-            todo.ended = Some((current, Ending::Posted(posted)));
+            self.log.begin_end_lines();
+            todo.ended = Some((current, CompletionCause::Posted(posted)));
         }
         drop(life);
         self.perform(todo);
         Ok(())
     }
 
-    fn perform(&self, mut todo: Todo) {
+    fn perform(&self, mut todo: DeferredActions) {
         // The response did not report the sandbox as free, because the runtime or extensions were
         // still working.
         let is_late = todo.permit.is_some() || todo.over.is_some();
@@ -391,12 +399,12 @@ impl Sandbox {
             if let Some((current, ending)) = todo.ended.take() {
                 self.finish(current, ending);
             }
-            self.end(reason);
+            self.terminate(reason);
             self.wake.notify_one();
         }
         if todo.pool.failed_idle {
             self.pool
-                .with_keeping(|_, keeping, now| keeping.on_failed(INIT_FAILURE, now));
+                .with_provisioning_state(|_, keeping, now| keeping.on_failed(INIT_FAILURE, now));
         }
         if let Some(took_us) = todo.cold_start_us {
             self.pool.on_cold_start(took_us);
@@ -414,7 +422,7 @@ impl Sandbox {
             self.pool.on_idle(self.id);
         }
         if let Some((invocation, reason)) = todo.refused {
-            self.refuse(invocation, reason);
+            self.reject(invocation, reason);
         }
         if let Some(invocation) = todo.lost {
             // After a failed init phase, the invocation goes to the next free sandbox.
@@ -423,13 +431,13 @@ impl Sandbox {
             } else {
                 Reason::SandboxDied
             };
-            self.refuse(invocation, reason);
+            self.reject(invocation, reason);
         }
         if let Some((current, ending)) = todo.ended {
             self.finish(current, ending);
         }
         if let Some((current, ending)) = todo.answered {
-            self.answer_early(current, ending);
+            self.respond_early(current, ending);
         }
         // This comes last, because no request waits for it. A terminating sandbox has been given a
         // different CPU share.

@@ -15,19 +15,19 @@ use hearth_node::clock::Clock as _;
 use pb::worker_frame::Frame;
 use tracing::Span;
 
-use super::invocation::Reply;
-use super::sandbox::{Posted, Registering};
+use super::invocation::Responder;
+use super::sandbox::{ExtensionRegistration, PostedResult};
 use super::*;
 use crate::invoke::outbox::{Outbox, OutboxStream};
-use crate::rules::pool::KeptCounts;
-use crate::runtime_api::fault::Fault;
+use crate::rules::pool::ProvisionedCounts;
+use crate::runtime_api::fault::FunctionFailure;
 use crate::sandbox::driver::{ExitReport, SandboxControl};
 use crate::telemetry::tests::{subscription, taken};
 use crate::test_support::{self, fake_runtimes};
-use crate::worker::tests::{Later, lone_worker, lone_worker_at};
+use crate::worker::tests::{OffsetClock, lone_worker, lone_worker_at};
 
 /// Returns a sandbox that is being created, for `pending` if there is one.
-pub(super) fn made(
+pub(super) fn new_sandbox(
     engine: &Engine,
     key: &VersionKey,
     pending: Option<Invocation>,
@@ -36,7 +36,7 @@ pub(super) fn made(
     let runnable = engine.sources.catalog.find(key).unwrap();
     let pool = engine.find_or_make_pool(key, &runnable);
     let (version, config) = (Arc::clone(&pool.log), &pool.version.config);
-    let log = engine.logs.of_sandbox(version, key, config, "instance");
+    let log = engine.logs.sandbox_log(version, key, config, "instance");
     let id = SandboxId(engine.starts.next_id.fetch_add(1, Ordering::Relaxed));
     let memory = engine.shared.memory.reserve(128).unwrap();
     let metrics = engine.metrics.clone();
@@ -55,7 +55,7 @@ pub(super) fn made(
 
 /// Returns a sandbox that is being created and was reported as free.
 fn launching(engine: &Engine, key: &VersionKey) -> Arc<Sandbox> {
-    let sandbox = made(engine, key, None, false);
+    let sandbox = new_sandbox(engine, key, None, false);
     sandbox.pool.on_program_started(sandbox.id, 0);
     sandbox
 }
@@ -85,7 +85,7 @@ fn invocation(
         payload: Bytes::new(),
         log_tail: false,
         permit,
-        reply: Reply {
+        reply: Responder {
             outbox: Arc::clone(outbox),
             id,
             received: outbox.received(key),
@@ -108,12 +108,12 @@ fn invoke_with(
 ) {
     let invocation = invocation(permit, &pool.key, outbox, id);
     let taken = pool.take(false);
-    assert!(matches!(taken, Taken::Warm(_)));
+    assert!(matches!(taken, AcquiredSandbox::Warm(_)));
     engine.run(pool, taken, invocation);
 }
 
 #[tokio::test]
-async fn an_invocation_for_a_starting_sandbox_is_served_or_refused() {
+async fn an_invocation_for_a_starting_sandbox_is_served_or_rejected() {
     let (worker, key, _dir) = lone_worker().await;
     let (engine, outbox) = (&worker.engine, Arc::new(Outbox::default()));
     let free_mib = engine.shared.memory.free_mib();
@@ -126,11 +126,11 @@ async fn an_invocation_for_a_starting_sandbox_is_served_or_refused() {
     let sandbox = launching(engine, &key);
     invoke(engine, &sandbox.pool, &outbox, 2);
     spawn(engine, &sandbox);
-    let fault = Fault::InvalidEntrypoint("no such program".to_owned());
-    sandbox.on_init_fault(fault).unwrap();
+    let fault = FunctionFailure::InvalidEntrypoint("no such program".to_owned());
+    sandbox.on_init_error(fault).unwrap();
     assert!(!outbox.cancel(2), "it is sent back to the queue");
     sandbox.on_start_failed();
-    let Taken::InitError(failed) = sandbox.pool.take(false) else {
+    let AcquiredSandbox::InitError(failed) = sandbox.pool.take(false) else {
         panic!("whoever comes next runs the init again");
     };
     failed.stop();
@@ -148,10 +148,10 @@ async fn an_invocation_for_a_starting_sandbox_is_served_or_refused() {
 
 /// A control handle that records the calls for a sandbox.
 #[derive(Debug)]
-struct Noting(Arc<Mutex<Vec<&'static str>>>);
+struct RecordingControl(Arc<Mutex<Vec<&'static str>>>);
 
 #[async_trait]
-impl SandboxControl for Noting {
+impl SandboxControl for RecordingControl {
     async fn wait(&self) -> ExitReport {
         std::future::pending().await
     }
@@ -186,20 +186,20 @@ async fn telemetry_of_a_failed_init_is_complete_before_the_end() {
     let (worker, key, _dir) = lone_worker().await;
     let (engine, outbox) = (&worker.engine, Arc::new(Outbox::default()));
     let pending = invocation(None, &key, &outbox, 1);
-    let sandbox = made(engine, &key, Some(pending), false);
+    let sandbox = new_sandbox(engine, &key, Some(pending), false);
     let notes = Arc::new(Mutex::new(Vec::new()));
-    let control = Noting(Arc::clone(&notes));
+    let control = RecordingControl(Arc::clone(&notes));
     sandbox.launched.control.set(Box::new(control)).unwrap();
     spawn(engine, &sandbox);
-    let extension = Registering {
+    let extension = ExtensionRegistration {
         name: "e",
         events: &[],
         identifier: "id".to_owned(),
     };
     sandbox.register(extension).unwrap();
     sandbox.subscribe("e", subscription(r#"["platform"]"#));
-    let fault = Fault::InvalidEntrypoint("no such program".to_owned());
-    sandbox.on_init_fault(fault).unwrap();
+    let fault = FunctionFailure::InvalidEntrypoint("no such program".to_owned());
+    sandbox.on_init_error(fault).unwrap();
     let noted = ["reported", "quota raised", "ended"];
     assert_eq!(*notes.lock().unwrap(), noted);
     let events = taken(sandbox.log.hub().unwrap());
@@ -215,9 +215,9 @@ async fn telemetry_of_a_failed_init_is_complete_before_the_end() {
 async fn a_free_sandbox_with_extensions_is_reported_at_once() {
     let (worker, key, _dir) = lone_worker().await;
     let (engine, outbox) = (&worker.engine, Arc::new(Outbox::default()));
-    let sandbox = made(engine, &key, None, false);
+    let sandbox = new_sandbox(engine, &key, None, false);
     spawn(engine, &sandbox);
-    let extension = Registering {
+    let extension = ExtensionRegistration {
         name: "e",
         events: &[],
         identifier: "id".to_owned(),
@@ -226,24 +226,24 @@ async fn a_free_sandbox_with_extensions_is_reported_at_once() {
     let _waiting = sandbox.on_extension_next("id").unwrap();
     let _first = sandbox.on_next().unwrap();
     invoke(engine, &sandbox.pool, &outbox, 1);
-    let answer = Posted::Response(Bytes::new());
-    sandbox.on_posted("r1", answer).unwrap();
-    assert_eq!(sandbox.pool.free(), 0, "the answer says so");
+    let response = PostedResult::Response(Bytes::new());
+    sandbox.on_posted("r1", response).unwrap();
+    assert_eq!(sandbox.pool.free_count(), 0, "the answer says so");
     let mut changes = engine.shared.changes.reader();
     changes.read();
     let _second = sandbox.on_next().unwrap();
-    assert_eq!(sandbox.pool.free(), 1);
-    assert_eq!(changes.hurried().now_or_never(), Some(()));
+    assert_eq!(sandbox.pool.free_count(), 1);
+    assert_eq!(changes.urgent_change().now_or_never(), Some(()));
 }
 
 #[tokio::test]
-async fn a_runtime_that_works_on_after_its_answer_gets_no_event() {
-    let clock = Arc::new(Later::default());
+async fn a_runtime_that_works_on_after_its_response_gets_no_event() {
+    let clock = Arc::new(OffsetClock::default());
     let (worker, key, _dir) = lone_worker_at(clock.clone()).await;
     let (engine, outbox) = (&worker.engine, Arc::new(Outbox::default()));
     let unreserved = PoolKey::unreserved(&key.account);
     let permit = || engine.gates.try_acquire(&unreserved);
-    let answer = || Posted::Response(Bytes::new());
+    let response = || PostedResult::Response(Bytes::new());
     let sandbox = launching(engine, &key);
     let pool = &sandbox.pool;
     spawn(engine, &sandbox);
@@ -251,30 +251,30 @@ async fn a_runtime_that_works_on_after_its_answer_gets_no_event() {
     let mut event = sandbox.on_next().unwrap();
     invoke_with(permit().ok(), engine, pool, &outbox, 1);
     assert_eq!(event.try_recv().unwrap().request_id, "r1");
-    sandbox.on_posted("r1", answer()).unwrap();
+    sandbox.on_posted("r1", response()).unwrap();
     invoke_with(permit().ok(), engine, pool, &outbox, 2);
     clock.advance_ms(100);
     sandbox.on_alarm();
     assert!(!outbox.cancel(2), "it is refused");
-    assert_eq!(permit().unwrap_err(), NoPermit::Full, "one is at work");
-    assert_eq!(pool.free(), 0);
-    assert!(!engine.is_calm(), "a worker that drains waits for it");
+    assert_eq!(permit().unwrap_err(), AcquireError::Full, "one is at work");
+    assert_eq!(pool.free_count(), 0);
+    assert!(!engine.is_idle(), "a worker that drains waits for it");
 
     let mut event = sandbox.on_next().unwrap();
-    assert_eq!(pool.free(), 1);
-    assert!(engine.is_calm());
+    assert_eq!(pool.free_count(), 1);
+    assert!(engine.is_idle());
     invoke_with(permit().ok(), engine, pool, &outbox, 3);
     assert_eq!(event.try_recv().unwrap().request_id, "r3");
-    sandbox.on_posted("r3", answer()).unwrap();
-    assert_eq!(pool.free(), 0, "it is expected to work on again");
+    sandbox.on_posted("r3", response()).unwrap();
+    assert_eq!(pool.free_count(), 0, "it is expected to work on again");
     let _event = sandbox.on_next().unwrap();
-    assert_eq!(pool.free(), 1);
+    assert_eq!(pool.free_count(), 1);
     assert!(permit().is_ok());
 }
 
 #[tokio::test]
 async fn no_invocation_of_an_exact_pool_begins_after_its_lease() {
-    let clock = Arc::new(Later::default());
+    let clock = Arc::new(OffsetClock::default());
     let (worker, key, _dir) = lone_worker_at(clock.clone()).await;
     let (engine, outbox) = (&worker.engine, Arc::new(Outbox::default()));
     let reserved = PoolKey {
@@ -299,12 +299,12 @@ async fn no_invocation_of_an_exact_pool_begins_after_its_lease() {
     clock.advance_ms(WORKER_LEASE_MS);
     let mut event = sandbox.on_next().unwrap();
     assert!(event.try_recv().is_err(), "the function does not get it");
-    assert_eq!(sandbox.pool.free(), 1);
+    assert_eq!(sandbox.pool.free_count(), 1);
     let said = OutboxStream(outbox).next().await.unwrap().unwrap();
-    let Some(Frame::Refused(refused)) = said.frame else {
+    let Some(Frame::Refused(rejected)) = said.frame else {
         panic!("it is refused");
     };
-    assert_eq!(refused.reason(), Reason::Fenced);
+    assert_eq!(rejected.reason(), Reason::Fenced);
 }
 
 /// First the controllers lack the key for the variables, and later they have it.
@@ -326,8 +326,8 @@ async fn a_version_runs_once_its_variables_can_be_opened() {
     engine.sources.catalog.put(&function(version.clone()));
     let mut refusals = engine.starts.refusals.subscribe();
     engine.start(&key, 1, "").unwrap();
-    let refused = refusals.recv().await.unwrap();
-    assert_eq!(refused.detail, ENVIRONMENT_IS_SEALED);
+    let rejected = refusals.recv().await.unwrap();
+    assert_eq!(rejected.detail, ENVIRONMENT_IS_SEALED);
 
     version.config.sealed_environment = None;
     engine.sources.catalog.put(&function(version));
@@ -336,7 +336,7 @@ async fn a_version_runs_once_its_variables_can_be_opened() {
     engine.start(&key, 1, "").unwrap();
     let pool = engine.find_pool(&key).unwrap();
     let served = async {
-        while pool.free() == 0 {
+        while pool.free_count() == 0 {
             changes.changed().await;
             changes.read();
         }
@@ -347,25 +347,25 @@ async fn a_version_runs_once_its_variables_can_be_opened() {
 
 #[tokio::test]
 async fn an_idle_sandbox_ends_when_its_runtime_pack_was_replaced() {
-    let clock = Arc::new(Later::default());
+    let clock = Arc::new(OffsetClock::default());
     let (worker, key, dir) = lone_worker_at(clock.clone()).await;
     let engine = &worker.engine;
     let mut changes = engine.shared.changes.reader();
     engine.start(&key, 1, "").unwrap();
     let pool = engine.find_pool(&key).unwrap();
     changes.read();
-    while pool.free() == 0 {
+    while pool.free_count() == 0 {
         changes.changed().await;
         changes.read();
     }
     clock.advance_ms(2_000);
     engine.sweep();
-    assert_eq!(pool.free(), 1, "it is not idle for long");
+    assert_eq!(pool.free_count(), 1, "it is not idle for long");
 
     let packs = dir.path().join("runtimes");
     std::fs::rename(packs.join("fake"), dir.path().join("old")).unwrap();
     fake_runtimes(&packs);
-    engine.sources.runtimes.look_again();
+    engine.sources.runtimes.rescan();
     // The first sandbox of a worker terminates a second after that.
     clock.advance_ms(2_000);
     let ended = async {
@@ -382,7 +382,7 @@ async fn an_idle_sandbox_ends_when_its_runtime_pack_was_replaced() {
 
 #[tokio::test]
 async fn an_idle_sandbox_yields_only_to_provisioned_concurrency() {
-    let clock = Arc::new(Later::default());
+    let clock = Arc::new(OffsetClock::default());
     let (worker, key, _dir) = lone_worker_at(clock.clone()).await;
     let engine = &worker.engine;
     let sandbox = launching(engine, &key);
@@ -396,11 +396,11 @@ async fn an_idle_sandbox_yields_only_to_provisioned_concurrency() {
         .reserve(engine.shared.memory.free_mib())
         .unwrap();
 
-    assert!(engine.reserve(pool, GivingWay::OtherVersions).is_none());
-    assert_eq!(pool.free(), 1);
+    assert!(engine.reserve(pool, EvictionScope::OtherVersions).is_none());
+    assert_eq!(pool.free_count(), 1);
     engine.keep(pool, 1);
-    assert_eq!(pool.free(), 0);
+    assert_eq!(pool.free_count(), 0);
     let (ready, starting) = (0, 1);
-    let kept = pool.with_keeping(|kept, _, _| kept);
-    assert_eq!(kept, KeptCounts { ready, starting });
+    let kept = pool.with_provisioning_state(|kept, _, _| kept);
+    assert_eq!(kept, ProvisionedCounts { ready, starting });
 }

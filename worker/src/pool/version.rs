@@ -11,12 +11,14 @@ use hearth_core::limits::MEMORY_PER_VCPU_MIB;
 use sha2::{Digest as _, Sha256};
 
 use crate::logs::VersionLog;
-use crate::pool::Shared;
-use crate::pool::history::History;
-use crate::pool::provisioned::{INIT_FAILURE, Keeping, NOT_STARTED};
-use crate::pool::recent::Named;
+use crate::pool::SharedPoolState;
+use crate::pool::history::InvocationHistory;
+use crate::pool::provisioned::{INIT_FAILURE, NOT_STARTED, ProvisioningState};
+use crate::pool::recent::ChangePosition;
 use crate::pool::sandbox::Sandbox;
-use crate::rules::pool::{Evictable, KeptCounts, PoolCounts, Take, WarmPool, is_soon_idle};
+use crate::rules::pool::{
+    EvictionCandidate, PoolCounts, ProvisionedCounts, SandboxChoice, WarmPool, is_soon_idle,
+};
 use crate::rules::sandbox::SandboxId;
 use crate::rules::telemetry::runtime::RuntimeVersion;
 
@@ -32,10 +34,10 @@ pub(crate) struct VersionPool {
     pub(crate) runtime: Option<RuntimeVersion>,
     pub(crate) log: Arc<VersionLog>,
     made_at: MonotonicMs,
-    pub(super) shared: Shared,
-    named: Named,
+    pub(super) shared: SharedPoolState,
+    named: ChangePosition,
     this: Weak<Self>,
-    /// The idle memory of this version, as counted in [`Memory`], in MB.
+    /// The idle memory of this version, as counted in [`MemoryBudget`], in MB.
     counted_mib: AtomicU64,
     /// The number of sandboxes started so far, for load reports.
     begun: AtomicU64,
@@ -47,14 +49,14 @@ pub(crate) struct VersionPool {
 #[derive(Debug, Default)]
 struct Inner {
     warm: WarmPool,
-    keeping: Keeping,
-    history: History,
+    keeping: ProvisioningState,
+    history: InvocationHistory,
     sandboxes: HashMap<SandboxId, Arc<Sandbox>>,
 }
 
 /// The sandbox that the pool assigns to an invocation.
 #[derive(Debug)]
-pub(crate) enum Taken {
+pub(crate) enum AcquiredSandbox {
     /// A sandbox to bind to.
     Warm(Arc<Sandbox>),
     /// A sandbox with a failed init phase. It has left the pool.
@@ -68,7 +70,7 @@ impl VersionPool {
         key: VersionKey,
         version: Arc<FunctionVersion>,
         region: &str,
-        shared: Shared,
+        shared: SharedPoolState,
     ) -> Arc<Self> {
         Arc::new_cyclic(|this| Self {
             log: Arc::new(VersionLog::new(key.to_string())),
@@ -77,7 +79,7 @@ impl VersionPool {
             version,
             made_at: MonotonicMs(shared.clock.monotonic_ms()),
             shared,
-            named: Named::default(),
+            named: ChangePosition::default(),
             this: Weak::clone(this),
             counted_mib: AtomicU64::new(0),
             begun: AtomicU64::new(0),
@@ -92,7 +94,7 @@ impl VersionPool {
 
     /// Records a change, under the lock that the change was made under.
     fn touch(&self, _inner: &Inner) {
-        self.shared.changes.versions.note(&self.named, &self.this);
+        self.shared.changes.versions.record(&self.named, &self.this);
         self.shared.changes.next();
     }
 
@@ -131,7 +133,7 @@ impl VersionPool {
     }
 
     /// Returns the number of sandboxes started so far.
-    pub(crate) fn begun(&self) -> u64 {
+    pub(crate) fn started_count(&self) -> u64 {
         self.begun.load(Ordering::Relaxed)
     }
 
@@ -182,7 +184,7 @@ impl VersionPool {
 
     /// Puts back a sandbox that its invocation does not need. Its init phase may have failed in the
     /// meantime.
-    pub(super) fn on_given_back(&self, id: SandboxId) {
+    pub(super) fn on_released(&self, id: SandboxId) {
         let inner = self.inner();
         if inner.warm.is_busy(id) {
             self.fall_idle(id, inner);
@@ -263,13 +265,15 @@ impl VersionPool {
 
     /// Takes a free sandbox for an invocation. `provisioned` says whether the invocation has a
     /// provisioned concurrency permit.
-    pub(crate) fn take(&self, provisioned: bool) -> Taken {
+    pub(crate) fn take(&self, provisioned: bool) -> AcquiredSandbox {
         let now = self.now();
         let mut inner = self.inner();
         let taken = match inner.warm.take(provisioned) {
-            Take::Warm(id) => inner.sandboxes.get(&id).cloned().map(Taken::Warm),
-            Take::InitError(id) => inner.sandboxes.remove(&id).map(Taken::InitError),
-            Take::Nothing => None,
+            SandboxChoice::Warm(id) => inner.sandboxes.get(&id).cloned().map(AcquiredSandbox::Warm),
+            SandboxChoice::InitError(id) => {
+                inner.sandboxes.remove(&id).map(AcquiredSandbox::InitError)
+            }
+            SandboxChoice::Nothing => None,
         };
         if taken.is_some() {
             let busy = inner.warm.counts().busy;
@@ -278,15 +282,15 @@ impl VersionPool {
             self.touch(&inner);
         }
         drop(inner);
-        taken.unwrap_or(Taken::Nothing)
+        taken.unwrap_or(AcquiredSandbox::Nothing)
     }
 
     /// Returns the number of free sandboxes, including those kept for their init error.
-    pub(crate) fn free(&self) -> u32 {
+    pub(crate) fn free_count(&self) -> u32 {
         free(&self.inner().warm)
     }
 
-    /// Returns the counts for load reports. `idle` is the value of [`VersionPool::free`].
+    /// Returns the counts for load reports. `idle` is the value of [`VersionPool::free_count`].
     pub(crate) fn counts(&self) -> PoolCounts {
         let inner = self.inner();
         PoolCounts {
@@ -308,7 +312,7 @@ impl VersionPool {
     /// Returns the sandboxes that can be stopped to free their memory. A sandbox that has just
     /// become free is not among them, because it is likely to be taken again immediately. A sandbox
     /// kept for its init error holds no memory once its process has exited.
-    pub(crate) fn evictable(&self) -> Vec<Evictable> {
+    pub(crate) fn evictable(&self) -> Vec<EvictionCandidate> {
         let now = self.now();
         let inner = self.inner();
         let wanted = inner.history.wanted_idle(inner.warm.counts().busy);
@@ -324,7 +328,7 @@ impl VersionPool {
             }
             let is_beyond = idle - place > wanted;
             let worth = inner.history.worth(reuse, is_beyond, age, memory_mib);
-            candidates.push(Evictable {
+            candidates.push(EvictionCandidate {
                 id,
                 idle_since,
                 memory_mib,
@@ -338,7 +342,7 @@ impl VersionPool {
     pub(crate) fn count_idle_memory(&self) {
         let inner = self.inner();
         let idle = inner.warm.counts().idle;
-        let idle = if inner.warm.kept() == KeptCounts::default() {
+        let idle = if inner.warm.kept() == ProvisionedCounts::default() {
             idle
         } else {
             u32::try_from(inner.warm.evictable().count()).map_or(idle, |n| n.min(idle))
@@ -349,9 +353,9 @@ impl VersionPool {
     }
 
     /// Runs `f` on the state of the sandboxes kept for provisioned concurrency.
-    pub(super) fn with_keeping<T>(
+    pub(super) fn with_provisioning_state<T>(
         &self,
-        f: impl FnOnce(KeptCounts, &mut Keeping, MonotonicMs) -> T,
+        f: impl FnOnce(ProvisionedCounts, &mut ProvisioningState, MonotonicMs) -> T,
     ) -> T {
         let now = self.now();
         let mut inner = self.inner();

@@ -7,11 +7,11 @@ use std::collections::{BTreeSet, VecDeque};
 use hearth_core::ids::MonotonicMs;
 
 use crate::rules::sandbox::SandboxId;
-use crate::rules::scaling::Keep;
+use crate::rules::scaling::RetentionPolicy;
 
 /// The sandbox for an invocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Take {
+pub(crate) enum SandboxChoice {
     /// A warm sandbox, now busy.
     Warm(SandboxId),
     /// A sandbox with a failed init phase. The invocation runs that phase again in another sandbox.
@@ -34,7 +34,7 @@ pub(crate) struct PoolCounts {
 
 /// The counts of sandboxes that a worker keeps for a version's provisioned concurrency.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct KeptCounts {
+pub(crate) struct ProvisionedCounts {
     /// Sandboxes that have completed their init phase.
     pub(crate) ready: u32,
     /// Sandboxes that are being created or in their init phase.
@@ -53,7 +53,7 @@ const RETIRING_MS: u64 = 100 * 60_000;
 /// lifetime of the resources that it got at startup; `chance` is a random number. If little time is
 /// left, the controllers have been unavailable for a long time and cannot provide newer ones. The
 /// sandbox then continues past their expiry, as a replacement would have even less time.
-pub(crate) fn retirement(now: MonotonicMs, left_ms: u64, chance: u64) -> MonotonicMs {
+pub(crate) fn retirement_time(now: MonotonicMs, left_ms: u64, chance: u64) -> MonotonicMs {
     if left_ms < 2 * LAST_MS {
         return now.plus(left_ms.saturating_add(LAST_MS));
     }
@@ -138,10 +138,10 @@ impl WarmPool {
     }
 
     /// Returns the counts of provisioned sandboxes.
-    pub(crate) fn kept(&self) -> KeptCounts {
+    pub(crate) fn kept(&self) -> ProvisionedCounts {
         let starting = self.kept.intersection(&self.starting).count();
         let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
-        KeptCounts {
+        ProvisionedCounts {
             ready: count(self.kept.len() - starting),
             starting: count(starting),
         }
@@ -194,7 +194,7 @@ impl WarmPool {
     /// oldest init error comes next, and then a sandbox that will soon be ready. An invocation with
     /// a provisioned concurrency permit gets a kept sandbox if possible. Any other invocation
     /// avoids kept sandboxes if possible.
-    pub(crate) fn take(&mut self, provisioned: bool) -> Take {
+    pub(crate) fn take(&mut self, provisioned: bool) -> SandboxChoice {
         let preferred = self.idle.iter().rposition(|(_, id)| {
             // Without kept sandboxes no search is needed.
             self.kept.is_empty() || self.kept.contains(id) == provisioned
@@ -205,20 +205,20 @@ impl WarmPool {
         };
         if let Some((_, id)) = warm {
             self.busy.insert(id);
-            Take::Warm(id)
+            SandboxChoice::Warm(id)
         } else if let Some((_, id)) = self.failed.pop_front() {
-            Take::InitError(id)
+            SandboxChoice::InitError(id)
         } else if let Some(id) = self.soon.pop_first() {
             self.busy.insert(id);
-            Take::Warm(id)
+            SandboxChoice::Warm(id)
         } else {
-            Take::Nothing
+            SandboxChoice::Nothing
         }
     }
 
     /// Removes the sandboxes that are not worth keeping any more, the oldest first. Sandboxes with
     /// an init error are never wanted as idle ones.
-    pub(crate) fn expire(&mut self, now: MonotonicMs, keep: Keep) -> Vec<SandboxId> {
+    pub(crate) fn expire(&mut self, now: MonotonicMs, keep: RetentionPolicy) -> Vec<SandboxId> {
         let mut expired = Vec::new();
         let kept = &self.kept;
         let wanted = usize::try_from(keep.wanted_idle).unwrap_or(usize::MAX);
@@ -265,7 +265,7 @@ impl WarmPool {
 
 /// An idle sandbox of any version, as a candidate for eviction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Evictable {
+pub(crate) struct EvictionCandidate {
     /// The sandbox.
     pub(crate) id: SandboxId,
     /// The time when the sandbox became idle.
@@ -280,11 +280,11 @@ pub(crate) struct Evictable {
 /// with the lowest worth come first, and of equal ones the longest idle. Returns `None` when all of
 /// them together are not enough; then no sandbox should be stopped.
 pub(crate) fn plan_eviction(
-    candidates: &[Evictable],
+    candidates: &[EvictionCandidate],
     free_mib: u64,
     needed_mib: u64,
 ) -> Option<Vec<SandboxId>> {
-    let mut least_first: Vec<&Evictable> = candidates.iter().collect();
+    let mut least_first: Vec<&EvictionCandidate> = candidates.iter().collect();
     least_first.sort_by_key(|c| (c.worth, c.idle_since, c.id));
     let mut free = free_mib;
     let mut evicted = Vec::new();
@@ -307,8 +307,8 @@ mod tests {
         SandboxId(n)
     }
 
-    const fn keep(wanted_idle: u32, idle_ms: u64) -> Keep {
-        Keep {
+    const fn keep(wanted_idle: u32, idle_ms: u64) -> RetentionPolicy {
+        RetentionPolicy {
             wanted_idle,
             idle_ms,
             idle_limit_ms: 1_000,
@@ -317,7 +317,8 @@ mod tests {
 
     #[test]
     fn retirement_leaves_time_for_a_last_invocation_and_is_spread() {
-        let at = |hours: u64, chance| retirement(MonotonicMs(5), hours * 3_600_000, chance).0 - 5;
+        let at =
+            |hours: u64, chance| retirement_time(MonotonicMs(5), hours * 3_600_000, chance).0 - 5;
         assert_eq!(at(6, 0), 6 * 3_600_000 - LAST_MS);
         assert_eq!(
             at(6, RETIRING_MS - 1),
@@ -325,10 +326,10 @@ mod tests {
         );
         assert!(at(1, u64::MAX) >= (3_600_000 - LAST_MS) / 2);
         for left_ms in [0, 1, LAST_MS, 2 * LAST_MS - 1] {
-            let at = retirement(MonotonicMs(5), left_ms, 7).0 - 5;
+            let at = retirement_time(MonotonicMs(5), left_ms, 7).0 - 5;
             assert_eq!(at, left_ms + LAST_MS, "no sandbox retires before it served");
         }
-        assert!(retirement(MonotonicMs(5), 2 * LAST_MS, u64::MAX).0 >= 5 + LAST_MS / 2);
+        assert!(retirement_time(MonotonicMs(5), 2 * LAST_MS, u64::MAX).0 >= 5 + LAST_MS / 2);
     }
 
     #[test]
@@ -346,12 +347,12 @@ mod tests {
             busy: 0,
         };
         assert_eq!(pool.counts(), counts);
-        assert_eq!(pool.take(false), Take::Warm(id(2)));
+        assert_eq!(pool.take(false), SandboxChoice::Warm(id(2)));
         pool.on_idle(id(2), MonotonicMs(40));
-        assert_eq!(pool.take(false), Take::Warm(id(2)));
-        assert_eq!(pool.take(false), Take::Warm(id(1)));
-        assert_eq!(pool.take(false), Take::InitError(id(3)));
-        assert_eq!(pool.take(false), Take::Nothing);
+        assert_eq!(pool.take(false), SandboxChoice::Warm(id(2)));
+        assert_eq!(pool.take(false), SandboxChoice::Warm(id(1)));
+        assert_eq!(pool.take(false), SandboxChoice::InitError(id(3)));
+        assert_eq!(pool.take(false), SandboxChoice::Nothing);
         let counts = PoolCounts {
             idle: 0,
             starting: 1,
@@ -374,14 +375,14 @@ mod tests {
         pool.on_idle(id(2), MonotonicMs(10));
         pool.on_init_failed(id(3), MonotonicMs(10));
         assert_eq!((pool.free(), pool.counts().starting), (3, 0));
-        assert_eq!(pool.take(false), Take::Warm(id(2)));
-        assert_eq!(pool.take(false), Take::InitError(id(3)));
-        assert_eq!(pool.take(false), Take::Warm(id(1)));
+        assert_eq!(pool.take(false), SandboxChoice::Warm(id(2)));
+        assert_eq!(pool.take(false), SandboxChoice::InitError(id(3)));
+        assert_eq!(pool.take(false), SandboxChoice::Warm(id(1)));
         assert_eq!((pool.free(), pool.counts().busy), (0, 2));
         pool.on_starting_taken(id(4));
         pool.on_soon_idle(id(2));
         pool.on_soon_idle(id(4));
-        assert_eq!(pool.take(false), Take::Nothing, "they are at work");
+        assert_eq!(pool.take(false), SandboxChoice::Nothing, "they are at work");
     }
 
     #[test]
@@ -391,7 +392,7 @@ mod tests {
         pool.on_idle(id(2), MonotonicMs(20));
         pool.on_init_failed(id(3), MonotonicMs(5));
         assert_eq!(pool.expire(MonotonicMs(109), keep(0, 100)), [id(3)]);
-        assert_eq!(pool.take(false), Take::Warm(id(2)));
+        assert_eq!(pool.take(false), SandboxChoice::Warm(id(2)));
         assert_eq!(pool.expire(MonotonicMs(1_000), keep(0, 100)), [id(1)]);
         assert_eq!(pool.expire(MonotonicMs(1_000), keep(0, 100)), []);
         assert_eq!(pool.counts().busy, 1);
@@ -409,23 +410,27 @@ mod tests {
             pool.on_idle(id(n), MonotonicMs(n));
         }
         let (ready, starting) = (1, 1);
-        assert_eq!(pool.kept(), KeptCounts { ready, starting });
-        assert_eq!(pool.take(true), Take::Warm(id(1)));
-        assert_eq!(pool.take(true), Take::Warm(id(3)), "better than none");
+        assert_eq!(pool.kept(), ProvisionedCounts { ready, starting });
+        assert_eq!(pool.take(true), SandboxChoice::Warm(id(1)));
+        assert_eq!(
+            pool.take(true),
+            SandboxChoice::Warm(id(3)),
+            "better than none"
+        );
         pool.on_idle(id(3), MonotonicMs(4));
         pool.on_idle(id(1), MonotonicMs(5));
-        assert_eq!(pool.take(false), Take::Warm(id(3)));
+        assert_eq!(pool.take(false), SandboxChoice::Warm(id(3)));
         assert_eq!(
             pool.evictable().collect::<Vec<_>>(),
             [(MonotonicMs(2), id(2))]
         );
         assert_eq!(pool.expire(MonotonicMs(1_000), keep(0, 0)), [id(2)]);
         assert_eq!(pool.free(), 1);
-        assert_eq!(pool.take(false), Take::Warm(id(1)), "the last one");
+        assert_eq!(pool.take(false), SandboxChoice::Warm(id(1)), "the last one");
         assert_eq!(pool.keep_fewer(2), [id(4)], "a busy one ends its work");
         pool.on_idle(id(1), MonotonicMs(6));
         assert_eq!(pool.expire(MonotonicMs(1_000), keep(0, 0)), [id(1)]);
-        assert_eq!(pool.kept(), KeptCounts::default());
+        assert_eq!(pool.kept(), ProvisionedCounts::default());
     }
 
     #[test]
@@ -437,7 +442,7 @@ mod tests {
         }
         pool.on_idle(id(1), MonotonicMs(1));
         pool.on_idle(id(2), MonotonicMs(2));
-        assert_eq!(pool.take(true), Take::Warm(id(2)));
+        assert_eq!(pool.take(true), SandboxChoice::Warm(id(2)));
         assert_eq!(pool.keep_fewer(1), [id(3)]);
         assert_eq!(pool.keep_fewer(2), [id(4), id(1)]);
         assert!(pool.is_kept(id(2)));
@@ -458,7 +463,7 @@ mod tests {
 
     #[test]
     fn eviction_table() {
-        let candidate = |n, since, memory_mib| Evictable {
+        let candidate = |n, since, memory_mib| EvictionCandidate {
             id: id(n),
             idle_since: MonotonicMs(since),
             memory_mib,
@@ -484,7 +489,7 @@ mod tests {
                 "{free} {needed}"
             );
         }
-        let dear = Evictable { worth: 8, ..all[1] };
+        let dear = EvictionCandidate { worth: 8, ..all[1] };
         assert_eq!(
             plan_eviction(&[dear, all[0]], 0, 128),
             Some(vec![id(1)]),
@@ -498,9 +503,9 @@ mod tests {
             sizes in prop::collection::vec((0_u64..50, 1_u32..1_000), 0..12),
             free in 0_u64..500, needed in 0_u64..4_000,
         ) {
-            let all: Vec<Evictable> = (0..)
+            let all: Vec<EvictionCandidate> = (0..)
                 .zip(&sizes)
-                .map(|(n, (since, memory_mib))| Evictable {
+                .map(|(n, (since, memory_mib))| EvictionCandidate {
                     id: id(n), idle_since: MonotonicMs(*since), memory_mib: *memory_mib, worth: *since % 7,
                 })
                 .collect();

@@ -42,7 +42,7 @@ impl Demand {
 
 /// The state of one kind of sandbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Kind {
+pub(crate) struct KindState {
     /// See [`Demand::recent`].
     pub(crate) recent: u64,
     /// Whether one sandbox is kept even without recent requests.
@@ -55,7 +55,7 @@ pub(crate) struct Kind {
 
 /// The limits of all kinds together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Bounds {
+pub(crate) struct PreparedLimits {
     /// The maximum number of sandboxes of one kind.
     pub(crate) each: u32,
     /// The memory that all sandboxes together may take, MB.
@@ -64,7 +64,7 @@ pub(crate) struct Bounds {
 
 /// The next steps.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Plan<Id> {
+pub(crate) struct PreparedPoolPlan<Id> {
     /// The kind to create one sandbox of.
     pub(crate) make: Option<Id>,
     /// The kinds that each lose one sandbox.
@@ -74,15 +74,18 @@ pub(crate) struct Plan<Id> {
 /// Returns the sandboxes to create or terminate. Each kind gets one in the order of demand, then
 /// each gets a second one, and so on, while the memory lasts. No sandbox is terminated only to make
 /// room for another of its own kind.
-pub(crate) fn plan<Id: Clone + Ord>(kinds: &BTreeMap<Id, Kind>, bounds: Bounds) -> Plan<Id> {
-    let mut order: Vec<(&Id, &Kind)> = kinds.iter().collect();
+pub(crate) fn plan<Id: Clone + Ord>(
+    kinds: &BTreeMap<Id, KindState>,
+    bounds: PreparedLimits,
+) -> PreparedPoolPlan<Id> {
+    let mut order: Vec<(&Id, &KindState)> = kinds.iter().collect();
     // The sort is stable: equal kinds stay in the order of their names.
     order.sort_by_key(|(_, kind)| std::cmp::Reverse(kind.recent));
     let mut wanted: BTreeMap<&Id, u32> = BTreeMap::new();
     let mut left = bounds.memory_mib;
     for round in 0..bounds.each {
         for (id, kind) in &order {
-            if round < appetite(kind) && kind.memory_mib <= left {
+            if round < target_count(kind) && kind.memory_mib <= left {
                 left -= kind.memory_mib;
                 *wanted.entry(id).or_default() += 1;
             }
@@ -93,7 +96,7 @@ pub(crate) fn plan<Id: Clone + Ord>(kinds: &BTreeMap<Id, Kind>, bounds: Bounds) 
     // The kind with the smallest fraction of its wanted number comes first.
     let make = lacking.min_by_key(|(id, kind)| kind.held * 1_000 / of(id));
     let surplus = order.iter().filter(|(id, kind)| kind.held > of(id));
-    Plan {
+    PreparedPoolPlan {
         make: make.map(|(id, _)| (*id).clone()),
         end: surplus.map(|(id, _)| (*id).clone()).collect(),
     }
@@ -101,7 +104,7 @@ pub(crate) fn plan<Id: Clone + Ord>(kinds: &BTreeMap<Id, Kind>, bounds: Bounds) 
 
 /// Returns the useful number of sandboxes of a kind: the number started in about a minute, plus
 /// one.
-fn appetite(kind: &Kind) -> u32 {
+fn target_count(kind: &KindState) -> u32 {
     let starts = u32::try_from(kind.recent.div_ceil(ONE)).unwrap_or(u32::MAX);
     match (starts, kind.is_always_kept) {
         (0, false) => 0,
@@ -111,11 +114,12 @@ fn appetite(kind: &Kind) -> u32 {
 
 /// Returns the sandboxes to terminate so that `needed_mib` more are free, those with the least
 /// demand first. Returns `None` if all of them together are not enough.
-pub(crate) fn give_way<Id: Clone + Ord>(
-    kinds: &BTreeMap<Id, Kind>,
+pub(crate) fn plan_shrink<Id: Clone + Ord>(
+    kinds: &BTreeMap<Id, KindState>,
     needed_mib: u64,
 ) -> Option<Vec<Id>> {
-    let mut order: Vec<(&Id, &Kind)> = kinds.iter().filter(|(_, kind)| kind.held > 0).collect();
+    let mut order: Vec<(&Id, &KindState)> =
+        kinds.iter().filter(|(_, kind)| kind.held > 0).collect();
     order.sort_by_key(|(_, kind)| (kind.recent, std::cmp::Reverse(kind.memory_mib)));
     let mut freed = 0;
     let mut ended = Vec::new();
@@ -160,8 +164,8 @@ mod tests {
 
     use super::*;
 
-    fn kind(recent: u64, is_always_kept: bool, memory_mib: u64, held: u32) -> Kind {
-        Kind {
+    fn kind(recent: u64, is_always_kept: bool, memory_mib: u64, held: u32) -> KindState {
+        KindState {
             recent,
             is_always_kept,
             memory_mib,
@@ -169,7 +173,7 @@ mod tests {
         }
     }
 
-    const BOUNDS: Bounds = Bounds {
+    const BOUNDS: PreparedLimits = PreparedLimits {
         each: 4,
         memory_mib: 100,
     };
@@ -234,7 +238,11 @@ mod tests {
         ];
         for (kinds, make, end) in cases {
             let kinds = BTreeMap::from_iter(kinds.into_iter().enumerate());
-            assert_eq!(plan(&kinds, BOUNDS), Plan { make, end }, "{kinds:?}");
+            assert_eq!(
+                plan(&kinds, BOUNDS),
+                PreparedPoolPlan { make, end },
+                "{kinds:?}"
+            );
         }
     }
 
@@ -246,11 +254,11 @@ mod tests {
             (3, kind(0, true, 20, 1)),
             (4, kind(0, true, 90, 0)),
         ]);
-        assert_eq!(give_way(&kinds, 0), Some(vec![]));
-        assert_eq!(give_way(&kinds, 20), Some(vec![3]));
-        assert_eq!(give_way(&kinds, 26), Some(vec![3, 2, 1]));
-        assert_eq!(give_way(&kinds, 45), Some(vec![3, 2, 1, 1]));
-        assert_eq!(give_way(&kinds, 46), None);
+        assert_eq!(plan_shrink(&kinds, 0), Some(vec![]));
+        assert_eq!(plan_shrink(&kinds, 20), Some(vec![3]));
+        assert_eq!(plan_shrink(&kinds, 26), Some(vec![3, 2, 1]));
+        assert_eq!(plan_shrink(&kinds, 45), Some(vec![3, 2, 1, 1]));
+        assert_eq!(plan_shrink(&kinds, 46), None);
     }
 
     #[test]
@@ -292,7 +300,7 @@ mod tests {
             kinds in prop::collection::vec((0_u64..9_000, any::<bool>(), 1_u64..60, 0_u32..8), 0..6),
             memory_mib in 0_u64..300, each in 0_u32..5,
         ) {
-            let bounds = Bounds { each, memory_mib };
+            let bounds = PreparedLimits { each, memory_mib };
             let kinds = kinds.into_iter().map(|(r, s, m, h)| kind(r, s, m, h));
             let mut kinds = BTreeMap::from_iter(kinds.enumerate());
             for _ in 0..200 {
@@ -305,7 +313,7 @@ mod tests {
                 }
             }
             let rest = plan(&kinds, bounds);
-            prop_assert_eq!(rest, Plan { make: None, end: vec![] });
+            prop_assert_eq!(rest, PreparedPoolPlan { make: None, end: vec![] });
             let used: u64 = kinds.values().map(|k| k.memory_mib * u64::from(k.held)).sum();
             prop_assert!(used <= memory_mib);
             prop_assert!(kinds.values().all(|k| k.held <= each));

@@ -11,9 +11,9 @@ use crate::rules::metering::billed_ms;
 
 /// A duration in microseconds, printed as AWS prints milliseconds: two decimals, rounded half up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Ms(u64);
+struct DisplayMillis(u64);
 
-impl fmt::Display for Ms {
+impl fmt::Display for DisplayMillis {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let hundredths = self.0.saturating_add(5) / 10;
         write!(f, "{}.{:02}", hundredths / 100, hundredths % 100)
@@ -85,13 +85,13 @@ impl Report<'_> {
         let mut line = format!(
             "REPORT RequestId: {}\tDuration: {} ms\tBilled Duration: {} ms\tMemory Size: {} MB\tMax Memory Used: {} MB",
             self.request_id,
-            Ms(self.duration_us),
+            DisplayMillis(self.duration_us),
             billed_ms(self.billed_us()),
             self.memory_mib,
             self.max_memory_used_mib,
         );
         if let Some(init_us) = self.init_us {
-            line.push_str(&format!("\tInit Duration: {} ms", Ms(init_us)));
+            line.push_str(&format!("\tInit Duration: {} ms", DisplayMillis(init_us)));
         }
         match self.status {
             EndStatus::Success => line.push('\t'),
@@ -112,7 +112,7 @@ pub(crate) fn init_report_line(init_us: u64, phase: InitPhase, status: &EndStatu
     };
     let mut line = format!(
         "INIT_REPORT Init Duration: {} ms\tPhase: {phase}",
-        Ms(init_us)
+        DisplayMillis(init_us)
     );
     status.write(&mut line);
     line.push('\n');

@@ -1,6 +1,6 @@
 //! The sandbox lifecycle as a state transition table. The table is pure: the owner kills, delivers
-//! and removes as the [`Outcome`] says. The choice of a sandbox for an invocation is in `pool`. The
-//! driver creates the sandboxes.
+//! and removes as the [`TransitionAction`] says. The choice of a sandbox for an invocation is in
+//! `pool`. The driver creates the sandboxes.
 //!
 //! ```text
 //!  Launching --Spawned--> Starting --NextCalled--> Idle --Bind--> Bound --Taken--> Busy
@@ -78,7 +78,7 @@ pub(crate) enum Event {
 
 /// The action that the owner must take after a transition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Outcome {
+pub(crate) enum TransitionAction {
     /// Do nothing.
     Nothing,
     /// Offer the sandbox to the pool as idle.
@@ -100,9 +100,9 @@ pub(crate) enum Outcome {
     /// one, and report `Exited` when none is left.
     ServeInitError,
     /// Respond that the task timed out, kill the processes and wait for `Exited`.
-    AnswerTimedOut,
+    ResponseTimedOut,
     /// Respond with `Runtime.ExitError`, then start the runtime again or remove the sandbox.
-    AnswerExited,
+    ResponseExited,
     /// Kill the runtime and wait for `Exited`. The response was sent, but the runtime did not
     /// request the next event in time.
     KillForReset,
@@ -129,7 +129,7 @@ pub(crate) struct Transition {
     /// The new state.
     pub(crate) next: State,
     /// The owner's action.
-    pub(crate) outcome: Outcome,
+    pub(crate) outcome: TransitionAction,
 }
 
 /// The error for an event that cannot happen in this state. If the event came from the runtime, it
@@ -165,13 +165,13 @@ impl State {
     }
 }
 
-type Cell = Option<(State, Outcome)>;
+type TableEntry = Option<(State, TransitionAction)>;
 
-fn on_launching(event: Event) -> Cell {
+fn on_launching(event: Event) -> TableEntry {
     match event {
-        Event::Spawned => Some((State::Starting, Outcome::Nothing)),
-        Event::Exited => Some((State::Removed, Outcome::StartFailed)),
-        Event::Deadline | Event::Kill => Some((State::Stopping, Outcome::Kill)),
+        Event::Spawned => Some((State::Starting, TransitionAction::Nothing)),
+        Event::Exited => Some((State::Removed, TransitionAction::StartFailed)),
+        Event::Deadline | Event::Kill => Some((State::Stopping, TransitionAction::Kill)),
         Event::NextCalled
         | Event::InitError
         | Event::Bind
@@ -181,35 +181,37 @@ fn on_launching(event: Event) -> Cell {
     }
 }
 
-fn on_starting(event: Event) -> Cell {
+fn on_starting(event: Event) -> TableEntry {
     match event {
-        Event::NextCalled => Some((State::Idle, Outcome::Ready)),
-        Event::InitError | Event::Exited => Some((State::InitFailed, Outcome::KeepInitError)),
-        Event::Deadline => Some((State::TimedOut, Outcome::InitTimedOut)),
-        Event::Kill => Some((State::Stopping, Outcome::Kill)),
+        Event::NextCalled => Some((State::Idle, TransitionAction::Ready)),
+        Event::InitError | Event::Exited => {
+            Some((State::InitFailed, TransitionAction::KeepInitError))
+        }
+        Event::Deadline => Some((State::TimedOut, TransitionAction::InitTimedOut)),
+        Event::Kill => Some((State::Stopping, TransitionAction::Kill)),
         Event::Spawned | Event::Bind | Event::Taken | Event::Response | Event::Error => None,
     }
 }
 
-fn on_idle(event: Event) -> Cell {
+fn on_idle(event: Event) -> TableEntry {
     match event {
-        Event::Bind => Some((State::Bound, Outcome::Deliver)),
-        Event::Exited => Some((State::Removed, Outcome::Remove)),
-        Event::Kill => Some((State::Stopping, Outcome::Kill)),
+        Event::Bind => Some((State::Bound, TransitionAction::Deliver)),
+        Event::Exited => Some((State::Removed, TransitionAction::Remove)),
+        Event::Kill => Some((State::Stopping, TransitionAction::Kill)),
         // The runtime polls again on another connection; the response on the first one may have
         // been cut off.
-        Event::NextCalled => Some((State::Idle, Outcome::Nothing)),
+        Event::NextCalled => Some((State::Idle, TransitionAction::Nothing)),
         // The timer fired as the response came in.
-        Event::Deadline => Some((State::Idle, Outcome::Nothing)),
+        Event::Deadline => Some((State::Idle, TransitionAction::Nothing)),
         Event::Spawned | Event::InitError | Event::Taken | Event::Response | Event::Error => None,
     }
 }
 
-fn on_bound(event: Event) -> Cell {
+fn on_bound(event: Event) -> TableEntry {
     match event {
-        Event::Taken => Some((State::Busy, Outcome::Nothing)),
-        Event::Exited => Some((State::Removed, Outcome::LostBeforeTaken)),
-        Event::Deadline | Event::Kill => Some((State::Stopping, Outcome::KillBeforeTaken)),
+        Event::Taken => Some((State::Busy, TransitionAction::Nothing)),
+        Event::Exited => Some((State::Removed, TransitionAction::LostBeforeTaken)),
+        Event::Deadline | Event::Kill => Some((State::Stopping, TransitionAction::KillBeforeTaken)),
         Event::Spawned
         | Event::NextCalled
         | Event::InitError
@@ -219,23 +221,23 @@ fn on_bound(event: Event) -> Cell {
     }
 }
 
-fn on_busy(event: Event) -> Cell {
+fn on_busy(event: Event) -> TableEntry {
     match event {
-        Event::Response => Some((State::Finishing, Outcome::Respond)),
-        Event::Error => Some((State::Finishing, Outcome::RespondError)),
-        Event::Exited => Some((State::Reset, Outcome::AnswerExited)),
-        Event::Deadline => Some((State::TimedOut, Outcome::AnswerTimedOut)),
-        Event::Kill => Some((State::Stopping, Outcome::KillAfterTaken)),
+        Event::Response => Some((State::Finishing, TransitionAction::Respond)),
+        Event::Error => Some((State::Finishing, TransitionAction::RespondError)),
+        Event::Exited => Some((State::Reset, TransitionAction::ResponseExited)),
+        Event::Deadline => Some((State::TimedOut, TransitionAction::ResponseTimedOut)),
+        Event::Kill => Some((State::Stopping, TransitionAction::KillAfterTaken)),
         Event::Spawned | Event::NextCalled | Event::InitError | Event::Bind | Event::Taken => None,
     }
 }
 
-fn on_finishing(event: Event) -> Cell {
+fn on_finishing(event: Event) -> TableEntry {
     match event {
-        Event::NextCalled => Some((State::Idle, Outcome::Ready)),
-        Event::Exited => Some((State::Reset, Outcome::Relaunch)),
-        Event::Deadline => Some((State::TimedOut, Outcome::KillForReset)),
-        Event::Kill => Some((State::Stopping, Outcome::Kill)),
+        Event::NextCalled => Some((State::Idle, TransitionAction::Ready)),
+        Event::Exited => Some((State::Reset, TransitionAction::Relaunch)),
+        Event::Deadline => Some((State::TimedOut, TransitionAction::KillForReset)),
+        Event::Kill => Some((State::Stopping, TransitionAction::Kill)),
         Event::Spawned
         | Event::InitError
         | Event::Bind
@@ -245,12 +247,12 @@ fn on_finishing(event: Event) -> Cell {
     }
 }
 
-fn on_init_failed(event: Event) -> Cell {
+fn on_init_failed(event: Event) -> TableEntry {
     match event {
-        Event::Bind => Some((State::Stopping, Outcome::ServeInitError)),
-        Event::Kill => Some((State::Stopping, Outcome::Kill)),
+        Event::Bind => Some((State::Stopping, TransitionAction::ServeInitError)),
+        Event::Kill => Some((State::Stopping, TransitionAction::Kill)),
         // The runtime exits after it has posted its error; the phase's timer may still fire.
-        Event::Exited | Event::Deadline => Some((State::InitFailed, Outcome::Nothing)),
+        Event::Exited | Event::Deadline => Some((State::InitFailed, TransitionAction::Nothing)),
         Event::Spawned
         | Event::NextCalled
         | Event::InitError
@@ -260,26 +262,26 @@ fn on_init_failed(event: Event) -> Cell {
     }
 }
 
-fn on_timed_out(event: Event) -> Cell {
+fn on_timed_out(event: Event) -> TableEntry {
     match event {
-        Event::Exited => Some((State::Reset, Outcome::Relaunch)),
-        Event::Kill => Some((State::Stopping, Outcome::Kill)),
+        Event::Exited => Some((State::Reset, TransitionAction::Relaunch)),
+        Event::Kill => Some((State::Stopping, TransitionAction::Kill)),
         // These events come from a process that is being killed.
         Event::NextCalled | Event::InitError | Event::Response | Event::Error | Event::Deadline => {
-            Some((State::TimedOut, Outcome::Nothing))
+            Some((State::TimedOut, TransitionAction::Nothing))
         }
         Event::Spawned | Event::Bind | Event::Taken => None,
     }
 }
 
-fn on_reset(event: Event) -> Cell {
+fn on_reset(event: Event) -> TableEntry {
     match event {
-        Event::Spawned => Some((State::Starting, Outcome::Nothing)),
+        Event::Spawned => Some((State::Starting, TransitionAction::Nothing)),
         // The runtime could not be started again.
-        Event::Exited => Some((State::Removed, Outcome::StartFailed)),
-        Event::Kill => Some((State::Stopping, Outcome::Kill)),
+        Event::Exited => Some((State::Removed, TransitionAction::StartFailed)),
+        Event::Kill => Some((State::Stopping, TransitionAction::Kill)),
         // Ignore a timer from the phase before the process exited.
-        Event::Deadline => Some((State::Reset, Outcome::Nothing)),
+        Event::Deadline => Some((State::Reset, TransitionAction::Nothing)),
         Event::NextCalled
         | Event::InitError
         | Event::Bind
@@ -289,19 +291,19 @@ fn on_reset(event: Event) -> Cell {
     }
 }
 
-fn on_stopping(event: Event) -> Cell {
+fn on_stopping(event: Event) -> TableEntry {
     match event {
-        Event::Exited => Some((State::Removed, Outcome::Remove)),
+        Event::Exited => Some((State::Removed, TransitionAction::Remove)),
         // Any work may have been in progress when the stop was ordered. A launch that completes now
         // is killed like the rest.
-        Event::Spawned => Some((State::Stopping, Outcome::Kill)),
+        Event::Spawned => Some((State::Stopping, TransitionAction::Kill)),
         Event::NextCalled
         | Event::InitError
         | Event::Taken
         | Event::Response
         | Event::Error
         | Event::Deadline
-        | Event::Kill => Some((State::Stopping, Outcome::Nothing)),
+        | Event::Kill => Some((State::Stopping, TransitionAction::Nothing)),
         Event::Bind => None,
     }
 }

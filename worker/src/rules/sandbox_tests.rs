@@ -83,26 +83,26 @@ fn kill_is_accepted_everywhere_but_beyond_the_end() {
     }
 }
 
-fn answers(outcome: Outcome) -> bool {
+fn answers(outcome: TransitionAction) -> bool {
     match outcome {
-        Outcome::Respond
-        | Outcome::RespondError
-        | Outcome::ServeInitError
-        | Outcome::AnswerTimedOut
-        | Outcome::AnswerExited
-        | Outcome::LostBeforeTaken
-        | Outcome::KillBeforeTaken
-        | Outcome::KillAfterTaken => true,
-        Outcome::Nothing
-        | Outcome::Ready
-        | Outcome::Deliver
-        | Outcome::StartFailed
-        | Outcome::KeepInitError
-        | Outcome::InitTimedOut
-        | Outcome::KillForReset
-        | Outcome::Relaunch
-        | Outcome::Kill
-        | Outcome::Remove => false,
+        TransitionAction::Respond
+        | TransitionAction::RespondError
+        | TransitionAction::ServeInitError
+        | TransitionAction::ResponseTimedOut
+        | TransitionAction::ResponseExited
+        | TransitionAction::LostBeforeTaken
+        | TransitionAction::KillBeforeTaken
+        | TransitionAction::KillAfterTaken => true,
+        TransitionAction::Nothing
+        | TransitionAction::Ready
+        | TransitionAction::Deliver
+        | TransitionAction::StartFailed
+        | TransitionAction::KeepInitError
+        | TransitionAction::InitTimedOut
+        | TransitionAction::KillForReset
+        | TransitionAction::Relaunch
+        | TransitionAction::Kill
+        | TransitionAction::Remove => false,
     }
 }
 

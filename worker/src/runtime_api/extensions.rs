@@ -10,10 +10,12 @@ use hyper::body::Incoming;
 use serde::Deserialize;
 use uuid::Uuid;
 
-use super::serve::{Answer, Read, accepted, document, gone, header, json, not_found, read, status};
-use crate::pool::sandbox::{NotTaken, Registering, Sandbox, WeakSandbox};
-use crate::rules::extensions::Refusal;
-use crate::rules::telemetry::subscription::{self, Api};
+use super::serve::{
+    BodyReadResult, HttpResponse, accepted, document, gone, header, json, not_found, read, status,
+};
+use crate::pool::sandbox::{ExtensionRegistration, Sandbox, SubscribeRejection, WeakSandbox};
+use crate::rules::extensions::ExtensionRejection;
+use crate::rules::telemetry::subscription::{self, SubscriptionApi};
 
 const NAME: HeaderName = HeaderName::from_static("lambda-extension-name");
 const IDENTIFIER: HeaderName = HeaderName::from_static("lambda-extension-identifier");
@@ -26,12 +28,12 @@ const ERROR_TYPE: HeaderName = HeaderName::from_static("lambda-extension-functio
 const BODY_MAX_BYTES: usize = 64 * 1024;
 
 /// Handles an extension's call.
-pub(super) async fn answer(
+pub(super) async fn handle(
     head: &Parts,
     body: Incoming,
     sandbox: &WeakSandbox,
     random: &SharedRandom,
-) -> Answer {
+) -> HttpResponse {
     match (&head.method, head.uri.path()) {
         (&Method::POST, "/2020-01-01/extension/register") => {
             register(head, body, sandbox, random).await
@@ -44,10 +46,10 @@ pub(super) async fn answer(
             error(head, body, sandbox, false).await
         }
         (&Method::PUT, "/2022-07-01/telemetry" | "/2022-07-01/telemetry/") => {
-            subscribe(head, body, sandbox, Api::Telemetry).await
+            subscribe(head, body, sandbox, SubscriptionApi::Telemetry).await
         }
         (&Method::PUT, "/2020-08-15/logs" | "/2020-08-15/logs/") => {
-            subscribe(head, body, sandbox, Api::Logs).await
+            subscribe(head, body, sandbox, SubscriptionApi::Logs).await
         }
         (
             _,
@@ -64,26 +66,26 @@ pub(super) async fn answer(
     }
 }
 
-fn forbidden(error_type: &str, message: impl Into<String>) -> Answer {
+fn forbidden(error_type: &str, message: impl Into<String>) -> HttpResponse {
     document(StatusCode::FORBIDDEN, error_type, message.into())
 }
 
-fn refused(refusal: &Refusal) -> Answer {
-    forbidden(refusal.error_type(), refusal.to_string())
+fn refused(rejection: &ExtensionRejection) -> HttpResponse {
+    forbidden(rejection.error_type(), rejection.to_string())
 }
 
-async fn whole(body: Incoming) -> Result<Bytes, Answer> {
+async fn whole(body: Incoming) -> Result<Bytes, HttpResponse> {
     match read(body, BODY_MAX_BYTES).await {
-        Read::Whole(body, _) => Ok(body),
-        Read::TooLarge => Err(status(StatusCode::PAYLOAD_TOO_LARGE)),
-        Read::Broken => Err(status(StatusCode::BAD_REQUEST)),
+        BodyReadResult::Whole(body, _) => Ok(body),
+        BodyReadResult::TooLarge => Err(status(StatusCode::PAYLOAD_TOO_LARGE)),
+        BodyReadResult::Broken => Err(status(StatusCode::BAD_REQUEST)),
     }
 }
 
 /// The body of a registration. Lists may be `null`, as Go programs serialize an empty list that
 /// way.
 #[derive(Deserialize)]
-struct Register {
+struct RegisterBody {
     events: Option<Vec<String>>,
     #[serde(rename = "configurationKeys")]
     configuration_keys: Option<Vec<String>>,
@@ -94,17 +96,17 @@ async fn register(
     body: Incoming,
     sandbox: &WeakSandbox,
     random: &SharedRandom,
-) -> Answer {
+) -> HttpResponse {
     let body = match whole(body).await {
         Ok(body) => body,
-        Err(answer) => return answer,
+        Err(response) => return response,
     };
     let name = header(&head.headers, &NAME);
     if name.is_empty() {
-        return refused(&Refusal::InvalidName);
+        return refused(&ExtensionRejection::InvalidName);
     }
     const FORMAT: &str = "InvalidRequestFormat";
-    let wanted: Register = match hearth_core::json::from_slice(&body) {
+    let wanted: RegisterBody = match hearth_core::json::from_slice(&body) {
         Ok(wanted) => wanted,
         Err(error) => return forbidden(FORMAT, error.to_string()),
     };
@@ -117,18 +119,18 @@ async fn register(
     let Some(sandbox) = sandbox.upgrade() else {
         return gone();
     };
-    let registering = Registering {
+    let registering = ExtensionRegistration {
         name: &name,
         events: &events,
         identifier: random.uuid(),
     };
     match sandbox.register(registering) {
         Ok(identifier) => registered(head, &sandbox, &identifier),
-        Err(refusal) => refused(&refusal),
+        Err(rejection) => refused(&rejection),
     }
 }
 
-fn registered(head: &Parts, sandbox: &Sandbox, identifier: &str) -> Answer {
+fn registered(head: &Parts, sandbox: &Sandbox, identifier: &str) -> HttpResponse {
     let (key, config) = (&sandbox.pool.key, &sandbox.pool.version.config);
     let mut facts = serde_json::json!({
         "functionName": key.function.as_str(),
@@ -143,20 +145,20 @@ fn registered(head: &Parts, sandbox: &Sandbox, identifier: &str) -> Answer {
     {
         facts["accountId"] = key.account.to_string().into();
     }
-    let mut answer = json(StatusCode::OK, facts.to_string().into());
-    put(&mut answer, IDENTIFIER, identifier);
-    answer
+    let mut response = json(StatusCode::OK, facts.to_string().into());
+    put(&mut response, IDENTIFIER, identifier);
+    response
 }
 
-fn put(answer: &mut Answer, name: HeaderName, text: &str) {
+fn put(response: &mut HttpResponse, name: HeaderName, text: &str) {
     if let Ok(value) = HeaderValue::from_str(text) {
-        answer.headers_mut().insert(name, value);
+        response.headers_mut().insert(name, value);
     }
 }
 
 /// Returns the identifier of the calling extension. Any UUID is accepted here. A later check finds
 /// the extension that the UUID belongs to, if there is one.
-fn identifier(head: &Parts) -> Result<String, Box<Answer>> {
+fn identifier(head: &Parts) -> Result<String, Box<HttpResponse>> {
     let text = header(&head.headers, &IDENTIFIER);
     if text.is_empty() {
         let message = "Missing Lambda-Extension-Identifier header";
@@ -177,10 +179,10 @@ fn identifier(head: &Parts) -> Result<String, Box<Answer>> {
     }
 }
 
-async fn next(head: &Parts, sandbox: &WeakSandbox, random: &SharedRandom) -> Answer {
+async fn next(head: &Parts, sandbox: &WeakSandbox, random: &SharedRandom) -> HttpResponse {
     let identifier = match identifier(head) {
         Ok(identifier) => identifier,
-        Err(answer) => return *answer,
+        Err(response) => return *response,
     };
     let Some(waiting) = sandbox
         .upgrade()
@@ -190,27 +192,27 @@ async fn next(head: &Parts, sandbox: &WeakSandbox, random: &SharedRandom) -> Ans
     };
     let receiver = match waiting {
         Ok(receiver) => receiver,
-        Err(refusal) => return refused(&refusal),
+        Err(rejection) => return refused(&rejection),
     };
     // The sandbox is not held during the wait, as an idle sandbox may be dropped.
     match receiver.await {
         Ok(event) => {
-            let mut answer = json(StatusCode::OK, event.0.into());
-            put(&mut answer, EVENT_IDENTIFIER, &random.uuid());
-            answer
+            let mut response = json(StatusCode::OK, event.0.into());
+            put(&mut response, EVENT_IDENTIFIER, &random.uuid());
+            response
         }
         Err(_) => gone(),
     }
 }
 
-async fn error(head: &Parts, body: Incoming, sandbox: &WeakSandbox, is_init: bool) -> Answer {
+async fn error(head: &Parts, body: Incoming, sandbox: &WeakSandbox, is_init: bool) -> HttpResponse {
     // The extension chooses the content of the document. Its type is in the header.
-    if let Err(answer) = whole(body).await {
-        return answer;
+    if let Err(response) = whole(body).await {
+        return response;
     }
     let identifier = match identifier(head) {
         Ok(identifier) => identifier,
-        Err(answer) => return *answer,
+        Err(response) => return *response,
     };
     let error_type = header(&head.headers, &ERROR_TYPE);
     if error_type.is_empty() {
@@ -222,29 +224,37 @@ async fn error(head: &Parts, body: Incoming, sandbox: &WeakSandbox, is_init: boo
     };
     match sandbox.on_extension_error(&identifier, &error_type, is_init) {
         Ok(()) => accepted(),
-        Err(refusal @ Refusal::Unknown(_)) => {
-            forbidden(refusal.error_type(), "Unknown Lambda-Extension-Identifier")
-        }
-        Err(refusal) => refused(&refusal),
+        Err(rejection @ ExtensionRejection::Unknown(_)) => forbidden(
+            rejection.error_type(),
+            "Unknown Lambda-Extension-Identifier",
+        ),
+        Err(rejection) => refused(&rejection),
     }
 }
 
-async fn subscribe(head: &Parts, body: Incoming, sandbox: &WeakSandbox, api: Api) -> Answer {
+async fn subscribe(
+    head: &Parts,
+    body: Incoming,
+    sandbox: &WeakSandbox,
+    api: SubscriptionApi,
+) -> HttpResponse {
     let body = match whole(body).await {
         Ok(body) => body,
-        Err(answer) => return answer,
+        Err(response) => return response,
     };
     let identifier = match identifier(head) {
         Ok(identifier) => identifier,
-        Err(answer) => return *answer,
+        Err(response) => return *response,
     };
     let Some(sandbox) = sandbox.upgrade() else {
         return gone();
     };
     let name = match sandbox.may_subscribe(&identifier) {
         Ok(name) => name,
-        Err(NotTaken::Unknown) => return refused(&Refusal::Unknown(identifier)),
-        Err(NotTaken::Closed) => {
+        Err(SubscribeRejection::Unknown) => {
+            return refused(&ExtensionRejection::Unknown(identifier));
+        }
+        Err(SubscribeRejection::Closed) => {
             let text = "Telemetry API subscription is closed already";
             return forbidden("Telemetry.SubscriptionClosed", text);
         }
@@ -269,7 +279,7 @@ mod tests {
     #[test]
     fn an_extension_may_register_for_no_events() {
         for body in ["{}", r#"{"events":[]}"#, r#"{"events":null}"#] {
-            let wanted: Register = serde_json::from_str(body).unwrap();
+            let wanted: RegisterBody = serde_json::from_str(body).unwrap();
             assert!(wanted.events.unwrap_or_default().is_empty(), "{body}");
         }
     }

@@ -7,7 +7,7 @@ use time::OffsetDateTime;
 use time::format_description::BorrowedFormatItem;
 use time::macros::format_description;
 
-use crate::rules::extensions::Failure;
+use crate::rules::extensions::ExtensionFailure;
 use crate::rules::report::{EndStatus, timeout_text};
 use crate::sandbox::driver::ExitStatus;
 
@@ -16,7 +16,7 @@ const TIMESTAMP: &[BorrowedFormatItem<'_>] =
 
 /// A failed invocation or init phase without an error document from the runtime.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub(crate) enum FunctionFailure {
     /// The runtime posted this document to `/init/error`.
     InitError {
         /// The document, unchanged.
@@ -39,21 +39,21 @@ pub(crate) enum Fault {
     /// An extension failed.
     Extension {
         /// The kind of the failure.
-        failure: Failure,
+        failure: ExtensionFailure,
         /// The known details of the failure.
         text: String,
     },
 }
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct ErrorDocument<'a> {
     #[serde(rename = "errorType")]
     error_type: &'a str,
     #[serde(rename = "errorMessage")]
     error_message: String,
 }
 
-impl Fault {
+impl FunctionFailure {
     /// Returns AWS's name for the failure.
     pub(crate) fn error_type(&self) -> &str {
         match self {
@@ -172,7 +172,7 @@ fn signal_name(signal: i32) -> String {
 
 /// Returns `{"errorType": ..., "errorMessage": ...}` in AWS's order.
 pub(crate) fn document(error_type: &str, error_message: String) -> Bytes {
-    let document = Document {
+    let document = ErrorDocument {
         error_type,
         error_message,
     };
@@ -195,7 +195,7 @@ pub(crate) fn timeout_line(unix_ms: u64, request_id: &str, timeout_ms: u64) -> S
 pub(crate) fn timeout_document(request_id: &str, timeout_ms: u64) -> Bytes {
     let text = timeout_text(timeout_ms);
     document(
-        Fault::InitTimedOut.error_type(),
+        FunctionFailure::InitTimedOut.error_type(),
         format!("RequestId: {request_id} Error: {text}"),
     )
 }
@@ -208,23 +208,23 @@ mod tests {
     fn documents_are_worded_as_aws_words_them() {
         for (fault, expected) in [
             (
-                Fault::Exited(ExitStatus::Exited(1)),
+                FunctionFailure::Exited(ExitStatus::Exited(1)),
                 r#"{"errorType":"Runtime.ExitError","errorMessage":"RequestId: r Error: Runtime exited with error: exit status 1"}"#,
             ),
             (
-                Fault::Exited(ExitStatus::Exited(0)),
+                FunctionFailure::Exited(ExitStatus::Exited(0)),
                 r#"{"errorType":"Runtime.ExitError","errorMessage":"RequestId: r Error: Runtime exited without providing a reason"}"#,
             ),
             (
-                Fault::Exited(ExitStatus::OutOfMemory),
+                FunctionFailure::Exited(ExitStatus::OutOfMemory),
                 r#"{"errorType":"Runtime.OutOfMemory","errorMessage":"RequestId: r Error: Runtime exited with error: signal: killed"}"#,
             ),
             (
-                Fault::Exited(ExitStatus::Signaled(11)),
+                FunctionFailure::Exited(ExitStatus::Signaled(11)),
                 r#"{"errorType":"Runtime.ExitError","errorMessage":"RequestId: r Error: Runtime exited with error: signal: segmentation fault"}"#,
             ),
             (
-                Fault::ResponseTooLarge(6_291_556),
+                FunctionFailure::ResponseTooLarge(6_291_556),
                 r#"{"errorType":"Function.ResponseSizeTooLarge","errorMessage":"Response payload size exceeded maximum allowed payload size (6291556 bytes)."}"#,
             ),
         ] {

@@ -17,11 +17,11 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tracing::debug;
 
-use crate::invoke::parts::Parts;
-use crate::pool::invocation::Delivery;
-use crate::pool::sandbox::{BodyHold, Posted, Refusal, WeakSandbox};
+use crate::invoke::parts::PartSender;
+use crate::pool::invocation::RuntimeEvent;
+use crate::pool::sandbox::{BodyPermit, PostedResult, RuntimeApiRejection, WeakSandbox};
 use crate::runtime_api::extensions;
-use crate::runtime_api::fault::{self, Fault};
+use crate::runtime_api::fault::{self, FunctionFailure};
 use crate::sandbox::driver::RuntimeApiStream;
 
 const PREFIX: &str = "/2018-06-01/runtime/";
@@ -57,7 +57,7 @@ const ERROR_TYPE: HeaderName = HeaderName::from_static("lambda-runtime-function-
 const ERROR_BODY: HeaderName = HeaderName::from_static("lambda-runtime-function-error-body");
 const RESPONSE_MODE: HeaderName = HeaderName::from_static("lambda-runtime-function-response-mode");
 
-pub(super) type Answer = Response<Full<Bytes>>;
+pub(super) type HttpResponse = Response<Full<Bytes>>;
 
 /// Serves one connection until it closes.
 pub(super) async fn connection(
@@ -83,11 +83,11 @@ async fn answer(
     request: Request<Incoming>,
     sandbox: &WeakSandbox,
     random: &SharedRandom,
-) -> Answer {
+) -> HttpResponse {
     let (head, body) = request.into_parts();
     let Some(path) = head.uri.path().strip_prefix(PREFIX) else {
         // The future is boxed, as its state would make the future of every runtime call larger.
-        return Box::pin(extensions::answer(&head, body, sandbox, random)).await;
+        return Box::pin(extensions::handle(&head, body, sandbox, random)).await;
     };
     let mut parts = path.split('/');
     match (parts.next(), parts.next(), parts.next(), parts.next()) {
@@ -112,19 +112,19 @@ async fn answer(
 
 /// Handles `GET /invocation/next`: "Runtime sends this HTTP request when it's ready to receive and
 /// process an event."
-async fn next(sandbox: &WeakSandbox) -> Answer {
+async fn next(sandbox: &WeakSandbox) -> HttpResponse {
     let ask = || sandbox.upgrade().map(|s| (s.on_next(), s.stream()));
     let receiver = match ask() {
         Some((Ok(receiver), _)) => receiver,
-        Some((Err(Refusal::InvalidState), Some(stream))) => {
+        Some((Err(RuntimeApiRejection::InvalidState), Some(stream))) => {
             stream.cancelled().await;
             match ask() {
                 Some((Ok(receiver), _)) => receiver,
-                Some((Err(refusal), _)) => return refused(refusal),
+                Some((Err(rejection), _)) => return refused(rejection),
                 None => return gone(),
             }
         }
-        Some((Err(refusal), None | Some(_))) => return refused(refusal),
+        Some((Err(rejection), None | Some(_))) => return refused(rejection),
         None => return gone(),
     };
     // The sandbox is not held during the wait, as an idle sandbox may be dropped.
@@ -134,7 +134,7 @@ async fn next(sandbox: &WeakSandbox) -> Answer {
     }
 }
 
-fn event(delivery: Delivery) -> Answer {
+fn event(delivery: RuntimeEvent) -> HttpResponse {
     let mut response = Response::new(Full::new(delivery.payload));
     let headers = response.headers_mut();
     headers.reserve(8);
@@ -175,7 +175,7 @@ fn on_one_line(mut json: Vec<u8>) -> Vec<u8> {
 }
 
 /// The result of reading a body.
-pub(super) enum Read {
+pub(super) enum BodyReadResult {
     Whole(Bytes, Option<HeaderMap>),
     TooLarge,
     Broken,
@@ -183,20 +183,20 @@ pub(super) enum Read {
 
 /// Reads a body of at most `limit` bytes. The rest of a larger body is read and discarded, up to
 /// `DISCARD_MAX_BYTES`.
-pub(super) async fn read(mut body: Incoming, limit: usize) -> Read {
+pub(super) async fn read(mut body: Incoming, limit: usize) -> BodyReadResult {
     let mut first = Bytes::new();
     let mut more = BytesMut::new();
     let mut length = 0;
     let mut trailers = None;
     while let Some(frame) = body.frame().await {
         let Ok(frame) = frame else {
-            return Read::Broken;
+            return BodyReadResult::Broken;
         };
         match frame.into_data() {
             Ok(data) => {
                 length += data.len();
                 if length > DISCARD_MAX_BYTES {
-                    return Read::TooLarge;
+                    return BodyReadResult::TooLarge;
                 }
                 if length > limit {
                     more = BytesMut::new();
@@ -216,22 +216,25 @@ pub(super) async fn read(mut body: Incoming, limit: usize) -> Read {
         }
     }
     if length > limit {
-        return Read::TooLarge;
+        return BodyReadResult::TooLarge;
     }
     let whole = if more.is_empty() {
         first
     } else {
         more.freeze()
     };
-    Read::Whole(whole, trailers)
+    BodyReadResult::Whole(whole, trailers)
 }
 
 /// Returns the permit to buffer a response body. `None`: the sandbox no longer exists. The sandbox
 /// is not held during the wait.
-async fn hold_body(sandbox: &WeakSandbox, id: &str) -> Option<Result<BodyHold, Refusal>> {
+async fn hold_body(
+    sandbox: &WeakSandbox,
+    id: &str,
+) -> Option<Result<BodyPermit, RuntimeApiRejection>> {
     let place = match sandbox.upgrade()?.begin_body(id) {
         Ok(place) => place,
-        Err(refusal) => return Some(Err(refusal)),
+        Err(rejection) => return Some(Err(rejection)),
     };
     if let Ok(hold) = Arc::clone(&place).try_acquire_owned() {
         return Some(Ok(hold));
@@ -240,7 +243,7 @@ async fn hold_body(sandbox: &WeakSandbox, id: &str) -> Option<Result<BodyHold, R
     // larger.
     let waited = Box::pin(tokio::time::timeout(BODY_WAIT, place.acquire_owned())).await;
     let Ok(Ok(hold)) = waited else {
-        return Some(Err(Refusal::InvalidState));
+        return Some(Err(RuntimeApiRejection::InvalidState));
     };
     // The other body may have been the response, so the invocation is checked again.
     let checked = sandbox.upgrade()?.check_current(id);
@@ -249,16 +252,16 @@ async fn hold_body(sandbox: &WeakSandbox, id: &str) -> Option<Result<BodyHold, R
 
 /// Reads a response body. The body is discarded if no response is expected, or if another body is
 /// being read.
-async fn read_answer(
+async fn read_response(
     sandbox: &WeakSandbox,
     id: &str,
     body: Incoming,
-) -> Result<(Read, BodyHold), Answer> {
+) -> Result<(BodyReadResult, BodyPermit), HttpResponse> {
     match hold_body(sandbox, id).await {
         Some(Ok(hold)) => Ok((read(body, SYNC_RESPONSE_MAX_BYTES).await, hold)),
-        Some(Err(refusal)) => match read(body, 0).await {
-            Read::Whole(..) | Read::TooLarge => Err(refused(refusal)),
-            Read::Broken => Err(truncated()),
+        Some(Err(rejection)) => match read(body, 0).await {
+            BodyReadResult::Whole(..) | BodyReadResult::TooLarge => Err(refused(rejection)),
+            BodyReadResult::Broken => Err(truncated()),
         },
         None => Err(gone()),
     }
@@ -266,63 +269,70 @@ async fn read_answer(
 
 /// Handles the response. A response in streaming mode is buffered if the caller does not accept
 /// parts.
-async fn response(sandbox: &WeakSandbox, id: &str, headers: &HeaderMap, body: Incoming) -> Answer {
+async fn response(
+    sandbox: &WeakSandbox,
+    id: &str,
+    headers: &HeaderMap,
+    body: Incoming,
+) -> HttpResponse {
     if headers.get(&RESPONSE_MODE).map(HeaderValue::as_bytes) == Some(b"streaming") {
         let Some(begun) = sandbox.upgrade().map(|sandbox| sandbox.begin_stream(id)) else {
             return gone();
         };
         let (_guard, parts) = match begun {
             Ok(begun) => begun,
-            Err(refusal) => return refused(refusal),
+            Err(rejection) => return refused(rejection),
         };
         // The future is boxed: few responses are streamed, and its state would make the future of
         // all responses larger.
-        let answer = match parts {
-            Some(parts) => Box::pin(streamed(sandbox, id, headers, body, parts)).await,
-            None => Box::pin(whole(sandbox, id, headers, body)).await,
+        let response = match parts {
+            Some(parts) => Box::pin(read_streamed(sandbox, id, headers, body, parts)).await,
+            None => Box::pin(read_buffered(sandbox, id, headers, body)).await,
         };
-        return match answer {
-            Some(answer) => answer,
-            None => Box::pin(broken_off(sandbox, id)).await,
+        return match response {
+            Some(response) => response,
+            None => Box::pin(on_stream_interrupted(sandbox, id)).await,
         };
     }
-    let answer = whole(sandbox, id, headers, body).await;
+    let response = read_buffered(sandbox, id, headers, body).await;
     // The runtime may send the response again.
-    answer.unwrap_or_else(truncated)
+    response.unwrap_or_else(truncated)
 }
 
 /// Completes an invocation after its streamed response was interrupted, as the streamed part is not
 /// sent again. Until then, a runtime's request for its next event waits. That request cannot be
 /// relied on as a signal: AWS's Node.js client sends it only when the function has nothing open any
 /// more.
-async fn broken_off(sandbox: &WeakSandbox, id: &str) -> Answer {
+async fn on_stream_interrupted(sandbox: &WeakSandbox, id: &str) -> HttpResponse {
     tokio::time::sleep(BROKEN_WAIT).await;
     let text = "The response stream broke off".to_owned();
     let error = fault::document("Runtime.TruncatedResponse", text);
     // This error is rejected if the invocation has already completed.
-    post(sandbox, id, Posted::Error(error)).await;
+    post(sandbox, id, PostedResult::Error(error)).await;
     truncated()
 }
 
 /// Reads a whole response. `None`: the response was interrupted.
-async fn whole(
+async fn read_buffered(
     sandbox: &WeakSandbox,
     id: &str,
     headers: &HeaderMap,
     body: Incoming,
-) -> Option<Answer> {
-    let (body, _hold) = match read_answer(sandbox, id, body).await {
+) -> Option<HttpResponse> {
+    let (body, _hold) = match read_response(sandbox, id, body).await {
         Ok(read) => read,
-        Err(answer) => return Some(answer),
+        Err(response) => return Some(response),
     };
     let posted = match body {
-        Read::Whole(_, Some(trailers)) if trailers.contains_key(&ERROR_TYPE) => {
-            Posted::Error(trailing_error(&trailers))
+        BodyReadResult::Whole(_, Some(trailers)) if trailers.contains_key(&ERROR_TYPE) => {
+            PostedResult::Error(trailing_error(&trailers))
         }
-        Read::Whole(payload, _) if !headers.contains_key(&ERROR_TYPE) => Posted::Response(payload),
-        Read::Whole(payload, _) => Posted::Error(payload),
-        Read::TooLarge => Posted::TooLarge(SYNC_RESPONSE_MAX_BYTES),
-        Read::Broken => return None,
+        BodyReadResult::Whole(payload, _) if !headers.contains_key(&ERROR_TYPE) => {
+            PostedResult::Response(payload)
+        }
+        BodyReadResult::Whole(payload, _) => PostedResult::Error(payload),
+        BodyReadResult::TooLarge => PostedResult::TooLarge(SYNC_RESPONSE_MAX_BYTES),
+        BodyReadResult::Broken => return None,
     };
     Some(post(sandbox, id, posted).await)
 }
@@ -330,13 +340,13 @@ async fn whole(
 /// Handles a response in streaming mode. "Streaming is enabled by setting the
 /// Lambda-Runtime-Function-Response-Mode HTTP header to streaming". An error that comes after a
 /// part of the response is in the trailers. `None`: the response was interrupted.
-async fn streamed(
+async fn read_streamed(
     sandbox: &WeakSandbox,
     id: &str,
     headers: &HeaderMap,
     mut body: Incoming,
-    parts: Parts,
-) -> Option<Answer> {
+    parts: PartSender,
+) -> Option<HttpResponse> {
     let mut content_type = header(headers, &CONTENT_TYPE);
     let mut length = 0;
     let mut trailers = None;
@@ -348,7 +358,7 @@ async fn streamed(
             Ok(data) => {
                 length += data.len();
                 if length > STREAMED_RESPONSE_MAX_BYTES {
-                    let posted = Posted::TooLarge(STREAMED_RESPONSE_MAX_BYTES);
+                    let posted = PostedResult::TooLarge(STREAMED_RESPONSE_MAX_BYTES);
                     return Some(post(sandbox, id, posted).await);
                 }
                 parts.send(data, &content_type).await;
@@ -359,9 +369,9 @@ async fn streamed(
     }
     let posted = match trailers {
         Some(trailers) if trailers.contains_key(&ERROR_TYPE) => {
-            Posted::Error(trailing_error(&trailers))
+            PostedResult::Error(trailing_error(&trailers))
         }
-        _ => Posted::Streamed(length),
+        _ => PostedResult::Streamed(length),
     };
     Some(post(sandbox, id, posted).await)
 }
@@ -378,19 +388,21 @@ fn trailing_error(trailers: &HeaderMap) -> Bytes {
     }
 }
 
-async fn invocation_error(sandbox: &WeakSandbox, id: &str, body: Incoming) -> Answer {
-    let (body, _hold) = match read_answer(sandbox, id, body).await {
+async fn invocation_error(sandbox: &WeakSandbox, id: &str, body: Incoming) -> HttpResponse {
+    let (body, _hold) = match read_response(sandbox, id, body).await {
         Ok(read) => read,
-        Err(answer) => return answer,
+        Err(response) => return response,
     };
     match body {
-        Read::Whole(payload, _) => post(sandbox, id, Posted::Error(payload)).await,
-        Read::TooLarge => post(sandbox, id, Posted::TooLarge(SYNC_RESPONSE_MAX_BYTES)).await,
-        Read::Broken => truncated(),
+        BodyReadResult::Whole(payload, _) => post(sandbox, id, PostedResult::Error(payload)).await,
+        BodyReadResult::TooLarge => {
+            post(sandbox, id, PostedResult::TooLarge(SYNC_RESPONSE_MAX_BYTES)).await
+        }
+        BodyReadResult::Broken => truncated(),
     }
 }
 
-async fn post(sandbox: &WeakSandbox, id: &str, posted: Posted) -> Answer {
+async fn post(sandbox: &WeakSandbox, id: &str, posted: PostedResult) -> HttpResponse {
     let Some(sandbox) = sandbox.upgrade() else {
         return gone();
     };
@@ -398,10 +410,10 @@ async fn post(sandbox: &WeakSandbox, id: &str, posted: Posted) -> Answer {
         // Telemetry gets the printed lines before it gets the end of the invocation.
         Ok(is_wanted) if is_wanted || sandbox.log.hub().is_some() => sandbox.log.drain().await,
         Ok(_) => {}
-        Err(refusal) => return refused(refusal),
+        Err(rejection) => return refused(rejection),
     }
     let limit = match posted {
-        Posted::TooLarge(limit) => Some(limit),
+        PostedResult::TooLarge(limit) => Some(limit),
         _ => None,
     };
     match (sandbox.on_posted(id, posted), limit) {
@@ -411,30 +423,30 @@ async fn post(sandbox: &WeakSandbox, id: &str, posted: Posted) -> Answer {
             format!("Exceeded maximum allowed payload size ({limit} bytes)."),
         ),
         (Ok(()), None) => accepted(),
-        (Err(refusal), _) => refused(refusal),
+        (Err(rejection), _) => refused(rejection),
     }
 }
 
 /// Handles `/init/error`: "If the runtime encounters an error during initialization, it posts an
 /// error message to the init error path."
-async fn init_error(sandbox: &WeakSandbox, headers: &HeaderMap, body: Incoming) -> Answer {
+async fn init_error(sandbox: &WeakSandbox, headers: &HeaderMap, body: Incoming) -> HttpResponse {
     let document = match read(body, INIT_ERROR_MAX_BYTES).await {
-        Read::Whole(document, _) => document,
-        Read::TooLarge => return status(StatusCode::PAYLOAD_TOO_LARGE),
-        Read::Broken => return truncated(),
+        BodyReadResult::Whole(document, _) => document,
+        BodyReadResult::TooLarge => return status(StatusCode::PAYLOAD_TOO_LARGE),
+        BodyReadResult::Broken => return truncated(),
     };
     let Some(sandbox) = sandbox.upgrade() else {
         return gone();
     };
     let error_type = fault::init_error_type(&header(headers, &ERROR_TYPE)).to_owned();
     sandbox.log.drain().await;
-    let fault = Fault::InitError {
+    let fault = FunctionFailure::InitError {
         document,
         error_type,
     };
-    match sandbox.on_init_fault(fault) {
+    match sandbox.on_init_error(fault) {
         Ok(()) => accepted(),
-        Err(refusal) => refused(refusal),
+        Err(rejection) => refused(rejection),
     }
 }
 
@@ -443,7 +455,7 @@ pub(super) fn header(headers: &HeaderMap, name: &HeaderName) -> String {
     value.unwrap_or_default().to_owned()
 }
 
-pub(super) fn json(code: StatusCode, body: Bytes) -> Answer {
+pub(super) fn json(code: StatusCode, body: Bytes) -> HttpResponse {
     let mut response = Response::new(Full::new(body));
     *response.status_mut() = code;
     let json = HeaderValue::from_static("application/json");
@@ -451,25 +463,25 @@ pub(super) fn json(code: StatusCode, body: Bytes) -> Answer {
     response
 }
 
-pub(super) fn document(code: StatusCode, error_type: &str, message: String) -> Answer {
+pub(super) fn document(code: StatusCode, error_type: &str, message: String) -> HttpResponse {
     json(code, fault::document(error_type, message))
 }
 
-pub(super) fn accepted() -> Answer {
+pub(super) fn accepted() -> HttpResponse {
     json(
         StatusCode::ACCEPTED,
         Bytes::from_static(b"{\"status\":\"OK\"}\n"),
     )
 }
 
-fn refused(refusal: Refusal) -> Answer {
-    match refusal {
-        Refusal::InvalidState => document(
+fn refused(rejection: RuntimeApiRejection) -> HttpResponse {
+    match rejection {
+        RuntimeApiRejection::InvalidState => document(
             StatusCode::FORBIDDEN,
             "InvalidStateTransition",
             "Transition is not allowed".to_owned(),
         ),
-        Refusal::InvalidRequestId => document(
+        RuntimeApiRejection::InvalidRequestId => document(
             StatusCode::BAD_REQUEST,
             "InvalidRequestID",
             "Invalid request ID".to_owned(),
@@ -477,7 +489,7 @@ fn refused(refusal: Refusal) -> Answer {
     }
 }
 
-fn truncated() -> Answer {
+fn truncated() -> HttpResponse {
     document(
         StatusCode::BAD_REQUEST,
         "TruncatedResponse",
@@ -485,15 +497,15 @@ fn truncated() -> Answer {
     )
 }
 
-pub(super) fn gone() -> Answer {
+pub(super) fn gone() -> HttpResponse {
     status(StatusCode::GONE)
 }
 
-pub(super) fn not_found() -> Answer {
+pub(super) fn not_found() -> HttpResponse {
     status(StatusCode::NOT_FOUND)
 }
 
-pub(super) fn status(code: StatusCode) -> Answer {
+pub(super) fn status(code: StatusCode) -> HttpResponse {
     let mut response = Response::new(Full::default());
     *response.status_mut() = code;
     response

@@ -10,14 +10,14 @@ use crate::sandbox::fake::{FakeRuntimeApi, FakeSandbox};
 use crate::test_support::Client;
 use crate::worker::tests::{run_function, run_streamed};
 
-type Step = (&'static str, &'static str, u16, &'static str);
+type ContractStep = (&'static str, &'static str, u16, &'static str);
 
 const ACCEPTED: &str = "{\"status\":\"OK\"}\n";
 const INVALID_ID: &str = r#"{"errorType":"InvalidRequestID","errorMessage":"Invalid request ID"}"#;
 const INVALID_STATE: &str =
     r#"{"errorType":"InvalidStateTransition","errorMessage":"Transition is not allowed"}"#;
 
-const BEFORE_NEXT: &[Step] = &[
+const BEFORE_NEXT: &[ContractStep] = &[
     ("POST", "invocation/r1/response", 400, INVALID_ID),
     ("POST", "invocation/r1/error", 400, INVALID_ID),
     ("POST", "invocation/next", 405, ""),
@@ -28,7 +28,7 @@ const BEFORE_NEXT: &[Step] = &[
     ("GET", "restore/next", 404, ""),
 ];
 
-const WITH_EVENT: &[Step] = &[
+const WITH_EVENT: &[ContractStep] = &[
     ("GET", "invocation/next", 200, "{\"k\":1}"),
     ("POST", "init/error", 403, INVALID_STATE),
     ("POST", "invocation/other/response", 400, INVALID_ID),
@@ -39,19 +39,19 @@ const WITH_EVENT: &[Step] = &[
     ("POST", "init/error", 403, INVALID_STATE),
 ];
 
-async fn walk(client: &mut Client, steps: &[Step]) {
+async fn walk(client: &mut Client, steps: &[ContractStep]) {
     for (method, path, status, body) in steps {
-        let answer = client.send(method, path, b"\"x\"".to_vec()).await;
+        let response = client.send(method, path, b"\"x\"".to_vec()).await;
         let got = (
-            answer.status,
-            String::from_utf8_lossy(&answer.body).into_owned(),
+            response.status,
+            String::from_utf8_lossy(&response.body).into_owned(),
         );
         assert_eq!(got, (*status, (*body).to_owned()), "{method} {path}");
     }
 }
 
 #[tokio::test]
-async fn every_call_answers_as_aws_documents_it() {
+async fn every_call_responds_as_aws_documents_it() {
     let (done, checked) = oneshot::channel();
     let done = Arc::new(Mutex::new(Some(done)));
     let script = move |inside: FakeSandbox| {
@@ -171,7 +171,7 @@ async fn an_internal_extension_is_waited_for_and_gets_the_event() {
 }
 
 /// Opens a connection on which a response body is expected.
-async fn begin_answer(api: &FakeRuntimeApi, mode: &str) -> DuplexStream {
+async fn begin_response(api: &FakeRuntimeApi, mode: &str) -> DuplexStream {
     let head = format!(
         "POST /2018-06-01/runtime/invocation/r1/response HTTP/1.1\r\nhost: h\r\ncontent-length: 4\r\n\
         lambda-runtime-function-response-mode: {mode}\r\nexpect: 100-continue\r\n\r\n"
@@ -186,11 +186,11 @@ async fn begin_answer(api: &FakeRuntimeApi, mode: &str) -> DuplexStream {
 
 /// A function may open many connections, and the worker buffers the data that arrives on them.
 #[tokio::test]
-async fn one_answer_is_kept_at_a_time() {
+async fn one_response_is_kept_at_a_time() {
     let script = |inside: FakeSandbox| async move {
         let mut client = Client::connect(&inside.runtime_api).await;
         client.next().await;
-        let mut slow = begin_answer(&inside.runtime_api, "buffered").await;
+        let mut slow = begin_response(&inside.runtime_api, "buffered").await;
         let beside = [
             ("GET", "invocation/next", 403, INVALID_STATE),
             ("POST", "invocation/r1/response", 403, INVALID_STATE),
@@ -215,7 +215,7 @@ async fn an_error_takes_the_place_of_a_response_that_was_given_up() {
         let mut client = Client::connect(&inside.runtime_api).await;
         client.next().await;
         let mut other = inside.runtime_api.connect().await.unwrap();
-        let slow = begin_answer(&inside.runtime_api, "buffered").await;
+        let slow = begin_response(&inside.runtime_api, "buffered").await;
         other.write_all(ERROR.as_bytes()).await.unwrap();
         drop(slow);
         let mut heard = [0; "HTTP/1.1 202".len()];
@@ -233,7 +233,7 @@ async fn a_streamed_response_that_breaks_off_ends_its_invocation() {
     let script = |inside: FakeSandbox| async move {
         let mut client = Client::connect(&inside.runtime_api).await;
         client.next().await;
-        drop(begin_answer(&inside.runtime_api, "streaming").await);
+        drop(begin_response(&inside.runtime_api, "streaming").await);
         client.next().await;
         ExitStatus::Exited(0)
     };

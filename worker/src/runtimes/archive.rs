@@ -83,7 +83,7 @@ impl Installer {
         if name.is_empty() || name.starts_with('.') || !name.bytes().all(is_plain) {
             return Err(failed(&step, format!("{name:?} is no name of a runtime")));
         }
-        let machines = machine::of_pack(&work.pack());
+        let machines = machine::pack_architecture(&work.pack());
         if let Some(other) = machines.filter(|other| other != machine::OWN) {
             let text = format!(
                 "{name} is for {other}, and this machine is {}",

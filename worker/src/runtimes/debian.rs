@@ -9,7 +9,7 @@ use tokio::process::Command;
 
 use super::command::{fetch, run};
 use super::install::{InstallError, disk, write};
-use super::root::keep_merged;
+use super::root::check_merged_usr;
 use super::suites;
 
 /// The advice for hosts without apt.
@@ -26,7 +26,7 @@ pub(super) struct Apt {
 }
 
 /// A downloaded package.
-pub(super) struct Archive {
+pub(super) struct DebArchive {
     pub(super) path: PathBuf,
     /// `name version`.
     pub(super) title: String,
@@ -78,7 +78,10 @@ impl Apt {
     }
 
     /// Downloads packages and all their dependencies.
-    pub(super) async fn download(&self, packages: &[String]) -> Result<Vec<Archive>, InstallError> {
+    pub(super) async fn download(
+        &self,
+        packages: &[String],
+    ) -> Result<Vec<DebArchive>, InstallError> {
         let what = packages.join(", ");
         let found = match self.resolve(packages).await {
             Ok(found) => found,
@@ -100,7 +103,7 @@ impl Apt {
     }
 
     /// Lists the packages that would be installed, using apt's simulation.
-    async fn resolve(&self, packages: &[String]) -> Result<Vec<Archive>, InstallError> {
+    async fn resolve(&self, packages: &[String]) -> Result<Vec<DebArchive>, InstallError> {
         let mut command = self.install(packages);
         command.arg("--simulate");
         let output = fetch(&mut command, REGISTRY, &packages.join(", "), ADVICE).await?;
@@ -161,7 +164,7 @@ impl Apt {
 }
 
 /// Parses a package from a line like `Inst libc6 (2.36-9+deb12u13 Debian:12.13/oldstable [amd64])`.
-fn archive(line: &str, archives: &Path) -> Option<Archive> {
+fn archive(line: &str, archives: &Path) -> Option<DebArchive> {
     let rest = line.strip_prefix("Inst ")?;
     let (name, rest) = rest.split_once(" (")?;
     // For a package that is to be replaced, the old version comes first, in brackets.
@@ -171,7 +174,7 @@ fn archive(line: &str, archives: &Path) -> Option<Archive> {
     let arch = rest.split_once(')')?.0.rsplit_once('[')?.1;
     let arch = arch.strip_suffix(']')?;
     let file = format!("{name}_{}_{arch}.deb", version.replace(':', "%3a"));
-    Some(Archive {
+    Some(DebArchive {
         path: archives.join(file),
         title: format!("{name} {version}"),
     })
@@ -204,7 +207,7 @@ pub(super) async fn extract(
         .arg(root);
     run(&mut unpack, &step, ADVICE).await?;
     fs::remove_file(&content).map_err(disk(&content))?;
-    keep_merged(root)
+    check_merged_usr(root)
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use crate::sandbox::driver::RUNTIME_API_ADDRESS;
 
 /// The inputs that determine the environment of one sandbox.
 #[derive(Debug)]
-pub(crate) struct Facts<'a> {
+pub(crate) struct EnvironmentInputs<'a> {
     pub(crate) key: &'a VersionKey,
     pub(crate) version: &'a FunctionVersion,
     pub(crate) region: &'a str,
@@ -32,16 +32,16 @@ pub(crate) struct Facts<'a> {
 
 /// The origin of a sandbox, which contributes variables of its own.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Origin<'a> {
+pub(crate) enum SandboxOrigin<'a> {
     /// A runtime pack.
     Pack(&'a Manifest),
     /// A container image, with its `ENV`.
     Image(&'a [String]),
 }
 
-impl Origin<'_> {
+impl SandboxOrigin<'_> {
     /// Returns the variables that the user may override.
-    fn own(self, certificate: Option<&str>) -> BTreeMap<String, String> {
+    fn overridable_variables(self, certificate: Option<&str>) -> BTreeMap<String, String> {
         let mut env = BTreeMap::new();
         let mut put = |name: &str, value: &str| drop(env.insert(name.to_owned(), value.to_owned()));
         put("TZ", ":UTC");
@@ -92,8 +92,8 @@ pub(crate) fn pack_environment(
     manifest: &Manifest,
     certificate: Option<&str>,
 ) -> Vec<(String, String)> {
-    Origin::Pack(manifest)
-        .own(certificate)
+    SandboxOrigin::Pack(manifest)
+        .overridable_variables(certificate)
         .into_iter()
         .collect()
 }
@@ -104,11 +104,14 @@ const IMAGE_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbi
 /// Returns the complete environment, sorted by name. AWS's guide lists the "Reserved environment
 /// variables". The user's variables replace the variables that AWS lets users set, and never the
 /// reserved ones.
-pub(crate) fn environment(facts: &Facts<'_>, origin: Origin<'_>) -> Vec<(String, String)> {
+pub(crate) fn environment(
+    facts: &EnvironmentInputs<'_>,
+    origin: SandboxOrigin<'_>,
+) -> Vec<(String, String)> {
     let config = &facts.version.config;
     let name = facts.key.function.as_str();
     let version = facts.key.version.to_string();
-    let mut env = origin.own(facts.certificate);
+    let mut env = origin.overridable_variables(facts.certificate);
     let mut put = |name: &str, value: &str| drop(env.insert(name.to_owned(), value.to_owned()));
     for (name, value) in config.environment.iter().flatten() {
         put(name, value);
@@ -155,12 +158,12 @@ pub(crate) fn environment(facts: &Facts<'_>, origin: Origin<'_>) -> Vec<(String,
     }
     put("AWS_LAMBDA_RUNTIME_API", RUNTIME_API_ADDRESS);
     match origin {
-        Origin::Pack(manifest) => {
+        SandboxOrigin::Pack(manifest) => {
             put("LAMBDA_TASK_ROOT", &manifest.code_target.to_string_lossy());
             put("LAMBDA_RUNTIME_DIR", "/var/runtime");
         }
         // AWS's base images set these variables themselves.
-        Origin::Image(_) => {
+        SandboxOrigin::Image(_) => {
             for (name, value) in [
                 ("LAMBDA_TASK_ROOT", "/var/task"),
                 ("LAMBDA_RUNTIME_DIR", "/var/runtime"),
@@ -206,7 +209,7 @@ mod tests {
             "all".parse().unwrap(),
             "2030/01/02/f[$LATEST]ab".parse().unwrap(),
         );
-        let facts = Facts {
+        let facts = EnvironmentInputs {
             key: &key,
             version: &version,
             region: "us-east-1",
@@ -226,7 +229,7 @@ mod tests {
             endpoint_url: Some("http://127.0.0.1:9100".to_owned()),
             certificate: Some("/c"),
         };
-        let env = environment(&facts, Origin::Pack(&manifest));
+        let env = environment(&facts, SandboxOrigin::Pack(&manifest));
         let find = |name: &str| {
             let found = env.iter().find(|(n, _)| n == name);
             found.map(|(_, v)| v.as_str())
@@ -306,7 +309,7 @@ mod tests {
         for recipe in crate::runtimes::recipe::all() {
             version.config.runtime = Some(recipe.name.clone());
             version.config.handler = None;
-            let facts = Facts {
+            let facts = EnvironmentInputs {
                 key: &key,
                 version: &version,
                 region: "us-east-1",
@@ -317,7 +320,7 @@ mod tests {
                 endpoint_url: None,
                 certificate: None,
             };
-            let env = environment(&facts, Origin::Pack(&recipe.manifest()));
+            let env = environment(&facts, SandboxOrigin::Pack(&recipe.manifest()));
             let env: BTreeMap<_, _> = env.into_iter().collect();
             let further = FURTHER
                 .iter()
@@ -341,7 +344,7 @@ mod tests {
         version.config.environment = Some(user.map(|(n, v)| (n.to_owned(), v.to_owned())).into());
         let own = |own: &[&str]| {
             let own: Vec<String> = own.iter().map(|one| (*one).to_owned()).collect();
-            let facts = Facts {
+            let facts = EnvironmentInputs {
                 key: &key,
                 version: &version,
                 region: "us-east-1",
@@ -352,7 +355,7 @@ mod tests {
                 endpoint_url: Some("http://ours".to_owned()),
                 certificate: Some("/c"),
             };
-            let env = environment(&facts, Origin::Image(&own));
+            let env = environment(&facts, SandboxOrigin::Image(&own));
             env.into_iter().collect::<BTreeMap<_, _>>()
         };
         let env = own(&[

@@ -18,8 +18,8 @@ use hearth_oci_registry::Image;
 pub use hearth_oci_registry::{Registry, RegistryOptions};
 
 use super::build_dir::BuildDir;
-use super::install::{CACHE, InstallError, Installed, Installer, disk};
-use super::{Manifest, is_name, machine, read_manifest, root};
+use super::install::{CACHE, InstallError, InstallOutcome, Installer, disk};
+use super::{Manifest, is_valid_name, machine, read_manifest, root};
 use crate::code::image::flat;
 
 /// The directory of downloaded layers in the cache.
@@ -35,7 +35,7 @@ const OWN_BOOTSTRAPS: [&str; 2] = ["/var/task/bootstrap", "/opt/bootstrap"];
 
 /// The image that a pack was built from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Source {
+pub struct SourceImage {
     /// The reference of the image, as the user gave it.
     pub reference: Reference,
     /// The digest of the image's manifest: `sha256:` and hexadecimal digits.
@@ -44,9 +44,9 @@ pub struct Source {
 
 /// Returns the image that the installed pack of a runtime was built from, if it was built from one.
 #[must_use]
-pub fn source(runtimes_dir: &Path, name: &str) -> Option<Source> {
+pub fn source(runtimes_dir: &Path, name: &str) -> Option<SourceImage> {
     let manifest = read_manifest(&runtimes_dir.join(name)).ok()??;
-    Some(Source {
+    Some(SourceImage {
         reference: manifest.image?.parse().ok()?,
         digest: manifest.recipe,
     })
@@ -65,14 +65,14 @@ impl Installer {
         registry: &Registry,
         is_again: bool,
         progress: impl Fn(&str) + Send + Sync,
-    ) -> Result<Installed, InstallError> {
-        if !is_name(name) {
+    ) -> Result<InstallOutcome, InstallError> {
+        if !is_valid_name(name) {
             return Err(unfit(format!("{name:?} is no name of a runtime")));
         }
         let before = source(&self.dir, name).filter(|source| source.reference == *reference);
         if before.is_some() && !is_again {
             progress(&format!("{name} is installed already, from {reference}"));
-            return Ok(Installed::Present);
+            return Ok(InstallOutcome::Present);
         }
         progress(&format!("{name}: looking for {reference}"));
         let image = registry
@@ -81,7 +81,7 @@ impl Installer {
         let digest = format!("sha256:{}", image.digest);
         if before.is_some_and(|source| source.digest == digest) {
             progress(&format!("{name} is up to date: {reference} is {digest}"));
-            return Ok(Installed::Present);
+            return Ok(InstallOutcome::Present);
         }
         let work = BuildDir::open(&self.dir, name)?;
         let blobs = self.dir.join(CACHE).join(LAYERS);
@@ -109,7 +109,7 @@ impl Installer {
         let manifest = manifest(name, reference, &image, &work.root())?;
         root::write_users(&work.root())?;
         work.put_in_place(&self.dir, &manifest)?;
-        Ok(Installed::Built)
+        Ok(InstallOutcome::Built)
     }
 }
 
@@ -171,7 +171,7 @@ mod tests {
     use super::*;
     use crate::runtimes::install::write;
     use hearth_core::ids::Digest;
-    use hearth_core::image::{Descriptor, ImageFile};
+    use hearth_core::image::{Descriptor, ImageConfigFile};
 
     fn image() -> Image {
         let env = ["LANG=en_US.UTF-8", "TZ=:/etc/localtime", "X=a=b", "none"];
@@ -185,9 +185,9 @@ mod tests {
                 config,
                 layers: Vec::new(),
             },
-            file: ImageFile {
+            file: ImageConfigFile {
                 env: env.map(str::to_owned).into(),
-                ..ImageFile::default()
+                ..ImageConfigFile::default()
             },
         }
     }

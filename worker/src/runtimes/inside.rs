@@ -10,7 +10,7 @@ use tokio::process::Command;
 use super::build_dir::BuildDir;
 use super::command::run;
 use super::install::InstallError;
-use super::recipe::{Make, Tree};
+use super::recipe::{BuildStep, BuildTree};
 
 pub(super) const ADVICE: &str =
     "parts of this runtime are made by programs of its own, which needs root and util-linux";
@@ -38,10 +38,10 @@ exit 0
 
 /// Returns the command of a program in a tree. The caller adds the arguments. `task` becomes
 /// `/var/task`.
-pub(super) fn command(work: &BuildDir, tree: Tree, task: Option<&Path>) -> Command {
+pub(super) fn command(work: &BuildDir, tree: BuildTree, task: Option<&Path>) -> Command {
     let (tree, root) = match tree {
-        Tree::Root => (work.root(), None),
-        Tree::Tools => (work.tools(), Some(work.root())),
+        BuildTree::Root => (work.root(), None),
+        BuildTree::Tools => (work.tools(), Some(work.root())),
     };
     let mut command = Command::new("unshare");
     command
@@ -72,7 +72,11 @@ pub(super) fn command(work: &BuildDir, tree: Tree, task: Option<&Path>) -> Comma
 }
 
 /// Runs a script of the recipe.
-pub(super) async fn script(work: &BuildDir, tree: Tree, make: &Make) -> Result<(), InstallError> {
+pub(super) async fn script(
+    work: &BuildDir,
+    tree: BuildTree,
+    make: &BuildStep,
+) -> Result<(), InstallError> {
     let mut command = command(work, tree, None);
     command.args(["/bin/bash", "-euo", "pipefail", "-c"]);
     command.arg(format!("cd /tmp/work\n{}", make.script));

@@ -27,8 +27,8 @@ use tokio::process::Command;
 
 use super::build_dir::BuildDir;
 use super::command::run;
-use super::debian::{Apt, Archive, extract};
-use super::recipe::{self, Make, Recipe, RecipeError, Tree};
+use super::debian::{Apt, DebArchive, extract};
+use super::recipe::{self, BuildStep, BuildTree, Recipe, RecipeError};
 use super::{fetch, inside, is_current, pypi, read_manifest, rehearsal, replaced, root};
 use crate::code::image::LayerError;
 
@@ -104,7 +104,7 @@ pub enum InstallError {
 
 /// The result of an installation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Installed {
+pub enum InstallOutcome {
     /// The pack was built.
     Built,
     /// A pack of the same recipe existed already.
@@ -185,12 +185,12 @@ impl Installer {
         &self,
         name: &str,
         progress: impl Fn(&str) + Send + Sync,
-    ) -> Result<Installed, InstallError> {
+    ) -> Result<InstallOutcome, InstallError> {
         let recipe = recipe::find(name)?;
         // A damaged pack is built again.
         if is_current(&self.dir, &recipe) {
             progress(&format!("{} is installed already", recipe.name));
-            return Ok(Installed::Present);
+            return Ok(InstallOutcome::Present);
         }
         self.build(&recipe, false, progress).await
     }
@@ -200,11 +200,11 @@ impl Installer {
     ///
     /// # Errors
     /// The pack cannot be built. An earlier pack stays.
-    pub async fn install_again(
+    pub async fn reinstall(
         &self,
         name: &str,
         progress: impl Fn(&str) + Send + Sync,
-    ) -> Result<Installed, InstallError> {
+    ) -> Result<InstallOutcome, InstallError> {
         self.build(&recipe::find(name)?, true, progress).await
     }
 
@@ -213,10 +213,10 @@ impl Installer {
         recipe: &Recipe,
         is_again: bool,
         progress: impl Fn(&str) + Send + Sync,
-    ) -> Result<Installed, InstallError> {
+    ) -> Result<InstallOutcome, InstallError> {
         let name = &recipe.name;
         let work = BuildDir::open(&self.dir, name)?;
-        let build = Build {
+        let build = PackBuild {
             recipe,
             is_again,
             work: &work,
@@ -226,7 +226,7 @@ impl Installer {
         build.run().await?;
         progress(&format!("{name}: putting it in place"));
         work.put_in_place(&self.dir, &recipe.manifest())?;
-        Ok(Installed::Built)
+        Ok(InstallOutcome::Built)
     }
 
     /// Does the same as [`Installer::install`], but accepts an existing pack of another recipe if
@@ -238,7 +238,7 @@ impl Installer {
         &self,
         name: &str,
         progress: impl Fn(&str) + Send + Sync,
-    ) -> Result<Installed, InstallError> {
+    ) -> Result<InstallOutcome, InstallError> {
         let error = match self.install(name, &progress).await {
             Ok(installed) => return Ok(installed),
             Err(error) => error,
@@ -250,7 +250,7 @@ impl Installer {
         progress(&format!(
             "warning: {name} is of another recipe and stays as it is: {error}"
         ));
-        Ok(Installed::Kept)
+        Ok(InstallOutcome::Kept)
     }
 
     /// Removes the downloads, which are needed only to resume an installation. Built parts stay, as
@@ -258,7 +258,7 @@ impl Installer {
     ///
     /// # Errors
     /// When the downloads cannot be removed.
-    pub fn forget_downloads(&self) -> Result<(), InstallError> {
+    pub fn remove_downloads(&self) -> Result<(), InstallError> {
         let cache = self.dir.join(CACHE);
         let Ok(entries) = fs::read_dir(&cache) else {
             return Ok(());
@@ -276,7 +276,7 @@ impl Installer {
 const KEPT: &str = "kept";
 
 /// The installation of one recipe.
-struct Build<'a> {
+struct PackBuild<'a> {
     recipe: &'a Recipe,
     /// Whether the pack is built again to get newer packages.
     is_again: bool,
@@ -285,7 +285,7 @@ struct Build<'a> {
     progress: &'a (dyn Fn(&str) + Send + Sync),
 }
 
-impl Build<'_> {
+impl PackBuild<'_> {
     async fn run(&self) -> Result<(), InstallError> {
         let (recipe, work) = (self.recipe, self.work);
         let apt = Apt::open(&self.cache, &recipe.suite, &recipe.more_suites).await?;
@@ -298,17 +298,25 @@ impl Build<'_> {
         let contents: String = archives.iter().map(|a| format!("{}\n", a.title)).collect();
         write(&work.pack().join("packages.txt"), contents.as_bytes())?;
         self.fetch().await?;
-        self.make_all(&apt).await?;
-        self.place().await?;
-        if let Some(pypi) = recipe.pypi.as_ref().filter(|pypi| pypi.tree == Tree::Root) {
+        self.run_build_steps(&apt).await?;
+        self.place_files().await?;
+        if let Some(pypi) = recipe
+            .pypi
+            .as_ref()
+            .filter(|pypi| pypi.tree == BuildTree::Root)
+        {
             self.pypi(&apt, pypi).await?;
         }
-        root::slim(&work.root())?;
+        root::remove_docs(&work.root())?;
         for step in &recipe.finish {
             (self.progress)(&step.step);
-            inside::script(work, Tree::Root, step).await?;
+            inside::script(work, BuildTree::Root, step).await?;
         }
-        if let Some(pypi) = recipe.pypi.as_ref().filter(|pypi| pypi.tree == Tree::Root) {
+        if let Some(pypi) = recipe
+            .pypi
+            .as_ref()
+            .filter(|pypi| pypi.tree == BuildTree::Root)
+        {
             (self.progress)("compiling");
             pypi::compile(work, pypi).await?;
         }
@@ -325,7 +333,7 @@ impl Build<'_> {
         apt: &Apt,
         packages: &[String],
         tree: &Path,
-    ) -> Result<Vec<Archive>, InstallError> {
+    ) -> Result<Vec<DebArchive>, InstallError> {
         let suite = &self.recipe.suite;
         (self.progress)(&format!(
             "downloading {} packages of Debian {suite} and what they need",
@@ -333,11 +341,11 @@ impl Build<'_> {
         ));
         let archives = apt.download(packages).await?;
         (self.progress)(&format!("unpacking {} packages", archives.len()));
-        root::make_skeleton(tree)?;
+        root::create_skeleton(tree)?;
         for archive in &archives {
             extract(&archive.path, tree, &self.work.dir).await?;
         }
-        root::settle(tree)?;
+        root::write_postinst_files(tree)?;
         Ok(archives)
     }
 
@@ -373,12 +381,15 @@ impl Build<'_> {
     }
 
     /// Builds the parts that only programs can build, unless all of them were cached.
-    async fn make_all(&self, apt: &Apt) -> Result<(), InstallError> {
+    async fn run_build_steps(&self, apt: &Apt) -> Result<(), InstallError> {
         let (recipe, work) = (self.recipe, self.work);
-        let from_pypi = recipe.pypi.as_ref().filter(|pypi| pypi.tree == Tree::Tools);
+        let from_pypi = recipe
+            .pypi
+            .as_ref()
+            .filter(|pypi| pypi.tree == BuildTree::Tools);
         let mut missing = Vec::new();
         for make in &recipe.make {
-            let kept = self.kept(make);
+            let kept = self.cache_path(make);
             match kept.filter(|(path, _)| path.is_dir()) {
                 Some((path, dir)) => copy(&path, &work.work().join(dir)).await?,
                 None => missing.push(make),
@@ -393,8 +404,8 @@ impl Build<'_> {
         }
         for make in missing {
             (self.progress)(&make.step);
-            inside::script(work, Tree::Tools, make).await?;
-            if let Some((path, dir)) = self.kept(make) {
+            inside::script(work, BuildTree::Tools, make).await?;
+            if let Some((path, dir)) = self.cache_path(make) {
                 // A rename makes the whole part appear at once, or not at all.
                 let built = work.work().join(dir);
                 let copied = work.dir.join("kept");
@@ -408,7 +419,7 @@ impl Build<'_> {
 
     /// Returns the path at which the result of a program is cached, and its name in the working
     /// directory. The path has the digest of everything that the result is built from.
-    fn kept(&self, make: &Make) -> Option<(PathBuf, String)> {
+    fn cache_path(&self, make: &BuildStep) -> Option<(PathBuf, String)> {
         let recipe = self.recipe;
         let keep = make.keep.as_ref()?;
         let mut digest = Sha256::new()
@@ -427,7 +438,7 @@ impl Build<'_> {
     }
 
     /// Puts the recipe's files, copies and links into the root.
-    async fn place(&self) -> Result<(), InstallError> {
+    async fn place_files(&self) -> Result<(), InstallError> {
         let (recipe, root) = (self.recipe, self.work.root());
         for (to, from) in &recipe.copy {
             copy(&self.work.work().join(from), &root.join(to)).await?;

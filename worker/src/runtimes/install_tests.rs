@@ -16,7 +16,7 @@ async fn a_pack_of_the_same_recipe_is_left_alone() {
     let progress = |line: &str| lines.lock().unwrap().push(line.to_owned());
     assert_eq!(
         installer.install("provided.al2", progress).await.unwrap(),
-        Installed::Present
+        InstallOutcome::Present
     );
     assert_eq!(
         *lines.lock().unwrap(),
@@ -41,7 +41,7 @@ async fn a_pack_of_another_recipe_is_kept_where_it_cannot_be_built_anew() {
     assert!(installer.install(name, quiet).await.is_err());
     assert_eq!(
         installer.install_or_keep(name, quiet).await.unwrap(),
-        Installed::Kept
+        InstallOutcome::Kept
     );
     assert_eq!(fs::read_to_string(&path).unwrap(), text);
 }
@@ -58,9 +58,9 @@ async fn a_pack_of_the_same_recipe_is_built_again_when_asked_for() {
     let installer = Installer::open(dir.path(), quiet).await.unwrap();
     assert_eq!(
         installer.install(name, quiet).await.unwrap(),
-        Installed::Present
+        InstallOutcome::Present
     );
-    assert!(installer.install_again(name, quiet).await.is_err());
+    assert!(installer.reinstall(name, quiet).await.is_err());
     assert!(path.exists(), "the one before is still there");
 }
 
@@ -84,7 +84,7 @@ async fn only_the_downloads_of_an_interrupted_install_are_kept() {
             .join(".cache/debian-bookworm/archives/a.deb")
             .exists()
     );
-    installer.forget_downloads().unwrap();
+    installer.remove_downloads().unwrap();
     assert!(!dir.path().join(".cache/debian-bookworm").exists());
     assert!(dir.path().join(".cache/kept/1/addon").exists());
 }

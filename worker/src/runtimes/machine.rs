@@ -16,14 +16,14 @@ const HEAD_BYTES: usize = 20;
 
 /// Returns the architecture of a pack. `None`: the pack is from an early release, which did not
 /// record it.
-pub(super) fn of_pack(pack: &Path) -> Option<String> {
+pub(super) fn pack_architecture(pack: &Path) -> Option<String> {
     let text = fs::read_to_string(pack.join(PACK_FILE)).ok()?;
     Some(text.trim().to_owned())
 }
 
 /// Returns the architecture of a program's file. `None`: the file does not show it, as for scripts
 /// and links.
-pub(super) fn of_file(path: &Path) -> Option<&'static str> {
+pub(super) fn file_architecture(path: &Path) -> Option<&'static str> {
     // The target of a function's link is in its sandbox.
     if !fs::symlink_metadata(path).is_ok_and(|meta| meta.is_file()) {
         return None;
@@ -70,12 +70,12 @@ mod tests {
             (b"\x7fELF".to_vec(), None),
         ] {
             fs::write(&path, content).unwrap();
-            assert_eq!(of_file(&path), machine);
+            assert_eq!(file_architecture(&path), machine);
         }
         fs::write(&path, program_for(62)).unwrap();
         let link = dir.path().join("link");
         std::os::unix::fs::symlink(&path, &link).unwrap();
-        assert_eq!(of_file(&link), None);
-        assert_eq!(of_file(Path::new("/proc/self/exe/none")), None);
+        assert_eq!(file_architecture(&link), None);
+        assert_eq!(file_architecture(Path::new("/proc/self/exe/none")), None);
     }
 }

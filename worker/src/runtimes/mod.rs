@@ -33,7 +33,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::rules::sandbox::SandboxId;
 use crate::sandbox::driver::Mount;
-pub(crate) use packs::Runtimes;
+pub(crate) use packs::RuntimePacks;
 
 /// The name of the manifest in a pack.
 pub(crate) const MANIFEST: &str = "runtime.toml";
@@ -70,7 +70,7 @@ pub struct Manifest {
     pub env: BTreeMap<String, String>,
     /// The pre-started program that waits to become a function's program, if the runtime has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stem: Option<Stem>,
+    pub stem: Option<StemCell>,
     /// The program that compiles byte code for `/var/task` and `/opt`. For each file, the program
     /// prints a line of length and path, and then the bytes, on standard output.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -86,7 +86,7 @@ pub struct Manifest {
 /// reads there which function it becomes (`worker/src/sandbox/native/held.rs` has the format). Then
 /// the stem continues as the program of [`Manifest::argv`] would.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stem {
+pub struct StemCell {
     /// The program and its arguments. `{memory:NN}` is filled in, and stems are kept for each size
     /// that functions request.
     pub argv: Vec<String>,
@@ -97,7 +97,7 @@ pub struct Stem {
     pub early: Vec<String>,
 }
 
-impl Stem {
+impl StemCell {
     /// Returns the program and its arguments for functions with this memory.
     pub(crate) fn argv(&self, memory_mib: u32) -> Vec<String> {
         let fill = |arg: &String| fill_memory(arg, memory_mib);
@@ -120,15 +120,15 @@ pub(crate) struct Pack {
     /// The absolute path of the root tree.
     pub(crate) root: PathBuf,
     /// The stamp of the manifest's file. A new pack in the same place has another stamp.
-    stamp: Stamp,
+    stamp: FileStamp,
     /// The time at which another pack replaced this one.
     replaced_at: OnceLock<MonotonicMs>,
 }
 
 /// The identity of a file: its inode and time. The next file of the same name has another identity.
-type Stamp = (u64, i64, i64);
+type FileStamp = (u64, i64, i64);
 
-fn stamp(dir: &Path) -> Option<Stamp> {
+fn stamp(dir: &Path) -> Option<FileStamp> {
     let meta = fs::metadata(dir.join(MANIFEST)).ok()?;
     Some((meta.ino(), meta.mtime(), meta.mtime_nsec()))
 }
@@ -180,7 +180,7 @@ pub fn installed(runtimes_dir: &Path) -> Vec<String> {
 }
 
 /// Whether a pack may have this name, which becomes a path.
-fn is_name(name: &str) -> bool {
+fn is_valid_name(name: &str) -> bool {
     let is_plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_');
     !name.is_empty() && !name.starts_with('.') && name.bytes().all(is_plain)
 }
@@ -238,7 +238,7 @@ fn fill_memory(arg: &str, memory_mib: u32) -> String {
 impl Pack {
     /// Whether a sandbox of this pack must accept no new events, as a newer pack exists. The old
     /// tree is removed some time later ([`replaced`]).
-    pub(crate) fn is_over_for(&self, sandbox: SandboxId, now: MonotonicMs) -> bool {
+    pub(crate) fn should_retire(&self, sandbox: SandboxId, now: MonotonicMs) -> bool {
         // Sandboxes are numbered in start order, so about one retires each second.
         let after_ms = (sandbox.0 % RENEWING_S) * 1_000;
         let replaced_at = self.replaced_at.get();
@@ -270,7 +270,7 @@ impl Pack {
             let text = format!("Couldn't find valid bootstrap(s): [{names}]");
             return Err(EntryError::Missing(text));
         };
-        match machine::of_file(&path) {
+        match machine::file_architecture(&path) {
             Some(other) if other != machine::OWN => {
                 let own = machine::OWN;
                 let text = format!("{entry} is a program for {other}, and the worker is {own}");
@@ -309,7 +309,7 @@ mod tests {
         let manifest = "name = \"r1\"\nrecipe = \"1\"\nargv = [\"/bin/r\", \"{handler}\"]\n";
         pack(&dir.path().join("packs/r1"), manifest);
         pack(&dir.path().join("r2"), manifest);
-        let runtimes = Runtimes::new(dir.path().join("packs"), SystemClock::shared());
+        let runtimes = RuntimePacks::new(dir.path().join("packs"), SystemClock::shared());
         assert_eq!(runtimes.installed(), ["r1"]);
         let r1 = runtimes.pack("r1").unwrap();
         let argv = r1.argv("app.handler", &[], 128).unwrap();
@@ -344,23 +344,23 @@ mod tests {
         let manifest = "name = \"r1\"\nrecipe = \"1\"\nargv = [\"/bin/r\"]\n";
         pack(&place, manifest);
         let clock = Arc::new(ManualClock::new(0));
-        let runtimes = Runtimes::new(dir.path().into(), clock.clone());
+        let runtimes = RuntimePacks::new(dir.path().into(), clock.clone());
         let old = runtimes.pack("r1").unwrap();
-        let is_over = |id| old.is_over_for(SandboxId(id), MonotonicMs(clock.monotonic_ms()));
-        runtimes.look_again();
+        let is_over = |id| old.should_retire(SandboxId(id), MonotonicMs(clock.monotonic_ms()));
+        runtimes.rescan();
         assert!(!is_over(0));
         fs::rename(&place, dir.path().join("old")).unwrap();
-        runtimes.look_again();
+        runtimes.rescan();
         assert!(!is_over(0), "there is no other yet");
         pack(&place, manifest);
-        runtimes.look_again();
+        runtimes.rescan();
         assert!(is_over(0) && !is_over(2) && is_over(RENEWING_S));
         clock.advance_ms(2_000);
         assert!(is_over(2) && !is_over(3));
         clock.advance_ms(RENEWING_S * 1_000);
         assert!((0..2 * RENEWING_S).all(is_over));
         let new = runtimes.pack("r1").unwrap();
-        assert!(!new.is_over_for(SandboxId(0), MonotonicMs(u64::MAX)));
+        assert!(!new.should_retire(SandboxId(0), MonotonicMs(u64::MAX)));
     }
 
     #[test]
@@ -386,7 +386,7 @@ mod tests {
             .map(|mount| mount.source.join("bootstrap"));
         fs::create_dir(dir.path().join("code")).unwrap();
         fs::create_dir(dir.path().join("layers")).unwrap();
-        let runtimes = Runtimes::new(dir.path().into(), SystemClock::shared());
+        let runtimes = RuntimePacks::new(dir.path().into(), SystemClock::shared());
         let p = runtimes.pack("p").unwrap();
         let text = "Couldn't find valid bootstrap(s): [/var/task/bootstrap /opt/bootstrap]";
         let missing = Err(EntryError::Missing(text.to_owned()));

@@ -12,14 +12,14 @@ use hearth_node::clock::SharedClock;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use super::{Pack, PackError, Stamp, installed, is_name, read_manifest, stamp};
+use super::{FileStamp, Pack, PackError, installed, is_valid_name, read_manifest, stamp};
 
 /// The time between two checks of the disk.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The packs of a directory.
 #[derive(Debug)]
-pub(crate) struct Runtimes {
+pub(crate) struct RuntimePacks {
     dir: PathBuf,
     clock: SharedClock,
     /// All packs that were requested.
@@ -37,7 +37,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Runtimes {
+impl RuntimePacks {
     /// Creates the list and checks the disk for the first time, as the leader gets the list
     /// immediately. Blocks.
     pub(crate) fn new(dir: PathBuf, clock: SharedClock) -> Self {
@@ -48,7 +48,7 @@ impl Runtimes {
             seen: Mutex::default(),
             reading: Mutex::default(),
         };
-        runtimes.look_again();
+        runtimes.rescan();
         runtimes
     }
 
@@ -76,7 +76,7 @@ impl Runtimes {
             let runtimes = Arc::clone(&self);
             let looked = tokio::select! {
                 () = stop.cancelled() => return,
-                looked = blocking::run(move || runtimes.look_again()) => looked,
+                looked = blocking::run(move || runtimes.rescan()) => looked,
             };
             if let Err(error) = looked {
                 warn!(%error, "the search for runtime packs failed");
@@ -91,7 +91,7 @@ impl Runtimes {
             name: name.to_owned(),
         };
         // The name comes from users and becomes a path.
-        if !is_name(name) {
+        if !is_valid_name(name) {
             return Err(not_installed());
         }
         let dir = self.dir.join(name);
@@ -125,7 +125,7 @@ impl Runtimes {
 
     /// Returns a pack that was read before, if its file is still the same. During a replacement
     /// there may be no file.
-    fn known(&self, name: &str, stamp: Option<Stamp>) -> Option<Arc<Pack>> {
+    fn known(&self, name: &str, stamp: Option<FileStamp>) -> Option<Arc<Pack>> {
         let packs = lock(&self.packs);
         let pack = packs.get(name)?;
         let is_same = stamp.is_none_or(|stamp| stamp == pack.stamp);
@@ -134,7 +134,7 @@ impl Runtimes {
 
     /// Checks which packs exist and which were replaced, even if no sandbox start asks for them.
     /// Blocks.
-    pub(crate) fn look_again(&self) {
+    pub(crate) fn rescan(&self) {
         let look = |name: String| {
             let pack = self.pack(&name);
             let pack = pack.inspect_err(|error| debug!(%error, "a runtime pack cannot be used"));
@@ -167,11 +167,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let manifest = "name = \"r\"\nrecipe = \"1\"\nargv = [\"/bin/r\"]\n";
         pack(&dir.path().join("r1"), manifest);
-        let runtimes = Runtimes::new(dir.path().into(), SystemClock::shared());
+        let runtimes = RuntimePacks::new(dir.path().into(), SystemClock::shared());
         pack(&dir.path().join("r2"), manifest);
         pack(&dir.path().join("bad"), "name = 1");
         assert_eq!(runtimes.installed(), ["r1"]);
-        runtimes.look_again();
+        runtimes.rescan();
         assert_eq!(runtimes.installed(), ["bad", "r1", "r2"]);
         let readable = runtimes.readable();
         assert!(readable.keys().eq(["r1", "r2"]));
@@ -182,7 +182,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let manifest = "name = \"r\"\nrecipe = \"1\"\nargv = [\"/bin/r\"]\n";
         pack(&dir.path().join("r1"), manifest);
-        let runtimes = Arc::new(Runtimes::new(dir.path().into(), SystemClock::shared()));
+        let runtimes = Arc::new(RuntimePacks::new(dir.path().into(), SystemClock::shared()));
         let slow = dir.path().join("slow");
         fs::create_dir(&slow).unwrap();
         // A reader of a pipe waits for a writer.

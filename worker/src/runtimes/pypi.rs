@@ -12,8 +12,8 @@ use super::command::{fetch, run};
 use super::debian::{Apt, extract};
 use super::inside;
 use super::install::{InstallError, disk, write};
-use super::recipe::{Pypi, Tree};
-use super::root::make_skeleton;
+use super::recipe::{BuildTree, Pypi};
+use super::root::create_skeleton;
 
 const ADVICE: &str = "the recipe's interpreter does not start on this host";
 
@@ -52,11 +52,11 @@ fn python(root: &Path, program: &str) -> Command {
 /// Installs the requirements. All their digests must match.
 pub(super) async fn install(work: &BuildDir, apt: &Apt, pypi: &Pypi) -> Result<(), InstallError> {
     let (tree, base) = match pypi.tree {
-        Tree::Root => (work.root(), work.root()),
-        Tree::Tools => (work.tools(), work.work()),
+        BuildTree::Root => (work.root(), work.root()),
+        BuildTree::Tools => (work.tools(), work.work()),
     };
     let pip = work.dir.join("pip");
-    make_skeleton(&pip)?;
+    create_skeleton(&pip)?;
     for archive in apt
         .download(std::slice::from_ref(&pypi.pip_package))
         .await?
@@ -124,7 +124,7 @@ pub(super) fn names(requirements: &[String]) -> String {
 /// Compiles the modules. Without compiled files, a cold start spends 10 ms on compiling modules.
 /// Files that are checked by hash would be read twice.
 pub(super) async fn compile(work: &BuildDir, pypi: &Pypi) -> Result<(), InstallError> {
-    let mut command = inside::command(work, Tree::Root, None);
+    let mut command = inside::command(work, BuildTree::Root, None);
     command
         .arg(format!("/{}", pypi.python))
         .args([

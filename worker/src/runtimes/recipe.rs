@@ -11,7 +11,7 @@ use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use toml::{Table, Value};
 
-use super::{Manifest, Stem};
+use super::{Manifest, StemCell};
 
 /// The recipes of this build.
 const RECIPES: [&str; 19] = [
@@ -83,7 +83,7 @@ pub struct Recipe {
     pub env: BTreeMap<String, String>,
     /// The stem, as in [`Manifest::stem`].
     #[serde(default)]
-    pub stem: Option<Stem>,
+    pub stem: Option<StemCell>,
     /// The program that compiles byte code, as in [`Manifest::compile`].
     #[serde(default)]
     pub compile: Option<Vec<String>>,
@@ -115,7 +115,7 @@ pub struct Recipe {
     pub work: BTreeMap<String, String>,
     /// The programs that build parts of the pack, in this order.
     #[serde(default)]
-    pub make: Vec<Make>,
+    pub make: Vec<BuildStep>,
     /// The copies from the working directory into the root: target, then source.
     #[serde(default)]
     pub copy: BTreeMap<String, String>,
@@ -127,7 +127,7 @@ pub struct Recipe {
     pub link: BTreeMap<String, String>,
     /// The scripts that are run in the finished root.
     #[serde(default)]
-    pub finish: Vec<Make>,
+    pub finish: Vec<BuildStep>,
     /// The rehearsal, which starts the runtime once as a sandbox would.
     #[serde(default)]
     pub rehearsal: Option<Rehearsal>,
@@ -138,7 +138,7 @@ pub struct Recipe {
 #[serde(deny_unknown_fields)]
 pub struct Pypi {
     /// The tree of the interpreter. The packages are installed for this interpreter.
-    pub tree: Tree,
+    pub tree: BuildTree,
     /// The path of the interpreter in the tree, without a leading `/`.
     pub python: String,
     /// The Debian package that has pip as a wheel. It is used only during the build.
@@ -164,7 +164,7 @@ impl Pypi {
 /// The tree in which a step runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Tree {
+pub enum BuildTree {
     /// The root that becomes the pack.
     Root,
     /// The tree of the tools.
@@ -197,20 +197,20 @@ pub struct MavenArtifact {
 /// A bash script. It runs as root in a tree, in the working directory.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Make {
+pub struct BuildStep {
     /// The step's display name: "building the native addon".
     pub step: String,
     /// The script; it stops at the first error.
     pub script: String,
     /// The part that is cached between installations.
     #[serde(default)]
-    pub keep: Option<Keep>,
+    pub keep: Option<CachedArtifact>,
 }
 
 /// A built part that is cached. Recipes with the same description build the part once.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Keep {
+pub struct CachedArtifact {
     /// The directory of the part in the working directory.
     pub dir: String,
     /// The packages from npm that the part is built from. Besides them, only the script and the
@@ -242,7 +242,7 @@ pub struct Rehearsal {
 #[derive(Debug, thiserror::Error)]
 pub enum RecipeError {
     /// There is no recipe of that name.
-    #[error("there is no recipe for runtime {name}; {}", other_way(name))]
+    #[error("there is no recipe for runtime {name}; {}", install_hint(name))]
     Unknown {
         /// The name or file.
         name: String,
@@ -258,7 +258,7 @@ pub enum RecipeError {
 }
 
 /// Returns advice on how to install a runtime without a recipe.
-fn other_way(name: &str) -> String {
+fn install_hint(name: &str) -> String {
     match base_image(name) {
         Some(image) => {
             format!("make it from AWS's image: `hearth runtime install {name} --image {image}`")
@@ -362,7 +362,7 @@ fn finish(table: Table) -> Result<Recipe, String> {
         .map_err(|e: toml::de::Error| e.to_string())?;
     recipe.digest = hex::encode(digest.finalize());
     recipe.packages.extend(EVERYWHERE.map(str::to_owned));
-    if !super::is_name(&recipe.name) {
+    if !super::is_valid_name(&recipe.name) {
         return Err("the name is not one of letters, digits, `.`, `-` and `_`".to_owned());
     }
     let inside = recipe.file.keys().chain(recipe.link.keys());

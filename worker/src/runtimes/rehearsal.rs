@@ -23,11 +23,11 @@ use tokio::task::JoinSet;
 use super::build_dir::BuildDir;
 use super::inside;
 use super::install::InstallError;
-use super::recipe::{Recipe, Rehearsal, Tree};
+use super::recipe::{BuildTree, Recipe, Rehearsal};
 
 /// The maximum time from the start to the last response. The limit is Hearth-specific: a start
 /// takes seconds even on a slow machine.
-const ANSWERS_LIMIT: Duration = Duration::from_secs(120);
+const RESPONSES_LIMIT: Duration = Duration::from_secs(120);
 
 /// The maximum time until the runtime has exited, which includes the writing of files that it
 /// keeps.
@@ -53,10 +53,10 @@ pub(super) async fn run(
         .await
         .map_err(|e| failed(e.to_string()))?;
     let address = listener.local_addr().map_err(|e| failed(e.to_string()))?;
-    let api = Arc::new(Api::new(plan));
+    let api = Arc::new(RehearsalApi::new(plan));
     let serving = tokio::spawn(serve(listener, Arc::clone(&api)));
     let task = work.work().join(&plan.task);
-    let mut command = inside::command(work, Tree::Root, Some(&task));
+    let mut command = inside::command(work, BuildTree::Root, Some(&task));
     command.args(["/usr/bin/env", "--chdir=/var/task"]);
     let mut manifest = recipe.manifest();
     for arg in &mut manifest.argv {
@@ -80,14 +80,14 @@ pub(super) async fn run(
     let group = child.id().and_then(|id| i32::try_from(id).ok());
     let ending = async {
         // If the runtime fails, its exit ends this wait before the limit.
-        let answered = tokio::time::timeout(ANSWERS_LIMIT, api.done.notified()).await;
+        let answered = tokio::time::timeout(RESPONSES_LIMIT, api.done.notified()).await;
         if let Some(group) = group {
             // An error means that the runtime has exited.
             let _ = killpg(Pid::from_raw(group), Signal::SIGTERM);
         }
         answered.is_ok()
     };
-    let limit = ANSWERS_LIMIT + END_LIMIT;
+    let limit = RESPONSES_LIMIT + END_LIMIT;
     let ended = tokio::time::timeout(limit, async {
         tokio::join!(async { output_or_done(child, &api).await }, ending).0
     });
@@ -116,7 +116,10 @@ pub(super) async fn run(
 }
 
 /// Waits for the process. Its exit also ends the wait for responses.
-async fn output_or_done(child: tokio::process::Child, api: &Api) -> std::io::Result<Output> {
+async fn output_or_done(
+    child: tokio::process::Child,
+    api: &RehearsalApi,
+) -> std::io::Result<Output> {
     let output = child.wait_with_output().await;
     api.done.notify_one();
     output
@@ -150,7 +153,7 @@ fn environment(recipe: &Recipe, plan: &Rehearsal, api: &str) -> Vec<(String, Str
 }
 
 /// The Runtime API of a rehearsal: it serves events and counts responses.
-struct Api {
+struct RehearsalApi {
     state: Mutex<State>,
     /// Signals that all events have responses, or that one of them can no longer get one.
     done: Notify,
@@ -163,7 +166,7 @@ struct State {
     problem: Option<String>,
 }
 
-impl Api {
+impl RehearsalApi {
     fn new(plan: &Rehearsal) -> Self {
         Self {
             state: Mutex::new(State {
@@ -244,7 +247,7 @@ impl Api {
     }
 }
 
-async fn serve(listener: TcpListener, api: Arc<Api>) {
+async fn serve(listener: TcpListener, api: Arc<RehearsalApi>) {
     let mut connections = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
         let api = Arc::clone(&api);

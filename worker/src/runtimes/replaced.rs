@@ -1,6 +1,6 @@
 //! The packs that were replaced. Sandboxes have a pack's own tree as their root, here and on every
 //! machine that shares the directory. So the tree stays intact for longer than any of these
-//! sandboxes lives. Workers retire the sandboxes of a replaced pack (`Pack::is_over_for`).
+//! sandboxes lives. Workers retire the sandboxes of a replaced pack (`Pack::should_retire`).
 
 use std::fs;
 use std::path::Path;

@@ -68,7 +68,7 @@ const GROUP: &str = "root:x:0:\nsbx_group:x:990:\nroot:x:65534:\nnobody:x:65534:
 const ENTRYPOINT: &str = "lambda-entrypoint.sh";
 
 /// Creates an empty root for packages to be unpacked into.
-pub(super) fn make_skeleton(root: &Path) -> Result<(), InstallError> {
+pub(super) fn create_skeleton(root: &Path) -> Result<(), InstallError> {
     for dir in DIRECTORIES {
         let path = root.join(dir);
         fs::create_dir_all(&path).map_err(disk(&path))?;
@@ -83,7 +83,7 @@ pub(super) fn make_skeleton(root: &Path) -> Result<(), InstallError> {
 }
 
 /// Writes the files that the packages' scripts would write. These scripts are not run.
-pub(super) fn settle(root: &Path) -> Result<(), InstallError> {
+pub(super) fn write_postinst_files(root: &Path) -> Result<(), InstallError> {
     for (path, content) in [
         ("etc/passwd", PASSWD),
         ("etc/group", GROUP),
@@ -133,7 +133,7 @@ fn link_if_free(root: &Path, path: &str, target: &str) -> Result<(), InstallErro
 }
 
 /// Removes the files that only people read.
-pub(super) fn slim(root: &Path) -> Result<(), InstallError> {
+pub(super) fn remove_docs(root: &Path) -> Result<(), InstallError> {
     for useless in USELESS {
         let path = root.join(useless);
         if path.exists() {
@@ -173,7 +173,7 @@ fn bundle_certificates(root: &Path) -> Result<(), InstallError> {
 
 /// Checks that the links of the merged `/usr` are still links. A root does not start if its
 /// `/lib64` is not a link.
-pub(super) fn keep_merged(root: &Path) -> Result<(), InstallError> {
+pub(super) fn check_merged_usr(root: &Path) -> Result<(), InstallError> {
     for name in MERGED {
         let path = root.join(name);
         let meta = fs::symlink_metadata(&path).map_err(disk(&path))?;
@@ -195,7 +195,7 @@ mod tests {
     fn a_root_has_what_a_sandbox_needs() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path();
-        make_skeleton(root).unwrap();
+        create_skeleton(root).unwrap();
         write(&root.join("usr/share/ca-certificates/mozilla/b.crt"), b"B").unwrap();
         write(
             &root.join("usr/share/ca-certificates/mozilla/a.crt"),
@@ -208,8 +208,8 @@ mod tests {
         write(&root.join("usr/lib/locale/C.utf8/LC_CTYPE"), b"").unwrap();
         write(&root.join("usr/lib/os-release"), b"ID=debian\n").unwrap();
         symlink("../usr/lib/os-release", root.join("etc/os-release")).unwrap();
-        settle(root).unwrap();
-        slim(root).unwrap();
+        write_postinst_files(root).unwrap();
+        remove_docs(root).unwrap();
         for path in [
             "proc",
             "dev",
@@ -229,7 +229,7 @@ mod tests {
             let system = fs::read_to_string(root.join(path)).unwrap();
             assert_eq!(system, OS_RELEASE, "{path}");
         }
-        keep_merged(root).unwrap();
+        check_merged_usr(root).unwrap();
         let bundle = fs::read(root.join("etc/ssl/certs/ca-certificates.crt")).unwrap();
         assert_eq!(bundle, b"A\nB\n");
         for path in BUNDLE_NAMES {

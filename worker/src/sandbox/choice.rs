@@ -7,7 +7,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use hearth_node::tls::LoopbackTls;
 
-use super::driver::{Diagnosis, Driver, DriverError, Prepared, SandboxSpec, StartedSandbox};
+use super::driver::{Diagnosis, Driver, DriverError, PreparedSandbox, SandboxSpec, StartedSandbox};
 use super::native::NativeDriver;
 use super::oci::OciDriver;
 use super::private::PrivateNetworks;
@@ -17,14 +17,14 @@ pub const NATIVE: &str = "native";
 
 /// The sandbox drivers of this worker, by name.
 #[derive(Debug)]
-pub struct Choice {
+pub struct DriverSet {
     native: Arc<NativeDriver>,
     others: BTreeMap<String, OciDriver>,
     /// The name of the driver for functions that name none.
     default: String,
 }
 
-impl Choice {
+impl DriverSet {
     /// Returns a set of the native driver and `others`, which are named drivers.
     ///
     /// # Errors
@@ -57,7 +57,7 @@ impl Choice {
 }
 
 #[async_trait]
-impl Driver for Choice {
+impl Driver for DriverSet {
     async fn start(&self, spec: SandboxSpec) -> Result<StartedSandbox, DriverError> {
         let name = spec.driver.as_deref().unwrap_or(&self.default);
         if name == NATIVE {
@@ -69,7 +69,7 @@ impl Driver for Choice {
         }
     }
 
-    async fn prepare(&self, spec: SandboxSpec) -> Result<Box<dyn Prepared>, DriverError> {
+    async fn prepare(&self, spec: SandboxSpec) -> Result<Box<dyn PreparedSandbox>, DriverError> {
         self.native.prepare(spec).await
     }
 

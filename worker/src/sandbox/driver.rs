@@ -55,14 +55,14 @@ pub trait Driver: Send + Sync + Debug {
     /// A [`DriverError`]. Its variants say which party caused the failure.
     async fn start(&self, spec: SandboxSpec) -> Result<StartedSandbox, DriverError>;
 
-    /// Builds a sandbox up to the point where it gets its owner (see [`Prepared`]). `spec.argv` is
-    /// the program that waits in the sandbox, if there is one. `spec.env` is the environment of
-    /// that program. The memory limit is set later.
+    /// Builds a sandbox up to the point where it gets its owner (see [`PreparedSandbox`]).
+    /// `spec.argv` is the program that waits in the sandbox, if there is one. `spec.env` is the
+    /// environment of that program. The memory limit is set later.
     ///
     /// # Errors
     /// The errors of [`Driver::start`], and [`DriverError::Unsupported`] where nothing can be
     /// prepared.
-    async fn prepare(&self, spec: SandboxSpec) -> Result<Box<dyn Prepared>, DriverError> {
+    async fn prepare(&self, spec: SandboxSpec) -> Result<Box<dyn PreparedSandbox>, DriverError> {
         let _ = spec;
         Err(DriverError::Unsupported(
             "this driver prepares no sandboxes".to_owned(),
@@ -105,7 +105,7 @@ pub trait Driver: Send + Sync + Debug {
 /// The sandbox has either no program or a *stem cell*. A stem cell has loaded the parts that all
 /// functions of a runtime need, and waits. Dropping this value terminates the sandbox.
 #[async_trait]
-pub trait Prepared: Send + Sync + Debug {
+pub trait PreparedSandbox: Send + Sync + Debug {
     /// Whether the sandbox can still be used. It cannot if its program exited by itself.
     fn is_alive(&self) -> bool;
 
@@ -157,7 +157,7 @@ pub struct SandboxSpec {
     /// the default driver.
     pub driver: Option<String>,
     /// The programs that start before `argv`. With them, `argv` waits for
-    /// [`Processes::start_runtime`]. Usually there are none.
+    /// [`ProcessControl::start_runtime`]. Usually there are none.
     pub extensions: ExtensionsSpec,
 }
 
@@ -206,12 +206,12 @@ pub struct StartedExtensions {
     /// Standard output and standard error of all extensions, interleaved.
     pub output: Box<dyn OutputStream>,
     /// The handle that controls the processes of the extensions and of the runtime.
-    pub processes: Box<dyn Processes>,
+    pub processes: Box<dyn ProcessControl>,
 }
 
 /// A process of a sandbox with extensions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Process {
+pub enum SandboxProcess {
     /// The program of [`SandboxSpec::argv`].
     Runtime,
     /// The extension at this index of [`ExtensionsSpec::programs`].
@@ -222,15 +222,15 @@ pub enum Process {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProcessEvent {
     /// The process's program could not be executed, with the error number.
-    ExecFailed(Process, i32),
+    ExecFailed(SandboxProcess, i32),
     /// The process exited. The sandbox keeps running until its owner terminates it with
     /// [`SandboxControl::kill`].
-    Ended(Process, ExitStatus),
+    Ended(SandboxProcess, ExitStatus),
 }
 
 /// Controls the processes of a sandbox with extensions.
 #[async_trait]
-pub trait Processes: Send + Sync + Debug {
+pub trait ProcessControl: Send + Sync + Debug {
     /// Returns the next event, or `None` once the sandbox has exited. Safe to cancel.
     async fn next(&self) -> Option<ProcessEvent>;
 

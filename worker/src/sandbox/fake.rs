@@ -14,7 +14,7 @@ use tokio::io::DuplexStream;
 use tokio::sync::{mpsc, watch};
 
 use super::driver::{
-    Diagnosis, Driver, DriverError, ExitReport, ExitStatus, ProcessEvent, Processes,
+    Diagnosis, Driver, DriverError, ExitReport, ExitStatus, ProcessControl, ProcessEvent,
     RuntimeApiListener, RuntimeApiStream, SandboxControl, SandboxSpec, StartedExtensions,
     StartedSandbox,
 };
@@ -55,12 +55,12 @@ pub struct FakeSandbox {
 #[derive(Debug, Clone)]
 pub struct FakeProcesses {
     events: mpsc::Sender<ProcessEvent>,
-    orders: watch::Receiver<Orders>,
+    orders: watch::Receiver<ProcessCommands>,
 }
 
 /// The worker's commands to the processes of a fake sandbox.
 #[derive(Debug, Default, Clone, Copy)]
-struct Orders {
+struct ProcessCommands {
     start_runtime: bool,
     terminate: bool,
     kill_runtime: bool,
@@ -109,11 +109,11 @@ impl FakeRuntimeApi {
 pub struct FakeDriver {
     script: Arc<Script>,
     limit: usize,
-    running: Arc<Mutex<Running>>,
+    running: Arc<Mutex<RunningSandboxes>>,
 }
 
 #[derive(Debug, Default)]
-struct Running {
+struct RunningSandboxes {
     closed: bool,
     next: u64,
     sandboxes: BTreeMap<u64, watch::Sender<bool>>,
@@ -127,7 +127,7 @@ impl fmt::Debug for FakeDriver {
     }
 }
 
-fn lock(running: &Mutex<Running>) -> std::sync::MutexGuard<'_, Running> {
+fn lock(running: &Mutex<RunningSandboxes>) -> std::sync::MutexGuard<'_, RunningSandboxes> {
     running.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -183,7 +183,7 @@ impl Driver for FakeDriver {
         let (extension_output, extension_reader) = tokio::io::duplex(STREAM_BUFFER);
         let (freeze, frozen) = watch::channel(false);
         let (events, reports) = mpsc::channel(BACKLOG);
-        let (give, orders) = watch::channel(Orders::default());
+        let (give, orders) = watch::channel(ProcessCommands::default());
         let extensions = (!spec.extensions.programs.is_empty()).then(|| StartedExtensions {
             output: Box::new(extension_reader),
             processes: Box::new(FakeSupervisor {
@@ -268,7 +268,7 @@ impl RuntimeApiListener for FakeListener {
 struct FakeControl {
     kill: watch::Sender<bool>,
     freeze: watch::Sender<bool>,
-    orders: watch::Sender<Orders>,
+    orders: watch::Sender<ProcessCommands>,
     end: watch::Receiver<Option<ExitReport>>,
 }
 
@@ -320,11 +320,11 @@ impl SandboxControl for FakeControl {
 #[derive(Debug)]
 struct FakeSupervisor {
     events: tokio::sync::Mutex<mpsc::Receiver<ProcessEvent>>,
-    orders: watch::Sender<Orders>,
+    orders: watch::Sender<ProcessCommands>,
 }
 
 #[async_trait]
-impl Processes for FakeSupervisor {
+impl ProcessControl for FakeSupervisor {
     async fn next(&self) -> Option<ProcessEvent> {
         self.events.lock().await.recv().await
     }
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn kill_and_shutdown_end_scripts_and_refuse_new_ones() {
+    async fn kill_and_shutdown_end_scripts_and_reject_new_ones() {
         let driver = FakeDriver::new(|inside: FakeSandbox| async move {
             let _hold = inside;
             std::future::pending().await

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::{Stream, StreamExt};
 use hearth_core::ids::{GrantSequence, Incarnation, MonotonicMs};
-use hearth_core::permits::{Grant, RenewalReply, Shrink, ShrinkAnswer};
+use hearth_core::permits::{Grant, RenewalReply, ShrinkRequest, ShrinkResponse};
 use hearth_node::grpc::{Backoff, with_deadline};
 use hearth_node::health::Health;
 use hearth_proto::convert::required_pool;
@@ -28,7 +28,7 @@ use tracing::{debug, error, info, warn};
 use crate::controllers::Controllers;
 use crate::invoke::pool_use;
 use crate::pool::Engine;
-use prepare::Preparing;
+use prepare::PrepareTasks;
 
 /// The time between heartbeats.
 const HEARTBEAT: Duration = Duration::from_millis(500);
@@ -53,7 +53,7 @@ const SEARCH: Backoff = Backoff {
 
 /// The information that the worker reports about itself.
 #[derive(Debug, Clone)]
-pub(crate) struct Facts {
+pub(crate) struct WorkerInfo {
     pub(crate) node_id: u64,
     pub(crate) addr: String,
     pub(crate) memory_mib: u64,
@@ -63,7 +63,7 @@ pub(crate) struct Facts {
 
 /// The reason why a session ended.
 #[derive(Debug, PartialEq, Eq)]
-enum Ended {
+enum SessionEnd {
     /// The controller is not the leader. It may have named the leader.
     NotLeader(Option<String>),
     /// The connection or the controller failed. True if the worker had been registered.
@@ -79,12 +79,12 @@ enum Ended {
 pub(crate) async fn run(
     engine: Arc<Engine>,
     controllers: Controllers,
-    facts: Facts,
+    facts: WorkerInfo,
     health: Health,
     token: CancellationToken,
 ) {
     let seams = engine.seams.clone();
-    let mut search = Search {
+    let mut search = LeaderSearch {
         engine,
         controllers,
         facts,
@@ -100,18 +100,18 @@ pub(crate) async fn run(
             let ended = search.session(&addr, &token).await;
             search.report_health(false);
             match ended {
-                Ended::NotLeader(leader) => {
+                SessionEnd::NotLeader(leader) => {
                     hint = leader.filter(|leader| *leader != addr);
                     if hint.is_some() {
                         break;
                     }
                 }
-                Ended::Lost(true) => failed = 0,
-                Ended::Lost(false) => {
+                SessionEnd::Lost(true) => failed = 0,
+                SessionEnd::Lost(false) => {
                     debug!(controller = addr, "there is no session with the leader")
                 }
-                Ended::Superseded(has_successor) => return search.superseded(has_successor),
-                Ended::Left => return,
+                SessionEnd::Superseded(has_successor) => return search.superseded(has_successor),
+                SessionEnd::Left => return,
             }
         }
         failed = failed.saturating_add(1);
@@ -125,14 +125,14 @@ pub(crate) async fn run(
     }
 }
 
-struct Search {
+struct LeaderSearch {
     engine: Arc<Engine>,
     controllers: Controllers,
-    facts: Facts,
+    facts: WorkerInfo,
     health: Health,
 }
 
-impl Search {
+impl LeaderSearch {
     fn report_health(&self, registered: bool) {
         let (ready, reason) = if registered {
             (true, "registered with the leader")
@@ -197,24 +197,24 @@ impl Search {
             draining: self.engine.is_draining(),
             session: renewal.session,
             runtimes,
-            kept: self.engine.kept_report(),
+            kept: self.engine.provisioned_report(),
         }))
     }
 
-    async fn session(&mut self, addr: &str, token: &CancellationToken) -> Ended {
+    async fn session(&mut self, addr: &str, token: &CancellationToken) -> SessionEnd {
         let (reports, outgoing) = mpsc::channel(REPORTS);
         let runtimes = self.engine.sources.runtimes.installed();
         // The channel is empty, so there is room.
         if reports.try_send(self.register(runtimes.clone())).is_err() {
-            return Ended::Lost(false);
+            return SessionEnd::Lost(false);
         }
         let Ok(channel) = self.controllers.channel(addr) else {
-            return Ended::Lost(false);
+            return SessionEnd::Lost(false);
         };
         let mut client = WorkerRegistryClient::new(channel);
         let opening = client.session(ReceiverStream::new(outgoing));
         let opened = tokio::select! {
-            () = token.cancelled() => return Ended::Left,
+            () = token.cancelled() => return SessionEnd::Left,
             opened = with_deadline(opening, SILENCE) => opened,
         };
         match opened {
@@ -228,7 +228,7 @@ impl Search {
                     status = status.message(),
                     "there is no session with the leader"
                 );
-                Ended::Lost(false)
+                SessionEnd::Lost(false)
             }
         }
     }
@@ -240,8 +240,8 @@ impl Search {
         reports: mpsc::Sender<pb::WorkerReport>,
         mut known_runtimes: Vec<String>,
         token: &CancellationToken,
-    ) -> Ended {
-        let preparing = Preparing::new(Arc::clone(&self.engine), reports.clone());
+    ) -> SessionEnd {
+        let preparing = PrepareTasks::new(Arc::clone(&self.engine), reports.clone());
         let mut beat = tokio::time::interval(HEARTBEAT);
         beat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let (mut registered, mut silent_since) = (false, self.engine.seams.clock.monotonic_ms());
@@ -257,7 +257,7 @@ impl Search {
                     if registered {
                         self.leave(orders, reports, &mut known_runtimes).await;
                     }
-                    return Ended::Left;
+                    return SessionEnd::Left;
                 }
                 // The leader must learn of the stop while this worker still exists. Grants to a
                 // worker that has left would be lost for a long time.
@@ -273,31 +273,31 @@ impl Search {
                     let full = registered && reports.try_send(self.heartbeat(&mut known_runtimes)).is_err();
                     if full || silence > SILENCE {
                         info!(controller = addr, "the leader does not answer");
-                        return Ended::Lost(registered);
+                        return SessionEnd::Lost(registered);
                     }
                     continue;
                 }
             };
             silent_since = self.engine.seams.clock.monotonic_ms();
             let Some(Ok(order)) = order else {
-                return Ended::Lost(registered);
+                return SessionEnd::Lost(registered);
             };
             match order.order {
                 Some(Order::NotLeader(not)) => {
-                    return Ended::NotLeader(Some(not.leader_addr).filter(|a| !a.is_empty()));
+                    return SessionEnd::NotLeader(Some(not.leader_addr).filter(|a| !a.is_empty()));
                 }
-                Some(Order::Registered(answer)) => {
+                Some(Order::Registered(response)) => {
                     registered = true;
                     info!(
                         controller = addr,
                         "the worker is registered with the leader"
                     );
-                    self.on_registered(&answer);
+                    self.on_registered(&response);
                     // The leader gives no permits to a worker before its first heartbeat.
                     beat.reset_immediately();
                 }
                 Some(Order::Renewal(renewal)) if renewal.superseded => {
-                    return Ended::Superseded(renewal.has_successor);
+                    return SessionEnd::Superseded(renewal.has_successor);
                 }
                 Some(order) => self.on_order(order, &reports, &preparing),
                 None => {}
@@ -315,22 +315,23 @@ impl Search {
     ) {
         // The leader closes the connection when it has read all reports.
         let until_closed = async { while let Some(Ok(_)) = orders.next().await {} };
-        let leaving = async { tokio::join!(self.give_back(reports, known_runtimes), until_closed) };
+        let leaving =
+            async { tokio::join!(self.return_permits(reports, known_runtimes), until_closed) };
         if tokio::time::timeout(SILENCE, leaving).await.is_err() {
             warn!("the permits may not have reached the leader; it waits until they have expired");
         }
     }
 
     /// Returns all unused permits, and closes the report stream.
-    async fn give_back(
+    async fn return_permits(
         &self,
         reports: mpsc::Sender<pb::WorkerReport>,
         known_runtimes: &mut Vec<String>,
     ) {
         // The first report says that the worker is draining, so that it gets no new permits.
         let mut last = vec![self.heartbeat(known_runtimes)];
-        let answers = self.engine.gates.give_back();
-        last.extend(answers.iter().map(|a| report(shrink_answer(a))));
+        let responses = self.engine.gates.close_all();
+        last.extend(responses.iter().map(|a| report(shrink_response(a))));
         for said in last {
             if reports.send(said).await.is_err() {
                 return;
@@ -338,12 +339,12 @@ impl Search {
         }
     }
 
-    fn on_registered(&self, answer: &pb::Registered) {
+    fn on_registered(&self, response: &pb::Registered) {
         self.report_health(true);
-        if answer.lease_ms != 0 && answer.lease_ms != self.facts.lease_ms {
+        if response.lease_ms != 0 && response.lease_ms != self.facts.lease_ms {
             warn!(
                 own_ms = self.facts.lease_ms,
-                leader_ms = answer.lease_ms,
+                leader_ms = response.lease_ms,
                 "the lease differs from the leader's: set the same value on all nodes"
             );
         }
@@ -353,7 +354,7 @@ impl Search {
         &self,
         order: Order,
         reports: &mpsc::Sender<pb::WorkerReport>,
-        preparing: &Preparing,
+        preparing: &PrepareTasks,
     ) {
         let answered = match order {
             Order::Renewal(renewal) => {
@@ -376,8 +377,8 @@ impl Search {
             // The caller handles these orders.
             Order::NotLeader(_) | Order::Registered(_) => return,
         };
-        if let Some(answer) = answered
-            && reports.try_send(report(answer)).is_err()
+        if let Some(response) = answered
+            && reports.try_send(report(response)).is_err()
         {
             // The leader repeats its request.
             debug!("a report to the leader was dropped");
@@ -405,22 +406,22 @@ impl Search {
         let pool = required_pool(shrink.pool.as_ref())
             .inspect_err(|error| warn!(%error, "a shrink was skipped"))
             .ok()?;
-        let answer = self.engine.gates.on_shrink(&Shrink {
+        let response = self.engine.gates.on_shrink(&ShrinkRequest {
             pool,
             n: shrink.permits,
             base: GrantSequence(shrink.base_sequence),
             incarnation: Incarnation(shrink.incarnation),
             session: shrink.session,
         })?;
-        Some(shrink_answer(&answer))
+        Some(shrink_response(&response))
     }
 }
 
-fn shrink_answer(answer: &ShrinkAnswer) -> Report {
+fn shrink_response(response: &ShrinkResponse) -> Report {
     Report::ShrinkAnswer(pb::ShrinkAnswer {
-        pool: Some((&answer.pool).into()),
-        permits: answer.n,
-        base_sequence: answer.base.0,
+        pool: Some((&response.pool).into()),
+        permits: response.n,
+        base_sequence: response.base.0,
     })
 }
 

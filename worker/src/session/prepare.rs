@@ -34,7 +34,7 @@ const DOCUMENT_LIMIT: Duration = Duration::from_secs(10);
 
 /// The preparations of one session.
 #[derive(Debug, Clone)]
-pub(super) struct Preparing {
+pub(super) struct PrepareTasks {
     engine: Arc<Engine>,
     reports: mpsc::Sender<pb::WorkerReport>,
     running: Arc<Mutex<HashSet<VersionKey>>>,
@@ -42,7 +42,7 @@ pub(super) struct Preparing {
     image_places: Arc<Semaphore>,
 }
 
-impl Preparing {
+impl PrepareTasks {
     pub(super) fn new(engine: Arc<Engine>, reports: mpsc::Sender<pb::WorkerReport>) -> Self {
         Self {
             engine,
@@ -127,7 +127,7 @@ impl Preparing {
             }
         };
         if let Ok(package) = &ensured {
-            self.engine.sources.compiling.want(config, package);
+            self.engine.sources.compiling.enqueue(config, package);
             self.engine.prepared_pool.wake();
         }
         Some(ensured.map(drop).map_err(|error| {
@@ -177,18 +177,18 @@ mod tests {
     #[tokio::test]
     async fn archives_are_prepared_while_registries_are_silent() {
         let (worker, archive, _dir) = lone_worker().await;
-        let (reports, mut answers) = mpsc::channel(1);
-        let preparing = Preparing::new(Arc::clone(&worker.engine), reports);
+        let (reports, mut responses) = mpsc::channel(1);
+        let preparing = PrepareTasks::new(Arc::clone(&worker.engine), reports);
         for name in ["a", "b", "c", "d"] {
             let (key, version) = silent_image(name);
             worker.inject_function(&function(name, version));
             preparing.begin(request(&key));
         }
         preparing.begin(request(&archive));
-        let answer = tokio::time::timeout(Duration::from_secs(20), answers.recv()).await;
-        let answer = answer.expect("an answer in time").unwrap().report;
-        let Some(Report::Prepared(prepared)) = answer else {
-            panic!("{answer:?}");
+        let response = tokio::time::timeout(Duration::from_secs(20), responses.recv()).await;
+        let response = response.expect("an answer in time").unwrap().report;
+        let Some(Report::Prepared(prepared)) = response else {
+            panic!("{response:?}");
         };
         assert!(prepared.ok && prepared.function == "f", "{prepared:?}");
     }
@@ -196,8 +196,8 @@ mod tests {
     #[tokio::test]
     async fn a_worker_that_stops_waits_for_no_registry() {
         let (worker, _, _dir) = lone_worker().await;
-        let (reports, _answers) = mpsc::channel(1);
-        let preparing = Preparing::new(Arc::clone(&worker.engine), reports);
+        let (reports, _responses) = mpsc::channel(1);
+        let preparing = PrepareTasks::new(Arc::clone(&worker.engine), reports);
         let (key, version) = silent_image("a");
         worker.inject_function(&function("a", version));
         preparing.begin(request(&key));

@@ -1,7 +1,7 @@
 //! Tests of a worker's reports to its leader, and of their timing. The tests simulate the leader.
 
 use futures::stream;
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::grpc::{ChannelOptions, ClusterIdentity};
 
 use super::*;
@@ -9,14 +9,14 @@ use crate::test_support::ACCOUNT;
 use crate::worker::Worker;
 use crate::worker::tests::lone_worker;
 
-fn search(worker: &Worker) -> Search {
-    let seams = Seams::system();
+fn search(worker: &Worker) -> LeaderSearch {
+    let seams = NodeEnv::system();
     let health = Health::new(Arc::clone(&seams.clock));
     let (options, identity) = (ChannelOptions::default(), ClusterIdentity::unknown());
-    Search {
+    LeaderSearch {
         engine: Arc::clone(&worker.engine),
         controllers: Controllers::new(Vec::new(), seams, options, identity),
-        facts: Facts {
+        facts: WorkerInfo {
             node_id: 7,
             addr: String::new(),
             memory_mib: 1_000,
@@ -84,8 +84,8 @@ async fn permits_that_arrive_just_before_the_end_are_returned_too() {
     let leader = async {
         let mut given_back = Vec::new();
         while let Some(report) = heard.recv().await {
-            if let Some(Report::ShrinkAnswer(answer)) = report.report {
-                given_back.push((answer.permits, answer.base_sequence));
+            if let Some(Report::ShrinkAnswer(response)) = report.report {
+                given_back.push((response.permits, response.base_sequence));
             }
         }
         // The leader closes its order stream when the worker closes its report stream.
@@ -97,6 +97,6 @@ async fn permits_that_arrive_just_before_the_end_are_returned_too() {
     let orders = ReceiverStream::new(orders);
     let following = search.follow("leader", orders, reports, Vec::new(), &token);
     let (ended, given_back) = tokio::join!(following, leader);
-    assert_eq!(ended, Ended::Left);
+    assert_eq!(ended, SessionEnd::Left);
     assert!(given_back.contains(&(0, 5)), "{given_back:?}");
 }

@@ -18,7 +18,7 @@ use tracing::debug;
 
 use super::Subscriber;
 use crate::pool::sandbox::WeakSandbox;
-use crate::rules::telemetry::batch::Rendered;
+use crate::rules::telemetry::batch::RenderedEvent;
 use crate::rules::telemetry::event::Record;
 use crate::rules::telemetry::subscription::Destination;
 use crate::sandbox::driver::RuntimeApiStream;
@@ -31,7 +31,7 @@ const SEND_TICKS: u32 = 20;
 const TICK: Duration = Duration::from_millis(250);
 
 /// The maximum number of bytes read from a listener's response.
-const ANSWER_MAX_BYTES: usize = 64 * 1024;
+const RESPONSE_MAX_BYTES: usize = 64 * 1024;
 
 /// Delivers the events of one subscriber. Exits with the subscription, or with the sandbox. The
 /// sandbox's task owns this one.
@@ -53,8 +53,8 @@ async fn deliver_all(subscriber: &Subscriber, sandbox: &WeakSandbox) {
         if let Err(error) = send_in_time(subscriber, sandbox, &batch).await {
             debug!(extension = subscriber.name, %error, events, "telemetry could not be delivered");
             let mut batcher = subscriber.batcher();
-            batcher.lose(&batch[..events]);
-            batcher.unsay(dropped.unwrap_or_default());
+            batcher.count_dropped(&batch[..events]);
+            batcher.restore_dropped(dropped.unwrap_or_default());
         }
     }
 }
@@ -66,7 +66,7 @@ impl Subscriber {
 
     /// Waits for the next batch. Returns none while the sandbox is frozen, because its listener
     /// could not respond.
-    async fn next_batch(&self) -> Vec<Rendered> {
+    async fn next_batch(&self) -> Vec<RenderedEvent> {
         loop {
             let now = self.clock.monotonic_ms();
             if !self.is_frozen()
@@ -92,7 +92,7 @@ impl Subscriber {
 async fn send_in_time(
     subscriber: &Subscriber,
     sandbox: &WeakSandbox,
-    batch: &[Rendered],
+    batch: &[RenderedEvent],
 ) -> io::Result<()> {
     let mut sending = pin!(send(subscriber, sandbox, batch));
     let mut left = SEND_TICKS;
@@ -108,7 +108,7 @@ async fn send_in_time(
 async fn send(
     subscriber: &Subscriber,
     sandbox: &WeakSandbox,
-    batch: &[Rendered],
+    batch: &[RenderedEvent],
 ) -> io::Result<()> {
     let destination = &subscriber.subscription.destination;
     let sandbox = sandbox.upgrade().ok_or(io::ErrorKind::NotConnected)?;
@@ -129,7 +129,7 @@ async fn send(
     }
 }
 
-fn joined(batch: &[Rendered], before: &[u8], between: &[u8], after: &[u8]) -> Vec<u8> {
+fn joined(batch: &[RenderedEvent], before: &[u8], between: &[u8], after: &[u8]) -> Vec<u8> {
     let length: usize = batch.iter().map(|event| event.len() + between.len()).sum();
     let mut text = Vec::with_capacity(before.len() + length + after.len());
     text.extend_from_slice(before);
@@ -161,16 +161,16 @@ async fn post(
         .await
         .map_err(io::Error::other)?;
     let exchange = async {
-        let answer = sender
+        let response = sender
             .send_request(request)
             .await
             .map_err(io::Error::other)?;
-        let code = answer.status();
-        let mut body = answer.into_body();
+        let code = response.status();
+        let mut body = response.into_body();
         let mut length = 0;
         while let Some(Ok(frame)) = body.frame().await {
             length += frame.data_ref().map_or(0, Bytes::len);
-            if length > ANSWER_MAX_BYTES {
+            if length > RESPONSE_MAX_BYTES {
                 break;
             }
         }

@@ -15,13 +15,13 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::pool::invocation::Invocation;
-use crate::pool::sandbox::{Post, WeakSandbox};
+use crate::pool::sandbox::{PostRuntimePhase, WeakSandbox};
 use crate::pool::version::VersionPool;
 use crate::rules::extensions::Extension;
 use crate::rules::report::{EndStatus, InitPhase, Report};
-use crate::rules::telemetry::batch::{Batcher, Dropped, Rendered};
-use crate::rules::telemetry::event::{InitFacts, Record, ReportFacts, Span};
-use crate::rules::telemetry::subscription::{Audience, Category, Subscription};
+use crate::rules::telemetry::batch::{Batcher, DroppedEvents, RenderedEvent};
+use crate::rules::telemetry::event::{InitInfo, Record, ReportInfo, Span};
+use crate::rules::telemetry::subscription::{Audience, EventCategory, Subscription};
 
 /// The maximum number of event bytes buffered for later subscribers. The value is Hearth-specific.
 /// If an init phase prints more, the rest is lost for them.
@@ -31,8 +31,8 @@ const BACKLOG_BYTES: usize = 256 * 1024;
 const LINE_MAX_BYTES: usize = 256 * 1024;
 
 /// Returns the information about a phase for `platform.initStart` and similar events.
-pub(crate) fn init_facts(is_provisioned: bool, phase: InitPhase) -> InitFacts {
-    InitFacts {
+pub(crate) fn init_info(is_provisioned: bool, phase: InitPhase) -> InitInfo {
+    InitInfo {
         initialization_type: if is_provisioned {
             "provisioned-concurrency"
         } else {
@@ -64,7 +64,7 @@ impl Subscriber {
         self.batcher.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn push(&self, audience: Audience, event: Rendered) {
+    fn push(&self, audience: Audience, event: RenderedEvent) {
         if self.subscription.wants(audience) {
             self.batcher().push(event, self.clock.monotonic_ms());
             self.wake.notify_one();
@@ -72,15 +72,18 @@ impl Subscriber {
     }
 
     /// Returns the count of lost events, if the subscriber wants platform events.
-    fn take_dropped(&self) -> Option<Dropped> {
-        let is_wanted = self.subscription.categories.contains(&Category::Platform);
+    fn take_dropped(&self) -> Option<DroppedEvents> {
+        let is_wanted = self
+            .subscription
+            .categories
+            .contains(&EventCategory::Platform);
         is_wanted.then(|| self.batcher().take_dropped()).flatten()
     }
 }
 
 /// The receiver of a sandbox's telemetry, which distributes it to the subscribers.
 #[derive(Debug)]
-pub(crate) struct Hub {
+pub(crate) struct TelemetryHub {
     clock: SharedClock,
     /// The tenant of the sandbox, for functions that isolate tenants.
     tenant: Option<TenantId>,
@@ -102,12 +105,12 @@ struct Inner {
 
 #[derive(Debug, Default)]
 struct Backlog {
-    events: VecDeque<(Audience, Rendered)>,
+    events: VecDeque<(Audience, RenderedEvent)>,
     bytes: usize,
 }
 
 impl Inner {
-    fn push(&mut self, audience: Audience, event: Rendered) {
+    fn push(&mut self, audience: Audience, event: RenderedEvent) {
         for subscriber in &self.subscribers {
             subscriber.push(audience, Arc::clone(&event));
         }
@@ -121,7 +124,7 @@ impl Inner {
 }
 
 impl Inner {
-    fn push_text(&mut self, category: Category, text: &[u8], unix_ms: u64) {
+    fn push_text(&mut self, category: EventCategory, text: &[u8], unix_ms: u64) {
         let text = String::from_utf8_lossy(text.strip_suffix(b"\n").unwrap_or(text));
         if !text.is_empty() {
             let text = text.as_ref();
@@ -131,7 +134,7 @@ impl Inner {
     }
 }
 
-impl Hub {
+impl TelemetryHub {
     pub(crate) fn new(clock: SharedClock, tenant: Option<TenantId>) -> Self {
         Self {
             clock,
@@ -163,7 +166,7 @@ impl Hub {
     }
 
     /// Emits the start of the init phase, which started `ago_ms` milliseconds ago.
-    pub(crate) fn init_started(&self, facts: &InitFacts, pool: &VersionPool, ago_ms: u64) {
+    pub(crate) fn init_started(&self, facts: &InitInfo, pool: &VersionPool, ago_ms: u64) {
         let version = pool.key.version.to_string();
         let record = Record::InitStart {
             facts: *facts,
@@ -174,15 +177,15 @@ impl Hub {
         self.emit_at(&record, self.clock.unix_ms().saturating_sub(ago_ms));
     }
 
-    pub(crate) fn init_runtime_done(&self, facts: &InitFacts, status: &EndStatus) {
+    pub(crate) fn init_runtime_done(&self, facts: &InitInfo, status: &EndStatus) {
         let facts = *facts;
         self.emit(&Record::InitRuntimeDone { facts, status });
     }
 
     /// Completes the init phase. No extension can subscribe after it.
-    pub(crate) fn init_over(
+    pub(crate) fn init_done(
         &self,
-        facts: &InitFacts,
+        facts: &InitInfo,
         extensions: &[Extension],
         status: &EndStatus,
         duration_us: u64,
@@ -207,7 +210,7 @@ impl Hub {
     }
 
     /// Records that the runtime has responded, and requested its next event at `now_us`.
-    pub(crate) fn runtime_done(&self, post: &Post, now_us: u64) {
+    pub(crate) fn runtime_done(&self, post: &PostRuntimePhase, now_us: u64) {
         self.end_line();
         let latency_us = post.answered_us.saturating_sub(post.taken_us);
         let overhead_us = now_us.saturating_sub(post.answered_us);
@@ -254,7 +257,7 @@ impl Hub {
             let start = self.clock.unix_ms().saturating_sub(overhead_us / 1_000);
             Span::new("extensionOverhead", start, overhead_us)
         };
-        self.emit(&Record::Report(ReportFacts {
+        self.emit(&Record::Report(ReportInfo {
             report,
             spans: overhead_us.map(span).into_iter().collect(),
             trace_id,
@@ -262,15 +265,15 @@ impl Hub {
     }
 
     /// Emits an event for each line of the output.
-    pub(crate) fn printed(&self, category: Category, bytes: &[u8]) {
+    pub(crate) fn emit_output(&self, category: EventCategory, bytes: &[u8]) {
         let now = self.clock.unix_ms();
         let mut inner = self.inner();
         if inner.backlog.is_none() && inner.subscribers.is_empty() {
             return;
         }
         let part = match category {
-            Category::Function | Category::Platform => &mut inner.function,
-            Category::Extension => &mut inner.extension,
+            EventCategory::Function | EventCategory::Platform => &mut inner.function,
+            EventCategory::Extension => &mut inner.extension,
         };
         let mut part = std::mem::take(part);
         let mut lines = Vec::new();
@@ -290,8 +293,8 @@ impl Hub {
             inner.push_text(category, line, now);
         }
         match category {
-            Category::Function | Category::Platform => inner.function = part,
-            Category::Extension => inner.extension = part,
+            EventCategory::Function | EventCategory::Platform => inner.function = part,
+            EventCategory::Extension => inner.extension = part,
         }
     }
 
@@ -301,11 +304,11 @@ impl Hub {
         let now = self.clock.unix_ms();
         let mut inner = self.inner();
         let line = std::mem::take(&mut inner.function);
-        inner.push_text(Category::Function, &line, now);
+        inner.push_text(EventCategory::Function, &line, now);
     }
 
     /// Emits one event for a log record, even if the record has several lines.
-    pub(crate) fn recorded(&self, category: Category, message: &[u8]) {
+    pub(crate) fn emit_record(&self, category: EventCategory, message: &[u8]) {
         let now = self.clock.unix_ms();
         let mut inner = self.inner();
         if inner.backlog.is_some() || !inner.subscribers.is_empty() {

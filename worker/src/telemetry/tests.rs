@@ -7,18 +7,18 @@ use hearth_node::clock::SystemClock;
 
 use super::*;
 use crate::invoke::outbox::Outbox;
-use crate::pool::invocation::Reply;
-use crate::rules::telemetry::subscription::{Api, parse};
+use crate::pool::invocation::Responder;
+use crate::rules::telemetry::subscription::{SubscriptionApi, parse};
 use crate::test_support::version;
 
 pub(crate) fn subscription(types: &str) -> Subscription {
     let request = format!(
         r#"{{"schemaVersion":"2022-12-13","types":{types},"destination":{{"protocol":"TCP","port":1}}}}"#
     );
-    parse(Api::Telemetry, request.as_bytes()).unwrap()
+    parse(SubscriptionApi::Telemetry, request.as_bytes()).unwrap()
 }
 
-pub(crate) fn taken(hub: &Hub) -> Vec<serde_json::Value> {
+pub(crate) fn taken(hub: &TelemetryHub) -> Vec<serde_json::Value> {
     hub.flush();
     let subscriber = Arc::clone(hub.inner().subscribers.first().unwrap());
     let batch = subscriber.batcher().take(0).unwrap_or_default();
@@ -30,10 +30,10 @@ pub(crate) fn taken(hub: &Hub) -> Vec<serde_json::Value> {
 
 #[test]
 fn one_who_subscribes_in_time_gets_what_was_before_it() {
-    let hub = Hub::new(SystemClock::shared(), None);
-    let facts = init_facts(false, InitPhase::Init);
+    let hub = TelemetryHub::new(SystemClock::shared(), None);
+    let facts = init_info(false, InitPhase::Init);
     hub.init_runtime_done(&facts, &EndStatus::Success);
-    hub.printed(Category::Function, b"to nobody\n");
+    hub.emit_output(EventCategory::Function, b"to nobody\n");
     assert!(hub.subscribe("e", subscription(r#"["platform"]"#)));
     let kinds: Vec<_> = taken(&hub)
         .iter()
@@ -43,7 +43,7 @@ fn one_who_subscribes_in_time_gets_what_was_before_it() {
         kinds,
         ["platform.initRuntimeDone", "platform.telemetrySubscription"]
     );
-    hub.init_over(&facts, &[], &EndStatus::Success, 1);
+    hub.init_done(&facts, &[], &EndStatus::Success, 1);
     assert!(!hub.subscribe("late", subscription(r#"["platform"]"#)));
 }
 
@@ -51,19 +51,19 @@ fn one_who_subscribes_in_time_gets_what_was_before_it() {
 /// unknown event.
 #[test]
 fn a_subscriber_of_the_logs_api_gets_only_the_events_it_has() {
-    let hub = Hub::new(SystemClock::shared(), None);
-    let facts = init_facts(false, InitPhase::Init);
+    let hub = TelemetryHub::new(SystemClock::shared(), None);
+    let facts = init_info(false, InitPhase::Init);
     hub.init_runtime_done(&facts, &EndStatus::Success);
     hub.subscribe(
         "e",
         Subscription {
-            api: Api::Logs,
+            api: SubscriptionApi::Logs,
             ..subscription(r#"["platform","function"]"#)
         },
     );
-    hub.init_over(&facts, &[], &EndStatus::Success, 1);
+    hub.init_done(&facts, &[], &EndStatus::Success, 1);
     hub.started("r1", "1", "");
-    hub.printed(Category::Function, b"hello\n");
+    hub.emit_output(EventCategory::Function, b"hello\n");
     let kinds: Vec<_> = taken(&hub)
         .iter()
         .map(|event| event["type"].clone())
@@ -73,12 +73,12 @@ fn a_subscriber_of_the_logs_api_gets_only_the_events_it_has() {
 
 #[test]
 fn a_line_is_an_event_however_it_comes() {
-    let hub = Hub::new(SystemClock::shared(), None);
+    let hub = TelemetryHub::new(SystemClock::shared(), None);
     hub.subscribe("e", subscription(r#"["function","extension"]"#));
-    hub.printed(Category::Function, b"one\ntw");
-    hub.printed(Category::Extension, b"other\n");
-    hub.printed(Category::Function, b"o\n\n");
-    hub.printed(Category::Function, &vec![b'x'; LINE_MAX_BYTES + 1]);
+    hub.emit_output(EventCategory::Function, b"one\ntw");
+    hub.emit_output(EventCategory::Extension, b"other\n");
+    hub.emit_output(EventCategory::Function, b"o\n\n");
+    hub.emit_output(EventCategory::Function, &vec![b'x'; LINE_MAX_BYTES + 1]);
     let lines: Vec<_> = taken(&hub)
         .iter()
         .map(|event| {
@@ -88,7 +88,10 @@ fn a_line_is_an_event_however_it_comes() {
             )
         })
         .collect();
-    let (function, extension) = (Category::Function.as_str(), Category::Extension.as_str());
+    let (function, extension) = (
+        EventCategory::Function.as_str(),
+        EventCategory::Extension.as_str(),
+    );
     let expected = [
         (function, 3),
         (extension, 5),
@@ -100,11 +103,11 @@ fn a_line_is_an_event_however_it_comes() {
 
 #[test]
 fn a_line_too_long_for_an_event_continues_in_the_next() {
-    let hub = Hub::new(SystemClock::shared(), None);
+    let hub = TelemetryHub::new(SystemClock::shared(), None);
     hub.subscribe("e", subscription(r#"["function"]"#));
-    hub.printed(Category::Function, b"begun");
-    hub.printed(Category::Function, &vec![b'x'; LINE_MAX_BYTES]);
-    hub.printed(Category::Function, b"\n");
+    hub.emit_output(EventCategory::Function, b"begun");
+    hub.emit_output(EventCategory::Function, &vec![b'x'; LINE_MAX_BYTES]);
+    hub.emit_output(EventCategory::Function, b"\n");
     // Each event is a batch.
     let lengths = [taken(&hub), taken(&hub)].map(|events| {
         let record = events[0]["record"].as_str();
@@ -127,7 +130,7 @@ fn invocation() -> Invocation {
         payload: Bytes::new(),
         log_tail: false,
         permit: None,
-        reply: Reply {
+        reply: Responder {
             outbox,
             id: 1,
             received,
@@ -138,10 +141,10 @@ fn invocation() -> Invocation {
 
 #[test]
 fn an_unfinished_line_is_an_event_when_its_invocation_ends() {
-    let hub = Hub::new(SystemClock::shared(), None);
+    let hub = TelemetryHub::new(SystemClock::shared(), None);
     hub.subscribe("e", subscription(r#"["function"]"#));
     for text in [b"first", b"other"] {
-        hub.printed(Category::Function, text);
+        hub.emit_output(EventCategory::Function, text);
         hub.runtime_failed(&invocation(), &EndStatus::Timeout, 1);
     }
     let records: Vec<_> = taken(&hub)
@@ -153,7 +156,7 @@ fn an_unfinished_line_is_an_event_when_its_invocation_ends() {
 
 #[tokio::test]
 async fn a_repeated_subscription_gets_each_event_once() {
-    let hub = Hub::new(SystemClock::shared(), None);
+    let hub = TelemetryHub::new(SystemClock::shared(), None);
     let mut deliveries = JoinSet::new();
     for _ in 0..2 {
         assert!(hub.subscribe("e", subscription(r#"["function"]"#)));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::health::Health;
 
 use super::Worker;
@@ -20,7 +20,7 @@ const PROVISION_EVERY: Duration = Duration::from_millis(100);
 
 impl Worker {
     /// Starts the tasks that maintain the worker's own resources.
-    pub(super) fn tend(&self, options: &Options) {
+    pub(super) fn spawn_maintenance(&self, options: &Options) {
         let engine = Arc::clone(&self.engine);
         let token = self.streams.clone();
         self.shutdown.spawn("sweep", async move {
@@ -40,7 +40,7 @@ impl Worker {
         let (engine, token) = (Arc::clone(&self.engine), self.streams.clone());
         let watching = disk::watch(engine, options.data_dir.clone(), token);
         self.shutdown.spawn("disk", watching);
-        let keeping = Arc::clone(&self.engine).keep_metrics(self.streams.clone());
+        let keeping = Arc::clone(&self.engine).run_metrics_writer(self.streams.clone());
         self.shutdown.spawn("metrics", keeping);
         let (engine, token) = (Arc::clone(&self.engine), self.streams.clone());
         self.shutdown.spawn("freezer", async move {
@@ -52,7 +52,7 @@ impl Worker {
         let (engine, token) = (Arc::clone(&self.engine), self.streams.clone());
         self.shutdown.spawn("provisioned concurrency", async move {
             loop {
-                let has_some = engine.tend_provisioned();
+                let has_some = engine.reconcile_provisioned();
                 let pause = if has_some {
                     PROVISION_EVERY
                 } else {
@@ -71,7 +71,7 @@ impl Worker {
     pub(super) fn follow(
         &self,
         options: &Options,
-        seams: &Seams,
+        seams: &NodeEnv,
         controllers: Controllers,
         health: Health,
     ) {
@@ -93,7 +93,7 @@ impl Worker {
             self.streams.clone(),
         );
         self.shutdown.spawn("catalog", following);
-        let facts = session::Facts {
+        let facts = session::WorkerInfo {
             node_id: options.node_id,
             addr: options
                 .advertise

@@ -65,13 +65,13 @@ pub(crate) fn config(worker_id: &str) -> NativeConfig {
 
 /// A driver, and a directory tree that serves as a runtime pack.
 #[derive(Debug)]
-pub(crate) struct Bench {
+pub(crate) struct TestBench {
     pub(crate) driver: NativeDriver,
     pub(crate) worker_id: String,
     pub(crate) home: tempfile::TempDir,
 }
 
-impl Bench {
+impl TestBench {
     pub(crate) async fn new() -> Self {
         Self::with(|_| {}).await
     }
@@ -82,7 +82,7 @@ impl Bench {
         change(&mut config);
         let driver = NativeDriver::open(config).await.expect("open the driver");
         let home = tempfile::tempdir().expect("make a directory");
-        make_root(&home.path().join("root"));
+        create_root(&home.path().join("root"));
         Self {
             driver,
             worker_id,
@@ -124,7 +124,7 @@ print(min(seen), flush=True)
 ";
 
 /// Creates the directories that a root must have. The host's programs are mounted at /usr.
-pub(crate) fn make_root(root: &Path) {
+pub(crate) fn create_root(root: &Path) {
     for directory in ["usr", "proc", "sys", "dev", "tmp", "etc", "opt", "var/task"] {
         std::fs::create_dir_all(root.join(directory)).expect("make a directory");
     }

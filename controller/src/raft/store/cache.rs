@@ -15,7 +15,7 @@ const ENTRY_OVERHEAD: usize = 128;
 
 /// A contiguous run of entries, always up to the end of the log.
 #[derive(Debug, Default)]
-pub(super) struct Cache {
+pub(super) struct EntryCache {
     entries: VecDeque<Entry>,
     bytes: usize,
 }
@@ -43,7 +43,7 @@ pub(super) fn limit(entries: &mut Vec<Entry>, max_bytes: usize) {
     entries.truncate(keep);
 }
 
-impl Cache {
+impl EntryCache {
     /// Returns the index of the first cached entry.
     pub(super) fn first(&self) -> Option<u64> {
         self.entries.front().map(|entry| entry.log_id.index)

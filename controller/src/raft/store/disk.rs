@@ -10,7 +10,7 @@ use prost::Message;
 
 use hearth_proto::internal::v1 as pb;
 
-use super::cache::{self, Cache};
+use super::cache::{self, EntryCache};
 use super::record::{self, RecordError};
 use crate::raft::codec::{self, CodecError};
 use crate::raft::measurements::Measurements;
@@ -88,24 +88,24 @@ impl From<CodecError> for OpenError {
 
 /// The open database.
 #[derive(Clone)]
-pub(super) struct Disk {
+pub(super) struct LogDatabase {
     pub(super) engine: Arc<dyn LogEngine>,
 }
 
 /// The data that a node reads at startup.
 #[derive(Debug, Default)]
-pub(super) struct Recovered {
+pub(super) struct RecoveredLog {
     pub(super) vote: Option<Vote>,
     pub(super) purged: Option<LogId>,
     pub(super) committed: Option<LogId>,
     /// The last entry, or the last purged one.
     pub(super) last: Option<LogId>,
-    pub(super) cache: Cache,
+    pub(super) cache: EntryCache,
 }
 
 /// The owner of a log.
 #[derive(Debug, Clone)]
-pub(in crate::raft) struct Owner {
+pub(in crate::raft) struct LogOwner {
     /// The node.
     pub(in crate::raft) node_id: u64,
     /// The cluster of the node.
@@ -114,24 +114,24 @@ pub(in crate::raft) struct Owner {
     pub(in crate::raft) new_disk: String,
 }
 
-impl Disk {
+impl LogDatabase {
     /// Opens or creates the database in `dir` for this node and reads the log. Blocks.
     pub(super) fn open(
         storage: &dyn Storage,
         dir: &Path,
-        owner: &Owner,
-    ) -> Result<(Self, Recovered), OpenError> {
+        owner: &LogOwner,
+    ) -> Result<(Self, RecoveredLog), OpenError> {
         let engine = storage.open_log(dir)?;
         let disk = Self { engine };
         disk.check_identity(owner)?;
-        disk.name_itself(&owner.new_disk)?;
+        disk.ensure_disk_id(&owner.new_disk)?;
         disk.engine.sync()?;
         let recovered = disk.recover()?;
         Ok((disk, recovered))
     }
 
     /// Gives the disk an id, if it has none: logs of earlier releases have none.
-    fn name_itself(&self, new_disk: &str) -> Result<(), OpenError> {
+    fn ensure_disk_id(&self, new_disk: &str) -> Result<(), OpenError> {
         if self.engine.mark(KEY_DISK)?.is_none() {
             let mark = [(KEY_DISK, Some(new_disk.as_bytes()))];
             self.engine.set_marks(&mark)?;
@@ -156,7 +156,7 @@ impl Disk {
             // Without a change there would be no real flush.
             let mark = FORMAT_VERSION.to_be_bytes();
             self.engine.set_marks(&[(KEY_FORMAT, Some(&mark))])?;
-            let begun = measurements.begin();
+            let begun = measurements.flush_start();
             self.engine.sync()?;
             match storage.simulated_sync() {
                 Some(took) => {
@@ -168,14 +168,14 @@ impl Disk {
         Ok(())
     }
 
-    fn check_identity(&self, owner: &Owner) -> Result<(), OpenError> {
+    fn check_identity(&self, owner: &LogOwner) -> Result<(), OpenError> {
         let (node_id, cluster_id) = (owner.node_id, owner.cluster_id.as_str());
         let Some(format) = self.engine.mark(KEY_FORMAT)? else {
             let has_marks = [KEY_NODE, KEY_CLUSTER, KEY_VOTE, KEY_PURGED, KEY_COMMITTED]
                 .iter()
                 .map(|key| self.engine.mark(key))
                 .any(|mark| !matches!(mark, Ok(None)));
-            if has_marks || self.engine.range(everything()).next().is_some() {
+            if has_marks || self.engine.range(all_keys()).next().is_some() {
                 return Err(OpenError::Damaged("it has no identity".to_owned()));
             }
             self.engine.set_marks(&[
@@ -202,7 +202,7 @@ impl Disk {
         Ok(())
     }
 
-    fn recover(&self) -> Result<Recovered, OpenError> {
+    fn recover(&self) -> Result<RecoveredLog, OpenError> {
         let purged = self.mark_log_id(KEY_PURGED)?;
         if let Some(purged) = &purged {
             // A crash between the two steps of a purge leaves entries below its marker.
@@ -211,7 +211,7 @@ impl Disk {
                 from = next;
             }
         }
-        let (mut last, mut cache) = (purged, Cache::default());
+        let (mut last, mut cache) = (purged, EntryCache::default());
         for entry in self.entries(0, u64::MAX) {
             let entry = entry?;
             check_follows(last, entry.log_id)?;
@@ -228,7 +228,7 @@ impl Disk {
             Some(bytes) => Some(codec::vote_from_pb(Some(decode(&bytes)?))?),
             None => None,
         };
-        Ok(Recovered {
+        Ok(RecoveredLog {
             vote,
             purged,
             committed,
@@ -297,7 +297,7 @@ impl Disk {
     pub(super) fn delete_after(&self, last: Option<u64>) -> io::Result<()> {
         let from = last.map_or(0, |last| last.saturating_add(1));
         let mut entry: Option<(u64, Vec<LogChange>)> = None;
-        let keys = record::key(from, 0)..everything().end;
+        let keys = record::key(from, 0)..all_keys().end;
         for item in self.engine.range(keys).rev() {
             let (key, _) = item?;
             let index = record::parse_key(&key).map(|(index, _)| index);
@@ -317,7 +317,7 @@ impl Disk {
 }
 
 /// Returns the range of all keys. No entry has the last index.
-fn everything() -> std::ops::Range<LogKey> {
+fn all_keys() -> std::ops::Range<LogKey> {
     record::key(0, 0)..record::key(u64::MAX, u16::MAX)
 }
 

@@ -40,11 +40,11 @@ impl FjallEngine {
             // The writer decides when to sync.
             .manual_journal_persist(true)
             .open()
-            .map_err(failed)?;
+            .map_err(to_io_error)?;
         let options = || KeyspaceCreateOptions::default().max_memtable_size(MEMTABLE_BYTES);
         let engine = Self {
-            log: db.keyspace("log", options).map_err(failed)?,
-            meta: db.keyspace("meta", options).map_err(failed)?,
+            log: db.keyspace("log", options).map_err(to_io_error)?,
+            meta: db.keyspace("meta", options).map_err(to_io_error)?,
             db,
         };
         engine.sync()?;
@@ -55,7 +55,7 @@ impl FjallEngine {
 
 impl LogEngine for FjallEngine {
     fn mark(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
-        let mark = self.meta.get(key).map_err(failed)?;
+        let mark = self.meta.get(key).map_err(to_io_error)?;
         Ok(mark.map(|mark| mark.to_vec()))
     }
 
@@ -67,7 +67,7 @@ impl LogEngine for FjallEngine {
                 None => batch.remove(&self.meta, *key),
             }
         }
-        batch.commit().map_err(failed)
+        batch.commit().map_err(to_io_error)
     }
 
     fn write(&self, changes: Vec<LogChange>) -> io::Result<()> {
@@ -78,13 +78,13 @@ impl LogEngine for FjallEngine {
                 None => batch.remove(&self.log, key),
             }
         }
-        batch.commit().map_err(failed)
+        batch.commit().map_err(to_io_error)
     }
 
     fn range(&self, keys: Range<LogKey>) -> LogValues<'_> {
         let items = self.log.range(keys);
         Box::new(items.map(|item| {
-            let (key, value) = item.into_inner().map_err(failed)?;
+            let (key, value) = item.into_inner().map_err(to_io_error)?;
             let key = LogKey::try_from(&*key)
                 .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "a key is malformed"))?;
             Ok((key, value.to_vec()))
@@ -92,13 +92,13 @@ impl LogEngine for FjallEngine {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.db.persist(PersistMode::SyncData).map_err(failed)
+        self.db.persist(PersistMode::SyncData).map_err(to_io_error)
     }
 }
 
 /// Returns the error for a failure of fjall. An error that is not from the file system means
 /// damage, or a bug in fjall that only a new database can repair.
-fn failed(error: fjall::Error) -> io::Error {
+fn to_io_error(error: fjall::Error) -> io::Error {
     match error {
         fjall::Error::Io(error) => error,
         other => io::Error::new(io::ErrorKind::InvalidData, other.to_string()),

@@ -31,7 +31,7 @@ fn vote() -> Vote {
 /// Returns one entry of each kind, and one that is split into two values.
 fn entries() -> Vec<Entry> {
     let nodes: BTreeMap<u64, Member> = (1..=4)
-        .map(|id| (id, Member::at(format!("host-{id}:7400"))))
+        .map(|id| (id, Member::with_addr(format!("host-{id}:7400"))))
         .collect();
     let voters = vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([2, 3, 4])];
     let payloads = [
@@ -51,7 +51,7 @@ fn open(dir: &Path) -> LogStore {
     let storage: Arc<dyn Storage> = Arc::new(MachineStorage);
     let measurements =
         crate::raft::measurements::Measurements::new(hearth_node::clock::SystemClock::shared());
-    let owner = Owner {
+    let owner = LogOwner {
         node_id: 2,
         cluster_id: "golden".to_owned(),
         new_disk: "d".to_owned(),

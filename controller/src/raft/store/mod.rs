@@ -35,14 +35,14 @@ use hearth_node::blocking;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use tokio::sync::{mpsc, oneshot, watch};
 
+pub(super) use disk::LogOwner;
 pub use disk::OpenError;
-pub(super) use disk::Owner;
 pub(super) use fjall_engine::FjallEngine;
 pub(super) use sled_engine::SledEngine;
 
-use self::cache::Cache;
-use self::disk::Disk;
-use self::writer::{Op, Writer};
+use self::cache::EntryCache;
+use self::disk::LogDatabase;
+use self::writer::{WriteOp, Writer};
 use super::measurements::Measurements;
 use super::storage::Storage;
 use super::types::{Entry, LogId, TypeConfig, Vote};
@@ -61,27 +61,27 @@ pub(super) type DurableSnapshot = Option<watch::Receiver<Option<u64>>>;
 /// The log store. Clones share the log.
 #[derive(Clone)]
 pub(super) struct LogStore {
-    shared: Arc<Shared>,
-    queue: mpsc::Sender<Op>,
+    shared: Arc<LogStoreInner>,
+    queue: mpsc::Sender<WriteOp>,
     snapshot: DurableSnapshot,
 }
 
-struct Shared {
-    state: Mutex<State>,
+struct LogStoreInner {
+    state: Mutex<LogStoreState>,
     /// The database. `None` once the store is closed, so that the directory can be opened again.
-    disk: Mutex<Option<Disk>>,
+    disk: Mutex<Option<LogDatabase>>,
     disk_id: String,
     written: watch::Receiver<Option<u64>>,
     fatal: watch::Receiver<Option<String>>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct LogStoreState {
     vote: Option<Vote>,
     purged: Option<LogId>,
     committed: Option<LogId>,
     last: Option<LogId>,
-    cache: Cache,
+    cache: EntryCache,
 }
 
 impl Debug for LogStore {
@@ -92,12 +92,12 @@ impl Debug for LogStore {
     }
 }
 
-impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
+impl LogStoreInner {
+    fn state(&self) -> MutexGuard<'_, LogStoreState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn disk(&self) -> io::Result<Disk> {
+    fn disk(&self) -> io::Result<LogDatabase> {
         let disk = self.disk.lock().unwrap_or_else(PoisonError::into_inner);
         disk.clone().ok_or_else(closed)
     }
@@ -108,10 +108,10 @@ impl Shared {
 pub(super) fn seed(
     storage: &dyn Storage,
     dir: &Path,
-    owner: &Owner,
+    owner: &LogOwner,
     vote: &Vote,
 ) -> Result<(), OpenError> {
-    let (disk, _) = Disk::open(storage, dir, owner)?;
+    let (disk, _) = LogDatabase::open(storage, dir, owner)?;
     let vote = disk::encode_vote(vote);
     disk.engine.set_marks(&[(disk::KEY_VOTE, Some(&vote))])?;
     Ok(disk.engine.sync()?)
@@ -122,14 +122,14 @@ impl LogStore {
     pub(super) fn open(
         storage: &Arc<dyn Storage>,
         dir: &Path,
-        owner: &Owner,
+        owner: &LogOwner,
         snapshot: DurableSnapshot,
         measurements: &Arc<Measurements>,
     ) -> Result<Self, OpenError> {
-        let (disk, recovered) = Disk::open(&**storage, dir, owner)?;
+        let (disk, recovered) = LogDatabase::open(&**storage, dir, owner)?;
         let disk_id = disk.id()?;
         disk.time_flushes(&**storage, measurements)?;
-        let state = State {
+        let state = LogStoreState {
             vote: recovered.vote,
             purged: recovered.purged,
             committed: recovered.committed,
@@ -142,7 +142,7 @@ impl LogStore {
         let (queue, operations) = mpsc::channel(writer::QUEUE);
         let written_tx = watch::Sender::new(written);
         let fatal_tx = watch::Sender::new(None);
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(LogStoreInner {
             state: Mutex::new(state),
             disk: Mutex::new(Some(disk.clone())),
             disk_id,
@@ -189,7 +189,7 @@ impl LogStore {
 
     /// Flushes, stops the writer and closes the directory.
     pub(super) async fn close(&self) -> io::Result<()> {
-        let result = self.ask(Op::Stop).await;
+        let result = self.submit(WriteOp::Stop).await;
         let disk = {
             let mut disk = self.shared.disk.lock();
             disk.as_mut().map_or(None, |disk| disk.take())
@@ -199,15 +199,15 @@ impl LogStore {
         result
     }
 
-    async fn send(&self, op: Op) -> io::Result<()> {
+    async fn send(&self, op: WriteOp) -> io::Result<()> {
         self.queue.send(op).await.map_err(|_| closed())
     }
 
     /// Sends an operation and waits until it is durable.
-    async fn ask(&self, op: impl FnOnce(writer::Done) -> Op) -> io::Result<()> {
-        let (done, answer) = oneshot::channel();
+    async fn submit(&self, op: impl FnOnce(writer::ResultSender) -> WriteOp) -> io::Result<()> {
+        let (done, response) = oneshot::channel();
         self.send(op(done)).await?;
-        answer.await.map_err(|_| closed())?
+        response.await.map_err(|_| closed())?
     }
 
     async fn read(&self, from: u64, end: u64, max_bytes: usize) -> io::Result<Vec<Entry>> {
@@ -306,15 +306,17 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let bytes = disk::encode_vote(vote);
-        self.ask(|done| Op::Vote(bytes, done)).await?;
+        self.submit(|done| WriteOp::Vote(bytes, done)).await?;
         self.shared.state().vote = Some(*vote);
         Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.shared.state().committed = committed;
-        self.send(Op::Committed(committed.as_ref().map(disk::encode_log_id)))
-            .await
+        self.send(WriteOp::Committed(
+            committed.as_ref().map(disk::encode_log_id),
+        ))
+        .await
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
@@ -344,7 +346,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let written = *self.shared.written.borrow();
             state.cache.shrink(written);
         }
-        self.send(Op::Append {
+        self.send(WriteOp::Append {
             values,
             last: last.index,
             callback,
@@ -359,7 +361,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             state.last = state.last.min(last).max(state.purged);
         }
         let last = last.map(|last| last.index);
-        self.ask(|done| Op::TruncateAfter(last, done)).await
+        self.submit(|done| WriteOp::TruncateAfter(last, done)).await
     }
 
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
@@ -371,7 +373,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             state.cache.purge(log_id.index);
         }
         let mark = disk::encode_log_id(&log_id);
-        self.ask(|done| Op::Purge {
+        self.submit(|done| WriteOp::Purge {
             mark,
             upto: log_id.index,
             done,

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_beyond_the_limit_are_refused() {
+    fn entries_beyond_the_limit_are_rejected() {
         let error = encode(&entry(7, vec![0; MAX_ENTRY_BYTES])).unwrap_err();
         assert!(matches!(error, RecordError::TooLarge { index: 7, .. }));
     }

@@ -30,8 +30,8 @@ impl SledEngine {
         fs::create_dir_all(dir)?;
         let db = open_db(dir)?;
         let engine = Self {
-            log: db.open_tree("log").map_err(failed)?,
-            meta: db.open_tree("meta").map_err(failed)?,
+            log: db.open_tree("log").map_err(to_io_error)?,
+            meta: db.open_tree("meta").map_err(to_io_error)?,
             // sled's own flush ends in sync_file_range. That neither empties the device's cache nor
             // records that the file grew. This handle is for fdatasync on the same file.
             file: File::open(dir.join("db"))?,
@@ -45,7 +45,7 @@ impl SledEngine {
 
 impl LogEngine for SledEngine {
     fn mark(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
-        let mark = self.meta.get(key).map_err(failed)?;
+        let mark = self.meta.get(key).map_err(to_io_error)?;
         Ok(mark.map(|mark| mark.to_vec()))
     }
 
@@ -57,7 +57,7 @@ impl LogEngine for SledEngine {
                 None => batch.remove(*key),
             }
         }
-        self.meta.apply_batch(batch).map_err(failed)
+        self.meta.apply_batch(batch).map_err(to_io_error)
     }
 
     fn write(&self, changes: Vec<LogChange>) -> io::Result<()> {
@@ -68,13 +68,13 @@ impl LogEngine for SledEngine {
                 None => batch.remove(&key),
             }
         }
-        self.log.apply_batch(batch).map_err(failed)
+        self.log.apply_batch(batch).map_err(to_io_error)
     }
 
     fn range(&self, keys: Range<LogKey>) -> LogValues<'_> {
         let items = self.log.range(keys);
         Box::new(items.map(|item| {
-            let (key, value) = item.map_err(failed)?;
+            let (key, value) = item.map_err(to_io_error)?;
             let key = LogKey::try_from(&*key)
                 .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "a key is malformed"))?;
             Ok((key, value.to_vec()))
@@ -82,14 +82,14 @@ impl LogEngine for SledEngine {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.db.flush().map_err(failed)?;
+        self.db.flush().map_err(to_io_error)?;
         self.file.sync_data()
     }
 }
 
 /// Returns the error for a failure of sled. An error that is not from the file system means damage,
 /// or a bug in sled that only a new database can repair.
-fn failed(error: sled::Error) -> io::Error {
+fn to_io_error(error: sled::Error) -> io::Error {
     match error {
         sled::Error::Io(error) => error,
         other @ (sled::Error::CollectionNotFound(_)
@@ -115,7 +115,7 @@ fn open_db(dir: &Path) -> io::Result<sled::Db> {
                 attempt += 1;
                 std::thread::park_timeout(LOCK_PAUSE);
             }
-            other => return other.map_err(failed),
+            other => return other.map_err(to_io_error),
         }
     }
 }

@@ -8,15 +8,15 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::raft::machine::{Machine, MachineCell, RestoreError, SwapState};
-use crate::raft::snapshot::Snapshots;
+use crate::raft::snapshot::SnapshotStore;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::storage::MachineStorage;
 use crate::raft::types::{Command, LeaderId};
 
 #[derive(Debug, Default)]
-struct Last(Vec<u8>);
+struct LastCommandMachine(Vec<u8>);
 
-impl Machine for Last {
+impl Machine for LastCommandMachine {
     fn apply(&mut self, _index: u64, command: &[u8]) -> Vec<u8> {
         std::mem::replace(&mut self.0, command.to_vec())
     }
@@ -35,8 +35,8 @@ fn storage() -> Arc<dyn Storage> {
     Arc::new(MachineStorage)
 }
 
-fn owner(node_id: u64, cluster_id: &str) -> Owner {
-    Owner {
+fn owner(node_id: u64, cluster_id: &str) -> LogOwner {
+    LogOwner {
         node_id,
         cluster_id: cluster_id.to_owned(),
         new_disk: "d".to_owned(),
@@ -47,12 +47,15 @@ fn measurements() -> Arc<Measurements> {
     Measurements::new(hearth_node::clock::SystemClock::shared())
 }
 
-struct Builder;
+struct TestStoreBuilder;
 
-impl StoreBuilder<TypeConfig, LogStore, StateMachine<Last>, TempDir> for Builder {
+impl StoreBuilder<TypeConfig, LogStore, StateMachine<LastCommandMachine>, TempDir>
+    for TestStoreBuilder
+{
     async fn build(
         &self,
-    ) -> Result<(TempDir, LogStore, StateMachine<Last>), StorageError<TypeConfig>> {
+    ) -> Result<(TempDir, LogStore, StateMachine<LastCommandMachine>), StorageError<TypeConfig>>
+    {
         let dir = tempfile::tempdir().unwrap();
         let log = LogStore::open(
             &storage(),
@@ -62,16 +65,21 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine<Last>, TempDir> for Builder
             &measurements(),
         )
         .unwrap();
-        let snapshots = Snapshots::open(storage().files(), &dir.path().join("snapshots")).unwrap();
-        let machine =
-            StateMachine::load(MachineCell::new(Last::default()), snapshots, None).unwrap();
+        let snapshots =
+            SnapshotStore::open(storage().files(), &dir.path().join("snapshots")).unwrap();
+        let machine = StateMachine::load(
+            MachineCell::new(LastCommandMachine::default()),
+            snapshots,
+            None,
+        )
+        .unwrap();
         Ok((dir, log, machine))
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn openraft_suite_passes() {
-    Suite::<TypeConfig, LogStore, StateMachine<Last>, Builder, TempDir>::test_all(Builder)
+    Suite::<TypeConfig, LogStore, StateMachine<LastCommandMachine>, TestStoreBuilder, TempDir>::test_all(TestStoreBuilder)
         .await
         .unwrap();
 }
@@ -153,7 +161,7 @@ async fn a_snapshot_of_pages_that_was_not_written_to_its_end_is_no_damage() {
 async fn a_disk_keeps_the_id_it_was_made_with() {
     let dir = tempfile::tempdir().unwrap();
     let open = |new: &str| {
-        let owner = Owner {
+        let owner = LogOwner {
             new_disk: new.to_owned(),
             ..owner(1, "c")
         };
@@ -167,7 +175,7 @@ async fn a_disk_keeps_the_id_it_was_made_with() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_of_another_node_or_cluster_is_refused() {
+async fn a_directory_of_another_node_or_cluster_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     open(&dir).close().await.unwrap();
     for (node, cluster) in [(2, "c"), (1, "other")] {
@@ -244,7 +252,7 @@ async fn a_purge_begins_where_the_one_before_it_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hole_or_a_flipped_bit_is_refused_with_advice() {
+async fn a_hole_or_a_flipped_bit_is_rejected_with_advice() {
     for damage in ["hole", "bit"] {
         let dir = tempfile::tempdir().unwrap();
         let mut log = open(&dir);

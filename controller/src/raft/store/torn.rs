@@ -23,9 +23,9 @@ const CUTS: usize = 40;
 /// The step in which a file is searched for changes, bytes.
 const BLOCK: usize = 4096;
 
-type Open = fn(&Path) -> io::Result<Arc<dyn LogEngine>>;
+type OpenEngineFn = fn(&Path) -> io::Result<Arc<dyn LogEngine>>;
 /// All entries, and two markers.
-type State = (Vec<(LogKey, Vec<u8>)>, [Option<Vec<u8>>; 2]);
+type EngineContents = (Vec<(LogKey, Vec<u8>)>, [Option<Vec<u8>>; 2]);
 
 /// Performs the `n`th write: markers, or entries. The first entry replaces one of the write before.
 fn write(engine: &dyn LogEngine, n: u64) {
@@ -41,7 +41,7 @@ fn write(engine: &dyn LogEngine, n: u64) {
     }
 }
 
-fn read(engine: &dyn LogEngine) -> State {
+fn read(engine: &dyn LogEngine) -> EngineContents {
     let entries: io::Result<Vec<_>> = engine.range([0; 10]..[u8::MAX; 10]).collect();
     let marks = [KEY_VOTE, KEY_COMMITTED].map(|key| engine.mark(key).unwrap());
     (entries.unwrap(), marks)
@@ -62,7 +62,7 @@ fn copy_others(from: &Path, to: &Path, name: &str) {
 }
 
 /// Truncates the file `name`, in which the engine stores its writes.
-fn cut_at_many_places(open: Open, name: &str) {
+fn cut_at_many_places(open: OpenEngineFn, name: &str) {
     let live = tempfile::tempdir().unwrap();
     let others = tempfile::tempdir().unwrap();
     let file = live.path().join(name);

@@ -7,12 +7,12 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
-use hearth_core::planted::{self, Bug};
+use hearth_core::planted::{self, PlantedBug};
 use openraft::storage::IOFlushed;
 use tokio::sync::mpsc::{self, error::TryRecvError};
 use tokio::sync::{oneshot, watch};
 
-use super::disk::{Disk, KEY_COMMITTED, KEY_PURGED, KEY_VOTE};
+use super::disk::{KEY_COMMITTED, KEY_PURGED, KEY_VOTE, LogDatabase};
 use super::record::{self, KeyValue};
 use crate::raft::measurements::Measurements;
 use crate::raft::storage::{LogChange, LogKey, Storage};
@@ -27,7 +27,7 @@ const GROUP_OPS: usize = 512;
 const GROUP_BYTES: usize = 4 * 1024 * 1024;
 
 /// An operation that the log store requests from the writer.
-pub(super) enum Op {
+pub(super) enum WriteOp {
     /// Write entries; `callback` runs when they are durable.
     Append {
         values: Vec<KeyValue>,
@@ -35,27 +35,27 @@ pub(super) enum Op {
         callback: IOFlushed<TypeConfig>,
     },
     /// Write the vote, and make it durable.
-    Vote(Vec<u8>, Done),
+    Vote(Vec<u8>, ResultSender),
     /// Write the committed marker. It becomes durable with the next flush.
     Committed(Option<Vec<u8>>),
     /// Delete all entries after this one, and make that durable.
-    TruncateAfter(Option<u64>, Done),
+    TruncateAfter(Option<u64>, ResultSender),
     /// Write the purge marker and make it durable. Delete the entries some time later.
     Purge {
         mark: Vec<u8>,
         upto: u64,
-        done: Done,
+        done: ResultSender,
     },
     /// Flush and exit.
-    Stop(Done),
+    Stop(ResultSender),
 }
 
-pub(super) type Done = oneshot::Sender<io::Result<()>>;
+pub(super) type ResultSender = oneshot::Sender<io::Result<()>>;
 
 /// The receiver of the result once a group is durable.
 enum Waiter {
     Append(IOFlushed<TypeConfig>),
-    Done(Done),
+    Done(ResultSender),
 }
 
 impl Waiter {
@@ -69,8 +69,8 @@ impl Waiter {
 }
 
 /// The operations from the queue.
-enum Taken {
-    Group(VecDeque<Op>),
+enum DequeuedOps {
+    Group(VecDeque<WriteOp>),
     Nothing,
     Closed,
 }
@@ -83,18 +83,18 @@ struct AfterWrite {
 }
 
 impl AfterWrite {
-    fn of(group: &VecDeque<Op>) -> Self {
+    fn of(group: &VecDeque<WriteOp>) -> Self {
         Self {
             waiters: Vec::with_capacity(group.len()),
-            flush: group.iter().any(|op| !matches!(op, Op::Committed(_))),
-            stop: group.iter().any(|op| matches!(op, Op::Stop(_))),
+            flush: group.iter().any(|op| !matches!(op, WriteOp::Committed(_))),
+            stop: group.iter().any(|op| matches!(op, WriteOp::Stop(_))),
         }
     }
 }
 
 pub(super) struct Writer {
-    disk: Disk,
-    queue: mpsc::Receiver<Op>,
+    disk: LogDatabase,
+    queue: mpsc::Receiver<WriteOp>,
     /// The index of the last entry that is visible to reads from the tree.
     written: watch::Sender<Option<u64>>,
     fatal: watch::Sender<Option<String>>,
@@ -115,9 +115,9 @@ pub(super) struct Writer {
 impl Writer {
     /// Creates the writer of the log on `disk`, which starts with entry `first`.
     pub(super) fn new(
-        disk: Disk,
+        disk: LogDatabase,
         first: u64,
-        queue: mpsc::Receiver<Op>,
+        queue: mpsc::Receiver<WriteOp>,
         written: watch::Sender<Option<u64>>,
         fatal: watch::Sender<Option<String>>,
         measurements: Arc<Measurements>,
@@ -141,12 +141,12 @@ impl Writer {
     pub(super) fn run(mut self) {
         loop {
             let group = match self.take_queued() {
-                Taken::Group(group) => group,
-                Taken::Nothing => match self.queue.blocking_recv() {
+                DequeuedOps::Group(group) => group,
+                DequeuedOps::Nothing => match self.queue.blocking_recv() {
                     Some(op) => VecDeque::from([op]),
                     None => return,
                 },
-                Taken::Closed => return,
+                DequeuedOps::Closed => return,
             };
             let mut after = AfterWrite::of(&group);
             let written = self.write(group, &mut after);
@@ -161,16 +161,16 @@ impl Writer {
     pub(super) async fn run_simulated(mut self, storage: Arc<dyn Storage>) {
         loop {
             let group = match self.take_queued() {
-                Taken::Group(group) => group,
-                Taken::Nothing => match self.queue.recv().await {
+                DequeuedOps::Group(group) => group,
+                DequeuedOps::Nothing => match self.queue.recv().await {
                     Some(op) => VecDeque::from([op]),
                     None => return,
                 },
-                Taken::Closed => return,
+                DequeuedOps::Closed => return,
             };
             let mut after = AfterWrite::of(&group);
             let written = self.write(group, &mut after);
-            if planted::is(Bug::AcknowledgedBeforeFsync) {
+            if planted::is_planted(PlantedBug::AcknowledgedBeforeFsync) {
                 for waiter in std::mem::take(&mut after.waiters) {
                     waiter.notify(Ok(()));
                 }
@@ -178,7 +178,7 @@ impl Writer {
             if after.flush
                 && let Some(pause) = storage.simulated_sync()
             {
-                let begun = self.measurements.begin();
+                let begun = self.measurements.flush_start();
                 tokio::time::sleep(pause).await;
                 self.measurements.flushed(begun);
             }
@@ -190,27 +190,29 @@ impl Writer {
     }
 
     /// Takes the queued operations. While entries are to be deleted, an empty group is a task too.
-    fn take_queued(&mut self) -> Taken {
+    fn take_queued(&mut self) -> DequeuedOps {
         let mut group = VecDeque::new();
         let mut bytes = 0;
         while group.len() < GROUP_OPS && bytes < GROUP_BYTES {
             let op = match self.queue.try_recv() {
                 Ok(op) => op,
-                Err(TryRecvError::Disconnected) if group.is_empty() => return Taken::Closed,
-                Err(_) if group.is_empty() && self.purging.is_none() => return Taken::Nothing,
+                Err(TryRecvError::Disconnected) if group.is_empty() => return DequeuedOps::Closed,
+                Err(_) if group.is_empty() && self.purging.is_none() => {
+                    return DequeuedOps::Nothing;
+                }
                 Err(_) => break,
             };
-            if let Op::Append { values, .. } = &op {
+            if let WriteOp::Append { values, .. } = &op {
                 bytes += values.iter().map(|(_, value)| value.len()).sum::<usize>();
             }
             group.push_back(op);
         }
-        Taken::Group(group)
+        DequeuedOps::Group(group)
     }
 
     /// Writes a group in order. `after.waiters` are complete when this returns, also after an
     /// error.
-    fn write(&mut self, group: VecDeque<Op>, after: &mut AfterWrite) -> io::Result<()> {
+    fn write(&mut self, group: VecDeque<WriteOp>, after: &mut AfterWrite) -> io::Result<()> {
         let mut result = Ok(());
         for op in group {
             let written = self.write_one(op, &mut after.waiters);
@@ -230,7 +232,7 @@ impl Writer {
     /// Makes a group durable.
     fn sync(&self, flush: bool) -> io::Result<()> {
         if flush {
-            let begun = self.measurements.begin();
+            let begun = self.measurements.flush_start();
             self.disk.engine.sync()?;
             self.measurements.flushed(begun);
         }
@@ -265,9 +267,9 @@ impl Writer {
         }
     }
 
-    fn write_one(&mut self, op: Op, waiters: &mut Vec<Waiter>) -> io::Result<()> {
+    fn write_one(&mut self, op: WriteOp, waiters: &mut Vec<Waiter>) -> io::Result<()> {
         match op {
-            Op::Append {
+            WriteOp::Append {
                 values,
                 last,
                 callback,
@@ -275,21 +277,21 @@ impl Writer {
                 waiters.push(Waiter::Append(callback));
                 self.add_to_batch(values, last)
             }
-            Op::Vote(vote, done) => {
+            WriteOp::Vote(vote, done) => {
                 waiters.push(Waiter::Done(done));
                 // The order of the queue is kept: a vote must not become durable before the entries
                 // that precede it.
                 self.apply_batch()?;
-                if planted::is(Bug::VoteNotPersisted) {
+                if planted::is_planted(PlantedBug::VoteNotPersisted) {
                     return Ok(());
                 }
                 self.disk.engine.set_marks(&[(KEY_VOTE, Some(&vote))])
             }
-            Op::Committed(mark) => {
+            WriteOp::Committed(mark) => {
                 self.committed = Some(mark);
                 Ok(())
             }
-            Op::TruncateAfter(last, done) => {
+            WriteOp::TruncateAfter(last, done) => {
                 waiters.push(Waiter::Done(done));
                 self.apply_batch()?;
                 self.disk.delete_after(last)?;
@@ -297,14 +299,14 @@ impl Writer {
                     .send_modify(|written| *written = (*written).min(last));
                 Ok(())
             }
-            Op::Purge { mark, upto, done } => {
+            WriteOp::Purge { mark, upto, done } => {
                 waiters.push(Waiter::Done(done));
                 self.apply_batch()?;
                 self.disk.engine.set_marks(&[(KEY_PURGED, Some(&mark))])?;
                 self.purging = self.purging.max(Some(upto));
                 Ok(())
             }
-            Op::Stop(done) => {
+            WriteOp::Stop(done) => {
                 waiters.push(Waiter::Done(done));
                 Ok(())
             }

@@ -3,12 +3,12 @@
 use hearth_node::config::HumanDuration;
 use tokio::net::TcpSocket;
 
-use super::server::{Answer, Server, done, queue_url, says};
+use super::server::{ScriptedResponse, Server, queue_url, says, success_responses};
 use super::*;
-use crate::client::ANSWER_MAX_BYTES;
+use crate::client::RESPONSE_MAX_BYTES;
 
 /// Returns an error response in the protocol of a service.
-fn refusal(service: Service, status: u16, code: &str) -> Answer {
+fn refusal(service: Service, status: u16, code: &str) -> ScriptedResponse {
     let body = match service {
         Service::DynamoDb | Service::EventBridge | Service::Kinesis | Service::Kms => {
             format!(r#"{{"__type":"{code}","message":"No."}}"#)
@@ -23,16 +23,18 @@ fn refusal(service: Service, status: u16, code: &str) -> Answer {
 }
 
 fn refused(service: Service, status: u16, code: &str) -> ServiceError {
-    crate::refusal::refused(service, status, code, "No.")
+    crate::refusal::rejected(service, status, code, "No.")
 }
 
 #[tokio::test]
-async fn a_refusal_is_returned_with_its_code_and_not_repeated() {
+async fn a_rejection_is_returned_with_its_code_and_not_repeated() {
     for service in ALL {
         let server = Server::start([refusal(service, 403, "AccessDenied")]).await;
-        let error = tell(&services(&server), service).await.unwrap_err();
+        let error = send_sample_request(&services(&server), service)
+            .await
+            .unwrap_err();
         assert_eq!(error, refused(service, 403, "AccessDenied"));
-        assert_eq!(server.seen().len(), 1);
+        assert_eq!(server.take_requests().len(), 1);
     }
 }
 
@@ -43,10 +45,15 @@ async fn faults_and_throttles_are_tried_again_and_signed_again() {
             refusal(service, 500, "InternalError"),
             refusal(service, 400, "ThrottlingException"),
         ];
-        let script = passing.into_iter().chain(done(service));
+        let script = passing.into_iter().chain(success_responses(service));
         let server = Server::start(script).await;
-        tell(&services(&server), service).await.unwrap();
-        assert_eq!(server.seen().len(), 2 + done(service).len());
+        send_sample_request(&services(&server), service)
+            .await
+            .unwrap();
+        assert_eq!(
+            server.take_requests().len(),
+            2 + success_responses(service).len()
+        );
     }
 }
 
@@ -55,14 +62,16 @@ async fn three_faults_are_enough() {
     for service in ALL {
         let faults = (500..).take(9).map(|status| says(status, "<html>"));
         let server = Server::start(faults).await;
-        let error = tell(&services(&server), service).await.unwrap_err();
-        assert_eq!(error, crate::refusal::refused(service, 502, "", ""));
-        assert_eq!(server.seen().len(), 3);
+        let error = send_sample_request(&services(&server), service)
+            .await
+            .unwrap_err();
+        assert_eq!(error, crate::refusal::rejected(service, 502, "", ""));
+        assert_eq!(server.take_requests().len(), 3);
     }
 }
 
 #[tokio::test]
-async fn an_event_that_a_bus_did_not_take_is_refused_or_tried_again() {
+async fn an_event_that_a_bus_did_not_take_is_rejected_or_tried_again() {
     let failed = |code: &str| {
         says(
             200,
@@ -74,17 +83,24 @@ async fn an_event_that_a_bus_did_not_take_is_refused_or_tried_again() {
     let script = [failed("InternalFailure"), failed("MalformedDetail")];
     let server = Server::start(script).await;
     let services = services(&server);
-    let error = tell(&services, Service::EventBridge).await.unwrap_err();
+    let error = send_sample_request(&services, Service::EventBridge)
+        .await
+        .unwrap_err();
     assert_eq!(error, refused(Service::EventBridge, 200, "MalformedDetail"));
-    assert_eq!(server.seen().len(), 2);
+    assert_eq!(server.take_requests().len(), 2);
 }
 
 #[tokio::test]
 async fn silence_ends_at_the_timeout_of_each_attempt() {
-    let server = Server::start([Answer::Silence, Answer::Silence, Answer::Silence]).await;
+    let server = Server::start([
+        ScriptedResponse::Silence,
+        ScriptedResponse::Silence,
+        ScriptedResponse::Silence,
+    ])
+    .await;
     // The timeout is long enough for a busy host to notice each attempt.
     let options = options(&server, HumanDuration::from_secs(2));
-    let error = tell(&services_with(&options), Service::S3)
+    let error = send_sample_request(&services_with(&options), Service::S3)
         .await
         .unwrap_err();
     assert!(error.is_retryable());
@@ -95,7 +111,7 @@ async fn silence_ends_at_the_timeout_of_each_attempt() {
         ),
         "{text}"
     );
-    assert_eq!(server.seen().len(), 3);
+    assert_eq!(server.take_requests().len(), 3);
 }
 
 #[tokio::test]
@@ -106,21 +122,23 @@ async fn a_server_that_does_not_listen_is_unreachable() {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     options.sns.url = format!("http://{}", socket.local_addr().unwrap());
-    let error = tell(&services_with(&options), Service::Sns)
+    let error = send_sample_request(&services_with(&options), Service::Sns)
         .await
         .unwrap_err();
     assert!(matches!(error, ServiceError::Unreachable { .. }), "{error}");
 }
 
 #[tokio::test]
-async fn no_more_of_an_answer_is_read_than_any_service_says() {
+async fn no_more_of_a_response_is_read_than_any_service_says() {
     for service in ALL {
-        let huge = || "x".repeat(4 * ANSWER_MAX_BYTES);
+        let huge = || "x".repeat(4 * RESPONSE_MAX_BYTES);
         // A success is not retried, even if its response is too long. A failure stays a failure,
         // however long its response is.
         let server = Server::start([says(503, huge()), says(200, huge())]).await;
-        let error = tell(&services(&server), service).await.unwrap_err();
-        let limit_bytes = ANSWER_MAX_BYTES;
+        let error = send_sample_request(&services(&server), service)
+            .await
+            .unwrap_err();
+        let limit_bytes = RESPONSE_MAX_BYTES;
         assert_eq!(
             error,
             ServiceError::TooLarge {
@@ -128,31 +146,37 @@ async fn no_more_of_an_answer_is_read_than_any_service_says() {
                 limit_bytes
             }
         );
-        assert_eq!(server.seen().len(), 2);
+        assert_eq!(server.take_requests().len(), 2);
     }
 }
 
 #[tokio::test]
-async fn redirects_are_refusals() {
+async fn redirects_are_rejections() {
     let elsewhere = Server::start([]).await;
     for service in ALL {
-        let server = Server::start([Answer::Leads(elsewhere.url())]).await;
-        let error = tell(&services(&server), service).await.unwrap_err();
-        assert_eq!(error, crate::refusal::refused(service, 307, "", ""));
+        let server = Server::start([ScriptedResponse::Leads(elsewhere.url())]).await;
+        let error = send_sample_request(&services(&server), service)
+            .await
+            .unwrap_err();
+        assert_eq!(error, crate::refusal::rejected(service, 307, "", ""));
     }
-    assert_eq!(elsewhere.seen().len(), 0);
+    assert_eq!(elsewhere.take_requests().len(), 0);
 }
 
 #[tokio::test]
 async fn somebody_else_at_the_endpoint_is_noticed() {
     for service in [Service::EventBridge, Service::Sns, Service::Sqs] {
         let server = Server::start([says(200, "It works!")]).await;
-        let error = tell(&services(&server), service).await.unwrap_err();
+        let error = send_sample_request(&services(&server), service)
+            .await
+            .unwrap_err();
         assert!(matches!(error, ServiceError::Protocol { .. }), "{error}");
-        assert_eq!(server.seen().len(), 1);
+        assert_eq!(server.take_requests().len(), 1);
     }
     let server = Server::start([queue_url("u"), says(200, "{}")]).await;
-    let error = tell(&services(&server), Service::Sqs).await.unwrap_err();
+    let error = send_sample_request(&services(&server), Service::Sqs)
+        .await
+        .unwrap_err();
     assert!(
         error.to_string().contains("missing field `MessageId`"),
         "{error}"
@@ -163,7 +187,9 @@ async fn somebody_else_at_the_endpoint_is_noticed() {
 async fn nothing_is_sent_to_a_service_that_is_not_configured_or_not_meant() {
     let services_of_none = services_with(&ServicesOptions::default());
     let service = Service::S3;
-    let error = tell(&services_of_none, service).await.unwrap_err();
+    let error = send_sample_request(&services_of_none, service)
+        .await
+        .unwrap_err();
     assert_eq!(error, ServiceError::NotConfigured { service });
     let server = Server::start([]).await;
     let services = services(&server);
@@ -182,17 +208,17 @@ async fn nothing_is_sent_to_a_service_that_is_not_configured_or_not_meant() {
     }
     let error = services.put_object(&sender(), BUCKET, "a/../b", body).await;
     assert!(matches!(error, Err(ServiceError::BadKey { .. })));
-    assert_eq!(server.seen().len(), 0);
+    assert_eq!(server.take_requests().len(), 0);
 }
 
 /// Callers make their calls from separate tasks.
 #[tokio::test]
 async fn calls_can_be_made_from_any_thread() {
-    let server = Server::start(ALL.into_iter().flat_map(done)).await;
+    let server = Server::start(ALL.into_iter().flat_map(success_responses)).await;
     let services = Arc::new(services(&server));
     for service in ALL {
         let services = Arc::clone(&services);
-        let sent = tokio::spawn(async move { tell(&services, service).await });
+        let sent = tokio::spawn(async move { send_sample_request(&services, service).await });
         sent.await.unwrap().unwrap();
     }
 }

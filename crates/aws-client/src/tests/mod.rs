@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_core::events::document::{BUS_SOURCE, DeadLetter, bus_detail_type};
-use hearth_core::events::retry::Condition;
+use hearth_core::events::retry::CompletionCondition;
 use hearth_kit::requests::{BusEvent, EventTime, MessageAttribute};
-use hearth_kit::{Failure, Memory, TargetMessage};
-use hearth_node::Seams;
+use hearth_kit::{CallError, InMemoryPlatform, TargetMessage};
+use hearth_node::NodeEnv;
 use hearth_node::clock::ManualClock;
 use hearth_node::config::{HumanDuration, Secret};
 use hearth_node::random::SeededRandom;
@@ -43,7 +43,7 @@ fn sender() -> Sender<'static> {
         role: "arn:aws:iam::123456789012:role/r",
         function: "f",
         token: Box::new(|| Some("to.k.en".to_owned())),
-        session: Ok(Memory::new(0).context(&ACCOUNT.parse().unwrap())),
+        session: Ok(InMemoryPlatform::new(0).context(&ACCOUNT.parse().unwrap())),
     }
 }
 
@@ -67,11 +67,11 @@ fn options(server: &Server, timeout: HumanDuration) -> ServicesOptions {
     }
 }
 
-fn seams() -> Seams {
-    Seams {
+fn seams() -> NodeEnv {
+    NodeEnv {
         clock: Arc::new(ManualClock::new(NOW_MS)),
         random: Arc::new(SeededRandom::new(7)),
-        ..Seams::system()
+        ..NodeEnv::system()
     }
 }
 
@@ -83,7 +83,7 @@ fn services_with(options: &ServicesOptions) -> Services {
 async fn nothing_is_sent_without_a_session_of_the_role() {
     let server = Server::start([]).await;
     let sender = Sender {
-        session: Err(Failure::new("AccessDeniedException", "No trust.", 403)),
+        session: Err(CallError::new("AccessDeniedException", "No trust.", 403)),
         ..sender()
     };
     for services in [
@@ -92,14 +92,14 @@ async fn nothing_is_sent_without_a_session_of_the_role() {
     ] {
         for arn in [QUEUE, TOPIC, BUS] {
             let error = services.send(&sender, arn, &TargetMessage::new("{}")).await;
-            assert!(error.unwrap_err().is_denial(), "{arn}");
+            assert!(error.unwrap_err().is_access_denied(), "{arn}");
         }
     }
     let error = services(&server)
         .put_object(&sender, BUCKET, "k", Bytes::new())
         .await;
-    assert!(error.unwrap_err().is_denial());
-    assert!(server.seen().is_empty());
+    assert!(error.unwrap_err().is_access_denied());
+    assert!(server.take_requests().is_empty());
 }
 
 fn services(server: &Server) -> Services {
@@ -116,7 +116,7 @@ fn dead_letter() -> TargetMessage<'static> {
 }
 
 /// Sends one typical request to a service.
-async fn tell(services: &Services, service: Service) -> Result<(), ServiceError> {
+async fn send_sample_request(services: &Services, service: Service) -> Result<(), ServiceError> {
     match service {
         Service::DynamoDb | Service::Kinesis | Service::Kms | Service::Sts => {
             unreachable!("it is told nothing")
@@ -125,7 +125,7 @@ async fn tell(services: &Services, service: Service) -> Result<(), ServiceError>
             let mut message = TargetMessage::new(r#"{"version":"1.0"}"#);
             message.envelope = BusEvent {
                 source: BUS_SOURCE.to_owned(),
-                detail_type: bus_detail_type(Condition::Success).to_owned(),
+                detail_type: bus_detail_type(CompletionCondition::Success).to_owned(),
                 resources: vec![BUS.to_owned(), FUNCTION.to_owned()],
                 time: Some(EventTime::Seconds(NOW_MS / 1_000)),
                 ..BusEvent::default()

@@ -5,15 +5,17 @@ use std::time::Duration;
 use hearth_node::config::{HumanDuration, Secret};
 use serde_json::json;
 
-use super::server::{KEY_ID, SECRET, Server, done, message_sent, queue_url, says};
+use super::server::{KEY_ID, SECRET, Server, message_sent, queue_url, says, success_responses};
 use super::*;
 use crate::ObjectName;
 
 #[tokio::test]
 async fn a_message_goes_to_the_url_that_the_queue_has() {
-    let server = Server::start(done(Service::Sqs)).await;
-    tell(&services(&server), Service::Sqs).await.unwrap();
-    let seen = server.seen();
+    let server = Server::start(success_responses(Service::Sqs)).await;
+    send_sample_request(&services(&server), Service::Sqs)
+        .await
+        .unwrap();
+    let seen = server.take_requests();
     let operations: Vec<_> = seen.iter().map(|s| s.header("x-amz-target")).collect();
     assert_eq!(
         operations,
@@ -76,16 +78,16 @@ async fn urls_of_queues_are_remembered_until_the_queue_is_deleted() {
         matches!(&error, ServiceError::Refused { status: 400, code, .. } if code == "QueueDoesNotExist"),
         "{error}"
     );
-    let seen = server.seen();
+    let seen = server.take_requests();
     let sent_to: Vec<_> = seen.iter().map(|s| s.json()["QueueUrl"].clone()).collect();
     let (old, new) = (
         json!("http://sqs.invalid/1/old"),
         json!("http://sqs.invalid/1/new"),
     );
-    let asked = serde_json::Value::Null;
+    let request = serde_json::Value::Null;
     assert_eq!(
         sent_to,
-        [&asked, &old, &old, &old, &asked, &new, &new, &asked].map(Clone::clone)
+        [&request, &old, &old, &old, &request, &new, &new, &request].map(Clone::clone)
     );
     let is_bare = seen[1].json().get("MessageAttributes").is_none();
     assert!(is_bare, "no attributes, no member");
@@ -93,9 +95,11 @@ async fn urls_of_queues_are_remembered_until_the_queue_is_deleted() {
 
 #[tokio::test]
 async fn a_topic_is_sent_a_form() {
-    let server = Server::start(done(Service::Sns)).await;
-    tell(&services(&server), Service::Sns).await.unwrap();
-    let seen = server.seen();
+    let server = Server::start(success_responses(Service::Sns)).await;
+    send_sample_request(&services(&server), Service::Sns)
+        .await
+        .unwrap();
+    let seen = server.take_requests();
     assert_eq!(
         seen[0].header("content-type"),
         "application/x-www-form-urlencoded; charset=utf-8"
@@ -125,7 +129,7 @@ async fn an_object_is_put_at_its_path_whatever_its_key() {
             .put_object(&sender(), BUCKET, key, body)
             .await
             .unwrap();
-        let seen = server.seen();
+        let seen = server.take_requests();
         assert_eq!(
             (seen[0].parts.method.as_str(), seen[0].parts.uri.path()),
             ("PUT", path)
@@ -139,20 +143,22 @@ async fn an_object_is_put_at_its_path_whatever_its_key() {
     }
     let mut below = options(&server, HumanDuration::from_secs(30));
     below.s3.url.push_str("/store/");
-    tell(&services_with(&below), Service::S3).await.unwrap();
+    send_sample_request(&services_with(&below), Service::S3)
+        .await
+        .unwrap();
     assert_eq!(
-        server.seen()[0].parts.uri.path(),
+        server.take_requests()[0].parts.uri.path(),
         "/store/ended/f/1%20%24.json"
     );
 }
 
 #[tokio::test]
 async fn a_bus_is_put_one_event() {
-    let server = Server::start(done(Service::EventBridge)).await;
-    tell(&services(&server), Service::EventBridge)
+    let server = Server::start(success_responses(Service::EventBridge)).await;
+    send_sample_request(&services(&server), Service::EventBridge)
         .await
         .unwrap();
-    let seen = server.seen();
+    let seen = server.take_requests();
     assert_eq!(seen[0].header("content-type"), "application/x-amz-json-1.1");
     assert_eq!(seen[0].header("x-amz-target"), "AWSEvents.PutEvents");
     assert_eq!(
@@ -171,11 +177,21 @@ async fn a_bus_is_put_one_event() {
 #[tokio::test]
 async fn requests_are_signed_for_the_service_and_its_region_if_there_is_a_key() {
     for service in ALL {
-        let server = Server::start([done(service), done(service), done(service)].concat()).await;
+        let server = Server::start(
+            [
+                success_responses(service),
+                success_responses(service),
+                success_responses(service),
+            ]
+            .concat(),
+        )
+        .await;
         let mut options = options(&server, HumanDuration::from_secs(30));
         let scopes = async |options: &ServicesOptions| {
-            tell(&services_with(options), service).await.unwrap();
-            let seen = server.seen();
+            send_sample_request(&services_with(options), service)
+                .await
+                .unwrap();
+            let seen = server.take_requests();
             seen.into_iter().map(|s| s.signed_for).collect::<Vec<_>>()
         };
         let signed = |region: &str| Some((service.id().to_owned(), region.to_owned()));
@@ -220,7 +236,7 @@ async fn an_object_is_read_in_the_version_that_is_named() {
     };
     let read = services(&server).get_object(object, 7).await;
     assert_eq!(read.unwrap(), "archive");
-    let seen = server.seen();
+    let seen = server.take_requests();
     assert_eq!(seen[0].parts.method, "GET");
     assert_eq!(seen[0].parts.uri, "/b/a%20b/c.zip?versionId=v%201");
 }
@@ -239,7 +255,7 @@ async fn an_object_that_is_too_large_is_not_read_to_its_end() {
         limit_bytes: 6,
     };
     assert_eq!(error, wanted);
-    assert_eq!(server.seen()[0].parts.uri, "/b/c.zip");
+    assert_eq!(server.take_requests()[0].parts.uri, "/b/c.zip");
 }
 
 #[tokio::test]
@@ -252,9 +268,9 @@ async fn a_key_service_opens_what_it_sealed() {
     let options = options(&server, HumanDuration::from_secs(30)).sqs;
     let kms = crate::Kms::new(&options, "eu-west-1", &seams()).unwrap();
     assert_eq!(kms.decrypt("c2VhbGVk").await.unwrap(), "aHVzaA==");
-    let refused = kms.decrypt("b3RoZXI=").await.unwrap_err().to_string();
-    assert!(refused.contains("InvalidCiphertext"), "{refused}");
-    let seen = server.seen();
+    let rejected = kms.decrypt("b3RoZXI=").await.unwrap_err().to_string();
+    assert!(rejected.contains("InvalidCiphertext"), "{rejected}");
+    let seen = server.take_requests();
     assert_eq!(seen[0].header("x-amz-target"), "TrentService.Decrypt");
     assert_eq!(seen[0].json(), json!({"CiphertextBlob": "c2VhbGVk"}));
 }
@@ -297,7 +313,7 @@ async fn messages_are_taken_off_though_others_stay() {
         matches!(&deleted, Err(ServiceError::Refused { code, .. }) if code == "InvalidAddress"),
         "{deleted:?}"
     );
-    let seen = server.seen();
+    let seen = server.take_requests();
     let sent: Vec<_> = seen.iter().map(|s| s.json()["Entries"].clone()).collect();
     let entry = |id: &str, handle: &str| json!({"Id": id, "ReceiptHandle": handle});
     assert_eq!(sent[2], json!([entry("0", "10"), entry("1", "11")]));

@@ -6,7 +6,7 @@ use super::server::{KEY_ID, NOW_MS, SECRET, Server, message_sent, says};
 use super::*;
 
 /// Returns an STS response, with credentials that expire in `lasting_s` seconds.
-fn given(lasting_s: i64) -> server::Answer {
+fn credentials_response(lasting_s: i64) -> server::ScriptedResponse {
     let now = i64::try_from(NOW_MS / 1_000).unwrap();
     let end = time::OffsetDateTime::from_unix_timestamp(now + lasting_s).unwrap();
     let end = end.format(&time::format_description::well_known::Rfc3339);
@@ -32,12 +32,12 @@ fn services_as_role(server: &Server) -> Services {
 
 #[tokio::test]
 async fn an_identity_token_is_exchanged_once_for_the_credentials_of_many_requests() {
-    let server = Server::start([given(3_600), says(200, ""), says(200, "")]).await;
+    let server = Server::start([credentials_response(3_600), says(200, ""), says(200, "")]).await;
     let services = services_as_role(&server);
     for _ in 0..2 {
-        tell(&services, Service::S3).await.unwrap();
+        send_sample_request(&services, Service::S3).await.unwrap();
     }
-    let seen = server.seen();
+    let seen = server.take_requests();
     assert_eq!(
         seen[0].text(),
         "Action=AssumeRoleWithWebIdentity&Version=2011-06-15&RoleArn=arn%3Aaws%3Aiam%3A%3A123456789012%3Arole%2Fr\
@@ -54,12 +54,19 @@ async fn an_identity_token_is_exchanged_once_for_the_credentials_of_many_request
 #[tokio::test]
 async fn a_role_that_may_not_look_up_a_queue_can_send_to_it() {
     let denied = r#"{"__type":"com.amazon.coral.service#AccessDeniedException"}"#;
-    let server = Server::start([given(3_600), says(403, denied), message_sent()]).await;
+    let server = Server::start([
+        credentials_response(3_600),
+        says(403, denied),
+        message_sent(),
+    ])
+    .await;
     let mut options = options(&server, HumanDuration::from_secs(30));
     options.sqs.as_role = true;
     options.sts.url = server.url();
-    tell(&services_with(&options), Service::Sqs).await.unwrap();
-    let sent = server.seen()[2].json();
+    send_sample_request(&services_with(&options), Service::Sqs)
+        .await
+        .unwrap();
+    let sent = server.take_requests()[2].json();
     assert_eq!(
         sent["QueueUrl"],
         format!("{}/123456789012/ended", server.url())
@@ -68,25 +75,33 @@ async fn a_role_that_may_not_look_up_a_queue_can_send_to_it() {
 
 #[tokio::test]
 async fn credentials_that_are_about_to_end_are_not_used_again() {
-    let server = Server::start([given(59), says(200, ""), given(59), says(200, "")]).await;
+    let server = Server::start([
+        credentials_response(59),
+        says(200, ""),
+        credentials_response(59),
+        says(200, ""),
+    ])
+    .await;
     let services = services_as_role(&server);
     for _ in 0..2 {
-        tell(&services, Service::S3).await.unwrap();
+        send_sample_request(&services, Service::S3).await.unwrap();
     }
-    assert_eq!(server.seen().len(), 4);
+    assert_eq!(server.take_requests().len(), 4);
 }
 
 #[tokio::test]
 async fn nothing_is_sent_for_a_role_without_identity_or_permission() {
-    let refusal = "<ErrorResponse><Error><Code>AccessDenied</Code><Message>Not you.</Message></Error></ErrorResponse>";
-    let server = Server::start([says(403, refusal)]).await;
+    let rejection = "<ErrorResponse><Error><Code>AccessDenied</Code><Message>Not you.</Message></Error></ErrorResponse>";
+    let server = Server::start([says(403, rejection)]).await;
     let services = services_as_role(&server);
-    let error = tell(&services, Service::S3).await.unwrap_err();
+    let error = send_sample_request(&services, Service::S3)
+        .await
+        .unwrap_err();
     assert_eq!(
         error.to_string(),
         "STS refused the request with 403 AccessDenied: Not you."
     );
-    assert_eq!(server.seen().len(), 1);
+    assert_eq!(server.take_requests().len(), 1);
     let foreign = Sender {
         token: Box::new(|| None),
         ..sender()
@@ -94,14 +109,14 @@ async fn nothing_is_sent_for_a_role_without_identity_or_permission() {
     let error = services.put_object(&foreign, BUCKET, "k", Bytes::new());
     let error = error.await.unwrap_err();
     assert!(matches!(error, ServiceError::NoIdentity { .. }), "{error}");
-    assert!(server.seen().is_empty());
+    assert!(server.take_requests().is_empty());
 }
 
 #[tokio::test]
 async fn credentials_are_those_of_one_account() {
-    let server = Server::start([given(3_600), says(200, "")]).await;
+    let server = Server::start([credentials_response(3_600), says(200, "")]).await;
     let services = services_as_role(&server);
-    tell(&services, Service::S3).await.unwrap();
+    send_sample_request(&services, Service::S3).await.unwrap();
     // This function names the role of the first one and has the same name, but it has no identity
     // of that role.
     let foreign = Sender {
@@ -141,7 +156,7 @@ async fn resources_of_another_account_need_credentials_of_the_role() {
     assert_eq!(error.unwrap_err(), wanted);
     // The server has the operator's queue under this name.
     assert!(shared.check_owner(foreign.account, &arn).is_err());
-    assert!(server.seen().is_empty());
+    assert!(server.take_requests().is_empty());
     let mut options = options(&server, HumanDuration::from_secs(30));
     options.sqs.as_role = true;
     options.sts.url = server.url();

@@ -26,7 +26,7 @@ pub(super) const NOW_MS: u64 = 1_574_632_367_333;
 
 /// The server's reaction to a request.
 #[derive(Clone, Debug)]
-pub(super) enum Answer {
+pub(super) enum ScriptedResponse {
     /// A status and a body.
     Says(u16, String),
     /// A redirect.
@@ -35,12 +35,12 @@ pub(super) enum Answer {
     Silence,
 }
 
-pub(super) fn says(status: u16, body: impl Into<String>) -> Answer {
-    Answer::Says(status, body.into())
+pub(super) fn says(status: u16, body: impl Into<String>) -> ScriptedResponse {
+    ScriptedResponse::Says(status, body.into())
 }
 
 /// Returns the service's responses to a successful request. For a queue the first one has its URL.
-pub(super) fn done(service: Service) -> Vec<Answer> {
+pub(super) fn success_responses(service: Service) -> Vec<ScriptedResponse> {
     let body = match service {
         Service::EventBridge => r#"{"FailedEntryCount":0,"Entries":[{"EventId":"e"}]}"#,
         Service::S3 => "",
@@ -59,24 +59,24 @@ pub(super) fn done(service: Service) -> Vec<Answer> {
 }
 
 /// Returns a response with a queue's URL. The client must never contact the URL's host.
-pub(super) fn queue_url(url: &str) -> Answer {
+pub(super) fn queue_url(url: &str) -> ScriptedResponse {
     says(200, format!("{{\"QueueUrl\":\"{url}\"}}"))
 }
 
-pub(super) fn message_sent() -> Answer {
+pub(super) fn message_sent() -> ScriptedResponse {
     says(200, r#"{"MessageId":"m","MD5OfMessageBody":"d"}"#)
 }
 
 /// A received request.
 #[derive(Clone, Debug)]
-pub(super) struct Seen {
+pub(super) struct ReceivedRequest {
     pub(super) parts: Parts,
     pub(super) body: Bytes,
     /// The service and region of the signature, if the request has one. The signature was checked.
     pub(super) signed_for: Option<(String, String)>,
 }
 
-impl Seen {
+impl ReceivedRequest {
     pub(super) fn header(&self, name: &str) -> &str {
         self.parts.headers[name].to_str().unwrap()
     }
@@ -92,8 +92,8 @@ impl Seen {
 
 #[derive(Debug, Default)]
 struct State {
-    answers: VecDeque<Answer>,
-    seen: Vec<Seen>,
+    answers: VecDeque<ScriptedResponse>,
+    seen: Vec<ReceivedRequest>,
     faults: Vec<String>,
 }
 
@@ -105,7 +105,7 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) async fn start(answers: impl IntoIterator<Item = Answer>) -> Self {
+    pub(super) async fn start(answers: impl IntoIterator<Item = ScriptedResponse>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let state = Arc::new(Mutex::new(State {
@@ -129,7 +129,7 @@ impl Server {
     }
 
     /// Returns the requests since the last call. It fails if one of them had a wrong signature.
-    pub(super) fn seen(&self) -> Vec<Seen> {
+    pub(super) fn take_requests(&self) -> Vec<ReceivedRequest> {
         let mut state = self.state.lock().unwrap();
         assert!(state.faults.is_empty(), "{:?}", state.faults);
         std::mem::take(&mut state.seen)
@@ -142,10 +142,10 @@ async fn answer(
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let (parts, body) = request.into_parts();
     let body = body.collect().await.unwrap().to_bytes();
-    let answer = {
+    let reply = {
         let mut state = state.lock().unwrap();
         match check(&parts, &body) {
-            Ok(signed_for) => state.seen.push(Seen {
+            Ok(signed_for) => state.seen.push(ReceivedRequest {
                 parts,
                 body,
                 signed_for,
@@ -155,17 +155,17 @@ async fn answer(
         let next = state.answers.pop_front();
         next.unwrap_or_else(|| says(400, "the script is at its end"))
     };
-    let response = match answer {
-        Answer::Says(status, body) => Response::builder()
+    let response = match reply {
+        ScriptedResponse::Says(status, body) => Response::builder()
             .status(status)
             .body(Full::from(body))
             .unwrap(),
-        Answer::Leads(location) => Response::builder()
+        ScriptedResponse::Leads(location) => Response::builder()
             .status(307)
             .header("location", location)
             .body(Full::default())
             .unwrap(),
-        Answer::Silence => std::future::pending().await,
+        ScriptedResponse::Silence => std::future::pending().await,
     };
     Ok(response)
 }

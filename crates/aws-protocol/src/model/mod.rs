@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use crate::codes;
 use crate::error::{ApiError, ErrorCode};
 use crate::protocol::rpc_cbor;
-use crate::shape::{Kind, Shape};
+use crate::shape::{Shape, ShapeKind};
 
 /// The API of a service, as AWS's model describes it.
 #[derive(Debug)]
@@ -60,7 +60,7 @@ pub enum Protocol {
     Query {
         namespace: &'static str,
         /// The names of lists and maps without a wrapper element.
-        flat: Option<&'static Flat>,
+        flat: Option<&'static FlattenedNames>,
     },
     /// ec2Query: as awsQuery, but members have other names on the wire, and lists in forms have no
     /// element of their own.
@@ -79,7 +79,7 @@ impl Protocol {
 /// The encoding of flattened lists and maps, which have no wrapper element: each of their elements
 /// has a name that is not in the model, as in `Attribute.1.Name`.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Flat {
+pub struct FlattenedNames {
     /// The members, each with the name of its elements. Elements that are structures have the name of
     /// their shape.
     pub names: &'static [(&'static str, &'static str)],
@@ -89,17 +89,17 @@ pub struct Flat {
     pub address: &'static str,
 }
 
-impl Flat {
+impl FlattenedNames {
     /// Returns the name of a member's elements.
     pub(crate) fn name(&self, member: &'static str, element: &'static Shape) -> &'static str {
-        if matches!(element.kind, Kind::Structure { .. }) {
+        if matches!(element.kind, ShapeKind::Structure { .. }) {
             return element.name;
         }
-        self.named(member)
+        self.entry_name(member)
     }
 
     /// Returns the name of the entries of a map.
-    pub(crate) fn named(&self, member: &'static str) -> &'static str {
+    pub(crate) fn entry_name(&self, member: &'static str) -> &'static str {
         let mut names = self.names.iter();
         names
             .find(|(name, _)| *name == member)
@@ -158,14 +158,18 @@ impl Model {
 
     /// Sets the error code for an input that violates a constraint.
     #[must_use]
-    pub fn refusing_with(mut self, invalid: ErrorCode) -> Self {
+    pub fn with_validation_code(mut self, invalid: ErrorCode) -> Self {
         self.invalid = invalid;
         self
     }
 
     /// Adds the query protocol, in the variant with flattened lists and maps.
     #[must_use]
-    pub fn also_in_forms(mut self, namespace: &'static str, flat: &'static Flat) -> Self {
+    pub fn with_query_protocol(
+        mut self,
+        namespace: &'static str,
+        flat: &'static FlattenedNames,
+    ) -> Self {
         let older = Self {
             protocol: Protocol::Query {
                 namespace,
@@ -179,14 +183,14 @@ impl Model {
     }
 
     /// Returns the model in the protocol of a request.
-    pub fn spoken(&self, parts: &Parts) -> &Self {
+    pub fn for_request(&self, parts: &Parts) -> &Self {
         let is_spoken = match self.protocol {
-            Protocol::Cbor { .. } => rpc_cbor::is_spoken(parts),
+            Protocol::Cbor { .. } => rpc_cbor::is_rpc_cbor_request(parts),
             Protocol::Json { .. } => parts.headers.contains_key("x-amz-target"),
             Protocol::Query { .. } | Protocol::Ec2 { .. } | Protocol::RestJson => true,
         };
         match self.older.as_deref() {
-            Some(older) if !is_spoken => older.spoken(parts),
+            Some(older) if !is_spoken => older.for_request(parts),
             _ => self,
         }
     }

@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 
 use serde_json::Number;
 
-use super::source::{self, Source};
+use super::source::{self, ModelFile};
 use super::{INVALID, MALFORMED, Model, Operation, Protocol, Segment};
 use crate::pattern::Pattern;
-use crate::shape::{Kind, Location, Member, Shape};
+use crate::shape::{Location, Member, Shape, ShapeKind};
 
 /// The reason why a file is not a model.
-type Fault = String;
+type ModelParseError = String;
 
-pub(super) fn model(text: &str) -> Result<Model, Fault> {
-    let source: Source = serde_json::from_str(text).map_err(|error| error.to_string())?;
-    let source: &'static Source = Box::leak(Box::new(source));
+pub(super) fn model(text: &str) -> Result<Model, ModelParseError> {
+    let source: ModelFile = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let source: &'static ModelFile = Box::leak(Box::new(source));
     let metadata = &source.metadata;
-    let mut shapes = Shapes {
+    let mut shapes = ShapeCache {
         source,
         made: BTreeMap::new(),
         level: 0,
@@ -32,7 +32,7 @@ pub(super) fn model(text: &str) -> Result<Model, Fault> {
             .unwrap_or(&metadata.endpoint_prefix),
         client: client(&metadata.service_id),
         version: &metadata.api_version,
-        protocol: named(&metadata.protocol, metadata)?,
+        protocol: protocol_by_name(&metadata.protocol, metadata)?,
         operations: operations.leak(),
         shapes: made.leak(),
         invalid: INVALID,
@@ -47,11 +47,14 @@ pub(super) fn model(text: &str) -> Result<Model, Fault> {
 }
 
 /// Adds the older protocols of a service that speaks CBOR, and the names of its errors.
-fn with_older(mut model: Model, metadata: &'static source::Metadata) -> Result<Model, Fault> {
+fn with_older(
+    mut model: Model,
+    metadata: &'static source::Metadata,
+) -> Result<Model, ModelParseError> {
     let version = model.version.replace('-', "_");
     model.error_prefix = format!("com.amazonaws.{}.v{version}#", model.client).leak();
-    let query = model.in_protocol(named("query", metadata)?, None);
-    let json = model.in_protocol(named("json", metadata)?, Some(query));
+    let query = model.in_protocol(protocol_by_name("query", metadata)?, None);
+    let json = model.in_protocol(protocol_by_name("json", metadata)?, Some(query));
     Ok(model.in_protocol(model.protocol, Some(json)))
 }
 
@@ -62,7 +65,10 @@ fn client(service_id: &str) -> &'static str {
 }
 
 /// Returns the protocol with a name.
-fn named(protocol: &str, metadata: &'static source::Metadata) -> Result<Protocol, Fault> {
+fn protocol_by_name(
+    protocol: &str,
+    metadata: &'static source::Metadata,
+) -> Result<Protocol, ModelParseError> {
     let of = |member: &'static Option<String>, name: &str| {
         member
             .as_deref()
@@ -93,19 +99,19 @@ fn named(protocol: &str, metadata: &'static source::Metadata) -> Result<Protocol
 const NESTED_MAX: u8 = 3;
 
 /// The shapes built so far. `None`: the shape is still being built.
-struct Shapes {
-    source: &'static Source,
+struct ShapeCache {
+    source: &'static ModelFile,
     made: BTreeMap<&'static str, Option<&'static Shape>>,
     /// The current depth within a recursive structure.
     level: u8,
 }
 
-impl Shapes {
+impl ShapeCache {
     fn operation(
         &mut self,
         name: &'static str,
         operation: &'static source::Operation,
-    ) -> Result<Operation, Fault> {
+    ) -> Result<Operation, ModelParseError> {
         let http = &operation.http;
         let (path, query) = http
             .request_uri
@@ -130,13 +136,13 @@ impl Shapes {
 
     fn referred(
         &mut self,
-        reference: &'static Option<source::Reference>,
-    ) -> Result<Option<&'static Shape>, Fault> {
+        reference: &'static Option<source::ShapeReference>,
+    ) -> Result<Option<&'static Shape>, ModelParseError> {
         let name = reference.as_ref().map(|reference| reference.shape.as_str());
         name.map(|name| self.shape(name)).transpose()
     }
 
-    fn shape(&mut self, name: &'static str) -> Result<&'static Shape, Fault> {
+    fn shape(&mut self, name: &'static str) -> Result<&'static Shape, ModelParseError> {
         match self.made.get(name) {
             Some(Some(shape)) => return Ok(shape),
             Some(None) => return self.nested(name),
@@ -159,13 +165,13 @@ impl Shapes {
 
     /// Returns a structure for use inside itself. It is rebuilt for each level, because shapes
     /// cannot form cycles. The last level has no members.
-    fn nested(&self, name: &'static str) -> Result<&'static Shape, Fault> {
+    fn nested(&self, name: &'static str) -> Result<&'static Shape, ModelParseError> {
         if self.level >= NESTED_MAX {
             return Ok(Box::leak(Box::new(Shape {
                 name,
                 sensitive: false,
                 is_renamed: false,
-                kind: Kind::Structure { members: &[] },
+                kind: ShapeKind::Structure { members: &[] },
             })));
         }
         let mut within = Self {
@@ -176,29 +182,29 @@ impl Shapes {
         within.shape(name)
     }
 
-    fn kind(&mut self, shape: &'static source::Shape) -> Result<Kind, Fault> {
+    fn kind(&mut self, shape: &'static source::Shape) -> Result<ShapeKind, ModelParseError> {
         let (min, max) = (integer(shape.min.as_ref()), integer(shape.max.as_ref()));
         Ok(match shape.kind.as_str() {
             "structure" => {
                 let members = shape.members.0.iter();
                 let members = members
                     .filter_map(|(name, member)| self.member(shape, name, member).transpose());
-                Kind::Structure {
+                ShapeKind::Structure {
                     members: members.collect::<Result<Vec<_>, _>>()?.leak(),
                 }
             }
-            "list" => Kind::List {
+            "list" => ShapeKind::List {
                 member: self.element(&shape.member)?,
                 min,
                 max,
             },
-            "map" => Kind::Map {
+            "map" => ShapeKind::Map {
                 key: self.element(&shape.key)?,
                 value: self.element(&shape.value)?,
                 min,
                 max,
             },
-            "string" => Kind::String {
+            "string" => ShapeKind::String {
                 min,
                 max,
                 pattern: shape
@@ -212,23 +218,23 @@ impl Shapes {
                     .collect::<Vec<_>>()
                     .leak(),
             },
-            "integer" => Kind::Integer { min, max },
-            "long" => Kind::Long { min, max },
-            "double" | "float" => Kind::Double {
+            "integer" => ShapeKind::Integer { min, max },
+            "long" => ShapeKind::Long { min, max },
+            "double" | "float" => ShapeKind::Double {
                 min: shape.min.as_ref().and_then(Number::as_f64),
                 max: shape.max.as_ref().and_then(Number::as_f64),
             },
-            "boolean" => Kind::Boolean,
-            "blob" => Kind::Blob { min, max },
-            "timestamp" => Kind::Timestamp,
+            "boolean" => ShapeKind::Boolean,
+            "blob" => ShapeKind::Blob { min, max },
+            "timestamp" => ShapeKind::Timestamp,
             other => return Err(format!("unknown kind {other}")),
         })
     }
 
     fn element(
         &mut self,
-        reference: &'static Option<source::Reference>,
-    ) -> Result<&'static Shape, Fault> {
+        reference: &'static Option<source::ShapeReference>,
+    ) -> Result<&'static Shape, ModelParseError> {
         let shape = self.referred(reference)?;
         shape.ok_or_else(|| "a collection has no element".to_owned())
     }
@@ -240,7 +246,7 @@ impl Shapes {
         of: &'static source::Shape,
         name: &'static str,
         member: &'static source::Member,
-    ) -> Result<Option<Member>, Fault> {
+    ) -> Result<Option<Member>, ModelParseError> {
         let target = self.source.shapes.get(&member.shape);
         if target.is_some_and(|target| target.eventstream) {
             return Ok(None);

@@ -12,7 +12,7 @@ use serde::ser::{Serialize, SerializeMap as _, Serializer};
 
 /// The file of a service model.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
-pub struct Source {
+pub struct ModelFile {
     pub metadata: Metadata,
     /// The operations by name. An operation without an input is known only by its name.
     pub operations: BTreeMap<String, Operation>,
@@ -41,12 +41,12 @@ pub struct Operation {
     #[serde(default, skip_serializing_if = "Http::is_usual")]
     pub http: Http,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub input: Option<Reference>,
+    pub input: Option<ShapeReference>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub output: Option<Reference>,
+    pub output: Option<ShapeReference>,
     /// The errors of the operation. Only the generator reads them.
     #[serde(default, skip_serializing)]
-    pub errors: Vec<Reference>,
+    pub errors: Vec<ShapeReference>,
 }
 
 #[derive(Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -81,7 +81,7 @@ impl Http {
 }
 
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
-pub struct Reference {
+pub struct ShapeReference {
     pub shape: String,
 }
 
@@ -89,16 +89,16 @@ pub struct Reference {
 pub struct Shape {
     #[serde(rename = "type")]
     pub kind: String,
-    #[serde(default, skip_serializing_if = "Ordered::is_empty")]
-    pub members: Ordered<Member>,
+    #[serde(default, skip_serializing_if = "OrderedMap::is_empty")]
+    pub members: OrderedMap<Member>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub required: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub member: Option<Reference>,
+    pub member: Option<ShapeReference>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub key: Option<Reference>,
+    pub key: Option<ShapeReference>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub value: Option<Reference>,
+    pub value: Option<ShapeReference>,
     #[serde(default, rename = "enum", skip_serializing_if = "Vec::is_empty")]
     pub values: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -150,21 +150,21 @@ pub struct Member {
 
 /// A JSON object that preserves key order.
 #[derive(Debug)]
-pub struct Ordered<T>(pub Vec<(String, T)>);
+pub struct OrderedMap<T>(pub Vec<(String, T)>);
 
-impl<T> Ordered<T> {
+impl<T> OrderedMap<T> {
     fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-impl<T> Default for Ordered<T> {
+impl<T> Default for OrderedMap<T> {
     fn default() -> Self {
         Self(Vec::new())
     }
 }
 
-impl<T: Serialize> Serialize for Ordered<T> {
+impl<T: Serialize> Serialize for OrderedMap<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(Some(self.0.len()))?;
         for (name, value) in &self.0 {
@@ -174,11 +174,11 @@ impl<T: Serialize> Serialize for Ordered<T> {
     }
 }
 
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Ordered<T> {
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for OrderedMap<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Entries<T>(PhantomData<T>);
-        impl<'de, T: Deserialize<'de>> Visitor<'de> for Entries<T> {
-            type Value = Ordered<T>;
+        struct OrderedMapVisitor<T>(PhantomData<T>);
+        impl<'de, T: Deserialize<'de>> Visitor<'de> for OrderedMapVisitor<T> {
+            type Value = OrderedMap<T>;
             fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
                 formatter.write_str("an object")
             }
@@ -187,9 +187,9 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Ordered<T> {
                 while let Some(entry) = map.next_entry()? {
                     entries.push(entry);
                 }
-                Ok(Ordered(entries))
+                Ok(OrderedMap(entries))
             }
         }
-        deserializer.deserialize_map(Entries(PhantomData))
+        deserializer.deserialize_map(OrderedMapVisitor(PhantomData))
     }
 }

@@ -17,8 +17,8 @@ use super::json::{QUERY_ERROR, query_error};
 use super::rest_json;
 use crate::error::ApiError;
 use crate::model::{Model, Operation, Protocol};
-use crate::shape::{Kind, Shape};
-use crate::wire::Answer;
+use crate::shape::{Shape, ShapeKind};
+use crate::wire::SerializedOutput;
 use crate::{cbor, codes};
 
 const CBOR: HeaderValue = HeaderValue::from_static("application/cbor");
@@ -42,7 +42,7 @@ const DOUBLE: u8 = 0xfb;
 const TIME_TAG: u8 = 0xc1;
 
 /// Whether a request is in this protocol.
-pub(crate) fn is_spoken(parts: &Parts) -> bool {
+pub(crate) fn is_rpc_cbor_request(parts: &Parts) -> bool {
     let protocol = parts.headers.get(PROTOCOL);
     protocol.is_some_and(|name| *name == NAME)
 }
@@ -84,7 +84,11 @@ fn read(value: Cbor) -> Option<Value> {
 }
 
 /// Encodes a success response.
-pub(crate) fn encode(operation: &Operation, output: &Answer, request_id: &str) -> Response<Bytes> {
+pub(crate) fn encode(
+    operation: &Operation,
+    output: &SerializedOutput,
+    request_id: &str,
+) -> Response<Bytes> {
     let mut body = Vec::new();
     if let Some(shape) = operation.output {
         write(&mut body, Some(shape), &Value::Object(output.members()));
@@ -125,7 +129,7 @@ fn respond(status: StatusCode, body: Vec<u8>, request_id: &str) -> Response<Byte
 }
 
 /// Writes the type of a value, and its length or the number itself.
-fn head(out: &mut Vec<u8>, major: u8, number: u64) {
+fn write_header(out: &mut Vec<u8>, major: u8, number: u64) {
     let first = major << 5;
     if let Ok(small) = u8::try_from(number) {
         match small {
@@ -145,7 +149,7 @@ fn head(out: &mut Vec<u8>, major: u8, number: u64) {
 }
 
 fn text(out: &mut Vec<u8>, text: &str) {
-    head(out, TEXT, text.len() as u64);
+    write_header(out, TEXT, text.len() as u64);
     out.extend_from_slice(text.as_bytes());
 }
 
@@ -159,27 +163,27 @@ fn write(out: &mut Vec<u8>, shape: Option<&'static Shape>, value: &Value) {
     match (shape.map(|shape| &shape.kind), value) {
         (_, Value::Null) => out.push(NULL),
         (_, Value::Bool(value)) => out.push(if *value { TRUE } else { FALSE }),
-        (Some(Kind::Timestamp), Value::Number(seconds)) => {
+        (Some(ShapeKind::Timestamp), Value::Number(seconds)) => {
             out.push(TIME_TAG);
             double(out, seconds.as_f64().unwrap_or_default());
         }
         (kind, Value::Number(number)) => match number.as_i64() {
-            Some(number) if !matches!(kind, Some(Kind::Double { .. })) => match number {
-                0.. => head(out, 0, number.unsigned_abs()),
+            Some(number) if !matches!(kind, Some(ShapeKind::Double { .. })) => match number {
+                0.. => write_header(out, 0, number.unsigned_abs()),
                 // The number -1 is written as 0.
-                _ => head(out, NEGATIVE, number.unsigned_abs() - 1),
+                _ => write_header(out, NEGATIVE, number.unsigned_abs() - 1),
             },
             _ => double(out, number.as_f64().unwrap_or_default()),
         },
-        (Some(Kind::Blob { .. }), Value::String(encoded)) => {
+        (Some(ShapeKind::Blob { .. }), Value::String(encoded)) => {
             let bytes = STANDARD.decode(encoded).unwrap_or_default();
-            head(out, BYTES, bytes.len() as u64);
+            write_header(out, BYTES, bytes.len() as u64);
             out.extend(bytes);
         }
         (_, Value::String(string)) => text(out, string),
         (kind, Value::Array(elements)) => {
             let member = match kind {
-                Some(Kind::List { member, .. }) => Some(*member),
+                Some(ShapeKind::List { member, .. }) => Some(*member),
                 _ => None,
             };
             out.push(LIST);
@@ -188,16 +192,16 @@ fn write(out: &mut Vec<u8>, shape: Option<&'static Shape>, value: &Value) {
         }
         (kind, Value::Object(members)) => {
             let of = |name: &str| match kind {
-                Some(Kind::Structure { members }) => {
+                Some(ShapeKind::Structure { members }) => {
                     let mut members = members.iter();
                     Some(members.find(|member| member.name == name)?.shape)
                 }
-                Some(Kind::Map { value, .. }) => Some(*value),
+                Some(ShapeKind::Map { value, .. }) => Some(*value),
                 _ => None,
             };
             // Absent members have no value there.
             let present = || members.iter().filter(|(_, value)| !value.is_null());
-            head(out, MAP, present().count() as u64);
+            write_header(out, MAP, present().count() as u64);
             for (name, value) in present() {
                 text(out, name);
                 write(out, of(name), value);
@@ -252,12 +256,12 @@ mod tests {
             json!({"At": 1_700_000_000, "Value": 2})
         );
         let json = json!({"Times": [1_700_000_000], "Value": 2, "Count": -2});
-        let answer = Answer {
+        let reply = SerializedOutput {
             json: json.to_string().into(),
             payload: None,
         };
-        let spoken = model.spoken(&cbor);
-        let response = spoken.success(route.operation, &answer, "id");
+        let spoken = model.for_request(&cbor);
+        let response = spoken.success(route.operation, &reply, "id");
         let time = 1_700_000_000_f64.to_be_bytes();
         let written = [
             &b"\xa3\x65Count\x21\x65Times\x9f\xc1\xfb"[..],
@@ -268,21 +272,24 @@ mod tests {
         assert_eq!(&response.body()[..], written.concat());
 
         let put = model.operation("Put").unwrap();
-        let response = spoken.success(put, &Answer::default(), "id");
+        let response = spoken.success(put, &SerializedOutput::default(), "id");
         assert!(response.body().is_empty() && !response.headers().contains_key(CONTENT_TYPE));
 
         let json = parts("/", &[("x-amz-target", "Granite.Get")]);
-        let response = model.spoken(&json).success(route.operation, &answer, "id");
+        let response = model
+            .for_request(&json)
+            .success(route.operation, &reply, "id");
         let text = br#"{"Count":-2,"Times":[1700000000.0],"Value":2}"#;
         assert_eq!(&response.body()[..], text);
-        let form = model.spoken(&parts("/", &[]));
+        let form = model.for_request(&parts("/", &[]));
         assert!(matches!(form.protocol, Protocol::Query { .. }));
     }
 
     #[test]
     fn errors_have_the_codes_of_both_protocols() {
         let model = model();
-        let code = crate::ErrorCode::new("MissingException", 404).shared(400, "Missing", 404);
+        let code = crate::ErrorCode::new("MissingException", 404)
+            .with_protocol_overrides(400, "Missing", 404);
         let error = ApiError::new(code, "");
         let rpc = ("smithy-protocol", "rpc-v2-cbor");
         for (headers, status) in [

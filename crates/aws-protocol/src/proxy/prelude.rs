@@ -3,7 +3,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::reply::{Head, Malformed, Said};
+use super::reply::{MalformedResponse, RawFunctionResponse, ResponseHead};
 
 /// The content type of responses that start with a prelude.
 const CONTENT_TYPE: &str = "application/vnd.awslambda.http-integration-response";
@@ -16,7 +16,7 @@ const END: [u8; 8] = [0; 8];
 const PRELUDE_MAX_BYTES: usize = 64 << 10;
 
 /// Whether a response of this type starts with a prelude.
-pub fn is_announced(content_type: &str) -> bool {
+pub fn has_prelude(content_type: &str) -> bool {
     let kind = content_type.split(';').next().unwrap_or_default();
     kind.trim().eq_ignore_ascii_case(CONTENT_TYPE)
 }
@@ -33,7 +33,10 @@ impl Prelude {
     ///
     /// # Errors
     /// The document is too long or invalid.
-    pub fn push(&mut self, part: &[u8]) -> Result<Option<(Head, Bytes)>, Malformed> {
+    pub fn push(
+        &mut self,
+        part: &[u8],
+    ) -> Result<Option<(ResponseHead, Bytes)>, MalformedResponse> {
         // The eight zero bytes may be split across chunks.
         let from = self.read.len().saturating_sub(END.len() - 1);
         let room = (PRELUDE_MAX_BYTES + END.len()).saturating_sub(self.read.len());
@@ -46,14 +49,14 @@ impl Prelude {
             return if rest.is_empty() {
                 Ok(None)
             } else {
-                Err(Malformed)
+                Err(MalformedResponse)
             };
         };
         let mut body = self.read.split_off(at + END.len());
-        let said: Said<'_> =
-            hearth_bounded::json::from_slice(&self.read[..at]).map_err(|_| Malformed)?;
+        let said: RawFunctionResponse<'_> =
+            hearth_bounded::json::from_slice(&self.read[..at]).map_err(|_| MalformedResponse)?;
         // AWS's Rust client, and so its web adapter, writes a repeated header as a list.
-        let head = Head::said(said, UNNAMED, true)?;
+        let head = ResponseHead::from_function_response(said, UNNAMED, true)?;
         body.extend_from_slice(rest);
         Ok(Some((head, body.freeze())))
     }
@@ -104,17 +107,17 @@ mod tests {
         let document =
             r#"{"headers":{"vary":["origin","accept-encoding"],"content-type":["text/html"]}}"#;
         let pushed = Prelude::default().push(&whole(document, b""));
-        let (Head { headers, .. }, _) = pushed.unwrap().unwrap();
+        let (ResponseHead { headers, .. }, _) = pushed.unwrap().unwrap();
         let vary: Vec<_> = headers.get_all("vary").iter().collect();
         assert_eq!(vary, ["origin", "accept-encoding"]);
         assert_eq!(headers["content-type"], "text/html");
         let many = format!(r#"{{"headers":{{"vary":[{}]}}}}"#, ["1"; 1_001].join(","));
         let pushed = Prelude::default().push(&whole(&many, b""));
-        assert_eq!(pushed, Err(Malformed));
+        assert_eq!(pushed, Err(MalformedResponse));
     }
 
     #[test]
-    fn malformed_preludes_are_refused() {
+    fn malformed_preludes_are_rejected() {
         for document in [
             "",
             "[]",
@@ -124,11 +127,11 @@ mod tests {
             "\u{fffd}",
         ] {
             let pushed = Prelude::default().push(&whole(document, b"body"));
-            assert_eq!(pushed, Err(Malformed), "{document}");
+            assert_eq!(pushed, Err(MalformedResponse), "{document}");
         }
         assert_eq!(
             Prelude::default().push(&whole("\u{0}", b"")),
-            Err(Malformed)
+            Err(MalformedResponse)
         );
     }
 
@@ -136,7 +139,7 @@ mod tests {
     fn a_giant_prelude_is_not_kept() {
         let mut prelude = Prelude::default();
         let part = vec![b' '; 1 << 20];
-        assert_eq!(prelude.push(&part), Err(Malformed));
+        assert_eq!(prelude.push(&part), Err(MalformedResponse));
         assert!(prelude.read.len() <= PRELUDE_MAX_BYTES + END.len());
         let mut prelude = Prelude::default();
         let mut pushed = Ok(None);
@@ -146,7 +149,7 @@ mod tests {
                 break;
             }
         }
-        assert_eq!(pushed, Err(Malformed));
+        assert_eq!(pushed, Err(MalformedResponse));
     }
 
     #[test]

@@ -40,16 +40,16 @@ const HEADERS_MAX: usize = 1_000;
 
 /// The HTTP response of a function URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reply {
+pub struct ProxyResponse {
     /// The status and the headers.
-    pub head: Head,
+    pub head: ResponseHead,
     /// The decoded body.
     pub body: Bytes,
 }
 
 /// The status and headers of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Head {
+pub struct ResponseHead {
     /// The status.
     pub status: StatusCode,
     /// The headers, with a `Set-Cookie` for each cookie.
@@ -58,11 +58,11 @@ pub struct Head {
 
 /// The error for a function result that looks like an HTTP response but is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Malformed;
+pub struct MalformedResponse;
 
 /// The members of a function's response. `body` stays unparsed until the others are read.
 #[derive(Debug, Deserialize)]
-pub(super) struct Said<'a> {
+pub(super) struct RawFunctionResponse<'a> {
     #[serde(rename = "statusCode")]
     status: Option<Value>,
     headers: Option<BTreeMap<String, Value>>,
@@ -75,26 +75,29 @@ pub(super) struct Said<'a> {
 
 /// The one member that marks an object as a response.
 #[derive(Deserialize)]
-struct Meant {
+struct StatusCodeProbe {
     #[serde(rename = "statusCode")]
     status: Option<IgnoredAny>,
 }
 
-impl Reply {
+impl ProxyResponse {
     /// Builds the response from a function's complete result.
     ///
     /// # Errors
     /// The result looks like a response but is invalid.
-    pub fn of(payload: Bytes) -> Result<Self, Malformed> {
-        Self::typed(payload, "application/json")
+    pub fn from_payload(payload: Bytes) -> Result<Self, MalformedResponse> {
+        Self::from_payload_with_default_type(payload, "application/json")
     }
 
-    /// Does the same as [`Self::of`], with the content type `unnamed` for a response that sets
-    /// none.
+    /// Does the same as [`Self::from_payload`], with the content type `unnamed` for a response that
+    /// sets none.
     ///
     /// # Errors
     /// The result looks like a response but is invalid.
-    pub fn typed(payload: Bytes, unnamed: &'static str) -> Result<Self, Malformed> {
+    pub fn from_payload_with_default_type(
+        payload: Bytes,
+        unnamed: &'static str,
+    ) -> Result<Self, MalformedResponse> {
         let Ok(text) = std::str::from_utf8(&payload) else {
             return Self::streamed(payload);
         };
@@ -110,7 +113,7 @@ impl Reply {
 
     /// Returns the body unchanged, with the default status and content type.
     pub fn plain(body: Bytes) -> Self {
-        let head = Head::ok("application/json");
+        let head = ResponseHead::ok("application/json");
         Self { head, body }
     }
 
@@ -119,22 +122,25 @@ impl Reply {
     ///
     /// # Errors
     /// The result is not a valid response.
-    pub fn of_format_1(payload: &[u8], unnamed: &'static str) -> Result<Self, Malformed> {
-        let mut answer: Map<String, Value> =
-            hearth_bounded::json::from_slice(payload).map_err(|_| Malformed)?;
-        if answer.get("statusCode").is_none_or(Value::is_null) {
-            return Err(Malformed);
+    pub fn from_payload_v1(
+        payload: &[u8],
+        unnamed: &'static str,
+    ) -> Result<Self, MalformedResponse> {
+        let mut response: Map<String, Value> =
+            hearth_bounded::json::from_slice(payload).map_err(|_| MalformedResponse)?;
+        if response.get("statusCode").is_none_or(Value::is_null) {
+            return Err(MalformedResponse);
         }
-        answer.remove("cookies");
-        let lists = match answer.remove("multiValueHeaders") {
+        response.remove("cookies");
+        let lists = match response.remove("multiValueHeaders") {
             Some(Value::Object(lists)) => lists,
             Some(Value::Null) | None => Map::new(),
-            Some(_) => return Err(Malformed),
+            Some(_) => return Err(MalformedResponse),
         };
-        let single = match answer.remove("headers") {
+        let single = match response.remove("headers") {
             Some(Value::Object(single)) => single,
             Some(Value::Null) | None => Map::new(),
-            Some(_) => return Err(Malformed),
+            Some(_) => return Err(MalformedResponse),
         };
         let mut headers: BTreeMap<String, Vec<Value>> = BTreeMap::new();
         let lists = lists.into_iter().map(|(name, values)| match values {
@@ -150,38 +156,40 @@ impl Reply {
                 }
             }
         }
-        answer.insert("headers".to_owned(), serde_json::json!(headers));
-        Self::said(&Value::Object(answer).to_string(), unnamed, true)
+        response.insert("headers".to_owned(), serde_json::json!(headers));
+        Self::said(&Value::Object(response).to_string(), unnamed, true)
     }
 
-    fn said(text: &str, unnamed: &'static str, has_lists: bool) -> Result<Self, Malformed> {
-        let said: Said<'_> = hearth_bounded::json::from_str(text).map_err(|_| Malformed)?;
+    fn said(text: &str, unnamed: &'static str, has_lists: bool) -> Result<Self, MalformedResponse> {
+        let said: RawFunctionResponse<'_> =
+            hearth_bounded::json::from_str(text).map_err(|_| MalformedResponse)?;
         let body = said.body.map_or("null", RawValue::get);
         let is_base64 = said.is_base64.unwrap_or_default();
-        let head = Head::said(said, unnamed, has_lists)?;
+        let head = ResponseHead::from_function_response(said, unnamed, has_lists)?;
         let body = match body.as_bytes().first() {
             Some(b'"') => string(body)?,
             Some(b'n') => String::new(),
             Some(_) | None => compact(body),
         };
-        let body = match is_base64 {
-            true => STANDARD.decode(body).map_err(|_| Malformed)?.into(),
-            false => body.into(),
+        let body = if is_base64 {
+            STANDARD.decode(body).map_err(|_| MalformedResponse)?.into()
+        } else {
+            body.into()
         };
         Ok(Self { head, body })
     }
 
     /// Returns the response of a function that streams, but was invoked without streaming. Its
     /// prelude precedes the body.
-    fn streamed(payload: Bytes) -> Result<Self, Malformed> {
+    fn streamed(payload: Bytes) -> Result<Self, MalformedResponse> {
         match Prelude::default().push(&payload) {
             Ok(Some((head, body))) => Ok(Self { head, body }),
-            Ok(None) | Err(Malformed) => Ok(Self::plain(payload)),
+            Ok(None) | Err(MalformedResponse) => Ok(Self::plain(payload)),
         }
     }
 }
 
-impl Head {
+impl ResponseHead {
     /// Returns a head with one header.
     pub fn ok(content_type: &str) -> Self {
         let mut headers = HeaderMap::new();
@@ -193,7 +201,7 @@ impl Head {
     }
 
     /// Does the same as [`Self::ok`], with the type `unnamed` if the function sets none.
-    pub fn of_type(content_type: &str, unnamed: &str) -> Self {
+    pub fn with_content_type(content_type: &str, unnamed: &str) -> Self {
         Self::ok(if content_type.is_empty() {
             unnamed
         } else {
@@ -203,21 +211,21 @@ impl Head {
 
     /// Returns the head that the function returned, with `content_type` if the function sets none.
     /// `has_lists`: a header may have several values.
-    pub(super) fn said(
-        said: Said<'_>,
+    pub(super) fn from_function_response(
+        said: RawFunctionResponse<'_>,
         content_type: &'static str,
         has_lists: bool,
-    ) -> Result<Self, Malformed> {
+    ) -> Result<Self, MalformedResponse> {
         let status = said
             .status
-            .map_or(Ok(StatusCode::OK), |status| status_of(&status))?;
+            .map_or(Ok(StatusCode::OK), |status| parse_status(&status))?;
         let (said_headers, cookies) = (
             said.headers.unwrap_or_default(),
             said.cookies.unwrap_or_default(),
         );
         let lines = |value: &Value| value.as_array().map_or(1, Vec::len);
         if said_headers.values().map(lines).sum::<usize>() + cookies.len() > HEADERS_MAX {
-            return Err(Malformed);
+            return Err(MalformedResponse);
         }
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
@@ -228,7 +236,7 @@ impl Head {
                 value => vec![value],
             };
             let name = named(&name)?;
-            let mut values = values.into_iter().map(line);
+            let mut values = values.into_iter().map(header_value);
             if let Some(first) = values.next() {
                 headers.insert(&name, first?);
             }
@@ -237,20 +245,20 @@ impl Head {
             }
         }
         for cookie in cookies {
-            let cookie = HeaderValue::try_from(cookie).map_err(|_| Malformed)?;
+            let cookie = HeaderValue::try_from(cookie).map_err(|_| MalformedResponse)?;
             headers.append(SET_COOKIE, cookie);
         }
         Ok(Self { status, headers })
     }
 }
 
-fn is_meant(text: &str) -> Result<bool, Malformed> {
-    let meant: Meant = serde_json::from_str(text).map_err(|_| Malformed)?;
+fn is_meant(text: &str) -> Result<bool, MalformedResponse> {
+    let meant: StatusCodeProbe = serde_json::from_str(text).map_err(|_| MalformedResponse)?;
     Ok(meant.status.is_some())
 }
 
 /// Returns the status. A status below 200 is rejected, because it is not a final response.
-fn status_of(said: &Value) -> Result<StatusCode, Malformed> {
+fn parse_status(said: &Value) -> Result<StatusCode, MalformedResponse> {
     let number = match said {
         Value::Number(number) => number.as_u64(),
         Value::String(text) => text.trim().parse().ok(),
@@ -259,31 +267,32 @@ fn status_of(said: &Value) -> Result<StatusCode, Malformed> {
     let number = number.and_then(|number| u16::try_from(number).ok());
     let status = number.filter(|number| (200..600).contains(number));
     let status = status.and_then(|number| StatusCode::from_u16(number).ok());
-    status.ok_or(Malformed)
+    status.ok_or(MalformedResponse)
 }
 
 /// Returns a header's value.
-fn line(said: Value) -> Result<HeaderValue, Malformed> {
+fn header_value(said: Value) -> Result<HeaderValue, MalformedResponse> {
     let text = match said {
         Value::String(text) => text,
         Value::Bool(is) => is.to_string(),
         Value::Number(number) => number.to_string(),
-        Value::Null | Value::Array(_) | Value::Object(_) => return Err(Malformed),
+        Value::Null | Value::Array(_) | Value::Object(_) => return Err(MalformedResponse),
     };
-    HeaderValue::try_from(text).map_err(|_| Malformed)
+    HeaderValue::try_from(text).map_err(|_| MalformedResponse)
 }
 
-fn named(name: &str) -> Result<HeaderName, Malformed> {
+fn named(name: &str) -> Result<HeaderName, MalformedResponse> {
     let lower = name.to_ascii_lowercase();
-    let name = match REMAPPED.contains(&lower.as_str()) {
-        true => format!("x-amzn-remapped-{lower}"),
-        false => lower,
+    let name = if REMAPPED.contains(&lower.as_str()) {
+        format!("x-amzn-remapped-{lower}")
+    } else {
+        lower
     };
-    HeaderName::try_from(name).map_err(|_| Malformed)
+    HeaderName::try_from(name).map_err(|_| MalformedResponse)
 }
 
-fn string(json: &str) -> Result<String, Malformed> {
-    serde_json::from_str(json).map_err(|_| Malformed)
+fn string(json: &str) -> Result<String, MalformedResponse> {
+    serde_json::from_str(json).map_err(|_| MalformedResponse)
 }
 
 /// Removes whitespace between the tokens of valid JSON. Everything else is preserved, including

@@ -4,8 +4,8 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn reply(payload: &str) -> Reply {
-    Reply::of(Bytes::copy_from_slice(payload.as_bytes())).unwrap()
+fn reply(payload: &str) -> ProxyResponse {
+    ProxyResponse::from_payload(Bytes::copy_from_slice(payload.as_bytes())).unwrap()
 }
 
 /// These pairs of a function's result and the client's body were recorded from AWS.
@@ -113,7 +113,11 @@ fn responses_that_are_none_are_malformed() {
         r#"{"statusCode": 200, "body": "%", "isBase64Encoded": true}"#,
     ] {
         let payload = Bytes::from_static(payload.as_bytes());
-        assert_eq!(Reply::of(payload.clone()), Err(Malformed), "{payload:?}");
+        assert_eq!(
+            ProxyResponse::from_payload(payload.clone()),
+            Err(MalformedResponse),
+            "{payload:?}"
+        );
     }
 }
 
@@ -121,7 +125,7 @@ fn responses_that_are_none_are_malformed() {
 fn more_headers_than_any_client_takes_are_malformed() {
     let with = |n: usize| {
         let headers: BTreeMap<String, u8> = (0..n).map(|n| (format!("x-{n}"), 1)).collect();
-        Reply::of(
+        ProxyResponse::from_payload(
             serde_json::json!({ "statusCode": 200, "headers": headers })
                 .to_string()
                 .into(),
@@ -131,7 +135,7 @@ fn more_headers_than_any_client_takes_are_malformed() {
         with(HEADERS_MAX).unwrap().head.headers.len(),
         HEADERS_MAX + 1
     );
-    assert_eq!(with(100_000), Err(Malformed));
+    assert_eq!(with(100_000), Err(MalformedResponse));
 }
 
 #[test]
@@ -154,12 +158,12 @@ fn headers_of_the_connection_go_under_another_name() {
 fn a_streaming_function_that_is_taken_whole_is_understood() {
     let mut payload = br#"{"statusCode":202,"headers":{"content-type":"text/plain"}}"#.to_vec();
     payload.extend_from_slice(b"\0\0\0\0\0\0\0\0bo\xffdy");
-    let reply = Reply::of(payload.into()).unwrap();
+    let reply = ProxyResponse::from_payload(payload.into()).unwrap();
     assert_eq!(
         (reply.head.status.as_u16(), &reply.body[..]),
         (202, &b"bo\xffdy"[..])
     );
-    let reply = Reply::of(Bytes::from_static(b"\xff\xfe")).unwrap();
+    let reply = ProxyResponse::from_payload(Bytes::from_static(b"\xff\xfe")).unwrap();
     assert_eq!(
         (reply.head.status.as_u16(), &reply.body[..]),
         (200, &b"\xff\xfe"[..])
@@ -169,7 +173,7 @@ fn a_streaming_function_that_is_taken_whole_is_understood() {
 proptest! {
     #[test]
     fn any_payload_is_a_reply_or_malformed(payload in proptest::collection::vec(any::<u8>(), 0..80)) {
-        let _ = Reply::of(payload.into());
+        let _ = ProxyResponse::from_payload(payload.into());
     }
 
     #[test]
@@ -179,7 +183,7 @@ proptest! {
         let said = serde_json::json!({
             "statusCode": status, "headers": { name: value }, "cookies": [cookie], "body": body, "isBase64Encoded": is_base64,
         });
-        let _ = Reply::of(said.to_string().into());
+        let _ = ProxyResponse::from_payload(said.to_string().into());
     }
 
     #[test]
@@ -192,9 +196,9 @@ proptest! {
 
 #[test]
 fn the_first_format_has_headers_with_several_values() {
-    let answer = r#"{"statusCode": 201, "headers": {"A": "1", "B": 2}, "body": "x",
+    let response = r#"{"statusCode": 201, "headers": {"A": "1", "B": 2}, "body": "x",
         "multiValueHeaders": {"a": ["1", "3"], "Set-Cookie": ["c=1", "d=2"]}}"#;
-    let reply = Reply::of_format_1(answer.as_bytes(), "text/plain").unwrap();
+    let reply = ProxyResponse::from_payload_v1(response.as_bytes(), "text/plain").unwrap();
     let all = |name: &str| {
         let values = reply.head.headers.get_all(name).iter();
         values
@@ -211,16 +215,16 @@ fn the_first_format_has_headers_with_several_values() {
         (StatusCode::CREATED, &b"x"[..])
     );
     assert_eq!(all("content-type"), "text/plain");
-    for answer in [
+    for response in [
         r#"{"body": "x"}"#,
         r#""text""#,
         "",
         r#"{"statusCode": 200, "headers": 1}"#,
     ] {
         assert_eq!(
-            Reply::of_format_1(answer.as_bytes(), ""),
-            Err(Malformed),
-            "{answer}"
+            ProxyResponse::from_payload_v1(response.as_bytes(), ""),
+            Err(MalformedResponse),
+            "{response}"
         );
     }
 }

@@ -87,7 +87,7 @@ pub fn protocol(version: Version) -> &'static str {
 }
 
 /// Formats a time in the form `05/Aug/2022:08:14:27 +0000`.
-pub fn written(unix_ms: u64) -> String {
+pub fn format_request_time(unix_ms: u64) -> String {
     let format =
         format_description!("[day]/[month repr:short]/[year]:[hour]:[minute]:[second] +0000");
     OffsetDateTime::from_unix_timestamp_nanos(i128::from(unix_ms) * 1_000_000)

@@ -31,7 +31,7 @@ const MAX_SIGNED_HEADERS: usize = 256;
 
 /// The claimed identity of a request, with its signature. It has no Debug, because it contains a
 /// session token.
-pub(super) struct Presented {
+pub(super) struct UnverifiedSignature {
     pub(super) access_key_id: String,
     date: String,
     pub(super) region: String,
@@ -47,7 +47,7 @@ pub(super) struct Presented {
     pub(super) expires: Option<Duration>,
 }
 
-impl Presented {
+impl UnverifiedSignature {
     pub(super) fn of(parts: &Parts) -> Result<Self, ApiError> {
         if parts.headers.contains_key(AUTHORIZATION) {
             return from_header(parts);
@@ -120,9 +120,9 @@ pub(super) fn iso_basic(time: OffsetDateTime) -> String {
 }
 
 /// The time of a signature, and its text as it is signed.
-type Time<'a> = (OffsetDateTime, Cow<'a, str>);
+type SigningTime<'a> = (OffsetDateTime, Cow<'a, str>);
 
-fn parse_iso_basic(text: &str) -> Option<Time<'_>> {
+fn parse_iso_basic(text: &str) -> Option<SigningTime<'_>> {
     let time = PrimitiveDateTime::parse(text, ISO_BASIC).ok()?.assume_utc();
     // The parser also accepts a sign before the year.
     let is_as_signed = text.len() == ISO_BASIC_BYTES;
@@ -134,7 +134,7 @@ fn incomplete(message: impl Into<String>) -> ApiError {
     ApiError::new(codes::INCOMPLETE_SIGNATURE, message)
 }
 
-fn from_header(parts: &Parts) -> Result<Presented, ApiError> {
+fn from_header(parts: &Parts) -> Result<UnverifiedSignature, ApiError> {
     let header = text(parts, &AUTHORIZATION).unwrap_or_default();
     let (algorithm, fields) = header.trim().split_once(' ').unwrap_or((header, ""));
     if algorithm != ALGORITHM {
@@ -184,7 +184,7 @@ fn from_header(parts: &Parts) -> Result<Presented, ApiError> {
     else {
         return Err(incomplete(missing.join(" ")));
     };
-    let fields = Fields {
+    let fields = AuthorizationFields {
         credential,
         signed_headers,
         signature,
@@ -200,7 +200,7 @@ fn text<'a>(parts: &'a Parts, header: &HeaderName) -> Option<&'a str> {
         .and_then(|value| value.to_str().ok())
 }
 
-fn header_time(parts: &Parts) -> Option<Time<'_>> {
+fn header_time(parts: &Parts) -> Option<SigningTime<'_>> {
     if let Some(date) = text(parts, &AMZ_DATE) {
         return parse_iso_basic(date);
     }
@@ -214,7 +214,7 @@ fn header_time(parts: &Parts) -> Option<Time<'_>> {
     parse_iso_basic(date).or_else(with_offset)
 }
 
-fn from_query(parts: &Parts) -> Result<Presented, ApiError> {
+fn from_query(parts: &Parts) -> Result<UnverifiedSignature, ApiError> {
     let pairs: Vec<(String, String)> = query_pairs(parts.uri.query().unwrap_or_default()).collect();
     let find = |name: &str| {
         let found = pairs.iter().find(|(n, _)| n == name);
@@ -244,7 +244,7 @@ fn from_query(parts: &Parts) -> Result<Presented, ApiError> {
                 "X-Amz-Expires must be a number of seconds from 1 to {MAX_EXPIRY_SECONDS}."
             ))
         })?;
-    let fields = Fields {
+    let fields = AuthorizationFields {
         credential: require("X-Amz-Credential")?,
         signed_headers: require("X-Amz-SignedHeaders")?,
         signature: require("X-Amz-Signature")?,
@@ -256,19 +256,19 @@ fn from_query(parts: &Parts) -> Result<Presented, ApiError> {
     )
 }
 
-struct Fields<'a> {
+struct AuthorizationFields<'a> {
     credential: &'a str,
     signed_headers: &'a str,
     signature: &'a str,
-    time: Time<'a>,
+    time: SigningTime<'a>,
 }
 
-impl Fields<'_> {
+impl AuthorizationFields<'_> {
     fn presented(
         self,
         session_token: Option<String>,
         expires: Option<Duration>,
-    ) -> Result<Presented, ApiError> {
+    ) -> Result<UnverifiedSignature, ApiError> {
         let signed_headers = self.signed_headers.to_ascii_lowercase();
         let names = signed_headers.split(';').take(MAX_SIGNED_HEADERS + 1);
         let mut names: Vec<&str> = names.collect();
@@ -299,7 +299,7 @@ impl Fields<'_> {
                 self.credential
             )));
         };
-        Ok(Presented {
+        Ok(UnverifiedSignature {
             access_key_id: access_key_id.to_owned(),
             date: date.to_owned(),
             region: region.to_owned(),

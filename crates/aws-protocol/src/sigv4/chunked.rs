@@ -31,14 +31,14 @@ const LINE_MAX_BYTES: usize = 4_096;
 const CHUNK_MAX_BYTES: u64 = 1 << 30;
 
 /// Decodes a chunked body. It returns the content, and checks the signature of each chunk.
-pub struct Chunks {
-    signer: Option<Signer>,
+pub struct ChunkDecoder {
+    signer: Option<ChunkSigner>,
     state: State,
     line: Vec<u8>,
 }
 
 /// The inputs to a chunk's signature.
-pub(super) struct Signer {
+pub(super) struct ChunkSigner {
     pub(super) key: SigningKey,
     /// The time and the scope, as they are signed.
     pub(super) time: String,
@@ -62,9 +62,9 @@ enum State {
     End,
 }
 
-impl fmt::Debug for Chunks {
+impl fmt::Debug for ChunkDecoder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shown = f.debug_struct("Chunks");
+        let mut shown = f.debug_struct("ChunkDecoder");
         shown
             .field("is_signed", &self.signer.is_some())
             .finish_non_exhaustive()
@@ -73,15 +73,15 @@ impl fmt::Debug for Chunks {
 
 /// Whether a declared digest indicates a chunked body. The value says whether the chunks are
 /// signed.
-pub(super) fn announced(declared: &str) -> Option<bool> {
+pub(super) fn chunked_mode(declared: &str) -> Option<bool> {
     match declared.strip_prefix(SIGNED) {
         Some("" | "-TRAILER") => Some(true),
         _ => (declared == UNSIGNED).then_some(false),
     }
 }
 
-impl Chunks {
-    pub(super) fn new(signer: Option<Signer>) -> Self {
+impl ChunkDecoder {
+    pub(super) fn new(signer: Option<ChunkSigner>) -> Self {
         Self {
             signer,
             state: State::Size,
@@ -174,7 +174,7 @@ impl Chunks {
         let Some(signer) = &mut self.signer else {
             return Ok(());
         };
-        let Signer {
+        let ChunkSigner {
             key,
             time,
             scope,
@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     /// The example from AWS's documentation: 66,560 letters in two chunks.
-    fn published() -> Chunks {
+    fn aws_example() -> ChunkDecoder {
         let secret = SecretKey::new("wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY");
         let scope = KeyScope {
             date: "20130524",
@@ -215,7 +215,7 @@ mod tests {
             service: "s3",
         };
         let seed = "4f232c4386841ef735655705268965c44a0e4690baa4adea153f7db9fa80a0a9";
-        Chunks::new(Some(Signer {
+        ChunkDecoder::new(Some(ChunkSigner {
             key: SigningKey::derive(&secret, scope),
             time: "20130524T000000Z".to_owned(),
             scope: scope.to_string(),
@@ -237,7 +237,11 @@ mod tests {
         body
     }
 
-    fn read(mut chunks: Chunks, body: &[u8], piece: usize) -> Result<(usize, bool), ApiError> {
+    fn read(
+        mut chunks: ChunkDecoder,
+        body: &[u8],
+        piece: usize,
+    ) -> Result<(usize, bool), ApiError> {
         let mut length = 0;
         for part in body.chunks(piece) {
             let mut part = Bytes::copy_from_slice(part);
@@ -251,14 +255,14 @@ mod tests {
     #[test]
     fn published_example_is_read_at_any_cut() {
         for piece in [1, 7, 1_000, 100_000] {
-            let read = read(published(), &body(SECOND), piece).unwrap();
+            let read = read(aws_example(), &body(SECOND), piece).unwrap();
             assert_eq!(read, (66_560, true), "pieces of {piece} bytes");
         }
     }
 
     #[test]
-    fn a_wrong_signature_and_broken_framing_are_refused() {
-        assert!(read(published(), &body(FIRST), 1_000).is_err());
+    fn a_wrong_signature_and_broken_framing_are_rejected() {
+        assert!(read(aws_example(), &body(FIRST), 1_000).is_err());
         for body in [
             "x\r\n",
             "3\r\nabcd\r\n",
@@ -266,7 +270,7 @@ mod tests {
             "0\r\n\r\nmore",
             "ffffffffff\r\n",
         ] {
-            let read = read(Chunks::new(None), body.as_bytes(), 2);
+            let read = read(ChunkDecoder::new(None), body.as_bytes(), 2);
             assert!(read.is_err(), "{body:?}");
         }
     }
@@ -274,8 +278,8 @@ mod tests {
     #[test]
     fn trailers_are_read_and_a_cut_body_is_incomplete() {
         let whole = b"3\r\nabc\r\n0\r\nx-amz-checksum-crc32:NSRBwg==\r\n\r\n";
-        assert_eq!(read(Chunks::new(None), whole, 5).unwrap(), (3, true));
-        let cut = read(Chunks::new(None), &whole[..20], 5).unwrap();
+        assert_eq!(read(ChunkDecoder::new(None), whole, 5).unwrap(), (3, true));
+        let cut = read(ChunkDecoder::new(None), &whole[..20], 5).unwrap();
         assert_eq!(cut, (3, false));
     }
 }

@@ -19,9 +19,9 @@ use std::fmt;
 use sha2::{Digest as _, Sha256};
 
 pub use self::authorization::claimed_service;
-pub use self::chunked::Chunks;
+pub use self::chunked::ChunkDecoder;
 pub use self::sign::{SignError, Signer, presign, sign};
-pub use self::verify::{Pending, Scope, StreamedBody, Verifier, verify};
+pub use self::verify::{PendingVerification, Scope, StreamedBody, Verifier, verify};
 
 /// The SHA-256 of a body.
 pub type BodyDigest = [u8; 32];
@@ -33,7 +33,7 @@ pub const CONTENT_SHA256: &str = "x-amz-content-sha256";
 /// The value of that header for a body that is not signed.
 pub const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 
-/// Returns the digest that `Pending::finish` compares.
+/// Returns the digest that `PendingVerification::finish` compares.
 pub fn digest(body: &[u8]) -> BodyDigest {
     Sha256::digest(body).into()
 }

@@ -152,7 +152,7 @@ fn published_suite_verifies() {
 }
 
 #[derive(Deserialize)]
-struct Vector {
+struct SignatureVector {
     name: String,
     method: String,
     path: String,
@@ -165,7 +165,7 @@ struct Vector {
 /// signs them.
 #[test]
 fn botocore_signatures_verify_and_nothing_else_does() {
-    let vectors: Vec<Vector> =
+    let vectors: Vec<SignatureVector> =
         serde_json::from_str(include_str!("../../vectors/signatures.json")).unwrap();
     assert!(vectors.len() > 18);
     for vector in vectors {
@@ -296,8 +296,7 @@ fn declared_digest_is_checked_in_two_steps() {
 }
 
 #[test]
-#[expect(clippy::too_many_lines, reason = "a table of cases")]
-fn refusals_carry_the_codes_and_texts_of_aws() {
+fn rejections_carry_the_codes_and_texts_of_aws() {
     let verify_at =
         |parts: &Parts, now| refused(verify(&scope("lambda"), parts, &digest(b"{}"), known, now));
     let with_authorization = |value: &str| {
@@ -379,7 +378,7 @@ fn refusals_carry_the_codes_and_texts_of_aws() {
 
 /// A link to one path must not give access to another path that resolves to it.
 #[test]
-fn paths_with_dot_segments_are_refused_but_for_s3() {
+fn paths_with_dot_segments_are_rejected_but_for_s3() {
     let secret = SecretKey::new(SECRET);
     for (service, path, is_taken) in [
         ("lambda", "/url/b/../a/x", false),
@@ -475,7 +474,7 @@ fn secrets_and_tokens_do_not_show_in_debug() {
 proptest! {
     /// Any text in the header or the query is rejected without a panic.
     #[test]
-    fn garbage_is_refused(authorization in "\\PC{0,80}", query in "[ -~]{0,80}", date in "[0-9TZ]{0,20}") {
+    fn garbage_is_rejected(authorization in "\\PC{0,80}", query in "[ -~]{0,80}", date in "[0-9TZ]{0,20}") {
         let query: String = query.chars().filter(|c| !"\"<>\\^`{|}#%".contains(*c) && *c != ' ').collect();
         for head in ["", "AWS4-HMAC-SHA256 Credential=a/20150830/us-east-1/lambda/aws4_request,"] {
             let Ok(request) = Request::get(format!("/a?X-Amz-Algorithm=AWS4-HMAC-SHA256&{query}"))

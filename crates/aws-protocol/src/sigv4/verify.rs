@@ -7,9 +7,9 @@ use http::request::Parts;
 use subtle::ConstantTimeEq as _;
 use time::{Duration, OffsetDateTime};
 
-use super::authorization::{Presented, iso_basic};
+use super::authorization::{UnverifiedSignature, iso_basic};
 use super::canonical;
-use super::chunked::{self, Chunks};
+use super::chunked::{self, ChunkDecoder};
 use super::key::{KeyCache, SigningKey};
 use super::{BodyDigest, CONTENT_SHA256, Identity, SecretKey, UNSIGNED_PAYLOAD};
 use crate::codes;
@@ -47,16 +47,16 @@ pub struct Verifier {
 
 /// A request whose head is valid and whose body has not been verified yet.
 #[must_use = "nothing is verified until finish() has seen the body's digest"]
-pub struct Pending {
+pub struct PendingVerification {
     identity: Identity,
-    body: Body,
+    body: BodyCheck,
 }
 
-impl fmt::Debug for Pending {
+impl fmt::Debug for PendingVerification {
     /// Omits the signed headers, because they contain session tokens.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
-            .debug_struct("Pending")
+            .debug_struct("PendingVerification")
             .field("claimed", &self.identity)
             .field("is_signature_checked", &self.is_signature_checked())
             .finish_non_exhaustive()
@@ -69,7 +69,7 @@ pub enum StreamedBody {
     /// The body is sent as it is. The text declares its digest, or says that it is not signed.
     Plain(String),
     /// The body comes in chunks.
-    Chunked(Box<Chunks>),
+    Chunked(Box<ChunkDecoder>),
 }
 
 impl StreamedBody {
@@ -78,27 +78,27 @@ impl StreamedBody {
         let declared = parts.headers.get(CONTENT_SHA256);
         let declared = declared.and_then(|value| value.to_str().ok());
         let declared = declared.unwrap_or(UNSIGNED_PAYLOAD);
-        match chunked::announced(declared) {
-            Some(_) => Self::Chunked(Box::new(Chunks::new(None))),
+        match chunked::chunked_mode(declared) {
+            Some(_) => Self::Chunked(Box::new(ChunkDecoder::new(None))),
             None => Self::Plain(declared.to_owned()),
         }
     }
 }
 
 /// The verification that remains for the body.
-enum Body {
+enum BodyCheck {
     /// The signature is valid and covers this digest.
     Declared(BodyDigest),
     /// The signature is valid and does not cover the body.
     Unsigned,
     /// The signature is valid, and each chunk of the body may have its own.
-    Chunked(Box<Chunks>),
+    Chunked(Box<ChunkDecoder>),
     /// The head has no digest, so the signature can only be checked with the body.
-    Undeclared(Box<Undeclared>),
+    Undeclared(Box<DeferredSignatureCheck>),
 }
 
-struct Undeclared {
-    presented: Presented,
+struct DeferredSignatureCheck {
+    presented: UnverifiedSignature,
     head: String,
     key: SigningKey,
 }
@@ -118,8 +118,8 @@ impl Verifier {
         parts: &Parts,
         lookup: impl FnOnce(&str, Option<&str>) -> Option<SecretKey>,
         now: OffsetDateTime,
-    ) -> Result<Pending, ApiError> {
-        let presented = Presented::of(parts)?;
+    ) -> Result<PendingVerification, ApiError> {
+        let presented = UnverifiedSignature::of(parts)?;
         check_time(&presented, now)?;
         presented.check_date()?;
         self.check_scope(&presented)?;
@@ -160,24 +160,26 @@ impl Verifier {
             region: presented.region.clone(),
         };
         let body = match declared {
-            None => Body::Undeclared(Box::new(Undeclared {
+            None => BodyCheck::Undeclared(Box::new(DeferredSignatureCheck {
                 presented,
                 head,
                 key,
             })),
             Some(text) => {
                 compare(&presented, &key, &head, text)?;
-                match chunked::announced(text) {
-                    Some(is_signed) => Body::Chunked(Box::new(chunks(presented, key, is_signed))),
-                    None if text == UNSIGNED_PAYLOAD => Body::Unsigned,
-                    None => Body::Declared(parse_digest(text)?),
+                match chunked::chunked_mode(text) {
+                    Some(is_signed) => {
+                        BodyCheck::Chunked(Box::new(chunks(presented, key, is_signed)))
+                    }
+                    None if text == UNSIGNED_PAYLOAD => BodyCheck::Unsigned,
+                    None => BodyCheck::Declared(parse_digest(text)?),
                 }
             }
         };
-        Ok(Pending { identity, body })
+        Ok(PendingVerification { identity, body })
     }
 
-    fn check_scope(&self, presented: &Presented) -> Result<(), ApiError> {
+    fn check_scope(&self, presented: &UnverifiedSignature) -> Result<(), ApiError> {
         if presented.service != self.scope.service {
             return Err(ApiError::new(
                 codes::INVALID_SIGNATURE,
@@ -201,7 +203,7 @@ impl Verifier {
     }
 }
 
-impl Pending {
+impl PendingVerification {
     /// Returns the claimed identity. It is proved only if `is_signature_checked` is true.
     pub fn claimed(&self) -> &Identity {
         &self.identity
@@ -209,12 +211,12 @@ impl Pending {
 
     /// Whether the signature has been checked, so that only the body may still be wrong.
     pub fn is_signature_checked(&self) -> bool {
-        !matches!(self.body, Body::Undeclared(_))
+        !matches!(self.body, BodyCheck::Undeclared(_))
     }
 
     /// Whether `finish` uses the digest. An unsigned body need not be hashed.
     pub fn needs_body_digest(&self) -> bool {
-        !matches!(self.body, Body::Unsigned)
+        !matches!(self.body, BodyCheck::Unsigned)
     }
 
     /// Returns the identity and how to forward the body as it arrives. Only S3 requests can be
@@ -224,10 +226,10 @@ impl Pending {
     /// The head declares no digest.
     pub fn streamed(self) -> Result<(Identity, StreamedBody), ApiError> {
         let body = match self.body {
-            Body::Unsigned => StreamedBody::Plain(UNSIGNED_PAYLOAD.to_owned()),
-            Body::Declared(digest) => StreamedBody::Plain(hex::encode(digest)),
-            Body::Chunked(chunks) => StreamedBody::Chunked(chunks),
-            Body::Undeclared(_) => {
+            BodyCheck::Unsigned => StreamedBody::Plain(UNSIGNED_PAYLOAD.to_owned()),
+            BodyCheck::Declared(digest) => StreamedBody::Plain(hex::encode(digest)),
+            BodyCheck::Chunked(chunks) => StreamedBody::Chunked(chunks),
+            BodyCheck::Undeclared(_) => {
                 let text = format!("Missing required header for this request: {CONTENT_SHA256}");
                 return Err(ApiError::new(codes::INCOMPLETE_SIGNATURE, text));
             }
@@ -238,15 +240,15 @@ impl Pending {
     /// Compares the body's digest, or computes the signature with it.
     pub fn finish(self, body_digest: &BodyDigest) -> Result<Identity, ApiError> {
         match self.body {
-            Body::Unsigned => {}
+            BodyCheck::Unsigned => {}
             // The content of the chunks was checked when it was read.
-            Body::Chunked(_) => {}
-            Body::Declared(declared) => {
+            BodyCheck::Chunked(_) => {}
+            BodyCheck::Declared(declared) => {
                 if declared.ct_ne(body_digest).into() {
                     return Err(mismatch());
                 }
             }
-            Body::Undeclared(rest) => {
+            BodyCheck::Undeclared(rest) => {
                 let digest = canonical::hex(body_digest);
                 compare(&rest.presented, &rest.key, &rest.head, &digest)?;
             }
@@ -271,14 +273,14 @@ pub fn verify(
 }
 
 /// Creates the decoder for a chunked body.
-fn chunks(presented: Presented, key: SigningKey, is_signed: bool) -> Chunks {
-    let signer = is_signed.then(|| chunked::Signer {
+fn chunks(presented: UnverifiedSignature, key: SigningKey, is_signed: bool) -> ChunkDecoder {
+    let signer = is_signed.then(|| chunked::ChunkSigner {
         key,
         scope: presented.scope().to_string(),
         time: presented.time_text,
         previous: presented.signature,
     });
-    Chunks::new(signer)
+    ChunkDecoder::new(signer)
 }
 
 pub(super) fn mismatch() -> ApiError {
@@ -286,7 +288,7 @@ pub(super) fn mismatch() -> ApiError {
 }
 
 fn compare(
-    presented: &Presented,
+    presented: &UnverifiedSignature,
     key: &SigningKey,
     head: &str,
     body_digest: &str,
@@ -305,7 +307,7 @@ fn compare(
 /// Returns the value of `x-amz-content-sha256`.
 fn declared_digest<'a>(
     parts: &'a Parts,
-    presented: &Presented,
+    presented: &UnverifiedSignature,
 ) -> Result<Option<&'a str>, ApiError> {
     let is_s3 = presented.service == canonical::PATHS_AS_SENT;
     let Some(value) = parts.headers.get(CONTENT_SHA256) else {
@@ -314,7 +316,7 @@ fn declared_digest<'a>(
         return Ok((is_s3 && is_presigned).then_some(UNSIGNED_PAYLOAD));
     };
     let text = value.to_str().map_err(|_| mismatch())?;
-    let is_taken = is_s3 && chunked::announced(text).is_some();
+    let is_taken = is_s3 && chunked::chunked_mode(text).is_some();
     if text.starts_with("STREAMING-") && !is_taken {
         return Err(ApiError::new(
             codes::INCOMPLETE_SIGNATURE,
@@ -333,7 +335,7 @@ fn parse_digest(text: &str) -> Result<BodyDigest, ApiError> {
     Ok(digest)
 }
 
-fn check_time(presented: &Presented, now: OffsetDateTime) -> Result<(), ApiError> {
+fn check_time(presented: &UnverifiedSignature, now: OffsetDateTime) -> Result<(), ApiError> {
     // "The sts GetCallerIdentity request is valid for 15 minutes regardless of this parameters
     // value" (aws-iam-authenticator). Its clients write one minute, and use the request for 15.
     let said = presented.expires.filter(|_| presented.service != "sts");

@@ -3,17 +3,17 @@
 use serde_json::{Value, json};
 
 use super::models;
-use super::samples::{Place, places, sample};
+use super::samples::{SampleLocation, sample, sample_locations};
 use crate::pattern::Pattern;
-use crate::shape::{Kind, Shape};
+use crate::shape::{Shape, ShapeKind};
 use crate::{enumeration, validate};
 
 /// A value that violates one constraint, and AWS's message for the constraint.
-type Breach = (Value, String);
+type ViolationCase = (Value, String);
 
-fn breaches(shape: &'static Shape, good: &Value) -> Vec<Breach> {
+fn breaches(shape: &'static Shape, good: &Value) -> Vec<ViolationCase> {
     match shape.kind {
-        Kind::String {
+        ShapeKind::String {
             min,
             max,
             pattern,
@@ -23,7 +23,7 @@ fn breaches(shape: &'static Shape, good: &Value) -> Vec<Breach> {
             let mut found = length_breaches(min, max, text);
             found.extend(pattern.and_then(pattern_breach));
             if !values.is_empty() {
-                let set = enumeration::of_model(values).join(", ");
+                let set = enumeration::in_model_error_order(values).join(", ");
                 found.push((
                     json!("Nonsense"),
                     format!("Member must satisfy enum value set: [{set}]"),
@@ -31,26 +31,26 @@ fn breaches(shape: &'static Shape, good: &Value) -> Vec<Breach> {
             }
             found
         }
-        Kind::Integer { min, max } | Kind::Long { min, max } => {
+        ShapeKind::Integer { min, max } | ShapeKind::Long { min, max } => {
             let most = max.map(|n| (json!(n + 1), format!("less than or equal to {n}")));
             let least = min.map(|n| (json!(n - 1), format!("greater than or equal to {n}")));
             value_breaches(most, least)
         }
-        Kind::Double { min, max } => {
+        ShapeKind::Double { min, max } => {
             let most = max.map(|n| (json!(n + 0.5), format!("less than or equal to {n:.1}")));
             let least = min.map(|n| (json!(n - 0.5), format!("greater than or equal to {n:.1}")));
             value_breaches(most, least)
         }
-        Kind::List { min, max, .. } => {
+        ShapeKind::List { min, max, .. } => {
             let element = good.get(0).unwrap();
             let list = |length: i64| json!(vec![element.clone(); usize::try_from(length).unwrap()]);
             length_breaches(min, max, list)
         }
-        Kind::Structure { .. }
-        | Kind::Map { .. }
-        | Kind::Boolean
-        | Kind::Blob { .. }
-        | Kind::Timestamp => Vec::new(),
+        ShapeKind::Structure { .. }
+        | ShapeKind::Map { .. }
+        | ShapeKind::Boolean
+        | ShapeKind::Blob { .. }
+        | ShapeKind::Timestamp => Vec::new(),
     }
 }
 
@@ -58,7 +58,7 @@ fn length_breaches(
     min: Option<i64>,
     max: Option<i64>,
     of_length: impl Fn(i64) -> Value,
-) -> Vec<Breach> {
+) -> Vec<ViolationCase> {
     let start = "Member must have length";
     let most = max.map(|n| {
         (
@@ -75,14 +75,14 @@ fn length_breaches(
     most.into_iter().chain(least).collect()
 }
 
-fn value_breaches(most: Option<Breach>, least: Option<Breach>) -> Vec<Breach> {
+fn value_breaches(most: Option<ViolationCase>, least: Option<ViolationCase>) -> Vec<ViolationCase> {
     let breaches = most.into_iter().chain(least);
     breaches
         .map(|(value, text)| (value, format!("Member must have value {text}")))
         .collect()
 }
 
-fn pattern_breach(pattern: &'static Pattern) -> Option<Breach> {
+fn pattern_breach(pattern: &'static Pattern) -> Option<ViolationCase> {
     let everything = [".*", "(?s).*", r"[\s\S]*", r"[\S\s]*", r"[\s\S]+"];
     if everything.contains(&pattern.java) {
         return None;
@@ -107,7 +107,7 @@ fn plain(value: &Value) -> Option<String> {
     }
 }
 
-fn expected(place: &Place, value: &Value, constraint: &str) -> Option<String> {
+fn expected(place: &SampleLocation, value: &Value, constraint: &str) -> Option<String> {
     let at = |value: &str, sensitive: bool| {
         let shown = if sensitive {
             "Value".to_owned()
@@ -152,12 +152,12 @@ fn check_input(input: &'static Shape) -> usize {
         input.name
     );
     let raw = input.raw_payload().map(|member| member.shape.name);
-    let in_members = |place: &Place| Some(place.shape.name) != raw;
-    let places = places(input).into_iter().filter(in_members);
+    let in_members = |place: &SampleLocation| Some(place.shape.name) != raw;
+    let places = sample_locations(input).into_iter().filter(in_members);
     places.map(|place| check_place(input, &good, &place)).sum()
 }
 
-fn check_place(input: &'static Shape, good: &Value, place: &Place) -> usize {
+fn check_place(input: &'static Shape, good: &Value, place: &SampleLocation) -> usize {
     let at = format!("{} {}", input.name, place.path);
     let mut count = 0;
     let mut tell = |value: Value| {

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 use crate::model::Model;
-use crate::shape::Kind;
-use crate::wire::{Members, Route};
+use crate::shape::ShapeKind;
+use crate::wire::{InputMembers, Route};
 
 /// Returns the model of each service, with the name of its folder.
 fn models() -> Vec<(String, Model)> {
@@ -62,7 +62,7 @@ fn members_that_an_operation_lacks_are_dropped() {
     };
     let (parts, ()) = http::Request::new(()).into_parts();
     let sent = sqs.members(&route, &parts, &body).unwrap();
-    let called = Members::of_call(operation, given.as_object().unwrap().clone());
+    let called = InputMembers::from_internal_call(operation, given.as_object().unwrap().clone());
     for members in [sent, called] {
         assert_eq!(Value::Object(members.named), json!({"QueueName": "a"}));
     }
@@ -74,7 +74,7 @@ fn every_pattern_compiles() {
     let mut count = 0;
     for (_, model) in models() {
         for shape in model.shapes {
-            if let Kind::String {
+            if let ShapeKind::String {
                 pattern: Some(pattern),
                 ..
             } = shape.kind
@@ -94,7 +94,7 @@ fn rewritten_patterns_match_as_in_java() {
     let models = [model("lambda"), model("pipes"), model("firehose")];
     let found = |name: &str| models.iter().find_map(|model| model.shape(name)).unwrap();
     let matches = |shape: &str, text: &str| match found(shape).kind {
-        Kind::String {
+        ShapeKind::String {
             pattern: Some(pattern),
             ..
         } => pattern.matches(text),

@@ -5,7 +5,7 @@ use proptest::test_runner::TestRunner;
 use serde_json::{Map, Value, json};
 
 use crate::pattern::translated;
-use crate::shape::{Kind, Shape};
+use crate::shape::{Shape, ShapeKind};
 
 /// Values for patterns that the string generator cannot use. They have anchors inside, or match
 /// almost all of Unicode.
@@ -36,12 +36,12 @@ const BY_HAND: [(&str, &str); 9] = [
 /// Returns a valid value with every member.
 pub(super) fn sample(shape: &'static Shape) -> Value {
     match shape.kind {
-        Kind::Structure { members } => {
+        ShapeKind::Structure { members } => {
             let members = members.iter().map(|m| (m.name.to_owned(), sample(m.shape)));
             Value::Object(members.collect::<Map<_, _>>())
         }
-        Kind::List { member, .. } => json!([sample(member)]),
-        Kind::Map {
+        ShapeKind::List { member, .. } => json!([sample(member)]),
+        ShapeKind::Map {
             key, value, min, ..
         } => {
             let key = sample(key).as_str().unwrap().to_owned();
@@ -49,17 +49,17 @@ pub(super) fn sample(shape: &'static Shape) -> Value {
             let entries = (0..count).map(|i| (key.clone() + &"a".repeat(i), sample(value)));
             Value::Object(entries.collect())
         }
-        Kind::String { .. } => Value::String(string(shape)),
-        Kind::Integer { min, .. } | Kind::Long { min, .. } => json!(min.unwrap_or(1)),
-        Kind::Double { min, .. } => json!(min.unwrap_or(1.0)),
-        Kind::Boolean => Value::Bool(true),
-        Kind::Blob { .. } => json!("AAEC"),
-        Kind::Timestamp => json!(1_700_000_000),
+        ShapeKind::String { .. } => Value::String(string(shape)),
+        ShapeKind::Integer { min, .. } | ShapeKind::Long { min, .. } => json!(min.unwrap_or(1)),
+        ShapeKind::Double { min, .. } => json!(min.unwrap_or(1.0)),
+        ShapeKind::Boolean => Value::Bool(true),
+        ShapeKind::Blob { .. } => json!("AAEC"),
+        ShapeKind::Timestamp => json!(1_700_000_000),
     }
 }
 
 fn string(shape: &Shape) -> String {
-    let Kind::String {
+    let ShapeKind::String {
         min,
         max,
         pattern,
@@ -117,7 +117,7 @@ fn without_anchors(regex: &str) -> String {
 
 /// A location in a sample: its JSON pointer, its path in messages, and its shape.
 #[derive(Debug, Clone)]
-pub(super) struct Place {
+pub(super) struct SampleLocation {
     pub(super) pointer: String,
     pub(super) path: String,
     pub(super) shape: &'static Shape,
@@ -128,16 +128,16 @@ pub(super) struct Place {
 }
 
 /// Returns all locations in the sample of a shape, except those in maps.
-pub(super) fn places(shape: &'static Shape) -> Vec<Place> {
+pub(super) fn sample_locations(shape: &'static Shape) -> Vec<SampleLocation> {
     let mut found = Vec::new();
     collect(shape, "", "", &mut found);
     found
 }
 
-fn collect(shape: &'static Shape, pointer: &str, path: &str, found: &mut Vec<Place>) {
+fn collect(shape: &'static Shape, pointer: &str, path: &str, found: &mut Vec<SampleLocation>) {
     for member in shape.members() {
         let name = crate::validate::lower_camel(member.name);
-        let place = Place {
+        let place = SampleLocation {
             pointer: format!("{pointer}/{}", member.name),
             path: if path.is_empty() {
                 name
@@ -150,13 +150,15 @@ fn collect(shape: &'static Shape, pointer: &str, path: &str, found: &mut Vec<Pla
         };
         found.push(place.clone());
         match member.shape.kind {
-            Kind::Structure { .. } => collect(member.shape, &place.pointer, &place.path, found),
-            Kind::List {
+            ShapeKind::Structure { .. } => {
+                collect(member.shape, &place.pointer, &place.path, found)
+            }
+            ShapeKind::List {
                 member: element, ..
             } => {
                 let pointer = format!("{}/0", place.pointer);
                 if element.members().is_empty() {
-                    found.push(Place {
+                    found.push(SampleLocation {
                         pointer,
                         path: place.path,
                         shape: element,

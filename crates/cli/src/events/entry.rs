@@ -5,8 +5,10 @@ use std::fmt::Write as _;
 use anyhow::Context as _;
 use hearth_core::events::{DELIVERIES, DeliveryDetails, EventDetails, FUNCTIONS};
 use hearth_core::ids::{AccountId, UnixMs, timestamp};
-use hearth_core::messages::{End, Message, Phase, Progress, Tried};
-use hearth_core::store::Body;
+use hearth_core::messages::{
+    AttemptProgress, AttemptRecord, Message, MessageOutcome, MessagePhase,
+};
+use hearth_core::store::JsonBody;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -15,7 +17,7 @@ pub(super) const QUEUES: &str = "sqs/queue";
 
 /// A message, in the form of the JSON that `hearth events` prints.
 #[derive(Debug, Serialize)]
-pub(super) struct Entry {
+pub(super) struct MessageEntry {
     pub(super) request_id: String,
     account: AccountId,
     /// The service that delivers the message, such as `lambda`, `sns`, `eventbridge` or `sqs`.
@@ -26,11 +28,11 @@ pub(super) struct Entry {
     to: String,
     trace_id: String,
     accepted: UnixMs,
-    progress: Progress,
+    progress: AttemptProgress,
     /// The latest attempts that did not complete the message.
-    tried: Vec<Tried>,
-    pub(super) phase: Phase,
-    details: Body,
+    tried: Vec<AttemptRecord>,
+    pub(super) phase: MessagePhase,
+    details: JsonBody,
 }
 
 /// The details of a queue's message that operators see.
@@ -43,7 +45,7 @@ struct QueueDetails {
     trace: Option<String>,
 }
 
-impl Entry {
+impl MessageEntry {
     /// Reads a message as the log sends it.
     pub(super) fn read(json: &[u8]) -> anyhow::Result<Self> {
         let message: Message = serde_json::from_slice(json).context("a message cannot be read")?;
@@ -77,7 +79,7 @@ impl Entry {
                 }
                 if let Some(end) = details.failure {
                     let at = entry.accepted;
-                    entry.tried.insert(0, Tried { at, end });
+                    entry.tried.insert(0, AttemptRecord { at, end });
                 }
                 (entry.trace_id, entry.details) = (details.trace, details.details);
             }
@@ -94,7 +96,7 @@ impl Entry {
     }
 
     /// Whether this is a delivery or a dead letter of the event or message with an id.
-    pub(super) fn is_of(&self, id: &str) -> bool {
+    pub(super) fn originates_from(&self, id: &str) -> bool {
         let details: Value = self.details.read().unwrap_or_default();
         let named = [&details["Event"]["event"], &details["message"]];
         let letter = self.request_id.split_once('/');
@@ -146,22 +148,22 @@ impl Entry {
     }
 }
 
-/// The headers of the columns of [`Entry::line`].
-pub(super) fn heads() -> String {
+/// The headers of the columns of [`MessageEntry::line`].
+pub(super) fn headers() -> String {
     format!(
         "{:<36}  {:<24}  {:<11}  {:<30}  {:>8}  STATE",
         "ID", "ACCEPTED", "SERVICE", "TO", "ATTEMPTS"
     )
 }
 
-fn state(phase: &Phase) -> String {
+fn state(phase: &MessagePhase) -> String {
     match phase {
-        Phase::Queued { due } => format!("waits until {}", timestamp(due.0)),
-        Phase::Leased { holder, .. } => format!("runs, sent by gateway {holder}"),
-        Phase::Settled { at, end, .. } => {
+        MessagePhase::Queued { due } => format!("waits until {}", timestamp(due.0)),
+        MessagePhase::Leased { holder, .. } => format!("runs, sent by gateway {holder}"),
+        MessagePhase::Settled { at, end, .. } => {
             let end = match end {
-                End::Delivered(condition) => condition,
-                End::Dropped => "dropped: its receiver no longer exists",
+                MessageOutcome::Delivered(condition) => condition,
+                MessageOutcome::Dropped => "dropped: its receiver no longer exists",
             };
             format!("{end} at {}", timestamp(at.0))
         }
@@ -172,11 +174,11 @@ fn state(phase: &Phase) -> String {
 mod tests {
     use super::*;
 
-    fn read(kind: &str, name: &str, details: &str, more: &str) -> anyhow::Result<Entry> {
+    fn read(kind: &str, name: &str, details: &str, more: &str) -> anyhow::Result<MessageEntry> {
         let json = format!(
             r#"{{"number":1,"id":"r-1","target":{{"account":"123456789012","key":{{"kind":"{kind}","name":"{name}"}}}},"details":{details},"payload_bytes":2,"accepted":1574632367333,"progress":{{"counted_from":1574632367333,"attempts":2,"setbacks":0}},"epoch":7,"phase":{{"Settled":{{"at":1574632367999,"end":{{"Delivered":"RetriesExhausted"}},"failed":true}}}}{more}}}"#
         );
-        Entry::read(json.as_bytes())
+        MessageEntry::read(json.as_bytes())
     }
 
     #[test]
@@ -228,6 +230,6 @@ mod tests {
                 "{text}"
             );
         }
-        assert!(Entry::read(b"{}").is_err());
+        assert!(MessageEntry::read(b"{}").is_err());
     }
 }

@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::tls::{
-    Authority, AuthorityError, Bundle, Credentials, KeyPem, NodeName, NodeRole, TlsFiles, rfc3339,
+    AuthorityError, CaBundle, CertificateAuthority, Credentials, KeyPem, NodeName, NodeRole,
+    TlsFiles, rfc3339,
 };
 
 use crate::cli::{CaCommand, RotateStep};
@@ -32,26 +33,30 @@ impl CaDir {
         }
     }
 
-    pub(crate) fn load(&self) -> anyhow::Result<(Authority, Bundle)> {
-        let bundle = Bundle::load(&self.bundle)?;
-        let authority = Authority::of(&bundle, &KeyPem::load(&self.key)?)?;
+    pub(crate) fn load(&self) -> anyhow::Result<(CertificateAuthority, CaBundle)> {
+        let bundle = CaBundle::load(&self.bundle)?;
+        let authority = CertificateAuthority::from_bundle(&bundle, &KeyPem::load(&self.key)?)?;
         Ok((authority, bundle))
     }
 
     /// Returns the CA, and creates a new one if there is none.
-    pub(crate) fn ensure(&self, cluster: &str, now_ms: u64) -> anyhow::Result<(Authority, Bundle)> {
+    pub(crate) fn ensure(
+        &self,
+        cluster: &str,
+        now_ms: u64,
+    ) -> anyhow::Result<(CertificateAuthority, CaBundle)> {
         if !self.bundle.exists() && !self.key.exists() {
             self.make_dir()?;
-            let authority = Authority::generate(cluster, now_ms)?;
+            let authority = CertificateAuthority::generate(cluster, now_ms)?;
             // The key gets its final name last. So the files of an interrupted start differ from
             // those of an old CA with a missing file.
             authority.key_pem().save(&self.next)?;
-            Bundle::of(&[authority.certificate()]).save(&self.bundle)?;
+            CaBundle::from_certificates(&[authority.certificate()]).save(&self.bundle)?;
         }
         // While a CA is rotated, the bundle has two CAs.
         if !self.key.exists()
             && self.next.exists()
-            && Bundle::load(&self.bundle)?.certificates().len() == 1
+            && CaBundle::load(&self.bundle)?.certificates().len() == 1
         {
             self.switch()?;
         }
@@ -80,32 +85,36 @@ impl CaDir {
         let (_, bundle) = self.load()?;
         // An interrupted `begin` leaves a key that no node trusts and that has signed nothing. The
         // new key replaces it.
-        let is_foreign =
-            |key: &KeyPem| matches!(Authority::of(&bundle, key), Err(AuthorityError::Foreign));
+        let is_foreign = |key: &KeyPem| {
+            matches!(
+                CertificateAuthority::from_bundle(&bundle, key),
+                Err(AuthorityError::Foreign)
+            )
+        };
         if self.next.exists() && !is_foreign(&KeyPem::load(&self.next)?) {
             bail!(
                 "a replacement has begun already: {} is there",
                 self.next.display()
             );
         }
-        let next = Authority::generate(cluster, now_ms)?;
+        let next = CertificateAuthority::generate(cluster, now_ms)?;
         next.key_pem().save(&self.next)?;
         let mut all: Vec<_> = bundle.certificates().iter().collect();
         all.push(next.certificate());
-        Bundle::of(&all).save(&self.bundle)?;
+        CaBundle::from_certificates(&all).save(&self.bundle)?;
         Ok(())
     }
 
     /// Makes the second CA sign from now on.
     fn switch(&self) -> anyhow::Result<()> {
-        let bundle = Bundle::load(&self.bundle)?;
+        let bundle = CaBundle::load(&self.bundle)?;
         if !self.next.exists() {
             bail!(
                 "no replacement has begun: {} is not there",
                 self.next.display()
             );
         }
-        Authority::of(&bundle, &KeyPem::load(&self.next)?)?;
+        CertificateAuthority::from_bundle(&bundle, &KeyPem::load(&self.next)?)?;
         std::fs::rename(&self.next, &self.key)
             .with_context(|| format!("renaming {}", self.next.display()))
     }
@@ -116,7 +125,7 @@ impl CaDir {
             bail!("the new CA does not sign yet: `switch` comes first");
         }
         let (authority, _) = self.load()?;
-        Bundle::of(&[authority.certificate()]).save(&self.bundle)?;
+        CaBundle::from_certificates(&[authority.certificate()]).save(&self.bundle)?;
         Ok(())
     }
 }
@@ -124,7 +133,7 @@ impl CaDir {
 /// Makes sure that `dir` has a certificate for `name`. The CA in use must have signed it, and it
 /// must not need a renewal yet.
 pub(crate) fn ensure_issued(
-    (authority, bundle): &(Authority, Bundle),
+    (authority, bundle): &(CertificateAuthority, CaBundle),
     name: &NodeName,
     dir: &Path,
     life: Duration,
@@ -136,7 +145,7 @@ pub(crate) fn ensure_issued(
             known.name == *name
                 && known.bundle == *bundle
                 && known.issuer == authority.fingerprint()
-                && known.validity.is_good(now_ms)
+                && known.validity.is_valid(now_ms)
                 && !known.validity.is_due(now_ms)
         });
     if known.is_none() {
@@ -146,7 +155,7 @@ pub(crate) fn ensure_issued(
 }
 
 pub(crate) fn run(command: &CaCommand) -> anyhow::Result<()> {
-    let now_ms = Seams::system().clock.unix_ms();
+    let now_ms = NodeEnv::system().clock.unix_ms();
     match command {
         CaCommand::Init { dir, cluster_id } => {
             NodeName::new(cluster_id, NodeRole::Controller, 1)?;
@@ -280,7 +289,7 @@ mod tests {
     fn a_ca_survives_an_interrupted_creation_or_replacement() {
         let dir = tempfile::tempdir().unwrap();
         let files = CaDir::new(dir.path());
-        let foreign = || Authority::generate("c", NOW).unwrap().key_pem();
+        let foreign = || CertificateAuthority::generate("c", NOW).unwrap().key_pem();
         // The first start was interrupted before the certificate existed, and the second before the
         // key had its final name.
         foreign().save(&files.next).unwrap();

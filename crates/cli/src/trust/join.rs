@@ -7,15 +7,17 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::grpc::{ChannelOptions, ClusterIdentity, channel, with_deadline};
-use hearth_node::tls::{Bundle, Credentials, NodeRole, Request, TlsOptions, joining_net};
+use hearth_node::tls::{
+    CaBundle, CertificateSigningRequest, Credentials, NodeRole, TlsOptions, joining_net,
+};
 use hearth_proto::internal::v1 as pb;
 use pb::trust_client::TrustClient;
 use tonic::Code;
 use tracing::{info, warn};
 
-use super::{Me, check_clocks};
+use super::{LocalNodeInfo, check_clocks};
 
 /// The longest wait for a controller's response. The controller commits the use of the token first.
 const JOIN_DEADLINE: Duration = Duration::from_secs(10);
@@ -27,14 +29,14 @@ const ROUND_PAUSE: Duration = Duration::from_millis(500);
 /// The token that `hearth token create` prints: `hearth1.<SHA-256 of the CA>.<secret>`. Debug does
 /// not show the secret.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Token {
+pub(crate) struct JoinTokenString {
     pub(crate) pin: String,
     pub(crate) secret: String,
 }
 
-impl fmt::Debug for Token {
+impl fmt::Debug for JoinTokenString {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Token")
+        f.debug_struct("JoinTokenString")
             .field("pin", &self.pin)
             .finish_non_exhaustive()
     }
@@ -46,7 +48,7 @@ impl fmt::Debug for Token {
 #[error("that is not a join token; `hearth token create` prints one, which begins with hearth1.")]
 pub(crate) struct NotAToken;
 
-impl FromStr for Token {
+impl FromStr for JoinTokenString {
     type Err = NotAToken;
 
     fn from_str(text: &str) -> Result<Self, NotAToken> {
@@ -65,16 +67,20 @@ impl FromStr for Token {
 }
 
 /// Gets a certificate, and writes it to the node's own directory.
-pub(super) async fn run(options: &TlsOptions, me: &Me<'_>, seams: &Seams) -> anyhow::Result<()> {
+pub(super) async fn run(
+    options: &TlsOptions,
+    me: &LocalNodeInfo<'_>,
+    seams: &NodeEnv,
+) -> anyhow::Result<()> {
     let path = &options.join_token_file;
     let text = std::fs::read_to_string(path)
         .with_context(|| format!("reading the join token in {}", path.display()))?;
-    let token: Token = text.parse().with_context(|| path.display().to_string())?;
+    let token: JoinTokenString = text.parse().with_context(|| path.display().to_string())?;
     let dir = options
         .own_dir(me.data_dir)
         .context("tls.dir is needed: where the certificate is kept")?;
     let name = me.name()?;
-    let request = Request::new(&name)?;
+    let request = CertificateSigningRequest::new(&name)?;
     let ask = pb::JoinRequest {
         secret: token.secret.clone(),
         cluster_id: me.cluster.to_owned(),
@@ -83,7 +89,7 @@ pub(super) async fn run(options: &TlsOptions, me: &Me<'_>, seams: &Seams) -> any
         request: request.der.clone().into(),
     };
     let signed = ask_all(&token, &ask, me, seams).await?;
-    let bundle = Bundle::parse(Path::new("the cluster's bundle of CAs"), &signed.bundle)?;
+    let bundle = CaBundle::parse(Path::new("the cluster's bundle of CAs"), &signed.bundle)?;
     let credentials = Credentials::parse(bundle, &signed.chain, request.key)?;
     if credentials.name != name {
         bail!(
@@ -105,16 +111,16 @@ pub(super) async fn run(options: &TlsOptions, me: &Me<'_>, seams: &Seams) -> any
 /// response does not use up the token. If one controller rejects the request, the others are still
 /// asked, because the token may have expired only by the first one's clock.
 async fn ask_all(
-    token: &Token,
+    token: &JoinTokenString,
     ask: &pb::JoinRequest,
-    me: &Me<'_>,
-    seams: &Seams,
+    me: &LocalNodeInfo<'_>,
+    seams: &NodeEnv,
 ) -> anyhow::Result<pb::SignedReply> {
     let net = joining_net(&seams.net, &token.pin, me.cluster, &seams.clock)?;
     let begun = seams.clock.monotonic_ms();
     let mut last = "no controllers are named in the options".to_owned();
     loop {
-        let mut refused = None;
+        let mut rejected = None;
         for addr in &me.controllers {
             let identity = ClusterIdentity::unknown();
             let channel = channel(&net, addr, &ChannelOptions::default(), &identity)?;
@@ -123,9 +129,9 @@ async fn ask_all(
                 Ok(signed) => return Ok(signed.into_inner()),
                 Err(status) if status.code() == Code::PermissionDenied => {
                     let (said, advice) = (status.message(), advice(me.role, me.id));
-                    let refusal =
+                    let rejection =
                         anyhow!("controller {addr} does not let this node in: {said}. {advice}");
-                    refused = refused.or(Some(refusal));
+                    rejected = rejected.or(Some(rejection));
                 }
                 Err(status) => {
                     let said = format!("controller {addr}: {}", status.message());
@@ -136,8 +142,8 @@ async fn ask_all(
                 }
             }
         }
-        if let Some(refusal) = refused {
-            return Err(refusal);
+        if let Some(rejection) = rejected {
+            return Err(rejection);
         }
         if seams.clock.monotonic_ms().saturating_sub(begun) > JOIN_LIMIT_MS {
             bail!("cannot join: {last}");
@@ -159,43 +165,43 @@ mod tests {
 
     use clap::Parser as _;
     use hearth_node::clock::ManualClock;
-    use hearth_node::tls::Authority;
+    use hearth_node::tls::CertificateAuthority;
 
     use super::*;
     use crate::cli::{Cli, Command, TokenCommand};
     use crate::trust::test_support::{NOW, controller};
 
     #[tokio::test]
-    async fn a_node_that_one_controller_refuses_asks_the_others_too() {
-        let seams = Seams {
+    async fn a_node_that_one_controller_rejects_asks_the_others_too() {
+        let seams = NodeEnv {
             clock: Arc::new(ManualClock::new(NOW)),
-            ..Seams::system()
+            ..NodeEnv::system()
         };
-        let ca = Authority::generate("c", NOW).unwrap();
-        let (refusing, ..) = controller(&ca, &seams, &[], "the join token has expired").await;
+        let ca = CertificateAuthority::generate("c", NOW).unwrap();
+        let (rejecting, ..) = controller(&ca, &seams, &[], "the join token has expired").await;
         let (signing, ..) = controller(&ca, &seams, &[], "").await;
-        let token = Token {
+        let token = JoinTokenString {
             pin: ca.fingerprint(),
             secret: String::new(),
         };
-        let mut me = Me {
+        let mut me = LocalNodeInfo {
             cluster: "c",
             role: NodeRole::Worker,
             id: 7,
             data_dir: None,
-            controllers: vec![refusing, signing],
+            controllers: vec![rejecting, signing],
             own: None,
             addresses: Vec::new(),
         };
         let ask = pb::JoinRequest::default();
         ask_all(&token, &ask, &me, &seams).await.unwrap();
         me.controllers.truncate(1);
-        let refused = ask_all(&token, &ask, &me, &seams).await.unwrap_err();
-        assert!(refused.to_string().contains("has expired"), "{refused}");
+        let rejected = ask_all(&token, &ask, &me, &seams).await.unwrap_err();
+        assert!(rejected.to_string().contains("has expired"), "{rejected}");
     }
 
     #[test]
-    fn a_refused_node_gets_the_command_for_its_next_token() {
+    fn a_rejected_node_gets_the_command_for_its_next_token() {
         let advice = advice(NodeRole::Worker, 141);
         let command = advice.split('`').nth(1).unwrap();
         let parsed = Cli::parse_from(command.split(' ')).command;
@@ -209,7 +215,7 @@ mod tests {
     #[test]
     fn tokens_are_read_and_never_shown() {
         let (pin, secret) = ("a".repeat(64), "b".repeat(64));
-        let token: Token = format!("hearth1.{pin}.{secret}\n").parse().unwrap();
+        let token: JoinTokenString = format!("hearth1.{pin}.{secret}\n").parse().unwrap();
         assert_eq!((&token.pin, &token.secret), (&pin, &secret));
         assert!(!format!("{token:?}").contains(&secret));
         for text in [
@@ -220,7 +226,7 @@ mod tests {
             &format!("hearth1.{pin}.short"),
             &format!("hearth1.{}.{secret}", "g".repeat(64)),
         ] {
-            assert_eq!(text.parse::<Token>(), Err(NotAToken), "{text}");
+            assert_eq!(text.parse::<JoinTokenString>(), Err(NotAToken), "{text}");
         }
     }
 }

@@ -7,16 +7,17 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::grpc::{ChannelOptions, ClusterChannel, ClusterIdentity, channel, with_deadline};
 use hearth_node::tls::{
-    Bundle, Credentials, KeyPem, NodeName, NodeRole, Request, Tls, TlsFiles, TlsOptions, rfc3339,
+    CaBundle, CertificateSigningRequest, Credentials, KeyPem, NodeName, NodeRole, Tls, TlsFiles,
+    TlsOptions, rfc3339,
 };
 use hearth_proto::internal::v1 as pb;
 use pb::trust_client::TrustClient;
 use tracing::{debug, info, warn};
 
-use super::{Me, check_clocks};
+use super::{LocalNodeInfo, check_clocks};
 
 /// The longest wait for a controller's response.
 const ASK_DEADLINE: Duration = Duration::from_secs(5);
@@ -32,7 +33,7 @@ const CONTROLLERS_MAX: usize = 32;
 
 /// The state of the task that renews one node's certificate.
 #[derive(Debug)]
-pub(crate) struct Keeper {
+pub(crate) struct CertificateRenewer {
     tls: Tls,
     name: NodeName,
     dir: PathBuf,
@@ -43,28 +44,32 @@ pub(crate) struct Keeper {
     named: Vec<String>,
     /// The controllers in the options, and those in the last response of a controller.
     controllers: Vec<(String, ClusterChannel)>,
-    seams: Seams,
-    warned: Option<Warning>,
+    seams: NodeEnv,
+    warned: Option<LastWarning>,
     /// The trusted CAs by fingerprint, with the number of checks at which they were trusted.
     trusted: BTreeMap<String, u32>,
 }
 
 /// The last log line about a due renewal that failed.
 #[derive(Debug)]
-struct Warning {
+struct LastWarning {
     at_ms: u64,
     text: String,
 }
 
-impl Warning {
+impl LastWarning {
     /// Whether `text` need not be logged again.
     fn covers(&self, text: &str, now_ms: u64) -> bool {
         self.text == text && now_ms < self.at_ms + WARN_EVERY_MS
     }
 }
 
-impl Keeper {
-    pub(super) fn new(options: &TlsOptions, me: &Me<'_>, seams: &Seams) -> anyhow::Result<Self> {
+impl CertificateRenewer {
+    pub(super) fn new(
+        options: &TlsOptions,
+        me: &LocalNodeInfo<'_>,
+        seams: &NodeEnv,
+    ) -> anyhow::Result<Self> {
         let named = (me.cluster, me.role, me.id);
         let tls = Tls::open(options, me.data_dir, named, &seams.clock)?;
         let own = me.own.iter().filter(|own| !me.controllers.contains(own));
@@ -148,7 +153,7 @@ impl Keeper {
             return;
         }
         warn!(node = %self.name, "the certificate cannot be renewed: {text}");
-        self.warned = Some(Warning { at_ms: now, text });
+        self.warned = Some(LastWarning { at_ms: now, text });
     }
 
     async fn look(&mut self) -> anyhow::Result<()> {
@@ -171,7 +176,7 @@ impl Keeper {
         let (mut trusted, mut last) = (None, None);
         for (addr, channel) in &self.controllers {
             let mut client = TrustClient::new(channel.clone());
-            match self.look_at(&mut client, controllers).await {
+            match self.check_controller(&mut client, controllers).await {
                 Ok(None) => return Ok(()),
                 Ok(Some(bundle)) => trusted = trusted.or(Some(bundle)),
                 Err(error) => last = Some(error.context(format!("controller {addr}"))),
@@ -185,32 +190,32 @@ impl Keeper {
 
     /// Acts on one controller's response. If that controller signs nothing, its trusted CAs are
     /// returned instead.
-    async fn look_at(
+    async fn check_controller(
         &self,
         client: &mut TrustClient<ClusterChannel>,
         controllers: &mut Vec<String>,
-    ) -> anyhow::Result<Option<Bundle>> {
-        let asked = with_deadline(client.bundle(pb::BundleRequest {}), ASK_DEADLINE).await;
-        let reply = asked.map_err(|status| anyhow::anyhow!("{}", status.message().to_owned()))?;
+    ) -> anyhow::Result<Option<CaBundle>> {
+        let request = with_deadline(client.bundle(pb::BundleRequest {}), ASK_DEADLINE).await;
+        let reply = request.map_err(|status| anyhow::anyhow!("{}", status.message().to_owned()))?;
         let reply = reply.into_inner();
         *controllers = reply.controllers;
-        let trusted = Bundle::parse(Path::new("the cluster's bundle of CAs"), &reply.bundle)?;
+        let trusted = CaBundle::parse(Path::new("the cluster's bundle of CAs"), &reply.bundle)?;
         let Some((validity, issuer)) = self.tls.certificate() else {
             return Ok(None);
         };
         let is_due = validity.is_due(self.seams.clock.unix_ms());
         let looks = self.trusted.get(&reply.signer).copied().unwrap_or(0);
-        match next(is_due, &issuer, &reply.signer, looks) {
+        match next_action(is_due, &issuer, &reply.signer, looks) {
             // The new certificate comes with the bundle.
-            Next::Renew => self.renew(client).await?,
-            Next::Follow => self.follow(&trusted)?,
-            Next::AskAnother => return Ok(Some(trusted)),
+            RenewalAction::Renew => self.renew(client).await?,
+            RenewalAction::Follow => self.follow(&trusted)?,
+            RenewalAction::AskAnother => return Ok(Some(trusted)),
         }
         Ok(None)
     }
 
     /// Adopts the cluster's trusted CAs.
-    fn follow(&self, trusted: &Bundle) -> anyhow::Result<()> {
+    fn follow(&self, trusted: &CaBundle) -> anyhow::Result<()> {
         let (Some((_, issuer)), Some(own)) = (self.tls.certificate(), self.tls.bundle()) else {
             return Ok(());
         };
@@ -232,19 +237,19 @@ impl Keeper {
     }
 
     async fn renew(&self, client: &mut TrustClient<ClusterChannel>) -> anyhow::Result<()> {
-        let request = Request::new(&self.name)?;
+        let request = CertificateSigningRequest::new(&self.name)?;
         let ask = pb::RenewRequest {
             request: request.der.clone().into(),
         };
         let asked = with_deadline(client.renew(ask), ASK_DEADLINE).await;
         let signed = asked.map_err(|status| anyhow::anyhow!("{}", status.message().to_owned()))?;
-        self.take(&signed.into_inner(), request.key)
+        self.install_certificate(&signed.into_inner(), request.key)
     }
 
     /// Replaces the certificate by the one that a controller signed for `key`. A certificate that
     /// other nodes reject must not replace a good one.
-    fn take(&self, signed: &pb::SignedReply, key: KeyPem) -> anyhow::Result<()> {
-        let bundle = Bundle::parse(Path::new("the cluster's bundle of CAs"), &signed.bundle)?;
+    fn install_certificate(&self, signed: &pb::SignedReply, key: KeyPem) -> anyhow::Result<()> {
+        let bundle = CaBundle::parse(Path::new("the cluster's bundle of CAs"), &signed.bundle)?;
         let credentials = Credentials::parse(bundle, &signed.chain, key)?;
         if credentials.name != self.name {
             bail!("the cluster signed a certificate for {}", credentials.name);
@@ -259,7 +264,7 @@ impl Keeper {
 
 /// The action after a controller's response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Next {
+enum RenewalAction {
     /// Renew the certificate at this controller.
     Renew,
     /// Keep the certificate, which is good. The trusted CAs may have changed.
@@ -272,15 +277,15 @@ enum Next {
 /// Returns the next action. `issuer` is the CA that signed the certificate. `signer` is the CA that
 /// signs at the asked controller, and is empty if the controller signs nothing. `looks` is the
 /// number of checks at which `signer` was trusted here.
-fn next(is_due: bool, issuer: &str, signer: &str, looks: u32) -> Next {
+fn next_action(is_due: bool, issuer: &str, signer: &str, looks: u32) -> RenewalAction {
     if is_due {
-        Next::Renew
+        RenewalAction::Renew
     } else if signer.is_empty() {
-        Next::AskAnother
+        RenewalAction::AskAnother
     } else if signer == issuer || looks <= LOOKS_OF_OTHERS {
-        Next::Follow
+        RenewalAction::Follow
     } else {
-        Next::Renew
+        RenewalAction::Renew
     }
 }
 
@@ -289,7 +294,7 @@ mod tests {
     use std::sync::Arc;
 
     use hearth_node::clock::ManualClock;
-    use hearth_node::tls::Authority;
+    use hearth_node::tls::CertificateAuthority;
 
     use super::*;
     use crate::trust::test_support::{DAY, NOW, controller};
@@ -299,8 +304,8 @@ mod tests {
     #[tokio::test]
     async fn a_node_finds_the_controllers_that_replaced_those_of_its_options() {
         let dir = tempfile::tempdir().unwrap();
-        let ca = Authority::generate("c", NOW).unwrap();
-        let bundle = Bundle::of(&[ca.certificate()]);
+        let ca = CertificateAuthority::generate("c", NOW).unwrap();
+        let bundle = CaBundle::from_certificates(&[ca.certificate()]);
         let name = NodeName::new("c", NodeRole::Worker, 7).unwrap();
         let own = ca.issue(&bundle, &name, NOW, DAY).unwrap();
         own.save(dir.path()).unwrap();
@@ -308,13 +313,13 @@ mod tests {
             dir: dir.path().to_owned(),
             ..TlsOptions::default()
         };
-        let seams = Seams {
+        let seams = NodeEnv {
             clock: Arc::new(ManualClock::new(NOW)),
-            ..Seams::system()
+            ..NodeEnv::system()
         };
         let (new, ..) = controller(&ca, &seams, &[], "").await;
         let (old, end, served) = controller(&ca, &seams, std::slice::from_ref(&new), "").await;
-        let me = Me {
+        let me = LocalNodeInfo {
             cluster: "c",
             role: NodeRole::Worker,
             id: 7,
@@ -323,7 +328,7 @@ mod tests {
             own: None,
             addresses: Vec::new(),
         };
-        let mut keeper = Keeper::new(&options, &me, &seams).unwrap();
+        let mut keeper = CertificateRenewer::new(&options, &me, &seams).unwrap();
         keeper.look().await.unwrap();
         end.cancel();
         served.await.unwrap();
@@ -335,8 +340,8 @@ mod tests {
     #[test]
     fn a_certificate_that_is_not_valid_yet_replaces_none_that_is() {
         let dir = tempfile::tempdir().unwrap();
-        let ca = Authority::generate("c", NOW).unwrap();
-        let bundle = Bundle::of(&[ca.certificate()]);
+        let ca = CertificateAuthority::generate("c", NOW).unwrap();
+        let bundle = CaBundle::from_certificates(&[ca.certificate()]);
         let name = NodeName::new("c", NodeRole::Worker, 7).unwrap();
         let old = ca.issue(&bundle, &name, NOW, DAY).unwrap();
         old.save(dir.path()).unwrap();
@@ -344,7 +349,7 @@ mod tests {
             dir: dir.path().to_owned(),
             ..TlsOptions::default()
         };
-        let me = Me {
+        let me = LocalNodeInfo {
             cluster: "c",
             role: NodeRole::Worker,
             id: 7,
@@ -353,23 +358,23 @@ mod tests {
             own: None,
             addresses: Vec::new(),
         };
-        let seams = Seams {
+        let seams = NodeEnv {
             clock: Arc::new(ManualClock::new(NOW)),
-            ..Seams::system()
+            ..NodeEnv::system()
         };
-        let keeper = Keeper::new(&options, &me, &seams).unwrap();
+        let keeper = CertificateRenewer::new(&options, &me, &seams).unwrap();
         let renew = |controllers_ms: u64| {
-            let request = Request::new(&name).unwrap();
+            let request = CertificateSigningRequest::new(&name).unwrap();
             let signed = pb::SignedReply {
                 chain: ca.sign(&request.der, &name, controllers_ms, DAY).unwrap(),
                 bundle: bundle.pem(),
             };
-            keeper.take(&signed, request.key)
+            keeper.install_certificate(&signed, request.key)
         };
         let kept = || Credentials::load(&TlsFiles::in_dir(dir.path())).unwrap();
 
-        let refused = renew(NOW + HOUR_MS).unwrap_err().to_string();
-        assert!(refused.contains("clock"), "{refused}");
+        let rejected = renew(NOW + HOUR_MS).unwrap_err().to_string();
+        assert!(rejected.contains("clock"), "{rejected}");
         assert_eq!(kept().chain, old.chain);
         renew(NOW + 1_000).unwrap();
         assert_ne!(kept().chain, old.chain);
@@ -377,7 +382,7 @@ mod tests {
 
     #[test]
     fn another_reason_is_repeated_at_once_and_the_same_one_after_a_while() {
-        let warned = Warning {
+        let warned = LastWarning {
             at_ms: 5,
             text: "nobody answers".into(),
         };
@@ -389,13 +394,13 @@ mod tests {
     #[test]
     fn a_controller_that_signs_nothing_does_not_decide_on_a_new_ca() {
         for (is_due, signer, expected) in [
-            (false, "old", Next::Follow),
-            (false, "new", Next::Renew),
-            (false, "", Next::AskAnother),
-            (true, "old", Next::Renew),
-            (true, "", Next::Renew),
+            (false, "old", RenewalAction::Follow),
+            (false, "new", RenewalAction::Renew),
+            (false, "", RenewalAction::AskAnother),
+            (true, "old", RenewalAction::Renew),
+            (true, "", RenewalAction::Renew),
         ] {
-            let found = next(is_due, "old", signer, LOOKS_OF_OTHERS + 1);
+            let found = next_action(is_due, "old", signer, LOOKS_OF_OTHERS + 1);
             assert_eq!(found, expected, "{is_due} {signer}");
         }
     }
@@ -403,8 +408,16 @@ mod tests {
     #[test]
     fn a_certificate_of_a_new_ca_waits_until_others_trust_that() {
         for looks in 0..=LOOKS_OF_OTHERS {
-            assert_eq!(next(false, "old", "new", looks), Next::Follow, "{looks}");
+            assert_eq!(
+                next_action(false, "old", "new", looks),
+                RenewalAction::Follow,
+                "{looks}"
+            );
         }
-        assert_eq!(next(true, "old", "new", 0), Next::Renew, "it expires");
+        assert_eq!(
+            next_action(true, "old", "new", 0),
+            RenewalAction::Renew,
+            "it expires"
+        );
     }
 }

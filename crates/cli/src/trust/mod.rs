@@ -14,16 +14,16 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::Path;
 
 use anyhow::bail;
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::tls::{NodeName, NodeRole, TlsMode, TlsOptions, Validity};
 use tracing::warn;
 
-pub(crate) use self::keep::Keeper;
+pub(crate) use self::keep::CertificateRenewer;
 pub(crate) use self::token::run as token;
 
-/// What is known about a node before it starts.
+/// The facts that are known about a node before it starts.
 #[derive(Debug)]
-pub(crate) struct Me<'a> {
+pub(crate) struct LocalNodeInfo<'a> {
     pub(crate) cluster: &'a str,
     pub(crate) role: NodeRole,
     pub(crate) id: u64,
@@ -37,7 +37,7 @@ pub(crate) struct Me<'a> {
     pub(crate) addresses: Vec<String>,
 }
 
-impl Me<'_> {
+impl LocalNodeInfo<'_> {
     fn name(&self) -> anyhow::Result<NodeName> {
         Ok(NodeName::new(self.cluster, self.role, self.id)?)
     }
@@ -48,9 +48,9 @@ impl Me<'_> {
 /// without TLS, or if the operator replaces the certificate.
 pub(crate) async fn prepare(
     options: &TlsOptions,
-    me: Me<'_>,
-    seams: &Seams,
-) -> anyhow::Result<Option<Keeper>> {
+    me: LocalNodeInfo<'_>,
+    seams: &NodeEnv,
+) -> anyhow::Result<Option<CertificateRenewer>> {
     if !options.is_on(me.data_dir) {
         check_plaintext(options, &me)?;
         return Ok(None);
@@ -59,16 +59,16 @@ pub(crate) async fn prepare(
     {
         join::run(options, &me, seams).await?;
     }
-    if options.is_operators() {
+    if options.is_operator_managed() {
         return Ok(None);
     }
-    Keeper::new(options, &me, seams).map(Some)
+    CertificateRenewer::new(options, &me, seams).map(Some)
 }
 
 /// Rejects a newly signed certificate that is not valid by this node's clock. Other nodes use their
 /// own clocks, so this node cannot know which clock is wrong.
 fn check_clocks(signed: Validity, now_ms: u64) -> anyhow::Result<()> {
-    if signed.is_good(now_ms) {
+    if signed.is_valid(now_ms) {
         return Ok(());
     }
     bail!(
@@ -76,7 +76,7 @@ fn check_clocks(signed: Validity, now_ms: u64) -> anyhow::Result<()> {
     )
 }
 
-fn check_plaintext(options: &TlsOptions, me: &Me<'_>) -> anyhow::Result<()> {
+fn check_plaintext(options: &TlsOptions, me: &LocalNodeInfo<'_>) -> anyhow::Result<()> {
     let Some(outside) = me.addresses.iter().find(|addr| !is_loopback(addr)) else {
         return Ok(());
     };
@@ -113,7 +113,7 @@ mod tests {
             mode,
             ..TlsOptions::default()
         };
-        let me = Me {
+        let me = LocalNodeInfo {
             cluster: "c",
             role: NodeRole::Worker,
             id: 1,
@@ -138,8 +138,8 @@ mod tests {
             "[::]:1",
             "no.such.host.invalid:1",
         ] {
-            let refused = check(TlsMode::Auto, &["127.0.0.1:1", outside]).unwrap_err();
-            assert!(refused.to_string().contains(outside), "{refused}");
+            let rejected = check(TlsMode::Auto, &["127.0.0.1:1", outside]).unwrap_err();
+            assert!(rejected.to_string().contains(outside), "{rejected}");
             check(TlsMode::Off, &[outside]).unwrap();
         }
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::net::SharedNet;
 use hearth_node::tls::{Credentials, NodeName, NodeRole, Tls, TlsFiles};
 
@@ -20,7 +20,7 @@ const LIFE: Duration = Duration::from_secs(600);
 /// operator (`hearth ca issue --role operator`). Without it, the CA of a cluster of `hearth up` in
 /// `data_dir` is used.
 pub(crate) fn net(tls_dir: Option<&Path>, data_dir: &Path) -> anyhow::Result<SharedNet> {
-    let seams = Seams::system();
+    let seams = NodeEnv::system();
     let credentials = match tls_dir {
         Some(dir) => Some(
             Credentials::load(&TlsFiles::in_dir(dir))
@@ -29,13 +29,13 @@ pub(crate) fn net(tls_dir: Option<&Path>, data_dir: &Path) -> anyhow::Result<Sha
         None => issued(data_dir, &seams)?,
     };
     let tls = match credentials {
-        Some(credentials) => Tls::of(credentials, &seams.clock)?,
+        Some(credentials) => Tls::from_credentials(credentials, &seams.clock)?,
         None => Tls::off(),
     };
     Ok(tls.net(&seams.net, NodeRole::Controller))
 }
 
-fn issued(data_dir: &Path, seams: &Seams) -> anyhow::Result<Option<Credentials>> {
+fn issued(data_dir: &Path, seams: &NodeEnv) -> anyhow::Result<Option<Credentials>> {
     let Some(cluster) = read_cluster(&data_dir.join("cluster.json"))? else {
         return Ok(None);
     };

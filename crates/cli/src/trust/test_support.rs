@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::grpc::{ClusterIdentity, ServerOptions, serve, server};
-use hearth_node::tls::{Authority, Bundle, NodeName, NodeRole, Tls};
+use hearth_node::tls::{CaBundle, CertificateAuthority, NodeName, NodeRole, Tls};
 use hearth_proto::internal::v1 as pb;
 use pb::trust_server::{Trust, TrustServer};
 use tokio::task::JoinHandle;
@@ -15,14 +15,14 @@ pub(super) const NOW: u64 = 1_700_000_000_000;
 pub(super) const DAY: Duration = Duration::from_secs(86_400);
 
 /// A service that returns a fixed response about the cluster, and does nothing else.
-struct Saying {
+struct FixedResponseService {
     reply: pb::BundleReply,
     /// The reason why nodes may not join. Empty: all nodes may join.
     refusal: String,
 }
 
 #[tonic::async_trait]
-impl Trust for Saying {
+impl Trust for FixedResponseService {
     async fn join(&self, _: Request<pb::JoinRequest>) -> Result<Response<pb::SignedReply>, Status> {
         if !self.refusal.is_empty() {
             return Err(Status::permission_denied(&self.refusal));
@@ -58,19 +58,19 @@ impl Trust for Saying {
 /// Starts a controller that knows the controllers at `others`. Nodes may join unless there is a
 /// `refusal`. Returns its address, the token that stops it, and its task.
 pub(super) async fn controller(
-    ca: &Authority,
-    seams: &Seams,
+    ca: &CertificateAuthority,
+    seams: &NodeEnv,
     others: &[String],
     refusal: &str,
 ) -> (String, CancellationToken, JoinHandle<()>) {
-    let bundle = Bundle::of(&[ca.certificate()]);
+    let bundle = CaBundle::from_certificates(&[ca.certificate()]);
     let name = NodeName::new("c", NodeRole::Controller, 1).unwrap();
     let own = ca.issue(&bundle, &name, NOW, DAY).unwrap();
-    let tls = Tls::of(own, &seams.clock).unwrap();
+    let tls = Tls::from_credentials(own, &seams.clock).unwrap();
     let net = tls.net(&seams.net, NodeRole::Controller);
     let listener = net.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let addr = listener.local_addr().to_string();
-    let saying = Saying {
+    let saying = FixedResponseService {
         reply: pb::BundleReply {
             bundle: bundle.pem(),
             signer: ca.fingerprint(),

@@ -14,7 +14,7 @@ use hearth_node::tls::{TlsMode, TlsOptions};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::plan::{Cluster, Node, Role};
+use super::plan::{ClusterPlan, PlannedNode, Role};
 use crate::cli::{AuthMode, UpArgs, UpNetwork, UpTls};
 use crate::credentials::{self, Credentials};
 use crate::trust::ca::CaDir;
@@ -27,7 +27,7 @@ const MEMORY_SHARE_PERCENT: u64 = 80;
 /// the nodes can change it.
 const FINISH: HumanDuration = HumanDuration::from_secs(8);
 
-fn telemetry(args: &UpArgs, node: &Node) -> TelemetryOptions {
+fn telemetry(args: &UpArgs, node: &PlannedNode) -> TelemetryOptions {
     TelemetryOptions {
         service_instance: Some(format!("{}-{}", node.role.as_str(), node.id)),
         ..super::telemetry_options(args)
@@ -39,14 +39,14 @@ fn telemetry(args: &UpArgs, node: &Node) -> TelemetryOptions {
 const CHECK_EVERY: HumanDuration = HumanDuration::from_secs(2);
 
 /// Returns the directory of a node's certificate.
-pub(crate) fn tls_dir(args: &UpArgs, node: &Node) -> PathBuf {
+pub(crate) fn tls_dir(args: &UpArgs, node: &PlannedNode) -> PathBuf {
     let name = format!("{}-{}", node.role.as_str(), node.id);
     args.data_dir.join(name).join("tls")
 }
 
 /// Returns the TLS options of a node. Controllers sign certificates with the CA in the data
 /// directory.
-fn tls(args: &UpArgs, node: &Node) -> TlsOptions {
+fn tls(args: &UpArgs, node: &PlannedNode) -> TlsOptions {
     if args.tls == UpTls::Off {
         return TlsOptions::off();
     }
@@ -65,7 +65,7 @@ fn tls(args: &UpArgs, node: &Node) -> TlsOptions {
     options
 }
 
-fn controllers(cluster: &Cluster) -> Vec<String> {
+fn controllers(cluster: &ClusterPlan) -> Vec<String> {
     super::addresses(cluster, Role::Controller)
         .map(|addr| addr.to_string())
         .collect()
@@ -73,7 +73,7 @@ fn controllers(cluster: &Cluster) -> Vec<String> {
 
 /// Returns the issuer of the functions' identity tokens: the first gateway. Only services that can
 /// reach this address can use it. Without authentication there is none: anybody could get any token.
-fn issuer(args: &UpArgs, cluster: &Cluster) -> String {
+fn issuer(args: &UpArgs, cluster: &ClusterPlan) -> String {
     let gateway = super::addresses(cluster, Role::Gateway).next();
     let gateway = gateway.filter(|_| matches!(args.auth, AuthMode::Sigv4));
     gateway.map_or_else(String::new, |addr| format!("http://{addr}"))
@@ -81,8 +81,8 @@ fn issuer(args: &UpArgs, cluster: &Cluster) -> String {
 
 pub(crate) fn controller(
     args: &UpArgs,
-    cluster: &Cluster,
-    node: &Node,
+    cluster: &ClusterPlan,
+    node: &PlannedNode,
 ) -> anyhow::Result<hearth_controller::Options> {
     let peers: BTreeMap<u64, String> = cluster
         .nodes
@@ -107,7 +107,7 @@ pub(crate) fn controller(
         telemetry: telemetry(args, node),
         ..hearth_controller::Options::default()
     };
-    let mut options = overlaid(args, node.role, options)?;
+    let mut options = with_overrides(args, node.role, options)?;
     // The data may be from a start with the stored credentials, which the environment now overrides.
     if credentials::from_env()?.is_some()
         && let Some(stored) = credentials::stored(&args.data_dir.join("credentials.json"))
@@ -120,8 +120,8 @@ pub(crate) fn controller(
 
 pub(crate) fn worker(
     args: &UpArgs,
-    cluster: &Cluster,
-    node: &Node,
+    cluster: &ClusterPlan,
+    node: &PlannedNode,
 ) -> anyhow::Result<hearth_worker::Options> {
     let workers = u64::try_from(super::addresses(cluster, Role::Worker).count())
         .unwrap_or(1)
@@ -156,15 +156,15 @@ pub(crate) fn worker(
         telemetry: telemetry(args, node),
         ..hearth_worker::Options::default()
     };
-    overlaid(args, node.role, options)
+    with_overrides(args, node.role, options)
 }
 
 /// Returns the options of a gateway. They have no credentials if a child process gets them from its
 /// environment.
 pub(crate) fn gateway(
     args: &UpArgs,
-    cluster: &Cluster,
-    node: &Node,
+    cluster: &ClusterPlan,
+    node: &PlannedNode,
     credentials: Option<&Credentials>,
 ) -> anyhow::Result<hearth_gateway::Options> {
     let ports = cluster.nodes.iter().flat_map(|n| [n.addr, n.admin_addr]);
@@ -209,12 +209,12 @@ pub(crate) fn gateway(
         options.access_key_id.clone_from(&credentials.access_key_id);
         options.secret_access_key = hearth_gateway::Secret(credentials.secret_access_key.clone());
     }
-    overlaid(args, node.role, options)
+    with_overrides(args, node.role, options)
 }
 
 /// Returns the options, with the role's table in the operator's options file applied on top.
 /// Unknown names are rejected.
-fn overlaid<T: Serialize + DeserializeOwned>(
+fn with_overrides<T: Serialize + DeserializeOwned>(
     args: &UpArgs,
     role: Role,
     options: T,
@@ -262,7 +262,11 @@ fn merge(base: &mut toml::Value, over: toml::Value) {
 }
 
 /// Returns the TOML file of a child process.
-pub(crate) fn toml(args: &UpArgs, cluster: &Cluster, node: &Node) -> anyhow::Result<String> {
+pub(crate) fn toml(
+    args: &UpArgs,
+    cluster: &ClusterPlan,
+    node: &PlannedNode,
+) -> anyhow::Result<String> {
     fn text<T: Serialize>(options: &T) -> anyhow::Result<String> {
         toml::to_string(options).context("encoding a node's options")
     }
@@ -278,7 +282,11 @@ pub(crate) fn toml(args: &UpArgs, cluster: &Cluster, node: &Node) -> anyhow::Res
 const AFTER_LIMITS: Duration = Duration::from_secs(9);
 
 /// Returns the longest time that a child process may take to exit.
-pub(crate) fn grace(args: &UpArgs, cluster: &Cluster, node: &Node) -> anyhow::Result<Duration> {
+pub(crate) fn grace(
+    args: &UpArgs,
+    cluster: &ClusterPlan,
+    node: &PlannedNode,
+) -> anyhow::Result<Duration> {
     let limits = match node.role {
         Role::Controller => Duration::ZERO,
         Role::Worker => worker(args, cluster, node)?.drain_timeout.0,
@@ -308,7 +316,7 @@ mod tests {
 
     use super::*;
     use crate::cli::{Cli, Command};
-    use crate::up::plan::{Wanted, plan};
+    use crate::up::plan::{ClusterSpec, plan};
 
     /// systemd kills the process after 90 s.
     #[test]
@@ -316,7 +324,7 @@ mod tests {
         let Command::Up(args) = Cli::parse_from(["hearth", "up"]).command else {
             panic!("that is another command");
         };
-        let wanted = Wanted {
+        let wanted = ClusterSpec {
             listen: args.listen,
             controllers: None,
             workers: None,
@@ -351,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn the_operators_options_lie_on_top_and_unknown_ones_are_refused() {
+    fn the_operators_options_lie_on_top_and_unknown_ones_are_rejected() {
         let text = "[controller.accounts]\nscale_out = 7\n[worker]\nidle_timeout = \"1s\"\n";
         let controller = hearth_controller::Options::default();
         let options = overlay(text, Role::Controller, controller.clone()).unwrap();

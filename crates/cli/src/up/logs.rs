@@ -36,13 +36,13 @@ pub(super) fn open(path: &Path) -> anyhow::Result<File> {
 
 /// Rotates the logs in a directory regularly. The future runs for ever and is dropped with the
 /// cluster.
-pub(super) async fn keep_short(dir: PathBuf) {
+pub(super) async fn rotate_periodically(dir: PathBuf) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let dir = dir.clone();
         let look = move || {
             for log in in_dir(&dir) {
-                if let Err(error) = shorten(&log, LOG_MAX) {
+                if let Err(error) = rotate(&log, LOG_MAX) {
                     warn!(log = %log.display(), %error, "a log file cannot be shortened");
                 }
             }
@@ -63,7 +63,7 @@ fn in_dir(dir: &Path) -> Vec<PathBuf> {
 
 /// Copies a log of more than `max` bytes to `<log>.1` and empties it. The node keeps the file open
 /// and continues at its beginning. Lines that the node writes between the two steps are lost.
-fn shorten(log: &Path, max: u64) -> io::Result<()> {
+fn rotate(log: &Path, max: u64) -> io::Result<()> {
     match fs::metadata(log) {
         Ok(metadata) if metadata.len() > max => {}
         Ok(_) => return Ok(()),
@@ -89,14 +89,14 @@ mod tests {
     fn a_long_log_makes_room_while_it_is_written() {
         let dir = tempfile::tempdir().unwrap();
         let (log, before) = (dir.path().join("a.log"), dir.path().join("a.log.1"));
-        shorten(&log, 4).unwrap();
+        rotate(&log, 4).unwrap();
         let mut node = open(&log).unwrap();
         node.write_all(b"1234").unwrap();
-        shorten(&log, 4).unwrap();
+        rotate(&log, 4).unwrap();
         assert!(!before.exists(), "it is not too long yet");
         for (line, kept) in [("5", "12345"), ("abcdef", "abcdef")] {
             node.write_all(line.as_bytes()).unwrap();
-            shorten(&log, 4).unwrap();
+            rotate(&log, 4).unwrap();
             assert_eq!(fs::read_to_string(&before).unwrap(), kept);
             assert_eq!(fs::metadata(&log).unwrap().len(), 0);
             assert_eq!(in_dir(dir.path()), [log.as_path()]);

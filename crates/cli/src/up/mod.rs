@@ -17,7 +17,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::data_dir::{DataDir, DataDirError, write_atomic};
 use hearth_node::listen::ListenError;
 use hearth_node::telemetry::{self, TelemetryGuard, TelemetryOptions};
@@ -25,14 +25,14 @@ use hearth_node::tls::NodeName;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{info, warn};
 
-use self::plan::{Cluster, Node, Wanted};
+use self::plan::{ClusterPlan, ClusterSpec, PlannedNode};
 use self::ready::Announcement;
-use self::supervise::{Supervised, Supervisor};
+use self::supervise::{SupervisedNode, Supervisor};
 use crate::cli::{AuthMode, UpArgs, UpTls};
 use crate::credentials;
 use crate::trust::ca::{CaDir, ensure_issued};
 
-pub(crate) use self::plan::{Cluster as ClusterFile, Role};
+pub(crate) use self::plan::{ClusterPlan as ClusterFile, Role};
 pub(crate) use self::storage::serve as serve_storage;
 
 /// Runs the cluster until Ctrl-C or SIGTERM.
@@ -49,7 +49,7 @@ pub(crate) async fn run(mut args: UpArgs) -> anyhow::Result<()> {
     if !nix::unistd::geteuid().is_root() {
         bail!("sandboxes need root: run this as root or with sudo");
     }
-    let seams = Seams::system();
+    let seams = NodeEnv::system();
     let data_dir = open_data_dir(&args.data_dir)?;
     let is_watched = screen::is_watched(&args);
     let telemetry = start_log(&args, is_watched)?;
@@ -84,7 +84,7 @@ pub(crate) async fn run(mut args: UpArgs) -> anyhow::Result<()> {
     };
     let outcome = tokio::select! {
         outcome = running => outcome,
-        () = logs::keep_short(args.data_dir.join(logs::DIR)) => Ok(()),
+        () = logs::rotate_periodically(args.data_dir.join(logs::DIR)) => Ok(()),
     };
     storage.shutdown().await;
     telemetry.shutdown().await;
@@ -124,14 +124,14 @@ fn telemetry_options(args: &UpArgs) -> TelemetryOptions {
 }
 
 /// Returns the cluster of the data directory. A new cluster is written there first.
-fn plan_cluster(args: &UpArgs, seams: &Seams) -> anyhow::Result<Cluster> {
+fn plan_cluster(args: &UpArgs, seams: &NodeEnv) -> anyhow::Result<ClusterPlan> {
     // Without this check the search for free ports would fail, and its error would hide the cause.
     if let Err(error @ ListenError::NotLocal { .. }) = is_free(args.listen) {
         return Err(error.into());
     }
     let file = args.data_dir.join("cluster.json");
     let existing = read_cluster(&file)?;
-    let wanted = Wanted {
+    let wanted = ClusterSpec {
         listen: args.listen,
         controllers: args.controllers,
         workers: args.workers,
@@ -157,9 +157,9 @@ fn plan_cluster(args: &UpArgs, seams: &Seams) -> anyhow::Result<Cluster> {
 pub(crate) fn plan_restored(
     listen: SocketAddr,
     account_id: Option<String>,
-    seams: &Seams,
-) -> anyhow::Result<Cluster> {
-    let wanted = Wanted {
+    seams: &NodeEnv,
+) -> anyhow::Result<ClusterPlan> {
+    let wanted = ClusterSpec {
         listen,
         controllers: None,
         workers: None,
@@ -173,7 +173,7 @@ pub(crate) fn plan_restored(
 
 /// Creates the cluster's CA at the first start, and makes sure that each node has a certificate
 /// signed by it.
-fn certify(args: &UpArgs, cluster: &Cluster, seams: &Seams) -> anyhow::Result<()> {
+fn certify(args: &UpArgs, cluster: &ClusterPlan, seams: &NodeEnv) -> anyhow::Result<()> {
     if args.tls == UpTls::Off {
         if !args.listen.ip().is_loopback() {
             warn!(
@@ -198,7 +198,7 @@ fn certify(args: &UpArgs, cluster: &Cluster, seams: &Seams) -> anyhow::Result<()
 }
 
 /// Returns the cluster in `cluster.json` of a data directory, or `None` if there is no such file.
-pub(crate) fn read_cluster(file: &Path) -> anyhow::Result<Option<Cluster>> {
+pub(crate) fn read_cluster(file: &Path) -> anyhow::Result<Option<ClusterPlan>> {
     match std::fs::read(file) {
         Ok(bytes) => Ok(Some(
             serde_json::from_slice(&bytes)
@@ -219,14 +219,18 @@ const STILL_HELD_MS: u64 = 3_000;
 
 /// Checks that all addresses are free before any node starts. So the operator gets one line with
 /// the reason, and no restart loop.
-async fn check_free(cluster: &Cluster, known: bool, seams: &Seams) -> anyhow::Result<()> {
+async fn check_free(cluster: &ClusterPlan, known: bool, seams: &NodeEnv) -> anyhow::Result<()> {
     let begun = seams.clock.monotonic_ms();
     let first_gateway = addresses(cluster, Role::Gateway).next();
     for node in &cluster.nodes {
         for addr in [node.addr, node.admin_addr] {
             while let Err(error) = is_free(addr) {
                 if !known || seams.clock.monotonic_ms().saturating_sub(begun) > STILL_HELD_MS {
-                    return Err(refused(error, node, first_gateway == Some(addr)));
+                    return Err(explain_listen_error(
+                        error,
+                        node,
+                        first_gateway == Some(addr),
+                    ));
                 }
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
@@ -238,7 +242,11 @@ async fn check_free(cluster: &Cluster, known: bool, seams: &Seams) -> anyhow::Re
 /// Explains why a node cannot bind its port, and names a remedy. `--listen` only moves the first
 /// gateway. The ports of the other nodes were free when the cluster was created, but another
 /// process may use one since then.
-fn refused(error: ListenError, node: &Node, is_moved_by_listen: bool) -> anyhow::Error {
+fn explain_listen_error(
+    error: ListenError,
+    node: &PlannedNode,
+    is_moved_by_listen: bool,
+) -> anyhow::Error {
     match error {
         ListenError::InUse { addr } if !is_moved_by_listen => anyhow::anyhow!(
             "{addr} is already in use, and it is that of {} {}: stop the process holding it, or write another port into cluster.json of the data dir",
@@ -249,7 +257,7 @@ fn refused(error: ListenError, node: &Node, is_moved_by_listen: bool) -> anyhow:
     }
 }
 
-async fn supervised(announcement: &Announcement<'_>, seams: &Seams) -> anyhow::Result<()> {
+async fn supervised(announcement: &Announcement<'_>, seams: &NodeEnv) -> anyhow::Result<()> {
     let (args, cluster) = (announcement.args, announcement.cluster);
     let logs = args.data_dir.join(logs::DIR);
     let mut nodes = Vec::new();
@@ -257,7 +265,7 @@ async fn supervised(announcement: &Announcement<'_>, seams: &Seams) -> anyhow::R
         let name = format!("{}-{}", node.role.as_str(), node.id);
         let config = args.data_dir.join(format!("{name}.toml"));
         configs::write(&config, &configs::toml(args, cluster, node)?)?;
-        nodes.push(Supervised {
+        nodes.push(SupervisedNode {
             node: node.clone(),
             config,
             log: logs.join(format!("{name}.log")),
@@ -298,7 +306,10 @@ async fn say_stopping() {
 }
 
 /// Returns the addresses of all nodes of a role.
-pub(crate) fn addresses(cluster: &Cluster, role: Role) -> impl Iterator<Item = SocketAddr> + '_ {
+pub(crate) fn addresses(
+    cluster: &ClusterPlan,
+    role: Role,
+) -> impl Iterator<Item = SocketAddr> + '_ {
     cluster
         .nodes
         .iter()
@@ -313,7 +324,7 @@ mod tests {
     #[test]
     fn a_port_in_use_is_reported_with_the_setting_to_change() {
         let addr = SocketAddr::from(([127, 0, 0, 1], 27_017));
-        let node = Node {
+        let node = PlannedNode {
             role: Role::Worker,
             id: 101,
             addr,
@@ -323,7 +334,7 @@ mod tests {
             let error = ListenError::InUse {
                 addr: addr.to_string(),
             };
-            let text = refused(error, &node, is_moved_by_listen).to_string();
+            let text = explain_listen_error(error, &node, is_moved_by_listen).to_string();
             assert!(text.contains("27017") && text.contains(helps), "{text}");
             assert_eq!(text.contains("--listen"), is_moved_by_listen, "{text}");
         }

@@ -46,7 +46,7 @@ impl Role {
 
 /// One node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Node {
+pub(crate) struct PlannedNode {
     pub(crate) role: Role,
     pub(crate) id: u64,
     pub(crate) addr: SocketAddr,
@@ -56,15 +56,15 @@ pub(crate) struct Node {
 /// A cluster on one machine, as `cluster.json` stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Cluster {
+pub(crate) struct ClusterPlan {
     pub(crate) format: u32,
     pub(crate) cluster_id: String,
     pub(crate) region: String,
     pub(crate) account_id: String,
-    pub(crate) nodes: Vec<Node>,
+    pub(crate) nodes: Vec<PlannedNode>,
 }
 
-impl Cluster {
+impl ClusterPlan {
     /// Whether the nodes, one of each role, run in the process of `hearth up`.
     pub(crate) fn is_one_process(&self) -> bool {
         self.nodes.len() == 3
@@ -76,7 +76,7 @@ pub(crate) const FORMAT: u32 = 1;
 
 /// A cluster as the command line describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct ClusterSpec {
     pub(crate) listen: SocketAddr,
     pub(crate) controllers: Option<u16>,
     pub(crate) workers: Option<u16>,
@@ -116,14 +116,14 @@ pub(crate) enum PlanError {
 /// `free_port` tries a port and returns whether it is free. For port 0 it returns whether the
 /// address is this machine's. `draw` returns a random number.
 pub(crate) fn plan(
-    wanted: &Wanted,
-    existing: Option<Cluster>,
+    wanted: &ClusterSpec,
+    existing: Option<ClusterPlan>,
     mut free_port: impl FnMut(SocketAddr) -> bool,
     mut draw: impl FnMut() -> u64,
-) -> Result<Cluster, PlanError> {
+) -> Result<ClusterPlan, PlanError> {
     let mut cluster = match existing {
         Some(cluster) => check_existing(wanted, cluster)?,
-        None => Cluster {
+        None => ClusterPlan {
             format: FORMAT,
             cluster_id: format!("{:016x}", draw()),
             region: wanted.region.clone().unwrap_or_else(|| "us-east-1".into()),
@@ -166,11 +166,11 @@ pub(crate) fn plan(
             let first_gateway = role == Role::Gateway && index == 0;
             let known = cluster.nodes.iter().find(|n| n.id == id).cloned();
             let mut node = match known {
-                Some(node) => moved(node, wanted.listen.ip(), &mut free_port),
+                Some(node) => rebind_if_moved(node, wanted.listen.ip(), &mut free_port),
                 None => {
                     let mut pick =
                         || pick_port(wanted.listen, &mut taken, &mut free_port, &mut draw);
-                    Node {
+                    PlannedNode {
                         role,
                         id,
                         addr: pick()?,
@@ -193,7 +193,11 @@ pub(crate) fn plan(
 
 /// Returns a node with its address replaced by `here` if the old address is no longer this
 /// machine's. All nodes start together, so none looks for another node at the old address.
-fn moved(mut node: Node, here: IpAddr, free_port: &mut impl FnMut(SocketAddr) -> bool) -> Node {
+fn rebind_if_moved(
+    mut node: PlannedNode,
+    here: IpAddr,
+    free_port: &mut impl FnMut(SocketAddr) -> bool,
+) -> PlannedNode {
     for addr in [&mut node.addr, &mut node.admin_addr] {
         if !free_port(SocketAddr::new(addr.ip(), 0)) {
             addr.set_ip(here);
@@ -202,7 +206,7 @@ fn moved(mut node: Node, here: IpAddr, free_port: &mut impl FnMut(SocketAddr) ->
     node
 }
 
-fn check_existing(wanted: &Wanted, cluster: Cluster) -> Result<Cluster, PlanError> {
+fn check_existing(wanted: &ClusterSpec, cluster: ClusterPlan) -> Result<ClusterPlan, PlanError> {
     if cluster.format != FORMAT {
         return Err(PlanError::Format(cluster.format));
     }
@@ -233,7 +237,7 @@ fn check_existing(wanted: &Wanted, cluster: Cluster) -> Result<Cluster, PlanErro
 fn count(
     flag: &'static str,
     wanted: Option<u16>,
-    cluster: &Cluster,
+    cluster: &ClusterPlan,
     role: Role,
 ) -> Result<u16, PlanError> {
     let has = cluster.nodes.iter().filter(|n| n.role == role).count();
@@ -267,8 +271,8 @@ fn pick_port(
 mod tests {
     use super::*;
 
-    fn wanted() -> Wanted {
-        Wanted {
+    fn wanted() -> ClusterSpec {
+        ClusterSpec {
             listen: "127.0.0.1:9100".parse().unwrap(),
             controllers: None,
             workers: None,
@@ -278,7 +282,7 @@ mod tests {
         }
     }
 
-    fn make(wanted: &Wanted, existing: Option<Cluster>) -> Result<Cluster, PlanError> {
+    fn make(wanted: &ClusterSpec, existing: Option<ClusterPlan>) -> Result<ClusterPlan, PlanError> {
         let mut n = 0;
         plan(
             wanted,
@@ -304,7 +308,7 @@ mod tests {
     #[test]
     fn every_port_is_used_once() {
         let cluster = make(
-            &Wanted {
+            &ClusterSpec {
                 controllers: Some(5),
                 workers: Some(9),
                 gateways: Some(3),
@@ -338,8 +342,8 @@ mod tests {
     }
   ]
 }"#;
-        let read: Cluster = serde_json::from_str(golden).unwrap();
-        let node = Node {
+        let read: ClusterPlan = serde_json::from_str(golden).unwrap();
+        let node = PlannedNode {
             role: Role::Controller,
             id: 1,
             addr: "127.0.0.1:15002".parse().unwrap(),
@@ -352,7 +356,7 @@ mod tests {
     #[test]
     fn a_restart_keeps_the_nodes_and_may_add_workers() {
         let first = make(
-            &Wanted {
+            &ClusterSpec {
                 controllers: Some(3),
                 ..wanted()
             },
@@ -361,7 +365,7 @@ mod tests {
         .unwrap();
         assert_eq!(make(&wanted(), Some(first.clone())).unwrap(), first);
         let more = make(
-            &Wanted {
+            &ClusterSpec {
                 workers: Some(2),
                 ..wanted()
             },
@@ -376,7 +380,7 @@ mod tests {
     #[test]
     fn port_0_finds_a_free_port_for_a_cluster_whose_own_is_taken() {
         let first = make(&wanted(), None).unwrap();
-        let any = Wanted {
+        let any = ClusterSpec {
             listen: "127.0.0.1:0".parse().unwrap(),
             ..wanted()
         };
@@ -391,7 +395,7 @@ mod tests {
 
     #[test]
     fn nodes_follow_a_machine_whose_address_has_changed() {
-        let at = |listen: &str| Wanted {
+        let at = |listen: &str| ClusterSpec {
             listen: listen.parse().unwrap(),
             controllers: Some(3),
             gateways: Some(2),
@@ -412,25 +416,25 @@ mod tests {
     }
 
     #[test]
-    fn impossible_plans_are_refused_with_the_flag_named() {
+    fn impossible_plans_are_rejected_with_the_flag_named() {
         let first = make(&wanted(), None).unwrap();
         for (wanted, text) in [
             (
-                Wanted {
+                ClusterSpec {
                     controllers: Some(2),
                     ..wanted()
                 },
                 "1, 3 or 5",
             ),
             (
-                Wanted {
+                ClusterSpec {
                     workers: Some(0),
                     ..wanted()
                 },
                 "at least one",
             ),
             (
-                Wanted {
+                ClusterSpec {
                     account_id: Some("12".into()),
                     ..wanted()
                 },
@@ -441,11 +445,11 @@ mod tests {
             assert!(error.contains(text), "{error}");
         }
         for changed in [
-            Wanted {
+            ClusterSpec {
                 controllers: Some(3),
                 ..wanted()
             },
-            Wanted {
+            ClusterSpec {
                 region: Some("eu-west-1".into()),
                 ..wanted()
             },

@@ -10,13 +10,13 @@ use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use serde::Serialize;
 
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::data_dir::write_atomic;
 use tracing::warn;
 
 use super::logs;
-use super::plan::{Cluster, Node, Role};
-use super::screen::{self, Progress};
+use super::plan::{ClusterPlan, PlannedNode, Role};
+use super::screen::{self, StartupProgress};
 use super::supervise::Pids;
 use crate::cli::UpArgs;
 use crate::credentials::Credentials;
@@ -38,7 +38,7 @@ const ASK_DEADLINE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Announcement<'a> {
     pub(crate) args: &'a UpArgs,
-    pub(crate) cluster: &'a Cluster,
+    pub(crate) cluster: &'a ClusterPlan,
     pub(crate) credentials: &'a Credentials,
     /// Whether the cluster existed before this start. If so, it continues without a node that
     /// fails.
@@ -49,15 +49,15 @@ pub(crate) struct Announcement<'a> {
 
 /// The pids of all nodes, and whether each is ready.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Seen {
+struct NodeStatuses {
     pids: Vec<u32>,
     ready: Vec<bool>,
 }
 
 /// State of the ready file after its first version.
 #[derive(Debug)]
-struct Written {
-    seen: Seen,
+struct ReadyFileState {
+    seen: NodeStatuses,
     /// Whether the last attempt to replace the file failed. Only the first failure is logged.
     is_failing: bool,
 }
@@ -76,7 +76,7 @@ struct ReadyFile<'a> {
 #[derive(Serialize)]
 struct ReadyNode<'a> {
     #[serde(flatten)]
-    node: &'a Node,
+    node: &'a PlannedNode,
     pid: u32,
     ready: bool,
 }
@@ -84,14 +84,14 @@ struct ReadyNode<'a> {
 impl Announcement<'_> {
     /// Waits until the cluster is ready, and announces this. Then it keeps the ready file up to
     /// date. It returns only with an error, and never after the announcement.
-    pub(crate) async fn when_ready(&self, pids: &Pids, seams: &Seams) -> anyhow::Result<()> {
+    pub(crate) async fn when_ready(&self, pids: &Pids, seams: &NodeEnv) -> anyhow::Result<()> {
         let seen = self.first_ready(pids, seams).await?;
         self.write_ready_file(&seen)?;
         if let Err(error) = show(std::io::stdout(), &screen::next_steps(self)) {
             // Standard output may be a file on a full disk. The cluster continues without the text.
             warn!(%error, "the cluster is ready, but standard output cannot be written");
         }
-        let mut written = Written {
+        let mut written = ReadyFileState {
             seen,
             is_failing: false,
         };
@@ -109,10 +109,10 @@ impl Announcement<'_> {
         }
     }
 
-    async fn first_ready(&self, pids: &Pids, seams: &Seams) -> anyhow::Result<Seen> {
+    async fn first_ready(&self, pids: &Pids, seams: &NodeEnv) -> anyhow::Result<NodeStatuses> {
         let begun = seams.clock.monotonic_ms();
         let mut is_warned = false;
-        let mut progress = Progress::default();
+        let mut progress = StartupProgress::default();
         loop {
             let seen = self.look(pids).await;
             let waited = Duration::from_millis(seams.clock.monotonic_ms().saturating_sub(begun));
@@ -121,29 +121,33 @@ impl Announcement<'_> {
                 screen::print(&progress.lines(self.cluster, &seen.ready));
             }
             match next {
-                Next::GiveUp => bail!("{}", self.late(&seen.ready, waited)),
-                Next::GoOn | Next::WaitOn if !is_warned => {
-                    warn!("{}", self.late(&seen.ready, waited));
+                StartupStep::GiveUp => bail!("{}", self.late_nodes_message(&seen.ready, waited)),
+                StartupStep::GoOn | StartupStep::WaitOn if !is_warned => {
+                    warn!("{}", self.late_nodes_message(&seen.ready, waited));
                     is_warned = true;
                 }
-                Next::Announce | Next::GoOn | Next::Wait | Next::WaitOn => {}
+                StartupStep::Announce
+                | StartupStep::GoOn
+                | StartupStep::Wait
+                | StartupStep::WaitOn => {}
             }
-            if matches!(next, Next::Announce | Next::GoOn) && pids.all() == seen.pids {
+            if matches!(next, StartupStep::Announce | StartupStep::GoOn) && pids.all() == seen.pids
+            {
                 return Ok(seen);
             }
             tokio::time::sleep(ASK_EVERY).await;
         }
     }
 
-    async fn look(&self, pids: &Pids) -> Seen {
+    async fn look(&self, pids: &Pids) -> NodeStatuses {
         let pids = pids.all();
         let ready = self.readiness(&pids).await;
-        Seen { pids, ready }
+        NodeStatuses { pids, ready }
     }
 
     /// Replaces the ready file if its content is out of date. A failure does not stop the cluster:
     /// the next check retries.
-    fn update(&self, written: &mut Written, seen: Seen) {
+    fn update(&self, written: &mut ReadyFileState, seen: NodeStatuses) {
         if written.seen == seen {
             return;
         }
@@ -170,7 +174,7 @@ impl Announcement<'_> {
     }
 
     /// Writes the ready file atomically, so that programs never read half of it.
-    fn write_ready_file(&self, seen: &Seen) -> anyhow::Result<()> {
+    fn write_ready_file(&self, seen: &NodeStatuses) -> anyhow::Result<()> {
         let Some(path) = &self.args.ready_file else {
             return Ok(());
         };
@@ -216,7 +220,7 @@ impl Announcement<'_> {
     }
 
     /// Returns the names of the nodes that are not ready, and the location of their log.
-    fn late(&self, ready: &[bool], waited: Duration) -> String {
+    fn late_nodes_message(&self, ready: &[bool], waited: Duration) -> String {
         let nodes = self.cluster.nodes.iter().zip(ready);
         let missing: Vec<String> = nodes
             .filter(|(_, ready)| !**ready)
@@ -234,7 +238,7 @@ impl Announcement<'_> {
 
 /// The next step of a start. It depends on the nodes that are ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Next {
+enum StartupStep {
     /// All nodes are ready.
     Announce,
     /// Enough nodes are ready, and the others are late.
@@ -247,25 +251,25 @@ enum Next {
     GiveUp,
 }
 
-fn next(cluster: &Cluster, ready: &[bool], waited: Duration, known: bool) -> Next {
+fn next(cluster: &ClusterPlan, ready: &[bool], waited: Duration, known: bool) -> StartupStep {
     if ready.iter().all(|ready| *ready) {
-        return Next::Announce;
+        return StartupStep::Announce;
     }
     let limit = if known { ALL_READY } else { FIRST_READY };
     if waited <= limit {
-        Next::Wait
+        StartupStep::Wait
     } else if !known {
-        Next::GiveUp
+        StartupStep::GiveUp
     } else if can_serve(cluster, ready) {
-        Next::GoOn
+        StartupStep::GoOn
     } else {
-        Next::WaitOn
+        StartupStep::WaitOn
     }
 }
 
 /// Whether the cluster can serve clients. For this a majority of the controllers, a worker and a
 /// gateway must be ready.
-fn can_serve(cluster: &Cluster, ready: &[bool]) -> bool {
+fn can_serve(cluster: &ClusterPlan, ready: &[bool]) -> bool {
     let count = |role| {
         let nodes = cluster.nodes.iter().zip(ready);
         nodes.filter(|(n, ready)| n.role == role && **ready).count()
@@ -275,14 +279,14 @@ fn can_serve(cluster: &Cluster, ready: &[bool]) -> bool {
 }
 
 /// Whether a node's `/readyz` returns success in time.
-async fn is_ready(node: &Node) -> bool {
+async fn is_ready(node: &PlannedNode) -> bool {
     let ask = async {
         let uri = format!("http://{}/readyz", node.admin_addr).parse().ok()?;
         let client: Client<_, Empty<hyper::body::Bytes>> =
             Client::builder(TokioExecutor::new()).build_http();
-        let answer = client.get(uri).await.ok()?;
-        let ok = answer.status().is_success();
-        let _ = answer.into_body().collect().await;
+        let response = client.get(uri).await.ok()?;
+        let ok = response.status().is_success();
+        let _ = response.into_body().collect().await;
         Some(ok)
     };
     tokio::time::timeout(ASK_DEADLINE, ask)
@@ -301,14 +305,14 @@ mod tests {
     use super::*;
     use crate::cli::{Cli, Command};
 
-    fn cluster(nodes: &[(Role, u64)]) -> Cluster {
-        let node = |&(role, id)| Node {
+    fn cluster(nodes: &[(Role, u64)]) -> ClusterPlan {
+        let node = |&(role, id)| PlannedNode {
             role,
             id,
             addr: SocketAddr::from(([127, 0, 0, 1], 1)),
             admin_addr: SocketAddr::from(([127, 0, 0, 1], 2)),
         };
-        Cluster {
+        ClusterPlan {
             format: 1,
             cluster_id: "c".to_owned(),
             region: "us-east-1".to_owned(),
@@ -335,7 +339,7 @@ mod tests {
         else {
             panic!("that is another command");
         };
-        let late = |cluster: &Cluster, is_watched, ready: &[bool]| {
+        let late = |cluster: &ClusterPlan, is_watched, ready: &[bool]| {
             let announcement = Announcement {
                 args: &args,
                 cluster,
@@ -343,7 +347,7 @@ mod tests {
                 known: true,
                 is_watched,
             };
-            announcement.late(ready, Duration::from_secs(7))
+            announcement.late_nodes_message(ready, Duration::from_secs(7))
         };
         let one = [true, false, true];
         let text = "not ready after 7 s: worker 101; see ";
@@ -380,15 +384,15 @@ mod tests {
         let no_gateway = [true, true, true, true, false, false];
         let late = FIRST_READY + Duration::from_secs(1);
         for (ready, waited, known, expected) in [
-            (all, Duration::ZERO, false, Next::Announce),
-            (all, late, true, Next::Announce),
-            (enough, FIRST_READY, false, Next::Wait),
-            (enough, late, false, Next::GiveUp),
-            (enough, ALL_READY, true, Next::Wait),
-            (enough, late, true, Next::GoOn),
-            (no_majority, late, true, Next::WaitOn),
-            (no_worker, late, true, Next::WaitOn),
-            (no_gateway, late, true, Next::WaitOn),
+            (all, Duration::ZERO, false, StartupStep::Announce),
+            (all, late, true, StartupStep::Announce),
+            (enough, FIRST_READY, false, StartupStep::Wait),
+            (enough, late, false, StartupStep::GiveUp),
+            (enough, ALL_READY, true, StartupStep::Wait),
+            (enough, late, true, StartupStep::GoOn),
+            (no_majority, late, true, StartupStep::WaitOn),
+            (no_worker, late, true, StartupStep::WaitOn),
+            (no_gateway, late, true, StartupStep::WaitOn),
         ] {
             let found = next(&cluster, &ready, waited, known);
             assert_eq!(found, expected, "{ready:?} {waited:?} {known}");
@@ -411,11 +415,11 @@ mod tests {
             known: true,
             is_watched: false,
         };
-        let seen = |ready| Seen {
+        let seen = |ready| NodeStatuses {
             pids: vec![7],
             ready: vec![ready],
         };
-        let mut written = Written {
+        let mut written = ReadyFileState {
             seen: seen(true),
             is_failing: false,
         };

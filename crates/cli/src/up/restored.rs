@@ -2,12 +2,12 @@
 //! data to the credentials of its first start, so it must not start with the wrong ones.
 
 use hearth_controller::backup;
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::config::Secret;
 use hearth_node::credentials::session_key;
 
 use super::configs;
-use super::plan::{Cluster, Role};
+use super::plan::{ClusterPlan, Role};
 use crate::cli::UpArgs;
 use crate::credentials::Credentials;
 use crate::sealed_keys;
@@ -15,9 +15,9 @@ use crate::sealed_keys;
 /// Fails if a controller has a restored backup that its keys do not decrypt.
 pub(super) async fn check_key(
     args: &UpArgs,
-    cluster: &Cluster,
+    cluster: &ClusterPlan,
     credentials: &Credentials,
-    seams: &Seams,
+    seams: &NodeEnv,
 ) -> anyhow::Result<()> {
     let derived = Secret(session_key(&credentials.secret_access_key));
     for node in cluster

@@ -6,7 +6,7 @@ use std::io::IsTerminal as _;
 
 use hearth_worker::runtimes;
 
-use super::plan::{Cluster, Role};
+use super::plan::{ClusterPlan, Role};
 use super::ready::Announcement;
 use crate::cli::{AuthMode, DEFAULT_RUNTIMES_DIR, UpArgs};
 use crate::show;
@@ -24,13 +24,13 @@ pub(super) fn print(text: &str) {
 
 /// Nodes that the terminal has shown as ready.
 #[derive(Debug, Default)]
-pub(super) struct Progress {
+pub(super) struct StartupProgress {
     shown: BTreeSet<u64>,
 }
 
-impl Progress {
+impl StartupProgress {
     /// Returns a line for each node that has become ready since the last call.
-    pub(super) fn lines(&mut self, cluster: &Cluster, ready: &[bool]) -> String {
+    pub(super) fn lines(&mut self, cluster: &ClusterPlan, ready: &[bool]) -> String {
         let nodes = cluster.nodes.iter().zip(ready);
         nodes
             .filter(|(node, ready)| **ready && self.shown.insert(node.id))
@@ -43,7 +43,7 @@ impl Progress {
 }
 
 /// Returns the nodes of a cluster in words: "1 controller, 2 workers, 2 gateways".
-pub(super) fn nodes(cluster: &Cluster) -> String {
+pub(super) fn nodes(cluster: &ClusterPlan) -> String {
     [Role::Controller, Role::Worker, Role::Gateway]
         .map(|role| match super::addresses(cluster, role).count() {
             1 => format!("1 {}", role.as_str()),
@@ -104,18 +104,18 @@ pub(super) fn next_steps(announcement: &Announcement<'_>) -> String {
 mod tests {
     use std::net::SocketAddr;
 
-    use super::super::plan::{FORMAT, Node};
+    use super::super::plan::{FORMAT, PlannedNode};
     use super::*;
 
-    fn cluster(nodes: &[(Role, u64)]) -> Cluster {
+    fn cluster(nodes: &[(Role, u64)]) -> ClusterPlan {
         let addr = SocketAddr::from(([127, 0, 0, 1], 1));
-        let node = |&(role, id)| Node {
+        let node = |&(role, id)| PlannedNode {
             role,
             id,
             addr,
             admin_addr: addr,
         };
-        Cluster {
+        ClusterPlan {
             format: FORMAT,
             cluster_id: "c".to_owned(),
             region: "us-east-1".to_owned(),
@@ -133,7 +133,7 @@ mod tests {
             (Role::Gateway, 201),
         ]);
         assert_eq!(nodes(&cluster), "1 controller, 2 workers, 1 gateway");
-        let mut progress = Progress::default();
+        let mut progress = StartupProgress::default();
         let mut lines = |ready: [bool; 4]| progress.lines(&cluster, &ready);
         assert_eq!(lines([false; 4]), "");
         let first = lines([true, false, true, false]);

@@ -3,28 +3,28 @@
 use std::pin::pin;
 
 use anyhow::Context as _;
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::config::Secret;
 use hearth_node::credentials::session_key;
 use tracing::{info, warn};
 
-use super::plan::{Node, Role};
+use super::plan::{PlannedNode, Role};
 use super::ready::Announcement;
 use super::supervise::Pids;
 use super::{configs, interrupted};
-use crate::credentials::settle_session_key;
-use crate::trust::Keeper;
+use crate::credentials::choose_session_key;
+use crate::trust::CertificateRenewer;
 use crate::{role, sealed_keys};
 
 /// The nodes of this process, each with the task that renews its certificate.
-struct Nodes {
-    controller: (hearth_controller::Controller, Option<Keeper>),
-    worker: (hearth_worker::Worker, Option<Keeper>),
-    gateway: (hearth_gateway::Gateway, Option<Keeper>),
+struct InProcessNodes {
+    controller: (hearth_controller::Controller, Option<CertificateRenewer>),
+    worker: (hearth_worker::Worker, Option<CertificateRenewer>),
+    gateway: (hearth_gateway::Gateway, Option<CertificateRenewer>),
 }
 
 /// Runs the nodes until Ctrl-C or SIGTERM. Both signals also work during the start.
-pub(crate) async fn run(announcement: &Announcement<'_>, seams: &Seams) -> anyhow::Result<()> {
+pub(crate) async fn run(announcement: &Announcement<'_>, seams: &NodeEnv) -> anyhow::Result<()> {
     let mut stopped = pin!(interrupted());
     let starting = Box::pin(start(announcement, seams));
     let Some(nodes) = role::unless_stopped(stopped.as_mut(), starting).await? else {
@@ -54,14 +54,14 @@ pub(crate) async fn run(announcement: &Announcement<'_>, seams: &Seams) -> anyho
     outcome
 }
 
-async fn start(announcement: &Announcement<'_>, seams: &Seams) -> anyhow::Result<Nodes> {
+async fn start(announcement: &Announcement<'_>, seams: &NodeEnv) -> anyhow::Result<InProcessNodes> {
     let &Announcement {
         args,
         cluster,
         credentials,
         ..
     } = announcement;
-    let node = |role: Role| -> anyhow::Result<&Node> {
+    let node = |role: Role| -> anyhow::Result<&PlannedNode> {
         cluster
             .nodes
             .iter()
@@ -71,21 +71,21 @@ async fn start(announcement: &Announcement<'_>, seams: &Seams) -> anyhow::Result
     let mut options = configs::controller(args, cluster, node(Role::Controller)?)?;
     let derived = Secret(session_key(&credentials.secret_access_key));
     sealed_keys::resolve(&mut options, &derived, seams).await?;
-    let keep_controller = role::keep_controller(&options, seams).await?;
+    let keep_controller = role::controller_cert_renewer(&options, seams).await?;
     let controller = hearth_controller::start(options, seams.clone())
         .await
         .context("starting the controller")?;
     let options = configs::worker(args, cluster, node(Role::Worker)?)?;
-    let keep_worker = role::keep_worker(&options, seams).await?;
+    let keep_worker = role::worker_cert_renewer(&options, seams).await?;
     let worker = role::start_worker(options, seams).await?;
     let mut options = configs::gateway(args, cluster, node(Role::Gateway)?, Some(credentials))?;
-    let other = settle_session_key(&mut options.iam.session_key, &derived);
+    let other = choose_session_key(&mut options.iam.session_key, &derived);
     options.iam.other_session_keys.extend(other);
-    let keep_gateway = role::keep_gateway(&options, seams).await?;
+    let keep_gateway = role::gateway_cert_renewer(&options, seams).await?;
     let gateway = role::start_gateway(options, seams.clone())
         .await
         .context("starting the gateway")?;
-    Ok(Nodes {
+    Ok(InProcessNodes {
         controller: (controller, keep_controller),
         worker: (worker, keep_worker),
         gateway: (gateway, keep_gateway),

@@ -14,7 +14,7 @@ use hearth_aws_client::EndpointOptions;
 use hearth_gateway::EMBEDDED_ACCESS_KEY_ID;
 use hearth_node::config::Secret;
 use hearth_node::telemetry::{self, TelemetryOptions};
-use hearth_node::{Seams, blocking};
+use hearth_node::{NodeEnv, blocking};
 use hearth_storage::{Options, Server, Service};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
 
-use super::plan::{Cluster, Role};
+use super::plan::{ClusterPlan, Role};
 use super::supervise::{BACKOFF_MAX, BACKOFF_MIN, STEADY_MS, end_child};
 use super::{configs, logs};
 use crate::cli::UpArgs;
@@ -49,12 +49,12 @@ type StartReport = Result<Vec<u16>, String>;
 
 /// The supervisor of the child process.
 #[derive(Debug, Default)]
-pub(super) struct Storage {
+pub(super) struct StorageSupervisor {
     stop: CancellationToken,
     tasks: TaskTracker,
 }
 
-/// What is needed to restart the child process.
+/// The settings for restarting the child process.
 #[derive(Debug)]
 struct Launcher {
     executable: PathBuf,
@@ -78,11 +78,11 @@ fn sealing_keys(args: &UpArgs, options: &hearth_gateway::Options) -> Vec<Secret>
 /// key of the servers is regenerated at each start.
 pub(super) async fn start(
     args: &mut UpArgs,
-    cluster: &Cluster,
+    cluster: &ClusterPlan,
     credentials: &Credentials,
-    seams: &Seams,
-) -> anyhow::Result<Storage> {
-    let storage = Storage::default();
+    seams: &NodeEnv,
+) -> anyhow::Result<StorageSupervisor> {
+    let storage = StorageSupervisor::default();
     let gateway = cluster.nodes.iter().find(|node| node.role == Role::Gateway);
     let gateway = gateway.context("a cluster has a gateway")?;
     let options = configs::gateway(args, cluster, gateway, Some(credentials))?;
@@ -151,7 +151,7 @@ pub(super) async fn start(
     Ok(storage)
 }
 
-impl Storage {
+impl StorageSupervisor {
     /// Stops the servers after the gateways, which forward requests to them.
     pub(super) async fn shutdown(self) {
         self.stop.cancel();
@@ -194,7 +194,7 @@ impl Launcher {
     }
 
     /// Restarts the child process whenever it exits, until `stop`.
-    async fn supervise(mut self, first: Child, stop: CancellationToken, seams: Seams) {
+    async fn supervise(mut self, first: Child, stop: CancellationToken, seams: NodeEnv) {
         let (mut launched, mut pause) = (Ok(first), BACKOFF_MIN);
         loop {
             let begun = seams.clock.monotonic_ms();
@@ -255,7 +255,7 @@ pub(crate) async fn serve() -> anyhow::Result<()> {
 }
 
 async fn start_servers(wanted: Vec<(Service, Options)>) -> anyhow::Result<Vec<Server>> {
-    let (seams, mut servers) = (Seams::system(), Vec::new());
+    let (seams, mut servers) = (NodeEnv::system(), Vec::new());
     for (service, options) in wanted {
         let name = format!("{service:?}").to_lowercase();
         let server = hearth_storage::start(service, options, &seams).await;

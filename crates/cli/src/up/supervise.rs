@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::credentials::session_key;
 use tokio::process::{Child, Command};
 use tokio_util::sync::CancellationToken;
@@ -16,7 +16,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
 
 use super::logs;
-use super::plan::{Node, Role};
+use super::plan::{PlannedNode, Role};
 use crate::credentials::{ACCESS_KEY_VAR, Credentials, DERIVED_KEY_VAR, SECRET_VAR};
 
 /// The variable with the number of threads of a node's async runtime. tokio reads it.
@@ -31,8 +31,8 @@ pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// A node as a child process.
 #[derive(Clone, Debug)]
-pub(crate) struct Supervised {
-    pub(crate) node: Node,
+pub(crate) struct SupervisedNode {
+    pub(crate) node: PlannedNode,
     pub(crate) config: PathBuf,
     pub(crate) log: PathBuf,
     /// The time that the node has to exit after SIGINT.
@@ -73,13 +73,13 @@ impl Pids {
 
 /// The child processes of one role. They are stopped together.
 #[derive(Debug)]
-struct Group {
+struct RoleGroup {
     role: Role,
     end: CancellationToken,
     tasks: TaskTracker,
 }
 
-impl Group {
+impl RoleGroup {
     fn new(role: Role) -> Self {
         Self {
             role,
@@ -104,7 +104,7 @@ pub(crate) struct Supervisor {
     ending: CancellationToken,
     /// The groups in the order in which they are stopped. Gateways finish their requests while
     /// there are workers, and workers finish theirs while there are controllers.
-    groups: [Group; 3],
+    groups: [RoleGroup; 3],
 }
 
 impl Supervisor {
@@ -113,15 +113,15 @@ impl Supervisor {
         Self {
             pids: Pids::new(count),
             ending: CancellationToken::new(),
-            groups: [Role::Gateway, Role::Worker, Role::Controller].map(Group::new),
+            groups: [Role::Gateway, Role::Worker, Role::Controller].map(RoleGroup::new),
         }
     }
 
     /// Starts every node and keeps it running.
     pub(crate) fn start(
-        nodes: Vec<Supervised>,
+        nodes: Vec<SupervisedNode>,
         credentials: &Credentials,
-        seams: &Seams,
+        seams: &NodeEnv,
     ) -> anyhow::Result<Self> {
         let executable = std::env::current_exe().context("finding the hearth executable")?;
         let supervisor = Self::new(nodes.len());
@@ -132,7 +132,7 @@ impl Supervisor {
         for (position, node) in nodes.into_iter().enumerate() {
             let group = supervisor.groups.iter().find(|g| g.role == node.node.role);
             let group = group.expect("every role has a group");
-            let keeper = Keeper {
+            let keeper = NodeRestarter {
                 executable: executable.clone(),
                 node,
                 credentials: credentials.clone(),
@@ -157,19 +157,19 @@ impl Supervisor {
     }
 }
 
-struct Keeper {
+struct NodeRestarter {
     executable: PathBuf,
-    node: Supervised,
+    node: SupervisedNode,
     credentials: Credentials,
     pids: Pids,
     position: usize,
     ending: CancellationToken,
     end: CancellationToken,
     threads: usize,
-    seams: Seams,
+    seams: NodeEnv,
 }
 
-impl Keeper {
+impl NodeRestarter {
     async fn keep(self) {
         let mut wait = BACKOFF_MIN;
         loop {
@@ -306,11 +306,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let supervisor = Supervisor::new(1);
         let addr = SocketAddr::from(([127, 0, 0, 1], 0));
-        let keeper = Keeper {
+        let keeper = NodeRestarter {
             // This program exits immediately.
             executable: "true".into(),
-            node: Supervised {
-                node: Node {
+            node: SupervisedNode {
+                node: PlannedNode {
                     role: Role::Worker,
                     id: 101,
                     addr,
@@ -329,7 +329,7 @@ mod tests {
             ending: supervisor.ending.clone(),
             end: CancellationToken::new(),
             threads: 1,
-            seams: Seams::system(),
+            seams: NodeEnv::system(),
         };
         supervisor.ending.cancel();
         let kept = tokio::time::timeout(Duration::from_secs(10), keeper.keep()).await;

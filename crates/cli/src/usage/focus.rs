@@ -4,7 +4,7 @@
 use hearth_core::Arn;
 use hearth_core::usage::decimal;
 
-use super::{Bill, Month, Row, named, type_key};
+use super::{Bill, Month, UsageRow, split_arn, type_key};
 
 /// The name of the provider, the publisher and the issuer of the bill.
 const PROVIDER: &str = "Hearth";
@@ -19,15 +19,16 @@ fn category(service: &str) -> &'static str {
 
 /// Returns a field of CSV. Texts with special characters are quoted.
 fn quoted(text: &str) -> String {
-    match text.contains([',', '"', '\n', '\r']) {
-        true => format!("\"{}\"", text.replace('"', "\"\"")),
-        false => text.to_owned(),
+    if text.contains([',', '"', '\n', '\r']) {
+        format!("\"{}\"", text.replace('"', "\"\""))
+    } else {
+        text.to_owned()
     }
 }
 
 /// Returns the columns of a row, by name. Columns that FOCUS allows to be null are empty.
-fn columns(bill: &Bill, row: &Row, month: &Month) -> Vec<(&'static str, String)> {
-    let (account, resource) = named(&row.arn);
+fn columns(bill: &Bill, row: &UsageRow, month: &Month) -> Vec<(&'static str, String)> {
+    let (account, resource) = split_arn(&row.arn);
     let region = Arn::parts(&row.arn).region;
     let parts: Vec<&str> = resource.split([':', '/']).collect();
     let (kind, name) = match parts.as_slice() {
@@ -100,7 +101,7 @@ fn columns(bill: &Bill, row: &Row, month: &Month) -> Vec<(&'static str, String)>
 
 /// Returns the bill of a month as CSV, with the names of the columns first.
 pub(super) fn csv(bill: &Bill, month: &Month) -> String {
-    let names = columns(bill, &Row::default(), month).into_iter();
+    let names = columns(bill, &UsageRow::default(), month).into_iter();
     let names: Vec<&str> = names.map(|(name, _)| name).collect();
     let mut text = names.join(",") + "\n";
     for row in &bill.rows {

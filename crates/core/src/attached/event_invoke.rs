@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{LATEST, Stamp, invalid, not_found};
+use super::{ChangeContext, LATEST, invalid, not_found};
 use crate::Arn;
 use crate::error::Result;
 use crate::function::Function;
@@ -13,14 +13,14 @@ use crate::name::Qualifier;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventInvokeConfig {
     /// The fields that are set.
-    pub members: EventInvokeMembers,
+    pub members: EventInvokeFields,
     /// The time of the last change.
     pub last_modified: UnixMs,
 }
 
 /// The fields of a request that sets an event invoke configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EventInvokeMembers {
+pub struct EventInvokeFields {
     /// The number of retries after the first attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retries: Option<u32>,
@@ -51,7 +51,7 @@ impl Destinations {
 
     /// Returns a destination that is a FIFO queue or topic. These reject messages without a group,
     /// and invocation records have none.
-    pub fn fifo(&self) -> Option<&String> {
+    pub fn fifo_destination(&self) -> Option<&String> {
         self.iter()
             .find(|arn| matches!(Arn::parts(arn).service, "sqs" | "sns") && arn.ends_with(".fifo"))
     }
@@ -79,7 +79,7 @@ fn check_destination(arn: &str) -> Option<Option<&str>> {
     }
 }
 
-impl EventInvokeMembers {
+impl EventInvokeFields {
     /// Checks for the errors that AWS rejects for every function. `name` is the function's name;
     /// `exists` returns whether a function with a given name exists.
     pub fn check(&self, name: &str, exists: impl Fn(&str) -> bool) -> Result<()> {
@@ -125,17 +125,20 @@ impl Function {
     pub(super) fn set_event_invoke(
         &mut self,
         qualifier: Option<&Qualifier>,
-        members: &EventInvokeMembers,
+        members: &EventInvokeFields,
         is_update: bool,
-        stamp: &Stamp<'_>,
+        stamp: &ChangeContext<'_>,
     ) -> Result<()> {
-        if self.check_named(qualifier, stamp.region).is_err() {
+        if self
+            .check_qualifier_exists(qualifier, stamp.region)
+            .is_err()
+        {
             return Err(not_found("The function doesn't exist."));
         }
         let key = qualifier.cloned().unwrap_or(LATEST);
         let known = self.attached.event_invoke.get(&key);
         let members = match known {
-            Some(known) if is_update => EventInvokeMembers {
+            Some(known) if is_update => EventInvokeFields {
                 retries: members.retries.or(known.members.retries),
                 max_age_s: members.max_age_s.or(known.members.max_age_s),
                 destinations: members
@@ -143,7 +146,7 @@ impl Function {
                     .clone()
                     .or_else(|| known.members.destinations.clone()),
             },
-            None if is_update => return Err(self.no_event_invoke(&key, stamp.region)),
+            None if is_update => return Err(self.event_invoke_not_found(&key, stamp.region)),
             Some(_) | None => members.clone(),
         };
         let config = EventInvokeConfig {
@@ -162,12 +165,16 @@ impl Function {
         let key = qualifier.cloned().unwrap_or(LATEST);
         match self.attached.event_invoke.remove(&key) {
             Some(_) => Ok(()),
-            None => Err(self.no_event_invoke(&key, region)),
+            None => Err(self.event_invoke_not_found(&key, region)),
         }
     }
 
     /// Returns AWS's 404 for a missing configuration.
-    pub fn no_event_invoke(&self, qualifier: &Qualifier, region: &str) -> crate::error::Error {
+    pub fn event_invoke_not_found(
+        &self,
+        qualifier: &Qualifier,
+        region: &str,
+    ) -> crate::error::Error {
         let arn = self.arn_named(Some(qualifier), region);
         not_found(format!(
             "The function {arn} doesn't have an EventInvokeConfig"

@@ -16,8 +16,8 @@ use crate::ids::{UnixMs, Version};
 use crate::name::{Qualifier, function_arn};
 use crate::policy::{Policy, Statement};
 
-pub use event_invoke::{Destinations, EventInvokeConfig, EventInvokeMembers};
-pub use urls::{Cors, InvokeMode, NO_FUNCTION, NO_URL, UrlAuth, UrlConfig, UrlMembers};
+pub use event_invoke::{Destinations, EventInvokeConfig, EventInvokeFields};
+pub use urls::{Cors, InvokeMode, NO_FUNCTION, NO_URL, UrlAuth, UrlConfig, UrlFields};
 
 /// The qualifier for a request without one: AWS means `$LATEST`, and the settings are stored under
 /// it.
@@ -25,7 +25,7 @@ pub const LATEST: Qualifier = Qualifier::Version(Version::Latest);
 
 /// All settings of one function besides its code and configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Attached {
+pub struct FunctionSettings {
     /// The resource policies, which let others use the function.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub policies: BTreeMap<Qualifier, Policy>,
@@ -64,7 +64,7 @@ pub struct RuntimeManagement {
 /// A change of a function's settings. It is stored in the log in this form: variants and fields
 /// keep their meaning, and are only ever added.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AttachedChange {
+pub enum FunctionSettingsChange {
     /// Adds a statement to a policy.
     Permit {
         /// The version or alias that has the policy.
@@ -97,7 +97,7 @@ pub enum AttachedChange {
         /// The version or alias of the configuration.
         qualifier: Option<Qualifier>,
         /// The request's fields.
-        members: EventInvokeMembers,
+        members: EventInvokeFields,
         /// Whether fields that the request omits are left unchanged.
         is_update: bool,
     },
@@ -111,14 +111,14 @@ pub enum AttachedChange {
         /// The alias of the URL, or `None` for the function.
         qualifier: Option<Qualifier>,
         /// The request's fields.
-        members: UrlMembers,
+        members: UrlFields,
     },
     /// Updates the URL fields that the request sets.
     UpdateUrl {
         /// The alias of the URL, or `None` for the function.
         qualifier: Option<Qualifier>,
         /// The request's fields.
-        members: UrlMembers,
+        members: UrlFields,
     },
     /// Removes a URL.
     DeleteUrl {
@@ -146,7 +146,7 @@ pub enum AttachedChange {
 
 /// The data that every change needs.
 #[derive(Clone, Copy, Debug)]
-pub struct Stamp<'a> {
+pub struct ChangeContext<'a> {
     /// The region in ARNs.
     pub region: &'a str,
     /// The next revision of the changed resource.
@@ -155,14 +155,14 @@ pub struct Stamp<'a> {
     pub at: UnixMs,
 }
 
-impl Attached {
+impl FunctionSettings {
     /// Whether the function has no such settings.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
     /// Removes the settings of a version or alias that was deleted.
-    pub fn forget(&mut self, qualifier: &Qualifier) {
+    pub fn remove_qualifier(&mut self, qualifier: &Qualifier) {
         self.policies.remove(qualifier);
         self.event_invoke.remove(qualifier);
         self.urls.remove(qualifier);
@@ -184,19 +184,23 @@ impl Attached {
 
 impl Function {
     /// Applies a change.
-    pub fn attach(&mut self, change: &AttachedChange, stamp: &Stamp<'_>) -> Result<()> {
+    pub fn attach(
+        &mut self,
+        change: &FunctionSettingsChange,
+        stamp: &ChangeContext<'_>,
+    ) -> Result<()> {
         match change {
-            AttachedChange::Permit {
+            FunctionSettingsChange::Permit {
                 qualifier,
                 statement,
                 revision_id,
             } => self.permit(qualifier.as_ref(), statement, revision_id.as_deref(), stamp),
-            AttachedChange::Revoke {
+            FunctionSettingsChange::Revoke {
                 qualifier,
                 sid,
                 revision_id,
             } => self.revoke(qualifier.as_ref(), sid, revision_id.as_deref(), stamp),
-            AttachedChange::SetPolicy {
+            FunctionSettingsChange::SetPolicy {
                 qualifier,
                 policy,
                 revision_id,
@@ -204,36 +208,36 @@ impl Function {
                 let policy = policy.as_deref();
                 self.set_policy(qualifier.as_ref(), policy, revision_id.as_deref(), stamp)
             }
-            AttachedChange::SetEventInvoke {
+            FunctionSettingsChange::SetEventInvoke {
                 qualifier,
                 members,
                 is_update,
             } => self.set_event_invoke(qualifier.as_ref(), members, *is_update, stamp),
-            AttachedChange::DeleteEventInvoke { qualifier } => {
+            FunctionSettingsChange::DeleteEventInvoke { qualifier } => {
                 self.delete_event_invoke(qualifier.as_ref(), stamp.region)
             }
-            AttachedChange::CreateUrl { qualifier, members } => {
+            FunctionSettingsChange::CreateUrl { qualifier, members } => {
                 self.create_url(qualifier.as_ref(), members, stamp)
             }
-            AttachedChange::UpdateUrl { qualifier, members } => {
+            FunctionSettingsChange::UpdateUrl { qualifier, members } => {
                 self.update_url(qualifier.as_ref(), members, stamp)
             }
-            AttachedChange::DeleteUrl { qualifier } => self.delete_url(qualifier.as_ref()),
-            AttachedChange::SetRecursion { allow } => {
+            FunctionSettingsChange::DeleteUrl { qualifier } => self.delete_url(qualifier.as_ref()),
+            FunctionSettingsChange::SetRecursion { allow } => {
                 self.attached.allows_recursion = *allow;
                 Ok(())
             }
-            AttachedChange::SetRuntimeManagement {
+            FunctionSettingsChange::SetRuntimeManagement {
                 qualifier,
                 management,
             } => {
-                self.check_named(qualifier.as_ref(), stamp.region)?;
+                self.check_qualifier_exists(qualifier.as_ref(), stamp.region)?;
                 let qualifier = qualifier.clone().unwrap_or(LATEST);
                 let managed = &mut self.attached.runtime_management;
                 managed.insert(qualifier, management.clone());
                 Ok(())
             }
-            AttachedChange::SetCodeSigning { arn } => {
+            FunctionSettingsChange::SetCodeSigning { arn } => {
                 self.attached.code_signing.clone_from(arn);
                 Ok(())
             }
@@ -250,7 +254,11 @@ impl Function {
     }
 
     /// Checks that a version or alias exists. If not, the error is AWS's 404.
-    pub fn check_named(&self, qualifier: Option<&Qualifier>, region: &str) -> Result<()> {
+    pub fn check_qualifier_exists(
+        &self,
+        qualifier: Option<&Qualifier>,
+        region: &str,
+    ) -> Result<()> {
         let exists = match qualifier {
             None => true,
             Some(Qualifier::Version(version)) => self.version(*version).is_some(),

@@ -1,7 +1,7 @@
 //! Resource policies of a function, its versions and aliases. A policy shares the revision of its
 //! version or alias.
 
-use super::{LATEST, Stamp, not_found};
+use super::{ChangeContext, LATEST, not_found};
 use crate::error::{Error, ErrorCode, Result};
 use crate::function::Function;
 use crate::ids::Version;
@@ -55,9 +55,9 @@ impl Function {
         qualifier: Option<&Qualifier>,
         statement: &Statement,
         expected: Option<&str>,
-        stamp: &Stamp<'_>,
+        stamp: &ChangeContext<'_>,
     ) -> Result<()> {
-        self.check_named(qualifier, stamp.region)?;
+        self.check_qualifier_exists(qualifier, stamp.region)?;
         self.check_revision(qualifier, expected)?;
         let sid = statement.sid.as_deref().unwrap_or_default();
         let policy = match self.policy(qualifier) {
@@ -74,7 +74,7 @@ impl Function {
                 policy.statement.push(statement.clone());
                 policy
             }
-            None => Policy::of(statement.clone()),
+            None => Policy::from_statement(statement.clone()),
         };
         policy.check_size()?;
         let key = qualifier.cloned().unwrap_or(LATEST);
@@ -88,9 +88,9 @@ impl Function {
         qualifier: Option<&Qualifier>,
         sid: &str,
         expected: Option<&str>,
-        stamp: &Stamp<'_>,
+        stamp: &ChangeContext<'_>,
     ) -> Result<()> {
-        self.check_named(qualifier, stamp.region)?;
+        self.check_qualifier_exists(qualifier, stamp.region)?;
         let policy = self.policy(qualifier).ok_or_else(none)?;
         if !policy.has(sid) {
             return Err(not_found(format!(
@@ -114,9 +114,9 @@ impl Function {
         qualifier: Option<&Qualifier>,
         policy: Option<&Policy>,
         expected: Option<&str>,
-        stamp: &Stamp<'_>,
+        stamp: &ChangeContext<'_>,
     ) -> Result<()> {
-        self.check_named(qualifier, stamp.region)?;
+        self.check_qualifier_exists(qualifier, stamp.region)?;
         self.check_revision(qualifier, expected)?;
         let key = qualifier.cloned().unwrap_or(LATEST);
         let policies = &mut self.attached.policies;

@@ -51,7 +51,7 @@ fn function() -> Function {
         last_version: 1,
         aliases: BTreeMap::from([("live".into(), alias)]),
         provisioned: BTreeMap::new(),
-        attached: Attached::default(),
+        attached: FunctionSettings::default(),
         changed: 0,
     }
 }
@@ -60,8 +60,8 @@ fn q(text: &str) -> Option<Qualifier> {
     (!text.is_empty()).then(|| text.parse().unwrap())
 }
 
-fn attach(function: &mut Function, change: &AttachedChange) -> Result<()> {
-    let stamp = Stamp {
+fn attach(function: &mut Function, change: &FunctionSettingsChange) -> Result<()> {
+    let stamp = ChangeContext {
         region: "us-east-1",
         revision_id: "0a-1b",
         at: UnixMs(7),
@@ -69,26 +69,26 @@ fn attach(function: &mut Function, change: &AttachedChange) -> Result<()> {
     function.attach(change, &stamp)
 }
 
-fn text(function: &mut Function, change: &AttachedChange) -> String {
+fn text(function: &mut Function, change: &FunctionSettingsChange) -> String {
     attach(function, change).unwrap_err().message
 }
 
-fn permit(qualifier: &str, sid: &str, revision_id: Option<&str>) -> AttachedChange {
+fn permit(qualifier: &str, sid: &str, revision_id: Option<&str>) -> FunctionSettingsChange {
     let permission = Permission {
         statement_id: sid.into(),
         action: "lambda:InvokeFunction".into(),
         principal: "*".into(),
         ..Permission::default()
     };
-    AttachedChange::Permit {
+    FunctionSettingsChange::Permit {
         qualifier: q(qualifier),
         statement: Box::new(permission.statement(ARN.into()).unwrap()),
         revision_id: revision_id.map(str::to_owned),
     }
 }
 
-fn revoke(qualifier: &str, sid: &str, revision_id: Option<&str>) -> AttachedChange {
-    AttachedChange::Revoke {
+fn revoke(qualifier: &str, sid: &str, revision_id: Option<&str>) -> FunctionSettingsChange {
+    FunctionSettingsChange::Revoke {
         qualifier: q(qualifier),
         sid: sid.into(),
         revision_id: revision_id.map(str::to_owned),
@@ -146,10 +146,10 @@ fn errors_name_the_missing_alias_or_version() {
 fn a_policy_stays_below_its_limit() {
     let mut f = function();
     let sids = (0..200).map(|n| format!("{n:0>90}"));
-    let refused = sids
+    let rejected = sids
         .map(|sid| attach(&mut f, &permit("", &sid, None)))
         .find_map(Result::err);
-    assert_eq!(refused.unwrap().code, ErrorCode::PolicyTooLong);
+    assert_eq!(rejected.unwrap().code, ErrorCode::PolicyTooLong);
     assert!(f.policy(None).unwrap().text().len() <= crate::limits::POLICY_MAX_BYTES);
 }
 
@@ -160,7 +160,7 @@ fn whole_policies_replace_and_are_taken_away() {
     let text_of = format!(
         r#"{{"Version":"2012-10-17","Statement":[{{"Effect":"Allow","Principal":"*","Action":"lambda:*","Resource":"{ARN}"}}]}}"#
     );
-    let set = |policy: Option<Policy>| AttachedChange::SetPolicy {
+    let set = |policy: Option<Policy>| FunctionSettingsChange::SetPolicy {
         qualifier: None,
         policy: policy.map(Box::new),
         revision_id: None,
@@ -175,18 +175,18 @@ fn whole_policies_replace_and_are_taken_away() {
     );
 }
 
-fn events(qualifier: &str, members: EventInvokeMembers, is_update: bool) -> AttachedChange {
-    AttachedChange::SetEventInvoke {
+fn events(qualifier: &str, members: EventInvokeFields, is_update: bool) -> FunctionSettingsChange {
+    FunctionSettingsChange::SetEventInvoke {
         qualifier: q(qualifier),
         members,
         is_update,
     }
 }
 
-fn retries(n: u32) -> EventInvokeMembers {
-    EventInvokeMembers {
+fn retries(n: u32) -> EventInvokeFields {
+    EventInvokeFields {
         retries: Some(n),
-        ..EventInvokeMembers::default()
+        ..EventInvokeFields::default()
     }
 }
 
@@ -196,9 +196,9 @@ fn put_replaces_all_members_and_update_only_the_sent_ones() {
     let missing = format!("The function {ARN}:$LATEST doesn't have an EventInvokeConfig");
     assert_eq!(text(&mut f, &events("", retries(1), true)), missing);
     attach(&mut f, &events("", retries(1), false)).unwrap();
-    let age = EventInvokeMembers {
+    let age = EventInvokeFields {
         max_age_s: Some(60),
-        ..EventInvokeMembers::default()
+        ..EventInvokeFields::default()
     };
     attach(&mut f, &events("", age.clone(), true)).unwrap();
     let both = &f.attached.event_invoke[&LATEST].members;
@@ -210,10 +210,10 @@ fn put_replaces_all_members_and_update_only_the_sent_ones() {
         "The function doesn't exist."
     );
     attach(&mut f, &events("live", retries(0), false)).unwrap();
-    let delete = AttachedChange::DeleteEventInvoke { qualifier: None };
+    let delete = FunctionSettingsChange::DeleteEventInvoke { qualifier: None };
     attach(&mut f, &delete).unwrap();
     assert_eq!(text(&mut f, &delete), missing);
-    f.attached.forget(&q("live").unwrap());
+    f.attached.remove_qualifier(&q("live").unwrap());
     assert!(f.attached.is_empty());
 }
 
@@ -222,39 +222,39 @@ fn destinations_are_of_some_kinds_and_never_the_function_itself() {
     let queue = "arn:aws:sqs:us-east-1:123456789012:q";
     let bucket = "arn:aws:s3:::b";
     let table = "arn:aws:dynamodb:us-east-1:123456789012:table/t";
-    let refused = |on_success: Option<&str>, on_failure: Option<&str>| {
-        let members = EventInvokeMembers {
+    let rejected = |on_success: Option<&str>, on_failure: Option<&str>| {
+        let members = EventInvokeFields {
             destinations: Some(Destinations {
                 on_success: on_success.map(str::to_owned),
                 on_failure: on_failure.map(str::to_owned),
             }),
-            ..EventInvokeMembers::default()
+            ..EventInvokeFields::default()
         };
         members
             .check("f", |name| ["f", "g"].contains(&name))
             .err()
             .map(|e| e.message)
     };
-    assert_eq!(refused(Some(queue), Some(bucket)), None);
+    assert_eq!(rejected(Some(queue), Some(bucket)), None);
     let other = "arn:aws:lambda:us-east-1:123456789012:function:g";
-    assert_eq!(refused(Some(other), None), None);
+    assert_eq!(rejected(Some(other), None), None);
     assert_eq!(
-        refused(None, Some(ARN)).unwrap(),
+        rejected(None, Some(ARN)).unwrap(),
         "You can't specify the function as a destination for itself."
     );
     let missing = "arn:aws:lambda:us-east-1:123456789012:function:h";
     assert_eq!(
-        refused(None, Some(missing)).unwrap(),
+        rejected(None, Some(missing)).unwrap(),
         format!("The destination ARN {missing} is invalid.")
     );
     assert_eq!(
-        refused(Some(queue), Some(table)).unwrap(),
+        rejected(Some(queue), Some(table)).unwrap(),
         format!(
             "The provided destination config DestinationConfig(onSuccess=OnSuccess(destination={queue}), onFailure=OnFailure(destination={table})) is invalid."
         )
     );
     assert!(
-        refused(Some(bucket), None)
+        rejected(Some(bucket), None)
             .unwrap()
             .contains("onFailure=null")
     );
@@ -263,11 +263,11 @@ fn destinations_are_of_some_kinds_and_never_the_function_itself() {
 #[test]
 fn an_alias_and_the_function_have_a_url_each() {
     let mut f = function();
-    let members = |auth| UrlMembers {
+    let members = |auth| UrlFields {
         auth: Some(auth),
-        ..UrlMembers::default()
+        ..UrlFields::default()
     };
-    let create = |qualifier: &str| AttachedChange::CreateUrl {
+    let create = |qualifier: &str| FunctionSettingsChange::CreateUrl {
         qualifier: q(qualifier),
         members: members(UrlAuth::None),
     };
@@ -281,16 +281,16 @@ fn an_alias_and_the_function_have_a_url_each() {
             "Failed to create function url config for [functionArn = {ARN}:live]. Error message:  FunctionUrlConfig exists for this Lambda function"
         )
     );
-    let update = |qualifier: &str, members| AttachedChange::UpdateUrl {
+    let update = |qualifier: &str, members| FunctionSettingsChange::UpdateUrl {
         qualifier: q(qualifier),
         members,
     };
-    let cors = UrlMembers {
+    let cors = UrlFields {
         cors: Some(Cors {
             credentials: Some(true),
             ..Cors::default()
         }),
-        ..UrlMembers::default()
+        ..UrlFields::default()
     };
     attach(&mut f, &update("", cors)).unwrap();
     let url = &f.attached.urls[&LATEST];
@@ -298,12 +298,12 @@ fn an_alias_and_the_function_have_a_url_each() {
     attach(&mut f, &update("", members(UrlAuth::AwsIam))).unwrap();
     let url = &f.attached.urls[&LATEST];
     assert_eq!((url.auth, url.cors.is_some()), (UrlAuth::AwsIam, true));
-    let delete = AttachedChange::DeleteUrl { qualifier: None };
+    let delete = FunctionSettingsChange::DeleteUrl { qualifier: None };
     attach(&mut f, &delete).unwrap();
     assert_eq!(text(&mut f, &delete), NO_URL);
-    assert_eq!(text(&mut f, &update("", UrlMembers::default())), NO_URL);
+    assert_eq!(text(&mut f, &update("", UrlFields::default())), NO_URL);
     assert_eq!(
-        text(&mut f, &update("next", UrlMembers::default())),
+        text(&mut f, &update("next", UrlFields::default())),
         NO_FUNCTION
     );
 }
@@ -311,7 +311,7 @@ fn an_alias_and_the_function_have_a_url_each() {
 #[test]
 fn runtimes_are_managed_by_version() {
     let mut f = function();
-    let set = |qualifier: &str| AttachedChange::SetRuntimeManagement {
+    let set = |qualifier: &str| FunctionSettingsChange::SetRuntimeManagement {
         qualifier: q(qualifier),
         management: RuntimeManagement {
             update_on: "FunctionUpdate".into(),

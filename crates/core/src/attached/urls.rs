@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{LATEST, Stamp, not_found};
+use super::{ChangeContext, LATEST, not_found};
 use crate::error::{Error, ErrorCode, Result};
 use crate::function::Function;
 use crate::ids::UnixMs;
@@ -71,7 +71,7 @@ pub struct UrlConfig {
 
 /// The fields of a request that creates or updates a URL.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct UrlMembers {
+pub struct UrlFields {
     /// See [`UrlConfig::auth`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth: Option<UrlAuth>,
@@ -122,8 +122,8 @@ impl Function {
     pub(super) fn create_url(
         &mut self,
         qualifier: Option<&Qualifier>,
-        members: &UrlMembers,
-        stamp: &Stamp<'_>,
+        members: &UrlFields,
+        stamp: &ChangeContext<'_>,
     ) -> Result<()> {
         let key = qualifier.cloned().unwrap_or(LATEST);
         if self.attached.urls.contains_key(&key) {
@@ -152,8 +152,8 @@ impl Function {
     pub(super) fn update_url(
         &mut self,
         qualifier: Option<&Qualifier>,
-        members: &UrlMembers,
-        stamp: &Stamp<'_>,
+        members: &UrlFields,
+        stamp: &ChangeContext<'_>,
     ) -> Result<()> {
         self.check_url_target(qualifier)?;
         let key = qualifier.unwrap_or(&LATEST);

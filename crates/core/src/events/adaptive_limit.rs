@@ -13,8 +13,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::FunctionKey;
-use super::rest::Rest;
-use super::retry::AttemptEnd;
+use super::rest::DispatchPause;
+use super::retry::AttemptOutcome;
 use crate::ids::MonotonicMs;
 
 /// Rounds of successes at the limit before it is raised for the first time after a throttle.
@@ -32,7 +32,7 @@ const KEPT_MS: u64 = 600_000;
 
 /// How much of a dispatcher's capacity is free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Space {
+pub enum FreeCapacity {
     /// Less than an eighth is free, or nothing.
     Last,
     /// Less than half is free: other functions need it.
@@ -41,9 +41,9 @@ pub enum Space {
     Ample,
 }
 
-impl Space {
+impl FreeCapacity {
     /// Classifies an amount of free capacity.
-    pub fn of(free: usize, total: usize) -> Self {
+    pub fn from_free(free: usize, total: usize) -> Self {
         if free == 0 || free < total / 8 {
             Self::Last
         } else if free < total / 2 {
@@ -57,26 +57,26 @@ impl Space {
 /// The limits of all functions with events at this dispatcher.
 #[derive(Clone, Debug, Default)]
 pub struct AdaptiveLimits {
-    flows: BTreeMap<FunctionKey, Flow>,
+    flows: BTreeMap<FunctionKey, FunctionFlow>,
     /// A function's initial limit. `None`: it starts unlimited.
     first: Option<u32>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Flow {
+struct FunctionFlow {
     /// Leased events that wait until they may run.
     waiting: u32,
     running: u32,
     /// Completed events whose record is still being sent.
     ending: u32,
-    limit: Option<Limit>,
-    rest: Rest,
+    limit: Option<AdaptiveLimit>,
+    rest: DispatchPause,
     /// Time of the function's newest event here.
     seen: MonotonicMs,
 }
 
 #[derive(Clone, Debug)]
-struct Limit {
+struct AdaptiveLimit {
     most: u32,
     /// Successes while the limit held back further events.
     successes: u32,
@@ -87,7 +87,7 @@ struct Limit {
     probe_after_ms: u64,
 }
 
-impl Limit {
+impl AdaptiveLimit {
     fn new(most: u32, now: MonotonicMs) -> Self {
         Self {
             most,
@@ -110,7 +110,7 @@ impl Limit {
     }
 }
 
-impl Flow {
+impl FunctionFlow {
     /// Returns the number of events that use capacity.
     fn held(&self) -> u32 {
         let begun = self.running.saturating_add(self.ending);
@@ -129,25 +129,25 @@ impl Flow {
 
     /// Records that an event completed. `before` is the number that were running, including this
     /// one.
-    fn on_end(&mut self, end: AttemptEnd, before: u32, now: MonotonicMs) {
+    fn on_end(&mut self, end: AttemptOutcome, before: u32, now: MonotonicMs) {
         match end {
-            AttemptEnd::Throttled | AttemptEnd::SystemError => {
+            AttemptOutcome::Throttled | AttemptOutcome::SystemError => {
                 self.on_retryable_failure(now);
                 if self.running == 0 {
                     self.rest.begin(now);
                 }
             }
             // If no events are waiting, a success says nothing about the limit.
-            AttemptEnd::Succeeded | AttemptEnd::FunctionError => {
+            AttemptOutcome::Succeeded | AttemptOutcome::FunctionError => {
                 self.rest.shorten();
-                let is_bound = |limit: &Limit| before >= limit.most || self.waiting > 0;
+                let is_bound = |limit: &AdaptiveLimit| before >= limit.most || self.waiting > 0;
                 if self.limit.as_ref().is_some_and(is_bound) {
                     self.on_run(now);
                 }
             }
-            AttemptEnd::ZeroConcurrency
-            | AttemptEnd::RecursiveLoop
-            | AttemptEnd::FunctionDeleted => {}
+            AttemptOutcome::ZeroConcurrency
+            | AttemptOutcome::RecursiveLoop
+            | AttemptOutcome::FunctionDeleted => {}
         }
     }
 
@@ -163,7 +163,7 @@ impl Flow {
             Some(limit) if !is_new => limit.probe_after_ms,
             _ => after_ms,
         };
-        self.limit = Some(Limit {
+        self.limit = Some(AdaptiveLimit {
             most: known.map_or(runs, |limit| limit.most.min(runs)),
             successes: 0,
             step: 1,
@@ -200,9 +200,9 @@ impl AdaptiveLimits {
     /// Records a leased event.
     pub fn arrive(&mut self, function: &FunctionKey, now: MonotonicMs) {
         let flow = self.flows.entry(function.clone());
-        let flow = flow.or_insert_with(|| Flow {
-            limit: self.first.map(|most| Limit::new(most, now)),
-            ..Flow::default()
+        let flow = flow.or_insert_with(|| FunctionFlow {
+            limit: self.first.map(|most| AdaptiveLimit::new(most, now)),
+            ..FunctionFlow::default()
         });
         flow.waiting += 1;
         flow.seen = now;
@@ -233,7 +233,7 @@ impl AdaptiveLimits {
     pub fn end(
         &mut self,
         function: &FunctionKey,
-        end: Option<AttemptEnd>,
+        end: Option<AttemptOutcome>,
         now: MonotonicMs,
     ) -> u32 {
         let Some(flow) = self.flows.get_mut(function) else {
@@ -263,7 +263,7 @@ impl AdaptiveLimits {
     }
 
     /// Drops functions that have no events here: immediately if they have no limit, otherwise after
-    /// some minutes. Also ends expired pauses. Call it before [`Self::full`].
+    /// some minutes. Also ends expired pauses. Call it before [`Self::saturated_functions`].
     pub fn sweep(&mut self, now: MonotonicMs) {
         self.flows.retain(|_, flow| {
             flow.rest.end(now);
@@ -277,12 +277,12 @@ impl AdaptiveLimits {
     /// are all limited functions with waiting events. The last free capacity is withheld from a
     /// function that holds most of the used capacity, even if it has no limit: its events may take
     /// minutes, and so may sending their records.
-    pub fn full(&self, space: Space, most: usize) -> BTreeSet<FunctionKey> {
-        let is_scarce = space < Space::Ample;
-        let taken = self.flows.values().map(Flow::held);
+    pub fn saturated_functions(&self, space: FreeCapacity, most: usize) -> BTreeSet<FunctionKey> {
+        let is_scarce = space < FreeCapacity::Ample;
+        let taken = self.flows.values().map(FunctionFlow::held);
         let half = taken.fold(0, u32::saturating_add) / 2;
-        let is_full = |flow: &Flow| {
-            let has_most = space == Space::Last && flow.held() > half;
+        let is_full = |flow: &FunctionFlow| {
+            let has_most = space == FreeCapacity::Last && flow.held() > half;
             let Some(limit) = &flow.limit else {
                 return has_most;
             };
@@ -338,10 +338,10 @@ mod tests {
             }
             let over = begun.saturating_sub(capacity);
             for _ in 0..over {
-                limits.end(function, Some(AttemptEnd::Throttled), NOW);
+                limits.end(function, Some(AttemptOutcome::Throttled), NOW);
             }
             for _ in over..begun {
-                limits.end(function, Some(AttemptEnd::Succeeded), NOW);
+                limits.end(function, Some(AttemptOutcome::Succeeded), NOW);
             }
             for _ in 0..begun {
                 limits.arrive(function, NOW);
@@ -387,7 +387,7 @@ mod tests {
         let (mut limits, f) = (AdaptiveLimits::default(), key("f"));
         (0..90).for_each(|_| limits.arrive(&f, NOW));
         assert!(limits.begin(&f, NOW));
-        limits.end(&f, Some(AttemptEnd::SystemError), NOW);
+        limits.end(&f, Some(AttemptOutcome::SystemError), NOW);
         // No event completes, and nothing indicates that a higher limit is too high.
         let running = |at_ms: u64, limits: &mut AdaptiveLimits| {
             let mut begun = 0_u32;
@@ -407,13 +407,13 @@ mod tests {
         let (mut limits, f) = (AdaptiveLimits::default(), key("f"));
         (0..90).for_each(|_| limits.arrive(&f, NOW));
         assert!(limits.begin(&f, NOW) && limits.begin(&f, NOW));
-        limits.end(&f, Some(AttemptEnd::Throttled), NOW);
+        limits.end(&f, Some(AttemptOutcome::Throttled), NOW);
         let mut tries = Vec::new();
         for second in 0..100 {
             let now = MonotonicMs(second * 1_000);
             while limits.begin(&f, now) {
                 tries.push(second);
-                limits.end(&f, Some(AttemptEnd::Throttled), now);
+                limits.end(&f, Some(AttemptOutcome::Throttled), now);
             }
         }
         assert_eq!(tries, [1, 3, 7, 15, 31, 61, 91]);
@@ -426,24 +426,38 @@ mod tests {
             limits.arrive(&f, NOW);
             limits.arrive(&g, NOW);
         }
-        let known = limits.full(Space::Last, 9);
+        let known = limits.saturated_functions(FreeCapacity::Last, 9);
         assert!(known.is_empty(), "nobody knows a limit yet");
         assert!(limits.begin(&f, NOW) && limits.begin(&f, NOW));
-        limits.end(&f, Some(AttemptEnd::Throttled), NOW);
+        limits.end(&f, Some(AttemptOutcome::Throttled), NOW);
         assert!(!limits.begin(&f, NOW), "one runs, and one may");
         assert!(limits.begin(&g, NOW), "others have limits of their own");
-        assert_eq!(limits.full(Space::Ample, 9), BTreeSet::from([f.clone()]));
-        assert!(limits.full(Space::Ample, 0).is_empty());
+        assert_eq!(
+            limits.saturated_functions(FreeCapacity::Ample, 9),
+            BTreeSet::from([f.clone()])
+        );
+        assert!(
+            limits
+                .saturated_functions(FreeCapacity::Ample, 0)
+                .is_empty()
+        );
         // The event that ran makes room for one more.
-        assert_eq!(limits.end(&f, Some(AttemptEnd::Succeeded), NOW), 1);
+        assert_eq!(limits.end(&f, Some(AttemptOutcome::Succeeded), NOW), 1);
         assert!(limits.begin(&f, NOW));
         assert!(limits.is_limited());
         for _ in 0..18 {
             limits.leave(&f);
         }
-        assert!(limits.full(Space::Ample, 9).is_empty());
+        assert!(
+            limits
+                .saturated_functions(FreeCapacity::Ample, 9)
+                .is_empty()
+        );
         // The function is at its limit. If capacity is scarce, other functions come first.
-        assert_eq!(limits.full(Space::Scarce, 9), BTreeSet::from([f.clone()]));
+        assert_eq!(
+            limits.saturated_functions(FreeCapacity::Scarce, 9),
+            BTreeSet::from([f.clone()])
+        );
     }
 
     #[test]
@@ -454,10 +468,21 @@ mod tests {
             assert!(limits.begin(&f, NOW));
         }
         limits.arrive(&g, NOW);
-        assert!(limits.full(Space::Scarce, 9).is_empty(), "there is room");
-        assert_eq!(limits.full(Space::Last, 9), BTreeSet::from([f.clone()]));
+        assert!(
+            limits
+                .saturated_functions(FreeCapacity::Scarce, 9)
+                .is_empty(),
+            "there is room"
+        );
+        assert_eq!(
+            limits.saturated_functions(FreeCapacity::Last, 9),
+            BTreeSet::from([f.clone()])
+        );
         (0..9).for_each(|_| limits.arrive(&g, NOW));
-        assert!(limits.full(Space::Last, 9).is_empty(), "each has its half");
+        assert!(
+            limits.saturated_functions(FreeCapacity::Last, 9).is_empty(),
+            "each has its half"
+        );
     }
 
     /// A queue that does not respond, for example, delays the dispatcher.
@@ -470,12 +495,19 @@ mod tests {
         }
         for _ in 0..2 {
             limits.begin_notifying(&f);
-            limits.end(&f, Some(AttemptEnd::Succeeded), NOW);
+            limits.end(&f, Some(AttemptOutcome::Succeeded), NOW);
         }
         limits.sweep(NOW);
-        assert_eq!(limits.full(Space::Last, 9), BTreeSet::from([f.clone()]));
+        assert_eq!(
+            limits.saturated_functions(FreeCapacity::Last, 9),
+            BTreeSet::from([f.clone()])
+        );
         (0..2).for_each(|_| limits.end_notifying(&f));
-        assert!(!limits.full(Space::Last, 9).contains(&f));
+        assert!(
+            !limits
+                .saturated_functions(FreeCapacity::Last, 9)
+                .contains(&f)
+        );
         limits.sweep(NOW);
         assert_eq!(limits.flows.len(), 1);
     }
@@ -483,8 +515,12 @@ mod tests {
     #[test]
     fn room_is_scarce_below_half_and_the_last_below_an_eighth() {
         let table = [(11, 99), (12, 99), (48, 99), (49, 99), (1, 1), (0, 1)];
-        let spaces = table.map(|(free, total)| Space::of(free, total));
-        let (last, scarce, ample) = (Space::Last, Space::Scarce, Space::Ample);
+        let spaces = table.map(|(free, total)| FreeCapacity::from_free(free, total));
+        let (last, scarce, ample) = (
+            FreeCapacity::Last,
+            FreeCapacity::Scarce,
+            FreeCapacity::Ample,
+        );
         assert_eq!(spaces, [last, scarce, scarce, ample, ample, last]);
     }
 
@@ -494,7 +530,7 @@ mod tests {
         limits.arrive(&f, NOW);
         assert!(limits.begin(&f, NOW));
         limits.sweep(MonotonicMs(KEPT_MS));
-        assert_eq!(limits.end(&f, Some(AttemptEnd::Throttled), NOW), 0);
+        assert_eq!(limits.end(&f, Some(AttemptOutcome::Throttled), NOW), 0);
         limits.sweep(MonotonicMs(KEPT_MS - 1));
         assert_eq!(limits.flows.len(), 1);
         limits.sweep(MonotonicMs(KEPT_MS));

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::store::Body;
+use crate::store::JsonBody;
 
 /// Service and kind of targets that are receivers. A name begins with the service: `sns/a/b`.
 pub const DELIVERIES: &str = "hearth/delivery";
@@ -14,7 +14,7 @@ pub struct DeliveryDetails {
     /// The number of attempts before the delivery was appended to the log.
     pub earlier: u32,
     /// Service-specific details.
-    pub details: Body,
+    pub details: JsonBody,
     /// The trace that the attempts continue. It counts function invocations, to break loops.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub trace: String,
@@ -28,7 +28,7 @@ pub struct DeliveryDetails {
 
 impl DeliveryDetails {
     /// Returns the details of a delivery with this number of earlier attempts.
-    pub fn new(earlier: u32, details: Body) -> Self {
+    pub fn new(earlier: u32, details: JsonBody) -> Self {
         Self {
             earlier,
             details,

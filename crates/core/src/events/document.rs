@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::retry::Condition;
+use super::retry::CompletionCondition;
 use crate::error::{Error, ErrorCode, Result};
 use crate::ids::timestamp;
 use crate::ids::{UnixMs, Version};
@@ -18,7 +18,7 @@ use crate::name::FunctionName;
 pub const BUS_SOURCE: &str = "lambda";
 
 /// Returns the `detail-type` of events for an event bus.
-pub fn bus_detail_type(condition: Condition) -> &'static str {
+pub fn bus_detail_type(condition: CompletionCondition) -> &'static str {
     if condition.is_failure() {
         "Lambda Function Invocation Result - Failure"
     } else {
@@ -36,7 +36,7 @@ pub struct Invocation<'a> {
     /// ARN of the function, with the qualifier of the request.
     pub function_arn: &'a str,
     /// Why the event completed.
-    pub condition: Condition,
+    pub condition: CompletionCondition,
     /// Attempts that counted, after the decision. Zero: the event was never tried.
     pub attempts: u32,
     /// Payload of the event.
@@ -152,7 +152,7 @@ fn unwritable(error: &serde_json::Error) -> Error {
 
 /// Returns a text that queues and topics accept, with a placeholder for each character that they
 /// reject: "#x9 | #xA | #xD | #x20 to #xD7FF | #xE000 to #xFFFD | #x10000 to #x10FFFF" are allowed.
-pub fn sendable(text: &str) -> Cow<'_, str> {
+pub fn sanitize_for_message(text: &str) -> Cow<'_, str> {
     let is_refused = |c: char| matches!(c, '\0'..='\u{8}' | '\u{b}' | '\u{c}' | '\u{e}'..='\u{1f}' | '\u{fffe}' | '\u{ffff}');
     if text.contains(is_refused) {
         Cow::Owned(text.replace(is_refused, "\u{fffd}"))
@@ -197,7 +197,7 @@ pub struct MessageAttribute {
 impl DeadLetter {
     /// Returns the dead letter of an event that failed permanently with a function error.
     /// `response` is the function's last response.
-    pub fn of_function_error(request_id: &str, response: &[u8]) -> Self {
+    pub fn from_function_error(request_id: &str, response: &[u8]) -> Self {
         #[derive(serde::Deserialize)]
         #[serde(rename_all = "camelCase")]
         struct Failure {
@@ -214,7 +214,7 @@ impl DeadLetter {
     /// Returns the dead letter of an event that failed without running its function. It has the
     /// status and text that a client would have received.
     pub fn new(request_id: &str, error_code: u16, message: &str) -> Self {
-        let message = sendable(first_kb(message));
+        let message = sanitize_for_message(first_kb(message));
         // A placeholder may be longer than the character that it replaces.
         let kept = first_kb(&message);
         // Queues reject attributes with an empty value.
@@ -252,7 +252,10 @@ mod tests {
 
     const ARN: &str = "arn:aws:lambda:eu-west-1:123456789012:function:f:$LATEST";
 
-    fn invocation(condition: Condition, response: Option<Response<'_>>) -> Invocation<'_> {
+    fn invocation(
+        condition: CompletionCondition,
+        response: Option<Response<'_>>,
+    ) -> Invocation<'_> {
         Invocation {
             at: UnixMs(1_574_632_367_333),
             request_id: "8ea123e4",
@@ -284,24 +287,24 @@ mod tests {
         let failed = br#"{"errorMessage":"no","errorType":"Exception"}"#;
         let table = [
             (
-                invocation(Condition::Success, response(None, b"null")),
+                invocation(CompletionCondition::Success, response(None, b"null")),
                 head("Success", 3)
                     + r#","responseContext":{"statusCode":200,"executedVersion":"$LATEST"},"responsePayload":null}"#,
             ),
             (
                 invocation(
-                    Condition::RetriesExhausted,
+                    CompletionCondition::RetriesExhausted,
                     response(Some("Unhandled"), failed),
                 ),
                 head("RetriesExhausted", 3)
                     + r#","responseContext":{"statusCode":200,"executedVersion":"$LATEST","functionError":"Unhandled"},"responsePayload":{"errorMessage":"no","errorType":"Exception"}}"#,
             ),
             (
-                invocation(Condition::EventAgeExceeded, None),
+                invocation(CompletionCondition::EventAgeExceeded, None),
                 head("EventAgeExceeded", 0) + "}",
             ),
             (
-                invocation(Condition::ZeroReservedConcurrency, None),
+                invocation(CompletionCondition::ZeroReservedConcurrency, None),
                 head("ZeroReservedConcurrency", 0) + "}",
             ),
         ];
@@ -313,7 +316,7 @@ mod tests {
     #[test]
     fn without_payloads_a_record_says_all_the_rest() {
         let failed = response(Some("Unhandled"), b"{}");
-        let invocation = invocation(Condition::RetriesExhausted, failed);
+        let invocation = invocation(CompletionCondition::RetriesExhausted, failed);
         let head = head("RetriesExhausted", 3);
         let (context, _) = head.split_once(r#","requestPayload""#).unwrap();
         let wanted = format!(
@@ -357,9 +360,9 @@ mod tests {
                 ("ErrorMessage", "String", message.to_owned()),
             ]
         };
-        let of = |response: &[u8]| shown(DeadLetter::of_function_error("r", response));
-        let answer = br#"{"errorMessage":"Test exception","errorType":"Exception"}"#;
-        assert_eq!(of(answer), wanted("200", "Test exception"));
+        let of = |response: &[u8]| shown(DeadLetter::from_function_error("r", response));
+        let reply = br#"{"errorMessage":"Test exception","errorType":"Exception"}"#;
+        assert_eq!(of(reply), wanted("200", "Test exception"));
         assert_eq!(of(b"\"as it likes\""), wanted("200", "\"as it likes\""));
         assert_eq!(of(b""), wanted("200", "Unknown"));
         let throttled = DeadLetter::new("r", 429, "Rate Exceeded.");
@@ -373,9 +376,9 @@ mod tests {
     }
 
     #[test]
-    fn characters_that_queues_refuse_are_marked() {
+    fn characters_that_queues_reject_are_marked() {
         assert_eq!(
-            sendable("\t\r\n \u{7f}\u{fffd}\u{10ffff}"),
+            sanitize_for_message("\t\r\n \u{7f}\u{fffd}\u{10ffff}"),
             "\t\r\n \u{7f}\u{fffd}\u{10ffff}"
         );
         let letter = DeadLetter::new("r", 200, "\u{1b}[31mred\0\u{ffff}");
@@ -387,12 +390,12 @@ mod tests {
     #[test]
     fn the_detail_type_names_success_or_failure() {
         for condition in [
-            Condition::RetriesExhausted,
-            Condition::EventAgeExceeded,
-            Condition::ZeroReservedConcurrency,
+            CompletionCondition::RetriesExhausted,
+            CompletionCondition::EventAgeExceeded,
+            CompletionCondition::ZeroReservedConcurrency,
         ] {
             assert!(bus_detail_type(condition).ends_with("Failure"));
         }
-        assert!(bus_detail_type(Condition::Success).ends_with("Success"));
+        assert!(bus_detail_type(CompletionCondition::Success).ends_with("Success"));
     }
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::attached::LATEST;
 use crate::error::{Error, ErrorCode, Result};
 use crate::ids::{AccountId, UnixMs};
-use crate::messages::{Message, Phase, Progress, Target, Tried};
+use crate::messages::{AttemptProgress, AttemptRecord, Message, MessagePhase, Target};
 use crate::name::{FunctionName, Qualifier, function_arn};
 use crate::store::Key;
 use crate::tenant::TenantId;
@@ -62,12 +62,12 @@ pub struct Event {
     /// Time of the 202.
     pub accepted: UnixMs,
     /// Attempts so far.
-    pub progress: Progress,
+    pub progress: AttemptProgress,
     /// The latest attempts that did not complete the event.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub tried: Vec<Tried>,
+    pub tried: Vec<AttemptRecord>,
     /// The current state.
-    pub phase: Phase,
+    pub phase: MessagePhase,
 }
 
 impl TryFrom<Message> for Event {

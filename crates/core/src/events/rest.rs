@@ -13,14 +13,14 @@ const MAX_MS: u64 = 5_000;
 
 /// The pause state of one function.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Rest {
+pub(super) struct DispatchPause {
     /// End of the pause. `None`: not paused.
     until: Option<MonotonicMs>,
     /// Length of the last pause. Each event that has run since halves it.
     ms: u64,
 }
 
-impl Rest {
+impl DispatchPause {
     /// Starts a pause: an event could not run, and no other event runs. Events that were leased
     /// together count once.
     pub(super) fn begin(&mut self, now: MonotonicMs) {
@@ -50,8 +50,8 @@ impl Rest {
 mod tests {
     use super::*;
     use crate::events::FunctionKey;
-    use crate::events::adaptive_limit::{AdaptiveLimits, Space};
-    use crate::events::retry::AttemptEnd::{self, Succeeded, Throttled};
+    use crate::events::adaptive_limit::{AdaptiveLimits, FreeCapacity};
+    use crate::events::retry::AttemptOutcome::{self, Succeeded, Throttled};
 
     fn key() -> FunctionKey {
         FunctionKey {
@@ -62,10 +62,13 @@ mod tests {
 
     /// Leases an event that ends with `end`, unless leasing is paused. Returns whether it was
     /// leased.
-    fn is_tried(limits: &mut AdaptiveLimits, end: AttemptEnd, at_ms: u64) -> bool {
+    fn is_tried(limits: &mut AdaptiveLimits, end: AttemptOutcome, at_ms: u64) -> bool {
         let (function, now) = (key(), MonotonicMs(at_ms));
         limits.sweep(now);
-        if limits.full(Space::Ample, 9).contains(&function) {
+        if limits
+            .saturated_functions(FreeCapacity::Ample, 9)
+            .contains(&function)
+        {
             return false;
         }
         limits.arrive(&function, now);
@@ -102,6 +105,11 @@ mod tests {
             assert!(limits.begin(&f, now));
         }
         limits.end(&f, Some(Throttled), now);
-        assert!(limits.full(Space::Ample, 9).is_empty(), "one runs");
+        assert!(
+            limits
+                .saturated_functions(FreeCapacity::Ample, 9)
+                .is_empty(),
+            "one runs"
+        );
     }
 }

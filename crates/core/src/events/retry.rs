@@ -6,12 +6,12 @@
 //! function did not cause them, so they are not counted, and only the event's age limits the
 //! retries.
 
-use crate::attached::EventInvokeMembers;
+use crate::attached::EventInvokeFields;
 use crate::ids::UnixMs;
 use crate::limits::{
     EVENT_AGE_MAX_S, EVENT_AGE_MIN_S, EVENT_BACKOFF_MAX_MS, EVENT_BACKOFF_MIN_MS, EVENT_RETRIES_MAX,
 };
-use crate::messages::{End, Progress, Step};
+use crate::messages::{AttemptProgress, MessageOutcome, MessageStep};
 
 /// How many leases an event may lose in addition to its attempts. After a lost lease it is unknown
 /// whether the function ran. Without this allowance, an event might fail without ever having run.
@@ -20,7 +20,7 @@ pub const LOST_LEASES_MAX: u32 = 3;
 
 /// The outcome of an attempt, or the reason why there was none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AttemptEnd {
+pub enum AttemptOutcome {
     /// The function succeeded.
     Succeeded,
     /// "errors returned by the function's code and errors returned by the function's runtime, such
@@ -41,7 +41,7 @@ pub enum AttemptEnd {
     FunctionDeleted,
 }
 
-impl AttemptEnd {
+impl AttemptOutcome {
     /// Returns the name shown to operators.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -58,7 +58,7 @@ impl AttemptEnd {
 
 /// Why an event completed: the `condition` of an invocation record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Condition {
+pub enum CompletionCondition {
     /// The function succeeded.
     Success,
     /// The function failed on every allowed attempt.
@@ -72,7 +72,7 @@ pub enum Condition {
     RecursiveInvocation,
 }
 
-impl Condition {
+impl CompletionCondition {
     /// Returns the name of the condition in records.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -90,9 +90,9 @@ impl Condition {
     }
 }
 
-/// What happens to an event next.
+/// The next step for an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Decision {
+pub enum EventDecision {
     /// The event goes back to the log and is due again.
     RetryAt {
         /// Time at which it is due.
@@ -103,7 +103,7 @@ pub enum Decision {
     /// The event completes, and a record is sent to the function's destinations for this outcome.
     Deliver {
         /// Why the event completed.
-        condition: Condition,
+        condition: CompletionCondition,
         /// Whether the attempt counts, as in `RetryAt`. `approximateInvokeCount` in records follows
         /// from it.
         burns_attempt: bool,
@@ -112,11 +112,11 @@ pub enum Decision {
     Drop,
 }
 
-impl Decision {
+impl EventDecision {
     /// Returns the step to apply to the event's message.
-    pub fn step(self) -> Step {
+    pub fn step(self) -> MessageStep {
         match self {
-            Self::RetryAt { at, burns_attempt } => Step::Return {
+            Self::RetryAt { at, burns_attempt } => MessageStep::Return {
                 due: at,
                 counts: burns_attempt,
                 reason: None,
@@ -124,13 +124,13 @@ impl Decision {
             Self::Deliver {
                 condition,
                 burns_attempt,
-            } => Step::End {
-                end: End::Delivered(condition.as_str().to_owned()),
+            } => MessageStep::End {
+                end: MessageOutcome::Delivered(condition.as_str().to_owned()),
                 failed: condition.is_failure(),
                 counts: burns_attempt,
             },
-            Self::Drop => Step::End {
-                end: End::Dropped,
+            Self::Drop => MessageStep::End {
+                end: MessageOutcome::Dropped,
                 failed: false,
                 counts: false,
             },
@@ -170,7 +170,7 @@ impl RetryRules {
 
     /// Returns the rules in the configuration of a version or alias, with AWS's defaults for
     /// missing settings.
-    pub fn of(members: Option<&EventInvokeMembers>, base_delay_ms: u64) -> Self {
+    pub fn from_config(members: Option<&EventInvokeFields>, base_delay_ms: u64) -> Self {
         let retries = members.and_then(|m| m.retries).unwrap_or(EVENT_RETRIES_MAX);
         let age_s = members
             .and_then(|m| m.max_age_s)
@@ -184,19 +184,23 @@ impl RetryRules {
     }
 
     /// Returns the time from which the event is too old.
-    fn deadline(&self, progress: &Progress) -> UnixMs {
+    fn deadline(&self, progress: &AttemptProgress) -> UnixMs {
         UnixMs(progress.counted_from.0.saturating_add(self.age_max_ms))
     }
 }
 
 /// Checks a leased event before it is dispatched. `None`: the event should be attempted. Its
 /// attempts are exhausted if too many dispatchers failed without reporting an outcome.
-pub fn before_attempt(progress: &Progress, rules: &RetryRules, now: UnixMs) -> Option<Decision> {
+pub fn before_attempt(
+    progress: &AttemptProgress,
+    rules: &RetryRules,
+    now: UnixMs,
+) -> Option<EventDecision> {
     let attempts_max = rules.retries_max.saturating_add(1 + LOST_LEASES_MAX);
     let condition = if progress.attempts > attempts_max {
-        Condition::RetriesExhausted
+        CompletionCondition::RetriesExhausted
     } else if now >= rules.deadline(progress) {
-        Condition::EventAgeExceeded
+        CompletionCondition::EventAgeExceeded
     } else {
         return None;
     };
@@ -205,39 +209,45 @@ pub fn before_attempt(progress: &Progress, rules: &RetryRules, now: UnixMs) -> O
 
 /// Decides what happens after an attempt. `jitter` is uniformly distributed over its whole range.
 pub fn after_attempt(
-    end: AttemptEnd,
-    progress: &Progress,
+    end: AttemptOutcome,
+    progress: &AttemptProgress,
     rules: &RetryRules,
     now: UnixMs,
     jitter: u16,
-) -> Decision {
+) -> EventDecision {
     match end {
-        AttemptEnd::Succeeded => deliver(Condition::Success, true),
-        AttemptEnd::FunctionError => after_function_error(progress, rules, now),
-        AttemptEnd::Throttled | AttemptEnd::SystemError => {
+        AttemptOutcome::Succeeded => deliver(CompletionCondition::Success, true),
+        AttemptOutcome::FunctionError => after_function_error(progress, rules, now),
+        AttemptOutcome::Throttled | AttemptOutcome::SystemError => {
             after_retryable_failure(progress, rules, now, jitter)
         }
-        AttemptEnd::ZeroConcurrency => deliver(Condition::ZeroReservedConcurrency, false),
-        AttemptEnd::RecursiveLoop => deliver(Condition::RecursiveInvocation, false),
-        AttemptEnd::FunctionDeleted => Decision::Drop,
+        AttemptOutcome::ZeroConcurrency => {
+            deliver(CompletionCondition::ZeroReservedConcurrency, false)
+        }
+        AttemptOutcome::RecursiveLoop => deliver(CompletionCondition::RecursiveInvocation, false),
+        AttemptOutcome::FunctionDeleted => EventDecision::Drop,
     }
 }
 
 /// Decides after a function error. A retry that would come too late is not waited for. Recorded
 /// from AWS: it sends `EventAgeExceeded` with the last attempt's response as soon as that has
 /// failed.
-fn after_function_error(progress: &Progress, rules: &RetryRules, now: UnixMs) -> Decision {
+fn after_function_error(
+    progress: &AttemptProgress,
+    rules: &RetryRules,
+    now: UnixMs,
+) -> EventDecision {
     if progress.attempts > rules.retries_max {
-        return deliver(Condition::RetriesExhausted, true);
+        return deliver(CompletionCondition::RetriesExhausted, true);
     }
     let delay_ms = rules
         .base_delay_ms
         .saturating_mul(u64::from(progress.attempts.max(1)));
     let at = UnixMs(now.0.saturating_add(delay_ms));
     if at >= rules.deadline(progress) {
-        return deliver(Condition::EventAgeExceeded, true);
+        return deliver(CompletionCondition::EventAgeExceeded, true);
     }
-    Decision::RetryAt {
+    EventDecision::RetryAt {
         at,
         burns_attempt: true,
     }
@@ -246,19 +256,19 @@ fn after_function_error(progress: &Progress, rules: &RetryRules, now: UnixMs) ->
 /// Decides after a retryable failure. The wait is shortened to the deadline, and the event does not
 /// fail early: the function did not fail, and may still have free capacity.
 fn after_retryable_failure(
-    progress: &Progress,
+    progress: &AttemptProgress,
     rules: &RetryRules,
     now: UnixMs,
     jitter: u16,
-) -> Decision {
+) -> EventDecision {
     let deadline = rules.deadline(progress);
     if now >= deadline {
-        return deliver(Condition::EventAgeExceeded, false);
+        return deliver(CompletionCondition::EventAgeExceeded, false);
     }
     let at = now
         .0
         .saturating_add(backoff_ms(progress.retryable_failures, jitter));
-    Decision::RetryAt {
+    EventDecision::RetryAt {
         at: UnixMs(at).min(deadline),
         burns_attempt: false,
     }
@@ -273,8 +283,8 @@ fn backoff_ms(retryable_failures: u32, jitter: u16) -> u64 {
     least + least * u64::from(jitter) / u64::from(u16::MAX)
 }
 
-fn deliver(condition: Condition, burns_attempt: bool) -> Decision {
-    Decision::Deliver {
+fn deliver(condition: CompletionCondition, burns_attempt: bool) -> EventDecision {
+    EventDecision::Deliver {
         condition,
         burns_attempt,
     }

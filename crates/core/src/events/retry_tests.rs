@@ -15,16 +15,16 @@ fn rules(retries_max: u32, age_max_ms: u64) -> RetryRules {
     }
 }
 
-fn progress(attempts: u32, retryable_failures: u32) -> Progress {
-    Progress {
+fn progress(attempts: u32, retryable_failures: u32) -> AttemptProgress {
+    AttemptProgress {
         counted_from: UnixMs(0),
         attempts,
         retryable_failures,
     }
 }
 
-fn retry_at(at: u64, burns_attempt: bool) -> Decision {
-    Decision::RetryAt {
+fn retry_at(at: u64, burns_attempt: bool) -> EventDecision {
+    EventDecision::RetryAt {
         at: UnixMs(at),
         burns_attempt,
     }
@@ -33,8 +33,8 @@ fn retry_at(at: u64, burns_attempt: bool) -> Decision {
 #[test]
 fn table_of_function_errors() {
     let hour = 60 * MINUTE_MS;
-    let exhausted = deliver(Condition::RetriesExhausted, true);
-    let too_old = deliver(Condition::EventAgeExceeded, true);
+    let exhausted = deliver(CompletionCondition::RetriesExhausted, true);
+    let too_old = deliver(CompletionCondition::EventAgeExceeded, true);
     let table = [
         ("first of three", 2, hour, 1, 500, retry_at(60_500, true)),
         (
@@ -55,7 +55,7 @@ fn table_of_function_errors() {
     ];
     for (name, retries, age_ms, attempts, now, wanted) in table {
         let decision = after_attempt(
-            AttemptEnd::FunctionError,
+            AttemptOutcome::FunctionError,
             &progress(attempts, 0),
             &rules(retries, age_ms),
             UnixMs(now),
@@ -86,11 +86,11 @@ fn table_of_retryable_failures() {
             9,
             six_hours,
             0,
-            deliver(Condition::EventAgeExceeded, false),
+            deliver(CompletionCondition::EventAgeExceeded, false),
         ),
     ];
     for (name, retryable_failures, now, jitter, wanted) in table {
-        for end in [AttemptEnd::Throttled, AttemptEnd::SystemError] {
+        for end in [AttemptOutcome::Throttled, AttemptOutcome::SystemError] {
             let decision = after_attempt(
                 end,
                 &progress(3, retryable_failures),
@@ -107,16 +107,19 @@ fn table_of_retryable_failures() {
 fn other_ends_are_ends() {
     let decide = |end| after_attempt(end, &progress(1, 0), &rules(2, 60_000), UnixMs(0), 0);
     let table = [
-        (AttemptEnd::Succeeded, deliver(Condition::Success, true)),
         (
-            AttemptEnd::ZeroConcurrency,
-            deliver(Condition::ZeroReservedConcurrency, false),
+            AttemptOutcome::Succeeded,
+            deliver(CompletionCondition::Success, true),
         ),
         (
-            AttemptEnd::RecursiveLoop,
-            deliver(Condition::RecursiveInvocation, false),
+            AttemptOutcome::ZeroConcurrency,
+            deliver(CompletionCondition::ZeroReservedConcurrency, false),
         ),
-        (AttemptEnd::FunctionDeleted, Decision::Drop),
+        (
+            AttemptOutcome::RecursiveLoop,
+            deliver(CompletionCondition::RecursiveInvocation, false),
+        ),
+        (AttemptOutcome::FunctionDeleted, EventDecision::Drop),
     ];
     for (end, wanted) in table {
         assert_eq!(decide(end), wanted);
@@ -128,9 +131,9 @@ fn nothing_is_tried_when_it_is_too_old_or_has_no_attempts_left() {
     let before = |attempts, now| before_attempt(&progress(attempts, 0), &rules(2, 60_000), now);
     assert_eq!(before(1, UnixMs(59_999)), None);
     assert_eq!(before(3 + LOST_LEASES_MAX, UnixMs(0)), None);
-    let exhausted = deliver(Condition::RetriesExhausted, false);
+    let exhausted = deliver(CompletionCondition::RetriesExhausted, false);
     assert_eq!(before(4 + LOST_LEASES_MAX, UnixMs(0)), Some(exhausted));
-    let too_old = deliver(Condition::EventAgeExceeded, false);
+    let too_old = deliver(CompletionCondition::EventAgeExceeded, false);
     assert_eq!(before(1, UnixMs(60_000)), Some(too_old));
 }
 
@@ -142,8 +145,8 @@ fn an_event_is_dropped_only_if_its_function_is_deleted() {
     assert_eq!(before_attempt(&old, &rules, UnixMs(now)), None);
     let after = |end| after_attempt(end, &old, &rules, UnixMs(now), 0);
     let again = retry_at(now + 1_000, false);
-    assert_eq!(after(AttemptEnd::SystemError), again);
-    assert_eq!(after(AttemptEnd::FunctionDeleted), Decision::Drop);
+    assert_eq!(after(AttemptOutcome::SystemError), again);
+    assert_eq!(after(AttemptOutcome::FunctionDeleted), EventDecision::Drop);
 }
 
 /// The event's dispatcher failed before the function ran.
@@ -151,19 +154,19 @@ fn an_event_is_dropped_only_if_its_function_is_deleted() {
 fn an_event_without_retries_runs_though_its_first_lease_was_lost() {
     let (again, rules) = (progress(2, 0), rules(0, 60_000));
     assert_eq!(before_attempt(&again, &rules, UnixMs(0)), None);
-    let failed = after_attempt(AttemptEnd::FunctionError, &again, &rules, UnixMs(0), 0);
-    assert_eq!(failed, deliver(Condition::RetriesExhausted, true));
+    let failed = after_attempt(AttemptOutcome::FunctionError, &again, &rules, UnixMs(0), 0);
+    assert_eq!(failed, deliver(CompletionCondition::RetriesExhausted, true));
 }
 
 #[test]
 fn missing_members_have_the_defaults_of_aws() {
-    let members = |retries, max_age_s| EventInvokeMembers {
+    let members = |retries, max_age_s| EventInvokeFields {
         retries,
         max_age_s,
         destinations: None,
     };
-    let of = |members: Option<EventInvokeMembers>| {
-        let rules = RetryRules::of(members.as_ref(), 7);
+    let of = |members: Option<EventInvokeFields>| {
+        let rules = RetryRules::from_config(members.as_ref(), 7);
         assert_eq!(rules.base_delay_ms, 7);
         (rules.retries_max, rules.age_max_ms)
     };
@@ -173,14 +176,14 @@ fn missing_members_have_the_defaults_of_aws() {
     assert_eq!(of(Some(members(Some(9), Some(1)))), (2, 60_000));
 }
 
-fn any_end() -> impl Strategy<Value = AttemptEnd> {
+fn any_end() -> impl Strategy<Value = AttemptOutcome> {
     prop::sample::select(vec![
-        AttemptEnd::Succeeded,
-        AttemptEnd::FunctionError,
-        AttemptEnd::Throttled,
-        AttemptEnd::SystemError,
-        AttemptEnd::ZeroConcurrency,
-        AttemptEnd::FunctionDeleted,
+        AttemptOutcome::Succeeded,
+        AttemptOutcome::FunctionError,
+        AttemptOutcome::Throttled,
+        AttemptOutcome::SystemError,
+        AttemptOutcome::ZeroConcurrency,
+        AttemptOutcome::FunctionDeleted,
     ])
 }
 
@@ -195,9 +198,9 @@ proptest! {
         jitter in any::<u16>(),
     ) {
         let (counted_from, age_max_ms, now) = (numbers.0, numbers.1, UnixMs(numbers.2));
-        let progress = Progress { counted_from: UnixMs(counted_from), attempts: counts.0, retryable_failures: counts.1 };
+        let progress = AttemptProgress { counted_from: UnixMs(counted_from), attempts: counts.0, retryable_failures: counts.1 };
         let rules = RetryRules { retries_max: counts.2, age_max_ms, base_delay_ms };
-        if let Decision::RetryAt { at, .. } = after_attempt(end, &progress, &rules, now, jitter) {
+        if let EventDecision::RetryAt { at, .. } = after_attempt(end, &progress, &rules, now, jitter) {
             prop_assert!(at > now && at <= rules.deadline(&progress));
         }
     }
@@ -222,7 +225,7 @@ proptest! {
             prop_assert!(tries < 1_000);
             let mut decision = before_attempt(&progress, &rules, now);
             if decision.is_none() {
-                runs += u32::from(matches!(end, None | Some(AttemptEnd::FunctionError)));
+                runs += u32::from(matches!(end, None | Some(AttemptOutcome::FunctionError)));
                 lost += u32::from(end.is_none());
                 prop_assert!(runs <= 1 + retries + lost.min(LOST_LEASES_MAX));
                 decision = end.map(|end| after_attempt(end, &progress, &rules, now, jitter));
@@ -232,7 +235,7 @@ proptest! {
                 continue;
             };
             progress = progress.after(decision.burns_attempt());
-            let Decision::RetryAt { at, .. } = decision else { break };
+            let EventDecision::RetryAt { at, .. } = decision else { break };
             now = at;
         }
         prop_assert!(now.0 <= age_s * 1_000 + 30_000);

@@ -60,7 +60,7 @@ struct AwsClaims {
 impl Claims {
     /// Returns the claims of a function that runs with a role of its account. Each `id` is used
     /// once.
-    pub fn of_function(
+    pub fn for_function(
         parameters: TokenParameters<'_>,
         (account, function): (&AccountId, &FunctionName),
         role: &IamEntity,
@@ -94,7 +94,7 @@ impl Claims {
 /// https scheme that contains scheme, host, and optionally, port number and path components and no
 /// query or fragment components". HTTP is allowed: the URL may be that of a proxy, or be used by no
 /// other service.
-pub fn issuer_mistake(issuer: &str) -> Option<&'static str> {
+pub fn issuer_error(issuer: &str) -> Option<&'static str> {
     let rest = issuer.strip_prefix("https://");
     let Some(rest) = rest.or_else(|| issuer.strip_prefix("http://")) else {
         return Some("must begin with https:// or http://");
@@ -117,7 +117,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::iam::{IamKind, Rights};
+    use crate::iam::{IamKind, IdentityPermissions};
 
     #[test]
     fn a_token_names_role_function_and_account_to_its_audience() {
@@ -131,7 +131,7 @@ mod tests {
             kind: IamKind::Role {
                 trust: String::new(),
                 max_session_s: 3_600,
-                rights: Rights::default(),
+                rights: IdentityPermissions::default(),
             },
         };
         let account = "123456789012".parse().unwrap();
@@ -144,7 +144,7 @@ mod tests {
                 region: "us-east-1",
             };
             let (whose, when) = ((&account, &function), (UnixMs(1_999), UnixMs(9_001)));
-            serde_json::to_value(Claims::of_function(
+            serde_json::to_value(Claims::for_function(
                 parameters,
                 whose,
                 &role,
@@ -168,7 +168,7 @@ mod tests {
     #[test]
     fn an_issuer_is_an_address_that_all_write_alike() {
         for good in ["https://h", "http://127.0.0.1:9100", "https://h/a/b"] {
-            assert_eq!(issuer_mistake(good), None, "{good}");
+            assert_eq!(issuer_error(good), None, "{good}");
         }
         for bad in [
             "",
@@ -181,7 +181,7 @@ mod tests {
             "https://h#a",
             "https://a b",
         ] {
-            assert!(issuer_mistake(bad).is_some(), "{bad}");
+            assert!(issuer_error(bad).is_some(), "{bad}");
         }
     }
 }

@@ -212,7 +212,7 @@ mod tests {
     #[test]
     fn every_document_is_a_policy_of_an_identity() {
         for (name, document) in MANAGED {
-            assert!(Policy::of_identity(document).is_ok(), "{name}");
+            assert!(Policy::parse_identity(document).is_ok(), "{name}");
             let arn = format!("arn:aws:iam::aws:policy/{name}");
             assert_eq!(aws_managed(&arn), Some(document));
         }
@@ -232,7 +232,7 @@ mod tests {
     fn policies_about_functions_let_roles_be_given_and_logs_be_read() {
         let may = |name: &str, action: &str, resource: &str| {
             let document = aws_managed(&format!("{PREFIX}{name}")).unwrap();
-            Policy::of_identity(document).unwrap().allows(&Request {
+            Policy::parse_identity(document).unwrap().allows(&Request {
                 callers: &[],
                 action,
                 resource,

@@ -8,9 +8,9 @@ mod managed;
 mod names;
 mod session;
 
-pub use identity::{Claims, DEFAULT_AUDIENCE, TokenParameters, issuer_mistake};
+pub use identity::{Claims, DEFAULT_AUDIENCE, TokenParameters, issuer_error};
 pub use managed::{aws_managed, aws_policies, aws_policy};
-pub use names::{check_arn_of_policy, id_prefix, policy_named, role_named, unique_id};
+pub use names::{check_policy_arn, id_prefix, policy_key_from_arn, role_key_from_arn, unique_id};
 pub use session::{SessionAttributes, SessionTag};
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{AccountId, UnixMs};
-use crate::store::Stored;
+use crate::store::DocumentType;
 
 /// The service that the role of a function must trust.
 pub const LAMBDA_SERVICE: &str = "lambda.amazonaws.com";
@@ -92,7 +92,7 @@ pub enum IamKind {
         /// The maximum session duration, in seconds.
         max_session_s: u32,
         /// The role's permissions.
-        rights: Rights,
+        rights: IdentityPermissions,
     },
     /// A user.
     User {
@@ -101,12 +101,12 @@ pub enum IamKind {
         /// Access keys of the user, by id.
         keys: BTreeMap<String, AccessKey>,
         /// The user's permissions.
-        rights: Rights,
+        rights: IdentityPermissions,
     },
     /// A group.
     Group {
         /// The permissions of the group's users.
-        rights: Rights,
+        rights: IdentityPermissions,
     },
     /// A policy.
     Policy {
@@ -121,7 +121,7 @@ pub enum IamKind {
 
 /// An identity's permissions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rights {
+pub struct IdentityPermissions {
     /// Inline policies, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub inline: BTreeMap<String, String>,
@@ -153,7 +153,7 @@ pub struct AccessKey {
     pub is_active: bool,
 }
 
-impl Stored for IamEntity {
+impl DocumentType for IamEntity {
     const KIND: &'static str = "iam/entity";
 }
 
@@ -181,7 +181,7 @@ impl IamEntity {
     }
 
     /// Returns the permissions of an identity. `None`: the entity is a policy.
-    pub fn rights(&self) -> Option<&Rights> {
+    pub fn rights(&self) -> Option<&IdentityPermissions> {
         match &self.kind {
             IamKind::Role { rights, .. }
             | IamKind::User { rights, .. }
@@ -191,7 +191,7 @@ impl IamEntity {
     }
 
     /// Returns an identity's permissions, mutably.
-    pub fn rights_mut(&mut self) -> Option<&mut Rights> {
+    pub fn rights_mut(&mut self) -> Option<&mut IdentityPermissions> {
         match &mut self.kind {
             IamKind::Role { rights, .. }
             | IamKind::User { rights, .. }

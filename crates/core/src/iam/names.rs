@@ -36,7 +36,7 @@ pub fn id_prefix(key: &IamKey) -> &'static str {
 /// Returns the policy of this account that an ARN names. `None`: the policy belongs to another
 /// account or to AWS, or the text is not a policy ARN. The caller compares the path with the
 /// policy's own.
-pub fn policy_named(account: &AccountId, arn: &str) -> Option<IamKey> {
+pub fn policy_key_from_arn(account: &AccountId, arn: &str) -> Option<IamKey> {
     let rest = arn.strip_prefix("arn:aws:iam::")?;
     let rest = rest.strip_prefix(account.as_str())?;
     let path = rest.strip_prefix(":policy/")?;
@@ -46,7 +46,7 @@ pub fn policy_named(account: &AccountId, arn: &str) -> Option<IamKey> {
 
 /// Returns the account and the role that an ARN names. The caller compares the path with the role's
 /// own.
-pub fn role_named(arn: &str) -> Option<(AccountId, IamKey)> {
+pub fn role_key_from_arn(arn: &str) -> Option<(AccountId, IamKey)> {
     let rest = arn.strip_prefix("arn:aws:iam::")?;
     let (account, path) = rest.split_once(":role/")?;
     let name = path.rsplit('/').next().filter(|name| !name.is_empty())?;
@@ -54,7 +54,7 @@ pub fn role_named(arn: &str) -> Option<(AccountId, IamKey)> {
 }
 
 /// Checks that a text is the ARN of a policy.
-pub fn check_arn_of_policy(arn: &str) -> Result<()> {
+pub fn check_policy_arn(arn: &str) -> Result<()> {
     match Arn::parse_for("iam", arn) {
         Some(Arn {
             partition: "aws",

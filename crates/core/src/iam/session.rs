@@ -44,12 +44,12 @@ impl SessionAttributes {
         transitive: &[String],
         source_identity: Option<String>,
     ) -> Result<Self> {
-        let mut asked = Self {
+        let mut request = Self {
             tags: BTreeMap::new(),
             source_identity,
         };
         for (key, value) in tags {
-            if asked.has(&key) {
+            if request.has(&key) {
                 return Err(invalid(
                     "Duplicate tag keys found. Please note that Tag keys are case insensitive.",
                 ));
@@ -59,21 +59,21 @@ impl SessionAttributes {
                 value,
                 is_transitive,
             };
-            asked.tags.insert(key, tag);
+            request.tags.insert(key, tag);
         }
-        if transitive.iter().any(|key| !asked.has(key)) {
+        if transitive.iter().any(|key| !request.has(key)) {
             return Err(invalid(
                 "The specified transitive tag key must be included in the requested tags.",
             ));
         }
-        Ok(asked)
+        Ok(request)
     }
 
     /// Returns the attributes of a session chained from this one. It inherits the transitive tags
     /// and the source identity, and the request can change neither.
-    pub fn handed_on(&self, asked: Self) -> Result<Self> {
+    pub fn for_chained_session(&self, request: Self) -> Result<Self> {
         let kept = self.tags.iter().filter(|(_, tag)| tag.is_transitive);
-        let mut next = asked;
+        let mut next = request;
         for (key, tag) in kept {
             if next.has(key) {
                 return Err(invalid(
@@ -106,7 +106,7 @@ impl SessionAttributes {
 
     /// Returns the tags of the session's principal: "session tags override a role tag with the same
     /// key".
-    pub fn tags_over<'a>(
+    pub fn principal_tags<'a>(
         &'a self,
         role: &'a BTreeMap<String, String>,
     ) -> impl Iterator<Item = (&'a str, &'a str)> {
@@ -152,22 +152,22 @@ mod tests {
     fn a_role_chain_keeps_transitive_tags_and_the_source_identity() {
         let first = asked(&[("team", "a"), ("x", "1")], &["team"], Some("alice")).unwrap();
         let second = first
-            .handed_on(asked(&[("x", "2")], &[], None).unwrap())
+            .for_chained_session(asked(&[("x", "2")], &[], None).unwrap())
             .unwrap();
         let third = second
-            .handed_on(asked(&[], &[], Some("alice")).unwrap())
+            .for_chained_session(asked(&[], &[], Some("alice")).unwrap())
             .unwrap();
         assert_eq!((second.tags.len(), third.tags.len()), (2, 1));
         assert_eq!(third.tags["team"], first.tags["team"]);
         assert_eq!(third.source_identity.as_deref(), Some("alice"));
         assert!(
             third
-                .handed_on(asked(&[("TEAM", "b")], &[], None).unwrap())
+                .for_chained_session(asked(&[("TEAM", "b")], &[], None).unwrap())
                 .is_err()
         );
         assert!(
             third
-                .handed_on(asked(&[], &[], Some("bob")).unwrap())
+                .for_chained_session(asked(&[], &[], Some("bob")).unwrap())
                 .is_err()
         );
     }
@@ -180,7 +180,7 @@ mod tests {
         ]
         .into();
         let session = asked(&[("team", "b")], &[], None).unwrap();
-        let tags: Vec<_> = session.tags_over(&role).collect();
+        let tags: Vec<_> = session.principal_tags(&role).collect();
         assert_eq!(tags, [("team", "b"), ("y", "0")]);
     }
 

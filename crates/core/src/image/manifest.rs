@@ -40,7 +40,7 @@ pub enum ManifestError {
     Unreadable {
         /// The kind of document: `the manifest` or `the configuration`.
         what: &'static str,
-        /// What is wrong with it.
+        /// The problem.
         reason: String,
     },
     /// The kind of manifest, configuration or layer is not understood.
@@ -89,9 +89,9 @@ pub struct Manifest {
     pub layers: Vec<Layer>,
 }
 
-/// What a registry returns for a reference.
+/// The document that a registry returns for a reference.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Document {
+pub enum ManifestDocument {
     /// Images for several platforms.
     Index(Index),
     /// One image.
@@ -104,7 +104,7 @@ pub struct Index(Vec<WireDescriptor>);
 
 /// The fields of an image's configuration file that functions need.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ImageFile {
+pub struct ImageConfigFile {
     /// `ENTRYPOINT`.
     pub entrypoint: Vec<String>,
     /// `CMD`.
@@ -188,7 +188,7 @@ fn unreadable(what: &'static str, reason: impl Into<String>) -> ManifestError {
 
 /// Parses a registry's response for a reference. The `Content-Type` is ignored, since no digest
 /// covers it.
-pub fn read(bytes: &[u8]) -> Result<Document, ManifestError> {
+pub fn read(bytes: &[u8]) -> Result<ManifestDocument, ManifestError> {
     let wire: WireDocument =
         crate::json::from_slice(bytes).map_err(|error| unreadable(MANIFEST, error.to_string()))?;
     if wire.schema_version != 2 {
@@ -205,8 +205,8 @@ pub fn read(bytes: &[u8]) -> Result<Document, ManifestError> {
         }
     }
     match (wire.manifests, wire.config, wire.layers) {
-        (Some(images), None, None) => Ok(Document::Index(Index(images))),
-        (None, Some(config), Some(layers)) => image(&config, &layers).map(Document::Image),
+        (Some(images), None, None) => Ok(ManifestDocument::Index(Index(images))),
+        (None, Some(config), Some(layers)) => image(&config, &layers).map(ManifestDocument::Image),
         _ => Err(unreadable(MANIFEST, "it is neither an image nor an index")),
     }
 }
@@ -268,7 +268,7 @@ impl Index {
             let found = self.0.iter().map(platform).map(|p| shown(&p));
             return Err(ManifestError::Platform {
                 wanted: architecture.to_owned(),
-                found: listed(found.collect()),
+                found: format_platforms(found.collect()),
             });
         };
         if !MANIFESTS.contains(&chosen.media_type.as_str()) {
@@ -283,7 +283,7 @@ fn shown(platform: &WirePlatform) -> String {
 }
 
 /// Formats at most a few platforms, as a hostile index may have thousands.
-fn listed(mut platforms: Vec<String>) -> String {
+fn format_platforms(mut platforms: Vec<String>) -> String {
     const SHOWN: usize = 8;
     platforms.retain(|platform| platform != "unknown/unknown");
     platforms.truncate(SHOWN);
@@ -298,7 +298,7 @@ pub fn read_file(
     bytes: &[u8],
     manifest: &Manifest,
     architecture: &str,
-) -> Result<ImageFile, ManifestError> {
+) -> Result<ImageConfigFile, ManifestError> {
     let wire: WireFile =
         crate::json::from_slice(bytes).map_err(|error| unreadable(CONFIG, error.to_string()))?;
     if wire.platform.os != "linux" || wire.platform.architecture != architecture {
@@ -318,7 +318,7 @@ pub fn read_file(
         return Err(unreadable(CONFIG, text));
     }
     let process = wire.config.unwrap_or_default();
-    Ok(ImageFile {
+    Ok(ImageConfigFile {
         entrypoint: process.entrypoint.unwrap_or_default(),
         cmd: process.cmd.unwrap_or_default(),
         env: process.env.unwrap_or_default(),

@@ -23,14 +23,14 @@ fn oci() -> Value {
     })
 }
 
-fn read_value(value: &Value) -> Result<Document, ManifestError> {
+fn read_value(value: &Value) -> Result<ManifestDocument, ManifestError> {
     read(value.to_string().as_bytes())
 }
 
 fn manifest(value: &Value) -> Manifest {
     match read_value(value).unwrap() {
-        Document::Image(manifest) => manifest,
-        Document::Index(index) => panic!("{index:?}"),
+        ManifestDocument::Image(manifest) => manifest,
+        ManifestDocument::Index(index) => panic!("{index:?}"),
     }
 }
 
@@ -42,8 +42,8 @@ fn one(os: &str, architecture: &str, digest: &str) -> Value {
 fn index(images: &[Value]) -> Index {
     let value = json!({"schemaVersion": 2, "mediaType": INDEXES[0], "manifests": images});
     match read_value(&value).unwrap() {
-        Document::Index(index) => index,
-        Document::Image(manifest) => panic!("{manifest:?}"),
+        ManifestDocument::Index(index) => index,
+        ManifestDocument::Image(manifest) => panic!("{manifest:?}"),
     }
 }
 
@@ -94,7 +94,7 @@ fn of_an_index_the_image_of_the_platform_is_chosen() {
 }
 
 #[test]
-fn unsupported_manifests_are_refused() {
+fn unsupported_manifests_are_rejected() {
     let change = |path: &str, value: Value| {
         let mut wire = docker();
         *wire.pointer_mut(path).unwrap() = value;

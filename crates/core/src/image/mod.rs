@@ -15,6 +15,6 @@ pub mod manifest;
 pub mod process;
 pub mod reference;
 
-pub use manifest::{Descriptor, ImageFile, Manifest, ManifestError};
-pub use process::{Overrides, Process};
+pub use manifest::{Descriptor, ImageConfigFile, Manifest, ManifestError};
+pub use process::{ImageOverrides, Process};
 pub use reference::{Reference, ReferenceError};

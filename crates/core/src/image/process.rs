@@ -3,17 +3,17 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::manifest::ImageFile;
+use super::manifest::ImageConfigFile;
 use crate::function::FunctionConfig;
 
-/// Name of the configuration field that stores [`Overrides`].
+/// Name of the configuration field that stores [`ImageOverrides`].
 pub const IMAGE_CONFIG: &str = "ImageConfig";
 
 /// `ImageConfig` of the Lambda API: "values that override the container image Dockerfile settings".
 /// Absent and empty fields override nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct Overrides {
+pub struct ImageOverrides {
     /// The replacement for `ENTRYPOINT`.
     #[serde(default)]
     pub entry_point: Option<Vec<String>>,
@@ -34,10 +34,10 @@ pub struct Process {
     pub working_dir: String,
 }
 
-impl Overrides {
+impl ImageOverrides {
     /// Returns the overrides of a configuration. They were validated when the request arrived, so
     /// unreadable ones count as absent.
-    pub fn of(config: &FunctionConfig) -> Self {
+    pub fn from_config(config: &FunctionConfig) -> Self {
         let text = config.kept.get(IMAGE_CONFIG);
         text.and_then(|text| crate::json::from_str(text).ok())
             .unwrap_or_default()
@@ -53,7 +53,7 @@ impl Overrides {
 
     /// Returns the process of an image: entry point, then command. Each is the function's own if it
     /// has one. Returns `None` if neither the function nor the image has any.
-    pub fn over(&self, image: &ImageFile) -> Option<Process> {
+    pub fn resolve_process(&self, image: &ImageConfigFile) -> Option<Process> {
         let pick = |own: &Option<Vec<String>>, image: &Vec<String>| match own {
             Some(own) if !own.is_empty() => own.clone(),
             Some(_) | None => image.clone(),
@@ -83,12 +83,12 @@ mod tests {
         words.iter().map(|w| (*w).to_owned()).collect()
     }
 
-    fn image(entrypoint: &[&str], cmd: &[&str], working_dir: &str) -> ImageFile {
-        ImageFile {
+    fn image(entrypoint: &[&str], cmd: &[&str], working_dir: &str) -> ImageConfigFile {
+        ImageConfigFile {
             entrypoint: list(entrypoint),
             cmd: list(cmd),
             working_dir: working_dir.into(),
-            ..ImageFile::default()
+            ..ImageConfigFile::default()
         }
     }
 
@@ -96,12 +96,12 @@ mod tests {
     fn the_functions_words_win_over_the_images_each_for_itself() {
         let image_of = image(&["/e", "-x"], &["app.handler"], "/var/task");
         let over = |entry: Option<&[&str]>, command: Option<&[&str]>, dir: Option<&str>| {
-            let overrides = Overrides {
+            let overrides = ImageOverrides {
                 entry_point: entry.map(list),
                 command: command.map(list),
                 working_directory: dir.map(Into::into),
             };
-            let process = overrides.over(&image_of).unwrap();
+            let process = overrides.resolve_process(&image_of).unwrap();
             (process.argv.join(" "), process.working_dir)
         };
         let both = |argv: &str, dir: &str| (argv.to_owned(), dir.to_owned());
@@ -129,10 +129,12 @@ mod tests {
 
     #[test]
     fn without_any_program_there_is_nothing_to_run() {
-        let none = Overrides::default();
-        assert_eq!(none.over(&image(&[], &[], "")), None);
-        assert_eq!(none.over(&image(&[""], &["x"], "")), None);
-        let cmd_only = none.over(&image(&[], &["/bootstrap"], "")).unwrap();
+        let none = ImageOverrides::default();
+        assert_eq!(none.resolve_process(&image(&[], &[], "")), None);
+        assert_eq!(none.resolve_process(&image(&[""], &["x"], "")), None);
+        let cmd_only = none
+            .resolve_process(&image(&[], &["/bootstrap"], ""))
+            .unwrap();
         assert_eq!(
             (cmd_only.argv, &*cmd_only.working_dir),
             (list(&["/bootstrap"]), "/")
@@ -142,13 +144,13 @@ mod tests {
     #[test]
     fn overrides_are_read_from_where_the_configuration_keeps_them() {
         let mut config = FunctionConfig::with_defaults("role".into());
-        assert!(Overrides::of(&config).is_empty());
+        assert!(ImageOverrides::from_config(&config).is_empty());
         let text = r#"{"EntryPoint":["/e"],"WorkingDirectory":"/w"}"#;
         config.kept.insert(IMAGE_CONFIG.into(), text.into());
-        let overrides = Overrides::of(&config);
+        let overrides = ImageOverrides::from_config(&config);
         assert_eq!(overrides.entry_point, Some(list(&["/e"])));
         assert!(!overrides.is_empty() && overrides.command.is_none());
         config.kept.insert(IMAGE_CONFIG.into(), "nonsense".into());
-        assert!(Overrides::of(&config).is_empty());
+        assert!(ImageOverrides::from_config(&config).is_empty());
     }
 }

@@ -54,7 +54,7 @@ pub enum ReferenceError {
 
 impl Reference {
     /// Returns what to request from the registry: the digest if there is one, otherwise the tag.
-    pub fn wanted(&self) -> String {
+    pub fn digest_or_tag(&self) -> String {
         match (&self.digest, &self.tag) {
             (Some(digest), _) => format!("sha256:{digest}"),
             (None, Some(tag)) => tag.clone(),
@@ -73,7 +73,7 @@ impl Reference {
 
     /// Returns the same image under its registry's own names. Docker Hub keeps its official images
     /// in `library/`.
-    pub fn located(&self) -> Self {
+    pub fn canonical(&self) -> Self {
         let host = registry_of(&self.host);
         let mut located = self.clone();
         if host == DOCKER_HUB && !self.repository.contains('/') {
@@ -217,7 +217,7 @@ mod tests {
                 (host, repository),
                 "{text}"
             );
-            assert_eq!(reference.wanted(), wanted);
+            assert_eq!(reference.digest_or_tag(), wanted);
             assert_eq!(reference.to_string(), text);
         }
         let tagged: Reference = "r.example.com/a:1".parse().unwrap();
@@ -236,7 +236,7 @@ mod tests {
             ("r.example.com/python:3", "r.example.com/python:3"),
         ] {
             let reference: Reference = text.parse().unwrap();
-            assert_eq!(reference.located().to_string(), located);
+            assert_eq!(reference.canonical().to_string(), located);
         }
     }
 
@@ -278,7 +278,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_refused_or_comes_back_as_it_was(text in "[a-z0-9.:/@_ -]{0,40}") {
+        fn any_text_is_rejected_or_comes_back_as_it_was(text in "[a-z0-9.:/@_ -]{0,40}") {
             if let Ok(reference) = text.parse::<Reference>() {
                 prop_assert_eq!(reference.to_string(), text);
             }

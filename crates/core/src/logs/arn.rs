@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::name::{GroupName, StreamName};
-use super::violation::Violation;
+use super::violation::ConstraintViolation;
 use crate::Arn;
 use crate::error::{Error, ErrorCode};
 use crate::ids::AccountId;
@@ -18,7 +18,7 @@ const IDENTIFIER_MAX: usize = 2_048;
 pub enum GroupError {
     /// A name or identifier is not valid.
     #[error(transparent)]
-    Violation(#[from] Violation),
+    Violation(#[from] ConstraintViolation),
     /// An ARN is not that of a group.
     #[error("{0} is not the ARN of a log group")]
     Arn(String),
@@ -88,7 +88,7 @@ impl LogArn {
     /// Returns `arn` of a group: "This version of the ARN includes a trailing :* after the log
     /// group name. Use this version to refer to the ARN in IAM policies when specifying permissions
     /// for most API actions."
-    pub fn starred(&self) -> String {
+    pub fn with_wildcard(&self) -> String {
         format!("{}:*", self.plain())
     }
 }
@@ -97,7 +97,7 @@ impl LogArn {
 impl fmt::Display for LogArn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.stream {
-            None => f.write_str(&self.starred()),
+            None => f.write_str(&self.with_wildcard()),
             Some(stream) => write!(f, "{}:log-stream:{stream}", self.plain()),
         }
     }
@@ -144,7 +144,7 @@ impl FromStr for GroupIdentifier {
     fn from_str(text: &str) -> Result<Self, GroupError> {
         // The pattern has no asterisk: "If you specify an ARN, the ARN can't end with an asterisk
         // (*)."
-        Violation::check_text(
+        ConstraintViolation::check_text(
             "logGroupIdentifier",
             text,
             IDENTIFIER_MAX,
@@ -204,7 +204,7 @@ mod tests {
     fn a_group_has_two_arns_and_both_are_read() {
         let arn: LogArn = PLAIN.parse().unwrap();
         assert_eq!(
-            (arn.plain(), arn.starred()),
+            (arn.plain(), arn.with_wildcard()),
             (PLAIN.into(), format!("{PLAIN}:*"))
         );
         assert_eq!(arn.to_string().parse::<LogArn>().unwrap(), arn);
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn arns_of_other_resources_are_refused() {
+    fn arns_of_other_resources_are_rejected() {
         for text in [
             "",
             "arn:aws:s3:::b",

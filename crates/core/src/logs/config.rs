@@ -44,7 +44,7 @@ pub struct LoggingConfig {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Kept {
+struct StoredLoggingConfig {
     #[serde(default)]
     log_format: Option<LogFormat>,
     application_log_level: Option<ApplicationLevel>,
@@ -55,9 +55,9 @@ struct Kept {
 impl LoggingConfig {
     /// Returns the logging configuration of a function. An unreadable field counts as absent, so
     /// that the function still runs.
-    pub fn of(config: &FunctionConfig) -> Self {
+    pub fn from_config(config: &FunctionConfig) -> Self {
         let kept = config.kept.get("LoggingConfig");
-        let kept = kept.and_then(|text| crate::json::from_str::<Kept>(text).ok());
+        let kept = kept.and_then(|text| crate::json::from_str::<StoredLoggingConfig>(text).ok());
         let Some(kept) = kept else {
             return Self::default();
         };
@@ -82,13 +82,13 @@ mod tests {
         config
             .kept
             .insert("LoggingConfig".to_owned(), text.to_owned());
-        LoggingConfig::of(&config)
+        LoggingConfig::from_config(&config)
     }
 
     #[test]
     fn missing_members_have_the_defaults_of_aws() {
         let none = FunctionConfig::with_defaults("r".to_owned());
-        assert_eq!(LoggingConfig::of(&none), LoggingConfig::default());
+        assert_eq!(LoggingConfig::from_config(&none), LoggingConfig::default());
         for text in [
             "{}",
             "",

@@ -11,7 +11,7 @@ use super::name::{GroupName, StreamName};
 use super::retention::{DAY_MS, RetentionDays};
 use crate::error::{Error, ErrorCode, Result};
 use crate::ids::UnixMs;
-use crate::store::Stored;
+use crate::store::DocumentType;
 
 /// The maximum number of stored groups in an account, deleted ones included. AWS has 1,000,000. The
 /// limit is ours, since every controller keeps all groups in memory.
@@ -46,7 +46,7 @@ pub struct LogGroup {
     pub deleted_streams: BTreeMap<StreamName, UnixMs>,
 }
 
-impl Stored for LogGroup {
+impl DocumentType for LogGroup {
     const KIND: &'static str = "logs/log-group";
 }
 
@@ -93,7 +93,7 @@ pub struct LogGroupRule {
 }
 
 /// Returns AWS's error for a missing group.
-fn absent() -> Error {
+fn not_found_error() -> Error {
     Error::new(
         ErrorCode::NotFound,
         "The specified log group does not exist.",
@@ -106,7 +106,7 @@ impl LogGroup {
     ///
     /// # Errors
     /// AWS's errors: the group exists already, the group does not exist, or the name is reserved.
-    pub fn changed(
+    pub fn apply_change(
         known: Option<&Self>,
         name: &GroupName,
         change: &LogGroupChange,
@@ -132,7 +132,7 @@ impl LogGroup {
                 ));
             }
         } else if !made && !has_events {
-            return Err(absent());
+            return Err(not_found_error());
         }
         group.created = group.created.or(Some(at));
         match change {
@@ -169,7 +169,7 @@ impl LogGroup {
     }
 
     /// Whether the controllers can drop the group's record.
-    pub fn is_forgotten(&self, now: UnixMs) -> bool {
+    pub fn is_expired_tombstone(&self, now: UnixMs) -> bool {
         let is_old = |at: UnixMs| now.0.saturating_sub(at.0) > DELETED_KEPT_MS;
         self.created.is_none() && self.deleted.is_none_or(is_old)
     }
@@ -204,7 +204,7 @@ mod tests {
         has_events: bool,
         at: u64,
     ) -> Result<LogGroup> {
-        LogGroup::changed(known, &name(), change, has_events, UnixMs(at))
+        LogGroup::apply_change(known, &name(), change, has_events, UnixMs(at))
     }
 
     #[test]
@@ -216,8 +216,8 @@ mod tests {
         let events = change(None, &create(), true, 6).unwrap_err();
         assert_eq!(events.code, ErrorCode::AlreadyExists);
         let reserved: GroupName = "aws/f".parse().unwrap();
-        let refused = LogGroup::changed(None, &reserved, &create(), false, UnixMs(1));
-        assert_eq!(refused.unwrap_err().code, ErrorCode::InvalidParameterValue);
+        let rejected = LogGroup::apply_change(None, &reserved, &create(), false, UnixMs(1));
+        assert_eq!(rejected.unwrap_err().code, ErrorCode::InvalidParameterValue);
     }
 
     #[test]
@@ -227,8 +227,8 @@ mod tests {
             retention: Some(days),
         };
         for change_of in [&keep, &LogGroupChange::Delete] {
-            let refused = change(None, change_of, false, 5).unwrap_err();
-            assert_eq!(refused.code, ErrorCode::NotFound);
+            let rejected = change(None, change_of, false, 5).unwrap_err();
+            assert_eq!(rejected.code, ErrorCode::NotFound);
         }
         let group = change(None, &keep, true, 5).unwrap();
         assert_eq!(group.rule().retention, Some(days));
@@ -283,9 +283,9 @@ mod tests {
     #[test]
     fn a_deletion_is_remembered_for_thirty_days() {
         let group = change(None, &create(), false, 5).unwrap();
-        assert!(!group.is_forgotten(UnixMs(u64::MAX)));
+        assert!(!group.is_expired_tombstone(UnixMs(u64::MAX)));
         let deleted = change(Some(&group), &LogGroupChange::Delete, false, 9).unwrap();
-        assert!(!deleted.is_forgotten(UnixMs(9 + DELETED_KEPT_MS)));
-        assert!(deleted.is_forgotten(UnixMs(10 + DELETED_KEPT_MS)));
+        assert!(!deleted.is_expired_tombstone(UnixMs(9 + DELETED_KEPT_MS)));
+        assert!(deleted.is_expired_tombstone(UnixMs(10 + DELETED_KEPT_MS)));
     }
 }

@@ -37,14 +37,14 @@ pub enum ApplicationLevel {
 
 /// The field of a log line that holds its level.
 #[derive(Deserialize)]
-struct Leveled<'a> {
+struct LevelField<'a> {
     #[serde(borrow)]
     level: std::borrow::Cow<'a, str>,
 }
 
 impl ApplicationLevel {
     /// Parses a level name, in upper or lower case.
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         let all = [
             ("TRACE", Self::Trace),
             ("DEBUG", Self::Debug),
@@ -77,9 +77,9 @@ impl ApplicationLevel {
     pub fn includes(self, line: &[u8]) -> bool {
         let is_object = line.trim_ascii_start().starts_with(b"{");
         let leveled = is_object
-            .then(|| serde_json::from_slice::<Leveled<'_>>(line).ok())
+            .then(|| serde_json::from_slice::<LevelField<'_>>(line).ok())
             .flatten();
-        let level = leveled.and_then(|leveled| Self::named(&leveled.level));
+        let level = leveled.and_then(|leveled| Self::from_name(&leveled.level));
         level.unwrap_or_default() >= self
     }
 }
@@ -108,7 +108,7 @@ mod tests {
             for chosen in [Trace, Debug, Info, Warn, Error, Fatal] {
                 let is_in = chosen.includes(line.as_bytes());
                 assert_eq!(is_in, level >= chosen, "{line} {chosen:?}");
-                assert_eq!(ApplicationLevel::named(chosen.as_str()), Some(chosen));
+                assert_eq!(ApplicationLevel::from_name(chosen.as_str()), Some(chosen));
             }
         }
     }

@@ -35,5 +35,5 @@ pub use level::{ApplicationLevel, SystemLevel};
 pub use name::{GroupName, StreamName};
 pub use pattern::{Pattern, PatternError};
 pub use retention::RetentionDays;
-pub use select::Streams;
-pub use violation::Violation;
+pub use select::StreamSelection;
+pub use violation::ConstraintViolation;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 
-use super::violation::Violation;
+use super::violation::ConstraintViolation;
 use crate::error::{Error, ErrorCode};
 use crate::ids::{UnixMs, Version};
 use crate::name::FunctionName;
@@ -61,15 +61,18 @@ impl GroupName {
 
     /// Returns the group of a function unless its `LoggingConfig` names another: "By default,
     /// Lambda functions send logs to a default log group named `/aws/lambda/<function name>`."
-    pub fn of_function(name: &FunctionName) -> Self {
+    pub fn for_function(name: &FunctionName) -> Self {
         // A function's name has at most 64 characters, and all of them are valid in a group's name.
         Self(format!("{FUNCTION_GROUP}{name}").into())
     }
 
     /// Returns the group that a function writes to: the group of its `LoggingConfig`, or its
     /// default group.
-    pub fn written_by(name: &FunctionName, configured: Option<&str>) -> Result<Self, Violation> {
-        configured.map_or_else(|| Ok(Self::of_function(name)), str::parse)
+    pub fn configured_or_default(
+        name: &FunctionName,
+        configured: Option<&str>,
+    ) -> Result<Self, ConstraintViolation> {
+        configured.map_or_else(|| Ok(Self::for_function(name)), str::parse)
     }
 
     /// Rejects a reserved name for a new group: "Log group names can't start with the string aws/".
@@ -90,17 +93,23 @@ impl StreamName {
 }
 
 impl FromStr for GroupName {
-    type Err = Violation;
-    fn from_str(s: &str) -> Result<Self, Violation> {
-        Violation::check_text("logGroupName", s, NAME_MAX, GROUP_PATTERN, is_of_group)?;
+    type Err = ConstraintViolation;
+    fn from_str(s: &str) -> Result<Self, ConstraintViolation> {
+        ConstraintViolation::check_text("logGroupName", s, NAME_MAX, GROUP_PATTERN, is_of_group)?;
         Ok(Self(s.into()))
     }
 }
 
 impl FromStr for StreamName {
-    type Err = Violation;
-    fn from_str(s: &str) -> Result<Self, Violation> {
-        Violation::check_text("logStreamName", s, NAME_MAX, STREAM_PATTERN, is_of_stream)?;
+    type Err = ConstraintViolation;
+    fn from_str(s: &str) -> Result<Self, ConstraintViolation> {
+        ConstraintViolation::check_text(
+            "logStreamName",
+            s,
+            NAME_MAX,
+            STREAM_PATTERN,
+            is_of_stream,
+        )?;
         Ok(Self(s.into()))
     }
 }
@@ -108,8 +117,8 @@ impl FromStr for StreamName {
 macro_rules! text {
     ($($name:ident),*) => {$(
         impl TryFrom<String> for $name {
-            type Error = Violation;
-            fn try_from(value: String) -> Result<Self, Violation> { value.parse() }
+            type Error = ConstraintViolation;
+            fn try_from(value: String) -> Result<Self, ConstraintViolation> { value.parse() }
         }
         impl From<$name> for String {
             fn from(name: $name) -> Self { name.0.as_ref().to_owned() }
@@ -126,7 +135,7 @@ text!(GroupName, StreamName);
 
 /// The components of a sandbox's log stream name.
 #[derive(Clone, Copy, Debug)]
-pub struct SandboxFacts<'a> {
+pub struct SandboxStreamInfo<'a> {
     /// When the sandbox was created. The stream name keeps this date permanently.
     pub born: UnixMs,
     /// The function's unqualified name.
@@ -137,29 +146,29 @@ pub struct SandboxFacts<'a> {
     pub instance: &'a str,
 }
 
-impl SandboxFacts<'_> {
+impl SandboxStreamInfo<'_> {
     /// Returns the name of the sandbox's stream in a group: `YYYY/MM/DD/[version]instance` in the
     /// function's default group. In another group the name has the function's name as well: "The
     /// log stream naming format for custom log groups follows this convention:
     /// `YYYY/MM/DD/<function_name>[<function_version>][<execution_environment_GUID>]`"
     /// (<https://docs.aws.amazon.com/lambda/latest/dg/monitoring-cloudwatchlogs-loggroups.html>).
     /// The real names have no brackets around the last part.
-    pub fn stream_in(&self, group: &GroupName) -> Result<StreamName, Violation> {
+    pub fn stream_in(&self, group: &GroupName) -> Result<StreamName, ConstraintViolation> {
         let Self {
             born,
             function,
             version,
             instance,
         } = self;
-        let (year, month, day) = civil(*born);
-        let is_own = *group == GroupName::of_function(function);
+        let (year, month, day) = calendar_date(*born);
+        let is_own = *group == GroupName::for_function(function);
         let name = if is_own { "" } else { function.as_str() };
         format!("{year:04}/{month:02}/{day:02}/{name}[{version}]{instance}").parse()
     }
 }
 
 /// Returns the year, month and day of a time. A time without a date gives 1970-01-01.
-fn civil(at: UnixMs) -> (i32, u8, u8) {
+fn calendar_date(at: UnixMs) -> (i32, u8, u8) {
     let seconds = i64::try_from(at.0 / 1_000).unwrap_or(i64::MAX);
     let day = OffsetDateTime::from_unix_timestamp(seconds)
         .unwrap_or(OffsetDateTime::UNIX_EPOCH)
@@ -210,11 +219,11 @@ mod tests {
     fn a_sandbox_names_its_function_where_others_write_too() {
         let function: FunctionName = "my-function".parse().unwrap();
         let instance = "0123456789abcdef0123456789abcdef";
-        let own = GroupName::written_by(&function, None).unwrap();
+        let own = GroupName::configured_or_default(&function, None).unwrap();
         assert_eq!(own.as_str(), "/aws/lambda/my-function");
-        let other = GroupName::written_by(&function, Some("all")).unwrap();
+        let other = GroupName::configured_or_default(&function, Some("all")).unwrap();
         let name = |version: &str, group| {
-            let facts = SandboxFacts {
+            let facts = SandboxStreamInfo {
                 // 2024-02-29T23:59:59.999Z
                 born: UnixMs(1_709_251_199_999),
                 function: &function,

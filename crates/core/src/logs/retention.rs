@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::violation::Violation;
+use super::violation::ConstraintViolation;
 use crate::ids::UnixMs;
 
 /// "Possible values are: 1, 3, 5, 7, 14, 30, 60, 90, 120, 150, 180, 365, 400, 545, 731, 1096, 1827,
@@ -28,7 +28,7 @@ impl RetentionDays {
     }
 
     /// Returns the time before which events have expired.
-    pub fn horizon(self, now: UnixMs) -> UnixMs {
+    pub fn expiry_cutoff(self, now: UnixMs) -> UnixMs {
         UnixMs(now.0.saturating_sub(u64::from(self.0) * DAY_MS))
     }
 
@@ -36,27 +36,29 @@ impl RetentionDays {
     /// retain log events". AWS deletes such events some time later, and may still show them.
     /// Hearth's stores may do the same.
     pub fn is_expired(self, timestamp_ms: u64, now: UnixMs) -> bool {
-        timestamp_ms < self.horizon(now).0
+        timestamp_ms < self.expiry_cutoff(now).0
     }
 }
 
 impl TryFrom<i64> for RetentionDays {
-    type Error = Violation;
-    fn try_from(days: i64) -> Result<Self, Violation> {
+    type Error = ConstraintViolation;
+    fn try_from(days: i64) -> Result<Self, ConstraintViolation> {
         let known = RETENTION_DAYS
             .iter()
             .find(|known| i64::from(**known) == days);
-        known.map(|days| Self(*days)).ok_or_else(|| Violation {
-            member: "retentionInDays",
-            value: days.to_string(),
-            constraint: format!("Member must satisfy enum value set: {RETENTION_DAYS:?}"),
-        })
+        known
+            .map(|days| Self(*days))
+            .ok_or_else(|| ConstraintViolation {
+                member: "retentionInDays",
+                value: days.to_string(),
+                constraint: format!("Member must satisfy enum value set: {RETENTION_DAYS:?}"),
+            })
     }
 }
 
 impl TryFrom<u32> for RetentionDays {
-    type Error = Violation;
-    fn try_from(days: u32) -> Result<Self, Violation> {
+    type Error = ConstraintViolation;
+    fn try_from(days: u32) -> Result<Self, ConstraintViolation> {
         i64::from(days).try_into()
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::name::StreamName;
-use super::violation::Violation;
+use super::violation::ConstraintViolation;
 use crate::error::{Error, ErrorCode};
 
 /// The maximum number of names or prefixes in a request: `InputLogStreamNames` of the service
@@ -15,7 +15,7 @@ pub const STREAMS_MAX: usize = 100;
 pub enum StreamsError {
     /// A name is not valid, or there are too many.
     #[error(transparent)]
-    Violation(#[from] Violation),
+    Violation(#[from] ConstraintViolation),
     /// FilterLogEvents: "If you specify a value for both logStreamNames and logStreamNamePrefix,
     /// the action returns an InvalidParameterException error." StartLiveTail: "If you specify this
     /// field, you can't also specify the logStreamNamePrefixes field."
@@ -37,7 +37,7 @@ impl From<StreamsError> for Error {
 
 /// A selection of streams of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Streams {
+pub enum StreamSelection {
     /// All streams.
     All,
     /// The streams with these names.
@@ -46,15 +46,15 @@ pub enum Streams {
     Prefixed(Vec<StreamName>),
 }
 
-impl Streams {
+impl StreamSelection {
     /// Parses the fields of FilterLogEvents. An empty list counts as absent.
-    pub fn of_filter(names: &[&str], prefix: Option<&str>) -> Result<Self, StreamsError> {
+    pub fn from_filter_request(names: &[&str], prefix: Option<&str>) -> Result<Self, StreamsError> {
         let prefixes: Vec<&str> = prefix.into_iter().collect();
         Self::read(names, &prefixes, "logStreamNamePrefix")
     }
 
     /// Parses the fields of StartLiveTail.
-    pub(super) fn of_tail(
+    pub(super) fn from_tail_request(
         names: &[&str],
         prefixes: &[&str],
         groups: usize,
@@ -77,18 +77,19 @@ impl Streams {
         for (member, list) in [("logStreamNames", names), (prefix_member, prefixes)] {
             if list.len() > STREAMS_MAX {
                 let value = format!("{} names", list.len());
-                return Err(Violation::too_long(member, value, STREAMS_MAX).into());
+                return Err(ConstraintViolation::too_long(member, value, STREAMS_MAX).into());
             }
         }
         let parse = |list: &[&str]| list.iter().map(|name| name.parse()).collect::<Vec<_>>();
         match (names, prefixes) {
             ([], []) => Ok(Self::All),
             (names, []) => {
-                let names: Result<_, Violation> = parse(names).into_iter().collect();
+                let names: Result<_, ConstraintViolation> = parse(names).into_iter().collect();
                 Ok(Self::Named(names?))
             }
             ([], prefixes) => {
-                let prefixes: Result<_, Violation> = parse(prefixes).into_iter().collect();
+                let prefixes: Result<_, ConstraintViolation> =
+                    parse(prefixes).into_iter().collect();
                 Ok(Self::Prefixed(prefixes?))
             }
             (_, _) => Err(StreamsError::Both(prefix_member)),
@@ -111,40 +112,46 @@ impl Streams {
 mod tests {
     use super::*;
 
-    fn includes(streams: &Streams, name: &str) -> bool {
+    fn includes(streams: &StreamSelection, name: &str) -> bool {
         streams.includes(&name.parse().unwrap())
     }
 
     #[test]
     fn streams_are_all_or_named_or_have_a_prefix() {
-        let all = Streams::of_filter(&[], None).unwrap();
+        let all = StreamSelection::from_filter_request(&[], None).unwrap();
         assert!(includes(&all, "a"));
-        let named = Streams::of_filter(&["a", "b"], None).unwrap();
+        let named = StreamSelection::from_filter_request(&["a", "b"], None).unwrap();
         assert!(includes(&named, "a") && !includes(&named, "ab"));
-        let prefixed = Streams::of_filter(&[], Some("a")).unwrap();
+        let prefixed = StreamSelection::from_filter_request(&[], Some("a")).unwrap();
         assert!(includes(&prefixed, "ab") && !includes(&prefixed, "ba"));
     }
 
     #[test]
     fn names_and_a_prefix_are_too_much() {
         assert_eq!(
-            Streams::of_filter(&["a"], Some("b")),
+            StreamSelection::from_filter_request(&["a"], Some("b")),
             Err(StreamsError::Both("logStreamNamePrefix"))
         );
-        assert!(Streams::of_filter(&["a:b"], None).is_err());
-        assert!(Streams::of_filter(&[], Some("")).is_err());
-        assert!(Streams::of_filter(&["a"; 100], None).is_ok());
-        assert!(Streams::of_filter(&["a"; 101], None).is_err());
+        assert!(StreamSelection::from_filter_request(&["a:b"], None).is_err());
+        assert!(StreamSelection::from_filter_request(&[], Some("")).is_err());
+        assert!(StreamSelection::from_filter_request(&["a"; 100], None).is_ok());
+        assert!(StreamSelection::from_filter_request(&["a"; 101], None).is_err());
     }
 
     #[test]
     fn a_tail_of_many_groups_has_all_streams() {
-        assert_eq!(Streams::of_tail(&[], &[], 3), Ok(Streams::All));
-        assert!(Streams::of_tail(&["a"], &[], 1).is_ok());
-        let many = |members| Err(StreamsError::ManyGroups(members));
-        assert_eq!(Streams::of_tail(&["a"], &[], 2), many("logStreamNames"));
         assert_eq!(
-            Streams::of_tail(&[], &["a"], 2),
+            StreamSelection::from_tail_request(&[], &[], 3),
+            Ok(StreamSelection::All)
+        );
+        assert!(StreamSelection::from_tail_request(&["a"], &[], 1).is_ok());
+        let many = |members| Err(StreamsError::ManyGroups(members));
+        assert_eq!(
+            StreamSelection::from_tail_request(&["a"], &[], 2),
+            many("logStreamNames")
+        );
+        assert_eq!(
+            StreamSelection::from_tail_request(&[], &["a"], 2),
             many("logStreamNamePrefixes")
         );
     }

@@ -2,8 +2,8 @@
 
 use super::arn::{GroupError, GroupIdentifier};
 use super::name::GroupName;
-use super::select::{Streams, StreamsError};
-use super::violation::Violation;
+use super::select::{StreamSelection, StreamsError};
+use super::violation::ConstraintViolation;
 use crate::error::Error;
 use crate::ids::AccountId;
 
@@ -26,7 +26,7 @@ pub const TAIL_SESSION_MS: u64 = 3 * 3_600_000;
 pub enum TailError {
     /// There are no groups, or too many.
     #[error(transparent)]
-    Violation(#[from] Violation),
+    Violation(#[from] ConstraintViolation),
     /// A group is not valid.
     #[error(transparent)]
     Group(#[from] GroupError),
@@ -51,7 +51,7 @@ pub struct TailScope {
     /// The groups, in the order of the request.
     pub groups: Vec<GroupName>,
     /// The streams of the group, if there is only one group.
-    pub streams: Streams,
+    pub streams: StreamSelection,
 }
 
 impl TailScope {
@@ -65,15 +65,15 @@ impl TailScope {
     ) -> Result<Self, TailError> {
         let member = "logGroupIdentifiers";
         if identifiers.is_empty() {
-            return Err(Violation::too_short(member, "[]", 1).into());
+            return Err(ConstraintViolation::too_short(member, "[]", 1).into());
         }
         if identifiers.len() > TAIL_GROUPS_MAX {
             let value = format!("{} groups", identifiers.len());
-            return Err(Violation::too_long(member, value, TAIL_GROUPS_MAX).into());
+            return Err(ConstraintViolation::too_long(member, value, TAIL_GROUPS_MAX).into());
         }
         let group = |text: &&str| text.parse::<GroupIdentifier>()?.within(region, account);
         let groups = identifiers.iter().map(group).collect::<Result<_, _>>()?;
-        let streams = Streams::of_tail(names, prefixes, identifiers.len())?;
+        let streams = StreamSelection::from_tail_request(names, prefixes, identifiers.len())?;
         Ok(Self { groups, streams })
     }
 }

@@ -7,7 +7,7 @@ use crate::error::{Error, ErrorCode};
 #[error(
     "1 validation error detected: Value '{value}' at '{member}' failed to satisfy constraint: {constraint}"
 )]
-pub struct Violation {
+pub struct ConstraintViolation {
     /// The field's name in the service model.
     pub member: &'static str,
     /// The value in the request.
@@ -16,7 +16,7 @@ pub struct Violation {
     pub constraint: String,
 }
 
-impl Violation {
+impl ConstraintViolation {
     /// Returns the error for a list or text that is too short.
     pub(super) fn too_short(member: &'static str, value: impl Into<String>, min: usize) -> Self {
         Self {
@@ -89,8 +89,8 @@ impl Violation {
     }
 }
 
-impl From<Violation> for Error {
-    fn from(violation: Violation) -> Self {
+impl From<ConstraintViolation> for Error {
+    fn from(violation: ConstraintViolation) -> Self {
         Self::new(ErrorCode::InvalidParameterValue, violation.to_string())
     }
 }

@@ -3,8 +3,8 @@
 
 use serde_json::Value;
 
-use super::Members;
-use crate::pattern::{Event, Pattern};
+use super::MappingFields;
+use crate::pattern::{NormalizedEvent, Pattern};
 
 /// The filters of a mapping. An event passes if it matches one of them. A pattern that this release
 /// does not understand is `None` and matches no event.
@@ -13,7 +13,7 @@ pub struct Filters(Vec<Option<Pattern>>);
 
 impl Filters {
     /// Returns the filters in a mapping's fields. Without filters, every event passes.
-    pub fn of(members: &Members) -> Self {
+    pub fn from_fields(members: &MappingFields) -> Self {
         let criteria: Value = members.get("FilterCriteria").unwrap_or_default();
         let filters = criteria["Filters"].as_array().into_iter().flatten();
         let read = |filter: &Value| Pattern::read(filter["Pattern"].as_str()?).ok();
@@ -41,7 +41,7 @@ impl Filters {
     /// there is a mismatch, Lambda drops the message." An event that is too large to compare passes,
     /// so that it is not lost.
     pub fn accept(&self, event: &Value, text: Option<&str>) -> bool {
-        let event = Event::from(event);
+        let event = NormalizedEvent::from(event);
         let matches = |pattern: &Pattern| pattern.matches_with_text(&event, text) != Ok(false);
         self.is_empty() || self.0.iter().flatten().any(matches)
     }
@@ -55,13 +55,13 @@ mod tests {
 
     #[test]
     fn one_filter_of_several_is_enough_and_none_is_no_filter() {
-        let mut members = Members::default();
-        assert!(Filters::of(&members).accept(&json!({}), None));
+        let mut members = MappingFields::default();
+        assert!(Filters::from_fields(&members).accept(&json!({}), None));
         let criteria = json!({"Filters": [
             {"Pattern": r#"{"a":[1]}"#}, {"Pattern": r#"{"a":[2]}"#}, {"Pattern": r#"{"a":3}"#},
         ]});
         members.put("FilterCriteria", Some(criteria));
-        let filters = Filters::of(&members);
+        let filters = Filters::from_fields(&members);
         assert!(filters.accept(&json!({"a": 2}), None));
         assert!(!filters.accept(&json!({"a": 3}), None));
         assert!(filters.accept(&json!({"a": vec![3; 2_000_000]}), None));

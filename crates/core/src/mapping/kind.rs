@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::{Filters, Members, invalid};
+use super::{Filters, MappingFields, invalid};
 use crate::Arn;
 use crate::error::Result;
 
@@ -54,7 +54,7 @@ pub enum SourceKind {
 
 impl SourceKind {
     /// Determines a source's kind from its ARN, or from the fields for a self-managed cluster.
-    pub(super) fn of(arn: Option<&str>, members: &Members) -> Result<Self> {
+    pub(super) fn from_source(arn: Option<&str>, members: &MappingFields) -> Result<Self> {
         if members.has("SelfManagedEventSource") {
             if !members.has("SourceAccessConfigurations") {
                 return Err(invalid(
@@ -96,7 +96,7 @@ impl SourceKind {
     }
 
     /// Whether events that failed can be sent to a destination.
-    pub(super) fn takes_failures(self) -> bool {
+    pub(super) fn supports_failure_destination(self) -> bool {
         self.is_stream() || self.is_kafka()
     }
 
@@ -122,8 +122,8 @@ impl SourceKind {
     }
 
     /// Returns the default values of fields that were not sent.
-    pub(super) fn defaults(self) -> Members {
-        let mut members = Members::default();
+    pub(super) fn defaults(self) -> MappingFields {
+        let mut members = MappingFields::default();
         let mut all = |values: &[(&str, Value)]| {
             for (name, value) in values {
                 members.put(name, Some(value));
@@ -167,7 +167,7 @@ impl SourceKind {
 
     /// Names the consumer group of a Kafka cluster after the mapping's id, if no group was sent.
     /// "The identifier for the Kafka consumer group to join ... Defaults to a random UUID".
-    pub(super) fn name_group(self, members: &mut Members, id: &str) {
+    pub(super) fn name_group(self, members: &mut MappingFields, id: &str) {
         let Some(config) = self.kafka_config() else {
             return;
         };
@@ -177,7 +177,7 @@ impl SourceKind {
     }
 
     /// Checks that this kind of source accepts the fields. The defaults must be set already.
-    pub(super) fn check(self, members: &Members) -> Result<()> {
+    pub(super) fn check(self, members: &MappingFields) -> Result<()> {
         self.check_unsupported(members)?;
         self.check_batch(members)?;
         self.check_topic(members)?;
@@ -186,7 +186,7 @@ impl SourceKind {
 
     /// Checks the topic for events that failed: "The destination topic name cannot be the same as
     /// any of your source topic names." AWS's text for this error is not known.
-    fn check_topic(self, members: &Members) -> Result<()> {
+    fn check_topic(self, members: &MappingFields) -> Result<()> {
         let destinations: Value = members.get("DestinationConfig").unwrap_or_default();
         let to = destinations["OnFailure"]["Destination"].as_str();
         let Some(to) = to.and_then(|to| to.strip_prefix("kafka://")) else {
@@ -201,7 +201,7 @@ impl SourceKind {
         ))
     }
 
-    fn check_unsupported(self, members: &Members) -> Result<()> {
+    fn check_unsupported(self, members: &MappingFields) -> Result<()> {
         let unsupported = |name: &str| {
             let (first, rest) = name.split_at(1);
             let first = first.to_lowercase();
@@ -211,7 +211,7 @@ impl SourceKind {
         };
         let destinations: Option<Value> = members.get("DestinationConfig");
         if let Some(destinations) = destinations
-            && (!self.takes_failures() || destinations.get("OnSuccess").is_some())
+            && (!self.supports_failure_destination() || destinations.get("OnSuccess").is_some())
         {
             return unsupported("DestinationConfig");
         }
@@ -238,7 +238,7 @@ impl SourceKind {
     }
 
     /// Checks that a new mapping has a valid starting position, if its source needs one.
-    pub(super) fn check_position(self, members: &Members, arn: Option<&str>) -> Result<()> {
+    pub(super) fn check_position(self, members: &MappingFields, arn: Option<&str>) -> Result<()> {
         let position: Option<String> = members.get("StartingPosition");
         if !self.is_stream() && self != Self::DocumentDb {
             return Ok(());
@@ -260,7 +260,7 @@ impl SourceKind {
         }
     }
 
-    fn check_batch(self, members: &Members) -> Result<()> {
+    fn check_batch(self, members: &MappingFields) -> Result<()> {
         let size: u32 = members.get("BatchSize").unwrap_or_default();
         let window: u32 = members
             .get("MaximumBatchingWindowInSeconds")
@@ -290,21 +290,22 @@ impl SourceKind {
     }
 }
 
-fn check_filters(members: &Members) -> Result<()> {
-    let filters = Filters::of(members);
+fn check_filters(members: &MappingFields) -> Result<()> {
+    let filters = Filters::from_fields(members);
     if filters.len() > FILTERS_MAX {
         return Err(invalid(format!(
             "A mapping has at most {FILTERS_MAX} filters."
         )));
     }
-    match filters.are_valid() {
-        true => Ok(()),
-        false => Err(invalid("Invalid filter pattern definition.")),
+    if filters.are_valid() {
+        Ok(())
+    } else {
+        Err(invalid("Invalid filter pattern definition."))
     }
 }
 
 /// Returns the servers of a self-managed cluster, each as `host:port`.
-pub(super) fn servers(members: &Members) -> Vec<String> {
+pub(super) fn servers(members: &MappingFields) -> Vec<String> {
     let source: Option<BTreeMap<String, BTreeMap<String, Vec<String>>>> =
         members.get("SelfManagedEventSource");
     let endpoints = source.and_then(|mut source| source.remove("Endpoints"));

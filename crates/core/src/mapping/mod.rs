@@ -22,13 +22,13 @@ use serde_json::Value;
 use crate::error::{Error, ErrorCode, Result};
 use crate::ids::{AccountId, UnixMs};
 use crate::name::{FunctionName, Qualifier, function_arn};
-use crate::store::Stored;
+use crate::store::DocumentType;
 
 pub use filter::Filters;
 pub use kind::SourceKind;
 pub use pipe::Pipe;
-pub use reader::{Gateways, reader};
-pub use step::Step;
+pub use reader::{GatewayRoster, reader};
+pub use step::MappingTransition;
 
 const DESTINATIONS: &str = "DestinationConfig";
 const ACCESS: &str = "SourceAccessConfigurations";
@@ -36,9 +36,9 @@ const ACCESS: &str = "SourceAccessConfigurations";
 /// Service model fields by name, each as JSON text. Fields that were sent replace the defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Members(BTreeMap<String, String>);
+pub struct MappingFields(BTreeMap<String, String>);
 
-impl Members {
+impl MappingFields {
     /// Returns a field. A field that is absent or has another type counts as not sent.
     pub fn get<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
         crate::json::from_str(self.0.get(name)?).ok()
@@ -58,7 +58,7 @@ impl Members {
     }
 
     /// Merges the fields of `self` and `other`. If both have a field, `other` wins.
-    pub(crate) fn under(mut self, other: &Self) -> Self {
+    pub(crate) fn overridden_by(mut self, other: &Self) -> Self {
         self.0
             .extend(other.0.iter().map(|(k, v)| (k.clone(), v.clone())));
         self
@@ -97,24 +97,24 @@ pub struct Mapping {
     /// Whether the source is to be read.
     pub enabled: bool,
     /// All other fields.
-    pub members: Members,
+    pub members: MappingFields,
     /// Time of the last change.
     pub last_modified: UnixMs,
     /// The change that was made at `last_modified`. A mapping that was created disabled has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_step: Option<Step>,
+    pub last_step: Option<MappingTransition>,
     /// Creation time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub made: Option<UnixMs>,
 }
 
-impl Stored for Mapping {
+impl DocumentType for Mapping {
     const KIND: &'static str = "lambda/event-source-mapping";
 }
 
 /// The fields of a request that creates or updates a mapping.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MappingMembers {
+pub struct MappingRequestFields {
     /// The function with its version or alias, if the request names one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub function: Option<(FunctionName, Option<Qualifier>)>,
@@ -126,16 +126,16 @@ pub struct MappingMembers {
     pub enabled: Option<bool>,
     /// See [`Mapping::members`].
     #[serde(default)]
-    pub members: Members,
+    pub members: MappingFields,
 }
 
-impl MappingMembers {
+impl MappingRequestFields {
     /// Runs the checks that apply to every kind of source.
     ///
     /// # Errors
     /// [`ErrorCode::InvalidParameterValue`], with AWS's message.
-    pub fn check_said(&self) -> Result<()> {
-        let kind = SourceKind::of(self.source_arn.as_deref(), &self.members).ok();
+    pub fn check_common(&self) -> Result<()> {
+        let kind = SourceKind::from_source(self.source_arn.as_deref(), &self.members).ok();
         if let Some(arn) = &self.source_arn
             && !self.members.has("SelfManagedEventSource")
             && kind.is_none()
@@ -145,7 +145,7 @@ impl MappingMembers {
             )));
         }
         self.check_destinations(kind)?;
-        if !Filters::of(&self.members).are_valid() {
+        if !Filters::from_fields(&self.members).are_valid() {
             return Err(invalid("Invalid filter pattern definition."));
         }
         let age_s: Option<i64> = self.members.get("MaximumRecordAgeInSeconds");
@@ -165,7 +165,7 @@ impl MappingMembers {
     }
 
     /// Sets the defaults of a new DocumentDB mapping, where no value was sent.
-    pub fn complete(&mut self) {
+    pub fn apply_documentdb_defaults(&mut self) {
         let name = "DocumentDBEventSourceConfig";
         let config: Option<serde_json::Map<String, Value>> = self.members.get(name);
         if let Some(mut config) = config {
@@ -186,7 +186,8 @@ impl MappingMembers {
     pub fn check_destinations(&self, kind: Option<SourceKind>) -> Result<()> {
         let destinations: Option<Value> = self.members.get(DESTINATIONS);
         let is_refused = destinations.is_some_and(|to| {
-            to.get("OnSuccess").is_some() || kind.is_some_and(|kind| !kind.takes_failures())
+            to.get("OnSuccess").is_some()
+                || kind.is_some_and(|kind| !kind.supports_failure_destination())
         });
         if is_refused {
             return Err(invalid(
@@ -235,9 +236,9 @@ impl MappingMembers {
 
     /// Returns the source kind of a new mapping. Rejects fields that the source does not accept.
     pub fn check_new(&self) -> Result<SourceKind> {
-        let kind = SourceKind::of(self.source_arn.as_deref(), &self.members)?;
+        let kind = SourceKind::from_source(self.source_arn.as_deref(), &self.members)?;
         kind.check_position(&self.members, self.source_arn.as_deref())?;
-        kind.check(&kind.defaults().under(&self.members))?;
+        kind.check(&kind.defaults().overridden_by(&self.members))?;
         Ok(kind)
     }
 }
@@ -247,11 +248,11 @@ impl Mapping {
     pub fn new(
         id: &str,
         function: &FunctionName,
-        said: &MappingMembers,
+        said: &MappingRequestFields,
         at: UnixMs,
     ) -> Result<Self> {
         let kind = said.check_new()?;
-        let mut members = kind.defaults().under(&said.members);
+        let mut members = kind.defaults().overridden_by(&said.members);
         kind.name_group(&mut members, id);
         let enabled = said.enabled.unwrap_or(true);
         Ok(Self {
@@ -265,15 +266,15 @@ impl Mapping {
             enabled,
             members,
             last_modified: at,
-            last_step: enabled.then_some(Step::Creating),
+            last_step: enabled.then_some(MappingTransition::Creating),
             made: Some(at),
         })
     }
 
     /// Returns the mapping updated with the fields that were sent.
-    pub fn updated(&self, said: &MappingMembers, at: UnixMs) -> Result<Self> {
+    pub fn updated(&self, said: &MappingRequestFields, at: UnixMs) -> Result<Self> {
         let kind = self.kind()?;
-        let mut members = self.members.clone().under(&said.members);
+        let mut members = self.members.clone().overridden_by(&said.members);
         if said.members.has(ACCESS) {
             members.keep_virtual_host(&self.members);
         }
@@ -298,7 +299,7 @@ impl Mapping {
 
     /// Returns the kind of source that the mapping reads.
     pub fn kind(&self) -> Result<SourceKind> {
-        SourceKind::of(self.source_arn.as_deref(), &self.members)
+        SourceKind::from_source(self.source_arn.as_deref(), &self.members)
     }
 
     /// Returns the servers of a self-managed cluster of Apache Kafka, each as `host:port`.
@@ -321,7 +322,7 @@ impl Mapping {
     }
 
     /// Rejects a new mapping that sends the same events to the same function, with AWS's message.
-    pub fn check_other(&self, new: &Self, region: &str, account: &AccountId) -> Result<()> {
+    pub fn check_not_duplicate(&self, new: &Self, region: &str, account: &AccountId) -> Result<()> {
         let is_same_function = (&self.function, &self.qualifier) == (&new.function, &new.qualifier);
         let (old_from, from) = (self.sources(), new.sources());
         if !is_same_function || !old_from.iter().any(|source| from.contains(source)) {

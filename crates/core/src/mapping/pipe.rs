@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Mapping;
-use crate::store::{Body, Stored};
+use crate::store::{DocumentType, JsonBody};
 
 /// A pipe, as it is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,7 +16,7 @@ pub struct Pipe {
     /// The ARN of the role that reads the source and calls the target.
     pub role: String,
     /// The settings that only the service reads.
-    pub settings: Body,
+    pub settings: JsonBody,
 }
 
 impl Pipe {
@@ -26,6 +26,6 @@ impl Pipe {
     }
 }
 
-impl Stored for Pipe {
+impl DocumentType for Pipe {
     const KIND: &'static str = "pipes/pipe";
 }

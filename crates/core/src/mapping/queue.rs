@@ -37,7 +37,7 @@ const START_S: u64 = 2;
 
 impl QueueRules {
     /// Returns the settings of a queue mapping.
-    pub fn of(mapping: &Mapping) -> Self {
+    pub fn from_mapping(mapping: &Mapping) -> Self {
         let members = &mapping.members;
         let scaling: Value = members.get("ScalingConfig").unwrap_or_default();
         let most = scaling["MaximumConcurrency"].as_u64();
@@ -51,7 +51,7 @@ impl QueueRules {
             max_concurrency: most.unwrap_or(CONCURRENCY_DEFAULT).max(1),
             keeps_order: matches!(mapping.kind(), Ok(SourceKind::Sqs { fifo: true })),
             reports_failures: types.iter().any(|kind| kind == "ReportBatchItemFailures"),
-            filters: Filters::of(members),
+            filters: Filters::from_fields(members),
         }
     }
 
@@ -72,7 +72,7 @@ impl QueueRules {
     /// here the function should also finish by then. If the function's timeout leaves less than
     /// half of `hidden`, half of `hidden` counts. Few invocations use their whole timeout, and
     /// messages that are never tried would end up in the dead-letter queue.
-    pub fn latest_begin(hidden: Duration, timeout_s: u32) -> Duration {
+    pub fn latest_start(hidden: Duration, timeout_s: u32) -> Duration {
         let run = Duration::from_secs(timeout_s.into());
         hidden.saturating_sub(run).max(hidden / 2)
     }
@@ -102,7 +102,7 @@ impl QueueRules {
     /// message may overtake a message that will be redelivered. `hidden` is the time for which the
     /// messages are still hidden from other readers. An invocation may finish after that time,
     /// since messages that are never tried would end up in the dead-letter queue.
-    pub fn goes_on(&self, is_done: bool, hidden: Duration) -> bool {
+    pub fn should_continue(&self, is_done: bool, hidden: Duration) -> bool {
         (is_done || !self.keeps_order) && !hidden.is_zero()
     }
 }
@@ -316,7 +316,7 @@ mod tests {
 
     use super::*;
     use crate::ids::UnixMs;
-    use crate::mapping::{MappingMembers, Members};
+    use crate::mapping::{MappingFields, MappingRequestFields};
 
     const ARN: &str = "arn:aws:sqs:eu-west-1:123456789012:q";
 
@@ -377,7 +377,7 @@ mod tests {
             (0, 3, 0),
         ] {
             let hidden = Duration::from_secs(hidden_s);
-            let latest = QueueRules::latest_begin(hidden, timeout_s);
+            let latest = QueueRules::latest_start(hidden, timeout_s);
             assert_eq!(latest.as_secs(), wanted, "{hidden_s} {timeout_s}");
         }
     }
@@ -406,12 +406,12 @@ mod tests {
     #[test]
     fn nothing_overtakes_what_failed_where_an_order_is_kept() {
         let rules = |arn: &str| {
-            let members = MappingMembers {
+            let members = MappingRequestFields {
                 source_arn: Some(arn.to_owned()),
-                ..MappingMembers::default()
+                ..MappingRequestFields::default()
             };
             let mapping = Mapping::new("id", &"f".parse().unwrap(), &members, UnixMs(1));
-            QueueRules::of(&mapping.unwrap())
+            QueueRules::from_mapping(&mapping.unwrap())
         };
         let (fifo, plain) = (rules(&format!("{ARN}.fifo")), rules(ARN));
         for (is_done, hidden_ms, by_fifo, by_plain) in [
@@ -420,7 +420,7 @@ mod tests {
             (true, 0, false, false),
         ] {
             let hidden = Duration::from_millis(hidden_ms);
-            let go_on = [&fifo, &plain].map(|rules| rules.goes_on(is_done, hidden));
+            let go_on = [&fifo, &plain].map(|rules| rules.should_continue(is_done, hidden));
             assert_eq!(go_on, [by_fifo, by_plain], "{is_done} {hidden_ms}");
         }
     }
@@ -441,26 +441,26 @@ mod tests {
             ),
         ];
         for (pattern, body, wanted) in table {
-            let mut members = Members::default();
+            let mut members = MappingFields::default();
             members.put(
                 "FilterCriteria",
                 Some(json!({"Filters": [{"Pattern": pattern}]})),
             );
             let message = message("1", body);
-            let passes = message.passes(&Filters::of(&members), &message.record(ARN));
+            let passes = message.passes(&Filters::from_fields(&members), &message.record(ARN));
             assert_eq!(passes, wanted, "{pattern} {body}");
         }
     }
 
     #[test]
     fn a_batch_waits_for_as_many_messages_as_pass() {
-        let mut members = Members::default();
+        let mut members = MappingFields::default();
         let criteria = json!({"Filters": [{"Pattern": r#"{"body":["good"]}"#}]});
         members.put("FilterCriteria", Some(criteria));
         let received = ["good", "bad", "good"].map(|body| message(body, body));
         let record = received[0].record(ARN);
         let mut batch = Batch::default();
-        let dropped = batch.add(received.into(), &Filters::of(&members), ARN);
+        let dropped = batch.add(received.into(), &Filters::from_fields(&members), ARN);
         assert_eq!(dropped, [message("bad", "bad")]);
         let records: Vec<&String> = batch.messages.iter().map(|(record, _)| record).collect();
         assert_eq!(records, [&record, &record]);

@@ -92,7 +92,7 @@ impl RabbitMessage {
 
 impl RabbitRules {
     /// Returns the settings of a broker mapping.
-    pub fn of(mapping: &Mapping) -> Self {
+    pub fn from_mapping(mapping: &Mapping) -> Self {
         let members = &mapping.members;
         let queues: Option<Vec<String>> = members.get("Queues");
         let host = mapping
@@ -105,7 +105,7 @@ impl RabbitRules {
             virtual_host: host.map_or_else(|| "/".to_owned(), |(_, name)| name),
             batch_size: members.get("BatchSize").unwrap_or(BATCH_DEFAULT).max(1),
             wait_ms: window_s.map_or(BROKER_WAIT_MS, |seconds| seconds * 1_000),
-            filters: Filters::of(members),
+            filters: Filters::from_fields(members),
             arn: mapping.source_arn.clone().unwrap_or_default(),
         }
     }
@@ -143,7 +143,7 @@ impl RabbitRules {
     /// Returns the prefetch count: how many messages the broker may send ahead of the function.
     /// `largest` is the size of the largest message in the last batch, if there was one. It is at
     /// least two for small messages, so that another message follows one that always fails.
-    pub fn ahead(&self, largest: Option<usize>) -> u16 {
+    pub fn prefetch_count(&self, largest: Option<usize>) -> u16 {
         let most = match largest {
             Some(bytes) => AHEAD_BYTES / bytes.max(1),
             None => AHEAD_FIRST,
@@ -155,14 +155,14 @@ impl RabbitRules {
 /// The backoff state after function errors. Messages return to the queue and are redelivered in
 /// smaller batches, so that one message that always fails does not block the others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Failures {
+pub struct FailureBackoff {
     /// The number of errors, minus those offset by successes.
     count: u32,
     /// The maximum size of the next batch. `None`: the mapping's batch size.
     size: Option<usize>,
 }
 
-impl Failures {
+impl FailureBackoff {
     /// Records the result of a batch with the given number of messages. Returns the delay in
     /// milliseconds before they are requeued.
     pub fn on_batch(&mut self, is_ok: bool, messages: usize) -> u64 {
@@ -195,20 +195,20 @@ pub fn time(unix_s: u64) -> Value {
 mod tests {
     use super::*;
     use crate::ids::UnixMs;
-    use crate::mapping::MappingMembers;
+    use crate::mapping::MappingRequestFields;
 
     const BROKER: &str = "arn:aws:mq:eu-west-1:123456789012:broker:pizza:b-1";
 
     fn rules(members: &Value) -> RabbitRules {
-        let mut said = MappingMembers {
+        let mut said = MappingRequestFields {
             source_arn: Some(BROKER.to_owned()),
-            ..MappingMembers::default()
+            ..MappingRequestFields::default()
         };
         for (name, value) in members.as_object().unwrap() {
             said.members.put(name, Some(value));
         }
         let mapping = Mapping::new("id", &"f".parse().unwrap(), &said, UnixMs(1));
-        RabbitRules::of(&mapping.unwrap())
+        RabbitRules::from_mapping(&mapping.unwrap())
     }
 
     fn message(data: &[u8]) -> RabbitMessage {
@@ -261,16 +261,16 @@ mod tests {
     fn the_broker_sends_few_large_messages_ahead_and_a_batch_of_small_ones() {
         let rules = rules(&json!({"Queues": ["q"], "BatchSize": 200}));
         let ahead = [None, Some(100), Some(1 << 20), Some(64 << 20), Some(0)];
-        let ahead = ahead.map(|largest| rules.ahead(largest));
+        let ahead = ahead.map(|largest| rules.prefetch_count(largest));
         assert_eq!(ahead, [10, 200, 12, 1, 200]);
         let single = self::rules(&json!({"Queues": ["q"], "BatchSize": 1}));
-        assert_eq!(single.ahead(None), 2);
+        assert_eq!(single.prefetch_count(None), 2);
     }
 
     #[test]
     fn batches_are_smaller_after_failures_and_grow_again() {
         let rules = rules(&json!({"Queues": ["q"], "BatchSize": 8}));
-        let mut failures = Failures::default();
+        let mut failures = FailureBackoff::default();
         let mut seen = Vec::new();
         for is_ok in [false, false, false, false, true, true, true] {
             let pause = failures.on_batch(is_ok, failures.batch_size(&rules));

@@ -19,7 +19,7 @@ const SETTLE_MS: u64 = 2_500;
 
 /// The gateways that have polled the leader in a term.
 #[derive(Clone, Debug, Default)]
-pub struct Gateways {
+pub struct GatewayRoster {
     term: u64,
     since: MonotonicMs,
     /// The time of the last request.
@@ -28,10 +28,15 @@ pub struct Gateways {
     silence_ms: BTreeMap<NodeId, u64>,
 }
 
-impl Gateways {
+impl GatewayRoster {
     /// Records that a gateway polled or is leaving. Returns whether all gateways have had time to
     /// poll.
-    pub fn ask(&mut self, term: u64, (gateway, leaves): (NodeId, bool), now: MonotonicMs) -> bool {
+    pub fn record_poll(
+        &mut self,
+        term: u64,
+        (gateway, leaves): (NodeId, bool),
+        now: MonotonicMs,
+    ) -> bool {
         if self.term != term {
             *self = Self {
                 term,
@@ -74,7 +79,7 @@ pub fn reader(gateways: &[NodeId], mapping: &str) -> Option<NodeId> {
 mod tests {
     use super::*;
 
-    fn shares(gateways: &Gateways) -> Vec<NodeId> {
+    fn shares(gateways: &GatewayRoster) -> Vec<NodeId> {
         let all: Vec<NodeId> = gateways.all().collect();
         let names = (0..300).map(|n| format!("mapping-{n}"));
         names.filter_map(|name| reader(&all, &name)).collect()
@@ -82,16 +87,16 @@ mod tests {
 
     #[test]
     fn each_gateway_has_its_share_and_little_moves_when_one_goes() {
-        let mut gateways = Gateways::default();
+        let mut gateways = GatewayRoster::default();
         for id in 1..=3 {
-            assert!(!gateways.ask(7, (NodeId(id), false), MonotonicMs(10)));
+            assert!(!gateways.record_poll(7, (NodeId(id), false), MonotonicMs(10)));
         }
         let before = shares(&gateways);
         for id in 1..=3 {
             let share = before.iter().filter(|reader| reader.0 == id).count();
             assert!((60..140).contains(&share), "{share}");
         }
-        assert!(gateways.ask(7, (NodeId(3), true), MonotonicMs(2_600)));
+        assert!(gateways.record_poll(7, (NodeId(3), true), MonotonicMs(2_600)));
         for (before, after) in before.iter().zip(shares(&gateways)) {
             assert!(after.0 != 3 && (before.0 == 3 || *before == after));
         }
@@ -99,10 +104,10 @@ mod tests {
 
     #[test]
     fn the_mappings_of_a_lost_gateway_move_within_three_seconds() {
-        let mut gateways = Gateways::default();
-        gateways.ask(1, (NodeId(2), false), MonotonicMs(0));
+        let mut gateways = GatewayRoster::default();
+        gateways.record_poll(1, (NodeId(2), false), MonotonicMs(0));
         let is_alone = |now: &u64| {
-            gateways.ask(1, (NodeId(1), false), MonotonicMs(*now));
+            gateways.record_poll(1, (NodeId(1), false), MonotonicMs(*now));
             gateways.all().eq([NodeId(1)])
         };
         let found = (400..10_000).step_by(500).find(is_alone);
@@ -111,13 +116,13 @@ mod tests {
 
     #[test]
     fn no_gateway_is_absent_after_a_pause_of_the_leader_and_a_new_leader_waits() {
-        let mut gateways = Gateways::default();
+        let mut gateways = GatewayRoster::default();
         for id in 1..=2 {
-            assert!(!gateways.ask(1, (NodeId(id), false), MonotonicMs(0)));
+            assert!(!gateways.record_poll(1, (NodeId(id), false), MonotonicMs(0)));
         }
-        assert!(gateways.ask(1, (NodeId(1), false), MonotonicMs(60_000)));
+        assert!(gateways.record_poll(1, (NodeId(1), false), MonotonicMs(60_000)));
         assert!(gateways.all().eq([NodeId(1), NodeId(2)]));
-        assert!(!gateways.ask(2, (NodeId(2), false), MonotonicMs(60_000)));
+        assert!(!gateways.record_poll(2, (NodeId(2), false), MonotonicMs(60_000)));
         assert!(gateways.all().eq([NodeId(2)]));
     }
 }

@@ -23,7 +23,7 @@ const SHOWN_MS: u64 = 250;
 
 /// A state transition of a mapping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Step {
+pub enum MappingTransition {
     /// The mapping was created.
     Creating,
     /// The mapping was disabled and is being enabled.
@@ -36,7 +36,7 @@ pub enum Step {
     Deleting,
 }
 
-impl Step {
+impl MappingTransition {
     /// Returns AWS's name for the transition.
     pub fn name(self) -> &'static str {
         match self {
@@ -51,7 +51,7 @@ impl Step {
 
 impl Mapping {
     /// The transition that is still reported as in progress.
-    pub fn under_way(&self, now: UnixMs) -> Option<Step> {
+    pub fn transition_in_progress(&self, now: UnixMs) -> Option<MappingTransition> {
         // The clock of another gateway may be ahead.
         let is_shown = now.0.abs_diff(self.last_modified.0) < SHOWN_MS;
         self.last_step.filter(|_| is_shown)
@@ -59,7 +59,7 @@ impl Mapping {
 
     /// Returns AWS's `State`.
     pub fn state(&self, now: UnixMs) -> &'static str {
-        match self.under_way(now) {
+        match self.transition_in_progress(now) {
             Some(step) => step.name(),
             None if self.enabled => "Enabled",
             None => "Disabled",
@@ -67,11 +67,11 @@ impl Mapping {
     }
 
     /// Returns the transition of an update that changes `self` to `next`.
-    pub fn step_to(&self, next: &Self) -> Step {
+    pub fn step_to(&self, next: &Self) -> MappingTransition {
         match (self.enabled, next.enabled) {
-            (false, true) => Step::Enabling,
-            (true, false) => Step::Disabling,
-            (true, true) | (false, false) => Step::Updating,
+            (false, true) => MappingTransition::Enabling,
+            (true, false) => MappingTransition::Disabling,
+            (true, true) | (false, false) => MappingTransition::Updating,
         }
     }
 
@@ -80,7 +80,7 @@ impl Mapping {
     /// # Errors
     /// [`ErrorCode::ResourceInUse`]
     pub fn check_settled(&self, what: &str, now: UnixMs) -> Result<()> {
-        match self.under_way(now) {
+        match self.transition_in_progress(now) {
             None => Ok(()),
             Some(_) => Err(Error::new(
                 ErrorCode::ResourceInUse,

@@ -8,10 +8,10 @@ const QUEUE: &str = "arn:aws:sqs:us-east-1:123456789012:q";
 const STREAM: &str = "arn:aws:kinesis:us-east-1:123456789012:stream/s";
 const TABLE: &str = "arn:aws:dynamodb:us-east-1:123456789012:table/t/stream/x";
 
-fn said(arn: Option<&str>, members: Value) -> MappingMembers {
-    let mut said = MappingMembers {
+fn said(arn: Option<&str>, members: Value) -> MappingRequestFields {
+    let mut said = MappingRequestFields {
         source_arn: arn.map(str::to_owned),
-        ..MappingMembers::default()
+        ..MappingRequestFields::default()
     };
     for (name, value) in members.as_object().unwrap() {
         said.members.put(name, Some(value));
@@ -69,7 +69,7 @@ fn missing_members_have_the_defaults_of_aws() {
 }
 
 #[test]
-fn refusals_in_awss_words() {
+fn rejections_in_awss_words() {
     let batch = "Maximum batch window in seconds must be greater than 0 if maximum batch size is greater than 10";
     let destinations =
         "Unsupported 'destinationConfig' parameter for given event source mapping type.";
@@ -181,7 +181,7 @@ fn an_update_leaves_the_consumer_group() {
 fn the_same_events_go_to_a_function_once() {
     let account = "123456789012".parse().unwrap();
     let conflict = |old: &Mapping, new: &Mapping| {
-        old.check_other(new, "us-east-1", &account)
+        old.check_not_duplicate(new, "us-east-1", &account)
             .err()
             .map(|e| e.message)
     };
@@ -225,9 +225,9 @@ fn the_same_events_go_to_a_function_once() {
 /// Tests an update and a deletion in every state, and the end of each transition.
 #[test]
 fn a_mapping_takes_one_step_after_the_other() {
-    let queue = MappingMembers {
+    let queue = MappingRequestFields {
         source_arn: Some("arn:aws:sqs:us-east-1:000000000000:q".into()),
-        ..MappingMembers::default()
+        ..MappingRequestFields::default()
     };
     let now = UnixMs(1_000);
     let settled = Mapping::new("id", &"f".parse().unwrap(), &queue, UnixMs(1)).unwrap();
@@ -241,14 +241,14 @@ fn a_mapping_takes_one_step_after_the_other() {
     settled.check_settled("update", now).unwrap();
     disabled.check_settled("delete", now).unwrap();
     for (from, to, step) in [
-        (&settled, &disabled, Step::Disabling),
-        (&disabled, &settled, Step::Enabling),
-        (&settled, &settled, Step::Updating),
-        (&disabled, &disabled, Step::Updating),
+        (&settled, &disabled, MappingTransition::Disabling),
+        (&disabled, &settled, MappingTransition::Enabling),
+        (&settled, &settled, MappingTransition::Updating),
+        (&disabled, &disabled, MappingTransition::Updating),
     ] {
         assert_eq!(from.step_to(to), step);
     }
-    use Step::{Creating, Deleting, Disabling, Enabling, Updating};
+    use MappingTransition::{Creating, Deleting, Disabling, Enabling, Updating};
     for step in [Creating, Enabling, Disabling, Updating, Deleting] {
         let busy = Mapping {
             last_step: Some(step),
@@ -266,15 +266,15 @@ fn a_mapping_takes_one_step_after_the_other() {
 }
 
 #[test]
-fn members_that_are_invalid_for_all_sources_are_refused_first() {
-    let check = |members: Value| said(None, members).check_said().map_err(|e| e.message);
+fn members_that_are_invalid_for_all_sources_are_rejected_first() {
+    let check = |members: Value| said(None, members).check_common().map_err(|e| e.message);
     let rule = "arn:aws:events:us-east-1:123456789012:rule/r";
-    let unknown = said(Some(rule), json!({})).check_said().unwrap_err();
+    let unknown = said(Some(rule), json!({})).check_common().unwrap_err();
     assert_eq!(
         unknown.message,
         format!("Unrecognized event source. Unsupported source arn : {rule}")
     );
-    assert_eq!(said(Some(QUEUE), json!({})).check_said(), Ok(()));
+    assert_eq!(said(Some(QUEUE), json!({})).check_common(), Ok(()));
     for good in [
         json!({}),
         json!({"MaximumRecordAgeInSeconds": -1}),
@@ -296,8 +296,8 @@ fn members_that_are_invalid_for_all_sources_are_refused_first() {
         (QUEUE, json!({"OnSuccess": target})),
         (QUEUE, json!({"OnFailure": target})),
     ] {
-        let refused = said(Some(arn), json!({"DestinationConfig": members})).check_said();
-        assert_eq!(refused.unwrap_err().message, unsupported, "{arn}");
+        let rejected = said(Some(arn), json!({"DestinationConfig": members})).check_common();
+        assert_eq!(rejected.unwrap_err().message, unsupported, "{arn}");
     }
     let nowhere = check(json!({"DestinationConfig": {"OnFailure": {}}})).unwrap_err();
     assert!(nowhere.starts_with("The Destination field"), "{nowhere}");
@@ -305,11 +305,11 @@ fn members_that_are_invalid_for_all_sources_are_refused_first() {
 
 /// Messages that do not pass the filters are deleted from their queue.
 #[test]
-fn filters_with_a_comparison_that_nothing_meets_are_refused() {
+fn filters_with_a_comparison_that_nothing_meets_are_rejected() {
     let check = |comparison: &Value| {
         let pattern = json!({"$or": [{"a": [1]}, {"body": {"b": ["c", comparison]}}]});
         let criteria = json!({"Filters": [{"Pattern": pattern.to_string()}]});
-        said(Some(QUEUE), json!({"FilterCriteria": criteria})).check_said()
+        said(Some(QUEUE), json!({"FilterCriteria": criteria})).check_common()
     };
     for good in [
         json!({"prefix": "A"}),
@@ -326,8 +326,8 @@ fn filters_with_a_comparison_that_nothing_meets_are_refused() {
         json!({"cidr": "10.0.0/8"}),
         json!({"numeric": [">", 5, "<", 0]}),
     ] {
-        let refused = check(&bad).unwrap_err().message;
-        assert_eq!(refused, "Invalid filter pattern definition.", "{bad}");
+        let rejected = check(&bad).unwrap_err().message;
+        assert_eq!(rejected, "Invalid filter pattern definition.", "{bad}");
     }
 }
 
@@ -357,7 +357,7 @@ fn documents_are_whole_unless_one_says_so() {
         None,
         json!({"DocumentDBEventSourceConfig": {"DatabaseName": "d"}}),
     );
-    one.complete();
+    one.apply_documentdb_defaults();
     let config: Value = one.members.get("DocumentDBEventSourceConfig").unwrap();
     assert_eq!(
         config,
@@ -365,6 +365,6 @@ fn documents_are_whole_unless_one_says_so() {
     );
     assert!(one.members.has("MaximumBatchingWindowInSeconds"));
     let mut other = said(Some(QUEUE), json!({}));
-    other.complete();
+    other.apply_documentdb_defaults();
     assert_eq!(other, said(Some(QUEUE), json!({})));
 }

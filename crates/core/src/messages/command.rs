@@ -2,12 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::message::{End, Message, Target};
-use super::queue::Terms;
-use super::room::Room;
+use super::message::{Message, MessageOutcome, Target};
+use super::queue::QueueMessageOptions;
+use super::room::GroupCapacity;
 use crate::error::{Error, ErrorCode};
 use crate::ids::{NodeId, UnixMs};
-use crate::store::Body;
+use crate::store::JsonBody;
 
 /// A command. It is stored in the log in this form: variants and fields keep their meaning, and are
 /// only ever added.
@@ -18,14 +18,14 @@ pub enum Command {
         /// The message.
         message: NewMessage,
         /// The capacity that the log has for it.
-        room: Room,
+        room: GroupCapacity,
         /// The current time.
         now: UnixMs,
     },
     /// Applies a step to each message independently.
     Change {
         /// The steps, in this order.
-        changes: Vec<Change>,
+        changes: Vec<MessageChange>,
         /// The current time.
         now: UnixMs,
     },
@@ -39,14 +39,14 @@ pub struct NewMessage {
     /// The receiver.
     pub target: Target,
     /// Details for the target's service.
-    pub details: Body,
+    pub details: JsonBody,
     /// Length of the payload, which is stored alongside the command.
     pub payload_bytes: u32,
     /// Time from which a consumer can lease the message.
     pub due: UnixMs,
     /// The queue-specific settings, if the target is a queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub terms: Option<Terms>,
+    pub terms: Option<QueueMessageOptions>,
 }
 
 impl NewMessage {
@@ -67,16 +67,16 @@ pub struct LeaseId {
 
 /// A step of one message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Change {
+pub struct MessageChange {
     /// The message with its newest lease. A step under an earlier lease changes nothing.
     pub lease: LeaseId,
     /// The step.
-    pub step: Step,
+    pub step: MessageStep,
 }
 
 /// The next step of a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Step {
+pub enum MessageStep {
     /// Gives a due message to a consumer, and counts an attempt.
     Lease {
         /// The consumer.
@@ -102,7 +102,7 @@ pub enum Step {
     /// Releases a lease and settles the message.
     End {
         /// The message's outcome.
-        end: End,
+        end: MessageOutcome,
         /// Whether the message failed, and is retained for a redrive.
         failed: bool,
         /// Whether the attempt counts.
@@ -125,7 +125,7 @@ pub enum Step {
 pub enum Reply {
     /// To `Append`: the message is stored.
     Kept,
-    /// To `Change`: whether each step was applied, in order.
+    /// To `MessageChange`: whether each step was applied, in order.
     Changed(Vec<bool>),
     /// To `Append`: the log has a message with the same deduplication id.
     Duplicate {
@@ -135,12 +135,12 @@ pub enum Reply {
         number: u64,
     },
     /// To `Append`: the log rejected the message.
-    Refused(Refusal),
+    Refused(AppendRejection),
 }
 
 /// Why a message is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Refusal {
+pub enum AppendRejection {
     /// Too many messages of the target wait or are leased.
     #[error("{limit} messages wait for the target already")]
     TargetFull {
@@ -177,7 +177,7 @@ pub enum Refusal {
     },
 }
 
-impl Refusal {
+impl AppendRejection {
     /// The error for the message's sender.
     pub fn to_error(&self) -> Error {
         match self {

@@ -7,34 +7,36 @@ use std::ops::Add;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::command::{Change, Command, LeaseId, NewMessage, Refusal, Reply, Step};
-use super::index::{ByTime, Index};
-use super::keep::Keep;
-use super::message::{End, Message, Phase, Progress, Target};
-use super::queue::Line;
-use super::room::{Held, Room};
+use super::command::{
+    AppendRejection, Command, LeaseId, MessageChange, MessageStep, NewMessage, Reply,
+};
+use super::index::{MessageIndex, TimeIndex};
+use super::keep::SettledRetention;
+use super::message::{AttemptProgress, Message, MessageOutcome, MessagePhase, Target};
+use super::queue::TargetQueue;
+use super::room::{GroupCapacity, LogUsage};
 use crate::ids::{AccountId, UnixMs};
 use crate::limits::MESSAGE_ID_MAX_BYTES;
 use crate::store::Key;
 
 /// The messages of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Group {
+pub struct MessageGroupState {
     /// Messages by number.
     messages: BTreeMap<u64, Message>,
-    pub(super) index: Index,
+    pub(super) index: MessageIndex,
 }
 
-impl Serialize for Group {
+impl Serialize for MessageGroupState {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(self.messages.values())
     }
 }
 
-impl<'de> Deserialize<'de> for Group {
+impl<'de> Deserialize<'de> for MessageGroupState {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let messages = Vec::<Message>::deserialize(deserializer)?;
-        let index = Index::of(messages.iter());
+        let index = MessageIndex::from_messages(messages.iter());
         let messages = messages.into_iter().map(|one| (one.number, one)).collect();
         Ok(Self { messages, index })
     }
@@ -42,7 +44,7 @@ impl<'de> Deserialize<'de> for Group {
 
 /// Message counts, for one group or several.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Totals {
+pub struct MessageTotals {
     /// Queued messages.
     pub queued: usize,
     /// Messages leased to consumers.
@@ -57,7 +59,7 @@ pub struct Totals {
     pub oldest: Option<UnixMs>,
 }
 
-impl Add for Totals {
+impl Add for MessageTotals {
     type Output = Self;
 
     fn add(self, other: Self) -> Self {
@@ -74,7 +76,7 @@ impl Add for Totals {
 
 /// A filter of messages.
 #[derive(Clone, Debug, Default)]
-pub struct Selection {
+pub struct MessageFilter {
     /// Service and kind of the targets. Empty: all but queues, which may have very many messages.
     pub kind: String,
     /// Owner of the targets; `None`: all accounts.
@@ -85,16 +87,19 @@ pub struct Selection {
     pub failed: bool,
 }
 
-impl Selection {
+impl MessageFilter {
     fn has(&self, message: &Message) -> bool {
         let Target { account, key } = &message.target;
         let is_of_kind = match &*self.kind {
             "" => message.terms.is_none(),
             kind => key.kind == kind,
         };
-        let is_named = |wanted: &String| match wanted.ends_with('/') {
-            true => key.name.starts_with(wanted),
-            false => key.name == *wanted,
+        let is_named = |wanted: &String| {
+            if wanted.ends_with('/') {
+                key.name.starts_with(wanted)
+            } else {
+                key.name == *wanted
+            }
         };
         is_of_kind
             && self.account.as_ref().is_none_or(|wanted| wanted == account)
@@ -102,20 +107,20 @@ impl Selection {
     }
 }
 
-impl Group {
+impl MessageGroupState {
     /// Applies the command at log position `index`. The function is total: a command that cannot be
     /// applied also gets a reply.
     pub fn apply(&mut self, index: u64, command: Command) -> Reply {
         match command {
             Command::Append { message, room, now } => {
-                if let Some(twin) = self.twin(message.terms.as_ref(), now)
+                if let Some(twin) = self.find_duplicate(message.terms.as_ref(), now)
                     && twin.id != message.id
                 {
                     let (id, number) = (twin.id.clone(), twin.number);
                     return Reply::Duplicate { id, number };
                 }
                 match self.check(&message, room) {
-                    Err(refusal) => Reply::Refused(refusal),
+                    Err(rejection) => Reply::Refused(rejection),
                     Ok(()) => {
                         self.append(index, message, now);
                         Reply::Kept
@@ -131,29 +136,29 @@ impl Group {
 
     /// Checks that the group accepts a message, or has it already. The caller also checks before
     /// the payload is replicated to every log.
-    pub fn check(&self, message: &NewMessage, room: Room) -> Result<(), Refusal> {
+    pub fn check(&self, message: &NewMessage, room: GroupCapacity) -> Result<(), AppendRejection> {
         let id = &message.id;
         if !(1..=MESSAGE_ID_MAX_BYTES).contains(&id.len()) {
             let limit = u32::try_from(MESSAGE_ID_MAX_BYTES).unwrap_or(u32::MAX);
-            return Err(Refusal::IdInvalid { limit });
+            return Err(AppendRejection::IdInvalid { limit });
         }
         if let Some(known) = self.get(id) {
             let is_same = known.target == message.target
                 && known.details == message.details
                 && known.payload_bytes == message.payload_bytes;
-            let taken = || Refusal::IdTaken { id: id.clone() };
+            let taken = || AppendRejection::IdTaken { id: id.clone() };
             return is_same.then_some(()).ok_or_else(taken);
         }
         let open = self.index.target(&message.target);
-        let open = open.map_or(0, |line: &Line| line.due.len());
+        let open = open.map_or(0, |line: &TargetQueue| line.due.len());
         let limit = room.messages;
         // "There are no message quotas for storing in the queue." Its bytes are limited.
         let is_queue = message.terms.is_some();
         if !is_queue && u32::try_from(open).is_ok_and(|open| open >= limit) {
-            return Err(Refusal::TargetFull { limit });
+            return Err(AppendRejection::TargetFull { limit });
         }
         if self.index.bytes.all.saturating_add(message.bytes()) > room.bytes {
-            return Err(Refusal::LogFull);
+            return Err(AppendRejection::LogFull);
         }
         Ok(())
     }
@@ -169,9 +174,9 @@ impl Group {
             details: new.details,
             payload_bytes: new.payload_bytes,
             accepted: now,
-            progress: Progress::new(now),
+            progress: AttemptProgress::new(now),
             epoch: 0,
-            phase: Phase::Queued { due: new.due },
+            phase: MessagePhase::Queued { due: new.due },
             terms: new.terms,
             first_leased: None,
             tried: Vec::new(),
@@ -181,30 +186,31 @@ impl Group {
     }
 
     /// Applies a step to a message. Returns whether it was applied.
-    fn change(&mut self, change: &Change, index: u64, now: UnixMs) -> bool {
+    fn change(&mut self, change: &MessageChange, index: u64, now: UnixMs) -> bool {
         let LeaseId { number, epoch } = change.lease;
         let Some(message) = self.messages.get_mut(&number) else {
-            return matches!(change.step, Step::Delete { .. });
+            return matches!(change.step, MessageStep::Delete { .. });
         };
         // A late consumer has still done its work, unless another one holds the message now.
         let is_free = message.due().is_some_and(|due| due <= now);
-        let is_late = epoch < message.epoch && change.step == Step::Delete { in_time: false };
+        let is_late =
+            epoch < message.epoch && change.step == MessageStep::Delete { in_time: false };
         if message.epoch != epoch && !(is_late && is_free) {
             return false;
         }
-        if let Step::Delete { in_time } = change.step {
+        if let MessageStep::Delete { in_time } = change.step {
             return self.delete(number, in_time, now);
         }
-        if change.step == Step::Forget {
+        if change.step == MessageStep::Forget {
             let is_over = !message.is_open();
             if is_over && let Some(message) = self.messages.remove(&number) {
                 self.index.remove(&message);
             }
             return is_over;
         }
-        self.index.displace(message);
-        let is_taken = message.take(&change.step, index, now);
-        self.index.place(message);
+        self.index.unindex_state(message);
+        let is_taken = message.apply_step(&change.step, index, now);
+        self.index.index_state(message);
         is_taken
     }
 
@@ -214,19 +220,19 @@ impl Group {
             return true;
         };
         let is_late = match message.phase {
-            Phase::Queued { .. } => true,
-            Phase::Leased { until, .. } => until <= now,
-            Phase::Settled { .. } => false,
+            MessagePhase::Queued { .. } => true,
+            MessagePhase::Leased { until, .. } => until <= now,
+            MessagePhase::Settled { .. } => false,
         };
         if in_time && is_late {
             self.messages.insert(number, message);
             return false;
         }
         self.index.remove(&message);
-        if message.is_known(now) {
-            message.phase = Phase::Settled {
+        if message.is_dedup_active(now) {
+            message.phase = MessagePhase::Settled {
                 at: now,
-                end: End::Dropped,
+                end: MessageOutcome::Dropped,
                 failed: false,
             };
             self.index.add(&message);
@@ -251,7 +257,7 @@ impl Group {
     }
 
     /// Returns the oldest messages of a selection, at most `limit`.
-    pub fn list(&self, selection: &Selection, limit: usize) -> Vec<Message> {
+    pub fn list(&self, selection: &MessageFilter, limit: usize) -> Vec<Message> {
         let has = |message: &&Message| selection.has(message);
         if selection.failed {
             let failed = self.index.failed.iter();
@@ -262,9 +268,9 @@ impl Group {
     }
 
     /// Returns the message counts.
-    pub fn totals(&self) -> Totals {
+    pub fn totals(&self) -> MessageTotals {
         let index = &self.index;
-        Totals {
+        MessageTotals {
             queued: index.due.len().saturating_sub(index.leases.len()),
             leased: index.leases.len(),
             failed: index.failed.len(),
@@ -275,7 +281,7 @@ impl Group {
     }
 
     /// Returns the byte usage that is checked against the limits for a message to a target.
-    pub fn held(&self, target: &Target) -> Held {
+    pub fn held(&self, target: &Target) -> LogUsage {
         let Target { account, key } = target;
         let kinds = self.index.bytes.open.get(account);
         let of_kind = kinds.and_then(|kinds| kinds.get(&key.kind));
@@ -283,7 +289,7 @@ impl Group {
             let sum = self.index.bytes.queues.get(&(account.clone(), key));
             sum.copied().unwrap_or_default()
         };
-        Held {
+        LogUsage {
             bytes: self.index.bytes.all,
             of_account: kinds.map_or(0, |kinds| kinds.values().sum()),
             of_kind: of_kind.copied().unwrap_or_default(),
@@ -300,33 +306,33 @@ impl Group {
 
     /// Returns the leases that expire by a given time unless renewed, earliest first. Queue leases
     /// are excluded, since queue consumers do not renew them.
-    pub fn leases_over_by(&self, time: UnixMs) -> Vec<LeaseId> {
+    pub fn leases_expiring_by(&self, time: UnixMs) -> Vec<LeaseId> {
         self.until(&self.index.leases, time, usize::MAX)
     }
 
     /// Returns the steps that requeue messages whose lease has expired. The attempts count, as they
     /// may have happened. A new leader extends leases so that consumers have time to reach it. It
     /// must not repeatedly extend leases that expired under an earlier leader.
-    pub fn lapse(&self, most: usize, now: UnixMs) -> Vec<Change> {
+    pub fn requeue_expired_leases(&self, most: usize, now: UnixMs) -> Vec<MessageChange> {
         let leases = self.until(&self.index.leases, now, most).into_iter();
         let changes = leases.filter_map(|lease| {
             let (due, counts) = (self.message(lease.number)?.due()?, true);
             let reason = Some("The consumer was lost.".to_owned());
-            let step = Step::Return {
+            let step = MessageStep::Return {
                 due,
                 counts,
                 reason,
             };
-            Some(Change { lease, step })
+            Some(MessageChange { lease, step })
         });
         changes.collect()
     }
 
     /// Returns the steps that delete expired queue messages, at most `most`.
-    pub fn expired(&self, most: usize, now: UnixMs) -> Vec<Change> {
+    pub fn expired(&self, most: usize, now: UnixMs) -> Vec<MessageChange> {
         let expired = self.until(&self.index.expiring, now, most).into_iter();
-        let step = Step::Delete { in_time: false };
-        let changes = expired.map(|lease| Change {
+        let step = MessageStep::Delete { in_time: false };
+        let changes = expired.map(|lease| MessageChange {
             lease,
             step: step.clone(),
         });
@@ -334,7 +340,7 @@ impl Group {
     }
 
     /// Returns the settled messages that are past their retention, at most `most`.
-    pub fn outdated(&self, keep: Keep, most: usize, now: UnixMs) -> Vec<LeaseId> {
+    pub fn outdated(&self, keep: SettledRetention, most: usize, now: UnixMs) -> Vec<LeaseId> {
         let before = |keep_ms: u64| now.0.checked_sub(keep_ms).map(UnixMs);
         let queues = [
             (&self.index.done, before(keep.done_ms)),
@@ -348,7 +354,7 @@ impl Group {
         outdated.take(most).collect()
     }
 
-    fn until(&self, queue: &ByTime, time: UnixMs, most: usize) -> Vec<LeaseId> {
+    fn until(&self, queue: &TimeIndex, time: UnixMs, most: usize) -> Vec<LeaseId> {
         let numbers = queue.range(..=(time, u64::MAX)).take(most);
         let messages = numbers.filter_map(|(_, number)| self.message(*number));
         messages.map(Message::lease_id).collect()

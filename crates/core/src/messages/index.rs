@@ -3,44 +3,44 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::message::{Message, Phase, Target};
-use super::queue::Line;
+use super::message::{Message, MessagePhase, Target};
+use super::queue::TargetQueue;
 use crate::ids::{AccountId, UnixMs};
 use crate::store::Key;
 
 /// Message numbers ordered by a time. Ties go to the oldest message.
-pub(super) type ByTime = BTreeSet<(UnixMs, u64)>;
+pub(super) type TimeIndex = BTreeSet<(UnixMs, u64)>;
 
 /// The index of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Index {
+pub(super) struct MessageIndex {
     /// Numbers by the sender's id.
     pub(super) numbers: BTreeMap<String, u64>,
     /// Open messages of each target.
-    pub(super) targets: BTreeMap<AccountId, BTreeMap<Key, Line>>,
+    pub(super) targets: BTreeMap<AccountId, BTreeMap<Key, TargetQueue>>,
     /// All open messages by the time from which they can be leased.
-    pub(super) due: ByTime,
+    pub(super) due: TimeIndex,
     /// Leased messages by lease expiry, except those of queues. They are in `due` too.
-    pub(super) leases: ByTime,
+    pub(super) leases: TimeIndex,
     /// Open messages by the time from which their age is counted.
-    pub(super) ages: ByTime,
+    pub(super) ages: TimeIndex,
     /// Failed messages by completion time.
-    pub(super) failed: ByTime,
+    pub(super) failed: TimeIndex,
     /// The other settled messages by completion time.
-    pub(super) done: ByTime,
+    pub(super) done: TimeIndex,
     /// Open messages of queues by the time at which they are deleted.
-    pub(super) expiring: ByTime,
+    pub(super) expiring: TimeIndex,
     /// Deleted messages by the expiry of their deduplication id.
-    pub(super) remembered: ByTime,
+    pub(super) remembered: TimeIndex,
     /// Message numbers by deduplication id.
     pub(super) unique: BTreeSet<(String, u64)>,
     /// The sizes of the messages.
-    pub(super) bytes: Bytes,
+    pub(super) bytes: ByteTotals,
 }
 
 /// Total message sizes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Bytes {
+pub(super) struct ByteTotals {
     /// The size of all messages.
     pub(super) all: u64,
     /// The size of each account's open messages, by the kind of their targets.
@@ -50,9 +50,9 @@ pub(super) struct Bytes {
     pub(super) queues: BTreeMap<(AccountId, Option<Key>), u64>,
 }
 
-impl Index {
+impl MessageIndex {
     /// The index of these messages.
-    pub(super) fn of<'a>(messages: impl Iterator<Item = &'a Message>) -> Self {
+    pub(super) fn from_messages<'a>(messages: impl Iterator<Item = &'a Message>) -> Self {
         let mut index = Self::default();
         for message in messages {
             index.add(message);
@@ -63,26 +63,26 @@ impl Index {
     /// Adds a new message.
     pub(super) fn add(&mut self, message: &Message) {
         self.numbers.insert(message.id.clone(), message.number);
-        self.unique.extend(unique(message));
-        self.place(message);
+        self.unique.extend(dedup_entry(message));
+        self.index_state(message);
     }
 
     /// Removes a deleted message from the index.
     pub(super) fn remove(&mut self, message: &Message) {
-        self.displace(message);
+        self.unindex_state(message);
         self.numbers.remove(&message.id);
-        if let Some(unique) = unique(message) {
+        if let Some(unique) = dedup_entry(message) {
             self.unique.remove(&unique);
         }
     }
 
     /// Returns the open messages of a target.
-    pub(super) fn target(&self, target: &Target) -> Option<&Line> {
+    pub(super) fn target(&self, target: &Target) -> Option<&TargetQueue> {
         self.targets.get(&target.account)?.get(&target.key)
     }
 
     /// Indexes a message in its current state.
-    pub(super) fn place(&mut self, message: &Message) {
+    pub(super) fn index_state(&mut self, message: &Message) {
         let number = message.number;
         self.bytes.all = self.bytes.all.saturating_add(message.bytes());
         for sum in queue_sums(message) {
@@ -92,7 +92,7 @@ impl Index {
         if let Some(due) = message.due() {
             let Target { account, key } = &message.target;
             let targets = self.targets.entry(account.clone()).or_default();
-            targets.entry(key.clone()).or_default().place(message);
+            targets.entry(key.clone()).or_default().index_state(message);
             self.due.insert((due, number));
             self.ages.insert((message.progress.counted_from, number));
             let kinds = self.bytes.open.entry(account.clone()).or_default();
@@ -103,13 +103,13 @@ impl Index {
             }
         }
         match message.phase {
-            Phase::Queued { .. } => false,
+            MessagePhase::Queued { .. } => false,
             // A queue consumer may delete a message after its lease has expired, so no step ends
             // the lease.
-            Phase::Leased { until, .. } => {
+            MessagePhase::Leased { until, .. } => {
                 message.terms.is_none() && self.leases.insert((until, number))
             }
-            Phase::Settled { at, failed, .. } => match unique_until(message) {
+            MessagePhase::Settled { at, failed, .. } => match dedup_expiry(message) {
                 Some(until) => self.remembered.insert((until, number)),
                 None => self.settled(failed).insert((at, number)),
             },
@@ -117,7 +117,7 @@ impl Index {
     }
 
     /// Removes the index entries for a message's previous state.
-    pub(super) fn displace(&mut self, message: &Message) {
+    pub(super) fn unindex_state(&mut self, message: &Message) {
         let number = message.number;
         self.bytes.all = self.bytes.all.saturating_sub(message.bytes());
         for sum in queue_sums(message) {
@@ -136,9 +136,9 @@ impl Index {
             }
         }
         match message.phase {
-            Phase::Queued { .. } => false,
-            Phase::Leased { until, .. } => self.leases.remove(&(until, number)),
-            Phase::Settled { at, failed, .. } => match unique_until(message) {
+            MessagePhase::Queued { .. } => false,
+            MessagePhase::Leased { until, .. } => self.leases.remove(&(until, number)),
+            MessagePhase::Settled { at, failed, .. } => match dedup_expiry(message) {
                 Some(until) => self.remembered.remove(&(until, number)),
                 None => self.settled(failed).remove(&(at, number)),
             },
@@ -151,7 +151,7 @@ impl Index {
             return;
         };
         if let Some(queue) = targets.get_mut(key) {
-            queue.displace(message);
+            queue.unindex_state(message);
             if queue.due.is_empty() {
                 targets.remove(key);
             }
@@ -170,7 +170,7 @@ impl Index {
         }
     }
 
-    fn settled(&mut self, failed: bool) -> &mut ByTime {
+    fn settled(&mut self, failed: bool) -> &mut TimeIndex {
         if failed {
             &mut self.failed
         } else {
@@ -179,8 +179,8 @@ impl Index {
     }
 }
 
-/// Returns the keys of the sums in [`Bytes::queues`] that include a message. There are none if the
-/// target is not a queue.
+/// Returns the keys of the sums in [`ByteTotals::queues`] that include a message. There are none if
+/// the target is not a queue.
 fn queue_sums(message: &Message) -> impl Iterator<Item = (AccountId, Option<Key>)> {
     let target = message.terms.is_some().then(|| message.target.clone());
     let sums =
@@ -189,13 +189,13 @@ fn queue_sums(message: &Message) -> impl Iterator<Item = (AccountId, Option<Key>
 }
 
 /// Returns the deduplication id with the message's number.
-fn unique(message: &Message) -> Option<(String, u64)> {
+fn dedup_entry(message: &Message) -> Option<(String, u64)> {
     let (id, _) = message.terms.as_ref()?.unique.as_ref()?;
     Some((id.clone(), message.number))
 }
 
 /// Returns when the deduplication id expires.
-fn unique_until(message: &Message) -> Option<UnixMs> {
+fn dedup_expiry(message: &Message) -> Option<UnixMs> {
     let (_, until) = message.terms.as_ref()?.unique.as_ref()?;
     Some(*until)
 }

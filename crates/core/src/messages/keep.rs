@@ -1,6 +1,6 @@
 //! Retention of settled messages: as configured, or shorter if the log is nearly full.
 
-use super::group::Totals;
+use super::group::MessageTotals;
 use super::room::Limits;
 
 /// The maximum number of settled messages retained, since each is in every snapshot.
@@ -8,7 +8,7 @@ const SETTLED_MAX: usize = 20_000;
 
 /// How long settled messages are retained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Keep {
+pub struct SettledRetention {
     /// Retention of successful messages, in milliseconds. During it, the log recognizes their ids
     /// as duplicates.
     pub done_ms: u64,
@@ -16,11 +16,11 @@ pub struct Keep {
     pub failed_ms: u64,
 }
 
-impl Keep {
+impl SettledRetention {
     /// Returns the retention given the total usage of all groups. Successes are evicted first, then
     /// failures, before new messages are rejected.
     #[must_use]
-    pub fn within(self, totals: &Totals, limits: Limits) -> Self {
+    pub fn for_usage(self, totals: &MessageTotals, limits: Limits) -> Self {
         // The queues of one account may use half.
         let forget_done = totals.bytes > limits.bytes / 8 * 5 || totals.done > SETTLED_MAX;
         // While a quarter is free, no account's messages are rejected for lack of space. Successes
@@ -34,7 +34,7 @@ impl Keep {
     }
 }
 
-impl Totals {
+impl MessageTotals {
     /// Whether the log is half empty. Messages that only operators need are not retained beyond
     /// that, so they do not evict failed events.
     pub fn is_half_empty(&self, limits: Limits) -> bool {
@@ -47,10 +47,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn successes_go_first_and_failures_before_messages_are_refused() {
+    fn successes_go_first_and_failures_before_messages_are_rejected() {
         let limits = Limits::default();
         let (done_ms, failed_ms) = (600_000, 86_400_000);
-        let keep = Keep { done_ms, failed_ms };
+        let keep = SettledRetention { done_ms, failed_ms };
         let (much, most) = (limits.bytes / 8 * 5, SETTLED_MAX);
         let three_quarters = limits.bytes / 4 * 3;
         let table = [
@@ -62,14 +62,14 @@ mod tests {
             ((0, 5, most + 1), (done_ms, 0)),
         ];
         for ((bytes, done, failed), (done_ms, failed_ms)) in table {
-            let totals = Totals {
+            let totals = MessageTotals {
                 bytes,
                 done,
                 failed,
-                ..Totals::default()
+                ..MessageTotals::default()
             };
-            let wanted = Keep { done_ms, failed_ms };
-            assert_eq!(keep.within(&totals, limits), wanted, "{totals:?}");
+            let wanted = SettledRetention { done_ms, failed_ms };
+            assert_eq!(keep.for_usage(&totals, limits), wanted, "{totals:?}");
             let wanted = bytes == 0 && failed < SETTLED_MAX;
             assert_eq!(totals.is_half_empty(limits), wanted, "{totals:?}");
         }

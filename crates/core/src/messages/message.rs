@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::command::{LeaseId, Step};
-use super::queue::Terms;
+use super::command::{LeaseId, MessageStep};
+use super::queue::QueueMessageOptions;
 use crate::ids::{AccountId, NodeId, UnixMs};
 use crate::limits::MESSAGE_ENTRY_BYTES;
-use crate::store::{Body, Key};
+use crate::store::{JsonBody, Key};
 
 /// The receiver of messages, such as a function or a queue.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -27,26 +27,26 @@ pub struct Message {
     /// The receiver.
     pub target: Target,
     /// Details that the target's service needs besides the payload. The log does not read them.
-    pub details: Body,
+    pub details: JsonBody,
     /// Length of the payload.
     pub payload_bytes: u32,
     /// Time of acceptance.
     pub accepted: UnixMs,
     /// Attempts so far.
-    pub progress: Progress,
+    pub progress: AttemptProgress,
     /// Index of the record that created the newest lease; zero before the first.
     pub epoch: u64,
     /// The current state.
-    pub phase: Phase,
+    pub phase: MessagePhase,
     /// The queue-specific settings, if the target is a queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub terms: Option<Terms>,
+    pub terms: Option<QueueMessageOptions>,
     /// Time of the first lease of a queue's message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_leased: Option<UnixMs>,
     /// The latest attempts that did not settle the message.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub tried: Vec<Tried>,
+    pub tried: Vec<AttemptRecord>,
 }
 
 /// The number of attempts retained per message, and the bytes of each one's text. Together they use
@@ -56,7 +56,7 @@ const TRIED_MAX_BYTES: usize = 128;
 
 /// The attempts of a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Progress {
+pub struct AttemptProgress {
     /// The time from which the message's age is counted: its acceptance, or the last redrive.
     pub counted_from: UnixMs,
     /// Attempts that count, the current one included. They are counted before the message is handed
@@ -67,7 +67,7 @@ pub struct Progress {
     pub retryable_failures: u32,
 }
 
-impl Progress {
+impl AttemptProgress {
     /// Returns the progress of a message that was never tried.
     pub fn new(counted_from: UnixMs) -> Self {
         Self {
@@ -97,7 +97,7 @@ impl Progress {
 
 /// The state of a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Phase {
+pub enum MessagePhase {
     /// The message waits for a consumer.
     Queued {
         /// Time from which it can be leased.
@@ -115,7 +115,7 @@ pub enum Phase {
         /// Completion time.
         at: UnixMs,
         /// The message's outcome.
-        end: End,
+        end: MessageOutcome,
         /// Whether it failed. The payload of a failed message is retained, for a redrive.
         failed: bool,
     },
@@ -123,7 +123,7 @@ pub enum Phase {
 
 /// An attempt that was followed by a retry, recorded for operators.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tried {
+pub struct AttemptRecord {
     /// When it finished.
     pub at: UnixMs,
     /// The attempt's outcome.
@@ -132,7 +132,7 @@ pub struct Tried {
 
 /// A message's final outcome, for operators.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum End {
+pub enum MessageOutcome {
     /// The sender's service was notified of the outcome, which had this reason.
     Delivered(String),
     /// The message was settled without a report to any service.
@@ -143,9 +143,9 @@ impl Message {
     /// Returns the time from which a consumer can lease the message; `None` if it is settled.
     pub fn due(&self) -> Option<UnixMs> {
         match self.phase {
-            Phase::Queued { due } => Some(due),
-            Phase::Leased { until, .. } => Some(until),
-            Phase::Settled { .. } => None,
+            MessagePhase::Queued { due } => Some(due),
+            MessagePhase::Leased { until, .. } => Some(until),
+            MessagePhase::Settled { .. } => None,
         }
     }
 
@@ -156,7 +156,7 @@ impl Message {
 
     /// Whether the payload may still be needed.
     pub fn needs_payload(&self) -> bool {
-        !matches!(self.phase, Phase::Settled { failed: false, .. })
+        !matches!(self.phase, MessagePhase::Settled { failed: false, .. })
     }
 
     /// Returns the bytes that the message counts against the log's limit.
@@ -170,7 +170,7 @@ impl Message {
     }
 
     /// Returns the bytes that a message uses, given its details and payload size.
-    pub(super) fn bytes_of(details: &Body, payload: u64) -> u64 {
+    pub(super) fn bytes_of(details: &JsonBody, payload: u64) -> u64 {
         MESSAGE_ENTRY_BYTES + details.len() as u64 + payload
     }
 
@@ -183,68 +183,68 @@ impl Message {
     }
 
     /// Records an attempt's outcome.
-    fn note(&mut self, at: UnixMs, end: &str) {
+    fn record_attempt(&mut self, at: UnixMs, end: &str) {
         if self.tried.len() >= TRIED_MAX {
             self.tried.remove(0);
         }
         let end = end[..end.floor_char_boundary(TRIED_MAX_BYTES)].to_owned();
-        self.tried.push(Tried { at, end });
+        self.tried.push(AttemptRecord { at, end });
     }
 
     /// Applies a step from the log record `index`. Returns false if the step is not valid in the
     /// current phase.
-    pub(super) fn take(&mut self, step: &Step, index: u64, now: UnixMs) -> bool {
+    pub(super) fn apply_step(&mut self, step: &MessageStep, index: u64, now: UnixMs) -> bool {
         let is_due = self.due().is_some_and(|due| due <= now);
         match (step, &self.phase) {
-            (Step::Lease { holder, until }, _) if is_due => {
+            (MessageStep::Lease { holder, until }, _) if is_due => {
                 self.progress.attempts = self.progress.attempts.saturating_add(1);
                 self.epoch = index;
                 if self.terms.is_some() {
                     self.first_leased.get_or_insert(now);
                 }
-                self.phase = Phase::Leased {
+                self.phase = MessagePhase::Leased {
                     holder: *holder,
                     until: *until,
                 };
             }
-            (Step::Hold { until }, Phase::Leased { holder, .. }) => {
-                self.phase = Phase::Leased {
+            (MessageStep::Hold { until }, MessagePhase::Leased { holder, .. }) => {
+                self.phase = MessagePhase::Leased {
                     holder: *holder,
                     until: *until,
                 };
             }
             (
-                Step::Return {
+                MessageStep::Return {
                     due,
                     counts,
                     reason,
                 },
-                Phase::Leased { .. },
+                MessagePhase::Leased { .. },
             ) => {
                 self.progress = self.progress.after(*counts);
                 if let Some(reason) = reason {
-                    self.note(now, reason);
+                    self.record_attempt(now, reason);
                 }
-                self.phase = Phase::Queued { due: *due };
+                self.phase = MessagePhase::Queued { due: *due };
             }
             (
-                Step::End {
+                MessageStep::End {
                     end,
                     failed,
                     counts,
                 },
-                Phase::Leased { .. },
+                MessagePhase::Leased { .. },
             ) => {
                 self.progress = self.progress.after(*counts);
-                self.phase = Phase::Settled {
+                self.phase = MessagePhase::Settled {
                     at: now,
                     end: end.clone(),
                     failed: *failed,
                 };
             }
-            (Step::Redrive, Phase::Settled { failed: true, .. }) => {
-                self.progress = Progress::new(now);
-                self.phase = Phase::Queued { due: now };
+            (MessageStep::Redrive, MessagePhase::Settled { failed: true, .. }) => {
+                self.progress = AttemptProgress::new(now);
+                self.phase = MessagePhase::Queued { due: now };
             }
             _ => return false,
         }

@@ -12,13 +12,13 @@
 //!                    +------------------------------------------ Settled ---- Step::Forget ---> deleted
 //! ```
 //!
-//! A [`Group`] is the state that several controllers replicate. Its `apply` knows about messages
-//! and leases, but nothing about fairness, order or retention: the leader chooses messages by
-//! [`RoundRobin`] and [`Keep`], and the log records its choice. Such a rule can change without a
-//! new command.
+//! A [`MessageGroupState`] is the state that several controllers replicate. Its `apply` knows about
+//! messages and leases, but nothing about fairness, order or retention: the leader chooses messages
+//! by [`RoundRobin`] and [`SettledRetention`], and the log records its choice. Such a rule can
+//! change without a new command.
 //!
-//! Messages of queues also have [`Terms`]: an expiry time, an ordering group, and a deduplication
-//! id. `Step::Delete` removes them.
+//! Messages of queues also have [`QueueMessageOptions`]: an expiry time, an ordering group, and a
+//! deduplication id. `MessageStep::Delete` removes them.
 //!
 //! Each lease has an epoch. A step under an earlier epoch changes nothing, so a consumer that was
 //! presumed dead can do no harm.
@@ -36,10 +36,12 @@ mod round_robin;
 #[cfg(test)]
 mod tests;
 
-pub use command::{Change, Command, LeaseId, NewMessage, Refusal, Reply, Step};
-pub use group::{Group, Selection, Totals};
-pub use keep::Keep;
-pub use message::{End, Message, Phase, Progress, Target, Tried};
-pub use queue::{Counts, Terms};
-pub use room::{Held, Limits, Room};
-pub use round_robin::{RoundRobin, Want};
+pub use command::{
+    AppendRejection, Command, LeaseId, MessageChange, MessageStep, NewMessage, Reply,
+};
+pub use group::{MessageFilter, MessageGroupState, MessageTotals};
+pub use keep::SettledRetention;
+pub use message::{AttemptProgress, AttemptRecord, Message, MessageOutcome, MessagePhase, Target};
+pub use queue::{QueueCounts, QueueMessageOptions};
+pub use room::{GroupCapacity, Limits, LogUsage};
+pub use round_robin::{LeaseFilter, RoundRobin};

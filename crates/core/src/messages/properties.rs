@@ -4,23 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 
-use super::index::Index;
+use super::index::MessageIndex;
 use super::tests::{Log, append, end};
 use super::*;
 use crate::ids::UnixMs;
 
-const KEEP: Keep = Keep {
+const KEEP: SettledRetention = SettledRetention {
     done_ms: 200,
     failed_ms: 2_000,
 };
 
 /// The next event of a history. Numbers choose among the current messages and leases.
 #[derive(Clone, Debug)]
-enum Act {
+enum HistoryEvent {
     Append(usize),
     Lease(usize),
     /// A consumer applies a step under a lease that it was given at some time.
-    Say(usize, Step),
+    Say(usize, MessageStep),
     /// A consumer repeats the same step.
     SayAgain(usize),
     /// Another controller proposes a lease that the leader already granted.
@@ -30,31 +30,31 @@ enum Act {
     Wait(u64),
 }
 
-fn acts() -> impl Strategy<Value = Vec<Act>> {
-    let back = (0_u64..900, any::<bool>()).prop_map(|(due, counts)| Step::Return {
+fn acts() -> impl Strategy<Value = Vec<HistoryEvent>> {
+    let back = (0_u64..900, any::<bool>()).prop_map(|(due, counts)| MessageStep::Return {
         due: UnixMs(due),
         counts,
         reason: None,
     });
-    let hold = (0_u64..900).prop_map(|until| Step::Hold {
+    let hold = (0_u64..900).prop_map(|until| MessageStep::Hold {
         until: UnixMs(until),
     });
     let step = prop_oneof![2 => any::<bool>().prop_map(end), 2 => back, 1 => hold];
     let act = prop_oneof![
-        4 => (0_usize..12).prop_map(Act::Append),
-        5 => (1_usize..5).prop_map(Act::Lease),
-        6 => (any::<usize>(), step).prop_map(|(which, step)| Act::Say(which, step)),
-        1 => any::<usize>().prop_map(Act::SayAgain),
-        1 => any::<usize>().prop_map(Act::LeaseAgain),
-        2 => (0_usize..12).prop_map(Act::Redrive),
-        1 => Just(Act::Forget),
-        4 => (1_u64..80).prop_map(Act::Wait),
+        4 => (0_usize..12).prop_map(HistoryEvent::Append),
+        5 => (1_usize..5).prop_map(HistoryEvent::Lease),
+        6 => (any::<usize>(), step).prop_map(|(which, step)| HistoryEvent::Say(which, step)),
+        1 => any::<usize>().prop_map(HistoryEvent::SayAgain),
+        1 => any::<usize>().prop_map(HistoryEvent::LeaseAgain),
+        2 => (0_usize..12).prop_map(HistoryEvent::Redrive),
+        1 => Just(HistoryEvent::Forget),
+        4 => (1_u64..80).prop_map(HistoryEvent::Wait),
     ];
     prop::collection::vec(act, 1..150)
 }
 
 #[derive(Default)]
-struct World {
+struct SimulatedLog {
     log: Log,
     /// The same commands, applied to a group that is serialized and deserialized between them.
     twin: Log,
@@ -62,7 +62,7 @@ struct World {
     now: u64,
     /// Leases with their expiry times, as consumers know them.
     given: Vec<(Message, UnixMs)>,
-    said: Vec<Change>,
+    said: Vec<MessageChange>,
     /// Ids of messages that were stored and not yet removed.
     promised: BTreeSet<String>,
 }
@@ -72,30 +72,33 @@ fn names(n: usize) -> (String, &'static str) {
     (format!("m{n}"), ["1/f", "1/g", "2/f"][n % 3])
 }
 
-impl World {
-    fn act(&mut self, act: Act) {
+impl SimulatedLog {
+    fn act(&mut self, act: HistoryEvent) {
         match act {
-            Act::Append(n) => {
+            HistoryEvent::Append(n) => {
                 let (id, to) = names(n);
                 match self.log.apply(append(&id, to, self.now, 3)) {
                     Reply::Kept => _ = self.promised.insert(id),
-                    reply => assert!(matches!(reply, Reply::Refused(Refusal::TargetFull { .. }))),
+                    reply => assert!(matches!(
+                        reply,
+                        Reply::Refused(AppendRejection::TargetFull { .. })
+                    )),
                 }
                 self.twin.apply(append(&names(n).0, to, self.now, 3));
             }
-            Act::Lease(count) => self.lease(count),
-            Act::Say(which, step) => {
+            HistoryEvent::Lease(count) => self.lease(count),
+            HistoryEvent::Say(which, step) => {
                 if let Some((message, _)) = pick(&self.given, which) {
                     let lease = message.lease_id();
-                    self.say(Change { lease, step });
+                    self.say(MessageChange { lease, step });
                 }
             }
-            Act::SayAgain(which) => {
+            HistoryEvent::SayAgain(which) => {
                 if let Some(change) = pick(&self.said, which).cloned() {
                     self.say(change);
                 }
             }
-            Act::LeaseAgain(which) => {
+            HistoryEvent::LeaseAgain(which) => {
                 if let Some((message, _)) = pick(&self.given, which) {
                     // The lease before this one.
                     let lease = LeaseId {
@@ -108,20 +111,24 @@ impl World {
                     self.say(super::tests::lease(lease, self.now));
                 }
             }
-            Act::Redrive(n) => {
+            HistoryEvent::Redrive(n) => {
                 if let Some(message) = self.log.group.get(&names(n).0) {
                     let lease = message.lease_id();
-                    let is_failed = matches!(message.phase, Phase::Settled { failed: true, .. });
-                    let step = Step::Redrive;
-                    assert_eq!(self.change(vec![Change { lease, step }]), [is_failed]);
+                    let is_failed =
+                        matches!(message.phase, MessagePhase::Settled { failed: true, .. });
+                    let step = MessageStep::Redrive;
+                    assert_eq!(
+                        self.change(vec![MessageChange { lease, step }]),
+                        [is_failed]
+                    );
                 }
             }
-            Act::Forget => self.forget(),
-            Act::Wait(ms) => self.now += ms,
+            HistoryEvent::Forget => self.forget(),
+            HistoryEvent::Wait(ms) => self.now += ms,
         }
     }
 
-    fn change(&mut self, changes: Vec<Change>) -> Vec<bool> {
+    fn change(&mut self, changes: Vec<MessageChange>) -> Vec<bool> {
         self.twin.change(changes.clone(), self.now);
         self.log.change(changes, self.now)
     }
@@ -135,7 +142,7 @@ impl World {
             // Invariant: never two valid leases of one message.
             let valid = self.given.iter().find(|(given, until)| {
                 let current = given.number == message.number && until.0 > now;
-                current && !self.is_over(given)
+                current && !self.is_released(given)
             });
             assert!(valid.is_none(), "{valid:?} {message:?}");
             let newest = self.given.iter().map(|(given, _)| given.epoch).max();
@@ -145,17 +152,17 @@ impl World {
     }
 
     /// Whether a lease was released by its own consumer.
-    fn is_over(&self, given: &Message) -> bool {
-        let ended = |said: &Change| {
-            said.lease == given.lease_id() && !matches!(said.step, Step::Hold { .. })
+    fn is_released(&self, given: &Message) -> bool {
+        let ended = |said: &MessageChange| {
+            said.lease == given.lease_id() && !matches!(said.step, MessageStep::Hold { .. })
         };
         self.said.iter().any(ended)
     }
 
-    fn say(&mut self, change: Change) {
+    fn say(&mut self, change: MessageChange) {
         let lease = change.lease;
         let is_newest = self.log.group.message(lease.number).is_some_and(|one| {
-            one.epoch == lease.epoch && matches!(one.phase, Phase::Leased { .. })
+            one.epoch == lease.epoch && matches!(one.phase, MessagePhase::Leased { .. })
         });
         let before = self.log.group.clone();
         let taken = self.change(vec![change.clone()]);
@@ -165,7 +172,7 @@ impl World {
             assert_eq!(self.log.group, before);
             return;
         }
-        if let Step::Hold { until } = change.step {
+        if let MessageStep::Hold { until } = change.step {
             let given = self.given.iter_mut();
             let held = given.filter(|(given, _)| given.lease_id() == lease);
             held.for_each(|(_, end)| *end = until);
@@ -178,13 +185,13 @@ impl World {
         for lease in outdated {
             // Invariant: no message is removed before it is settled and past its retention.
             let message = self.log.group.message(lease.number).expect("kept").clone();
-            let Phase::Settled { at, failed, .. } = message.phase else {
+            let MessagePhase::Settled { at, failed, .. } = message.phase else {
                 panic!("lost: {message:?}")
             };
             let keep_ms = if failed { KEEP.failed_ms } else { KEEP.done_ms };
             assert!(at.0 + keep_ms <= self.now);
-            let step = Step::Forget;
-            assert_eq!(self.change(vec![Change { lease, step }]), [true]);
+            let step = MessageStep::Forget;
+            assert_eq!(self.change(vec![MessageChange { lease, step }]), [true]);
             self.promised.remove(&message.id);
         }
     }
@@ -194,7 +201,7 @@ impl World {
         let group = &self.log.group;
         let known: BTreeSet<String> = group.messages().map(|one| one.id.clone()).collect();
         assert_eq!(known, self.promised);
-        assert_eq!(group.index, Index::of(group.messages()));
+        assert_eq!(group.index, MessageIndex::from_messages(group.messages()));
     }
 
     /// The same commands produce the same state, even if it is serialized and deserialized in
@@ -213,7 +220,7 @@ fn pick<T>(all: &[T], which: usize) -> Option<&T> {
 proptest! {
     #[test]
     fn all_histories_keep_the_invariants(acts in acts()) {
-        let mut world = World::default();
+        let mut world = SimulatedLog::default();
         for (n, act) in acts.into_iter().enumerate() {
             world.act(act);
             world.check();

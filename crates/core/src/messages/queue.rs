@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::group::Group;
-use super::index::ByTime;
-use super::message::{Message, Phase, Target};
-use super::round_robin::Want;
+use super::group::MessageGroupState;
+use super::index::TimeIndex;
+use super::message::{Message, MessagePhase, Target};
+use super::round_robin::LeaseFilter;
 use crate::ids::UnixMs;
-use crate::planted::{self, Bug};
+use crate::planted::{self, PlantedBug};
 
 /// How long a deduplication id is retained. "Any messages sent with the same deduplication ID are
 /// accepted successfully but aren't delivered during the 5-minute deduplication interval."
@@ -20,7 +20,7 @@ const UNIQUE_MS: u64 = 300_000;
 
 /// The queue-specific settings of a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Terms {
+pub struct QueueMessageOptions {
     /// Time at which the message is deleted, if no consumer has deleted it.
     pub expires: UnixMs,
     /// The group whose messages keep their order. `None`: the queue has no order.
@@ -31,7 +31,7 @@ pub struct Terms {
     pub unique: Option<(String, UnixMs)>,
 }
 
-impl Terms {
+impl QueueMessageOptions {
     /// Returns the settings for a message that is sent now.
     pub fn new(now: UnixMs, keep_ms: u64, group: Option<String>, unique: Option<String>) -> Self {
         let after = |ms: u64| UnixMs(now.0.saturating_add(ms));
@@ -45,7 +45,7 @@ impl Terms {
 
 /// A queue's message counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct QueueCounts {
     /// Messages that can be leased.
     pub visible: usize,
     /// Messages leased to consumers.
@@ -56,25 +56,25 @@ pub struct Counts {
 
 /// The open messages of one target.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Line {
+pub(super) struct TargetQueue {
     /// All messages by the time from which they can be leased.
-    pub(super) due: ByTime,
+    pub(super) due: TimeIndex,
     /// Leased messages by lease expiry.
-    leases: ByTime,
+    leases: TimeIndex,
     /// The messages of each group by number, with their ranks.
     groups: BTreeMap<String, BTreeMap<u64, u64>>,
     /// The groups by the rank of their first message.
     heads: BTreeSet<(u64, String)>,
 }
 
-impl Line {
+impl TargetQueue {
     /// Indexes an open message in its current state.
-    pub(super) fn place(&mut self, message: &Message) {
+    pub(super) fn index_state(&mut self, message: &Message) {
         let number = message.number;
         if let Some(due) = message.due() {
             self.due.insert((due, number));
         }
-        if let Phase::Leased { until, .. } = message.phase {
+        if let MessagePhase::Leased { until, .. } = message.phase {
             self.leases.insert((until, number));
         }
         // A group that was just served goes behind the others.
@@ -83,12 +83,12 @@ impl Line {
     }
 
     /// Removes the index entries for an open message's previous state.
-    pub(super) fn displace(&mut self, message: &Message) {
+    pub(super) fn unindex_state(&mut self, message: &Message) {
         let number = message.number;
         if let Some(due) = message.due() {
             self.due.remove(&(due, number));
         }
-        if let Phase::Leased { until, .. } = message.phase {
+        if let MessagePhase::Leased { until, .. } = message.phase {
             self.leases.remove(&(until, number));
         }
         self.change_group(message, |group| group.remove(&number));
@@ -118,11 +118,11 @@ impl Line {
         }
     }
 
-    fn counts(&self, now: UnixMs) -> Counts {
+    fn counts(&self, now: UnixMs) -> QueueCounts {
         let later = (UnixMs(now.0.saturating_add(1)), 0);
         let leased = self.leases.range(later..).count();
         let hidden = self.due.range(later..).count();
-        Counts {
+        QueueCounts {
             visible: self.due.len() - hidden,
             leased,
             delayed: hidden.saturating_sub(leased),
@@ -130,9 +130,14 @@ impl Line {
     }
 }
 
-impl Group {
+impl MessageGroupState {
     /// Returns due messages of a target, in delivery order.
-    pub(super) fn next_of(&self, target: &Target, want: &Want, now: UnixMs) -> Vec<&Message> {
+    pub(super) fn due_messages(
+        &self,
+        target: &Target,
+        want: &LeaseFilter,
+        now: UnixMs,
+    ) -> Vec<&Message> {
         let Some(line) = self.index.target(target) else {
             return Vec::new();
         };
@@ -153,15 +158,16 @@ impl Group {
             let free = group.keys().take_while(|number| is_free(number));
             let messages = free.filter_map(|number| self.message(*number));
             let is_held = |message: &&Message| message.due().is_some_and(|due| due > now);
-            let messages =
-                messages.skip_while(move |one| planted::is(Bug::GroupOrderIgnored) && is_held(one));
+            let messages = messages.skip_while(move |one| {
+                planted::is_planted(PlantedBug::GroupOrderIgnored) && is_held(one)
+            });
             messages.take_while(|message| message.due().is_some_and(|due| due <= now))
         });
         next.take(want.count).collect()
     }
 
     /// Returns the counts of a target's open messages.
-    pub fn counts(&self, target: &Target, now: UnixMs) -> Counts {
+    pub fn counts(&self, target: &Target, now: UnixMs) -> QueueCounts {
         let line = self.index.target(target);
         line.map(|line| line.counts(now)).unwrap_or_default()
     }
@@ -174,7 +180,7 @@ impl Group {
 
     /// Returns the oldest open messages of a target that were accepted up to a number, at most
     /// `most`.
-    pub fn of_target(&self, target: &Target, up_to: u64, most: usize) -> Vec<&Message> {
+    pub fn open_messages_for(&self, target: &Target, up_to: u64, most: usize) -> Vec<&Message> {
         let line = self.index.target(target).into_iter();
         let numbers = line.flat_map(|line| &line.due).map(|(_, number)| *number);
         let numbers = numbers.filter(|number| *number <= up_to).take(most);
@@ -182,18 +188,22 @@ impl Group {
     }
 
     /// Returns the message with the same deduplication id, if that id has not expired.
-    pub(super) fn twin(&self, terms: Option<&Terms>, now: UnixMs) -> Option<&Message> {
+    pub(super) fn find_duplicate(
+        &self,
+        terms: Option<&QueueMessageOptions>,
+        now: UnixMs,
+    ) -> Option<&Message> {
         let (id, _) = terms?.unique.as_ref()?;
         let range = (id.clone(), 0)..=(id.clone(), u64::MAX);
         let (_, number) = self.index.unique.range(range).next_back()?;
         self.message(*number)
-            .filter(|message| message.is_known(now))
+            .filter(|message| message.is_dedup_active(now))
     }
 }
 
 impl Message {
     /// Whether the deduplication id is still retained at a given time.
-    pub(super) fn is_known(&self, now: UnixMs) -> bool {
+    pub(super) fn is_dedup_active(&self, now: UnixMs) -> bool {
         let unique = self.terms.as_ref().and_then(|terms| terms.unique.as_ref());
         unique.is_some_and(|(_, until)| *until > now)
     }
@@ -202,7 +212,7 @@ impl Message {
 #[cfg(test)]
 mod tests {
     use super::super::tests::{Log, append, lease, target};
-    use super::super::{Change, Command, Reply, RoundRobin, Step, Want};
+    use super::super::{Command, LeaseFilter, MessageChange, MessageStep, Reply, RoundRobin};
     use super::*;
 
     /// Sends a message to the queue `1/q`, in a group if there is a slash: `group/id`.
@@ -216,16 +226,21 @@ mod tests {
             unreachable!()
         };
         let group = name.split_once('/').map(|(group, _)| group.to_owned());
-        message.terms = Some(Terms::new(now, 1_000_000, group, unique.map(str::to_owned)));
+        message.terms = Some(QueueMessageOptions::new(
+            now,
+            1_000_000,
+            group,
+            unique.map(str::to_owned),
+        ));
         log.apply(Command::Append { message, room, now })
     }
 
     /// Leases messages for 30 ms.
     fn receive(log: &mut Log, count: usize, now: u64) -> Vec<Message> {
-        let want = Want {
+        let want = LeaseFilter {
             only: Some(target("1/q")),
             count,
-            ..Want::default()
+            ..LeaseFilter::default()
         };
         let chosen = RoundRobin::default().choose(&log.group, &want, UnixMs(now));
         let leases: Vec<_> = chosen.into_iter().map(Message::lease_id).collect();
@@ -239,8 +254,8 @@ mod tests {
     }
 
     fn delete(log: &mut Log, message: &Message, in_time: bool, now: u64) -> bool {
-        let (lease, step) = (message.lease_id(), Step::Delete { in_time });
-        log.change(vec![Change { lease, step }], now) == [true]
+        let (lease, step) = (message.lease_id(), MessageStep::Delete { in_time });
+        log.change(vec![MessageChange { lease, step }], now) == [true]
     }
 
     #[test]
@@ -286,7 +301,7 @@ mod tests {
         assert!(delete(&mut log, &message, true, 2), "it is deleted already");
         assert_eq!(send(&mut log, "g/3", Some("x"), UNIQUE_MS - 1), twin);
         let forget = log.group.outdated(
-            super::super::Keep {
+            super::super::SettledRetention {
                 done_ms: 0,
                 failed_ms: 0,
             },
@@ -318,6 +333,6 @@ mod tests {
         assert!(log.group.expired(9, UnixMs(999_999)).is_empty());
         let expired = log.group.expired(9, UnixMs(1_000_000));
         assert_eq!(log.change(expired, 1_000_000), [true, true]);
-        assert_eq!(log.group, Group::default());
+        assert_eq!(log.group, MessageGroupState::default());
     }
 }

@@ -4,7 +4,7 @@ use std::ops::Add;
 
 use serde::{Deserialize, Serialize};
 
-use super::command::Refusal;
+use super::command::AppendRejection;
 use crate::limits::{MESSAGE_LOG_BYTES_DEFAULT, MESSAGES_PER_TARGET_DEFAULT};
 
 /// Each target kind in an account is guaranteed the log's bytes divided by this number, unless the
@@ -31,7 +31,7 @@ impl Default for Limits {
 
 /// The byte usage of groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Held {
+pub struct LogUsage {
     /// Bytes of all messages.
     pub bytes: u64,
     /// Bytes of one account's open messages.
@@ -44,7 +44,7 @@ pub struct Held {
     pub of_queue: u64,
 }
 
-impl Add for Held {
+impl Add for LogUsage {
     type Output = Self;
 
     fn add(self, other: Self) -> Self {
@@ -61,7 +61,7 @@ impl Add for Held {
 /// One group's capacity for a message. The proposer computes it, as only a controller knows all
 /// groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Room {
+pub struct GroupCapacity {
     /// The maximum number of queued or leased messages for the target, including the new one.
     pub messages: u32,
     /// The maximum bytes of the group, including the new message.
@@ -76,18 +76,23 @@ impl Limits {
     /// other accounts, however slow its consumers are (dynamic thresholds of shared buffers:
     /// Choudhury and Hahne, 1998). A target kind with few bytes is exempt, so a flood of event
     /// invocations does not stop the account's schedules, alarms and queues.
-    pub fn room(&self, here: Held, elsewhere: Held, bytes: u64) -> Result<Room, Refusal> {
+    pub fn room(
+        &self,
+        here: LogUsage,
+        elsewhere: LogUsage,
+        bytes: u64,
+    ) -> Result<GroupCapacity, AppendRejection> {
         let all = here + elsewhere;
         let free = self.bytes.saturating_sub(all.bytes);
         if bytes > free {
-            return Err(Refusal::LogFull);
+            return Err(AppendRejection::LogFull);
         }
         let taken = all.of_account;
         let is_guaranteed = all.of_kind.saturating_add(bytes) <= self.bytes / GUARANTEED_DIVISOR;
         if !is_guaranteed && taken.saturating_add(bytes) > free.saturating_mul(3) {
-            return Err(Refusal::AccountFull { taken });
+            return Err(AppendRejection::AccountFull { taken });
         }
-        Ok(Room {
+        Ok(GroupCapacity {
             messages: self.per_target,
             bytes: self.bytes.saturating_sub(elsewhere.bytes),
         })
@@ -98,11 +103,11 @@ impl Limits {
     ///
     /// All queues of an account may use at most the free bytes: half of the log, if nothing else is
     /// there. One queue may use half of the free bytes, so that the others have room.
-    pub fn check_queue(&self, held: Held, bytes: u64) -> Result<(), Refusal> {
+    pub fn check_queue(&self, held: LogUsage, bytes: u64) -> Result<(), AppendRejection> {
         let free = self.bytes.saturating_sub(held.bytes);
         for (taken, most) in [(held.of_queue, free / 2), (held.of_queues, free)] {
             if taken.saturating_add(bytes) > most {
-                return Err(Refusal::QueueFull { taken });
+                return Err(AppendRejection::QueueFull { taken });
             }
         }
         Ok(())
@@ -115,7 +120,7 @@ mod tests {
 
     /// Fills two groups in order until a message of an account is rejected. Returns the number of
     /// messages accepted.
-    fn fill(groups: &mut [Held; 2]) -> u64 {
+    fn fill(groups: &mut [LogUsage; 2]) -> u64 {
         let limits = Limits {
             bytes: 4_000,
             ..Limits::default()
@@ -139,7 +144,7 @@ mod tests {
             bytes: 4_000,
             ..Limits::default()
         };
-        let mut held = Held::default();
+        let mut held = LogUsage::default();
         for most in [1_300, 700, 0] {
             held.of_queue = 0;
             while limits.check_queue(held, 100).is_ok() {
@@ -150,10 +155,13 @@ mod tests {
             }
             assert_eq!(held.of_queue, most);
         }
-        assert!(limits.room(held, Held::default(), 1_000).is_ok(), "events");
-        let other = Held {
+        assert!(
+            limits.room(held, LogUsage::default(), 1_000).is_ok(),
+            "events"
+        );
+        let other = LogUsage {
             bytes: held.bytes,
-            ..Held::default()
+            ..LogUsage::default()
         };
         assert_eq!(limits.check_queue(other, 1_000), Ok(()));
     }
@@ -163,21 +171,21 @@ mod tests {
         let limits = Limits::default();
         let taken = limits.bytes / 4 * 3;
         let room = |of_kind| {
-            let held = Held {
+            let held = LogUsage {
                 bytes: taken,
                 of_account: taken,
                 of_kind,
-                ..Held::default()
+                ..LogUsage::default()
             };
-            limits.room(held, Held::default(), 1 << 20).map(drop)
+            limits.room(held, LogUsage::default(), 1 << 20).map(drop)
         };
-        assert_eq!(room(taken), Err(Refusal::AccountFull { taken }));
+        assert_eq!(room(taken), Err(AppendRejection::AccountFull { taken }));
         assert_eq!(room(0), Ok(()));
     }
 
     #[test]
     fn an_account_leaves_room_for_others_in_all_groups_together() {
-        let mut groups = [Held::default(); 2];
+        let mut groups = [LogUsage::default(); 2];
         assert_eq!(fill(&mut groups), 30);
         for group in &mut groups {
             group.of_account = 0;
@@ -187,15 +195,15 @@ mod tests {
             group.of_account = 0;
         }
         assert_eq!(fill(&mut groups), 2, "and a third one");
-        let full = Held {
+        let full = LogUsage {
             bytes: 3_950,
-            ..Held::default()
+            ..LogUsage::default()
         };
-        let refused = Limits {
+        let rejected = Limits {
             bytes: 4_000,
             ..Limits::default()
         }
-        .room(full, Held::default(), 51);
-        assert_eq!(refused, Err(Refusal::LogFull));
+        .room(full, LogUsage::default(), 51);
+        assert_eq!(rejected, Err(AppendRejection::LogFull));
     }
 }

@@ -7,15 +7,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::iter::Peekable;
 use std::ops::Bound::{Excluded, Unbounded};
 
-use super::group::Group;
-use super::index::ByTime;
+use super::group::MessageGroupState;
+use super::index::TimeIndex;
 use super::message::{Message, Target};
 use crate::ids::{AccountId, UnixMs};
 use crate::store::Key;
 
 /// The messages that a consumer requests.
 #[derive(Clone, Debug, Default)]
-pub struct Want {
+pub struct LeaseFilter {
     /// Service and kind of the targets.
     pub kind: String,
     /// Targets with messages that the consumer cannot accept now.
@@ -38,7 +38,7 @@ pub struct RoundRobin {
 }
 
 /// Due messages of one target.
-type Due<'a> = Peekable<Range<'a, (UnixMs, u64)>>;
+type DueMessages<'a> = Peekable<Range<'a, (UnixMs, u64)>>;
 
 /// Returns the whole map, starting after a key.
 fn after<'a, K: Ord, V>(
@@ -57,13 +57,18 @@ fn after<'a, K: Ord, V>(
 
 impl RoundRobin {
     /// Chooses due messages, in the order in which they are to be tried.
-    pub fn choose<'a>(&mut self, group: &'a Group, want: &Want, now: UnixMs) -> Vec<&'a Message> {
+    pub fn choose<'a>(
+        &mut self,
+        group: &'a MessageGroupState,
+        want: &LeaseFilter,
+        now: UnixMs,
+    ) -> Vec<&'a Message> {
         let index = &group.index;
         if index.due.first().is_none_or(|(due, _)| *due > now) {
             return Vec::new();
         }
         if let Some(target) = &want.only {
-            return group.next_of(target, want, now);
+            return group.due_messages(target, want, now);
         }
         self.keys
             .retain(|account, _| index.targets.contains_key(account));
@@ -97,12 +102,12 @@ impl RoundRobin {
 
 /// Returns the due messages of a target, if there are any and they match the request.
 fn due<'a>(
-    want: &Want,
+    want: &LeaseFilter,
     account: &AccountId,
     key: &'a Key,
-    queue: &'a ByTime,
+    queue: &'a TimeIndex,
     now: UnixMs,
-) -> Option<(&'a Key, Due<'a>)> {
+) -> Option<(&'a Key, DueMessages<'a>)> {
     let mut due = queue.range(..=(now, u64::MAX)).peekable();
     due.peek()?;
     let is_skipped = || {

@@ -3,7 +3,7 @@
 use super::*;
 use crate::error::ErrorCode;
 use crate::ids::{NodeId, UnixMs};
-use crate::store::{Body, Key};
+use crate::store::{JsonBody, Key};
 
 pub(super) const KIND: &str = "test/queue";
 
@@ -19,7 +19,7 @@ pub(super) fn target(name: &str) -> Target {
 /// A group with the index of its next record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Log {
-    pub(super) group: Group,
+    pub(super) group: MessageGroupState,
     pub(super) index: u64,
 }
 
@@ -30,7 +30,7 @@ impl Log {
     }
 
     /// Applies steps to messages under their newest leases. Returns whether each was applied.
-    pub(super) fn change(&mut self, changes: Vec<Change>, now: u64) -> Vec<bool> {
+    pub(super) fn change(&mut self, changes: Vec<MessageChange>, now: u64) -> Vec<bool> {
         let now = UnixMs(now);
         match self.apply(Command::Change { changes, now }) {
             Reply::Changed(taken) => taken,
@@ -38,20 +38,20 @@ impl Log {
         }
     }
 
-    fn step(&mut self, id: &str, step: Step, now: u64) -> bool {
+    fn step(&mut self, id: &str, step: MessageStep, now: u64) -> bool {
         let lease = self.group.get(id).expect("kept").lease_id();
-        self.change(vec![Change { lease, step }], now) == [true]
+        self.change(vec![MessageChange { lease, step }], now) == [true]
     }
 
     /// Leases messages as the leader does, for 30 ms.
     pub(super) fn lease(&mut self, order: &mut RoundRobin, count: usize, now: u64) -> Vec<Message> {
-        let want = Want {
+        let want = LeaseFilter {
             kind: KIND.to_owned(),
             count,
-            ..Want::default()
+            ..LeaseFilter::default()
         };
         let chosen = order.choose(&self.group, &want, UnixMs(now));
-        let changes: Vec<Change> = chosen
+        let changes: Vec<MessageChange> = chosen
             .iter()
             .map(|one| lease(one.lease_id(), now))
             .collect();
@@ -63,22 +63,22 @@ impl Log {
     }
 }
 
-pub(super) fn lease(lease: LeaseId, now: u64) -> Change {
+pub(super) fn lease(lease: LeaseId, now: u64) -> MessageChange {
     let (holder, until) = (NodeId(1), UnixMs(now + 30));
-    let step = Step::Lease { holder, until };
-    Change { lease, step }
+    let step = MessageStep::Lease { holder, until };
+    MessageChange { lease, step }
 }
 
 pub(super) fn append(id: &str, to: &str, now: u64, messages: u32) -> Command {
     let message = NewMessage {
         id: id.to_owned(),
         target: target(to),
-        details: Body::of(&()).expect("JSON"),
+        details: JsonBody::from_value(&()).expect("JSON"),
         payload_bytes: 100,
         due: UnixMs(now),
         terms: None,
     };
-    let room = Room {
+    let room = GroupCapacity {
         messages,
         bytes: 1 << 20,
     };
@@ -86,18 +86,18 @@ pub(super) fn append(id: &str, to: &str, now: u64, messages: u32) -> Command {
     Command::Append { message, room, now }
 }
 
-fn back(due: u64, counts: bool) -> Step {
+fn back(due: u64, counts: bool) -> MessageStep {
     let due = UnixMs(due);
-    Step::Return {
+    MessageStep::Return {
         due,
         counts,
         reason: None,
     }
 }
 
-pub(super) fn end(failed: bool) -> Step {
-    Step::End {
-        end: End::Dropped,
+pub(super) fn end(failed: bool) -> MessageStep {
+    MessageStep::End {
+        end: MessageOutcome::Dropped,
         failed,
         counts: true,
     }
@@ -108,18 +108,18 @@ fn ids(messages: &[Message]) -> Vec<&str> {
 }
 
 #[test]
-fn a_repeated_message_is_kept_once_and_a_reused_id_is_refused() {
+fn a_repeated_message_is_kept_once_and_a_reused_id_is_rejected() {
     let mut log = Log::default();
     assert_eq!(log.apply(append("a", "1/f", 5, 1)), Reply::Kept);
     let before = log.group.clone();
     assert_eq!(log.apply(append("a", "1/f", 9, 1)), Reply::Kept);
-    let Reply::Refused(refusal) = log.apply(append("a", "2/f", 9, 1)) else {
+    let Reply::Refused(rejection) = log.apply(append("a", "2/f", 9, 1)) else {
         panic!("taken")
     };
-    assert_eq!(refusal.to_string(), "another message has the id a");
+    assert_eq!(rejection.to_string(), "another message has the id a");
     for id in ["", &"x".repeat(65)] {
-        let refused = Reply::Refused(Refusal::IdInvalid { limit: 64 });
-        assert_eq!(log.apply(append(id, "1/f", 9, 9)), refused);
+        let rejected = Reply::Refused(AppendRejection::IdInvalid { limit: 64 });
+        assert_eq!(log.apply(append(id, "1/f", 9, 9)), rejected);
     }
     assert_eq!(log.group, before);
 }
@@ -161,8 +161,8 @@ fn under_a_lease_that_another_consumer_has_nothing_changes() {
     log.apply(append("a", "1/f", 0, 9));
     let first = log.lease(&mut order, 1, 0)[0].lease_id();
     // No other consumer holds the message, although the lease has expired.
-    let late = |step| vec![Change { lease: first, step }];
-    let hold = |until| Step::Hold {
+    let late = |step| vec![MessageChange { lease: first, step }];
+    let hold = |until| MessageStep::Hold {
         until: UnixMs(until),
     };
     assert_eq!(log.change(late(hold(40)), 35), [true]);
@@ -184,10 +184,10 @@ fn a_lease_that_ended_under_a_leader_is_not_made_longer_by_the_next() {
     let (mut log, mut order) = (Log::default(), RoundRobin::default());
     log.apply(append("a", "1/f", 0, 9));
     log.lease(&mut order, 1, 0);
-    assert_eq!(log.group.lapse(9, UnixMs(29)), []);
-    let lapsed = log.group.lapse(9, UnixMs(30));
+    assert_eq!(log.group.requeue_expired_leases(9, UnixMs(29)), []);
+    let lapsed = log.group.requeue_expired_leases(9, UnixMs(30));
     assert_eq!(log.change(lapsed, 40), [true]);
-    assert_eq!(log.group.leases_over_by(UnixMs(u64::MAX)), []);
+    assert_eq!(log.group.leases_expiring_by(UnixMs(u64::MAX)), []);
     let message = log.group.get("a").expect("kept");
     assert_eq!(
         (message.due(), message.progress.attempts),
@@ -204,42 +204,42 @@ fn a_failed_message_is_redriven_or_forgotten() {
         log.lease(&mut order, 1, 0);
         log.step(id, end(id == "bad"), 5);
     }
-    let selection = |failed| Selection {
+    let selection = |failed| MessageFilter {
         kind: KIND.to_owned(),
         failed,
-        ..Selection::default()
+        ..MessageFilter::default()
     };
     assert_eq!(ids(&log.group.list(&selection(true), 9)), ["bad"]);
     assert_eq!(ids(&log.group.list(&selection(false), 9)), ["good", "bad"]);
-    assert!(!log.step("good", Step::Redrive, 6));
-    assert!(log.step("bad", Step::Redrive, 6));
-    assert!(!log.step("bad", Step::Forget, 6), "it waits");
+    assert!(!log.step("good", MessageStep::Redrive, 6));
+    assert!(log.step("bad", MessageStep::Redrive, 6));
+    assert!(!log.step("bad", MessageStep::Forget, 6), "it waits");
     assert_eq!(ids(&log.lease(&mut order, 1, 6)), ["bad"]);
     assert_eq!(log.group.get("bad").expect("kept").progress.attempts, 1);
     log.step("bad", end(true), 7);
 
-    let keep = Keep {
+    let keep = SettledRetention {
         done_ms: 10,
         failed_ms: 100,
     };
     let mut outdated = |now| {
         let outdated = log.group.outdated(keep, 9, UnixMs(now));
-        let forget = |lease| Change {
+        let forget = |lease| MessageChange {
             lease,
-            step: Step::Forget,
+            step: MessageStep::Forget,
         };
         log.change(outdated.into_iter().map(forget).collect(), now)
             .len()
     };
     assert_eq!([14, 15, 106, 107].map(&mut outdated), [0, 1, 0, 1]);
-    assert_eq!(log.group, Group::default());
+    assert_eq!(log.group, MessageGroupState::default());
 }
 
 #[test]
-fn a_full_target_and_a_full_group_refuse_messages() {
+fn a_full_target_and_a_full_group_reject_messages() {
     let mut log = Log::default();
     log.apply(append("a", "1/f", 0, 1));
-    let full = Refusal::TargetFull { limit: 1 };
+    let full = AppendRejection::TargetFull { limit: 1 };
     assert_eq!(full.to_error().code, ErrorCode::Throttled);
     assert_eq!(log.apply(append("b", "1/f", 0, 1)), Reply::Refused(full));
     assert_eq!(log.apply(append("b", "1/g", 0, 1)), Reply::Kept);
@@ -247,9 +247,9 @@ fn a_full_target_and_a_full_group_refuse_messages() {
         unreachable!()
     };
     let bytes = log.group.totals().bytes + message.bytes();
-    let check = |bytes| log.group.check(&message, Room { bytes, ..room });
+    let check = |bytes| log.group.check(&message, GroupCapacity { bytes, ..room });
     assert_eq!(check(bytes), Ok(()));
-    assert_eq!(check(bytes - 1), Err(Refusal::LogFull));
+    assert_eq!(check(bytes - 1), Err(AppendRejection::LogFull));
 }
 
 #[test]
@@ -277,11 +277,11 @@ fn a_consumer_gets_only_the_kind_and_targets_that_it_wants() {
     let mut log = Log::default();
     log.apply(append("a", "1/f", 0, 9));
     let choose = |kind: &str, skip: &[&str]| {
-        let want = Want {
+        let want = LeaseFilter {
             kind: kind.to_owned(),
             skip: skip.iter().map(|name| target(name)).collect(),
             count: 9,
-            ..Want::default()
+            ..LeaseFilter::default()
         };
         RoundRobin::default()
             .choose(&log.group, &want, UnixMs(0))

@@ -20,21 +20,21 @@ const METRICS_MAX: usize = 1_000;
 #[serde(rename_all = "PascalCase")]
 struct Metadata {
     timestamp: u64,
-    cloud_watch_metrics: Vec<Directive>,
+    cloud_watch_metrics: Vec<MetricDirective>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Directive {
+struct MetricDirective {
     namespace: String,
     #[serde(default)]
     dimensions: Vec<Vec<String>>,
-    metrics: Vec<Definition>,
+    metrics: Vec<MetricDefinition>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Definition {
+struct MetricDefinition {
     name: String,
     unit: Option<String>,
     storage_resolution: Option<u64>,
@@ -76,7 +76,7 @@ fn stats(value: Option<&Value>) -> Option<Stats> {
     let mut all = Stats::default();
     let mut add = |value: &Value| {
         let value = value.as_f64()?;
-        all.merge(&Stats::of(value, 1.0));
+        all.merge(&Stats::from_value(value, 1.0));
         Some(())
     };
     match value? {
@@ -88,7 +88,7 @@ fn stats(value: Option<&Value>) -> Option<Stats> {
     all.is_valid().then_some(all)
 }
 
-impl Directive {
+impl MetricDirective {
     fn read(&self, members: &Map<String, Value>, at_s: u64, points: &mut Vec<Point>) {
         // Service namespaces are reserved.
         if !is_name(&self.namespace, 255) || self.namespace.starts_with("AWS/") {
@@ -104,9 +104,10 @@ impl Directive {
             values.filter(|values| values.len() <= DIMENSIONS_MAX)
         };
         let none = [Vec::new()];
-        let sets = match self.dimensions.is_empty() {
-            true => &none[..],
-            false => &self.dimensions[..],
+        let sets = if self.dimensions.is_empty() {
+            &none[..]
+        } else {
+            &self.dimensions[..]
         };
         let sets: Vec<_> = sets.iter().take(VALUES_MAX).filter_map(named).collect();
         for definition in self.metrics.iter().take(VALUES_MAX) {

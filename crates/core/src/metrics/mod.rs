@@ -2,7 +2,7 @@
 //! Nodes count them, workers store them, and gateways merge the responses of all workers.
 //!
 //! - [`Stats`]: the values of a metric in a span of time.
-//! - [`Table`]: counted values in memory, until they are written.
+//! - [`MetricBuffer`]: counted values in memory, until they are written.
 //! - [`embedded`]: metrics in the log lines of functions.
 
 pub mod embedded;
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use stats::{Bin, Stats};
-pub use table::{Key, Table};
+pub use table::{MetricBuffer, SeriesKey};
 
 /// The length of a period of standard resolution, seconds.
 pub const MINUTE_S: u64 = 60;
@@ -42,7 +42,7 @@ impl Metric {
     }
 
     /// Parses a metric from its key.
-    pub fn of_key(key: &str) -> Option<Self> {
+    pub fn from_key(key: &str) -> Option<Self> {
         let (namespace, rest) = key.split_once('\n')?;
         let (name, dimensions) = rest.split_once('\n')?;
         Some(Self {
@@ -68,7 +68,7 @@ pub struct Point {
 
 /// A metric that a query requests, with its period length in seconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wanted {
+pub struct RequestedMetric {
     /// The metric.
     pub metric: Metric,
     /// The length of a period in seconds.
@@ -82,7 +82,7 @@ pub struct Wanted {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Query {
     /// The metrics.
-    pub wanted: Vec<Wanted>,
+    pub wanted: Vec<RequestedMetric>,
     /// The first second.
     pub from_s: u64,
     /// The second after the last one.
@@ -103,7 +103,7 @@ impl Query {
 
 /// The values of a requested metric in one period.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Row {
+pub struct MetricRow {
     /// The index of the metric in the query.
     pub index: usize,
     /// The unit of the values.
@@ -115,14 +115,14 @@ pub struct Row {
 }
 
 /// Merges rows of the same metric, unit and period, and sorts them.
-pub fn merge(rows: impl IntoIterator<Item = Row>) -> Vec<Row> {
+pub fn merge(rows: impl IntoIterator<Item = MetricRow>) -> Vec<MetricRow> {
     let mut merged: BTreeMap<(usize, u64, String), Stats> = BTreeMap::new();
     for row in rows {
         let place = merged.entry((row.index, row.at_s, row.unit)).or_default();
         place.merge(&row.stats);
     }
     let rows = merged.into_iter();
-    rows.map(|((index, at_s, unit), stats)| Row {
+    rows.map(|((index, at_s, unit), stats)| MetricRow {
         index,
         unit,
         at_s,
@@ -133,7 +133,7 @@ pub fn merge(rows: impl IntoIterator<Item = Row>) -> Vec<Row> {
 
 /// A query that lists existing metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Listing {
+pub struct MetricListQuery {
     /// Only this namespace, if set.
     pub namespace: Option<String>,
     /// Only this name, if set.
@@ -148,7 +148,7 @@ pub struct Listing {
     pub limit: usize,
 }
 
-impl Listing {
+impl MetricListQuery {
     /// Whether a metric matches the query.
     pub fn includes(&self, metric: &Metric) -> bool {
         let is = |wanted: &Option<String>, value: &str| {
@@ -175,8 +175,8 @@ mod tests {
             name: "b c".to_owned(),
             dimensions: [("d".to_owned(), "e\"\n".to_owned())].into(),
         };
-        assert_eq!(Metric::of_key(&metric.key()), Some(metric));
-        assert_eq!(Metric::of_key("a\nb"), None);
+        assert_eq!(Metric::from_key(&metric.key()), Some(metric));
+        assert_eq!(Metric::from_key("a\nb"), None);
     }
 
     #[test]

@@ -66,7 +66,7 @@ fn value_of(bin: i32) -> f64 {
 
 impl Stats {
     /// Returns a value that occurred `count` times.
-    pub fn of(value: f64, count: f64) -> Self {
+    pub fn from_value(value: f64, count: f64) -> Self {
         Self {
             count,
             sum: value * count,
@@ -78,7 +78,7 @@ impl Stats {
 
     /// Returns a statistic set, whose individual values are unknown. It has no percentiles, unless
     /// all values are equal.
-    pub fn of_set(count: f64, sum: f64, (min, max): (f64, f64)) -> Self {
+    pub fn from_statistic_set(count: f64, sum: f64, (min, max): (f64, f64)) -> Self {
         Self {
             count,
             sum,
@@ -101,10 +101,11 @@ impl Stats {
     }
 
     /// Returns the number of values in each bin.
-    fn filled(&self) -> Vec<(i32, f64)> {
-        match self.bins.is_empty() && self.is_equal() {
-            true => vec![(bin_of(self.min), self.count)],
-            false => self.bins.clone(),
+    fn bin_counts(&self) -> Vec<(i32, f64)> {
+        if self.bins.is_empty() && self.is_equal() {
+            vec![(bin_of(self.min), self.count)]
+        } else {
+            self.bins.clone()
         }
     }
 
@@ -160,7 +161,7 @@ impl Stats {
 
     /// Returns the distribution, the lowest bin first. `None`: some individual values are unknown.
     pub fn distribution(&self) -> Option<Vec<Bin>> {
-        let bins = self.filled();
+        let bins = self.bin_counts();
         let known: f64 = bins.iter().map(|(_, count)| count).sum();
         // Sums of fractions are not exact.
         if known < self.count * 0.999 {
@@ -201,7 +202,7 @@ mod tests {
             }])
         );
         for value in [7.0, 7.0, 3.0] {
-            all.merge(&Stats::of(value, 1.0));
+            all.merge(&Stats::from_value(value, 1.0));
         }
         assert_eq!(
             (all.count, all.sum, all.min, all.max),
@@ -214,17 +215,17 @@ mod tests {
             .map(|bin| bin.count)
             .collect();
         assert_eq!(counts, [1.0, 2.0]);
-        all.merge(&Stats::of_set(5.0, 20.0, (1.0, 9.0)));
+        all.merge(&Stats::from_statistic_set(5.0, 20.0, (1.0, 9.0)));
         assert_eq!((all.count, all.max), (8.0, 9.0));
         assert_eq!(all.distribution(), None);
     }
 
     #[test]
     fn values_must_be_numbers_within_limits() {
-        assert!(Stats::of(-5.0, 2.0).is_valid());
+        assert!(Stats::from_value(-5.0, 2.0).is_valid());
         for value in [f64::NAN, f64::INFINITY, 1e200] {
-            let mut all = Stats::of(1.0, 1.0);
-            all.merge(&Stats::of(value, 1.0));
+            let mut all = Stats::from_value(1.0, 1.0);
+            all.merge(&Stats::from_value(value, 1.0));
             assert!(!all.is_valid(), "{value}");
         }
     }
@@ -233,7 +234,7 @@ mod tests {
     fn a_distribution_has_a_limit() {
         let mut all = Stats::default();
         for exponent in 0..1_000 {
-            all.merge(&Stats::of(RATIO.powi(exponent), 1.0));
+            all.merge(&Stats::from_value(RATIO.powi(exponent), 1.0));
         }
         let bins = all.distribution().unwrap();
         assert_eq!(bins.len(), BINS_MAX);

@@ -2,23 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use super::{Listing, Metric, Point, Query, Row, Stats, merge};
+use super::{Metric, MetricListQuery, MetricRow, Point, Query, Stats, merge};
 use crate::ids::AccountId;
 
 /// The account, the metric as text, and the unit of the values.
-pub type Key = (AccountId, String, String);
+pub type SeriesKey = (AccountId, String, String);
 
 /// The approximate memory of a value, besides its metric's text.
 const VALUE_BYTES: usize = 200;
 
 /// The values of metrics by account, metric, unit and time.
 #[derive(Clone, Debug, Default)]
-pub struct Table {
-    series: BTreeMap<Key, BTreeMap<u64, Stats>>,
+pub struct MetricBuffer {
+    series: BTreeMap<SeriesKey, BTreeMap<u64, Stats>>,
     bytes: usize,
 }
 
-impl Table {
+impl MetricBuffer {
     /// The maximum memory for values that wait to be written. The limit is Hearth's own.
     pub const BYTES_MAX: usize = 64 << 20;
 
@@ -29,7 +29,7 @@ impl Table {
     }
 
     /// Adds values to those of a key and a time. Returns `false` if there is no room for them.
-    pub fn add_to(&mut self, key: &Key, at_s: u64, stats: &Stats) -> bool {
+    pub fn add_to(&mut self, key: &SeriesKey, at_s: u64, stats: &Stats) -> bool {
         let known = self.series.get_mut(key);
         if let Some(known) = known.and_then(|times| times.get_mut(&at_s)) {
             known.merge(stats);
@@ -49,7 +49,7 @@ impl Table {
     pub fn take(&mut self) -> BTreeMap<AccountId, Vec<Point>> {
         let mut taken: BTreeMap<AccountId, Vec<Point>> = BTreeMap::new();
         for ((account, key, unit), times) in std::mem::take(self).series {
-            let Some(metric) = Metric::of_key(&key) else {
+            let Some(metric) = Metric::from_key(&key) else {
                 continue;
             };
             let points = times.into_iter().map(|(at_s, stats)| Point {
@@ -64,7 +64,7 @@ impl Table {
     }
 
     /// Returns the values that a query requests.
-    pub fn read(&self, account: &AccountId, query: &Query) -> Vec<Row> {
+    pub fn read(&self, account: &AccountId, query: &Query) -> Vec<MetricRow> {
         let mut rows = Vec::new();
         for (index, wanted) in query.wanted.iter().enumerate() {
             let key = wanted.metric.key();
@@ -73,7 +73,7 @@ impl Table {
             let own = series.take_while(|((owner, one, _), _)| owner == account && *one == key);
             for ((_, _, unit), times) in own {
                 let times = times.range(query.from_s..query.to_s.max(query.from_s));
-                rows.extend(times.map(|(at_s, stats)| Row {
+                rows.extend(times.map(|(at_s, stats)| MetricRow {
                     index,
                     unit: unit.clone(),
                     at_s: query.period_of(*at_s, wanted.period_s),
@@ -85,7 +85,7 @@ impl Table {
     }
 
     /// Returns the metrics that match a query, sorted by their keys.
-    pub fn list(&self, account: &AccountId, listing: &Listing) -> Vec<Metric> {
+    pub fn list(&self, account: &AccountId, listing: &MetricListQuery) -> Vec<Metric> {
         let from = (account.clone(), listing.after.clone(), String::new());
         let series = self.series.range(from..);
         let own = series.take_while(|((owner, ..), _)| owner == account);
@@ -95,7 +95,7 @@ impl Table {
         });
         let mut keys: Vec<&String> = recent.map(|((_, key, _), _)| key).collect();
         keys.dedup();
-        let metrics = keys.into_iter().filter_map(|key| Metric::of_key(key));
+        let metrics = keys.into_iter().filter_map(|key| Metric::from_key(key));
         let wanted = metrics.filter(|metric| listing.includes(metric));
         wanted.take(listing.limit).collect()
     }
@@ -104,7 +104,7 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::{NO_UNIT, Wanted};
+    use crate::metrics::{NO_UNIT, RequestedMetric};
 
     fn point(name: &str, at_s: u64, value: f64) -> Point {
         Point {
@@ -115,7 +115,7 @@ mod tests {
             },
             unit: NO_UNIT.to_owned(),
             at_s,
-            stats: Stats::of(value, 1.0),
+            stats: Stats::from_value(value, 1.0),
         }
     }
 
@@ -123,14 +123,14 @@ mod tests {
     fn values_are_read_by_period_and_listed_by_name() {
         let (one, other) = ("123456789012", "000000000000");
         let [one, other]: [AccountId; 2] = [one, other].map(|id| id.parse().unwrap());
-        let mut table = Table::default();
+        let mut table = MetricBuffer::default();
         for (at_s, value) in [(60, 1.0), (60, 2.0), (120, 4.0), (300, 8.0)] {
             assert!(table.add(&one, &point("a", at_s, value)));
         }
         table.add(&one, &point("b", 60, 16.0));
         table.add(&other, &point("a", 60, 32.0));
         let query = Query {
-            wanted: vec![Wanted {
+            wanted: vec![RequestedMetric {
                 metric: point("a", 0, 0.0).metric,
                 period_s: 180,
                 has_distribution: false,
@@ -143,11 +143,11 @@ mod tests {
         let sums: Vec<_> = rows.iter().map(|row| (row.at_s, row.stats.sum)).collect();
         assert_eq!(sums, [(0, 7.0)]);
         let listed = |after: &str, since_s| {
-            let listing = Listing {
+            let listing = MetricListQuery {
                 after: after.to_owned(),
                 since_s,
                 limit: 9,
-                ..Listing::default()
+                ..MetricListQuery::default()
             };
             let metrics = table.list(&one, &listing);
             let names = metrics.into_iter().map(|metric| metric.name);
@@ -158,7 +158,7 @@ mod tests {
         assert_eq!(listed(&point("a", 0, 0.0).metric.key(), 0), ["b"]);
         assert_eq!(table.take()[&one].len(), 4);
         assert!(table.take().is_empty());
-        let long = point(&"c".repeat(Table::BYTES_MAX), 60, 1.0);
+        let long = point(&"c".repeat(MetricBuffer::BYTES_MAX), 60, 1.0);
         assert!(!table.add(&one, &long));
     }
 }

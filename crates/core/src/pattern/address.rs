@@ -4,13 +4,13 @@ use core::net::IpAddr;
 
 /// A CIDR block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Block {
+pub(super) struct CidrBlock {
     network: IpAddr,
     /// The number of bits that all addresses of the block share.
     bits: u32,
 }
 
-impl Block {
+impl CidrBlock {
     /// Parses a block.
     ///
     /// # Errors

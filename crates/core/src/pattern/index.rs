@@ -5,36 +5,37 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::{Condition, Event, Pattern, Test};
+use super::{Condition, NormalizedEvent, Pattern, ValueMatcher};
 
 /// An event field's path and its string value. The value is absent if any value matches.
-type Sign = (String, Option<String>);
+type IndexKey = (String, Option<String>);
 
 /// Patterns by the index keys of the events that they may match. Each pattern has a number.
 #[derive(Debug, Default)]
-pub struct Index {
-    by_sign: BTreeMap<Sign, Vec<usize>>,
+pub struct PatternIndex {
+    by_sign: BTreeMap<IndexKey, Vec<usize>>,
     /// Patterns without an index key.
     others: Vec<usize>,
     /// The length of the longest path in an index key, in bytes.
     longest: usize,
 }
 
-impl Index {
+impl PatternIndex {
     /// Builds the index for some patterns. A pattern's number is its position.
     pub fn new<'a>(patterns: impl IntoIterator<Item = &'a Pattern>) -> Self {
         let all: Vec<_> = patterns
             .into_iter()
-            .map(|pattern| signs(&pattern.0, ""))
+            .map(|pattern| index_keys(&pattern.0, ""))
             .collect();
-        let mut counts: BTreeMap<&Sign, usize> = BTreeMap::new();
+        let mut counts: BTreeMap<&IndexKey, usize> = BTreeMap::new();
         for sign in all.iter().flatten().flatten() {
             *counts.entry(sign).or_default() += 1;
         }
         let mut index = Self::default();
         for (number, sets) in all.iter().enumerate() {
             // The rarest keys exclude the most patterns.
-            let cost = |set: &&Vec<Sign>| -> usize { set.iter().map(|sign| counts[sign]).sum() };
+            let cost =
+                |set: &&Vec<IndexKey>| -> usize { set.iter().map(|sign| counts[sign]).sum() };
             let Some(best) = sets.iter().min_by_key(cost) else {
                 index.others.push(number);
                 continue;
@@ -49,7 +50,7 @@ impl Index {
     }
 
     /// Returns the numbers of the patterns that may match an event, in their order.
-    pub fn candidates(&self, event: &Event<'_>) -> Vec<usize> {
+    pub fn candidates(&self, event: &NormalizedEvent<'_>) -> Vec<usize> {
         let mut signs = BTreeSet::new();
         self.find(&event.value, &mut String::new(), &mut signs);
         let mut found = self.others.clone();
@@ -60,7 +61,7 @@ impl Index {
     }
 
     /// Collects the indexed keys of a value. A set, because a list may repeat a key many times.
-    fn find<'s>(&'s self, value: &Value, path: &mut String, found: &mut BTreeSet<&'s Sign>) {
+    fn find<'s>(&'s self, value: &Value, path: &mut String, found: &mut BTreeSet<&'s IndexKey>) {
         // Copies of a very long path for each of its values would take seconds.
         if path.len() > self.longest {
             return;
@@ -92,27 +93,31 @@ impl Index {
 }
 
 /// Returns sets of index keys. A matching event has at least one key from each set.
-fn signs(conditions: &[Condition], path: &str) -> Vec<Vec<Sign>> {
+fn index_keys(conditions: &[Condition], path: &str) -> Vec<Vec<IndexKey>> {
     let mut sets = Vec::new();
     for condition in conditions {
         match condition {
             Condition::Field(name, tests) => {
                 let path = format!("{path}.{name}");
-                let text = |test: &Test| match test {
-                    Test::Is(Value::String(text)) => Some((path.clone(), Some(text.clone()))),
+                let text = |test: &ValueMatcher| match test {
+                    ValueMatcher::Is(Value::String(text)) => {
+                        Some((path.clone(), Some(text.clone())))
+                    }
                     _ => None,
                 };
-                let texts: Option<Vec<Sign>> = tests.iter().map(text).collect();
-                let may_be_absent = tests.contains(&Test::Exists(false));
+                let texts: Option<Vec<IndexKey>> = tests.iter().map(text).collect();
+                let may_be_absent = tests.contains(&ValueMatcher::Exists(false));
                 if let Some(texts) = texts {
                     sets.push(texts);
                 } else if !may_be_absent {
                     sets.push(vec![(path, None)]);
                 }
             }
-            Condition::Inside(name, inner) => sets.extend(signs(inner, &format!("{path}.{name}"))),
+            Condition::Inside(name, inner) => {
+                sets.extend(index_keys(inner, &format!("{path}.{name}")))
+            }
             Condition::Any(choices) => {
-                let first = |choice: &Vec<Condition>| signs(choice, path).into_iter().next();
+                let first = |choice: &Vec<Condition>| index_keys(choice, path).into_iter().next();
                 let firsts: Option<Vec<_>> = choices.iter().map(first).collect();
                 sets.extend(firsts.map(|firsts| firsts.concat()));
             }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use hearth_bounded::{Allowance, LimitExceeded};
 use serde_json::{Map, Value};
 
-use super::{Condition, Order, Pattern, Test, Text};
+use super::{Condition, NumericOperator, Pattern, StringMatcher, ValueMatcher};
 
 /// The maximum number of dots expanded into objects on the path to a value. Patterns have fewer.
 /// The limit is ours, and bounds the recursion.
@@ -19,22 +19,23 @@ const PATTERN_WORK_MAX: usize = 2_000_000;
 const EVENT_WORK_MAX: usize = 20_000_000;
 const STEP_BYTES: usize = 16;
 
-type Matched = Result<bool, LimitExceeded>;
+type MatchResult = Result<bool, LimitExceeded>;
 
 /// An event in the form that patterns compare. A dot in the name of a field stands for an object
 /// inside an object, as in patterns.
 #[derive(Debug)]
-pub struct Event<'a> {
+pub struct NormalizedEvent<'a> {
     pub(super) value: Cow<'a, Value>,
     work: Allowance,
 }
 
-impl<'a> From<&'a Value> for Event<'a> {
+impl<'a> From<&'a Value> for NormalizedEvent<'a> {
     fn from(event: &'a Value) -> Self {
         let mut objects = DOTTED_OBJECTS_MAX;
-        let value = match has_dots(event) {
-            true => Cow::Owned(without_dots(event, DOTS_MAX, &mut objects)),
-            false => Cow::Borrowed(event),
+        let value = if has_dots(event) {
+            Cow::Owned(without_dots(event, DOTS_MAX, &mut objects))
+        } else {
+            Cow::Borrowed(event)
         };
         let work = Allowance::new(EVENT_WORK_MAX);
         Self { value, work }
@@ -98,7 +99,7 @@ impl Pattern {
     ///
     /// # Errors
     /// The comparison needs too many steps, so its result is unknown.
-    pub fn matches(&self, event: &Event<'_>) -> Matched {
+    pub fn matches(&self, event: &NormalizedEvent<'_>) -> MatchResult {
         self.matches_with_text(event, None)
     }
 
@@ -107,7 +108,11 @@ impl Pattern {
     ///
     /// # Errors
     /// As [`Self::matches`].
-    pub fn matches_with_text(&self, event: &Event<'_>, text: Option<&str>) -> Matched {
+    pub fn matches_with_text(
+        &self,
+        event: &NormalizedEvent<'_>,
+        text: Option<&str>,
+    ) -> MatchResult {
         let granted = event.work.left().min(PATTERN_WORK_MAX);
         let work = Allowance::new(granted);
         let matched = all(&self.0, &event.value, text, &work);
@@ -117,12 +122,17 @@ impl Pattern {
 }
 
 /// Whether any item passes a test that may exceed the limit.
-fn any<T>(items: &[T], passes: impl Fn(&T) -> Matched) -> Matched {
+fn any<T>(items: &[T], passes: impl Fn(&T) -> MatchResult) -> MatchResult {
     let mut results = items.iter().map(passes);
     results.find(|one| *one != Ok(false)).unwrap_or(Ok(false))
 }
 
-fn all(conditions: &[Condition], event: &Value, text: Option<&str>, work: &Allowance) -> Matched {
+fn all(
+    conditions: &[Condition],
+    event: &Value,
+    text: Option<&str>,
+    work: &Allowance,
+) -> MatchResult {
     let holds = |condition: &Condition| {
         work.spend(1)?;
         match condition {
@@ -144,7 +154,7 @@ fn all(conditions: &[Condition], event: &Value, text: Option<&str>, work: &Allow
 }
 
 /// Whether an item of a list, or of a list within it, matches all conditions.
-fn any_item(conditions: &[Condition], value: &Value, work: &Allowance) -> Matched {
+fn any_item(conditions: &[Condition], value: &Value, work: &Allowance) -> MatchResult {
     work.spend(1)?;
     match value {
         Value::Array(values) => any(values, |one| any_item(conditions, one, work)),
@@ -153,18 +163,18 @@ fn any_item(conditions: &[Condition], value: &Value, work: &Allowance) -> Matche
 }
 
 /// Whether a field passes a test. For a list, one value is enough.
-fn passes(field: Option<&Value>, test: &Test, work: &Allowance) -> Matched {
+fn passes(field: Option<&Value>, test: &ValueMatcher, work: &Allowance) -> MatchResult {
     work.spend(1)?;
     match (field, test) {
-        (None, test) => Ok(*test == Test::Exists(false)),
-        (Some(value), Test::Exists(wanted)) => Ok(*wanted == is_leaf(value, work)?),
+        (None, test) => Ok(*test == ValueMatcher::Exists(false)),
+        (Some(value), ValueMatcher::Exists(wanted)) => Ok(*wanted == is_leaf(value, work)?),
         (Some(Value::Array(values)), test) => any(values, |one| passes(Some(one), test, work)),
         (Some(value), test) => {
             let reading = value.as_str().map_or(0, str::len) / STEP_BYTES;
             work.spend(match test {
-                Test::Text(text) => text.work(reading),
-                Test::NoText(texts) => texts.iter().map(|text| text.work(reading)).sum(),
-                Test::NoneOf(values) => values.len(),
+                ValueMatcher::Text(text) => text.work(reading),
+                ValueMatcher::NoText(texts) => texts.iter().map(|text| text.work(reading)).sum(),
+                ValueMatcher::NoneOf(values) => values.len(),
                 _ => 0,
             })?;
             Ok(is(value, test))
@@ -173,7 +183,7 @@ fn passes(field: Option<&Value>, test: &Test, work: &Allowance) -> Matched {
 }
 
 /// Whether a field has a value. Objects and empty lists have none.
-fn is_leaf(value: &Value, work: &Allowance) -> Matched {
+fn is_leaf(value: &Value, work: &Allowance) -> MatchResult {
     work.spend(1)?;
     match value {
         Value::Array(values) => any(values, |one| is_leaf(one, work)),
@@ -181,16 +191,18 @@ fn is_leaf(value: &Value, work: &Allowance) -> Matched {
     }
 }
 
-fn is(value: &Value, test: &Test) -> bool {
-    let has = |text: &Text| value.as_str().is_some_and(|value| text.is(value));
+fn is(value: &Value, test: &ValueMatcher) -> bool {
+    let has = |text: &StringMatcher| value.as_str().is_some_and(|value| text.is(value));
     match test {
-        Test::Is(wanted) => is_same(value, wanted),
-        Test::Exists(wanted) => *wanted,
-        Test::Text(text) => has(text),
-        Test::Address(block) => value.as_str().is_some_and(|text| block.has(text)),
-        Test::NoneOf(values) => !value.is_object() && !values.iter().any(|one| is_same(value, one)),
-        Test::NoText(texts) => !value.is_object() && !texts.iter().any(has),
-        Test::Number(comparisons) => {
+        ValueMatcher::Is(wanted) => is_same(value, wanted),
+        ValueMatcher::Exists(wanted) => *wanted,
+        ValueMatcher::Text(text) => has(text),
+        ValueMatcher::Address(block) => value.as_str().is_some_and(|text| block.has(text)),
+        ValueMatcher::NoneOf(values) => {
+            !value.is_object() && !values.iter().any(|one| is_same(value, one))
+        }
+        ValueMatcher::NoText(texts) => !value.is_object() && !texts.iter().any(has),
+        ValueMatcher::Number(comparisons) => {
             let holds = |value: f64| {
                 comparisons
                     .iter()
@@ -211,7 +223,7 @@ fn is_same(value: &Value, wanted: &Value) -> bool {
     }
 }
 
-impl Order {
+impl NumericOperator {
     fn holds(self, value: f64, of: f64) -> bool {
         match self {
             Self::Equal => value == of,
@@ -223,7 +235,7 @@ impl Order {
     }
 }
 
-impl Text {
+impl StringMatcher {
     /// Returns the steps of this test, given the steps of reading the whole text.
     fn work(&self, reading: usize) -> usize {
         match self {

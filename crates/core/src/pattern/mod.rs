@@ -11,10 +11,10 @@ mod wildcard;
 
 use serde_json::Value;
 
-use address::Block;
-pub use index::Index;
-pub use matches::Event;
-pub use read::Invalid;
+use address::CidrBlock;
+pub use index::PatternIndex;
+pub use matches::NormalizedEvent;
+pub use read::InvalidPattern;
 use wildcard::Wildcard;
 
 /// A parsed pattern. An event must match all of its conditions.
@@ -25,7 +25,7 @@ pub struct Pattern(Vec<Condition>);
 #[derive(Clone, Debug, PartialEq)]
 enum Condition {
     /// The field with this name passes one of the tests.
-    Field(String, Vec<Test>),
+    Field(String, Vec<ValueMatcher>),
     /// The object in the field with this name matches all conditions.
     Inside(String, Vec<Condition>),
     /// The object matches all conditions of one of the lists: `$or`.
@@ -34,22 +34,22 @@ enum Condition {
 
 /// A test of a field's value.
 #[derive(Clone, Debug, PartialEq)]
-enum Test {
+enum ValueMatcher {
     /// The value is this one.
     Is(Value),
     Exists(bool),
-    Text(Text),
+    Text(StringMatcher),
     /// All of the comparisons hold for the number.
-    Number(Vec<(Order, f64)>),
-    Address(Block),
+    Number(Vec<(NumericOperator, f64)>),
+    Address(CidrBlock),
     /// The value is none of these.
     NoneOf(Vec<Value>),
     /// The value is not a string that passes one of the tests.
-    NoText(Vec<Text>),
+    NoText(Vec<StringMatcher>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Order {
+enum NumericOperator {
     Equal,
     Less,
     LessOrEqual,
@@ -59,7 +59,7 @@ enum Order {
 
 /// A test of a string. For case-insensitive tests, the string is stored in lower case.
 #[derive(Clone, Debug, PartialEq)]
-enum Text {
+enum StringMatcher {
     Prefix(String),
     Suffix(String),
     EqualInAnyCase(String),

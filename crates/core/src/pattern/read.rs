@@ -4,7 +4,9 @@
 use serde_json::{Map, Value};
 use thiserror::Error;
 
-use super::{Block, Condition, Order, Pattern, Test, Text, Wildcard};
+use super::{
+    CidrBlock, Condition, NumericOperator, Pattern, StringMatcher, ValueMatcher, Wildcard,
+};
 
 /// Maximum depth of a pattern. The limit is ours, and bounds the recursion.
 const DEPTH_MAX: usize = 64;
@@ -16,12 +18,12 @@ const DOTS_MAX: usize = 32_768;
 /// Why a text is not a valid pattern.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("Event pattern is not valid. Reason: {0}")]
-pub struct Invalid(pub String);
+pub struct InvalidPattern(pub String);
 
-type Read<T> = Result<T, Invalid>;
+type ParseResult<T> = Result<T, InvalidPattern>;
 
-fn wrong<T>(reason: impl Into<String>) -> Read<T> {
-    Err(Invalid(reason.into()))
+fn wrong<T>(reason: impl Into<String>) -> ParseResult<T> {
+    Err(InvalidPattern(reason.into()))
 }
 
 impl Pattern {
@@ -29,7 +31,7 @@ impl Pattern {
     ///
     /// # Errors
     /// The text is not JSON or breaks a rule of the language.
-    pub fn read(text: &str) -> Result<Self, Invalid> {
+    pub fn read(text: &str) -> Result<Self, InvalidPattern> {
         if text.matches('.').count() > DOTS_MAX {
             return wrong("The pattern has too many levels");
         }
@@ -41,7 +43,7 @@ impl Pattern {
     }
 }
 
-fn conditions(fields: &Map<String, Value>, depth: usize) -> Read<Vec<Condition>> {
+fn conditions(fields: &Map<String, Value>, depth: usize) -> ParseResult<Vec<Condition>> {
     if fields.is_empty() {
         return wrong("Empty objects are not allowed");
     }
@@ -55,10 +57,12 @@ fn conditions(fields: &Map<String, Value>, depth: usize) -> Read<Vec<Condition>>
             Value::Array(choices) if name == "$or" => any(choices, depth),
             _ if name == "$or" => wrong("It must be an Array followed with $or."),
             Value::Array(tests) => {
-                let tests: Vec<Test> = tests.iter().map(test).collect::<Read<_>>()?;
-                match tests.is_empty() {
-                    true => wrong("Empty arrays are not allowed"),
-                    false => Ok(nested(name, |last| Condition::Field(last, tests))),
+                let tests: Vec<ValueMatcher> =
+                    tests.iter().map(test).collect::<ParseResult<_>>()?;
+                if tests.is_empty() {
+                    wrong("Empty arrays are not allowed")
+                } else {
+                    Ok(nested(name, |last| Condition::Field(last, tests)))
                 }
             }
             Value::Object(fields) => {
@@ -80,12 +84,12 @@ fn nested(name: &str, make: impl FnOnce(String) -> Condition) -> Condition {
     })
 }
 
-fn any(choices: &[Value], depth: usize) -> Read<Condition> {
+fn any(choices: &[Value], depth: usize) -> ParseResult<Condition> {
     let choice = |choice: &Value| match choice {
         Value::Object(fields) => conditions(fields, depth),
         _ => wrong("Only JSON object is allowed in array of $or relationship."),
     };
-    let choices: Vec<_> = choices.iter().map(choice).collect::<Read<_>>()?;
+    let choices: Vec<_> = choices.iter().map(choice).collect::<ParseResult<_>>()?;
     match choices.len() {
         0 | 1 => wrong("There must have at least 2 Objects in $or relationship."),
         _ => Ok(Condition::Any(choices)),
@@ -93,31 +97,33 @@ fn any(choices: &[Value], depth: usize) -> Read<Condition> {
 }
 
 /// Parses one of the values that a field may have.
-fn test(value: &Value) -> Read<Test> {
+fn test(value: &Value) -> ParseResult<ValueMatcher> {
     let Value::Object(comparison) = value else {
         return match value {
             Value::Array(_) => wrong("Match value must be String, number, true, false, or null"),
-            value => Ok(Test::Is(value.clone())),
+            value => Ok(ValueMatcher::Is(value.clone())),
         };
     };
     let Some((name, of)) = comparison.iter().next() else {
         return wrong("Match expression name not found");
     };
     let test = match name.as_str() {
-        "prefix" | "suffix" => Test::Text(ending(name, of)?),
-        "equals-ignore-case" => Test::Text(text(name, of)?),
-        "wildcard" => Test::Text(text(name, of)?),
+        "prefix" | "suffix" => ValueMatcher::Text(parse_affix(name, of)?),
+        "equals-ignore-case" => ValueMatcher::Text(text(name, of)?),
+        "wildcard" => ValueMatcher::Text(text(name, of)?),
         "anything-but" => anything_but(of)?,
         "numeric" => match of {
-            Value::Array(parts) => Test::Number(numeric(parts)?),
+            Value::Array(parts) => ValueMatcher::Number(numeric(parts)?),
             _ => return wrong("Value of numeric must be an array."),
         },
         "exists" => match of {
-            Value::Bool(exists) => Test::Exists(*exists),
+            Value::Bool(exists) => ValueMatcher::Exists(*exists),
             _ => return wrong("exists match pattern must be either true or false."),
         },
         "cidr" => match of {
-            Value::String(block) => Test::Address(Block::read(block).map_err(Invalid)?),
+            Value::String(block) => {
+                ValueMatcher::Address(CidrBlock::read(block).map_err(InvalidPattern)?)
+            }
             _ => return wrong("prefix match pattern must be a string"),
         },
         _ => return wrong(format!("Unrecognized match type {name}")),
@@ -129,7 +135,7 @@ fn test(value: &Value) -> Read<Test> {
 }
 
 /// Parses the value of `prefix` or `suffix`, which may be `{"equals-ignore-case": "x"}`.
-fn ending(name: &str, of: &Value) -> Read<Text> {
+fn parse_affix(name: &str, of: &Value) -> ParseResult<StringMatcher> {
     let Value::Object(inner) = of else {
         return text(name, of);
     };
@@ -138,8 +144,8 @@ fn ending(name: &str, of: &Value) -> Read<Text> {
         [("equals-ignore-case", Value::String(of))] => {
             let of = of.to_lowercase();
             Ok(match name {
-                "prefix" => Text::PrefixInAnyCase(of),
-                _ => Text::SuffixInAnyCase(of),
+                "prefix" => StringMatcher::PrefixInAnyCase(of),
+                _ => StringMatcher::SuffixInAnyCase(of),
             })
         }
         [("equals-ignore-case", _)] => wrong("equals-ignore-case match pattern must be a string"),
@@ -149,21 +155,21 @@ fn ending(name: &str, of: &Value) -> Read<Text> {
     }
 }
 
-fn text(name: &str, of: &Value) -> Read<Text> {
+fn text(name: &str, of: &Value) -> ParseResult<StringMatcher> {
     let Value::String(of) = of else {
         return wrong(format!("{name} match pattern must be a string"));
     };
     Ok(match name {
-        "prefix" => Text::Prefix(of.clone()),
-        "suffix" => Text::Suffix(of.clone()),
-        "equals-ignore-case" => Text::EqualInAnyCase(of.to_lowercase()),
-        _ => Text::Like(Wildcard::read(of).map_err(Invalid)?),
+        "prefix" => StringMatcher::Prefix(of.clone()),
+        "suffix" => StringMatcher::Suffix(of.clone()),
+        "equals-ignore-case" => StringMatcher::EqualInAnyCase(of.to_lowercase()),
+        _ => StringMatcher::Like(Wildcard::read(of).map_err(InvalidPattern)?),
     })
 }
 
-fn anything_but(of: &Value) -> Read<Test> {
+fn anything_but(of: &Value) -> ParseResult<ValueMatcher> {
     let comparison = match of {
-        Value::String(_) | Value::Number(_) => return Ok(Test::NoneOf(vec![of.clone()])),
+        Value::String(_) | Value::Number(_) => return Ok(ValueMatcher::NoneOf(vec![of.clone()])),
         Value::Array(values) => return none_of(values),
         Value::Object(comparison) => comparison,
         _ => return wrong("Value of anything-but must be an array or single string/number value."),
@@ -187,19 +193,19 @@ fn anything_but(of: &Value) -> Read<Test> {
         _ => wrong(reason),
     };
     let texts = match of {
-        Value::Array(all) => all.iter().map(one).collect::<Read<Vec<_>>>()?,
+        Value::Array(all) => all.iter().map(one).collect::<ParseResult<Vec<_>>>()?,
         Value::Object(_) => {
             return wrong("Value of anything-but must be an array or single string/number value.");
         }
         of => vec![one(of)?],
     };
     match comparison.len() {
-        1 => Ok(Test::NoText(texts)),
+        1 => Ok(ValueMatcher::NoText(texts)),
         _ => wrong("Only one key allowed in match expression"),
     }
 }
 
-fn none_of(values: &[Value]) -> Read<Test> {
+fn none_of(values: &[Value]) -> ParseResult<ValueMatcher> {
     let (texts, numbers) = (
         values.iter().filter(|value| value.is_string()).count(),
         values.iter().filter(|value| value.is_number()).count(),
@@ -212,31 +218,42 @@ fn none_of(values: &[Value]) -> Read<Test> {
             "Inside anything but list, either all values are number or string, mixed type is not supported",
         );
     }
-    Ok(Test::NoneOf(values.to_vec()))
+    Ok(ValueMatcher::NoneOf(values.to_vec()))
 }
 
 /// Parses comparisons with numbers, such as `[">", 0, "<=", 5]`.
-fn numeric(parts: &[Value]) -> Read<Vec<(Order, f64)>> {
-    let mut comparisons: Vec<(Order, f64)> = Vec::new();
+fn numeric(parts: &[Value]) -> ParseResult<Vec<(NumericOperator, f64)>> {
+    let mut comparisons: Vec<(NumericOperator, f64)> = Vec::new();
     for pair in parts.chunks(2) {
         let Some(operator) = pair[0].as_str() else {
-            let why = match comparisons.is_empty() {
-                true => "Invalid member in numeric match",
-                false => "Bad value in numeric range",
+            let why = if comparisons.is_empty() {
+                "Invalid member in numeric match"
+            } else {
+                "Bad value in numeric range"
             };
             return wrong(format!("{why}: {}", pair[0]));
         };
         let order = match (operator, &comparisons[..]) {
             (_, [_, _, ..]) => return wrong("Too many terms in numeric range expression"),
-            (_, [(Order::Equal | Order::Less | Order::LessOrEqual, _)]) => {
+            (
+                _,
+                [
+                    (
+                        NumericOperator::Equal
+                        | NumericOperator::Less
+                        | NumericOperator::LessOrEqual,
+                        _,
+                    ),
+                ],
+            ) => {
                 return wrong("Too many elements in numeric expression");
             }
-            ("<", _) => Order::Less,
-            ("<=", _) => Order::LessOrEqual,
+            ("<", _) => NumericOperator::Less,
+            ("<=", _) => NumericOperator::LessOrEqual,
             (_, [_]) => return wrong(format!("Bad numeric range operator: {operator}")),
-            ("=", _) => Order::Equal,
-            (">", _) => Order::Greater,
-            (">=", _) => Order::GreaterOrEqual,
+            ("=", _) => NumericOperator::Equal,
+            (">", _) => NumericOperator::Greater,
+            (">=", _) => NumericOperator::GreaterOrEqual,
             _ => return wrong(format!("Unrecognized numeric range operator: {operator}")),
         };
         let Some(bound) = pair.get(1).and_then(Value::as_f64) else {
@@ -248,8 +265,9 @@ fn numeric(parts: &[Value]) -> Read<Vec<(Order, f64)>> {
         }
         comparisons.push((order, bound));
     }
-    match comparisons.is_empty() {
-        true => wrong("Invalid member in numeric match: ]"),
-        false => Ok(comparisons),
+    if comparisons.is_empty() {
+        wrong("Invalid member in numeric match: ]")
+    } else {
+        Ok(comparisons)
     }
 }

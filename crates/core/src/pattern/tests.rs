@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{Event, Index, Pattern};
+use super::{NormalizedEvent, Pattern, PatternIndex};
 
 fn pattern(pattern: &Value) -> Pattern {
     Pattern::read(&pattern.to_string()).unwrap_or_else(|error| panic!("{pattern}: {error}"))
@@ -11,7 +11,9 @@ fn pattern(pattern: &Value) -> Pattern {
 /// Checks for each pattern whether the event matches.
 fn check(event: &Value, table: impl IntoIterator<Item = (Value, bool)>) {
     for (wanted, expected) in table {
-        let matches = pattern(&wanted).matches(&Event::from(event)).unwrap();
+        let matches = pattern(&wanted)
+            .matches(&NormalizedEvent::from(event))
+            .unwrap();
         assert_eq!(matches, expected, "{wanted}");
     }
 }
@@ -197,7 +199,7 @@ fn names_with_many_dots_do_no_harm() {
     let name = |dots: usize| format!("{}a", "a.".repeat(dots));
     for (dots, is_read) in [(3, true), (63, true), (64, false), (500_000, false)] {
         let (wanted, event) = (json!({ name(dots): [1] }), json!({ name(dots): 1, "b": 2 }));
-        let event = Event::from(&event);
+        let event = NormalizedEvent::from(&event);
         assert!(
             pattern(&json!({"b": [2]})).matches(&event).unwrap(),
             "{dots}"
@@ -214,7 +216,7 @@ fn names_with_many_dots_do_no_harm() {
     }
     assert!(
         !pattern(&json!({"a": [1]}))
-            .matches(&Event::from(&event))
+            .matches(&NormalizedEvent::from(&event))
             .unwrap()
     );
 }
@@ -229,7 +231,7 @@ fn an_event_is_compared_with_the_patterns_that_may_match_it_alone() {
     patterns.push(json!({"detail": {"refund": [{"exists": false}]}}));
     patterns.push(json!({"detail": {"price": [{"numeric": [">", 5]}]}}));
     let patterns: Vec<Pattern> = patterns.iter().map(pattern).collect();
-    let index = Index::new(&patterns);
+    let index = PatternIndex::new(&patterns);
     for (event, candidates) in [
         (
             json!({"source": "shop", "detail": {"order": "order-7"}}),
@@ -240,7 +242,7 @@ fn an_event_is_compared_with_the_patterns_that_may_match_it_alone() {
             vec![8, 9, 10_000, 10_001, 10_002, 10_003],
         ),
     ] {
-        let event = Event::from(&event);
+        let event = NormalizedEvent::from(&event);
         assert_eq!(index.candidates(&event), candidates);
         let matching =
             (0..patterns.len()).filter(|number| patterns[*number].matches(&event).unwrap());
@@ -257,6 +259,14 @@ fn a_pattern_that_needs_too_much_work_is_an_error() {
     let wanted: Vec<u32> = (1..2_000).chain([0]).collect();
     let pattern = Pattern::read(&serde_json::json!({ "a": wanted }).to_string()).unwrap();
     let event = |length| serde_json::json!({ "a": vec![0; length] });
-    assert!(pattern.matches(&Event::from(&event(100))).unwrap());
-    assert!(pattern.matches(&Event::from(&event(100_000))).is_err());
+    assert!(
+        pattern
+            .matches(&NormalizedEvent::from(&event(100)))
+            .unwrap()
+    );
+    assert!(
+        pattern
+            .matches(&NormalizedEvent::from(&event(100_000)))
+            .is_err()
+    );
 }

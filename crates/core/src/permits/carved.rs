@@ -13,12 +13,12 @@ use crate::ids::PoolKey;
 /// The pool that each part was carved out of.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(super) struct Carved {
+pub(super) struct CarvedPools {
     #[serde(with = "as_pairs")]
     whole_of: BTreeMap<PoolKey, PoolKey>,
 }
 
-impl Carved {
+impl CarvedPools {
     pub(super) fn is_empty(&self) -> bool {
         self.whole_of.is_empty()
     }

@@ -16,15 +16,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::as_pairs;
-use super::carved::Carved;
+use super::carved::CarvedPools;
 use super::change::{GrantChange, GrantError, GrantOutcome};
 use crate::ids::{AccountId, GrantSequence, Incarnation, NodeId, PoolKey};
 use crate::name::FunctionName;
-use crate::planted::{self, Bug};
+use crate::planted::{self, PlantedBug};
 
 /// A committed share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Granted {
+pub struct CommittedShare {
     /// Invocations the worker may have in flight; at least 1.
     pub n: u32,
     /// Log index of the entry that set it.
@@ -35,7 +35,7 @@ pub struct Granted {
 
 /// A share that must shrink because a limit was lowered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ShrinkWanted {
+pub struct RequiredShrink {
     /// The worker that holds the share.
     pub worker: NodeId,
     /// The pool of the share.
@@ -63,7 +63,7 @@ struct Pool {
     /// for it. A pool of the same name that is created meanwhile then starts from the permits that
     /// are really in use.
     retired: bool,
-    grants: BTreeMap<NodeId, Granted>,
+    grants: BTreeMap<NodeId, CommittedShare>,
 }
 
 impl Pool {
@@ -71,7 +71,8 @@ impl Pool {
         self.grants.values().map(|g| u64::from(g.n)).sum()
     }
     fn free(&self) -> u32 {
-        let beyond = u64::from(self.limit) * u64::from(planted::is(Bug::GrantsAboveLimit));
+        let beyond =
+            u64::from(self.limit) * u64::from(planted::is_planted(PlantedBug::GrantsAboveLimit));
         let free = (u64::from(self.limit) + beyond).saturating_sub(self.sum());
         u32::try_from(free).unwrap_or(u32::MAX)
     }
@@ -83,8 +84,8 @@ pub struct GrantTable {
     workers: BTreeMap<NodeId, Registration>,
     #[serde(with = "as_pairs")]
     pools: BTreeMap<PoolKey, Pool>,
-    #[serde(default, skip_serializing_if = "Carved::is_empty")]
-    carved: Carved,
+    #[serde(default, skip_serializing_if = "CarvedPools::is_empty")]
+    carved: CarvedPools,
     last_sequence: GrantSequence,
     /// Pools that disappeared since [`Self::take_removed`].
     #[serde(skip)]
@@ -141,7 +142,7 @@ impl GrantTable {
         pool: &PoolKey,
         limit: u32,
         sequence: GrantSequence,
-    ) -> Vec<ShrinkWanted> {
+    ) -> Vec<RequiredShrink> {
         self.last_sequence = self.last_sequence.max(sequence);
         let entry = self.pools.entry(pool.clone()).or_default();
         entry.limit = limit;
@@ -167,7 +168,7 @@ impl GrantTable {
 
     /// Removes a pool. The pool disappears with its last grant. Returns the same as
     /// [`Self::set_limit`].
-    pub fn remove_pool(&mut self, pool: &PoolKey, sequence: GrantSequence) -> Vec<ShrinkWanted> {
+    pub fn remove_pool(&mut self, pool: &PoolKey, sequence: GrantSequence) -> Vec<RequiredShrink> {
         self.last_sequence = self.last_sequence.max(sequence);
         if let Some(entry) = self.pools.get_mut(pool) {
             entry.limit = 0;
@@ -227,7 +228,7 @@ impl GrantTable {
             return Err(GrantError::OverLimit { free });
         }
         if n > 0 {
-            let granted = Granted {
+            let granted = CommittedShare {
                 n,
                 sequence,
                 incarnation,
@@ -253,7 +254,8 @@ impl GrantTable {
     ) -> Result<GrantOutcome, GrantError> {
         let entry = self.pools.get_mut(pool).ok_or(GrantError::UnknownPool)?;
         let granted = entry.grants.get_mut(&worker).ok_or(GrantError::StaleBase)?;
-        let is_of_base = granted.sequence == base || planted::is(Bug::ShrinkBaseIgnored);
+        let is_of_base =
+            granted.sequence == base || planted::is_planted(PlantedBug::ShrinkBaseIgnored);
         if !is_of_base || granted.sequence >= sequence {
             return Err(GrantError::StaleBase);
         }
@@ -306,7 +308,7 @@ impl GrantTable {
     /// Returns the shares that must shrink for the pool to fit its limit. Each unit is taken from
     /// the largest share, and among equal shares from the lowest node id. This keeps the remainder
     /// spread out.
-    pub fn excess(&self, pool: &PoolKey) -> Vec<ShrinkWanted> {
+    pub fn excess(&self, pool: &PoolKey) -> Vec<RequiredShrink> {
         let Some(entry) = self.pools.get(pool) else {
             return Vec::new();
         };
@@ -329,7 +331,7 @@ impl GrantTable {
                 spare -= 1;
             }
             if n < granted.n {
-                wanted.push(ShrinkWanted {
+                wanted.push(RequiredShrink {
                     worker: *worker,
                     pool: pool.clone(),
                     n,
@@ -372,12 +374,12 @@ impl GrantTable {
     }
 
     /// A committed share.
-    pub fn granted(&self, worker: NodeId, pool: &PoolKey) -> Option<Granted> {
+    pub fn granted(&self, worker: NodeId, pool: &PoolKey) -> Option<CommittedShare> {
         self.pools.get(pool)?.grants.get(&worker).copied()
     }
 
     /// Every share of a pool, by worker.
-    pub fn shares(&self, pool: &PoolKey) -> impl Iterator<Item = (NodeId, Granted)> + '_ {
+    pub fn shares(&self, pool: &PoolKey) -> impl Iterator<Item = (NodeId, CommittedShare)> + '_ {
         let grants = self.pools.get(pool).map(|p| &p.grants);
         grants.into_iter().flatten().map(|(id, g)| (*id, *g))
     }

@@ -50,7 +50,7 @@ fn table() -> GrantTable {
 }
 
 #[test]
-fn changes_are_applied_or_refused_as_in_this_table() {
+fn changes_are_applied_or_rejected_as_in_this_table() {
     let reclaim = |base| GrantChange::Reclaim {
         worker: WORKER,
         pool: pool("f"),
@@ -101,7 +101,7 @@ fn changes_are_applied_or_refused_as_in_this_table() {
 }
 
 #[test]
-fn second_change_of_a_share_in_one_entry_is_refused() {
+fn second_change_of_a_share_in_one_entry_is_rejected() {
     let mut table = table();
     assert!(table.apply(&shrink(4, 10), at(20)).is_ok());
     assert_eq!(

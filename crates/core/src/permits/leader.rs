@@ -9,11 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::plan::plan_grow;
 use super::{
-    Candidate, Grant, GrantChange, GrantOutcome, GrantTable, Granted, GrowPlan, Need, PermitTiming,
-    PoolReport, Renewal, RenewalReply, Shrink, ShrinkAnswer,
+    Candidate, CapacityNeed, CommittedShare, Grant, GrantChange, GrantOutcome, GrantTable,
+    GrowPlan, PermitTiming, PoolReport, Renewal, RenewalReply, ShrinkRequest, ShrinkResponse,
 };
 use crate::ids::{GrantSequence, Incarnation, MonotonicMs, NodeId, PoolKey};
-use crate::planted::{self, Bug};
+use crate::planted::{self, PlantedBug};
 
 /// A task for the leader's owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,19 +28,19 @@ pub enum PermitAction {
         /// The grant to send.
         grant: Grant,
     },
-    /// Send a shrink, and pass the reply to [`LeaderPermits::on_shrink_answer`].
+    /// Send a shrink, and pass the reply to [`LeaderPermits::on_shrink_response`].
     SendShrink {
         /// The worker to send to.
         worker: NodeId,
         /// The shrink to send.
-        shrink: Shrink,
+        shrink: ShrinkRequest,
     },
 }
 
-type Key = (NodeId, PoolKey);
+type ShareKey = (NodeId, PoolKey);
 
 #[derive(Clone, Debug)]
-struct Heard {
+struct WorkerLiveness {
     incarnation: Incarnation,
     /// Start of the worker's silence: the newest renewal, or the election.
     last_heard: MonotonicMs,
@@ -56,22 +56,22 @@ struct Heard {
 pub struct LeaderPermits {
     pub(super) timing: PermitTiming,
     elected_at: MonotonicMs,
-    workers: BTreeMap<NodeId, Heard>,
+    workers: BTreeMap<NodeId, WorkerLiveness>,
     pub(super) draining: BTreeSet<NodeId>,
     /// The time of the last message or proposal for each share. It limits repetition, and
     /// determines the order in which shrinks are requested.
-    attempted: BTreeMap<Key, MonotonicMs>,
+    attempted: BTreeMap<ShareKey, MonotonicMs>,
     /// Shares that are being lowered, with their target sizes. Repairs must not raise them.
-    shrinking: BTreeMap<Key, u32>,
+    shrinking: BTreeMap<ShareKey, u32>,
     /// Idle permits to be moved: the target size of the share, and when the request expires.
-    pub(super) moves: BTreeMap<Key, (u32, MonotonicMs)>,
+    pub(super) moves: BTreeMap<ShareKey, (u32, MonotonicMs)>,
     /// Pools whose shares must be rechecked, because the limit was lowered or a worker with a share
     /// started draining.
     lowered: BTreeSet<PoolKey>,
     /// Provisioned pools with uneven shares, and when they became uneven.
     pub(super) uneven: BTreeMap<PoolKey, MonotonicMs>,
     /// Proposed reclaims: a grant up to this sequence must not be sent any more.
-    reclaiming: BTreeMap<Key, GrantSequence>,
+    reclaiming: BTreeMap<ShareKey, GrantSequence>,
     /// Pools with a commit in flight, and its start time.
     pub(super) committing: BTreeMap<PoolKey, MonotonicMs>,
 }
@@ -102,7 +102,7 @@ impl LeaderPermits {
     /// Records that a worker's new incarnation was committed.
     pub fn on_registered(&mut self, worker: NodeId, incarnation: Incarnation, now: MonotonicMs) {
         self.forget_attempts(worker);
-        let heard = Heard {
+        let heard = WorkerLiveness {
             incarnation,
             last_heard: now,
             session: None,
@@ -174,18 +174,19 @@ impl LeaderPermits {
 
     /// Handles a worker's reply to a shrink. Returns the change to propose, if the reply still
     /// applies.
-    pub fn on_shrink_answer(
+    pub fn on_shrink_response(
         &self,
         table: &GrantTable,
-        answer: &ShrinkAnswer,
+        response: &ShrinkResponse,
     ) -> Option<GrantChange> {
-        let granted = table.granted(answer.worker, &answer.pool)?;
-        let is_of_base = granted.sequence == answer.base || planted::is(Bug::ShrinkBaseIgnored);
-        (is_of_base && answer.n < granted.n).then(|| GrantChange::Shrink {
-            worker: answer.worker,
-            pool: answer.pool.clone(),
-            n: answer.n,
-            base: answer.base,
+        let granted = table.granted(response.worker, &response.pool)?;
+        let is_of_base =
+            granted.sequence == response.base || planted::is_planted(PlantedBug::ShrinkBaseIgnored);
+        (is_of_base && response.n < granted.n).then(|| GrantChange::Shrink {
+            worker: response.worker,
+            pool: response.pool.clone(),
+            n: response.n,
+            base: response.base,
         })
     }
 
@@ -210,7 +211,7 @@ impl LeaderPermits {
                 continue;
             }
             self.reclaiming.remove(&key);
-            if let Some(action) = self.shrink_on(&key, outcome) {
+            if let Some(action) = self.follow_up_shrink(&key, outcome) {
                 self.attempted.insert(key, now);
                 actions.push(action);
                 continue;
@@ -232,7 +233,7 @@ impl LeaderPermits {
 
     fn send_grant(
         &self,
-        (worker, pool): &Key,
+        (worker, pool): &ShareKey,
         n: u32,
         sequence: GrantSequence,
         incarnation: Incarnation,
@@ -256,7 +257,7 @@ impl LeaderPermits {
     pub fn plan_grow(
         &mut self,
         table: &GrantTable,
-        need: &Need,
+        need: &CapacityNeed,
         candidates: &[Candidate],
         now: MonotonicMs,
     ) -> GrowPlan {
@@ -264,7 +265,7 @@ impl LeaderPermits {
             return GrowPlan::Wait;
         }
         let plan = plan_grow(table, need, &self.with_idle_permits(need, candidates, now));
-        self.note_plan(need, &plan, now);
+        self.record_plan(need, &plan, now);
         plan
     }
 
@@ -272,10 +273,10 @@ impl LeaderPermits {
     /// room. The plan is as good as one with all candidates. Returns `None` when the decision needs
     /// all candidates. `has_holders` says that all holders of the pool's permits are among the
     /// given ones.
-    pub fn plan_grow_of_some(
+    pub fn plan_grow_with_subset(
         &mut self,
         table: &GrantTable,
-        need: &Need,
+        need: &CapacityNeed,
         some: &[Candidate],
         has_holders: bool,
         now: MonotonicMs,
@@ -293,7 +294,7 @@ impl LeaderPermits {
             GrowPlan::NoRoom => false,
         };
         is_as_good.then(|| {
-            self.note_plan(need, &plan, now);
+            self.record_plan(need, &plan, now);
             plan
         })
     }
@@ -306,7 +307,7 @@ impl LeaderPermits {
 
     fn with_idle_permits(
         &self,
-        need: &Need,
+        need: &CapacityNeed,
         candidates: &[Candidate],
         now: MonotonicMs,
     ) -> Vec<Candidate> {
@@ -321,11 +322,11 @@ impl LeaderPermits {
     }
 
     /// Records the commits and moves that a plan starts.
-    fn note_plan(&mut self, need: &Need, plan: &GrowPlan, now: MonotonicMs) {
+    fn record_plan(&mut self, need: &CapacityNeed, plan: &GrowPlan, now: MonotonicMs) {
         match plan {
             GrowPlan::Commit(changes) => {
                 self.committing.insert(need.pool.clone(), now);
-                self.ask_no_less(changes);
+                self.cancel_shrinks_for_growing(changes);
             }
             GrowPlan::Move(moves) => {
                 let until = now.plus(3 * self.timing.resend_ms);
@@ -378,7 +379,7 @@ impl LeaderPermits {
     /// Whether this leader expects a worker that it has not heard from, at least not in its current
     /// incarnation. Permits granted without that worker are unevenly distributed, and the sandboxes
     /// created for them are terminated when the shares are rebalanced.
-    pub(super) fn is_anyone_coming(&self, now: MonotonicMs) -> bool {
+    pub(super) fn is_any_worker_expected(&self, now: MonotonicMs) -> bool {
         self.workers.values().any(|heard| {
             heard.session.is_none() && now.since(heard.last_heard) < self.timing.resend_ms
         })
@@ -397,11 +398,11 @@ impl LeaderPermits {
         let mut changes = Vec::new();
         for (pool, _) in table.pools() {
             let mut wait_ms = self.timing.reclaim_after_ms(longest_timeout_ms(pool));
-            if planted::is(Bug::ReuseBeforeWait) {
+            if planted::is_planted(PlantedBug::ReuseBeforeWait) {
                 wait_ms = self.timing.worker_ttl_ms / 4;
             }
             for (worker, granted) in table.shares(pool) {
-                if planted::is(Bug::ReleaseByHeartbeat) {
+                if planted::is_planted(PlantedBug::ReleaseByHeartbeat) {
                     changes.extend(self.unused_by_heartbeat(worker, pool, granted));
                 }
                 let silent_since = self
@@ -433,7 +434,7 @@ impl LeaderPermits {
         &self,
         worker: NodeId,
         pool: &PoolKey,
-        granted: Granted,
+        granted: CommittedShare,
     ) -> Option<GrantChange> {
         let report = self.report(worker, pool)?;
         (report.in_flight < granted.n).then(|| GrantChange::Shrink {
@@ -444,7 +445,7 @@ impl LeaderPermits {
         })
     }
 
-    fn is_recent(&self, key: &Key, now: MonotonicMs) -> bool {
+    fn is_recent(&self, key: &ShareKey, now: MonotonicMs) -> bool {
         self.attempted
             .get(key)
             .is_some_and(|at| now.since(*at) < self.timing.resend_ms)
@@ -459,7 +460,7 @@ impl LeaderPermits {
         let mut sends = Vec::new();
         let mut counts = BTreeMap::new();
         let excess = table.pools().flat_map(|(pool, _)| table.excess(pool));
-        let excess: BTreeSet<Key> = excess.map(|e| (e.worker, e.pool)).collect();
+        let excess: BTreeSet<ShareKey> = excess.map(|e| (e.worker, e.pool)).collect();
         for (key, share) in self.shares_and_reports(table) {
             if !self.is_live(key.0, now) || self.is_recent(&key, now) {
                 continue;
@@ -482,7 +483,9 @@ impl LeaderPermits {
                         incarnation: heard.incarnation,
                     });
                 }
-                None if report.ceiling == 0 || !shrinks::is_in_turn(&mut counts, key.0) => continue,
+                None if report.ceiling == 0 || !shrinks::fits_in_plan(&mut counts, key.0) => {
+                    continue;
+                }
                 // The share is absent as of the newest entry; a share committed later has a higher
                 // sequence.
                 None => {
@@ -501,7 +504,7 @@ impl LeaderPermits {
     fn shares_and_reports(
         &self,
         table: &GrantTable,
-    ) -> BTreeMap<Key, Option<(u32, GrantSequence)>> {
+    ) -> BTreeMap<ShareKey, Option<(u32, GrantSequence)>> {
         let reported = self.workers.iter().flat_map(|(worker, heard)| {
             heard
                 .reports

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{Key, LeaderPermits, PermitAction};
+use super::{LeaderPermits, PermitAction, ShareKey};
 use crate::ids::{MonotonicMs, NodeId, PoolKey};
-use crate::permits::{GrantChange, GrantOutcome, GrantTable, Shrink};
+use crate::permits::{GrantChange, GrantOutcome, GrantTable, ShrinkRequest};
 
 /// The maximum number of shares per worker in one plan; the others wait for the next plan. A
 /// worker's connection is closed when it falls behind by 1,024 commands or 256 replies, and
@@ -14,7 +14,7 @@ use crate::permits::{GrantChange, GrantOutcome, GrantTable, Shrink};
 pub(super) const AT_ONCE_MAX: usize = 128;
 
 /// Whether a plan may contain one more share of the worker; `counts` covers this plan.
-pub(super) fn is_in_turn(counts: &mut BTreeMap<NodeId, usize>, worker: NodeId) -> bool {
+pub(super) fn fits_in_plan(counts: &mut BTreeMap<NodeId, usize>, worker: NodeId) -> bool {
     let count = counts.entry(worker).or_default();
     *count += 1;
     *count <= AT_ONCE_MAX
@@ -24,14 +24,18 @@ impl LeaderPermits {
     /// Returns a further shrink when the committed share is still larger than the target, because
     /// its permits are in flight. A grant would raise the worker's ceiling, and new invocations
     /// would replace completed ones indefinitely.
-    pub(super) fn shrink_on(&self, key: &Key, outcome: &GrantOutcome) -> Option<PermitAction> {
+    pub(super) fn follow_up_shrink(
+        &self,
+        key: &ShareKey,
+        outcome: &GrantOutcome,
+    ) -> Option<PermitAction> {
         let n = *self.shrinking.get(key).filter(|n| **n < outcome.n)?;
         let heard = self.workers.get(&key.0)?;
         let is_same_life = heard.incarnation == outcome.incarnation;
         let session = heard.session.filter(|_| is_same_life)?;
         Some(PermitAction::SendShrink {
             worker: key.0,
-            shrink: Shrink {
+            shrink: ShrinkRequest {
                 pool: key.1.clone(),
                 n,
                 base: outcome.sequence,
@@ -56,7 +60,7 @@ impl LeaderPermits {
     }
 
     /// Cancels pending shrink requests to workers that are getting more permits.
-    pub(in crate::permits) fn ask_no_less(&mut self, growing: &[GrantChange]) {
+    pub(in crate::permits) fn cancel_shrinks_for_growing(&mut self, growing: &[GrantChange]) {
         for change in growing {
             let (worker, pool) = change.key();
             let key = (worker, pool.clone());
@@ -120,25 +124,29 @@ impl LeaderPermits {
 
     /// Returns the shares to send shrink requests for now. The share with the oldest request comes
     /// first. A share in use by long invocations stays as it is, and must not delay the others.
-    fn next_to_ask(&self, wanted: BTreeMap<Key, u32>, now: MonotonicMs) -> BTreeMap<Key, u32> {
-        let mut due: Vec<(Key, u32)> = wanted
+    fn next_shrink_requests(
+        &self,
+        wanted: BTreeMap<ShareKey, u32>,
+        now: MonotonicMs,
+    ) -> BTreeMap<ShareKey, u32> {
+        let mut due: Vec<(ShareKey, u32)> = wanted
             .into_iter()
             .filter(|(key, _)| self.is_live(key.0, now) && !self.is_recent(key, now))
             .collect();
         due.sort_by_key(|(key, _)| self.attempted.get(key).copied());
         let mut counts = BTreeMap::new();
-        due.retain(|(key, _)| is_in_turn(&mut counts, key.0));
+        due.retain(|(key, _)| fits_in_plan(&mut counts, key.0));
         due.into_iter().collect()
     }
 
     fn ask_to_shrink(
         &mut self,
         table: &GrantTable,
-        wanted: BTreeMap<Key, u32>,
+        wanted: BTreeMap<ShareKey, u32>,
         now: MonotonicMs,
     ) -> Vec<PermitAction> {
         let mut actions = Vec::new();
-        for (key, n) in self.next_to_ask(wanted, now) {
+        for (key, n) in self.next_shrink_requests(wanted, now) {
             let Some(granted) = table.granted(key.0, &key.1) else {
                 continue;
             };
@@ -148,7 +156,7 @@ impl LeaderPermits {
             self.attempted.insert(key.clone(), now);
             actions.push(PermitAction::SendShrink {
                 worker: key.0,
-                shrink: Shrink {
+                shrink: ShrinkRequest {
                     pool: key.1,
                     n,
                     base: granted.sequence,
@@ -167,10 +175,10 @@ impl LeaderPermits {
         table: &GrantTable,
         pools: impl Iterator<Item = (&'a PoolKey, u32)>,
         now: MonotonicMs,
-    ) -> BTreeMap<Key, u32> {
+    ) -> BTreeMap<ShareKey, u32> {
         let mut wanted = BTreeMap::new();
         let is_settled = self.is_settled(now);
-        let mut want = |key: Key, has: u32, n: u32| {
+        let mut want = |key: ShareKey, has: u32, n: u32| {
             if n < has {
                 let smallest: &mut u32 = wanted.entry(key).or_insert(n);
                 *smallest = n.min(*smallest);

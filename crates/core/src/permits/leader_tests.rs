@@ -270,7 +270,7 @@ fn idle_permit_moves_to_where_it_is_needed() {
         can_make_room: false,
     };
     let candidates = [candidate(1, false), candidate(2, true)];
-    let need = Need {
+    let need = CapacityNeed {
         pool: pool(),
         count: 1,
         outside: BTreeSet::new(),
@@ -291,10 +291,10 @@ fn idle_permit_moves_to_where_it_is_needed() {
         [PermitAction::SendShrink { shrink, .. }] => shrink.clone(),
         other => panic!("{other:?}"),
     };
-    let answer = worker.on_shrink(&shrink, ms(2)).unwrap();
-    let change = leader.on_shrink_answer(&table, &answer).unwrap();
+    let response = worker.on_shrink(&shrink, ms(2)).unwrap();
+    let change = leader.on_shrink_response(&table, &response).unwrap();
     let outcome = table.apply(&change, GrantSequence(12)).unwrap();
-    assert_eq!(leader.on_shrink_answer(&table, &answer), None, "spent");
+    assert_eq!(leader.on_shrink_response(&table, &response), None, "spent");
     leader.on_committed(&[outcome], ms(4));
     let plan = leader.plan_grow(&table, &need, &candidates, ms(5));
     assert!(matches!(plan, GrowPlan::Commit(_)), "{plan:?}");
@@ -324,16 +324,16 @@ fn an_idle_permit_moves_right_after_its_grant_and_is_asked_for_once() {
         can_make_room: false,
     };
     let candidates = [candidate(1, false), candidate(2, true)];
-    let need = Need {
+    let need = CapacityNeed {
         pool: pool(),
         count: 1,
         outside: BTreeSet::new(),
     };
-    for (at, asked) in [(3, 1), (4, 0), (1_002, 0), (1_003, 1)] {
+    for (at, request) in [(3, 1), (4, 0), (1_002, 0), (1_003, 1)] {
         let plan = leader.plan_grow(&table, &need, &candidates, ms(at));
         assert_eq!(plan, GrowPlan::Move(vec![(NodeId(1), 2)]));
         let shrinks = leader.plan_urgent_shrinks(&table, ms(at));
-        assert_eq!(shrinks.len(), asked, "at {at}");
+        assert_eq!(shrinks.len(), request, "at {at}");
     }
 }
 
@@ -356,10 +356,10 @@ fn permits_of_a_worker_that_begins_to_drain_are_urgent_once() {
     let (table, mut leader) = setup();
     leader.on_renewal(&table, renewal(1, 1, report(4, 0, 10)), ms(1));
     leader.on_renewal(&table, renewal(2, 1, None), ms(1));
-    for (at, asked) in [(2, 1), (2_000, 0)] {
-        assert_eq!(leader.set_draining(NodeId(1), true), asked == 1);
+    for (at, request) in [(2, 1), (2_000, 0)] {
+        assert_eq!(leader.set_draining(NodeId(1), true), request == 1);
         let shrinks = leader.plan_urgent_shrinks(&table, ms(at));
-        assert_eq!(shrinks.len(), asked, "at {at}");
+        assert_eq!(shrinks.len(), request, "at {at}");
     }
 }
 
@@ -398,7 +398,7 @@ fn many_shares_are_asked_about_in_turns() {
         table.apply(&change, GrantSequence(12)).unwrap();
     }
     leader.set_draining(NodeId(1), true);
-    let mut asked = BTreeSet::new();
+    let mut request = BTreeSet::new();
     for at in [1, 1_001, 2_001] {
         for id in [1, 2] {
             leader.on_renewal(&table, renewal(id, 1, None), ms(at));
@@ -409,10 +409,10 @@ fn many_shares_are_asked_about_in_turns() {
             let PermitAction::SendShrink { shrink, .. } = action else {
                 panic!("{action:?}");
             };
-            asked.insert(shrink.pool);
+            request.insert(shrink.pool);
         }
     }
-    assert_eq!(asked.len(), 301, "with the one of the setup");
+    assert_eq!(request.len(), 301, "with the one of the setup");
 }
 
 #[test]
@@ -476,7 +476,7 @@ fn a_lowered_limit_lets_nothing_in_while_what_was_in_flight_ends() {
     let mut permits = Vec::new();
     for _ in 0..5 {
         match worker.try_acquire(&pool(), ms(2)) {
-            crate::permits::Acquire::Permit(permit) => permits.push(permit),
+            crate::permits::AcquireResult::Permit(permit) => permits.push(permit),
             other => panic!("{other:?}"),
         }
     }
@@ -490,13 +490,13 @@ fn a_lowered_limit_lets_nothing_in_while_what_was_in_flight_ends() {
         let Some(PermitAction::SendShrink { shrink, .. }) = actions.pop() else {
             break;
         };
-        let answer = worker.on_shrink(&shrink, ms(3)).unwrap();
-        let refused = worker.try_acquire(&pool(), ms(3));
-        assert_eq!(refused, crate::permits::Acquire::NoPermit);
+        let response = worker.on_shrink(&shrink, ms(3)).unwrap();
+        let rejected = worker.try_acquire(&pool(), ms(3));
+        assert_eq!(rejected, crate::permits::AcquireResult::NoPermit);
         if let Some(permit) = permits.pop() {
             worker.release(&pool(), permit);
         }
-        let Some(change) = leader.on_shrink_answer(&table, &answer) else {
+        let Some(change) = leader.on_shrink_response(&table, &response) else {
             break;
         };
         let outcome = table.apply(&change, GrantSequence(sequence)).unwrap();

@@ -58,12 +58,12 @@ use crate::ids::{GrantSequence, Incarnation, MonotonicMs, NodeId, PoolKey};
 use crate::limits::WORKER_LEASE_MS;
 
 pub use change::{GrantChange, GrantError, GrantOutcome};
-pub use grants::{GrantTable, Granted, ShrinkWanted};
+pub use grants::{CommittedShare, GrantTable, RequiredShrink};
 pub use leader::{LeaderPermits, PermitAction};
-pub use plan::{Candidate, GrowPlan, Need};
-pub use provision::Host;
+pub use plan::{Candidate, CapacityNeed, GrowPlan};
+pub use provision::ProvisionHost;
 pub use worker::{
-    Acquire, Permit, PoolGate, PoolReport, SessionView, WorkerPermits, WorkerSession,
+    AcquireResult, Permit, PoolGate, PoolReport, SessionView, WorkerPermits, WorkerSession,
 };
 
 /// Leader to worker: the committed share of a pool.
@@ -83,7 +83,7 @@ pub struct Grant {
 
 /// Leader to worker: use at most `n` from now on, and reply with the number you need.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Shrink {
+pub struct ShrinkRequest {
     /// The pool of the share.
     pub pool: PoolKey,
     /// The requested ceiling.
@@ -98,7 +98,7 @@ pub struct Shrink {
 
 /// Worker to leader: my ceiling is at most `n`, and so is my number of invocations in flight.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ShrinkAnswer {
+pub struct ShrinkResponse {
     /// The responding worker.
     pub worker: NodeId,
     /// The pool of the share.

@@ -18,7 +18,7 @@ const SHARE_MIN: u32 = 32;
 
 /// A gateway's `NeedCapacity`, coalesced per pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Need {
+pub struct CapacityNeed {
     /// The pool the waiting invocations draw from.
     pub pool: PoolKey,
     /// The number of waiting invocations.
@@ -45,7 +45,7 @@ pub struct Candidate {
     pub can_make_room: bool,
 }
 
-/// The plan for a [`Need`].
+/// The plan for a [`CapacityNeed`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GrowPlan {
     /// Commit these changes; the workers learn of them after the commit.
@@ -67,7 +67,11 @@ pub enum GrowPlan {
 /// Plans for a capacity request. Free permits are granted first, since they cost one commit. Then
 /// idle permits are used on their current workers. Then idle permits are moved. The pool is
 /// throttled only when all permits are in use.
-pub(super) fn plan_grow(table: &GrantTable, need: &Need, candidates: &[Candidate]) -> GrowPlan {
+pub(super) fn plan_grow(
+    table: &GrantTable,
+    need: &CapacityNeed,
+    candidates: &[Candidate],
+) -> GrowPlan {
     let usable = by_load(candidates.iter().filter(|c| c.has_room));
     let crowded = by_load(candidates.iter().filter(|c| !c.has_room && c.can_make_room));
     let free = table.free(&need.pool);
@@ -99,7 +103,7 @@ pub(super) fn plan_grow(table: &GrantTable, need: &Need, candidates: &[Candidate
 /// Returns the holders to ask for permits, with their new sizes. Each gives up half of its idle
 /// permits, so that one burst elsewhere does not empty a holder with changing load. The holders
 /// with the most idle permits are asked, until the sum is enough.
-fn moves(table: &GrantTable, need: &Need, candidates: &[Candidate]) -> Vec<(NodeId, u32)> {
+fn moves(table: &GrantTable, need: &CapacityNeed, candidates: &[Candidate]) -> Vec<(NodeId, u32)> {
     let mut holders: Vec<&Candidate> = candidates.iter().filter(|c| c.idle_permits > 0).collect();
     holders.sort_by_key(|c| (Reverse(c.idle_permits), c.worker));
     let mut lacking = need.count.max(SHARE_MIN);
@@ -130,7 +134,7 @@ fn by_load<'a>(candidates: impl Iterator<Item = &'a Candidate>) -> Vec<&'a Candi
 
 fn share_out(
     table: &GrantTable,
-    need: &Need,
+    need: &CapacityNeed,
     usable: &[&Candidate],
     crowded: &[&Candidate],
     mut free: u32,

@@ -56,7 +56,7 @@ fn full(id: u64, idle_permits: u32) -> Candidate {
 }
 
 fn plan(table: &GrantTable, count: u32, candidates: &[Candidate]) -> GrowPlan {
-    let need = Need {
+    let need = CapacityNeed {
         pool: pool(),
         count,
         outside: BTreeSet::new(),
@@ -293,7 +293,7 @@ fn a_function_is_spread_over_two_of_the_workers_that_may_run_it() {
         candidate(3, 0, 0),
         candidate(4, 5, 0),
     ];
-    let need = |outside: &[u64]| Need {
+    let need = |outside: &[u64]| CapacityNeed {
         pool: pool(),
         count: 1,
         outside: outside.iter().map(|id| NodeId(*id)).collect(),

@@ -10,7 +10,7 @@ use crate::ids::{Incarnation, MonotonicMs, NodeId, PoolKey};
 
 /// A live worker that accepts work and could run the version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Host {
+pub struct ProvisionHost {
     /// The worker.
     pub worker: NodeId,
     /// The incarnation that the worker reported last.
@@ -30,7 +30,7 @@ fn plan_provision(
     table: &GrantTable,
     pool: &PoolKey,
     memory_mib: u32,
-    hosts: &mut [Host],
+    hosts: &mut [ProvisionHost],
 ) -> Vec<GrantChange> {
     let needed = u64::from(memory_mib.max(1));
     if !hosts.iter().any(|host| host.room_mib >= needed) {
@@ -70,14 +70,14 @@ const UNEVEN_FOR_MS: u64 = 5_000;
 /// Returns the largest share of a pool and its new size, when a host with room has at least two
 /// less. An eighth of the difference moves at a time: a moved sandbox is missing until it is
 /// created elsewhere.
-fn plan_even(
+fn plan_rebalance(
     table: &GrantTable,
     pool: &PoolKey,
     memory_mib: u32,
-    hosts: &[Host],
+    hosts: &[ProvisionHost],
 ) -> Option<(NodeId, u32)> {
     let sizes = sizes(table, pool);
-    let share = |host: &Host| sizes.get(&host.worker).copied().unwrap_or(0);
+    let share = |host: &ProvisionHost| sizes.get(&host.worker).copied().unwrap_or(0);
     let needed = u64::from(memory_mib.max(1));
     let roomy = hosts.iter().filter(|host| host.room_mib >= needed);
     let least = roomy.map(share).min()?;
@@ -90,21 +90,21 @@ impl LeaderPermits {
     /// Moves a version's provisioned concurrency from the worker with the largest share to the one
     /// with the smallest. This happens when the shares have been uneven for five seconds. The
     /// shrink frees the permits; [`Self::plan_provision`] grants them again.
-    pub fn plan_even(
+    pub fn plan_rebalance(
         &mut self,
         table: &GrantTable,
         pool: &PoolKey,
         memory_mib: u32,
-        hosts: &[Host],
+        hosts: &[ProvisionHost],
         now: MonotonicMs,
     ) {
-        let hosts: Vec<Host> = hosts
+        let hosts: Vec<ProvisionHost> = hosts
             .iter()
             .filter(|h| self.is_live(h.worker, now) && !self.draining.contains(&h.worker))
             .copied()
             .collect();
         let step = (table.free(pool) == 0)
-            .then(|| plan_even(table, pool, memory_mib, &hosts))
+            .then(|| plan_rebalance(table, pool, memory_mib, &hosts))
             .flatten();
         let Some((worker, n)) = step else {
             self.uneven.remove(pool);
@@ -140,17 +140,17 @@ impl LeaderPermits {
         table: &GrantTable,
         pool: &PoolKey,
         memory_mib: u32,
-        hosts: &mut Vec<Host>,
+        hosts: &mut Vec<ProvisionHost>,
         now: MonotonicMs,
     ) -> Vec<GrantChange> {
         hosts.retain(|h| self.is_live(h.worker, now) && !self.draining.contains(&h.worker));
-        if self.is_anyone_coming(now) || self.is_committing(pool, now) {
+        if self.is_any_worker_expected(now) || self.is_committing(pool, now) {
             return Vec::new();
         }
         let changes = plan_provision(table, pool, memory_mib, hosts);
         if !changes.is_empty() {
             self.committing.insert(pool.clone(), now);
-            self.ask_no_less(&changes);
+            self.cancel_shrinks_for_growing(&changes);
         }
         changes
     }
@@ -160,7 +160,7 @@ impl LeaderPermits {
 mod tests {
     use super::*;
     use crate::ids::GrantSequence;
-    use crate::permits::{Acquire, PermitAction, PermitTiming, Renewal, WorkerPermits};
+    use crate::permits::{AcquireResult, PermitAction, PermitTiming, Renewal, WorkerPermits};
     use proptest::prelude::*;
 
     fn pool() -> PoolKey {
@@ -184,15 +184,15 @@ mod tests {
         table
     }
 
-    fn host(id: u64, room_mib: u64) -> Host {
-        Host {
+    fn host(id: u64, room_mib: u64) -> ProvisionHost {
+        ProvisionHost {
             worker: NodeId(id),
             incarnation: Incarnation(1),
             room_mib,
         }
     }
 
-    fn planned(table: &GrantTable, hosts: &mut [Host]) -> Vec<(u64, u32)> {
+    fn planned(table: &GrantTable, hosts: &mut [ProvisionHost]) -> Vec<(u64, u32)> {
         let changes = plan_provision(table, &pool(), 128, hosts);
         let shares = changes.iter().map(|change| match change {
             GrantChange::Grow { worker, n, .. } => (worker.0, *n),
@@ -212,7 +212,8 @@ mod tests {
             (5, vec![0, 0], vec![]),
             (1, vec![500, 1_000], vec![(2, 1)]),
         ] {
-            let mut hosts: Vec<Host> = (1..).zip(&rooms).map(|(id, r)| host(id, *r)).collect();
+            let mut hosts: Vec<ProvisionHost> =
+                (1..).zip(&rooms).map(|(id, r)| host(id, *r)).collect();
             let table = table(2, limit);
             assert_eq!(planned(&table, &mut hosts), expected, "{limit} {rooms:?}");
         }
@@ -246,7 +247,7 @@ mod tests {
                 table.apply(&grow(id, n), GrantSequence(60)).unwrap();
             }
             let hosts = [host(1, rooms[0]), host(2, rooms[1])];
-            let step = plan_even(&table, &pool(), 128, &hosts);
+            let step = plan_rebalance(&table, &pool(), 128, &hosts);
             assert_eq!(step.map(|(id, n)| (id.0, n)), expected, "{shares:?}");
         }
     }
@@ -266,7 +267,7 @@ mod tests {
             for id in [1, 2] {
                 renew(&mut leader, &table, id, now);
             }
-            leader.plan_even(&table, &pool(), 128, &hosts, now);
+            leader.plan_rebalance(&table, &pool(), 128, &hosts, now);
             for action in leader.plan_shrinks(&table, now) {
                 let PermitAction::SendShrink { worker, shrink } = action else {
                     unreachable!("only shrinks")
@@ -307,7 +308,7 @@ mod tests {
             assert!(worker.on_grant(&grant, now));
         }
         let mut running = Vec::new();
-        while let Acquire::Permit(permit) = worker.try_acquire(&pool(), now) {
+        while let AcquireResult::Permit(permit) = worker.try_acquire(&pool(), now) {
             running.push(permit);
         }
         for (at, run_on, expected) in [(2_000, 3, [3, 1]), (4_000, 0, [0, 4])] {
@@ -320,8 +321,8 @@ mod tests {
             let [PermitAction::SendShrink { shrink, .. }] = &actions[..] else {
                 panic!("{actions:?}");
             };
-            let answer = worker.on_shrink(shrink, now).unwrap();
-            let change = leader.on_shrink_answer(&table, &answer).unwrap();
+            let response = worker.on_shrink(shrink, now).unwrap();
+            let change = leader.on_shrink_response(&table, &response).unwrap();
             table.apply(&change, GrantSequence(at)).unwrap();
             let mut hosts = vec![host(2, 1_000)];
             for change in leader.plan_provision(&table, &pool(), 128, &mut hosts, now) {
@@ -453,7 +454,7 @@ mod tests {
             limit in 0_u32..60, rooms in prop::collection::vec(0_u64..3_000, 0..5), mib in 1_u32..600,
         ) {
             let mut table = table(5, limit);
-            let mut hosts: Vec<Host> = (1..).zip(&rooms).map(|(id, r)| host(id, *r)).collect();
+            let mut hosts: Vec<ProvisionHost> = (1..).zip(&rooms).map(|(id, r)| host(id, *r)).collect();
             let changes = plan_provision(&table, &pool(), mib, &mut hosts);
             for change in &changes {
                 table.apply(change, GrantSequence(70)).unwrap();

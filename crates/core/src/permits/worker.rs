@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Grant, Renewal, RenewalReply, Shrink, ShrinkAnswer};
+use super::{Grant, Renewal, RenewalReply, ShrinkRequest, ShrinkResponse};
 use crate::ids::{GrantSequence, Incarnation, MonotonicMs, NodeId, PoolKey};
-use crate::planted::{self, Bug};
+use crate::planted::{self, PlantedBug};
 
 /// The time that a worker waits for a share from an expired session. The leader reissues the share
 /// within two of its ticks, unless another worker has it. Milliseconds.
@@ -129,7 +129,7 @@ pub struct Permit(());
 
 /// The result of trying to acquire a permit from a gate.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Acquire {
+pub enum AcquireResult {
     /// The invocation may proceed.
     Permit(Permit),
     /// The ceiling is reached; another worker may have room.
@@ -173,7 +173,8 @@ impl PoolGate {
     /// was accepted.
     pub fn on_grant(&mut self, grant: &Grant, session: SessionView, now: MonotonicMs) -> bool {
         if !Self::is_current(grant.incarnation, grant.session, session, now)
-            || (grant.sequence <= self.sequence && !planted::is(Bug::StaleGrantAccepted))
+            || (grant.sequence <= self.sequence
+                && !planted::is_planted(PlantedBug::StaleGrantAccepted))
         {
             return false;
         }
@@ -190,11 +191,11 @@ impl PoolGate {
     /// ceiling after the response.
     pub fn on_shrink(
         &mut self,
-        shrink: &Shrink,
+        shrink: &ShrinkRequest,
         worker: NodeId,
         session: SessionView,
         now: MonotonicMs,
-    ) -> Option<ShrinkAnswer> {
+    ) -> Option<ShrinkResponse> {
         let is_old = shrink.base < self.sequence;
         // A gate that was discarded and recreated has nothing to lower, whatever the request. The
         // response is committed only if the base is still current. Without this, the leader could
@@ -209,10 +210,10 @@ impl PoolGate {
             self.sequence = shrink.base;
             self.is_known = true;
         }
-        Some(ShrinkAnswer {
+        Some(ShrinkResponse {
             worker,
             pool: shrink.pool.clone(),
-            n: if planted::is(Bug::ShrinkBelowInFlight) {
+            n: if planted::is_planted(PlantedBug::ShrinkBelowInFlight) {
                 shrink.n
             } else {
                 shrink.n.max(self.in_flight)
@@ -224,9 +225,9 @@ impl PoolGate {
     /// Closes the gate of a worker that is shutting down. Returns an unsolicited response that the
     /// leader may commit. The gate stays closed in any session: nothing older than the current
     /// grant can open it again, and the base of a newer one is no longer current.
-    pub fn give_back(&mut self, pool: &PoolKey, worker: NodeId) -> ShrinkAnswer {
+    pub fn give_back(&mut self, pool: &PoolKey, worker: NodeId) -> ShrinkResponse {
         self.ceiling = 0;
-        ShrinkAnswer {
+        ShrinkResponse {
             worker,
             pool: pool.clone(),
             n: self.in_flight,
@@ -241,9 +242,10 @@ impl PoolGate {
         now: MonotonicMs,
     ) -> bool {
         !session.superseded
-            && (incarnation == session.incarnation || planted::is(Bug::IncarnationIgnored))
+            && (incarnation == session.incarnation
+                || planted::is_planted(PlantedBug::IncarnationIgnored))
             && (number == session.number && !session.is_over(now)
-                || planted::is(Bug::SessionIgnored))
+                || planted::is_planted(PlantedBug::SessionIgnored))
     }
 
     /// Whether the ceiling is void. It is valid while the session in which it was granted is live
@@ -251,21 +253,21 @@ impl PoolGate {
     fn is_fenced(&self, session: SessionView, now: MonotonicMs) -> bool {
         session.superseded
             || (self.reserved
-                && !planted::is(Bug::NoSelfFence)
+                && !planted::is_planted(PlantedBug::NoSelfFence)
                 && (session.answered_at.is_none()
                     || session.is_over(now)
                     || self.session != session.number))
     }
 
     /// Takes one permit, if there is one. The call never waits and sends no request.
-    pub fn try_acquire(&mut self, session: SessionView, now: MonotonicMs) -> Acquire {
+    pub fn try_acquire(&mut self, session: SessionView, now: MonotonicMs) -> AcquireResult {
         if self.is_fenced(session, now) {
-            Acquire::Fenced
+            AcquireResult::Fenced
         } else if self.in_flight < self.ceiling {
             self.in_flight += 1;
-            Acquire::Permit(Permit(()))
+            AcquireResult::Permit(Permit(()))
         } else {
-            Acquire::NoPermit
+            AcquireResult::NoPermit
         }
     }
 
@@ -273,8 +275,8 @@ impl PoolGate {
     /// later one does not start at all. The leader expects the invocation to have completed when
     /// the function's timeout has passed after the session's end. `None` where the pool is not
     /// exact.
-    pub fn begin_before(&self, session: SessionView) -> Option<MonotonicMs> {
-        (self.reserved && !planted::is(Bug::NoSelfFence)).then_some(session.until)
+    pub fn start_deadline(&self, session: SessionView) -> Option<MonotonicMs> {
+        (self.reserved && !planted::is_planted(PlantedBug::NoSelfFence)).then_some(session.until)
     }
 
     /// Releases a permit.
@@ -351,7 +353,11 @@ impl WorkerPermits {
     }
 
     /// See [`PoolGate::on_shrink`].
-    pub fn on_shrink(&mut self, shrink: &Shrink, now: MonotonicMs) -> Option<ShrinkAnswer> {
+    pub fn on_shrink(
+        &mut self,
+        shrink: &ShrinkRequest,
+        now: MonotonicMs,
+    ) -> Option<ShrinkResponse> {
         let session = self.session.view(now);
         let worker = self.session.worker;
         self.gate(&shrink.pool)
@@ -359,12 +365,12 @@ impl WorkerPermits {
     }
 
     /// See [`PoolGate::try_acquire`].
-    pub fn try_acquire(&mut self, pool: &PoolKey, now: MonotonicMs) -> Acquire {
+    pub fn try_acquire(&mut self, pool: &PoolKey, now: MonotonicMs) -> AcquireResult {
         let session = self.session.view(now);
         match self.gates.get_mut(pool) {
             Some(gate) => gate.try_acquire(session, now),
-            None if session.superseded => Acquire::Fenced,
-            None => Acquire::NoPermit,
+            None if session.superseded => AcquireResult::Fenced,
+            None => AcquireResult::NoPermit,
         }
     }
 
@@ -399,7 +405,7 @@ impl WorkerPermits {
     }
 
     /// Does the same as [`PoolGate::give_back`] for all pools.
-    pub fn give_back(&mut self) -> Vec<ShrinkAnswer> {
+    pub fn give_back(&mut self) -> Vec<ShrinkResponse> {
         let worker = self.session.worker;
         let gates = self.gates.iter_mut();
         gates

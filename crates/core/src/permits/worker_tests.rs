@@ -29,8 +29,8 @@ fn grant(name: &str, n: u32, sequence: u64, session: u64) -> Grant {
     }
 }
 
-fn shrink(name: &str, n: u32, base: u64, session: u64) -> Shrink {
-    Shrink {
+fn shrink(name: &str, n: u32, base: u64, session: u64) -> ShrinkRequest {
+    ShrinkRequest {
         pool: pool(name),
         n,
         base: GrantSequence(base),
@@ -57,8 +57,8 @@ fn worker() -> WorkerPermits {
 
 fn acquire(worker: &mut WorkerPermits, name: &str, at: u64) -> Option<Permit> {
     match worker.try_acquire(&pool(name), ms(at)) {
-        Acquire::Permit(permit) => Some(permit),
-        Acquire::NoPermit | Acquire::Fenced => None,
+        AcquireResult::Permit(permit) => Some(permit),
+        AcquireResult::NoPermit | AcquireResult::Fenced => None,
     }
 }
 
@@ -67,10 +67,13 @@ fn accepts_up_to_the_ceiling_and_again_after_a_release() {
     let mut worker = worker();
     let first = acquire(&mut worker, "f", 2).unwrap();
     let _second = acquire(&mut worker, "f", 2).unwrap();
-    assert_eq!(worker.try_acquire(&pool("f"), ms(2)), Acquire::NoPermit);
+    assert_eq!(
+        worker.try_acquire(&pool("f"), ms(2)),
+        AcquireResult::NoPermit
+    );
     assert_eq!(
         worker.try_acquire(&pool("unknown"), ms(2)),
-        Acquire::NoPermit
+        AcquireResult::NoPermit
     );
     worker.release(&pool("f"), first);
     assert!(acquire(&mut worker, "f", 2).is_some());
@@ -83,7 +86,7 @@ fn invocations_of_an_exact_pool_begin_before_the_session_ends() {
     let view = session.view(ms(6));
     for (name, before) in [("f", Some(ms(5 + TTL_MS))), ("", None)] {
         let gate = PoolGate::new(&pool(name), GrantSequence(0));
-        assert_eq!(gate.begin_before(view), before, "{name}");
+        assert_eq!(gate.start_deadline(view), before, "{name}");
     }
 }
 
@@ -109,17 +112,17 @@ fn grant_is_taken_only_if_newer_of_this_life_and_of_this_session() {
 }
 
 #[test]
-fn shrink_lowers_at_once_and_answers_with_what_runs() {
+fn shrink_lowers_at_once_and_responds_with_what_runs() {
     let mut worker = worker();
     let permits = [acquire(&mut worker, "f", 2), acquire(&mut worker, "f", 2)];
-    let answer = worker.on_shrink(&shrink("f", 1, 10, 1), ms(3)).unwrap();
-    assert_eq!((answer.n, answer.base), (2, GrantSequence(10)));
+    let response = worker.on_shrink(&shrink("f", 1, 10, 1), ms(3)).unwrap();
+    assert_eq!((response.n, response.base), (2, GrantSequence(10)));
     for permit in permits.into_iter().flatten() {
         worker.release(&pool("f"), permit);
     }
     assert_eq!(worker.report(&pool("f"), ms(3)).ceiling, 1);
-    let answer = worker.on_shrink(&shrink("f", 1, 10, 1), ms(3)).unwrap();
-    assert_eq!(answer.n, 1);
+    let response = worker.on_shrink(&shrink("f", 1, 10, 1), ms(3)).unwrap();
+    assert_eq!(response.n, 1);
 }
 
 #[test]
@@ -139,13 +142,19 @@ fn a_shrink_applies_only_to_the_present_or_a_newer_grant() {
 fn silence_closes_reserved_pools_and_not_the_unreserved_one() {
     let mut worker = worker();
     assert!(acquire(&mut worker, "f", TTL_MS - 1).is_some());
-    assert_eq!(worker.try_acquire(&pool("f"), ms(TTL_MS)), Acquire::Fenced);
+    assert_eq!(
+        worker.try_acquire(&pool("f"), ms(TTL_MS)),
+        AcquireResult::Fenced
+    );
     assert!(acquire(&mut worker, "", 100 * TTL_MS).is_some());
     // A reply to the old session, or to the new one, does not bring the old ceiling back.
     let session = worker.renewal(ms(101_000)).session;
     worker.on_reply(&renewed(1, 101_000), ms(101_001));
     worker.on_reply(&renewed(session, 101_000), ms(101_001));
-    assert_eq!(worker.try_acquire(&pool("f"), ms(101_002)), Acquire::Fenced);
+    assert_eq!(
+        worker.try_acquire(&pool("f"), ms(101_002)),
+        AcquireResult::Fenced
+    );
     assert_eq!(worker.report(&pool("f"), ms(101_002)).ceiling, 0);
     assert!(
         !worker.on_grant(&grant("f", 2, 11, 1), ms(101_002)),
@@ -160,16 +169,22 @@ fn time_counts_from_the_sending_of_the_renewal() {
     let mut worker = worker();
     worker.on_reply(&renewed(1, 500), ms(990));
     assert!(acquire(&mut worker, "f", 1_499).is_some());
-    assert_eq!(worker.try_acquire(&pool("f"), ms(1_500)), Acquire::Fenced);
+    assert_eq!(
+        worker.try_acquire(&pool("f"), ms(1_500)),
+        AcquireResult::Fenced
+    );
 }
 
 /// A leader may hold an old reply while the worker starts a new incarnation on another machine.
 /// That machine's clock may be days behind.
 #[test]
-fn an_answer_to_an_earlier_life_does_not_make_a_lease_for_days() {
+fn a_response_to_an_earlier_life_does_not_make_a_lease_for_days() {
     let mut worker = worker();
     worker.on_reply(&renewed(1, 100 * TTL_MS), ms(500));
-    assert_eq!(worker.try_acquire(&pool("f"), ms(TTL_MS)), Acquire::Fenced);
+    assert_eq!(
+        worker.try_acquire(&pool("f"), ms(TTL_MS)),
+        AcquireResult::Fenced
+    );
 }
 
 #[test]
@@ -178,7 +193,7 @@ fn session_that_was_never_answered_ends_too_and_its_grants_with_it() {
     assert!(worker.on_grant(&grant("f", 2, 10, 1), ms(1)));
     assert_eq!(
         worker.try_acquire(&pool("f"), ms(2)),
-        Acquire::Fenced,
+        AcquireResult::Fenced,
         "not answered yet"
     );
     assert_eq!(worker.report(&pool("f"), ms(2)).ceiling, 2);
@@ -186,7 +201,7 @@ fn session_that_was_never_answered_ends_too_and_its_grants_with_it() {
     worker.on_reply(&renewed(2, TTL_MS), ms(TTL_MS + 1));
     assert_eq!(
         worker.try_acquire(&pool("f"), ms(TTL_MS + 2)),
-        Acquire::Fenced
+        AcquireResult::Fenced
     );
 }
 
@@ -197,7 +212,7 @@ fn superseded_worker_accepts_nothing_ever() {
     for name in ["f", "", "unknown"] {
         assert_eq!(
             worker.try_acquire(&pool(name), ms(3)),
-            Acquire::Fenced,
+            AcquireResult::Fenced,
             "{name:?}"
         );
     }
@@ -232,8 +247,8 @@ fn a_share_of_which_the_gate_was_forgotten_can_be_taken_back() {
     );
     worker.forget_closed(ms(4));
     for _ in 0..2 {
-        let answer = worker.on_shrink(&shrink("f", 0, 10, 1), ms(5)).unwrap();
-        assert_eq!((answer.n, answer.base), (0, GrantSequence(10)));
+        let response = worker.on_shrink(&shrink("f", 0, 10, 1), ms(5)).unwrap();
+        assert_eq!((response.n, response.base), (0, GrantSequence(10)));
     }
     assert!(
         !worker.on_grant(&grant("f", 2, 10, 1), ms(6)),
@@ -288,13 +303,13 @@ fn an_ending_worker_returns_unused_permits_and_admits_nothing() {
     let view = WorkerSession::new(NodeId(1), LIFE, TTL_MS, ms(0)).view(ms(0));
     let mut gate = PoolGate::new(&pool(""), GrantSequence(0));
     assert!(gate.on_grant(&grant("", 2, 10, 1), view, ms(0)));
-    let Acquire::Permit(permit) = gate.try_acquire(view, ms(1)) else {
+    let AcquireResult::Permit(permit) = gate.try_acquire(view, ms(1)) else {
         panic!("there are two");
     };
-    let answer = gate.give_back(&pool(""), NodeId(1));
-    assert_eq!((answer.n, answer.base), (1, GrantSequence(10)));
+    let response = gate.give_back(&pool(""), NodeId(1));
+    assert_eq!((response.n, response.base), (1, GrantSequence(10)));
     gate.release(permit);
-    assert_eq!(gate.try_acquire(view, ms(2)), Acquire::NoPermit);
+    assert_eq!(gate.try_acquire(view, ms(2)), AcquireResult::NoPermit);
     assert!(
         !gate.on_grant(&grant("", 2, 10, 1), view, ms(2)),
         "repeated"

@@ -7,7 +7,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::pattern::Pattern;
-use super::{Request, Values};
+use super::{PolicyValues, Request};
 
 /// Number of parts of an ARN between its colons.
 const ARN_PARTS: usize = 6;
@@ -16,7 +16,7 @@ const UP_TO_MINUTES: usize = 16;
 
 /// The kind of comparison between two values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Test {
+enum ComparisonKind {
     /// Text. `BinaryEquals` uses it too, since it compares base64.
     Equal,
     /// Case-insensitive text, and booleans.
@@ -26,7 +26,7 @@ enum Test {
     /// ARNs: "each of the six colon-delimited components is checked separately".
     Arn,
     /// A number, or a time as seconds since 1970.
-    Ordered(Scale, Order),
+    Ordered(OrderedValueKind, OrderOperator),
     /// An IP address within a network.
     Ip,
     /// Whether the key is absent.
@@ -34,13 +34,13 @@ enum Test {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Scale {
+enum OrderedValueKind {
     Number,
     Date,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Order {
+enum OrderOperator {
     Equal,
     Less,
     LessOrEqual,
@@ -48,9 +48,9 @@ enum Order {
     GreaterOrEqual,
 }
 
-/// Which of a key's values have to match.
+/// Selects the values of a key that have to match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Quantity {
+enum SetQualifier {
     /// The only value that the key has.
     One,
     /// All values: `ForAllValues:`.
@@ -62,29 +62,30 @@ enum Quantity {
 /// An operator of a condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Operator {
-    test: Test,
+    test: ComparisonKind,
     /// Whether the condition holds unless the values match.
     is_negated: bool,
     /// Whether the condition holds when the request has no such key: `...IfExists`.
     if_exists: bool,
-    quantity: Quantity,
+    quantity: SetQualifier,
 }
 
 impl Operator {
     pub(super) fn of(name: &str) -> Option<Self> {
         let (quantity, name) = if let Some(name) = name.strip_prefix("ForAllValues:") {
-            (Quantity::All, name)
+            (SetQualifier::All, name)
         } else if let Some(name) = name.strip_prefix("ForAnyValue:") {
-            (Quantity::Any, name)
+            (SetQualifier::Any, name)
         } else {
-            (Quantity::One, name)
+            (SetQualifier::One, name)
         };
         let (name, if_exists) = match name.strip_suffix("IfExists") {
             Some(name) => (name, true),
             None => (name, false),
         };
         let (test, is_negated) = test(name)?;
-        let is_possible = test != Test::Null || (!if_exists && quantity == Quantity::One);
+        let is_possible =
+            test != ComparisonKind::Null || (!if_exists && quantity == SetQualifier::One);
         is_possible.then_some(Self {
             test,
             is_negated,
@@ -101,70 +102,70 @@ impl Operator {
     pub(super) fn holds(
         self,
         key: &str,
-        of: &Values,
+        of: &PolicyValues,
         request: &Request<'_>,
         has_variables: bool,
     ) -> bool {
         let is_there = request.values(key).next().is_some();
-        if self.test == Test::Null {
+        if self.test == ComparisonKind::Null {
             return of.any(|wanted| wanted.eq_ignore_ascii_case("true") != is_there);
         }
         if !is_there {
             return match self.quantity {
-                Quantity::All => true,
-                Quantity::Any => self.if_exists,
-                Quantity::One => self.if_exists || self.is_negated,
+                SetQualifier::All => true,
+                SetQualifier::Any => self.if_exists,
+                SetQualifier::One => self.if_exists || self.is_negated,
             };
         }
         let mut values = request.values(key);
         let matches =
             |value: &str| of.any(|wanted| self.test.matches(wanted, value, request, has_variables));
         match (self.quantity, self.is_negated) {
-            (Quantity::All, is_negated) => values.all(|value| matches(value) != is_negated),
-            (Quantity::Any, is_negated) => values.any(|value| matches(value) != is_negated),
-            (Quantity::One, false) => values.any(matches),
-            (Quantity::One, true) => !values.any(matches),
+            (SetQualifier::All, is_negated) => values.all(|value| matches(value) != is_negated),
+            (SetQualifier::Any, is_negated) => values.any(|value| matches(value) != is_negated),
+            (SetQualifier::One, false) => values.any(matches),
+            (SetQualifier::One, true) => !values.any(matches),
         }
     }
 }
 
-fn test(name: &str) -> Option<(Test, bool)> {
+fn test(name: &str) -> Option<(ComparisonKind, bool)> {
     if let Some(scale) = name.strip_prefix("Numeric") {
-        return ordered(Scale::Number, scale);
+        return ordered(OrderedValueKind::Number, scale);
     }
     if let Some(scale) = name.strip_prefix("Date") {
-        return ordered(Scale::Date, scale);
+        return ordered(OrderedValueKind::Date, scale);
     }
     Some(match name {
-        "StringEquals" | "BinaryEquals" => (Test::Equal, false),
-        "StringNotEquals" => (Test::Equal, true),
-        "StringEqualsIgnoreCase" | "Bool" => (Test::EqualInAnyCase, false),
-        "StringNotEqualsIgnoreCase" => (Test::EqualInAnyCase, true),
-        "StringLike" => (Test::Like, false),
-        "StringNotLike" => (Test::Like, true),
-        "ArnEquals" | "ArnLike" => (Test::Arn, false),
-        "ArnNotEquals" | "ArnNotLike" => (Test::Arn, true),
-        "IpAddress" => (Test::Ip, false),
-        "NotIpAddress" => (Test::Ip, true),
-        "Null" => (Test::Null, false),
+        "StringEquals" | "BinaryEquals" => (ComparisonKind::Equal, false),
+        "StringNotEquals" => (ComparisonKind::Equal, true),
+        "StringEqualsIgnoreCase" | "Bool" => (ComparisonKind::EqualInAnyCase, false),
+        "StringNotEqualsIgnoreCase" => (ComparisonKind::EqualInAnyCase, true),
+        "StringLike" => (ComparisonKind::Like, false),
+        "StringNotLike" => (ComparisonKind::Like, true),
+        "ArnEquals" | "ArnLike" => (ComparisonKind::Arn, false),
+        "ArnNotEquals" | "ArnNotLike" => (ComparisonKind::Arn, true),
+        "IpAddress" => (ComparisonKind::Ip, false),
+        "NotIpAddress" => (ComparisonKind::Ip, true),
+        "Null" => (ComparisonKind::Null, false),
         _ => return None,
     })
 }
 
-fn ordered(scale: Scale, name: &str) -> Option<(Test, bool)> {
+fn ordered(scale: OrderedValueKind, name: &str) -> Option<(ComparisonKind, bool)> {
     let (order, is_negated) = match name {
-        "Equals" => (Order::Equal, false),
-        "NotEquals" => (Order::Equal, true),
-        "LessThan" => (Order::Less, false),
-        "LessThanEquals" => (Order::LessOrEqual, false),
-        "GreaterThan" => (Order::Greater, false),
-        "GreaterThanEquals" => (Order::GreaterOrEqual, false),
+        "Equals" => (OrderOperator::Equal, false),
+        "NotEquals" => (OrderOperator::Equal, true),
+        "LessThan" => (OrderOperator::Less, false),
+        "LessThanEquals" => (OrderOperator::LessOrEqual, false),
+        "GreaterThan" => (OrderOperator::Greater, false),
+        "GreaterThanEquals" => (OrderOperator::GreaterOrEqual, false),
         _ => return None,
     };
-    Some((Test::Ordered(scale, order), is_negated))
+    Some((ComparisonKind::Ordered(scale, order), is_negated))
 }
 
-impl Test {
+impl ComparisonKind {
     fn matches(
         self,
         wanted: &str,
@@ -201,7 +202,7 @@ impl Test {
     }
 }
 
-impl Scale {
+impl OrderedValueKind {
     fn read(self, text: &str) -> Option<f64> {
         let number = text.trim().parse::<f64>().ok().filter(|n| n.is_finite());
         match self {
@@ -228,7 +229,7 @@ fn seconds(text: &str) -> Option<f64> {
     time.map(|time| time.unix_timestamp() as f64)
 }
 
-impl Order {
+impl OrderOperator {
     fn holds(self, value: f64, wanted: f64) -> bool {
         let order = value.total_cmp(&wanted);
         match self {

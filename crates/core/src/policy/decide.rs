@@ -2,7 +2,7 @@
 //! overrides any allow". Identities are limited by their boundary and session. Resources allow the
 //! principals that they name. The rules are those of "Policy evaluation logic" in IAM's guide.
 
-use super::{Policy, Request, Said};
+use super::{Policy, PolicyResult, Request};
 
 /// All policies that apply to a request.
 #[derive(Clone, Debug, Default)]
@@ -21,7 +21,7 @@ pub struct Policies<'a> {
 
 /// The kind of policy that a denial comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Source {
+pub enum PolicySource {
     /// Policies of the caller and its groups.
     Identity,
     /// The permissions boundary.
@@ -34,23 +34,23 @@ pub enum Source {
 
 /// The reason for a denial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct AccessDenial {
     /// Whether a statement denies the request. Otherwise no statement allows it.
     pub is_explicit: bool,
     /// The kind of policy that caused the denial.
-    pub by: Source,
+    pub by: PolicySource,
 }
 
 /// The authorization decision for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Decision {
+pub enum AccessDecision {
     /// The request is allowed.
     Allowed,
     /// The request is denied.
-    Refused(Refusal),
+    Refused(AccessDenial),
 }
 
-impl Refusal {
+impl AccessDenial {
     /// Returns AWS's error message.
     pub fn text(self, request: &Request<'_>) -> String {
         let caller = request.callers.first().copied().unwrap_or_default();
@@ -61,15 +61,15 @@ impl Refusal {
             "User: {caller} is not authorized to perform: {action} on resource: {resource}"
         );
         let by = match self.by {
-            Source::Identity => "identity-based policy",
-            Source::Boundary => "permissions boundary",
-            Source::Session => "session policy",
-            Source::Resource => "resource-based policy",
+            PolicySource::Identity => "identity-based policy",
+            PolicySource::Boundary => "permissions boundary",
+            PolicySource::Session => "session policy",
+            PolicySource::Resource => "resource-based policy",
         };
         if self.is_explicit {
             let article = match self.by {
-                Source::Identity => "an",
-                Source::Boundary | Source::Session | Source::Resource => "a",
+                PolicySource::Identity => "an",
+                PolicySource::Boundary | PolicySource::Session | PolicySource::Resource => "a",
             };
             format!("{begin} with an explicit deny in {article} {by}")
         } else {
@@ -79,54 +79,54 @@ impl Refusal {
 }
 
 /// Returns the combined result of several policies of one kind.
-fn together(policies: &[&Policy], request: &Request<'_>) -> Said {
-    let said = policies.iter().map(|policy| policy.said(request));
-    said.max().unwrap_or(Said::Nothing)
+fn evaluate_all(policies: &[&Policy], request: &Request<'_>) -> PolicyResult {
+    let said = policies.iter().map(|policy| policy.evaluate(request));
+    said.max().unwrap_or(PolicyResult::Nothing)
 }
 
 impl Policies<'_> {
     /// Evaluates a request.
-    pub fn decide(&self, request: &Request<'_>) -> Decision {
-        let refused = |is_explicit, by| Decision::Refused(Refusal { is_explicit, by });
-        let identity = together(&self.identity, request);
+    pub fn decide(&self, request: &Request<'_>) -> AccessDecision {
+        let rejected = |is_explicit, by| AccessDecision::Refused(AccessDenial { is_explicit, by });
+        let identity = evaluate_all(&self.identity, request);
         let limit = |policies: &Option<Vec<&Policy>>| {
-            let said = policies.as_ref().map(|all| together(all, request));
-            said.unwrap_or(Said::Allow)
+            let said = policies.as_ref().map(|all| evaluate_all(all, request));
+            said.unwrap_or(PolicyResult::Allow)
         };
         let (boundary, session) = (limit(&self.boundary), limit(&self.session));
         let resource = self
             .resource
-            .map_or(Said::Nothing, |policy| policy.said(request));
+            .map_or(PolicyResult::Nothing, |policy| policy.evaluate(request));
         for (said, by) in [
-            (identity, Source::Identity),
-            (resource, Source::Resource),
-            (boundary, Source::Boundary),
-            (session, Source::Session),
+            (identity, PolicySource::Identity),
+            (resource, PolicySource::Resource),
+            (boundary, PolicySource::Boundary),
+            (session, PolicySource::Session),
         ] {
-            if said == Said::Deny {
-                return refused(true, by);
+            if said == PolicyResult::Deny {
+                return rejected(true, by);
             }
         }
         // "If the resource-based policy allows the principal directly, a single permission is
         // enough"; an implicit deny in a boundary or a session policy does not limit what is given
         // to the user or the session itself.
-        if self.is_own && resource == Said::Allow {
-            return Decision::Allowed;
+        if self.is_own && resource == PolicyResult::Allow {
+            return AccessDecision::Allowed;
         }
-        let is_given_to_role = self.is_own && resource == Said::ToRole;
-        if !self.is_own && resource == Said::Nothing {
-            return refused(false, Source::Resource);
+        let is_given_to_role = self.is_own && resource == PolicyResult::ToRole;
+        if !self.is_own && resource == PolicyResult::Nothing {
+            return rejected(false, PolicySource::Resource);
         }
-        if identity == Said::Nothing && !is_given_to_role {
-            return refused(false, Source::Identity);
+        if identity == PolicyResult::Nothing && !is_given_to_role {
+            return rejected(false, PolicySource::Identity);
         }
-        if boundary == Said::Nothing {
-            return refused(false, Source::Boundary);
+        if boundary == PolicyResult::Nothing {
+            return rejected(false, PolicySource::Boundary);
         }
-        if session == Said::Nothing {
-            return refused(false, Source::Session);
+        if session == PolicyResult::Nothing {
+            return rejected(false, PolicySource::Session);
         }
-        Decision::Allowed
+        AccessDecision::Allowed
     }
 }
 

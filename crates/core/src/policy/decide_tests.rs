@@ -16,7 +16,7 @@ fn identity(effect: &str) -> Option<Policy> {
         effect => format!(r#"{{"Effect":"{effect}","Action":"lambda:*","Resource":"*"}}"#),
     };
     let text = format!(r#"{{"Version":"2012-10-17","Statement":[{statement}]}}"#);
-    Some(Policy::of_identity(&text).unwrap())
+    Some(Policy::parse_identity(&text).unwrap())
 }
 
 fn resource(effect: &str, principal: &str) -> Policy {
@@ -59,9 +59,9 @@ fn check(callers: &[&str], case: Case) {
     };
     let request = request(callers);
     match policies.decide(&request) {
-        Decision::Allowed => assert_eq!("", expected, "{case:?}"),
-        Decision::Refused(refusal) => {
-            let text = refusal.text(&request);
+        AccessDecision::Allowed => assert_eq!("", expected, "{case:?}"),
+        AccessDecision::Refused(rejection) => {
+            let text = rejection.text(&request);
             let begin = format!(
                 "User: {} is not authorized to perform: lambda:InvokeFunction on resource: {ARN} ",
                 callers[0]
@@ -179,8 +179,14 @@ fn a_deny_spares_whom_it_excepts_by_name() {
         let text = format!(
             r#"{{"Statement":{{"Effect":"Deny","NotPrincipal":{{"AWS":"{excepted}"}},"Action":"*","Resource":"{ARN}"}}}}"#
         );
-        let said = Policy::parse(&text, ARN).unwrap().said(&request(callers));
-        assert_eq!(said == Said::Deny, is_denied, "{callers:?} {excepted}");
+        let said = Policy::parse(&text, ARN)
+            .unwrap()
+            .evaluate(&request(callers));
+        assert_eq!(
+            said == PolicyResult::Deny,
+            is_denied,
+            "{callers:?} {excepted}"
+        );
     }
 }
 
@@ -215,7 +221,7 @@ fn a_variable_without_a_value_lets_nothing_through() {
             let text = format!(
                 r#"{{"Version":"2012-10-17","Statement":{{"Effect":"{effect}","Action":"*",{rest}}}}}"#
             );
-            Policy::of_identity(&text).unwrap().said(&request) > Said::Nothing
+            Policy::parse_identity(&text).unwrap().evaluate(&request) > PolicyResult::Nothing
         };
         assert_eq!((applies("Allow"), applies("Deny")), (allow, deny), "{rest}");
     }
@@ -248,17 +254,17 @@ proptest! {
         let decision = policies.decide(&request);
         let is_denied = [own, boundary, session].contains(&"Deny") || names.starts_with("Deny");
         if is_denied {
-            let is_explicit = matches!(decision, Decision::Refused(Refusal { is_explicit: true, .. }));
+            let is_explicit = matches!(decision, AccessDecision::Refused(AccessDenial { is_explicit: true, .. }));
             prop_assert!(is_explicit);
         } else {
             let all = identity("Allow").unwrap();
             let mut more = policies.clone();
             more.identity.push(&all);
-            if decision == Decision::Allowed {
-                prop_assert_eq!(more.decide(&request), Decision::Allowed);
+            if decision == AccessDecision::Allowed {
+                prop_assert_eq!(more.decide(&request), AccessDecision::Allowed);
             }
             let nobody = Policies { boundary: Some(Vec::new()), is_own: false, ..more };
-            prop_assert_ne!(nobody.decide(&request), Decision::Allowed);
+            prop_assert_ne!(nobody.decide(&request), AccessDecision::Allowed);
         }
     }
 
@@ -268,7 +274,7 @@ proptest! {
         let pattern = super::super::Pattern::exact(&text, &request(&[USER]), false).unwrap();
         prop_assert!(pattern.matches(&text));
         let _ = super::super::Pattern::new(&text, &request(&[USER]), true).map(|p| p.matches(&other));
-        let _ = Policy::of_identity(&text);
-        let _ = Policy::of_trust(&text);
+        let _ = Policy::parse_identity(&text);
+        let _ = Policy::parse_trust(&text);
     }
 }

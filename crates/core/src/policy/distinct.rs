@@ -11,20 +11,20 @@ use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor}
 /// repeated key and its location. Source:
 /// <https://docs.aws.amazon.com/IAM/latest/UserGuide/reference_policies_grammar.html>
 pub(super) fn check(text: &str) -> Result<(), String> {
-    let read = crate::json::from_str::<Distinct>(text);
+    let read = crate::json::from_str::<UniqueKeysJson>(text);
     read.map(drop).map_err(|error| error.to_string())
 }
 
 /// Any JSON without duplicate keys. Its contents are discarded.
-struct Distinct;
+struct UniqueKeysJson;
 
-impl<'de> Deserialize<'de> for Distinct {
+impl<'de> Deserialize<'de> for UniqueKeysJson {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         from.deserialize_any(Self)
     }
 }
 
-impl<'de> Visitor<'de> for Distinct {
+impl<'de> Visitor<'de> for UniqueKeysJson {
     type Value = Self;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

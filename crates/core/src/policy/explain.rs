@@ -3,11 +3,11 @@
 use std::fmt;
 
 use super::pattern::is_oversized;
-use super::{Effect, LANGUAGE, Policy, Request, Said, Statement, Values};
+use super::{Effect, LANGUAGE, Policy, PolicyResult, PolicyValues, Request, Statement};
 
 /// A statement that denies a request, or that would allow it if a condition key were known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Cause<'a> {
+pub struct DecisiveStatement<'a> {
     /// The 1-based position in the policy.
     pub number: usize,
     /// The statement.
@@ -17,7 +17,7 @@ pub struct Cause<'a> {
 }
 
 /// Writes `statement "Sid"`, or `statement 2` for one without an id.
-impl fmt::Display for Cause<'_> {
+impl fmt::Display for DecisiveStatement<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.statement.sid.as_deref().filter(|sid| !sid.is_empty()) {
             Some(sid) => write!(f, "statement \"{sid}\""),
@@ -27,7 +27,7 @@ impl fmt::Display for Cause<'_> {
 }
 
 impl Statement {
-    fn keys(&self) -> impl Iterator<Item = (&String, &Values)> {
+    fn keys(&self) -> impl Iterator<Item = (&String, &PolicyValues)> {
         self.condition.values().flatten()
     }
 
@@ -36,7 +36,7 @@ impl Statement {
         keys.find(|key| request.is_unknown(key)).or_else(|| {
             let values = self.keys().map(|(_, values)| values);
             let texts = values.chain(&self.resource).chain(&self.not_resource);
-            let mut texts = texts.flat_map(Values::iter);
+            let mut texts = texts.flat_map(PolicyValues::iter);
             texts.find_map(|text| request.unknown_variable(text))
         })
     }
@@ -45,7 +45,7 @@ impl Statement {
 impl Policy {
     /// Returns the first statement with this effect that applies, or would if unknown keys matched.
     /// An `Allow` is returned only in the second case.
-    pub fn cause(&self, effect: Effect, request: &Request<'_>) -> Option<Cause<'_>> {
+    pub fn cause(&self, effect: Effect, request: &Request<'_>) -> Option<DecisiveStatement<'_>> {
         if is_oversized(request) {
             return None;
         }
@@ -55,13 +55,14 @@ impl Policy {
             .zip(1..)
             .find_map(|(statement, number)| {
                 let applies = |if_unknown| {
-                    statement.reach_assuming(request, has_variables, if_unknown) > Said::Nothing
+                    statement.reach_assuming(request, has_variables, if_unknown)
+                        > PolicyResult::Nothing
                 };
                 if statement.effect != effect || !applies(true) {
                     return None;
                 }
                 let unknown_key = statement.unknown_key(request).filter(|_| !applies(false));
-                (effect == Effect::Deny || unknown_key.is_some()).then_some(Cause {
+                (effect == Effect::Deny || unknown_key.is_some()).then_some(DecisiveStatement {
                     number,
                     statement,
                     unknown_key,
@@ -74,7 +75,7 @@ impl Policy {
         let has_variables = self.version == LANGUAGE;
         let is_bounded = !is_oversized(request);
         let all = self.statement.iter().filter(|_| is_bounded);
-        let applying = all.filter(|one| one.reach(request, has_variables) > Said::Nothing);
+        let applying = all.filter(|one| one.reach(request, has_variables) > PolicyResult::Nothing);
         applying.map(|statement| statement.effect).collect()
     }
 
@@ -87,7 +88,7 @@ impl Policy {
         let is_about = |statement: &&Statement| {
             let mut unconditional = Statement::clone(statement);
             unconditional.condition.clear();
-            unconditional.reach(request, self.version == LANGUAGE) > Said::Nothing
+            unconditional.reach(request, self.version == LANGUAGE) > PolicyResult::Nothing
         };
         let keys = self
             .statement

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Effect, Pattern, Policy, Principal, Request, Statement, Values, distinct};
+use super::{Effect, Pattern, Policy, PolicyValues, Principal, Request, Statement, distinct};
 use crate::error::{Error, ErrorCode, Result};
 use crate::limits::POLICY_MAX_BYTES;
 use crate::policy::condition::Operator;
@@ -37,7 +37,7 @@ impl Policy {
                     "The policy document is invalid: a statement needs Principal and Action".into(),
                 ));
             }
-            let is_of = |of: &Values| {
+            let is_of = |of: &PolicyValues| {
                 of.any(|of| {
                     Pattern::new(of, &Request::NONE, false).is_some_and(|p| p.matches(resource))
                 })
@@ -65,14 +65,14 @@ impl Policy {
     /// Parses a new document of an identity, a boundary or a session. Only new documents are
     /// rejected for these errors; existing ones may have them. An existing document that could not
     /// be parsed would deny nothing.
-    pub fn of_new_identity(text: &str) -> Result<Self> {
-        let policy = Self::of_identity(text)?;
+    pub fn parse_new_identity(text: &str) -> Result<Self> {
+        let policy = Self::parse_identity(text)?;
         policy.check_new(text).map_err(malformed)?;
         Ok(policy)
     }
 
     /// Parses a document of an identity, a boundary or a session.
-    pub fn of_identity(text: &str) -> Result<Self> {
+    pub fn parse_identity(text: &str) -> Result<Self> {
         let policy = Self::read(text)?;
         for statement in &policy.statement {
             if statement.principal.is_some() || statement.not_principal.is_some() {
@@ -82,7 +82,7 @@ impl Policy {
             let mut resources = wanted
                 .iter()
                 .chain(others)
-                .flat_map(Values::iter)
+                .flat_map(PolicyValues::iter)
                 .peekable();
             if resources.peek().is_none() || (wanted.is_some() && others.is_some()) {
                 return Err(malformed("Policy statement must contain resources."));
@@ -99,8 +99,8 @@ impl Policy {
 
     /// Parses a new trust policy of a role. Only new policies are rejected for these errors;
     /// existing ones may have them.
-    pub fn of_new_trust(text: &str) -> Result<Self> {
-        let policy = Self::of_trust(text)?;
+    pub fn parse_new_trust(text: &str) -> Result<Self> {
+        let policy = Self::parse_trust(text)?;
         if policy.statement.iter().any(|s| s.not_principal.is_some()) {
             return Err(malformed(
                 "AssumeRole policy must not contain NotPrincipal field.",
@@ -114,21 +114,25 @@ impl Policy {
     /// or with a principal that matches no caller.
     fn check_new(&self, text: &str) -> Result<(), String> {
         distinct::check(text).map_err(|twice| format!("Syntax errors in policy: {twice}."))?;
-        match self.statement.iter().find_map(Statement::nobody) {
+        match self
+            .statement
+            .iter()
+            .find_map(Statement::unmatchable_principal)
+        {
             Some(nobody) => Err(format!("Invalid principal in policy: {nobody}")),
             None => Ok(()),
         }
     }
 
     /// Parses the trust policy of a role.
-    pub fn of_trust(text: &str) -> Result<Self> {
+    pub fn parse_trust(text: &str) -> Result<Self> {
         let policy = Self::read(text)?;
         for statement in &policy.statement {
             if statement.resource.is_some() || statement.not_resource.is_some() {
                 return Err(malformed("Has prohibited field Resource"));
             }
             statement.check_principal()?;
-            let mut actions = statement.action.iter().flat_map(Values::iter);
+            let mut actions = statement.action.iter().flat_map(PolicyValues::iter);
             if actions.any(|action| !action.starts_with("sts:") && action != "*") {
                 return Err(malformed(
                     "AssumeRole policy may only specify STS AssumeRole actions.",
@@ -139,7 +143,7 @@ impl Policy {
     }
 
     /// Parses a document that a user wrote for the bucket of this ARN and its objects.
-    pub fn of_bucket(text: &str, bucket: &str) -> Result<Self> {
+    pub fn parse_bucket(text: &str, bucket: &str) -> Result<Self> {
         let members: serde_json::Map<String, serde_json::Value> = crate::json::from_str(text)
             .map_err(|_| malformed("Policies must be valid JSON and the first byte must be '{'"))?;
         if !members.contains_key("Statement") {
@@ -160,7 +164,7 @@ impl Policy {
                 Pattern::new(of, &Request::NONE, false).is_some_and(|of| of.matches(bucket))
             };
             let (wanted, others) = (&statement.resource, &statement.not_resource);
-            let resources = wanted.iter().chain(others).flat_map(Values::iter);
+            let resources = wanted.iter().chain(others).flat_map(PolicyValues::iter);
             let mut resources = resources.peekable();
             if resources.peek().is_none() || !resources.all(is_of) {
                 return Err(malformed("Policy has invalid resource"));
@@ -188,7 +192,7 @@ impl Policy {
                 return Err(malformed("Policy statement must contain actions."));
             }
             let (wanted, others) = (&statement.action, &statement.not_action);
-            let mut actions = wanted.iter().chain(others).flat_map(Values::iter);
+            let mut actions = wanted.iter().chain(others).flat_map(PolicyValues::iter);
             if actions.any(|action| action != "*" && !action.contains(':')) {
                 return Err(malformed(
                     "Actions/Conditions must be prefaced by a vendor, e.g., iam, sdb, ec2, etc.",
@@ -228,13 +232,13 @@ impl Statement {
 
     /// Returns a principal that matches no caller, as AWS shows it. A `Deny` for such a principal
     /// has no effect.
-    fn nobody(&self) -> Option<String> {
+    fn unmatchable_principal(&self) -> Option<String> {
         let mut all = self.principal.iter().chain(&self.not_principal);
-        all.find_map(Principal::nobody)
+        all.find_map(Principal::unmatchable_principal)
     }
 
     fn names_action(&self) -> bool {
-        let values = |of: &Values| of.iter().next().is_some();
+        let values = |of: &PolicyValues| of.iter().next().is_some();
         let (wanted, others) = (&self.action, &self.not_action);
         wanted.is_some() != others.is_some() && wanted.iter().chain(others).all(values)
     }
@@ -248,7 +252,7 @@ impl Statement {
 
 impl Principal {
     /// "You cannot use a wildcard to match part of a principal name or ARN."
-    fn nobody(&self) -> Option<String> {
+    fn unmatchable_principal(&self) -> Option<String> {
         match self {
             Self::Everybody(text) => (text != "*").then(|| format!("\"{text}\"")),
             Self::Named(kinds) => kinds.iter().find_map(|(kind, all)| {
@@ -270,10 +274,10 @@ mod tests {
     #[test]
     fn new_documents_say_what_they_seem_to_say() {
         let twice = r#"{"Version":"2012-10-17","Statement":{"Effect":"Allow","Action":"*","Resource":"*","Condition":{"StringEquals":{"a:b":"c"},"StringEquals":{"d:e":"f"}}}}"#;
-        let refused = Policy::of_new_identity(twice).unwrap_err();
-        assert_eq!(refused.code, ErrorCode::MalformedPolicy);
-        assert!(refused.message.contains("StringEquals is there twice"));
-        assert!(Policy::of_identity(twice).is_ok(), "one that is there");
+        let rejected = Policy::parse_new_identity(twice).unwrap_err();
+        assert_eq!(rejected.code, ErrorCode::MalformedPolicy);
+        assert!(rejected.message.contains("StringEquals is there twice"));
+        assert!(Policy::parse_identity(twice).is_ok(), "one that is there");
 
         let resource = "arn:aws:lambda:us-east-1:123456789012:function:f";
         for (principal, nobody) in [
@@ -293,7 +297,7 @@ mod tests {
                 )
             };
             let text = nobody.map(|nobody| format!("Invalid principal in policy: {nobody}"));
-            let trust = Policy::of_new_trust(&statement(""));
+            let trust = Policy::parse_new_trust(&statement(""));
             assert_eq!(trust.err().map(|error| error.message), text);
             let with_resource = statement(&format!(r#","Resource":"{resource}""#));
             let taken = Policy::parse(&with_resource, resource).is_ok();
@@ -309,7 +313,7 @@ mod tests {
             )
         };
         let long = statement(r#""arn:aws:s3:::b""#) + &" ".repeat(POLICY_MAX_BYTES);
-        for (text, refusal) in [
+        for (text, rejection) in [
             (statement(r#"["arn:aws:s3:::b","arn:aws:s3:::b/a/*"]"#), ""),
             (
                 statement(r#"["arn:aws:s3:::b/*","arn:aws:s3:::c/*"]"#),
@@ -323,10 +327,10 @@ mod tests {
             ("{}".to_owned(), "Missing required field Statement"),
             ("text".to_owned(), "must be valid JSON"),
         ] {
-            let read = Policy::of_bucket(&text, "arn:aws:s3:::b");
+            let read = Policy::parse_bucket(&text, "arn:aws:s3:::b");
             let said = read.err().map_or_else(String::new, |error| error.message);
-            assert_eq!(said.is_empty(), refusal.is_empty(), "{text}: {said}");
-            assert!(said.contains(refusal), "{text}: {said}");
+            assert_eq!(said.is_empty(), rejection.is_empty(), "{text}: {said}");
+            assert!(said.contains(rejection), "{text}: {said}");
         }
     }
 }

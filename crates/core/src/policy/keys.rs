@@ -98,7 +98,7 @@ impl Request<'_> {
     }
 
     /// Whether the request targets a resource that it does not name, and that `pattern` may match.
-    pub(super) fn may_be_about(&self, pattern: &str) -> bool {
+    pub(super) fn may_target(&self, pattern: &str) -> bool {
         if self.resource != "*" || pattern == "*" {
             return false;
         }
@@ -118,7 +118,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::policy::{Policy, Said};
+    use crate::policy::{Policy, PolicyResult};
 
     const TOPIC: &str = "arn:aws:sns:us-east-1:000000000000:t";
 
@@ -134,7 +134,7 @@ mod tests {
         let mut applies = |effect: &str| {
             statement["Effect"] = json!(effect);
             let text = json!({"Version": "2012-10-17", "Statement": statement}).to_string();
-            Policy::of_identity(&text).unwrap().said(&request) != Said::Nothing
+            Policy::parse_identity(&text).unwrap().evaluate(&request) != PolicyResult::Nothing
         };
         (applies("Allow"), applies("Deny"))
     }

@@ -18,8 +18,8 @@ mod keys;
 mod pattern;
 mod permission;
 
-pub use decide::{Decision, Policies, Refusal, Source};
-pub use explain::Cause;
+pub use decide::{AccessDecision, AccessDenial, Policies, PolicySource};
+pub use explain::DecisiveStatement;
 pub use keys::{KNOWN, RESOURCE_TAGS, needs_resource};
 pub use pattern::is_like;
 pub use permission::Permission;
@@ -47,14 +47,14 @@ const DEFAULT_ID: &str = "default";
 /// text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
-pub enum Values {
+pub enum PolicyValues {
     /// One value: `"v"`.
     One(String),
     /// Several values: `["v", "w"]`.
     Many(Vec<String>),
 }
 
-impl Values {
+impl PolicyValues {
     fn any(&self, holds: impl FnMut(&str) -> bool) -> bool {
         self.iter().any(holds)
     }
@@ -69,7 +69,7 @@ impl Values {
     }
 }
 
-impl<'de> Deserialize<'de> for Values {
+impl<'de> Deserialize<'de> for PolicyValues {
     fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         fn scalar<E: serde::de::Error>(value: &Value) -> Result<String, E> {
             match value {
@@ -99,7 +99,7 @@ pub enum Principal {
     /// Every caller: `"*"`.
     Everybody(String),
     /// Principals by kind: `AWS`, `Service`, `Federated`, `CanonicalUser`.
-    Named(BTreeMap<String, Values>),
+    Named(BTreeMap<String, PolicyValues>),
 }
 
 /// The effect of a statement.
@@ -112,7 +112,7 @@ pub enum Effect {
 }
 
 /// The conditions: operator, then key, then the values that the key is compared with.
-pub type Conditions = BTreeMap<String, BTreeMap<String, Values>>;
+pub type Conditions = BTreeMap<String, BTreeMap<String, PolicyValues>>;
 
 /// One statement; its fields are in AWS's order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -132,16 +132,16 @@ pub struct Statement {
     pub not_principal: Option<Principal>,
     /// Operations, with wildcards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub action: Option<Values>,
+    pub action: Option<PolicyValues>,
     /// The excluded operations, in place of `action`. The statement applies to all others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub not_action: Option<Values>,
+    pub not_action: Option<PolicyValues>,
     /// ARNs, with wildcards and variables.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub resource: Option<Values>,
+    pub resource: Option<PolicyValues>,
     /// The excluded resources, in place of `resource`. The statement applies to all others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub not_resource: Option<Values>,
+    pub not_resource: Option<PolicyValues>,
     /// The conditions, which must all hold.
     #[serde(
         default,
@@ -233,7 +233,7 @@ impl<'a> Request<'a> {
 
 /// The result of evaluating one policy against a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Said {
+pub enum PolicyResult {
     /// No statement applies.
     Nothing,
     /// Allowed for the account, which may delegate it to its identities.
@@ -248,12 +248,12 @@ pub enum Said {
 
 impl Policy {
     /// Builds a policy with one statement, as Lambda does.
-    pub fn of(statement: Statement) -> Self {
-        Self::of_all(vec![statement])
+    pub fn from_statement(statement: Statement) -> Self {
+        Self::from_statements(vec![statement])
     }
 
     /// Builds such a policy with several statements.
-    pub fn of_all(statement: Vec<Statement>) -> Self {
+    pub fn from_statements(statement: Vec<Statement>) -> Self {
         Self {
             version: language(),
             id: Some(DEFAULT_ID.to_owned()),
@@ -286,25 +286,28 @@ impl Policy {
     }
 
     /// Evaluates a request against the policy.
-    pub fn said(&self, request: &Request<'_>) -> Said {
+    pub fn evaluate(&self, request: &Request<'_>) -> PolicyResult {
         if pattern::is_oversized(request) {
-            return Said::Deny;
+            return PolicyResult::Deny;
         }
         let has_variables = self.version == LANGUAGE;
         let said = self.statement.iter().map(|statement| {
             let reach = statement.reach(request, has_variables);
-            if statement.effect == Effect::Deny && reach > Said::Nothing {
-                Said::Deny
+            if statement.effect == Effect::Deny && reach > PolicyResult::Nothing {
+                PolicyResult::Deny
             } else {
                 reach
             }
         });
-        said.max().unwrap_or(Said::Nothing)
+        said.max().unwrap_or(PolicyResult::Nothing)
     }
 
     /// Whether the request is allowed: some statement allows it, and none denies it.
     pub fn allows(&self, request: &Request<'_>) -> bool {
-        !matches!(self.said(request), Said::Nothing | Said::Deny)
+        !matches!(
+            self.evaluate(request),
+            PolicyResult::Nothing | PolicyResult::Deny
+        )
     }
 
     /// Whether a service may assume the role that has this trust policy, for a resource of the role's
@@ -344,30 +347,35 @@ impl Statement {
 
     /// Returns whether the statement applies, and to which of the caller's principals: the account,
     /// the role or the caller itself.
-    fn reach(&self, request: &Request<'_>, has_variables: bool) -> Said {
+    fn reach(&self, request: &Request<'_>, has_variables: bool) -> PolicyResult {
         self.reach_assuming(request, has_variables, self.effect == Effect::Deny)
     }
 
     /// Does the same as [`Self::reach`]. `if_unknown` is the result of each part of the statement that
     /// depends on an unknown key or resource.
-    fn reach_assuming(&self, request: &Request<'_>, has_variables: bool, if_unknown: bool) -> Said {
+    fn reach_assuming(
+        &self,
+        request: &Request<'_>,
+        has_variables: bool,
+        if_unknown: bool,
+    ) -> PolicyResult {
         let has_unknown = |of: &str| has_variables && request.unknown_variable(of).is_some();
         let reach = match (&self.principal, &self.not_principal) {
             (Some(principal), _) => principal.reach(request.callers),
             // "`NotPrincipal` must be used with `"Effect":"Deny"`."
-            (None, Some(_)) if self.effect == Effect::Allow => Said::Nothing,
+            (None, Some(_)) if self.effect == Effect::Allow => PolicyResult::Nothing,
             // An excluded account stands for its root user alone, not for all its identities.
-            (None, Some(others)) if others.reach(request.callers) > Said::ToAccount => {
-                Said::Nothing
+            (None, Some(others)) if others.reach(request.callers) > PolicyResult::ToAccount => {
+                PolicyResult::Nothing
             }
-            (None, _) => Said::Allow,
+            (None, _) => PolicyResult::Allow,
         };
-        let applies = reach > Said::Nothing
-            && is_of(self.action.as_ref(), self.not_action.as_ref(), |action| {
-                Pattern::of_action(action).matches(&request.action.to_ascii_lowercase())
+        let applies = reach > PolicyResult::Nothing
+            && matches_element(self.action.as_ref(), self.not_action.as_ref(), |action| {
+                Pattern::for_action(action).matches(&request.action.to_ascii_lowercase())
             })
-            && is_of(self.resource.as_ref(), self.not_resource.as_ref(), |of| {
-                if has_unknown(of) || request.may_be_about(of) {
+            && matches_element(self.resource.as_ref(), self.not_resource.as_ref(), |of| {
+                if has_unknown(of) || request.may_target(of) {
                     return if_unknown == self.resource.is_some();
                 }
                 let pattern = Pattern::new(of, request, has_variables);
@@ -376,20 +384,25 @@ impl Statement {
             && self.condition.iter().all(|(operator, keys)| {
                 Operator::of(operator).is_some_and(|o| {
                     keys.iter().all(|(key, of)| {
-                        match request.is_unknown(key) || of.any(has_unknown) {
-                            true => if_unknown,
-                            false => o.holds(key, of, request, has_variables),
+                        if request.is_unknown(key) || of.any(has_unknown) {
+                            if_unknown
+                        } else {
+                            o.holds(key, of, request, has_variables)
                         }
                     })
                 })
             })
-            && !(has_variables && self.effect == Effect::Allow && self.excepts_unknown(request));
-        if applies { reach } else { Said::Nothing }
+            && !(has_variables && self.effect == Effect::Allow && self.excludes_unknown(request));
+        if applies {
+            reach
+        } else {
+            PolicyResult::Nothing
+        }
     }
 
     /// Whether the statement excludes a value with an unknown variable. Such a value matches
     /// nothing, so nothing is excluded and every request passes. That is correct only for a `Deny`.
-    fn excepts_unknown(&self, request: &Request<'_>) -> bool {
+    fn excludes_unknown(&self, request: &Request<'_>) -> bool {
         let is_unknown = |of: &str| Pattern::exact(of, request, true).is_none();
         let resources = self.not_resource.as_ref();
         let mut negated = self
@@ -404,9 +417,9 @@ impl Statement {
 
 /// Whether one of the listed values matches, or none of the excluded ones does. A trust policy
 /// names no resource: its resource is the policy's role.
-fn is_of(
-    wanted: Option<&Values>,
-    others: Option<&Values>,
+fn matches_element(
+    wanted: Option<&PolicyValues>,
+    others: Option<&PolicyValues>,
     matches: impl FnMut(&str) -> bool,
 ) -> bool {
     match (wanted, others) {
@@ -417,22 +430,22 @@ fn is_of(
 }
 
 impl Principal {
-    fn reach(&self, callers: &[&str]) -> Said {
+    fn reach(&self, callers: &[&str]) -> PolicyResult {
         match self {
-            Self::Everybody(text) if text == "*" => Said::Allow,
-            Self::Everybody(_) => Said::Nothing,
+            Self::Everybody(text) if text == "*" => PolicyResult::Allow,
+            Self::Everybody(_) => PolicyResult::Nothing,
             Self::Named(kinds) => {
-                let of_kind = |kind: &str| kinds.get(kind).into_iter().flat_map(Values::iter);
+                let of_kind = |kind: &str| kinds.get(kind).into_iter().flat_map(PolicyValues::iter);
                 let said = of_kind("AWS").map(|one| aws_reach(one, callers)).chain(
                     of_kind("Service").map(|one| {
                         if callers.contains(&one) {
-                            Said::Allow
+                            PolicyResult::Allow
                         } else {
-                            Said::Nothing
+                            PolicyResult::Nothing
                         }
                     }),
                 );
-                said.max().unwrap_or(Said::Nothing)
+                said.max().unwrap_or(PolicyResult::Nothing)
             }
         }
     }
@@ -440,7 +453,7 @@ impl Principal {
 
 /// Returns how a principal of the kind `AWS` names the caller. An account, or its root, stands for
 /// all its identities.
-fn aws_reach(named: &str, callers: &[&str]) -> Said {
+fn aws_reach(named: &str, callers: &[&str]) -> PolicyResult {
     let own = callers.first().copied().unwrap_or_default();
     let account = Arn::parts(own).account;
     let root = format!("arn:aws:iam::{account}:root");
@@ -451,17 +464,17 @@ fn aws_reach(named: &str, callers: &[&str]) -> Said {
     };
     // `{"AWS": "*"}` is the same as `"*"`, so it includes services.
     if named == "*" {
-        Said::Allow
+        PolicyResult::Allow
     } else if !own.starts_with("arn:") {
-        Said::Nothing
+        PolicyResult::Nothing
     } else if named == own {
-        Said::Allow
+        PolicyResult::Allow
     } else if callers.contains(&named) {
-        Said::ToRole
+        PolicyResult::ToRole
     } else if named == root {
-        Said::ToAccount
+        PolicyResult::ToAccount
     } else {
-        Said::Nothing
+        PolicyResult::Nothing
     }
 }
 

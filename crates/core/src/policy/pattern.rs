@@ -52,7 +52,7 @@ impl<'a> Pattern<'a> {
     }
 
     /// Builds the pattern for an action, for a comparison in lower case.
-    pub(super) fn of_action(text: &'a str) -> Self {
+    pub(super) fn for_action(text: &'a str) -> Self {
         let mut tokens = Vec::new();
         wildcard::tokenize(text, &mut tokens);
         Self(tokens).in_lower_case()
@@ -143,22 +143,22 @@ fn value<'a>(name: &'a str, request: &Request<'a>) -> Option<&'a str> {
 
 #[cfg(test)]
 mod tests {
-    use crate::policy::{Policy, Request, Said};
+    use crate::policy::{Policy, PolicyResult, Request};
 
     #[test]
     fn an_oversized_request_is_denied_without_matching() {
         let text = r#"{"Version":"2012-10-17","Statement":{"Effect":"Allow","Action":"*","Resource":"*"}}"#;
-        let (policy, long) = (Policy::of_identity(text).unwrap(), "a".repeat(1 << 20));
+        let (policy, long) = (Policy::parse_identity(text).unwrap(), "a".repeat(1 << 20));
         let said = |resource, value| {
             let mut request = Request::NONE;
             let context = [("key", value)];
             (request.resource, request.context) = (resource, &context);
-            policy.said(&request)
+            policy.evaluate(&request)
         };
-        assert_eq!(said("a", "a"), Said::Allow);
+        assert_eq!(said("a", "a"), PolicyResult::Allow);
         assert_eq!(
             (said(&long, "a"), said("a", &long)),
-            (Said::Deny, Said::Deny)
+            (PolicyResult::Deny, PolicyResult::Deny)
         );
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Conditions, Effect, Principal, Statement, Values};
+use super::{Conditions, Effect, PolicyValues, Principal, Statement};
 use crate::error::{Error, ErrorCode, Result};
 
 /// The fields of an `AddPermission` request, from which the statement is built.
@@ -41,7 +41,7 @@ impl Permission {
         let mut demand = |operator: &str, key: &str, value: Option<String>| {
             if let Some(value) = value {
                 let of = condition.entry(operator.to_owned()).or_default();
-                of.insert(key.to_owned(), Values::One(value));
+                of.insert(key.to_owned(), PolicyValues::One(value));
             }
         };
         let (equals, via_url) = ("StringEquals", self.invoked_via_url);
@@ -55,8 +55,8 @@ impl Permission {
         Ok(Statement {
             sid: Some(self.statement_id),
             principal: Some(principal),
-            action: Some(Values::One(self.action)),
-            resource: Some(Values::One(resource)),
+            action: Some(PolicyValues::One(self.action)),
+            resource: Some(PolicyValues::One(resource)),
             condition,
             ..Statement::new(Effect::Allow)
         })
@@ -65,7 +65,10 @@ impl Permission {
 
 fn principal(text: String) -> Result<Principal> {
     let named = |kind: &str, value: String| {
-        Principal::Named(BTreeMap::from([(kind.to_owned(), Values::One(value))]))
+        Principal::Named(BTreeMap::from([(
+            kind.to_owned(),
+            PolicyValues::One(value),
+        )]))
     };
     let is_account = text.len() == 12 && text.bytes().all(|b| b.is_ascii_digit());
     let mut parts = text.split(':');

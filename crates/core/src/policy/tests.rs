@@ -119,14 +119,14 @@ fn a_policy_allows_what_a_statement_says_and_none_denies() {
         ("111111111111", false),
         ("sqs.amazonaws.com", false),
     ] {
-        let policy = Policy::of(permission(principal).statement(ARN.into()).unwrap());
+        let policy = Policy::from_statement(permission(principal).statement(ARN.into()).unwrap());
         assert_eq!(allows(&policy, ARN, &[]), expected, "{principal}");
         assert!(
             !allows(&policy, &format!("{ARN}:live"), &[]),
             "an alias has its own"
         );
     }
-    let mut policy = Policy::of(permission("*").statement(ARN.into()).unwrap());
+    let mut policy = Policy::from_statement(permission("*").statement(ARN.into()).unwrap());
     policy.statement.push(Statement {
         sid: None,
         effect: Effect::Deny,
@@ -141,7 +141,7 @@ fn conditions_compare_keys_of_any_case() {
         source_arn: Some("arn:aws:s3:::b*".into()),
         ..permission("*")
     };
-    let policy = Policy::of(said.statement(ARN.into()).unwrap());
+    let policy = Policy::from_statement(said.statement(ARN.into()).unwrap());
     assert!(!allows(&policy, ARN, &[]), "a key that is absent");
     assert!(allows(
         &policy,
@@ -224,10 +224,10 @@ fn stars_and_question_marks_stand_for_text() {
 }
 
 /// Returns whether an identity policy with this statement allows an invocation by a user.
-fn said(statement: &str, context: &[(&str, &str)]) -> bool {
+fn is_allowed(statement: &str, context: &[(&str, &str)]) -> bool {
     let text =
         format!(r#"{{"Version":"2012-10-17","Statement":[{{"Effect":"Allow",{statement}}}]}}"#);
-    let policy = Policy::of_identity(&text).unwrap();
+    let policy = Policy::parse_identity(&text).unwrap();
     policy.allows(&request("lambda:InvokeFunction", context))
 }
 
@@ -274,7 +274,7 @@ fn actions_and_resources_may_be_excepted_and_have_variables() {
             false,
         ),
     ] {
-        assert_eq!(said(statement, &context), expected, "{statement}");
+        assert_eq!(is_allowed(statement, &context), expected, "{statement}");
     }
     let statement =
         r#"{"Effect":"Allow","Action":"*","Resource":"arn:aws:lambda:*:function:${aws:username}"}"#;
@@ -286,7 +286,7 @@ fn actions_and_resources_may_be_excepted_and_have_variables() {
         ("", false),
     ] {
         let text = format!(r#"{{{version}"Statement":{statement}}}"#);
-        let policy = Policy::of_identity(&text).unwrap();
+        let policy = Policy::parse_identity(&text).unwrap();
         let allows = policy.allows(&request("lambda:InvokeFunction", &context));
         assert_eq!(allows, expected, "{version}");
     }
@@ -363,7 +363,7 @@ fn every_kind_of_condition_compares_as_iam_says() {
         (r#""StringEquals":{"K:TEXT":"Blue","k:yes":"true"}"#, true),
     ] {
         let statement = format!(r#""Action":"*","Resource":"*","Condition":{{{condition}}}"#);
-        assert_eq!(said(&statement, &context), expected, "{condition}");
+        assert_eq!(is_allowed(&statement, &context), expected, "{condition}");
     }
 }
 
@@ -378,7 +378,7 @@ fn malformed(text: &str) -> std::result::Result<(), (ErrorCode, String)> {
 #[test]
 fn documents_of_identities_are_looked_at() {
     let identity = |statement: &str| {
-        Policy::of_identity(&document(statement)).map_err(|e| (e.code, e.message))
+        Policy::parse_identity(&document(statement)).map_err(|e| (e.code, e.message))
     };
     assert!(identity(r#"{"Effect":"Allow","Action":"s3:*","Resource":"arn:aws:s3:::b"}"#).is_ok());
     let unnamed = r#"{"Sid":"","Effect":"Allow","Action":"*","Resource":"*"}"#;
@@ -437,19 +437,20 @@ fn documents_of_identities_are_looked_at() {
 
 #[test]
 fn documents_of_trust_are_looked_at() {
-    let trust =
-        |statement: &str| Policy::of_trust(&document(statement)).map_err(|e| (e.code, e.message));
+    let trust = |statement: &str| {
+        Policy::parse_trust(&document(statement)).map_err(|e| (e.code, e.message))
+    };
     let lambda = r#"{"Effect":"Allow","Principal":{"Service":"lambda.amazonaws.com"},"Action":"sts:AssumeRole"}"#;
     let policy = trust(lambda).unwrap();
-    let asked = |caller| Request {
+    let request = |caller| Request {
         callers: caller,
         action: "sts:AssumeRole",
         resource: "arn:aws:iam::123456789012:role/r",
         context: &[],
     };
-    assert!(policy.allows(&asked(&["lambda.amazonaws.com"])));
-    assert!(!policy.allows(&asked(&["ec2.amazonaws.com"])));
-    assert!(!policy.allows(&asked(&[CALLER])));
+    assert!(policy.allows(&request(&["lambda.amazonaws.com"])));
+    assert!(!policy.allows(&request(&["ec2.amazonaws.com"])));
+    assert!(!policy.allows(&request(&[CALLER])));
     for (statement, text) in [
         (
             r#"{"Effect":"Allow","Principal":"*","Action":"sts:AssumeRole","Resource":"*"}"#,
@@ -472,7 +473,7 @@ fn documents_of_trust_are_looked_at() {
     }
     let kept = r#"{"Effect":"Deny","NotPrincipal":{"AWS":"*"},"Action":"sts:AssumeRole"}"#;
     trust(kept).unwrap();
-    let new = Policy::of_new_trust(&document(kept)).map_err(|e| (e.code, e.message));
+    let new = Policy::parse_new_trust(&document(kept)).map_err(|e| (e.code, e.message));
     let text = "AssumeRole policy must not contain NotPrincipal field.";
     assert_eq!(new.map(drop), malformed(text));
 }
@@ -483,7 +484,7 @@ fn a_service_is_trusted_for_what_it_does_in_the_account_of_the_role() {
         let statement = format!(
             r#"{{"Effect":"Allow","Principal":{{"Service":"lambda.amazonaws.com"}},"Action":"sts:AssumeRole","Condition":{{"StringEquals":{{"aws:SourceAccount":"{account}"}}}}}}"#
         );
-        let trust = Policy::of_new_trust(&document(&statement)).unwrap();
+        let trust = Policy::parse_new_trust(&document(&statement)).unwrap();
         let role = "arn:aws:iam::123456789012:role/r";
         let trusts = trust.trusts_service("lambda.amazonaws.com", role, None);
         assert_eq!(trusts, expected, "{account}");

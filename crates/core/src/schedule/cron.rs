@@ -19,7 +19,7 @@ const SEARCHED_DAYS: usize = 41 * 366;
 pub struct Cron {
     minutes: BTreeSet<u8>,
     hours: BTreeSet<u8>,
-    days: Days,
+    days: DaySelector,
     months: BTreeSet<u8>,
     years: BTreeSet<u8>,
 }
@@ -28,7 +28,7 @@ pub struct Cron {
 const FIRST_YEAR: i32 = 1970;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Days {
+enum DaySelector {
     OfMonth(BTreeSet<u8>),
     LastOfMonth,
     /// The working day nearest to a day of the month: `15W`.
@@ -85,32 +85,35 @@ impl Cron {
     }
 }
 
-fn days_of_month(field: &str) -> Option<Days> {
+fn days_of_month(field: &str) -> Option<DaySelector> {
     let workday = field.strip_suffix('W').or_else(|| field.strip_prefix('W'));
     match (field, workday) {
-        ("L", _) => Some(Days::LastOfMonth),
-        ("LW", _) => Some(Days::LastWorkday),
-        (_, Some(day)) => one(day, 1..=31, &[]).map(Days::Workday),
-        _ => numbers(field, 1..=31, &[]).map(Days::OfMonth),
+        ("L", _) => Some(DaySelector::LastOfMonth),
+        ("LW", _) => Some(DaySelector::LastWorkday),
+        (_, Some(day)) => parse_number(day, 1..=31, &[]).map(DaySelector::Workday),
+        _ => numbers(field, 1..=31, &[]).map(DaySelector::OfMonth),
     }
 }
 
-fn days_of_week(field: &str) -> Option<Days> {
-    let day = |text| one(text, 1..=7, &WEEKDAYS);
+fn days_of_week(field: &str) -> Option<DaySelector> {
+    let day = |text| parse_number(text, 1..=7, &WEEKDAYS);
     if let Some((text, place)) = field.split_once('#') {
-        return Some(Days::Nth(day(text)?, one(place, 1..=5, &[])?));
+        return Some(DaySelector::Nth(
+            day(text)?,
+            parse_number(place, 1..=5, &[])?,
+        ));
     }
     match field.strip_suffix('L') {
         // The last day of the week is Saturday.
-        Some("") => Some(Days::OfWeek(BTreeSet::from([7]))),
-        Some(text) => day(text).map(Days::LastOfWeek),
-        None => numbers(field, 1..=7, &WEEKDAYS).map(Days::OfWeek),
+        Some("") => Some(DaySelector::OfWeek(BTreeSet::from([7]))),
+        Some(text) => day(text).map(DaySelector::LastOfWeek),
+        None => numbers(field, 1..=7, &WEEKDAYS).map(DaySelector::OfWeek),
     }
 }
 
 /// Parses one number of a range or its name. `names` are the names of the numbers from 1. A year is
 /// returned as an offset from 1970.
-fn one(text: &str, range: RangeInclusive<u16>, names: &[&str]) -> Option<u8> {
+fn parse_number(text: &str, range: RangeInclusive<u16>, names: &[&str]) -> Option<u8> {
     let mut all = names.iter();
     let named = all.position(|name| name.eq_ignore_ascii_case(text));
     let named = named.and_then(|place| u16::try_from(place + 1).ok());
@@ -129,7 +132,7 @@ fn small(number: u16) -> Option<u8> {
 
 /// Parses a field: `*`, `3`, `MON-FRI`, `1,15`, `0/6` or `8-17/2`.
 fn numbers(field: &str, range: RangeInclusive<u16>, names: &[&str]) -> Option<BTreeSet<u8>> {
-    let number = |text: &str| one(text, range.clone(), names);
+    let number = |text: &str| parse_number(text, range.clone(), names);
     let (least, most) = (small(*range.start())?, small(*range.end())?);
     let mut all = BTreeSet::new();
     for part in field.split(',') {
@@ -152,7 +155,7 @@ fn numbers(field: &str, range: RangeInclusive<u16>, names: &[&str]) -> Option<BT
     Some(all)
 }
 
-impl Days {
+impl DaySelector {
     fn has(&self, date: Date) -> bool {
         let weekday = date.weekday().number_days_from_sunday() + 1;
         let last = date.month().length(date.year());

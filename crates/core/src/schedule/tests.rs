@@ -57,7 +57,7 @@ fn the_next_time_follows_the_expression() {
 }
 
 #[test]
-fn invalid_expressions_are_refused() {
+fn invalid_expressions_are_rejected() {
     for expression in [
         "",
         "rate(0 minutes)",

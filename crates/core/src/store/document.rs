@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use crate::ids::Digest;
 
 /// A type that is stored as a document.
-pub trait Stored: Serialize + DeserializeOwned + Send {
+pub trait DocumentType: Serialize + DeserializeOwned + Send {
     /// Service and kind: `ssm/parameter`. The name never changes, as it is stored in the log.
     const KIND: &'static str;
     /// Version of the type's JSON. New optional fields need no new version.
@@ -44,12 +44,12 @@ pub struct Document {
     /// gets one of its earlier revisions.
     pub revision: u64,
     /// The content.
-    pub content: Content,
+    pub content: DocumentContent,
 }
 
 /// The content of a document, as a service writes it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Content {
+pub struct DocumentContent {
     /// Version of the body's format. The service raises the number when older code cannot read the
     /// format.
     pub schema: u16,
@@ -57,7 +57,7 @@ pub struct Content {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
     /// The service's own JSON.
-    pub body: Body,
+    pub body: JsonBody,
     /// The part that is encrypted on every disk and in every backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<Secret>,
@@ -66,7 +66,7 @@ pub struct Content {
     pub blobs: Vec<Blob>,
 }
 
-impl Content {
+impl DocumentContent {
     /// Returns the content without the secret part, for readers that do not need that part.
     #[must_use]
     pub fn without_secret(mut self) -> Self {
@@ -87,14 +87,14 @@ impl Content {
 /// JSON that the store does not read.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Body(Arc<RawValue>);
+pub struct JsonBody(Arc<RawValue>);
 
-impl Body {
+impl JsonBody {
     /// Serializes a value to JSON.
     ///
     /// # Errors
     /// The value has no JSON form: a map in it has keys that are not strings.
-    pub fn of<T: Serialize>(value: &T) -> Result<Self, serde_json::Error> {
+    pub fn from_value<T: Serialize>(value: &T) -> Result<Self, serde_json::Error> {
         serde_json::value::to_raw_value(value).map(|raw| Self(raw.into()))
     }
 
@@ -117,15 +117,15 @@ impl Body {
     }
 }
 
-impl PartialEq for Body {
+impl PartialEq for JsonBody {
     fn eq(&self, other: &Self) -> bool {
         self.0.get() == other.0.get()
     }
 }
 
-impl Eq for Body {}
+impl Eq for JsonBody {}
 
-impl fmt::Debug for Body {
+impl fmt::Debug for JsonBody {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} bytes of JSON", self.len())
     }

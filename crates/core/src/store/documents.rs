@@ -6,11 +6,11 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::{
-    Blob, ChangedDocument, Check, Conflict, Document, DocumentQuery, Key, Prefix, Sizes,
-    Transaction, Write,
+    Blob, ChangedDocument, Conflict, Document, DocumentQuery, DocumentSizes, DocumentWrite, Key,
+    KeyPrefix, Transaction, TransactionCheck,
 };
 use crate::ids::AccountId;
-use crate::planted::{self, Bug};
+use crate::planted::{self, PlantedBug};
 
 /// The maximum number of documents in one response, even if a query requests more.
 const PAGE_MAX: usize = 1_000;
@@ -19,25 +19,25 @@ const PAGE_MAX: usize = 1_000;
 const PAGE_BYTES: usize = 2 << 20;
 
 /// Documents by name.
-type ByName = BTreeMap<String, Document>;
+type DocumentsByName = BTreeMap<String, Document>;
 
 /// Documents by account, kind and name.
-type All = BTreeMap<AccountId, BTreeMap<String, ByName>>;
+type DocumentsByAccount = BTreeMap<AccountId, BTreeMap<String, DocumentsByName>>;
 
 /// All documents.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(from = "All")]
+#[serde(from = "DocumentsByAccount")]
 pub struct Documents {
-    all: All,
+    all: DocumentsByAccount,
     /// Documents that refer to blobs. This index is derived from `all`.
     with_blobs: BTreeMap<AccountId, BTreeSet<Key>>,
-    sizes: Sizes,
+    sizes: DocumentSizes,
 }
 
-impl From<All> for Documents {
-    fn from(all: All) -> Self {
+impl From<DocumentsByAccount> for Documents {
+    fn from(all: DocumentsByAccount) -> Self {
         let mut with_blobs: BTreeMap<AccountId, BTreeSet<Key>> = BTreeMap::new();
-        let mut sizes = Sizes::default();
+        let mut sizes = DocumentSizes::default();
         for (account, own) in &all {
             for (kind, of_kind) in own {
                 for (name, document) in of_kind {
@@ -107,7 +107,7 @@ impl Documents {
         transaction: &Transaction,
         is_used: impl Fn(&str) -> bool,
     ) -> Result<(), Conflict> {
-        let fails = |check: &Check| !self.holds(&transaction.account, check, &is_used);
+        let fails = |check: &TransactionCheck| !self.holds(&transaction.account, check, &is_used);
         match transaction.checks.iter().position(fails) {
             Some(check) => Err(Conflict { check }),
             None => Ok(()),
@@ -121,24 +121,29 @@ impl Documents {
         }
     }
 
-    fn holds(&self, account: &AccountId, check: &Check, is_used: impl Fn(&str) -> bool) -> bool {
+    fn holds(
+        &self,
+        account: &AccountId,
+        check: &TransactionCheck,
+        is_used: impl Fn(&str) -> bool,
+    ) -> bool {
         match check {
-            Check::Unused(arn) => !is_used(arn),
-            Check::Revision(key, revision) => {
+            TransactionCheck::Unused(arn) => !is_used(arn),
+            TransactionCheck::Revision(key, revision) => {
                 let found = self.get(account, key);
                 let is_same = |document: &Document| document.revision == *revision;
-                found.is_some_and(is_same) || planted::is(Bug::RevisionIgnored)
+                found.is_some_and(is_same) || planted::is_planted(PlantedBug::RevisionIgnored)
             }
-            Check::Absent(key) => self.get(account, key).is_none(),
-            Check::Empty(prefix) => self.scan(account, prefix, None).next().is_none(),
-            Check::Fewer(prefix, most) => {
+            TransactionCheck::Absent(key) => self.get(account, key).is_none(),
+            TransactionCheck::Empty(prefix) => self.scan(account, prefix, None).next().is_none(),
+            TransactionCheck::Fewer(prefix, most) => {
                 let most = usize::try_from(*most).unwrap_or(usize::MAX);
                 self.scan(account, prefix, None).take(most).count() < most
             }
         }
     }
 
-    fn write_one(&mut self, account: &AccountId, revision: u64, write: &Write) {
+    fn write_one(&mut self, account: &AccountId, revision: u64, write: &DocumentWrite) {
         let Key { kind, name } = &write.key;
         self.index_blobs(account, write);
         let old = self
@@ -170,7 +175,7 @@ impl Documents {
         }
     }
 
-    fn index_blobs(&mut self, account: &AccountId, write: &Write) {
+    fn index_blobs(&mut self, account: &AccountId, write: &DocumentWrite) {
         let blobs = write.content.as_ref().map(|content| &content.blobs);
         if blobs.is_some_and(|blobs| !blobs.is_empty()) {
             let keys = self.with_blobs.entry(account.clone()).or_default();
@@ -199,7 +204,7 @@ impl Documents {
     }
 
     /// Returns the bytes that the documents occupy.
-    pub fn sizes(&self) -> &Sizes {
+    pub fn sizes(&self) -> &DocumentSizes {
         &self.sizes
     }
 
@@ -237,7 +242,7 @@ impl Documents {
     pub(crate) fn scan<'a>(
         &'a self,
         account: &AccountId,
-        prefix: &'a Prefix,
+        prefix: &'a KeyPrefix,
         after: Option<&'a str>,
     ) -> impl Iterator<Item = (&'a String, &'a Document)> + use<'a> {
         let begin = prefix.name.as_str();

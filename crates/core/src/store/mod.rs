@@ -9,9 +9,9 @@ mod document;
 mod documents;
 mod sizes;
 
-pub use document::{Blob, Body, Content, Document, Secret, Stored};
+pub use document::{Blob, Document, DocumentContent, DocumentType, JsonBody, Secret};
 pub use documents::{Documents, Page};
-pub use sizes::Sizes;
+pub use sizes::DocumentSizes;
 
 use serde::{Deserialize, Serialize};
 
@@ -42,14 +42,14 @@ impl Key {
 
 /// All documents of one kind whose names share a prefix.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Prefix {
+pub struct KeyPrefix {
     /// Service and kind of the documents.
     pub kind: String,
     /// The name prefix. It is empty for all documents of the kind.
     pub name: String,
 }
 
-impl Prefix {
+impl KeyPrefix {
     /// Builds the prefix for the documents of a kind with names that start with `name`.
     pub fn new(kind: impl Into<String>, name: impl Into<String>) -> Self {
         Self {
@@ -61,15 +61,15 @@ impl Prefix {
 
 /// A precondition of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Check {
+pub enum TransactionCheck {
     /// The document still has the revision that was read.
     Revision(Key, u64),
     /// The document does not exist.
     Absent(Key),
     /// No document has this prefix.
-    Empty(Prefix),
+    Empty(KeyPrefix),
     /// Fewer documents than the given number have this prefix.
-    Fewer(Prefix, u32),
+    Fewer(KeyPrefix, u32),
     /// No function of the account references this ARN, subnet or security group in its
     /// configuration.
     Unused(String),
@@ -77,11 +77,11 @@ pub enum Check {
 
 /// A change of one document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Write {
+pub struct DocumentWrite {
     /// The document.
     pub key: Key,
     /// The new content; `None` deletes the document.
-    pub content: Option<Content>,
+    pub content: Option<DocumentContent>,
 }
 
 /// Checks and writes that are applied atomically.
@@ -90,9 +90,9 @@ pub struct Transaction {
     /// The owner of all documents in the transaction.
     pub account: AccountId,
     /// Conditions, checked in this order.
-    pub checks: Vec<Check>,
+    pub checks: Vec<TransactionCheck>,
     /// Changes, applied in this order.
-    pub writes: Vec<Write>,
+    pub writes: Vec<DocumentWrite>,
 }
 
 /// The error for a check that failed. Nothing was written.
@@ -114,7 +114,7 @@ pub struct ChangedDocument {
     /// the document was missing.
     pub revision: u64,
     /// The content, or `None` for a deleted document.
-    pub content: Option<Content>,
+    pub content: Option<DocumentContent>,
 }
 
 /// A query for documents of one account.
@@ -125,7 +125,7 @@ pub enum DocumentQuery {
     /// Documents with a prefix, by name.
     Scan {
         /// The prefix of the documents.
-        prefix: Prefix,
+        prefix: KeyPrefix,
         /// Only names after this one.
         after: Option<String>,
         /// The maximum number of documents in the response.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Content, Key};
+use super::{DocumentContent, Key};
 use crate::ids::AccountId;
 
 /// Approximate size of a document in a snapshot without its name and content, bytes. It gives empty
@@ -10,18 +10,18 @@ use crate::ids::AccountId;
 const OVERHEAD_BYTES: usize = 100;
 
 /// Bytes by the kind of documents.
-type ByKind = BTreeMap<String, u64>;
+type BytesByKind = BTreeMap<String, u64>;
 
 /// The bytes that documents occupy. The sums are derived from the documents and never stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Sizes {
-    all: ByKind,
-    accounts: BTreeMap<AccountId, ByKind>,
+pub struct DocumentSizes {
+    all: BytesByKind,
+    accounts: BTreeMap<AccountId, BytesByKind>,
 }
 
-impl Sizes {
+impl DocumentSizes {
     /// Returns the bytes that one document counts for.
-    pub fn of_document(name: &str, content: &Content) -> u64 {
+    pub fn document_bytes(name: &str, content: &DocumentContent) -> u64 {
         (OVERHEAD_BYTES + name.len() + content.bytes()) as u64
     }
 
@@ -31,7 +31,7 @@ impl Sizes {
     }
 
     /// Returns the bytes of each kind in one account.
-    pub fn of_account(&self, account: &AccountId) -> impl Iterator<Item = (&str, u64)> {
+    pub fn by_kind_in_account(&self, account: &AccountId) -> impl Iterator<Item = (&str, u64)> {
         let kinds = self.accounts.get(account).into_iter().flatten();
         kinds.map(|(kind, bytes)| (&**kind, *bytes))
     }
@@ -41,10 +41,10 @@ impl Sizes {
         &mut self,
         account: &AccountId,
         key: &Key,
-        old: Option<&Content>,
-        new: Option<&Content>,
+        old: Option<&DocumentContent>,
+        new: Option<&DocumentContent>,
     ) {
-        let size = |content| Self::of_document(&key.name, content);
+        let size = |content| Self::document_bytes(&key.name, content);
         let (old, new) = (old.map_or(0, size), new.map_or(0, size));
         let own = self.accounts.entry(account.clone()).or_default();
         for sums in [&mut self.all, &mut *own] {

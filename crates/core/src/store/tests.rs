@@ -12,24 +12,24 @@ fn account(last: u8) -> AccountId {
     format!("12345678901{last}").parse().unwrap()
 }
 
-fn content(text: &str) -> Content {
-    Content {
+fn content(text: &str) -> DocumentContent {
+    DocumentContent {
         schema: 1,
         tags: BTreeMap::new(),
-        body: Body::of(&text).unwrap(),
+        body: JsonBody::from_value(&text).unwrap(),
         secret: None,
         blobs: Vec::new(),
     }
 }
 
-fn write(name: &str, text: Option<&str>) -> Write {
-    Write {
+fn write(name: &str, text: Option<&str>) -> DocumentWrite {
+    DocumentWrite {
         key: Key::new(KIND, name),
         content: text.map(content),
     }
 }
 
-fn transaction(checks: Vec<Check>, writes: Vec<Write>) -> Transaction {
+fn transaction(checks: Vec<TransactionCheck>, writes: Vec<DocumentWrite>) -> Transaction {
     Transaction {
         account: account(0),
         checks,
@@ -47,7 +47,7 @@ fn scanned(
     let page = documents.query(
         &account(0),
         &DocumentQuery::Scan {
-            prefix: Prefix::new(KIND, prefix),
+            prefix: KeyPrefix::new(KIND, prefix),
             after: after.map(str::to_owned),
             limit,
         },
@@ -71,18 +71,33 @@ fn a_transaction_is_carried_out_whole_or_not_at_all() {
         Key::new(KIND, "c"),
     );
     for (checks, expected) in [
-        (vec![Check::Revision(a.clone(), 4)], Err(0)),
-        (vec![Check::Revision(a, 5), Check::Absent(b)], Err(1)),
-        (vec![Check::Revision(c.clone(), 5)], Err(0)),
-        (vec![Check::Empty(Prefix::new(KIND, ""))], Err(0)),
-        (vec![Check::Fewer(Prefix::new(KIND, ""), 2)], Err(0)),
-        (vec![Check::Fewer(Prefix::new(KIND, ""), 0)], Err(0)),
+        (vec![TransactionCheck::Revision(a.clone(), 4)], Err(0)),
         (
             vec![
-                Check::Fewer(Prefix::new(KIND, ""), 3),
-                Check::Empty(Prefix::new(KIND, "ab")),
-                Check::Empty(Prefix::new("test/other", "")),
-                Check::Absent(c),
+                TransactionCheck::Revision(a, 5),
+                TransactionCheck::Absent(b),
+            ],
+            Err(1),
+        ),
+        (vec![TransactionCheck::Revision(c.clone(), 5)], Err(0)),
+        (
+            vec![TransactionCheck::Empty(KeyPrefix::new(KIND, ""))],
+            Err(0),
+        ),
+        (
+            vec![TransactionCheck::Fewer(KeyPrefix::new(KIND, ""), 2)],
+            Err(0),
+        ),
+        (
+            vec![TransactionCheck::Fewer(KeyPrefix::new(KIND, ""), 0)],
+            Err(0),
+        ),
+        (
+            vec![
+                TransactionCheck::Fewer(KeyPrefix::new(KIND, ""), 3),
+                TransactionCheck::Empty(KeyPrefix::new(KIND, "ab")),
+                TransactionCheck::Empty(KeyPrefix::new("test/other", "")),
+                TransactionCheck::Absent(c),
             ],
             Ok(()),
         ),
@@ -177,29 +192,31 @@ fn name() -> impl Strategy<Value = String> {
     "[ab]{1,2}"
 }
 
-fn check() -> impl Strategy<Value = Check> {
+fn check() -> impl Strategy<Value = TransactionCheck> {
     prop_oneof![
-        (name(), 0_u64..9).prop_map(|(name, at)| Check::Revision(Key::new(KIND, name), at)),
-        name().prop_map(|name| Check::Absent(Key::new(KIND, name))),
-        name().prop_map(|name| Check::Empty(Prefix::new(KIND, name))),
-        (name(), 0_u32..3).prop_map(|(name, most)| Check::Fewer(Prefix::new(KIND, name), most)),
+        (name(), 0_u64..9)
+            .prop_map(|(name, at)| TransactionCheck::Revision(Key::new(KIND, name), at)),
+        name().prop_map(|name| TransactionCheck::Absent(Key::new(KIND, name))),
+        name().prop_map(|name| TransactionCheck::Empty(KeyPrefix::new(KIND, name))),
+        (name(), 0_u32..3)
+            .prop_map(|(name, most)| TransactionCheck::Fewer(KeyPrefix::new(KIND, name), most)),
     ]
 }
 
 /// Whether a check holds, found by inspecting each document.
-fn holds(model: &BTreeMap<String, u64>, check: &Check) -> bool {
-    let with = |prefix: &Prefix| {
+fn holds(model: &BTreeMap<String, u64>, check: &TransactionCheck) -> bool {
+    let with = |prefix: &KeyPrefix| {
         model
             .keys()
             .filter(|name| name.starts_with(&prefix.name))
             .count()
     };
     match check {
-        Check::Revision(key, revision) => model.get(&key.name) == Some(revision),
-        Check::Absent(key) => !model.contains_key(&key.name),
-        Check::Empty(prefix) => with(prefix) == 0,
-        Check::Fewer(prefix, most) => with(prefix) < *most as usize,
-        Check::Unused(_) => true,
+        TransactionCheck::Revision(key, revision) => model.get(&key.name) == Some(revision),
+        TransactionCheck::Absent(key) => !model.contains_key(&key.name),
+        TransactionCheck::Empty(prefix) => with(prefix) == 0,
+        TransactionCheck::Fewer(prefix, most) => with(prefix) < *most as usize,
+        TransactionCheck::Unused(_) => true,
     }
 }
 
@@ -228,7 +245,7 @@ proptest! {
             let result = documents.transact(revision, &transaction(checks, writes));
             prop_assert_eq!(result.err().map(|conflict| conflict.check), expected);
             let found: BTreeMap<String, u64> = documents
-                .scan(&account(0), &Prefix::new(KIND, ""), None)
+                .scan(&account(0), &KeyPrefix::new(KIND, ""), None)
                 .map(|(name, document)| (name.clone(), document.revision))
                 .collect();
             prop_assert_eq!(&found, &model);

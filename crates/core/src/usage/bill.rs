@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Item, Used, decimal, month_of};
+use super::{BillableItem, UsageRecord, decimal, month_of};
 use crate::ids::AccountId;
 
 /// The prices of AWS, as a TOML file with [`Prices`].
@@ -37,23 +37,23 @@ fn number(value: f64, decimals: u32) -> Option<u128> {
 }
 
 impl Prices {
-    fn named(&self, item: &Item) -> Price {
+    fn named(&self, item: &BillableItem) -> Price {
         let prices = self.prices.get(item.code);
         let price = prices.and_then(|prices| prices.get(item.usage_type));
         price.copied().unwrap_or_default()
     }
 
     /// Returns the price of a unit.
-    pub fn of(&self, item: &Item) -> f64 {
+    pub fn price_of(&self, item: &BillableItem) -> f64 {
         self.named(item).price
     }
 
     /// Returns the first error in the table, if there is one.
-    pub fn mistake(&self) -> Option<String> {
+    pub fn first_error(&self) -> Option<String> {
         for (code, prices) in &self.prices {
             for (usage_type, Price { price, free }) in prices {
                 let id = format!("{code}/{usage_type}");
-                if Item::of_id(&id).is_none() {
+                if BillableItem::from_id(&id).is_none() {
                     return Some(format!("there is no usage type {id}"));
                 }
                 let numbers = [
@@ -73,23 +73,27 @@ impl Prices {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Charge {
     /// The usage.
-    pub used: Used,
+    pub used: UsageRecord,
     /// The used item.
-    pub item: Item,
+    pub item: BillableItem,
     /// The costs, with [`decimal::COST`] decimals.
     pub cost: u128,
 }
 
 /// The key of usage that shares a free tier: account, month and item.
-type Free = (AccountId, u64, Item);
+type FreeTierKey = (AccountId, u64, BillableItem);
 
-fn free_of(used: &Used, item: Item) -> Free {
-    (used.account.clone(), month_of(used.at_s), item.shared())
+fn free_of(used: &UsageRecord, item: BillableItem) -> FreeTierKey {
+    (
+        used.account.clone(),
+        month_of(used.at_s),
+        item.free_tier_item(),
+    )
 }
 
 /// The sum of such usages in a span, in metering units.
 #[derive(Clone, Copy, Debug, Default)]
-struct Total {
+struct UsageTotal {
     all: u64,
     /// The billable part.
     paid: u64,
@@ -97,7 +101,7 @@ struct Total {
     divided: u64,
 }
 
-impl Total {
+impl UsageTotal {
     /// Returns the billable part of the next usage. Rounding does not change the sum of these
     /// parts.
     fn divide(&mut self, amount: u64) -> u64 {
@@ -114,13 +118,13 @@ impl Total {
 /// Returns the bill of some usage. The usage must start at the beginning of a month, and no span
 /// may cross a month boundary. The first usage of a month is free. Within a span, all resources
 /// have the same share.
-pub fn bill(all: Vec<Used>, prices: &Prices) -> Vec<Charge> {
+pub fn bill(all: Vec<UsageRecord>, prices: &Prices) -> Vec<Charge> {
     let known = all.into_iter().filter_map(|used| {
-        let item = Item::of_id(&used.item)?;
+        let item = BillableItem::from_id(&used.item)?;
         Some((used, item))
     });
-    let known: Vec<(Used, Item)> = known.collect();
-    let mut totals: BTreeMap<Free, BTreeMap<u64, Total>> = BTreeMap::new();
+    let known: Vec<(UsageRecord, BillableItem)> = known.collect();
+    let mut totals: BTreeMap<FreeTierKey, BTreeMap<u64, UsageTotal>> = BTreeMap::new();
     for (used, item) in &known {
         let spans = totals.entry(free_of(used, *item)).or_default();
         let total = spans.entry(used.at_s).or_default();
@@ -138,7 +142,7 @@ pub fn bill(all: Vec<Used>, prices: &Prices) -> Vec<Charge> {
         let spans = totals.get_mut(&free_of(&used, item));
         let total = spans.and_then(|spans| spans.get_mut(&used.at_s));
         let paid = total.map_or(0, |total| total.divide(used.amount));
-        let price = number(prices.of(&item), decimal::PRICE).unwrap_or_default();
+        let price = number(prices.price_of(&item), decimal::PRICE).unwrap_or_default();
         let cost = item.quantity(paid).saturating_mul(price);
         Charge { used, item, cost }
     });
@@ -164,8 +168,8 @@ mod tests {
         }
     }
 
-    fn costs(all: &[(u64, &str, Item, u64)]) -> Vec<u128> {
-        let all = all.iter().map(|(day, account, item, amount)| Used {
+    fn costs(all: &[(u64, &str, BillableItem, u64)]) -> Vec<u128> {
+        let all = all.iter().map(|(day, account, item, amount)| UsageRecord {
             at_s: day * DAY_S,
             account: account.parse().unwrap(),
             item: item.id(),
@@ -208,7 +212,7 @@ mod tests {
     #[test]
     fn mistakes_in_the_table_are_found() {
         let mut table = prices();
-        assert_eq!(table.mistake(), None);
+        assert_eq!(table.first_error(), None);
         let lambda = table.prices.get_mut("AWSLambda").unwrap();
         lambda.insert(
             "Request".to_owned(),
@@ -217,13 +221,18 @@ mod tests {
                 free: 0.0,
             },
         );
-        assert!(table.mistake().unwrap().starts_with("AWSLambda/Request:"));
+        assert!(
+            table
+                .first_error()
+                .unwrap()
+                .starts_with("AWSLambda/Request:")
+        );
         table.prices.insert(
             "AWSLambda".to_owned(),
             [("Reqest".to_owned(), Price::default())].into(),
         );
         assert_eq!(
-            table.mistake().unwrap(),
+            table.first_error().unwrap(),
             "there is no usage type AWSLambda/Reqest"
         );
     }

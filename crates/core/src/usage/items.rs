@@ -4,7 +4,7 @@ use super::decimal;
 
 /// A billable item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Item {
+pub struct BillableItem {
     /// The service's code in AWS's price list, such as `AWSLambda`.
     pub code: &'static str,
     /// The usage type of AWS's bills for `us-east-1`. Other regions have a prefix there.
@@ -25,8 +25,8 @@ const GB_SECOND: u128 = 1_024 * 1_000;
 /// request".
 const CHUNK_BYTES: usize = 64 << 10;
 
-const fn item(code: &'static str, usage_type: &'static str, unit: &'static str) -> Item {
-    Item {
+const fn item(code: &'static str, usage_type: &'static str, unit: &'static str) -> BillableItem {
+    BillableItem {
         code,
         usage_type,
         unit,
@@ -34,8 +34,8 @@ const fn item(code: &'static str, usage_type: &'static str, unit: &'static str) 
     }
 }
 
-const fn of_time(usage_type: &'static str) -> Item {
-    Item {
+const fn of_time(usage_type: &'static str) -> BillableItem {
+    BillableItem {
         code: "AWSLambda",
         usage_type,
         unit: "GB-Seconds",
@@ -44,46 +44,49 @@ const fn of_time(usage_type: &'static str) -> Item {
 }
 
 /// Invocations of functions, on x86 and on ARM.
-pub const REQUESTS: [Item; 2] = [
+pub const REQUESTS: [BillableItem; 2] = [
     item("AWSLambda", "Request", "Requests"),
     item("AWSLambda", "Request-ARM", "Requests"),
 ];
 /// The billed duration of invocations, multiplied by the memory.
-pub const DURATION: [Item; 2] = [of_time("Lambda-GB-Second"), of_time("Lambda-GB-Second-ARM")];
+pub const DURATION: [BillableItem; 2] =
+    [of_time("Lambda-GB-Second"), of_time("Lambda-GB-Second-ARM")];
 /// The billed duration of invocations on provisioned concurrency, multiplied by the memory.
-pub const PROVISIONED_DURATION: [Item; 2] = [
+pub const PROVISIONED_DURATION: [BillableItem; 2] = [
     of_time("Lambda-Provisioned-GB-Second"),
     of_time("Lambda-Provisioned-GB-Second-ARM"),
 ];
 /// The time for which concurrency is provisioned, multiplied by the memory.
-pub const PROVISIONED: [Item; 2] = [
+pub const PROVISIONED: [BillableItem; 2] = [
     of_time("Lambda-Provisioned-Concurrency"),
     of_time("Lambda-Provisioned-Concurrency-ARM"),
 ];
 /// The billed duration, multiplied by the ephemeral storage beyond 512 MB.
-pub const STORAGE: [Item; 2] = [
+pub const STORAGE: [BillableItem; 2] = [
     of_time("Lambda-Storage-GB-Second"),
     of_time("Lambda-Storage-GB-Second-ARM"),
 ];
 /// Operations of durable executions. The name of the usage type is Hearth's own.
-pub const DURABLE_OPERATIONS: Item = item("AWSLambda", "Lambda-Durable-Operations", "Operations");
+pub const DURABLE_OPERATIONS: BillableItem =
+    item("AWSLambda", "Lambda-Durable-Operations", "Operations");
 /// Requests to REST APIs.
-pub const REST_REQUESTS: Item = item("AmazonApiGateway", "ApiGatewayRequest", "Requests");
+pub const REST_REQUESTS: BillableItem = item("AmazonApiGateway", "ApiGatewayRequest", "Requests");
 /// Requests to HTTP APIs.
-pub const HTTP_REQUESTS: Item = item("AmazonApiGateway", "ApiGatewayHttpRequest", "Requests");
+pub const HTTP_REQUESTS: BillableItem =
+    item("AmazonApiGateway", "ApiGatewayHttpRequest", "Requests");
 /// Messages of WebSocket APIs, in both directions.
-pub const SOCKET_MESSAGES: Item = item("AmazonApiGateway", "ApiGatewayMessage", "Messages");
+pub const SOCKET_MESSAGES: BillableItem = item("AmazonApiGateway", "ApiGatewayMessage", "Messages");
 /// Messages that were sent to queues.
-pub const QUEUE_MESSAGES: Item = item("AWSQueueService", "Requests-Tier1", "Requests");
+pub const QUEUE_MESSAGES: BillableItem = item("AWSQueueService", "Requests-Tier1", "Requests");
 /// Messages that were sent to FIFO queues.
-pub const FIFO_MESSAGES: Item = item("AWSQueueService", "Requests-FIFO-Tier1", "Requests");
+pub const FIFO_MESSAGES: BillableItem = item("AWSQueueService", "Requests-FIFO-Tier1", "Requests");
 /// Messages that were published to topics.
-pub const TOPIC_MESSAGES: Item = item("AmazonSNS", "Requests-Tier1", "Requests");
+pub const TOPIC_MESSAGES: BillableItem = item("AmazonSNS", "Requests-Tier1", "Requests");
 /// Events that were put on buses.
-pub const BUS_EVENTS: Item = item("AWSEvents", "Event-64K-Chunks", "64K-Chunks");
+pub const BUS_EVENTS: BillableItem = item("AWSEvents", "Event-64K-Chunks", "64K-Chunks");
 
 /// All items.
-const ALL: [Item; 18] = [
+const ALL: [BillableItem; 18] = [
     REQUESTS[0],
     REQUESTS[1],
     DURATION[0],
@@ -104,14 +107,14 @@ const ALL: [Item; 18] = [
     BUS_EVENTS,
 ];
 
-impl Item {
+impl BillableItem {
     /// Returns the name under which the usage is stored: `AWSLambda/Request`.
     pub fn id(&self) -> String {
         format!("{}/{}", self.code, self.usage_type)
     }
 
     /// Returns the item with a name, or `None` if this release does not know it.
-    pub fn of_id(id: &str) -> Option<Self> {
+    pub fn from_id(id: &str) -> Option<Self> {
         let (code, usage_type) = id.split_once('/')?;
         let mut all = ALL.into_iter();
         all.find(|item| item.code == code && item.usage_type == usage_type)
@@ -120,7 +123,7 @@ impl Item {
     /// Returns the item whose free usage this item shares. The free tier is "usable for functions
     /// powered by both x86, and Graviton2 processors, in aggregate". SQS's free tier covers queues
     /// of both types.
-    pub(super) fn shared(self) -> Self {
+    pub(super) fn free_tier_item(self) -> Self {
         if self == FIFO_MESSAGES {
             return QUEUE_MESSAGES;
         }
@@ -163,11 +166,11 @@ mod tests {
     #[test]
     fn items_are_found_by_their_stored_names() {
         for item in ALL {
-            assert_eq!(Item::of_id(&item.id()), Some(item));
+            assert_eq!(BillableItem::from_id(&item.id()), Some(item));
         }
-        assert_eq!(Item::of_id("AWSLambda/Later"), None);
-        assert_eq!(DURATION[1].shared(), DURATION[0]);
-        assert_eq!(FIFO_MESSAGES.shared(), QUEUE_MESSAGES);
+        assert_eq!(BillableItem::from_id("AWSLambda/Later"), None);
+        assert_eq!(DURATION[1].free_tier_item(), DURATION[0]);
+        assert_eq!(FIFO_MESSAGES.free_tier_item(), QUEUE_MESSAGES);
     }
 
     #[test]

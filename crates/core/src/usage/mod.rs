@@ -15,7 +15,7 @@ use time::OffsetDateTime;
 use crate::ids::AccountId;
 
 pub use bill::{AWS_PRICES, Charge, Price, Prices, bill};
-pub use items::Item;
+pub use items::BillableItem;
 
 /// The length of the shortest span of usage, seconds.
 pub const HOUR_S: u64 = 3_600;
@@ -26,12 +26,12 @@ pub const KEEP_HOURS_S: u64 = 15 * DAY_S;
 
 /// The usage of an item by a resource in a span of time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Used {
+pub struct UsageRecord {
     /// The start of the span, seconds since 1970.
     pub at_s: u64,
     /// The account that pays.
     pub account: AccountId,
-    /// The item, see [`Item::id`].
+    /// The item, see [`BillableItem::id`].
     pub item: String,
     /// The resource without region and account: `lambda:function:f`.
     pub resource: String,
@@ -39,7 +39,7 @@ pub struct Used {
     pub amount: u64,
 }
 
-impl Used {
+impl UsageRecord {
     /// Returns the ARN of the resource.
     pub fn arn(&self, region: &str) -> String {
         let (service, rest) = self.resource.split_once(':').unwrap_or_default();
@@ -51,15 +51,16 @@ impl Used {
 }
 
 /// Adds up the usage with the same span, account, item and resource.
-pub fn merge(all: impl IntoIterator<Item = Used>) -> Vec<Used> {
-    let mut sums: BTreeMap<Used, u64> = BTreeMap::new();
+pub fn merge(all: impl IntoIterator<Item = UsageRecord>) -> Vec<UsageRecord> {
+    let mut sums: BTreeMap<UsageRecord, u64> = BTreeMap::new();
     for mut used in all {
         let amount = std::mem::take(&mut used.amount);
         let sum = sums.entry(used).or_default();
         *sum = sum.saturating_add(amount);
     }
     let sums = sums.into_iter();
-    sums.map(|(used, amount)| Used { amount, ..used }).collect()
+    sums.map(|(used, amount)| UsageRecord { amount, ..used })
+        .collect()
 }
 
 /// A usage query.
@@ -73,12 +74,13 @@ pub struct Query {
 
 impl Query {
     /// Returns the usage that matches the query, by span.
-    pub fn select(&self, all: impl IntoIterator<Item = Used>) -> Vec<Used> {
-        let is_own = |used: &Used| self.account.as_ref().is_none_or(|own| *own == used.account);
+    pub fn select(&self, all: impl IntoIterator<Item = UsageRecord>) -> Vec<UsageRecord> {
+        let is_own =
+            |used: &UsageRecord| self.account.as_ref().is_none_or(|own| *own == used.account);
         let selected = all.into_iter().filter(is_own).filter_map(|used| {
             let after = self.limits_s.partition_point(|limit| *limit <= used.at_s);
             let at_s = *self.limits_s.get(after.checked_sub(1)?)?;
-            (after < self.limits_s.len()).then_some(Used { at_s, ..used })
+            (after < self.limits_s.len()).then_some(UsageRecord { at_s, ..used })
         });
         merge(selected)
     }
@@ -98,7 +100,7 @@ mod tests {
 
     #[test]
     fn usage_is_added_up_by_span() {
-        let used = |at_s, resource: &str, amount| Used {
+        let used = |at_s, resource: &str, amount| UsageRecord {
             at_s,
             account: "123456789012".parse().unwrap(),
             item: items::REQUESTS[0].id(),

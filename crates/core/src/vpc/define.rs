@@ -4,10 +4,13 @@ use core::net::Ipv4Addr;
 use std::collections::BTreeMap;
 
 use super::{
-    AddressRange, Cidr, Link, NAME_TAG, Peer, Rule, SecurityGroup, Subnet, Vpc, ZONES, delete, put,
+    AddressRange, Cidr, NAME_TAG, NetworkLink, Peer, Rule, SecurityGroup, Subnet, Vpc, ZONES,
+    delete, put,
 };
 use crate::ids::AccountId;
-use crate::store::{Check, Document, Key, Stored, TRANSACTION_MAX, Transaction, Write};
+use crate::store::{
+    Document, DocumentType, DocumentWrite, Key, TRANSACTION_MAX, Transaction, TransactionCheck,
+};
 
 /// The id of the default VPC, in every account.
 pub const DEFAULT_VPC: &str = "vpc-00000000000000000";
@@ -26,7 +29,7 @@ pub fn id(prefix: &str, random: u64) -> String {
 
 /// A subnet as the operator defines it.
 #[derive(Clone, Debug)]
-pub struct Definition {
+pub struct SubnetDefinition {
     /// The name of the subnet.
     pub name: String,
     /// The name of the VPC. A new name creates a new VPC.
@@ -42,7 +45,7 @@ pub struct Definition {
     /// The last letter of the availability zone.
     pub zone: char,
     /// How workers connect to the network.
-    pub link: Link,
+    pub link: NetworkLink,
 }
 
 /// The reason why a network was not created or removed. The text says what to do.
@@ -54,7 +57,7 @@ fn require(holds: bool, text: impl FnOnce() -> String) -> Result<(), DefinitionE
     holds.then_some(()).ok_or_else(|| DefinitionError(text()))
 }
 
-impl Definition {
+impl SubnetDefinition {
     /// Checks the rules that do not involve other networks.
     fn check(&self) -> Result<(), DefinitionError> {
         let (range, addresses) = (self.range, self.addresses);
@@ -65,7 +68,7 @@ impl Definition {
         require(addresses.count() >= 2, || {
             "at least 2 addresses are needed: one for the worker, one for a sandbox".to_owned()
         })?;
-        let Link {
+        let NetworkLink {
             device,
             routes,
             dns,
@@ -111,16 +114,16 @@ impl Definition {
 
 /// The VPCs, subnets and security groups of an account, as they were read.
 #[derive(Clone, Debug)]
-pub struct Networks {
+pub struct AccountNetworks {
     /// The owner.
     pub account: AccountId,
     /// The documents.
     pub documents: Vec<(Key, Document)>,
 }
 
-/// A document of [`Networks`].
+/// A document of [`AccountNetworks`].
 #[derive(Clone, Debug)]
-pub struct Known<'a, T> {
+pub struct NetworkEntry<'a, T> {
     /// The id.
     pub id: &'a str,
     /// The value of the tag `Name`. It is empty without the tag.
@@ -130,28 +133,28 @@ pub struct Known<'a, T> {
     document: &'a Document,
 }
 
-impl<T: Stored> Known<'_, T> {
-    fn unchanged(&self) -> Check {
-        Check::Revision(Key::new(T::KIND, self.id), self.document.revision)
+impl<T: DocumentType> NetworkEntry<'_, T> {
+    fn unchanged(&self) -> TransactionCheck {
+        TransactionCheck::Revision(Key::new(T::KIND, self.id), self.document.revision)
     }
 
     /// Returns a write that only bumps the revision.
-    fn touch(&self) -> Write {
+    fn touch(&self) -> DocumentWrite {
         put(self.id, &self.value, self.document.content.tags.clone())
     }
 }
 
-impl Networks {
+impl AccountNetworks {
     /// The kinds of the documents, in the order in which they must be read. Each change of the
     /// other kinds also rewrites its VPC.
     pub const KINDS: [&str; 3] = [Vpc::KIND, Subnet::KIND, SecurityGroup::KIND];
 
     /// Returns the documents of one kind.
-    pub fn all<T: Stored>(&self) -> impl Iterator<Item = Known<'_, T>> {
+    pub fn all<T: DocumentType>(&self) -> impl Iterator<Item = NetworkEntry<'_, T>> {
         let of_kind = self.documents.iter().filter(|(key, _)| key.kind == T::KIND);
         of_kind.filter_map(|(key, document)| {
             let name = document.content.tags.get(NAME_TAG);
-            Some(Known {
+            Some(NetworkEntry {
                 id: &key.name,
                 name: name.map_or("", String::as_str),
                 value: document.content.body.read().ok()?,
@@ -160,7 +163,11 @@ impl Networks {
         })
     }
 
-    fn transaction(&self, checks: Vec<Check>, writes: Vec<Write>) -> Transaction {
+    fn transaction(
+        &self,
+        checks: Vec<TransactionCheck>,
+        writes: Vec<DocumentWrite>,
+    ) -> Transaction {
         Transaction {
             account: self.account.clone(),
             checks,
@@ -173,28 +180,35 @@ impl Networks {
     ///
     /// # Errors
     /// The definition is inconsistent, or conflicts with another network.
-    pub fn add(&self, asked: &Definition, random: u64) -> Result<Transaction, DefinitionError> {
-        asked.check()?;
-        let vpc = self.all::<Vpc>().find(|vpc| vpc.name == asked.vpc_name);
-        let vpc_id = vpc.as_ref().map_or(asked.vpc_id.as_str(), |vpc| vpc.id);
+    pub fn add(
+        &self,
+        request: &SubnetDefinition,
+        random: u64,
+    ) -> Result<Transaction, DefinitionError> {
+        request.check()?;
+        let vpc = self.all::<Vpc>().find(|vpc| vpc.name == request.vpc_name);
+        let vpc_id = vpc.as_ref().map_or(request.vpc_id.as_str(), |vpc| vpc.id);
         require(vpc_id != DEFAULT_VPC, || {
             "the default VPC takes no more subnets: choose another name".to_owned()
         })?;
         let subnet = Subnet {
             vpc: vpc_id.to_owned(),
-            range: asked.range,
-            addresses: asked.addresses,
-            zone: asked.zone,
-            link: Some(asked.link.clone()),
+            range: request.range,
+            addresses: request.addresses,
+            zone: request.zone,
+            link: Some(request.link.clone()),
         };
         for other in self.all::<Subnet>() {
-            if other.name == asked.name && other.value == subnet {
+            if other.name == request.name && other.value == subnet {
                 return Ok(self.transaction(Vec::new(), Vec::new()));
             }
-            check_beside(asked, &subnet, &other)?;
+            check_no_conflict(request, &subnet, &other)?;
         }
-        let mut checks = vec![Check::Absent(Key::new(Subnet::KIND, &asked.subnet_id))];
-        let mut writes = vec![put(&asked.subnet_id, &subnet, named(&asked.name))];
+        let mut checks = vec![TransactionCheck::Absent(Key::new(
+            Subnet::KIND,
+            &request.subnet_id,
+        ))];
+        let mut writes = vec![put(&request.subnet_id, &subnet, named(&request.name))];
         if let Some(vpc) = &vpc {
             checks.push(vpc.unchanged());
             writes.push(vpc.touch());
@@ -202,9 +216,9 @@ impl Networks {
             require(self.all::<Vpc>().all(|other| other.id != vpc_id), || {
                 format!("another VPC has the id {vpc_id}: name that VPC, or choose another id")
             })?;
-            checks.push(Check::Absent(Key::new(Vpc::KIND, vpc_id)));
-            let range = asked.range;
-            writes.push(put(vpc_id, &Vpc { range }, named(&asked.vpc_name)));
+            checks.push(TransactionCheck::Absent(Key::new(Vpc::KIND, vpc_id)));
+            let range = request.range;
+            writes.push(put(vpc_id, &Vpc { range }, named(&request.vpc_name)));
             writes.push(default_group(vpc_id, random));
         }
         Ok(self.transaction(checks, writes))
@@ -221,12 +235,13 @@ impl Networks {
         let subnet = subnets.find(|one| one.name == name || one.id == name);
         let missing = || format!("there is no network {name}: see `hearth networks list`");
         let subnet = subnet.ok_or_else(|| DefinitionError(missing()))?;
-        let mut checks = vec![Check::Unused(subnet.id.to_owned())];
+        let mut checks = vec![TransactionCheck::Unused(subnet.id.to_owned())];
         let mut writes = vec![delete::<Subnet>(subnet.id)];
         let vpc = self.all::<Vpc>().find(|vpc| vpc.id == subnet.value.vpc);
         let vpc = vpc.ok_or_else(|| DefinitionError(missing()))?;
         checks.push(vpc.unchanged());
-        let is_other = |one: Known<'_, Subnet>| one.value.vpc == vpc.id && one.id != subnet.id;
+        let is_other =
+            |one: NetworkEntry<'_, Subnet>| one.value.vpc == vpc.id && one.id != subnet.id;
         if self.all().any(is_other) {
             writes.push(vpc.touch());
         } else {
@@ -243,20 +258,20 @@ impl Networks {
 }
 
 /// Checks that a new subnet does not conflict with another subnet.
-fn check_beside(
-    asked: &Definition,
+fn check_no_conflict(
+    request: &SubnetDefinition,
     new: &Subnet,
-    other: &Known<'_, Subnet>,
+    other: &NetworkEntry<'_, Subnet>,
 ) -> Result<(), DefinitionError> {
     let (name, id, old) = (other.name, other.id, &other.value);
-    require(name != asked.name && id != asked.subnet_id, || {
+    require(name != request.name && id != request.subnet_id, || {
         format!("the network {name} ({id}) exists with other settings: remove it first")
     })?;
     require(old.vpc != new.vpc || !old.range.overlaps(new.range), || {
         let range = old.range;
         format!("{name} has {range} in the same VPC: overlapping networks need VPCs of their own")
     })?;
-    let device = &asked.link.device;
+    let device = &request.link.device;
     require(!old.shares_addresses(new), || {
         let addresses = old.addresses;
         format!("{name} has {addresses} on {device} already: choose other addresses")
@@ -269,7 +284,7 @@ fn named(name: &str) -> BTreeMap<String, String> {
 
 /// Returns the write that creates a VPC's default security group. Its functions reach each other
 /// and all hosts.
-fn default_group(vpc: &str, random: u64) -> Write {
+fn default_group(vpc: &str, random: u64) -> DocumentWrite {
     let group_id = id("sg", random);
     let rules = vec![
         Rule::for_all(id("sgr", random), false, Peer::Group(group_id.clone())),
@@ -308,7 +323,7 @@ pub fn default_vpc(account: &AccountId) -> Transaction {
     }
     Transaction {
         account: account.clone(),
-        checks: vec![Check::Absent(Key::new(Vpc::KIND, DEFAULT_VPC))],
+        checks: vec![TransactionCheck::Absent(Key::new(Vpc::KIND, DEFAULT_VPC))],
         writes,
     }
 }

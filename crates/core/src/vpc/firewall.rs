@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Cidr, Interface};
-use crate::store::Stored;
+use crate::store::DocumentType;
 
 /// A security group. The document's name is the id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,7 +20,7 @@ pub struct SecurityGroup {
     pub rules: Vec<Rule>,
 }
 
-impl Stored for SecurityGroup {
+impl DocumentType for SecurityGroup {
     const KIND: &'static str = "ec2/security-group";
 }
 
@@ -62,7 +62,7 @@ impl Rule {
     }
 
     /// Whether two rules allow the same connections.
-    pub fn is_like(&self, other: &Self) -> bool {
+    pub fn is_equivalent(&self, other: &Self) -> bool {
         (self.is_egress, self.traffic, &self.peer) == (other.is_egress, other.traffic, &other.peer)
     }
 }
@@ -97,14 +97,14 @@ pub enum Peer {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Firewall {
     /// The connections that other hosts and functions may initiate.
-    pub ingress: Vec<Permit>,
+    pub ingress: Vec<FirewallRule>,
     /// The connections that the sandboxes may initiate.
-    pub egress: Vec<Permit>,
+    pub egress: Vec<FirewallRule>,
 }
 
 /// All rules for the same traffic, with security groups resolved to addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Permit {
+pub struct FirewallRule {
     /// The protocol and the ports.
     pub traffic: Traffic,
     /// The peers. The list is not empty, and its networks do not overlap.
@@ -113,7 +113,7 @@ pub struct Permit {
 
 impl Firewall {
     /// Builds the firewall from some rules. `interfaces` are those of the account.
-    pub(super) fn of(rules: &[Rule], interfaces: &[Interface]) -> Self {
+    pub(super) fn from_rules(rules: &[Rule], interfaces: &[Interface]) -> Self {
         let permits = |is_egress| {
             let mut peers: BTreeMap<Traffic, Vec<Cidr>> = BTreeMap::new();
             for rule in rules.iter().filter(|rule| rule.is_egress == is_egress) {
@@ -125,7 +125,7 @@ impl Firewall {
                 }
             }
             let peers = peers.into_iter().filter(|(_, peers)| !peers.is_empty());
-            let permit = |(traffic, peers): (Traffic, Vec<Cidr>)| Permit {
+            let permit = |(traffic, peers): (Traffic, Vec<Cidr>)| FirewallRule {
                 traffic,
                 peers: Cidr::merged(&peers),
             };

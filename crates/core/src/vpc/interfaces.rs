@@ -9,9 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Firewall, Interface, Link, Peer, SecurityGroup, Subnet, delete, put};
+use super::{Firewall, Interface, NetworkLink, Peer, SecurityGroup, Subnet, delete, put};
 use crate::ids::{AccountId, NodeId};
-use crate::store::{Check, Documents, Key, Prefix, Stored, TRANSACTION_MAX, Transaction, Write};
+use crate::store::{
+    DocumentType, DocumentWrite, Documents, Key, KeyPrefix, TRANSACTION_MAX, Transaction,
+    TransactionCheck,
+};
 
 /// The message for callers of a function whose subnets have no free address. The first sentence is
 /// AWS's.
@@ -28,14 +31,14 @@ const SHARE_DIVISOR: usize = 4;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InterfacesRequest {
     /// One more interface that the worker needs.
-    pub open: Option<Wanted>,
+    pub open: Option<InterfaceSpec>,
     /// The accounts and ids of interfaces that the worker will never use again.
     pub close: Vec<(AccountId, String)>,
 }
 
 /// An interface that a worker needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wanted {
+pub struct InterfaceSpec {
     /// The owner of the function.
     pub account: AccountId,
     /// The new id.
@@ -54,14 +57,14 @@ pub struct Wanted {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InterfacesReply {
     /// All interfaces of the worker.
-    pub interfaces: Vec<Assigned>,
+    pub interfaces: Vec<AssignedInterface>,
     /// The reason why the worker did not get the interface that it asked for.
     pub refusal: Option<String>,
 }
 
 /// An interface with the details that its worker needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Assigned {
+pub struct AssignedInterface {
     /// The owner.
     pub account: AccountId,
     /// The interface.
@@ -76,21 +79,21 @@ fn name(worker: NodeId, id: &str) -> String {
     format!("{worker}/{id}")
 }
 
-fn read<T: Stored>(documents: &Documents, account: &AccountId, name: &str) -> Option<T> {
+fn read<T: DocumentType>(documents: &Documents, account: &AccountId, name: &str) -> Option<T> {
     let document = documents.get(account, &Key::new(T::KIND, name))?;
     document.content.body.read().ok()
 }
 
 /// Returns the interfaces whose names start with `prefix`.
 fn interfaces(documents: &Documents, account: &AccountId, prefix: &str) -> Vec<Interface> {
-    let prefix = Prefix::new(Interface::KIND, prefix);
+    let prefix = KeyPrefix::new(Interface::KIND, prefix);
     let found = documents.scan(account, &prefix, None);
     let found = found.filter_map(|(_, document)| document.content.body.read().ok());
     found.collect()
 }
 
 /// Returns all interfaces of a worker.
-pub fn assigned(documents: &Documents, worker: NodeId) -> Vec<Assigned> {
+pub fn assigned(documents: &Documents, worker: NodeId) -> Vec<AssignedInterface> {
     let mut assigned = Vec::new();
     for account in documents.accounts() {
         // The interfaces of other workers are read only for rules that name a group.
@@ -102,10 +105,10 @@ pub fn assigned(documents: &Documents, worker: NodeId) -> Vec<Assigned> {
             if rules.iter().any(|rule| matches!(rule.peer, Peer::Group(_))) {
                 all.get_or_insert_with(|| interfaces(documents, account, ""));
             }
-            assigned.push(Assigned {
+            assigned.push(AssignedInterface {
                 account: account.clone(),
                 subnet: read(documents, account, &interface.subnet),
-                firewall: Firewall::of(&rules, all.as_deref().unwrap_or_default()),
+                firewall: Firewall::from_rules(&rules, all.as_deref().unwrap_or_default()),
                 interface,
             });
         }
@@ -132,7 +135,7 @@ pub fn close(worker: NodeId, account: &AccountId, id: &str) -> Transaction {
 /// The message for callers of the function, if no subnet fits.
 pub fn open(
     documents: &Documents,
-    (worker, wanted): (NodeId, &Wanted),
+    (worker, wanted): (NodeId, &InterfaceSpec),
     is_member: impl Fn(NodeId) -> bool,
 ) -> Result<Option<Transaction>, String> {
     let (account, own) = (&wanted.account, name(worker, &wanted.id));
@@ -147,21 +150,21 @@ pub fn open(
             writes.push(delete::<Interface>(&name(interface.worker, &interface.id)));
         }
     }
-    let mut refusal = None;
+    let mut rejection = None;
     for id in &wanted.subnets {
         let key = Key::new(Subnet::KIND, id);
         let found = documents.get(account, &key);
         let subnet = found.and_then(|found| found.content.body.read::<Subnet>().ok());
         let Some((found, subnet)) = found.zip(subnet) else {
-            refusal.get_or_insert_with(|| format!("the subnet {id} does not exist"));
+            rejection.get_or_insert_with(|| format!("the subnet {id} does not exist"));
             continue;
         };
-        if let Some(fault) = fault(documents, (worker, wanted), &subnet) {
-            refusal.get_or_insert_with(|| format!("the subnet {id} cannot be used: {fault}"));
+        if let Some(fault) = unusable_reason(documents, worker, wanted, &subnet) {
+            rejection.get_or_insert_with(|| format!("the subnet {id} cannot be used: {fault}"));
             continue;
         }
         let Some((primary, secondary)) = choose(&subnet, id, &kept, wanted.in_use) else {
-            refusal = Some(NO_ADDRESS.to_owned());
+            rejection = Some(NO_ADDRESS.to_owned());
             continue;
         };
         let interface = Interface {
@@ -172,10 +175,10 @@ pub fn open(
             primary,
             secondary,
         };
-        let checks = vec![Check::Revision(key.clone(), found.revision)];
+        let checks = vec![TransactionCheck::Revision(key.clone(), found.revision)];
         let content = Some(found.content.clone());
         writes.extend([
-            Write { key, content },
+            DocumentWrite { key, content },
             put(&own, &interface, BTreeMap::new()),
         ]);
         return Ok(Some(Transaction {
@@ -184,16 +187,17 @@ pub fn open(
             writes,
         }));
     }
-    Err(refusal.unwrap_or_else(|| "the function names no subnet".to_owned()))
+    Err(rejection.unwrap_or_else(|| "the function names no subnet".to_owned()))
 }
 
 /// Returns the reason why a worker must not use a subnet, if there is one.
-fn fault(
+fn unusable_reason(
     documents: &Documents,
-    (worker, wanted): (NodeId, &Wanted),
+    worker: NodeId,
+    wanted: &InterfaceSpec,
     subnet: &Subnet,
 ) -> Option<String> {
-    let Link { device, .. } = subnet.link.as_ref()?;
+    let NetworkLink { device, .. } = subnet.link.as_ref()?;
     if !wanted.devices.contains(device) {
         return Some(format!("worker {worker} has no network device {device}"));
     }

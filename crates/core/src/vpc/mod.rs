@@ -17,15 +17,18 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use address::{AddressError, AddressRange, Cidr, Route};
-pub use define::{DEFAULT_VPC, Definition, DefinitionError, Known, Networks, default_vpc, id};
-pub use firewall::{Firewall, Peer, Permit, Rule, SecurityGroup, Traffic};
+pub use define::{
+    AccountNetworks, DEFAULT_VPC, DefinitionError, NetworkEntry, SubnetDefinition, default_vpc, id,
+};
+pub use firewall::{Firewall, FirewallRule, Peer, Rule, SecurityGroup, Traffic};
 pub use interfaces::{
-    Assigned, InterfacesReply, InterfacesRequest, NO_ADDRESS, Wanted, assigned, close, open,
+    AssignedInterface, InterfaceSpec, InterfacesReply, InterfacesRequest, NO_ADDRESS, assigned,
+    close, open,
 };
 
 use crate::function::FunctionConfig;
 use crate::ids::NodeId;
-use crate::store::{Body, Content, Key, Stored, Write};
+use crate::store::{DocumentContent, DocumentType, DocumentWrite, JsonBody, Key};
 
 /// The tag that has the name of a VPC or a subnet.
 pub const NAME_TAG: &str = "Name";
@@ -40,7 +43,7 @@ pub struct Vpc {
     pub range: Cidr,
 }
 
-impl Stored for Vpc {
+impl DocumentType for Vpc {
     const KIND: &'static str = "ec2/vpc";
 }
 
@@ -57,10 +60,10 @@ pub struct Subnet {
     pub zone: char,
     /// How workers connect to the network. The default VPC has none: its functions use the network
     /// of their worker.
-    pub link: Option<Link>,
+    pub link: Option<NetworkLink>,
 }
 
-impl Stored for Subnet {
+impl DocumentType for Subnet {
     const KIND: &'static str = "ec2/subnet";
 }
 
@@ -75,7 +78,7 @@ impl Subnet {
 
 /// How workers connect to an operator's network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Link {
+pub struct NetworkLink {
     /// The name of an interface, VLAN or bridge of the workers.
     pub device: String,
     /// The routes to other networks.
@@ -102,7 +105,7 @@ pub struct Interface {
     pub secondary: Vec<Ipv4Addr>,
 }
 
-impl Stored for Interface {
+impl DocumentType for Interface {
     const KIND: &'static str = "ec2/network-interface";
 }
 
@@ -128,7 +131,7 @@ impl VpcConfig {
     pub const MEMBER: &str = "VpcConfig";
 
     /// Parses the field. Returns `None` for a function outside of a VPC.
-    pub fn of(kept: &BTreeMap<String, String>) -> Option<Self> {
+    pub fn from_stored_fields(kept: &BTreeMap<String, String>) -> Option<Self> {
         let mut config: Self = crate::json::from_str(kept.get(Self::MEMBER)?).ok()?;
         config.security_group_ids.sort();
         config.security_group_ids.dedup();
@@ -138,8 +141,8 @@ impl VpcConfig {
 
 impl FunctionConfig {
     /// Whether the function references the subnet or the security group with this id.
-    pub fn names_in_vpc(&self, id: &str) -> bool {
-        VpcConfig::of(&self.kept).is_some_and(|vpc| {
+    pub fn references_vpc_resource(&self, id: &str) -> bool {
+        VpcConfig::from_stored_fields(&self.kept).is_some_and(|vpc| {
             let mut named = vpc.subnet_ids.iter().chain(&vpc.security_group_ids);
             named.any(|named| named == id)
         })
@@ -147,23 +150,23 @@ impl FunctionConfig {
 }
 
 /// Returns the write of a document of this module.
-fn put<T: Stored>(name: &str, value: &T, tags: BTreeMap<String, String>) -> Write {
-    let content = Content {
+fn put<T: DocumentType>(name: &str, value: &T, tags: BTreeMap<String, String>) -> DocumentWrite {
+    let content = DocumentContent {
         schema: T::SCHEMA,
         tags,
-        body: Body::of(value).expect("the keys of these documents are strings"),
+        body: JsonBody::from_value(value).expect("the keys of these documents are strings"),
         secret: None,
         blobs: Vec::new(),
     };
-    Write {
+    DocumentWrite {
         key: Key::new(T::KIND, name),
         content: Some(content),
     }
 }
 
 /// Returns the deletion of a document.
-fn delete<T: Stored>(name: &str) -> Write {
-    Write {
+fn delete<T: DocumentType>(name: &str) -> DocumentWrite {
+    DocumentWrite {
         key: Key::new(T::KIND, name),
         content: None,
     }

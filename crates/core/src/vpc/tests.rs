@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::ids::AccountId;
-use crate::store::{DocumentQuery, Documents, Prefix, Transaction};
+use crate::store::{DocumentQuery, Documents, KeyPrefix, Transaction};
 
 const SUBNET: &str = "subnet-0000000a";
 
@@ -12,8 +12,8 @@ fn account() -> AccountId {
     "123456789012".parse().unwrap()
 }
 
-fn factory() -> Definition {
-    Definition {
+fn factory() -> SubnetDefinition {
+    SubnetDefinition {
         name: "factory".to_owned(),
         vpc_name: "plant".to_owned(),
         subnet_id: SUBNET.to_owned(),
@@ -21,7 +21,7 @@ fn factory() -> Definition {
         range: "10.1.0.0/24".parse().unwrap(),
         addresses: "10.1.0.100-10.1.0.129".parse().unwrap(),
         zone: 'a',
-        link: Link {
+        link: NetworkLink {
             device: "eth1".to_owned(),
             routes: vec!["0.0.0.0/0=10.1.0.1".parse().unwrap()],
             dns: vec![Ipv4Addr::new(10, 1, 0, 2)],
@@ -50,33 +50,33 @@ impl Store {
         self.documents.transact(self.revision, transaction).is_ok()
     }
 
-    fn networks(&self) -> Networks {
+    fn networks(&self) -> AccountNetworks {
         let scan = |kind| DocumentQuery::Scan {
-            prefix: Prefix::new(kind, ""),
+            prefix: KeyPrefix::new(kind, ""),
             after: None,
             limit: 1_000,
         };
         let page = |kind| self.documents.query(&account(), &scan(kind)).documents;
-        Networks {
+        AccountNetworks {
             account: account(),
-            documents: Networks::KINDS.into_iter().flat_map(page).collect(),
+            documents: AccountNetworks::KINDS.into_iter().flat_map(page).collect(),
         }
     }
 
     /// Plans an interface. Workers from 100 on are dead.
-    fn plan(&self, worker: u64, wanted: &Wanted) -> Result<Option<Transaction>, String> {
+    fn plan(&self, worker: u64, wanted: &InterfaceSpec) -> Result<Option<Transaction>, String> {
         open(&self.documents, (NodeId(worker), wanted), |id| id.0 < 100)
     }
 
-    fn open(&mut self, worker: u64, wanted: &Wanted) -> Result<Assigned, String> {
+    fn open(&mut self, worker: u64, wanted: &InterfaceSpec) -> Result<AssignedInterface, String> {
         assert!(self.commit(&self.plan(worker, wanted)?.unwrap()));
         let mut all = assigned(&self.documents, NodeId(worker)).into_iter();
         Ok(all.find(|one| one.interface.id == wanted.id).unwrap())
     }
 }
 
-fn wanted(number: u64, in_use: usize) -> Wanted {
-    Wanted {
+fn wanted(number: u64, in_use: usize) -> InterfaceSpec {
+    InterfaceSpec {
         account: account(),
         id: id("eni", number),
         subnets: vec![SUBNET.to_owned()],
@@ -89,16 +89,16 @@ fn wanted(number: u64, in_use: usize) -> Wanted {
 #[test]
 fn no_address_is_given_twice_until_the_range_is_used_up() {
     let (mut store, mut seen) = (Store::new(), BTreeSet::new());
-    let refusal = (0..).find_map(|number| match store.open(number % 3, &wanted(number, 16)) {
+    let rejection = (0..).find_map(|number| match store.open(number % 3, &wanted(number, 16)) {
         Ok(made) => {
             for address in made.interface.addresses() {
                 assert!(factory().addresses.contains(address) && seen.insert(address));
             }
             None
         }
-        Err(refusal) => Some(refusal),
+        Err(rejection) => Some(rejection),
     });
-    assert_eq!(refusal.unwrap(), NO_ADDRESS);
+    assert_eq!(rejection.unwrap(), NO_ADDRESS);
     assert!(seen.len() >= 29, "{} of 30 addresses", seen.len());
     store.commit(&close(NodeId(0), &account(), &id("eni", 0)));
     store.open(1, &wanted(99, 0)).unwrap();
@@ -122,11 +122,11 @@ fn the_addresses_of_a_dead_worker_go_to_the_next_one() {
 }
 
 #[test]
-fn a_worker_without_the_device_is_refused() {
+fn a_worker_without_the_device_is_rejected() {
     let mut lacking = wanted(1, 0);
     lacking.devices = vec!["eth0".to_owned()];
-    let refusal = Store::new().plan(7, &lacking).unwrap_err();
-    assert!(refusal.contains("worker 7 has no network device eth1"));
+    let rejection = Store::new().plan(7, &lacking).unwrap_err();
+    assert!(rejection.contains("worker 7 has no network device eth1"));
 }
 
 #[test]
@@ -134,19 +134,19 @@ fn two_accounts_do_not_get_the_same_addresses_on_one_device() {
     let mut store = Store::new();
     store.open(1, &wanted(1, 0)).unwrap();
     let account: AccountId = "210987654321".parse().unwrap();
-    let of_other = Networks {
+    let of_other = AccountNetworks {
         account: account.clone(),
         documents: Vec::new(),
     };
     assert!(store.commit(&of_other.add(&factory(), 0x70).unwrap()));
-    let refusal = store.plan(
+    let rejection = store.plan(
         1,
-        &Wanted {
+        &InterfaceSpec {
             account,
             ..wanted(2, 0)
         },
     );
-    assert!(refusal.unwrap_err().contains("another account uses"));
+    assert!(rejection.unwrap_err().contains("another account uses"));
     store.open(1, &wanted(3, 0)).unwrap();
 }
 
@@ -166,16 +166,16 @@ fn a_rule_about_a_group_names_its_sandboxes_on_all_workers() {
 }
 
 #[test]
-fn a_definition_that_contradicts_itself_or_another_network_is_refused() {
-    type Change = fn(&mut Definition);
+fn a_definition_that_contradicts_itself_or_another_network_is_rejected() {
+    type Change = fn(&mut SubnetDefinition);
     let networks = Store::new().networks();
     let second = |change: Change| {
-        let mut asked = factory();
-        (asked.name, asked.subnet_id) = ("office".to_owned(), id("subnet", 0xb0));
-        (asked.vpc_name, asked.vpc_id) = ("office".to_owned(), id("vpc", 0xb0));
-        asked.link.device = "eth2".to_owned();
-        change(&mut asked);
-        networks.add(&asked, 0x80)
+        let mut request = factory();
+        (request.name, request.subnet_id) = ("office".to_owned(), id("subnet", 0xb0));
+        (request.vpc_name, request.vpc_id) = ("office".to_owned(), id("vpc", 0xb0));
+        request.link.device = "eth2".to_owned();
+        change(&mut request);
+        networks.add(&request, 0x80)
     };
     second(|_| {}).expect("another VPC on another device may have the same addresses");
     let with_a_taken_id: Change = |d| {
@@ -194,8 +194,8 @@ fn a_definition_that_contradicts_itself_or_another_network_is_refused() {
         (|d| d.link.device = "a b".to_owned(), "network device"),
     ];
     for (change, text) in cases {
-        let refusal = second(change).unwrap_err().to_string();
-        assert!(refusal.contains(text), "{refusal}");
+        let rejection = second(change).unwrap_err().to_string();
+        assert!(rejection.contains(text), "{rejection}");
     }
     assert_eq!(networks.add(&factory(), 0x80).unwrap().writes, []);
 }

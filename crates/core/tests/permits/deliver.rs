@@ -1,12 +1,12 @@
 //! The effect of each message where it arrives.
 
 use hearth_core::ids::{GrantSequence, NodeId};
-use hearth_core::permits::{Grant, Renewal, Shrink};
+use hearth_core::permits::{Grant, Renewal, ShrinkRequest};
 
-use super::World;
+use super::SimulatedCluster;
 use crate::parts::{Message, Sabotage};
 
-impl World {
+impl SimulatedCluster {
     pub(super) fn deliver(&mut self, message: Message) {
         match message {
             Message::Grant(worker, grant) => self.deliver_grant(worker, grant),
@@ -21,9 +21,11 @@ impl World {
                 }
             }
             Message::Renewal(leader, renewal) => self.deliver_renewal(leader, renewal),
-            Message::Answer(leader, answer) => {
+            Message::Answer(leader, response) => {
                 let leading = &self.leaders[leader];
-                let change = leading.permits.on_shrink_answer(&leading.table, &answer);
+                let change = leading
+                    .permits
+                    .on_shrink_response(&leading.table, &response);
                 if let Some(change) = change {
                     self.propose(leader, vec![change]);
                 }
@@ -47,19 +49,19 @@ impl World {
         node.permits.on_grant(&grant, at);
     }
 
-    fn deliver_shrink(&mut self, worker: NodeId, shrink: &Shrink) {
+    fn deliver_shrink(&mut self, worker: NodeId, shrink: &ShrinkRequest) {
         let (now, sabotage) = (self.now, self.sabotage);
         let Some(node) = self.node(worker) else {
             return;
         };
         let (at, leader) = (node.clock(now), node.leader);
-        let Some(mut answer) = node.permits.on_shrink(shrink, at) else {
+        let Some(mut response) = node.permits.on_shrink(shrink, at) else {
             return;
         };
         if sabotage == Sabotage::ShrinkUnderInFlight {
-            answer.n = shrink.n;
+            response.n = shrink.n;
         }
-        self.send(Message::Answer(leader, answer));
+        self.send(Message::Answer(leader, response));
     }
 
     fn deliver_renewal(&mut self, leader: usize, renewal: Renewal) {

@@ -3,12 +3,12 @@
 use hearth_core::ids::PoolKey;
 
 use crate::parts::pools;
-use crate::world::World;
+use crate::world::SimulatedCluster;
 
-type Check = Result<(), String>;
+type CheckResult = Result<(), String>;
 
 /// Checks all invariants.
-pub(crate) fn check(world: &World) -> Check {
+pub(crate) fn check(world: &SimulatedCluster) -> CheckResult {
     in_flight_is_within_the_committed_grant(world)?;
     table_is_consistent(world)?;
     granted_is_within_the_limit_or_falling(world)?;
@@ -19,7 +19,7 @@ pub(crate) fn check(world: &World) -> Check {
 /// of the worker's current incarnation. Hence the sum over all workers never exceeds the sum of
 /// grants. I2 holds because of I3 and I4. The unreserved pool may exceed its grant once a silent
 /// worker's share has been reclaimed.
-fn in_flight_is_within_the_committed_grant(world: &World) -> Check {
+fn in_flight_is_within_the_committed_grant(world: &SimulatedCluster) -> CheckResult {
     for node in &world.nodes {
         for pool in pools() {
             let granted = world.table.granted(node.id, &pool);
@@ -39,13 +39,13 @@ fn in_flight_is_within_the_committed_grant(world: &World) -> Check {
     Ok(())
 }
 
-fn table_is_consistent(world: &World) -> Check {
+fn table_is_consistent(world: &SimulatedCluster) -> CheckResult {
     world.table.check();
     Ok(())
 }
 
 /// I1: the sum of grants never rises above the limit. Above a lowered limit the sum only falls.
-fn granted_is_within_the_limit_or_falling(world: &World) -> Check {
+fn granted_is_within_the_limit_or_falling(world: &SimulatedCluster) -> CheckResult {
     for (pool, before) in &world.seen.sums {
         let (sum, limit) = (
             world.table.granted_sum(pool),
@@ -59,7 +59,9 @@ fn granted_is_within_the_limit_or_falling(world: &World) -> Check {
 }
 
 /// I7: a pool and the part carved out of it together admit no more than the whole pool did before.
-fn a_pool_and_its_part_are_within_their_limits_together_or_falling(world: &World) -> Check {
+fn a_pool_and_its_part_are_within_their_limits_together_or_falling(
+    world: &SimulatedCluster,
+) -> CheckResult {
     let [_, whole, _, part] = pools();
     let both = |of: &dyn Fn(&PoolKey) -> u64| of(&whole) + of(&part);
     let sum = both(&|pool| world.table.granted_sum(pool));
@@ -74,7 +76,7 @@ fn a_pool_and_its_part_are_within_their_limits_together_or_falling(world: &World
 }
 
 /// I5: after the faults end, every permit is either free or held by a live worker that may use it.
-pub(crate) fn nothing_is_stranded(world: &mut World) -> Check {
+pub(crate) fn nothing_is_stranded(world: &mut SimulatedCluster) -> CheckResult {
     let now = world.now;
     for pool in pools() {
         let limit = u64::from(world.table.limit(&pool).unwrap_or(0));
@@ -96,7 +98,7 @@ pub(crate) fn nothing_is_stranded(world: &mut World) -> Check {
 
 /// I6, end to end: when all workers are healthy and there is demand, a pool that has permits admits
 /// invocations.
-pub(crate) fn every_pool_with_a_limit_serves(world: &World) -> Check {
+pub(crate) fn every_pool_with_a_limit_serves(world: &SimulatedCluster) -> CheckResult {
     for (pool, limit) in world.table.pools() {
         if limit > 0 && !world.seen.accepted.contains_key(pool) {
             return Err(format!("{pool}: limit {limit} and nothing was let in"));

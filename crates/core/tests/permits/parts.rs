@@ -3,8 +3,8 @@
 
 use hearth_core::ids::{Incarnation, MonotonicMs, NodeId, PoolKey};
 use hearth_core::permits::{
-    Candidate, Grant, GrantTable, Host, LeaderPermits, Permit, PermitTiming, Renewal, RenewalReply,
-    Shrink, ShrinkAnswer, WorkerPermits,
+    Candidate, Grant, GrantTable, LeaderPermits, Permit, PermitTiming, ProvisionHost, Renewal,
+    RenewalReply, ShrinkRequest, ShrinkResponse, WorkerPermits,
 };
 
 /// A safeguard that is disabled, to check that the invariants detect it.
@@ -28,8 +28,8 @@ pub(crate) enum Sabotage {
     ForgetWhole,
 }
 
-pub(crate) fn host(candidate: &Candidate) -> Host {
-    Host {
+pub(crate) fn host(candidate: &Candidate) -> ProvisionHost {
+    ProvisionHost {
         worker: candidate.worker,
         incarnation: candidate.incarnation,
         room_mib: if candidate.has_room { 512 } else { 0 },
@@ -74,9 +74,9 @@ pub(crate) fn pools() -> [PoolKey; 4] {
 /// The SplitMix64 generator (Steele, Lea, Flood 2014). It has only a few lines, and gives the same
 /// draws on every platform.
 #[derive(Debug)]
-pub(crate) struct Chance(pub(crate) u64);
+pub(crate) struct SplitMix64(pub(crate) u64);
 
-impl Chance {
+impl SplitMix64 {
     pub(crate) fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.0;
@@ -95,11 +95,11 @@ impl Chance {
 #[derive(Clone, Debug)]
 pub(crate) enum Message {
     Grant(NodeId, Grant),
-    Shrink(NodeId, Shrink),
+    Shrink(NodeId, ShrinkRequest),
     Reply(NodeId, Incarnation, RenewalReply),
     /// A renewal to the leader with this number.
     Renewal(usize, Renewal),
-    Answer(usize, ShrinkAnswer),
+    Answer(usize, ShrinkResponse),
 }
 
 #[derive(Debug)]

@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hearth_core::ids::{GrantSequence, Incarnation, MonotonicMs, NodeId, PoolKey};
 use hearth_core::permits::{
-    Acquire, Candidate, GrantChange, GrantOutcome, GrantTable, GrowPlan, LeaderPermits, Need,
-    Permit, PermitAction, WorkerPermits,
+    AcquireResult, Candidate, CapacityNeed, GrantChange, GrantOutcome, GrantTable, GrowPlan,
+    LeaderPermits, Permit, PermitAction, WorkerPermits,
 };
 
 use crate::invariants;
-use crate::parts::{Chance, Leader, Message, Node, Sabotage, TTL_MS, host, pools, timing};
+use crate::parts::{Leader, Message, Node, Sabotage, SplitMix64, TTL_MS, host, pools, timing};
 
 const STEP_MS: u64 = 20;
 const WORKERS: u64 = 4;
@@ -28,12 +28,12 @@ struct Proposal {
 }
 
 #[derive(Debug)]
-pub(crate) struct World {
+pub(crate) struct SimulatedCluster {
     pub(crate) now: u64,
     pub(crate) table: GrantTable,
     pub(crate) nodes: Vec<Node>,
-    pub(crate) seen: Seen,
-    chance: Chance,
+    pub(crate) seen: RunObservations,
+    chance: SplitMix64,
     sabotage: Sabotage,
     /// The leaders. The last one leads, and the one before may not know that it is deposed.
     leaders: Vec<Leader>,
@@ -46,7 +46,7 @@ pub(crate) struct World {
 
 /// Observations from a run that its checks need.
 #[derive(Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct RunObservations {
     /// The sums of grants before the step.
     pub(crate) sums: BTreeMap<PoolKey, u64>,
     /// The number of admitted invocations.
@@ -55,14 +55,14 @@ pub(crate) struct Seen {
     pub(crate) log: Vec<String>,
 }
 
-impl World {
+impl SimulatedCluster {
     pub(crate) fn new(seed: u64, sabotage: Sabotage) -> Self {
         let mut world = Self {
             now: 0,
             table: GrantTable::default(),
             nodes: Vec::new(),
-            seen: Seen::default(),
-            chance: Chance(seed),
+            seen: RunObservations::default(),
+            chance: SplitMix64(seed),
             sabotage,
             leaders: Vec::new(),
             proposals: Vec::new(),
@@ -381,7 +381,7 @@ impl World {
             self.propose(i, changes);
             return;
         }
-        let need = Need {
+        let need = CapacityNeed {
             pool,
             count,
             outside: BTreeSet::new(),
@@ -430,7 +430,7 @@ impl World {
             node.permits.release(&pool, permit);
         }
         node.permits.forget_closed(at);
-        if wants && let Acquire::Permit(permit) = node.permits.try_acquire(&pool, at) {
+        if wants && let AcquireResult::Permit(permit) = node.permits.try_acquire(&pool, at) {
             *self.seen.accepted.entry(pool.clone()).or_default() += 1;
             node.running.push((pool, permit, at.plus(duration)));
         }

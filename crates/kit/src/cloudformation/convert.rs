@@ -1,7 +1,7 @@
 //! The conversion of a template's properties to the members of an operation. The service's model
 //! determines names and types.
 
-use hearth_aws_protocol::shape::{Kind, Shape};
+use hearth_aws_protocol::shape::{Shape, ShapeKind};
 use serde_json::{Map, Value};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -11,7 +11,7 @@ use super::{boolean, text};
 /// Converts a value to a shape. Members that the shape does not have are left out.
 pub(super) fn to_shape(value: Value, shape: &Shape) -> Value {
     match &shape.kind {
-        Kind::Structure { members } => {
+        ShapeKind::Structure { members } => {
             let Value::Object(given) = value else {
                 return value;
             };
@@ -25,14 +25,14 @@ pub(super) fn to_shape(value: Value, shape: &Shape) -> Value {
             }
             Value::Object(out)
         }
-        Kind::List { member, .. } => match value {
+        ShapeKind::List { member, .. } => match value {
             Value::Array(items) => items
                 .into_iter()
                 .map(|item| to_shape(item, member))
                 .collect(),
             one => Value::Array(vec![to_shape(one, member)]),
         },
-        Kind::Map { value: item, .. } => match value {
+        ShapeKind::Map { value: item, .. } => match value {
             Value::Object(members) => {
                 let members = members.into_iter();
                 members
@@ -53,29 +53,32 @@ pub(super) fn to_shape(value: Value, shape: &Shape) -> Value {
             other => other,
         },
         // Policies and other documents are strings in the services.
-        Kind::String { .. } | Kind::Blob { .. } => Value::String(text(&value)),
-        Kind::Integer { .. } | Kind::Long { .. } | Kind::Double { .. } | Kind::Timestamp => {
+        ShapeKind::String { .. } | ShapeKind::Blob { .. } => Value::String(text(&value)),
+        ShapeKind::Integer { .. }
+        | ShapeKind::Long { .. }
+        | ShapeKind::Double { .. }
+        | ShapeKind::Timestamp => {
             let parsed = value
                 .as_str()
                 .and_then(|text| hearth_core::json::from_str(text.trim()).ok());
             let date = value
                 .as_str()
-                .filter(|_| matches!(shape.kind, Kind::Timestamp));
+                .filter(|_| matches!(shape.kind, ShapeKind::Timestamp));
             let date = date.and_then(|text| OffsetDateTime::parse(text, &Rfc3339).ok());
             let seconds = date.map(|date| date.unix_timestamp().into());
             parsed.filter(Value::is_number).or(seconds).unwrap_or(value)
         }
-        Kind::Boolean => boolean(&value).map_or(value, Value::Bool),
+        ShapeKind::Boolean => boolean(&value).map_or(value, Value::Bool),
     }
 }
 
 /// Returns the value that clears a member in an update. Numbers and enums have none.
 pub(super) fn empty(shape: &Shape) -> Option<Value> {
     match &shape.kind {
-        Kind::Structure { .. } | Kind::Map { .. } => Some(Map::new().into()),
-        Kind::List { .. } => Some(Value::Array(Vec::new())),
-        Kind::String { values: [], .. } => Some("".into()),
-        Kind::Boolean => Some(false.into()),
+        ShapeKind::Structure { .. } | ShapeKind::Map { .. } => Some(Map::new().into()),
+        ShapeKind::List { .. } => Some(Value::Array(Vec::new())),
+        ShapeKind::String { values: [], .. } => Some("".into()),
+        ShapeKind::Boolean => Some(false.into()),
         _ => None,
     }
 }

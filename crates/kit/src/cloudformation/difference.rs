@@ -9,9 +9,9 @@ use serde_json::{Map, Value};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::reading::{as_tags, document, is_filled};
-use super::{Job, ResourceType, Schema, items, text};
-use crate::Failure;
+use super::reading::{as_tags, document, is_non_empty};
+use super::{ResourceJob, ResourceType, Schema, items, text};
+use crate::CallError;
 
 /// A value that differs. It is null on the side that lacks it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -28,7 +28,7 @@ pub struct Difference {
 fn is_unset(value: &Value) -> bool {
     match value {
         Value::Object(members) => members.values().all(is_unset),
-        value => !is_filled(value) || value == false || value == "false",
+        value => !is_non_empty(value) || value == false || value == "false",
     }
 }
 
@@ -229,7 +229,7 @@ impl ResourceType {
     }
 
     /// Returns the properties of a job that its service should report, with the tags of the stack.
-    pub fn expected_state(&self, job: &Job<'_>) -> Value {
+    pub fn expected_state(&self, job: &ResourceJob<'_>) -> Value {
         let mut expected = Value::Object(job.properties.clone());
         let has_tags = self.has_stack_tags() && self.schema.properties.contains_key("Tags");
         if has_tags && !job.tags().is_empty() {
@@ -252,14 +252,14 @@ impl ResourceType {
     ///
     /// # Errors
     /// The service's errors. A missing resource is `None`.
-    pub async fn actual_state(&self, job: &Job<'_>) -> Result<Option<Value>, Failure> {
+    pub async fn actual_state(&self, job: &ResourceJob<'_>) -> Result<Option<Value>, CallError> {
         match self.read_all(job).await {
-            Err(failure) if failure.is_missing() => Ok(None),
+            Err(failure) if failure.is_not_found() => Ok(None),
             result => result.map(|properties| Some(properties.into())),
         }
     }
 
-    async fn read_all(&self, job: &Job<'_>) -> Result<Map<String, Value>, Failure> {
+    async fn read_all(&self, job: &ResourceJob<'_>) -> Result<Map<String, Value>, CallError> {
         let mut actual = Map::new();
         if self.is_importable() {
             actual = job
@@ -299,7 +299,7 @@ impl ResourceType {
         Ok(actual)
     }
 
-    fn identifier(&self, job: &Job<'_>) -> Map<String, Value> {
+    fn identifier(&self, job: &ResourceJob<'_>) -> Map<String, Value> {
         let known = |name: &String| {
             let attribute = job
                 .before

@@ -3,17 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::{Context, Failure};
+use crate::{CallError, Context};
 use serde_json::{Map, Value, json};
 
-use super::Physical;
+use super::PhysicalResource;
 use super::reading::member_of;
 use super::text;
 use super::{convert, get_s3, names};
 
 /// The information about a stack that its resources need.
 #[derive(Clone, Debug, Default)]
-pub struct StackFacts {
+pub struct StackInfo {
     /// The ARN of the stack.
     pub id: String,
     /// The name of the stack.
@@ -32,11 +32,11 @@ pub struct StackFacts {
 
 /// A change of a resource.
 #[derive(Debug)]
-pub struct Job<'a> {
+pub struct ResourceJob<'a> {
     /// The context of the caller, or of the role of the stack.
     pub cx: &'a Context,
     /// The stack of the resource.
-    pub stack: &'a StackFacts,
+    pub stack: &'a StackInfo,
     /// The name of the resource in the template.
     pub logical_id: &'a str,
     /// The type as the template names it.
@@ -51,21 +51,21 @@ pub struct Job<'a> {
     /// The names of the properties that changed.
     pub changed: BTreeSet<String>,
     /// The physical resource that is changed or deleted.
-    pub before: Option<&'a Physical>,
+    pub before: Option<&'a PhysicalResource>,
     /// Whether a gateway that died may have created the resource, under the name from the template.
     pub may_exist: bool,
     /// The partially created resource. It is deleted if a later call fails.
-    pub begun: Mutex<Option<Physical>>,
+    pub begun: Mutex<Option<PhysicalResource>>,
 }
 
-impl Job<'_> {
+impl ResourceJob<'_> {
     /// Records that the resource exists, before the calls that complete it.
-    pub fn note(&self, made: &Physical) {
+    pub fn record_partial(&self, made: &PhysicalResource) {
         *self.begun.lock().unwrap_or_else(PoisonError::into_inner) = Some(made.clone());
     }
 
     /// Takes the partially created resource.
-    pub fn take_begun(&self) -> Option<Physical> {
+    pub fn take_partial(&self) -> Option<PhysicalResource> {
         self.begun
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -111,7 +111,7 @@ impl Job<'_> {
 
     /// Returns the members that an earlier change stored for later calls, as the input of an
     /// operation.
-    pub fn place(&self) -> Value {
+    pub fn handle_as_input(&self) -> Value {
         Value::Object(
             self.before
                 .map(|before| before.handle.clone())
@@ -127,7 +127,7 @@ impl Job<'_> {
     }
 
     /// Returns the physical resource, for updates that need no call of their own.
-    pub fn unchanged(&self) -> std::future::Ready<Result<Physical, Failure>> {
+    pub fn unchanged(&self) -> std::future::Ready<Result<PhysicalResource, CallError>> {
         std::future::ready(Ok(self.before.cloned().unwrap_or_default()))
     }
 
@@ -144,14 +144,14 @@ impl Job<'_> {
 
     /// Returns the items of a list in the handle, and in those of the updates that have failed since.
     pub fn handle_items(&self, name: &str) -> Vec<Value> {
-        let handles = self.before.into_iter().flat_map(Physical::handles);
+        let handles = self.before.into_iter().flat_map(PhysicalResource::handles);
         let lists = handles.filter_map(|handle| handle.get(name)?.as_array());
         lists.flatten().cloned().collect()
     }
 
     /// Records the handle that the resource is about to get, so that a rollback can undo the calls.
-    pub fn note_handle(&self, id: &str, handle: Value) {
-        self.note(&physical(id, Value::Null, handle));
+    pub fn record_handle(&self, id: &str, handle: Value) {
+        self.record_partial(&physical(id, Value::Null, handle));
     }
 
     /// Whether the template no longer has a property, and the type has no default for it.
@@ -160,7 +160,7 @@ impl Job<'_> {
     }
 
     /// Whether a property must be set: it has changed, or a new resource has it.
-    pub fn is_due(&self, property: &str) -> bool {
+    pub fn needs_setting(&self, property: &str) -> bool {
         self.changed.contains(property)
             || self.before.is_none() && self.property(property).is_some()
     }
@@ -234,7 +234,7 @@ impl Job<'_> {
         service: &str,
         operation: &str,
         input: Value,
-    ) -> Result<Map<String, Value>, Failure> {
+    ) -> Result<Map<String, Value>, CallError> {
         call(self.cx, service, operation, input).await
     }
 
@@ -248,7 +248,7 @@ impl Job<'_> {
         service: &str,
         operation: &str,
         mut input: Map<String, Value>,
-    ) -> Result<Map<String, Value>, Failure> {
+    ) -> Result<Map<String, Value>, CallError> {
         let known = self.cx.platform.operation(service, operation);
         let shape = known.and_then(|operation| operation.input);
         for name in self.changed.iter().filter(|name| self.is_removed(name)) {
@@ -257,7 +257,7 @@ impl Job<'_> {
             if let Some(member) = member.filter(|_| is_missing) {
                 let empty = convert::empty(member).ok_or_else(|| {
                     let text = format!("{name} cannot be removed from an existing resource.");
-                    Failure::new("InvalidRequest", text, 400)
+                    CallError::new("InvalidRequest", text, 400)
                 })?;
                 input.insert(name.clone(), empty);
             }
@@ -275,7 +275,7 @@ impl Job<'_> {
         operation: &str,
         input: Value,
         pointer: &str,
-    ) -> Result<Value, Failure> {
+    ) -> Result<Value, CallError> {
         let mut response = Value::Object(self.call(service, operation, input).await?);
         let found = response.pointer_mut(pointer).map(Value::take);
         self.found(found.filter(|value| !value.is_null()))
@@ -291,9 +291,9 @@ impl Job<'_> {
         operation: &str,
         input: Value,
         pointer: &str,
-    ) -> Result<Value, Failure> {
+    ) -> Result<Value, CallError> {
         match self.fetch(service, operation, input, pointer).await {
-            Err(failure) if failure.is_missing() => Ok(Value::Null),
+            Err(failure) if failure.is_not_found() => Ok(Value::Null),
             result => result,
         }
     }
@@ -302,9 +302,9 @@ impl Job<'_> {
     ///
     /// # Errors
     /// "Not found" for `None`.
-    pub fn found<T>(&self, resource: Option<T>) -> Result<T, Failure> {
+    pub fn found<T>(&self, resource: Option<T>) -> Result<T, CallError> {
         let text = || format!("The resource {} does not exist.", self.logical_id);
-        resource.ok_or_else(|| Failure::new("NotFound", text(), 404))
+        resource.ok_or_else(|| CallError::new("NotFound", text(), 404))
     }
 
     /// Returns the text of a document that is in the property `Body`, or in the object that
@@ -312,7 +312,7 @@ impl Job<'_> {
     ///
     /// # Errors
     /// The object cannot be read.
-    pub async fn body(&self) -> Result<Option<String>, Failure> {
+    pub async fn body(&self) -> Result<Option<String>, CallError> {
         let Some(place) = self.property("BodyS3Location") else {
             return Ok(self.property("Body").map(text));
         };
@@ -332,15 +332,15 @@ impl Job<'_> {
         service: &str,
         operation: &str,
         input: Value,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CallError> {
         match self.call(service, operation, input).await {
-            Err(failure) if !failure.is_missing() => Err(failure),
+            Err(failure) if !failure.is_not_found() => Err(failure),
             _ => Ok(()),
         }
     }
 }
 
-/// Calls an operation with an input in template format ([`Job::call`]).
+/// Calls an operation with an input in template format ([`ResourceJob::call`]).
 ///
 /// # Errors
 /// The operation fails.
@@ -349,13 +349,13 @@ pub async fn call(
     service: &str,
     operation: &str,
     input: Value,
-) -> Result<Map<String, Value>, Failure> {
-    let input = shaped(cx, service, operation, input);
+) -> Result<Map<String, Value>, CallError> {
+    let input = to_operation_input(cx, service, operation, input);
     cx.call(service, operation, input).await
 }
 
 /// Converts an input from template format to the operation's format.
-pub fn shaped(cx: &Context, service: &str, operation: &str, input: Value) -> Value {
+pub fn to_operation_input(cx: &Context, service: &str, operation: &str, input: Value) -> Value {
     let known = cx.platform.operation(service, operation);
     match known.and_then(|operation| operation.input) {
         Some(shape) => convert::to_shape(input, shape),
@@ -364,8 +364,8 @@ pub fn shaped(cx: &Context, service: &str, operation: &str, input: Value) -> Val
 }
 
 /// Returns a response member as a string. Its name may start with a lowercase letter.
-pub fn member(answer: &Map<String, Value>, name: &str) -> String {
-    let mut found = answer
+pub fn member(response: &Map<String, Value>, name: &str) -> String {
+    let mut found = response
         .iter()
         .filter(|(known, _)| known.eq_ignore_ascii_case(name));
     found
@@ -375,21 +375,21 @@ pub fn member(answer: &Map<String, Value>, name: &str) -> String {
 }
 
 /// Builds the record of a physical resource.
-pub fn physical(id: impl Into<String>, attributes: Value, handle: Value) -> Physical {
+pub fn physical(id: impl Into<String>, attributes: Value, handle: Value) -> PhysicalResource {
     let members = |value: Value| match value {
         Value::Object(members) => members,
         _ => Map::new(),
     };
-    Physical {
+    PhysicalResource {
         id: id.into(),
         attributes: members(attributes),
         handle: members(handle),
-        ..Physical::default()
+        ..PhysicalResource::default()
     }
 }
 
 /// Returns the error for a name that is already in use.
-pub fn name_conflict(kind: &str, name: &str) -> Failure {
+pub fn name_conflict(kind: &str, name: &str) -> CallError {
     let text = format!("Resource of type '{kind}' with identifier '{name}' already exists.");
-    Failure::new("AlreadyExists", text, 400)
+    CallError::new("AlreadyExists", text, 400)
 }

@@ -1,16 +1,17 @@
 //! The resource types of CloudFormation, as their services define them.
 //!
 //! A service has a [`Provider`] in its module `cloudformation`, and adds it to its table with
-//! [`Service::providing`](crate::Service::providing). CloudFormation and the Cloud Control API find
-//! all types there.
+//! [`Service::with_provider`](crate::Service::with_provider). CloudFormation and the Cloud Control API
+//! find all types there.
 //!
 //! - **Desired state.** AWS's [`Schema`] validates the properties, gives removed ones their
 //!   defaults, and determines when a resource is replaced. `cargo xtask models` writes a service's
 //!   `resource-schemas.json`. Its `resource-rules.json` is written by hand, and has the facts that
 //!   the schemas lack.
-//! - **Read.** A [`Reading`] or a [`Reader`] returns the properties as the service has them, and
-//!   [`compare`] finds the differences.
-//! - **Reconcile.** The functions of a [`Type`] get a [`Job`], and call the service's operations.
+//! - **Read.** A [`ReadOperations`] or a [`ReadPropertiesFn`] returns the properties as the service
+//!   has them, and [`compare`] finds the differences.
+//! - **Reconcile.** The functions of a [`ResourceHandlers`] get a [`ResourceJob`], and call the
+//!   service's operations.
 
 mod convert;
 mod difference;
@@ -32,45 +33,47 @@ use std::sync::OnceLock;
 use serde_json::Value;
 
 pub use self::difference::{Difference, compare, is_equivalent};
-pub use self::job::{Job, StackFacts, call, member, name_conflict, physical, shaped};
-pub use self::physical::{Entries, PREDECESSOR, Physical};
-pub use self::reading::{Reading, ResourceState, document, is_filled};
-pub use self::rows::Row;
-pub use self::rules::{Digests, Rules};
+pub use self::job::{
+    ResourceJob, StackInfo, call, member, name_conflict, physical, to_operation_input,
+};
+pub use self::physical::{PREDECESSOR, PhysicalResource, SharedListEntries};
+pub use self::reading::{ReadOperations, ResourceState, document, is_non_empty};
+pub use self::rows::CrudResource;
+pub use self::rules::{Digests, ResourceRules};
 pub use self::s3::{get_s3, send_s3, xml_element, xml_text};
 pub use self::schema::Schema;
 pub use self::tags::{TagFormat, TagOperations, TagTarget, reconcile_tags};
-use crate::Failure;
+use crate::CallError;
 
 /// The type of custom resources. All names that start with `Custom::` map to it.
 pub const CUSTOM_RESOURCE: &str = "AWS::CloudFormation::CustomResource";
 
 /// The future of a call about a resource.
-pub type ResourceFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Failure>> + Send + 'a>>;
+pub type ResourceFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, CallError>> + Send + 'a>>;
 
 /// A function that returns an object with properties of the job's resource, beyond those of the
-/// type's [`Reading`]. Their names may differ in case from those of templates. It fails with a
-/// "not found" error if the resource does not exist.
-pub type Reader = for<'a> fn(&'a Job<'a>) -> ResourceFuture<'a, Value>;
+/// type's [`ReadOperations`]. Their names may differ in case from those of templates. It fails with
+/// a "not found" error if the resource does not exist.
+pub type ReadPropertiesFn = for<'a> fn(&'a ResourceJob<'a>) -> ResourceFuture<'a, Value>;
 
 /// A function that returns the target for a resource's tag operations, or `None` if its type has no
 /// operations for them.
-pub type FindTags = fn(&Job<'_>, &Physical) -> Option<TagTarget>;
+pub type FindTags = fn(&ResourceJob<'_>, &PhysicalResource) -> Option<TagTarget>;
 
 /// The functions that create, update and delete the resources of a type.
 #[derive(Clone, Copy, Debug)]
-pub struct Type {
+pub struct ResourceHandlers {
     /// The name in templates, such as `AWS::SQS::Queue`.
     pub name: &'static str,
     /// The attributes for `Fn::GetAtt`. `*`: any.
     pub attributes: &'static [&'static str],
     /// Creates a resource with the desired state of the job.
-    pub create: for<'a> fn(&'a Job<'a>) -> ResourceFuture<'a, Physical>,
+    pub create: for<'a> fn(&'a ResourceJob<'a>) -> ResourceFuture<'a, PhysicalResource>,
     /// Reconciles a resource with the desired state of the job. The changed properties may be in
     /// any state, because a rollback also follows an update that failed halfway.
-    pub update: for<'a> fn(&'a Job<'a>) -> ResourceFuture<'a, Physical>,
+    pub update: for<'a> fn(&'a ResourceJob<'a>) -> ResourceFuture<'a, PhysicalResource>,
     /// Deletes the physical resource of the job. A missing one is not an error.
-    pub delete: for<'a> fn(&'a Job<'a>) -> ResourceFuture<'a, ()>,
+    pub delete: for<'a> fn(&'a ResourceJob<'a>) -> ResourceFuture<'a, ()>,
 }
 
 /// A type with everything that its provider knows about it.
@@ -79,13 +82,13 @@ pub struct ResourceType {
     /// The name in templates.
     pub name: &'static str,
     /// The functions that change resources.
-    pub handlers: Type,
+    pub handlers: ResourceHandlers,
     /// AWS's schema.
     pub schema: Schema,
     /// The rules that supplement the schema.
-    pub rules: Rules,
-    reading: Option<&'static Reading>,
-    reader: Option<Reader>,
+    pub rules: ResourceRules,
+    reading: Option<&'static ReadOperations>,
+    reader: Option<ReadPropertiesFn>,
     tags: FindTags,
 }
 
@@ -100,11 +103,11 @@ impl ResourceType {
 
 /// The resource types of one service.
 pub struct Provider {
-    types: &'static [&'static [Type]],
+    types: &'static [&'static [ResourceHandlers]],
     schemas: &'static str,
     rules: &'static str,
-    readings: &'static [Reading],
-    readers: &'static [(&'static str, Reader)],
+    readings: &'static [ReadOperations],
+    readers: &'static [(&'static str, ReadPropertiesFn)],
     tags: FindTags,
     parsed: OnceLock<Vec<ResourceType>>,
 }
@@ -118,7 +121,7 @@ impl fmt::Debug for Provider {
 impl Provider {
     /// Creates a provider from the JSON of its schemas and of its rules, both by the name of the type.
     pub const fn new(
-        types: &'static [&'static [Type]],
+        types: &'static [&'static [ResourceHandlers]],
         schemas: &'static str,
         rules: &'static str,
     ) -> Self {
@@ -136,14 +139,17 @@ impl Provider {
     /// Sets the operations that read and list resources by their identifiers. These types can be
     /// imported, and the Cloud Control API supports them.
     #[must_use]
-    pub const fn with_readings(mut self, readings: &'static [Reading]) -> Self {
+    pub const fn with_readings(mut self, readings: &'static [ReadOperations]) -> Self {
         self.readings = readings;
         self
     }
 
     /// Sets the functions that read the resources of stacks, by the name of the type.
     #[must_use]
-    pub const fn with_readers(mut self, readers: &'static [(&'static str, Reader)]) -> Self {
+    pub const fn with_readers(
+        mut self,
+        readers: &'static [(&'static str, ReadPropertiesFn)],
+    ) -> Self {
         self.readers = readers;
         self
     }
@@ -165,9 +171,9 @@ impl Provider {
         self.parsed.get_or_init(|| {
             let mut schemas: BTreeMap<String, Schema> =
                 serde_json::from_str(self.schemas).expect(EMBEDDED);
-            let mut rules: BTreeMap<String, Rules> =
+            let mut rules: BTreeMap<String, ResourceRules> =
                 serde_json::from_str(self.rules).expect(EMBEDDED);
-            let resolve = |one: &Type| {
+            let resolve = |one: &ResourceHandlers| {
                 let reader = self.readers.iter().find(|(name, _)| *name == one.name);
                 ResourceType {
                     name: one.name,

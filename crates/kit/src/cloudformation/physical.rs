@@ -14,11 +14,11 @@ pub const PREDECESSOR: &str = "Predecessor";
 const ATTEMPTS_MAX: usize = 4;
 
 /// The names of the entries of shared lists, by property.
-pub type Entries = BTreeMap<String, BTreeSet<String>>;
+pub type SharedListEntries = BTreeMap<String, BTreeSet<String>>;
 
 /// A physical resource, as it exists in its service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Physical {
+pub struct PhysicalResource {
     /// The value of `Ref`.
     pub id: String,
     /// The values of `Fn::GetAtt`.
@@ -33,13 +33,13 @@ pub struct Physical {
     /// The entries that the stack has set in the lists that others add to as well, such as tags.
     /// `None`: the record does not know them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub entries: Option<Entries>,
+    pub entries: Option<SharedListEntries>,
     /// The handles of the updates that have failed since the last complete one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub attempts: Vec<Map<String, Value>>,
 }
 
-impl Physical {
+impl PhysicalResource {
     /// Returns an attribute as text.
     pub fn attribute(&self, name: &str) -> String {
         self.attributes
@@ -56,7 +56,7 @@ impl Physical {
     }
 
     /// Records entries that an update is about to add.
-    pub fn add_entries(&mut self, added: Entries) {
+    pub fn add_entries(&mut self, added: SharedListEntries) {
         if let Some(entries) = &mut self.entries {
             for (property, names) in added {
                 entries.entry(property).or_default().extend(names);

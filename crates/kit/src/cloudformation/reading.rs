@@ -1,11 +1,11 @@
 //! The state of resources as their services have it. Imports and the Cloud Control API read
 //! resources that no stack created.
 
-use crate::{Context, Failure};
-use hearth_aws_protocol::shape::{Kind, Shape};
+use crate::{CallError, Context};
+use hearth_aws_protocol::shape::{Shape, ShapeKind};
 use serde_json::{Map, Value, json};
 
-use super::Physical;
+use super::PhysicalResource;
 use super::job::{call, member};
 use super::schema::Schema;
 use super::text;
@@ -13,7 +13,7 @@ use super::{ResourceFuture, ResourceType};
 
 /// The operations that read the resources of a type.
 #[derive(Clone, Copy, Debug)]
-pub struct Reading {
+pub struct ReadOperations {
     pub(super) kind: &'static str,
     service: &'static str,
     /// The operation that reads one resource. If empty, the list is searched.
@@ -30,17 +30,18 @@ pub struct Reading {
     /// value.
     tags: Option<(&'static str, &'static str, &'static str)>,
     /// Adds the properties that need other calls.
-    complete: Option<Complete>,
+    complete: Option<CompletePropertiesFn>,
     /// Lists the resources, if no operation does.
     list_all: Option<ListAll>,
 }
 
 /// A function that adds properties to those that were read.
-type Complete = for<'a> fn(&'a Context, &'a mut Map<String, Value>) -> ResourceFuture<'a, ()>;
+type CompletePropertiesFn =
+    for<'a> fn(&'a Context, &'a mut Map<String, Value>) -> ResourceFuture<'a, ()>;
 /// A function that lists the identifiers of all resources.
 type ListAll = for<'a> fn(&'a Context) -> ResourceFuture<'a, Vec<Map<String, Value>>>;
 /// Pairs of a property and its name in an operation.
-type Names = &'static [(&'static str, &'static str)];
+type NameMappings = &'static [(&'static str, &'static str)];
 
 /// The names of the pagination tokens: in responses, and in inputs.
 const TOKENS: [(&str, &str); 4] = [
@@ -60,7 +61,7 @@ pub struct ResourceState {
     /// The properties that can be read.
     pub properties: Map<String, Value>,
     /// The record of the resource, as if a stack had created it.
-    pub physical: Physical,
+    pub physical: PhysicalResource,
 }
 
 impl ResourceType {
@@ -77,7 +78,7 @@ impl ResourceType {
         &self,
         cx: &Context,
         identifier: &Map<String, Value>,
-    ) -> Result<Option<ResourceState>, Failure> {
+    ) -> Result<Option<ResourceState>, CallError> {
         match self.reading {
             Some(reading) => read(cx, &self.schema, reading, identifier).await,
             None => Ok(None),
@@ -94,7 +95,7 @@ impl ResourceType {
         cx: &Context,
         model: &Map<String, Value>,
         token: Option<&str>,
-    ) -> Result<(Vec<Map<String, Value>>, Option<String>), Failure> {
+    ) -> Result<(Vec<Map<String, Value>>, Option<String>), CallError> {
         match self.reading {
             Some(reading) => list(cx, &self.schema, reading, model, token).await,
             None => Ok((Vec::new(), None)),
@@ -105,9 +106,9 @@ impl ResourceType {
 async fn read(
     cx: &Context,
     schema: &Schema,
-    reading: &Reading,
+    reading: &ReadOperations,
     identifier: &Map<String, Value>,
-) -> Result<Option<ResourceState>, Failure> {
+) -> Result<Option<ResourceState>, CallError> {
     let input = reading.input(identifier);
     let mut properties = if reading.list.is_empty() {
         // The function that completes them reads all properties.
@@ -126,11 +127,11 @@ async fn read(
         )
         .await
         {
-            Ok(answer) => {
+            Ok(response) => {
                 let shape = output(cx, reading, reading.get);
-                reading.properties(schema, (answer, shape))
+                reading.properties(schema, response, shape)
             }
-            Err(failure) if failure.is_missing() => return Ok(None),
+            Err(failure) if failure.is_not_found() => return Ok(None),
             Err(failure) => return Err(failure),
         }
     };
@@ -142,20 +143,24 @@ async fn read(
     if let Some((operation, name, property)) = reading.tags {
         let of = properties.get(property).cloned().unwrap_or_default();
         let input = json!({ name: of, "ResourceType": "Parameter" });
-        let answer = call(cx, reading.service, operation, input).await?;
-        if let Some(tags) = answer.into_iter().map(|(_, tags)| tags).find(is_filled) {
+        let response = call(cx, reading.service, operation, input).await?;
+        if let Some(tags) = response
+            .into_iter()
+            .map(|(_, tags)| tags)
+            .find(is_non_empty)
+        {
             properties.insert("Tags".to_owned(), tags);
         }
     }
     if let Some(complete) = reading.complete {
         match complete(cx, &mut properties).await {
-            Err(failure) if failure.is_missing() => return Ok(None),
+            Err(failure) if failure.is_not_found() => return Ok(None),
             completed => completed?,
         }
     }
     if let Some(tags) = properties.remove("Tags") {
         let tags = as_tags(&tags, schema.has_tag_map);
-        properties.extend(Some(("Tags".to_owned(), tags)).filter(|(_, tags)| is_filled(tags)));
+        properties.extend(Some(("Tags".to_owned(), tags)).filter(|(_, tags)| is_non_empty(tags)));
     }
     let physical = physical(schema, &input, &properties);
     Ok(Some(ResourceState {
@@ -167,10 +172,10 @@ async fn read(
 async fn list(
     cx: &Context,
     schema: &Schema,
-    reading: &Reading,
+    reading: &ReadOperations,
     model: &Map<String, Value>,
     token: Option<&str>,
-) -> Result<(Vec<Map<String, Value>>, Option<String>), Failure> {
+) -> Result<(Vec<Map<String, Value>>, Option<String>), CallError> {
     if let Some(list_all) = reading.list_all {
         return Ok((list_all(cx).await?, None));
     }
@@ -179,23 +184,23 @@ async fn list(
         let (name, token) = token.split_once(' ')?;
         Some((name.to_owned(), token.into()))
     }));
-    let answer = call(cx, reading.service, reading.list, Value::Object(input)).await?;
+    let response = call(cx, reading.service, reading.list, Value::Object(input)).await?;
     let next = TOKENS.iter().find_map(|(name, input)| {
-        let token = Some(member(&answer, name)).filter(|token| !token.is_empty())?;
+        let token = Some(member(&response, name)).filter(|token| !token.is_empty())?;
         Some(format!("{input} {token}"))
     });
     let shape = output(cx, reading, reading.list);
-    let items = answer.into_iter().find(|(_, value)| value.is_array());
+    let items = response.into_iter().find(|(_, value)| value.is_array());
     let Some((name, Value::Array(items))) = items else {
         return Ok((Vec::new(), next));
     };
     let shape = shape.and_then(|shape| match &member_of(shape, &name)?.kind {
-        Kind::List { member, .. } => Some(*member),
+        ShapeKind::List { member, .. } => Some(*member),
         _ => None,
     });
     let found = items.into_iter().map(|item| {
         let mut properties = match item {
-            Value::Object(members) => reading.properties(schema, (members, shape)),
+            Value::Object(members) => reading.properties(schema, members, shape),
             name => {
                 let of = schema.identifier.first().cloned().unwrap_or_default();
                 Map::from_iter([(of, name)])
@@ -215,9 +220,9 @@ async fn list(
 async fn search(
     cx: &Context,
     schema: &Schema,
-    reading: &Reading,
+    reading: &ReadOperations,
     identifier: &Map<String, Value>,
-) -> Result<Option<Map<String, Value>>, Failure> {
+) -> Result<Option<Map<String, Value>>, CallError> {
     let mut token: Option<String> = None;
     for _ in 0..PAGES_MAX {
         let (found, next) = list(cx, schema, reading, identifier, token.as_deref()).await?;
@@ -234,12 +239,12 @@ async fn search(
     Ok(None)
 }
 
-fn output(cx: &Context, reading: &Reading, operation: &str) -> Option<&'static Shape> {
+fn output(cx: &Context, reading: &ReadOperations, operation: &str) -> Option<&'static Shape> {
     cx.platform.operation(reading.service, operation)?.output
 }
 
 pub(super) fn member_of(shape: &'static Shape, name: &str) -> Option<&'static Shape> {
-    let Kind::Structure { members } = &shape.kind else {
+    let ShapeKind::Structure { members } = &shape.kind else {
         return None;
     };
     let mut members = members.iter();
@@ -248,7 +253,7 @@ pub(super) fn member_of(shape: &'static Shape, name: &str) -> Option<&'static Sh
         .map(|member| member.shape)
 }
 
-impl Reading {
+impl ReadOperations {
     /// Creates the read operations of a type whose members have the names of the properties.
     /// Without `get`, the list is searched.
     pub const fn new(
@@ -280,14 +285,14 @@ impl Reading {
 
     /// Sets the properties that have other names in inputs, and in responses.
     #[must_use]
-    pub const fn named(mut self, input: Names, output: Names) -> Self {
+    pub const fn with_renames(mut self, input: NameMappings, output: NameMappings) -> Self {
         (self.input, self.output) = (input, output);
         self
     }
 
     /// Sets the operation that lists tags, its member for the resource, and the property with that value.
     #[must_use]
-    pub const fn tagged(
+    pub const fn with_tag_operation(
         mut self,
         operation: &'static str,
         member: &'static str,
@@ -299,14 +304,14 @@ impl Reading {
 
     /// Sets the function that adds the properties that need other calls.
     #[must_use]
-    pub const fn completed(mut self, complete: Complete) -> Self {
+    pub const fn with_extra_properties(mut self, complete: CompletePropertiesFn) -> Self {
         self.complete = Some(complete);
         self
     }
 
     /// Sets the function that lists the resources.
     #[must_use]
-    pub const fn listed(mut self, list_all: ListAll) -> Self {
+    pub const fn with_list_fn(mut self, list_all: ListAll) -> Self {
         self.list_all = Some(list_all);
         self
     }
@@ -338,9 +343,10 @@ impl Reading {
     fn properties(
         &self,
         schema: &Schema,
-        (answer, shape): (Map<String, Value>, Option<&'static Shape>),
+        response: Map<String, Value>,
+        shape: Option<&'static Shape>,
     ) -> Map<String, Value> {
-        let mut parts = vec![(Value::Object(answer), shape)];
+        let mut parts = vec![(Value::Object(response), shape)];
         for path in self.inside {
             let (mut value, mut shape) = parts[0].clone();
             for name in path.split('.') {
@@ -359,7 +365,8 @@ impl Reading {
             let value = parts.iter().find_map(|(part, shape)| {
                 let mut members = part.as_object()?.iter();
                 let (known, value) = members.find(|(known, _)| known.eq_ignore_ascii_case(name))?;
-                let is_attribute = shape.is_none_or(|shape| matches!(shape.kind, Kind::Map { .. }));
+                let is_attribute =
+                    shape.is_none_or(|shape| matches!(shape.kind, ShapeKind::Map { .. }));
                 let shape = shape.and_then(|shape| member_of(shape, known));
                 let value = as_property(property, value, shape);
                 Some(if is_attribute {
@@ -370,7 +377,7 @@ impl Reading {
             });
             found.extend(
                 value
-                    .filter(is_filled)
+                    .filter(is_non_empty)
                     .map(|value| (property.clone(), value)),
             );
         }
@@ -379,7 +386,7 @@ impl Reading {
 }
 
 /// Whether a value is non-empty.
-pub fn is_filled(value: &Value) -> bool {
+pub fn is_non_empty(value: &Value) -> bool {
     match value {
         Value::Null => false,
         Value::String(text) => !text.is_empty(),
@@ -395,10 +402,10 @@ fn as_property(name: &str, value: &Value, shape: Option<&'static Shape>) -> Valu
     match value {
         Value::Object(members) => {
             let is_structure =
-                shape.is_some_and(|shape| matches!(shape.kind, Kind::Structure { .. }));
+                shape.is_some_and(|shape| matches!(shape.kind, ShapeKind::Structure { .. }));
             let member = |(name, value): (&String, &Value)| {
                 let of = shape.and_then(|shape| match &shape.kind {
-                    Kind::Map { value, .. } => Some(*value),
+                    ShapeKind::Map { value, .. } => Some(*value),
                     _ => member_of(shape, name),
                 });
                 let mut letters = name.chars();
@@ -415,7 +422,7 @@ fn as_property(name: &str, value: &Value, shape: Option<&'static Shape>) -> Valu
         }
         Value::Array(items) => {
             let of = shape.and_then(|shape| match &shape.kind {
-                Kind::List { member, .. } => Some(*member),
+                ShapeKind::List { member, .. } => Some(*member),
                 _ => None,
             });
             items
@@ -474,7 +481,7 @@ fn physical(
     schema: &Schema,
     input: &Map<String, Value>,
     properties: &Map<String, Value>,
-) -> Physical {
+) -> PhysicalResource {
     let is_set_by_service = |name: &&String| Schema::lists(&schema.read_only, name);
     // The other parts of the identifier locate the resource, such as the id of its API.
     let own = schema.identifier.iter().find(is_set_by_service);
@@ -489,12 +496,12 @@ fn physical(
     handle.extend(fixed);
     let attributes = properties.iter();
     let attributes = attributes.filter(|(name, _)| is_set_by_service(name));
-    Physical {
+    PhysicalResource {
         id: id.unwrap_or_default(),
         attributes: attributes
             .map(|(name, value)| (name.clone(), value.clone()))
             .collect(),
         handle,
-        ..Physical::default()
+        ..PhysicalResource::default()
     }
 }

@@ -3,15 +3,15 @@
 
 use serde_json::{Map, Value};
 
-use super::Job;
-use super::Physical;
+use super::PhysicalResource;
+use super::ResourceJob;
 use super::job::{member, physical};
-use crate::Failure;
+use crate::CallError;
 
 /// A type whose operations have the noun of the resource in their names: `CreateRoute`,
 /// `UpdateRoute`, `DeleteRoute`.
 #[derive(Clone, Copy, Debug)]
-pub struct Row {
+pub struct CrudResource {
     /// The name of the service in credential scopes.
     pub service: &'static str,
     /// The noun: `Route`.
@@ -24,36 +24,36 @@ pub struct Row {
     pub path: &'static [&'static str],
 }
 
-impl Row {
+impl CrudResource {
     /// Creates the resource.
     ///
     /// # Errors
     /// The operation fails.
-    pub async fn create(&self, job: &Job<'_>) -> Result<Physical, Failure> {
-        self.create_of(job, job.properties.clone()).await
+    pub async fn create(&self, job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
+        self.create_with(job, job.properties.clone()).await
     }
 
     /// Creates the resource with other properties than the template's.
     ///
     /// # Errors
     /// The operation fails.
-    pub async fn create_of(
+    pub async fn create_with(
         &self,
-        job: &Job<'_>,
+        job: &ResourceJob<'_>,
         mut input: Map<String, Value>,
-    ) -> Result<Physical, Failure> {
+    ) -> Result<PhysicalResource, CallError> {
         let operation = format!("Create{}", self.noun);
         input.insert("Tags".to_owned(), job.tag_map());
         let input = Value::Object(input);
-        let answer = job.call(self.service, &operation, input).await?;
-        Ok(self.made(job, &answer))
+        let response = job.call(self.service, &operation, input).await?;
+        Ok(self.made(job, &response))
     }
 
     /// Updates the resource.
     ///
     /// # Errors
     /// The operation fails.
-    pub async fn update(&self, job: &Job<'_>) -> Result<Physical, Failure> {
+    pub async fn update(&self, job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
         let operation = format!("Update{}", self.noun);
         let mut input = job.properties.clone();
         input.insert(self.id.to_owned(), job.id().into());
@@ -65,16 +65,17 @@ impl Row {
     ///
     /// # Errors
     /// The operation fails.
-    pub async fn delete(&self, job: &Job<'_>) -> Result<(), Failure> {
+    pub async fn delete(&self, job: &ResourceJob<'_>) -> Result<(), CallError> {
         let operation = format!("Delete{}", self.noun);
-        job.remove(self.service, &operation, job.place()).await
+        job.remove(self.service, &operation, job.handle_as_input())
+            .await
     }
 
-    fn made(&self, job: &Job<'_>, answer: &Map<String, Value>) -> Physical {
+    fn made(&self, job: &ResourceJob<'_>, response: &Map<String, Value>) -> PhysicalResource {
         let (outer, inner) = self.answer.split_once('.').unwrap_or(("", self.answer));
-        let nested = answer.get(outer).and_then(Value::as_object);
-        let answer = nested.unwrap_or(answer);
-        let id = member(answer, inner);
+        let nested = response.get(outer).and_then(Value::as_object);
+        let response = nested.unwrap_or(response);
+        let id = member(response, inner);
         let path = self.path.iter();
         let path = path.map(|name| {
             (
@@ -85,7 +86,7 @@ impl Row {
         let mut handle: Map<String, Value> = path.collect();
         handle.insert(self.id.to_owned(), id.as_str().into());
         let mut attributes = handle.clone();
-        attributes.extend(answer.iter().filter(|(_, value)| !value.is_object()).map(
+        attributes.extend(response.iter().filter(|(_, value)| !value.is_object()).map(
             |(name, value)| {
                 let mut letters = name.chars();
                 let first = letters.next().map(|first| first.to_ascii_uppercase());
@@ -96,12 +97,13 @@ impl Row {
     }
 }
 
-/// Builds the [`Type`](crate::cloudformation::Type) of a [`Row`]: name, row, attributes.
+/// Builds the [`ResourceHandlers`](crate::cloudformation::ResourceHandlers) of a
+/// [`CrudResource`]: name, row, attributes.
 #[macro_export]
 macro_rules! row_type {
     ($name:literal, $row:expr, $attributes:expr) => {{
-        const ROW: $crate::cloudformation::Row = $row;
-        $crate::cloudformation::Type {
+        const ROW: $crate::cloudformation::CrudResource = $row;
+        $crate::cloudformation::ResourceHandlers {
             name: $name,
             attributes: &$attributes,
             create: |job| Box::pin(ROW.create(job)),

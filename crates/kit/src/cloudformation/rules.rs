@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::Failure;
+use crate::CallError;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
 
-use super::reading::is_filled;
+use super::reading::is_non_empty;
 use super::schema::{Schema, conform, extraneous};
 use super::text;
 use super::{CUSTOM_RESOURCE, ResourceType};
@@ -19,7 +19,7 @@ pub type Digests = BTreeMap<String, String>;
 /// The facts about a type that its schema lacks.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Rules {
+pub struct ResourceRules {
     /// The values that removed properties return to, where that is not the empty value.
     defaults: Map<String, Value>,
     /// The properties besides the create-only ones whose change needs a new resource.
@@ -70,7 +70,7 @@ fn loose_digest(value: &Value) -> String {
 /// Whether a property is set to something other than `false` or an empty value.
 fn is_in_use(properties: &Map<String, Value>, name: &str) -> bool {
     let value = properties.get(name);
-    value.is_some_and(|value| is_filled(value) && text(value) != "false")
+    value.is_some_and(|value| is_non_empty(value) && text(value) != "false")
 }
 
 impl ResourceType {
@@ -155,9 +155,12 @@ impl ResourceType {
         let exact = default.map(|value| digest(&value.to_string()));
         let loose = loose_digest(default.unwrap_or(&Value::Bool(false)));
         // The records of earlier releases have no loose digests.
-        let of = |digests: &Digests| match digests.contains_key(property) {
-            true => digests.get(&format!("/={property}")).cloned(),
-            false => Some(loose.clone()),
+        let of = |digests: &Digests| {
+            if digests.contains_key(property) {
+                digests.get(&format!("/={property}")).cloned()
+            } else {
+                Some(loose.clone())
+            }
         };
         old.get(property).or(exact.as_ref()) == new.get(property).or(exact.as_ref())
             || of(old).is_some() && of(old) == of(new)
@@ -221,8 +224,8 @@ impl ResourceType {
         &self,
         properties: &mut Map<String, Value>,
         is_checked: impl Fn(&str) -> bool,
-    ) -> Result<(), Failure> {
-        let invalid = |text: String| Failure::new("InvalidRequest", text, 400);
+    ) -> Result<(), CallError> {
+        let invalid = |text: String| CallError::new("InvalidRequest", text, 400);
         for (name, value) in properties.iter_mut() {
             let checked = match self.schema.properties.get(name) {
                 Some(shape) => conform(value, shape, &format!("#/{name}")),

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use http::Request;
 
-use crate::{Context, Failure};
+use crate::{CallError, Context};
 
 /// Sends a request to S3 for the caller of a context, and returns the body of the response.
 ///
@@ -12,8 +12,8 @@ use crate::{Context, Failure};
 pub async fn send_s3(
     cx: &Context,
     request: http::Result<Request<Bytes>>,
-) -> Result<String, Failure> {
-    let request = request.map_err(|error| Failure::new("InvalidURI", error.to_string(), 400))?;
+) -> Result<String, CallError> {
+    let request = request.map_err(|error| CallError::new("InvalidURI", error.to_string(), 400))?;
     let response = cx.platform.send(cx, "s3", request).await?;
     let status = response.status();
     let body = String::from_utf8_lossy(response.body()).into_owned();
@@ -21,7 +21,7 @@ pub async fn send_s3(
         return Ok(body);
     }
     let element = |name| xml_element(&body, name).unwrap_or_else(|| status.to_string());
-    Err(Failure::new(
+    Err(CallError::new(
         element("Code"),
         element("Message"),
         status.as_u16(),
@@ -32,7 +32,7 @@ pub async fn send_s3(
 ///
 /// # Errors
 /// Those of [`send_s3`].
-pub async fn get_s3(cx: &Context, path: &str) -> Result<String, Failure> {
+pub async fn get_s3(cx: &Context, path: &str) -> Result<String, CallError> {
     send_s3(cx, Request::get(path).body(Bytes::new())).await
 }
 

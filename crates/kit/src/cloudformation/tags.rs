@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::reading::as_tags;
-use super::{Job, Physical};
-use crate::Failure;
+use super::{PhysicalResource, ResourceJob};
+use crate::CallError;
 
 /// The form of the tags in the operation that adds them.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +40,7 @@ pub struct TagOperations {
 
 impl TagOperations {
     /// Returns the operations with the names that most services use.
-    pub const fn usual(service: &'static str) -> Self {
+    pub const fn standard(service: &'static str) -> Self {
         Self::listed_by(service, "ListTagsForResource", "ResourceArn")
     }
 
@@ -72,7 +72,7 @@ impl TagOperations {
     }
 
     /// Returns the target for the resource with a name or an ARN.
-    pub fn of(self, resource: &str) -> TagTarget {
+    pub fn for_resource(self, resource: &str) -> TagTarget {
         let mut input = json!({ self.member: resource });
         if let Some(kind) = self.resource_type {
             input["ResourceType"] = kind.into();
@@ -93,7 +93,7 @@ pub struct TagTarget {
 
 impl TagTarget {
     /// Returns the tags as a map.
-    pub(super) async fn read(&self, job: &Job<'_>) -> Result<Value, Failure> {
+    pub(super) async fn read(&self, job: &ResourceJob<'_>) -> Result<Value, CallError> {
         let TagOperations { service, list, .. } = self.operations;
         let mut response = job.call(service, list, self.input.clone()).await?;
         response.retain(|name, _| ["TagList", "Tags", "tags"].contains(&name.as_str()));
@@ -109,7 +109,10 @@ impl TagTarget {
 ///
 /// # Errors
 /// The service's errors.
-pub async fn reconcile_tags(job: &Job<'_>, physical: &Physical) -> Result<(), Failure> {
+pub async fn reconcile_tags(
+    job: &ResourceJob<'_>,
+    physical: &PhysicalResource,
+) -> Result<(), CallError> {
     let kind = job.cx.platform.resource_types().get(job.kind);
     let Some(target) = kind.and_then(|kind| (kind.tags)(job, physical)) else {
         return Ok(());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_core::store::{Body, Secret, Write};
+use hearth_core::store::{DocumentWrite, JsonBody, Secret};
 use serde::{Deserialize, Serialize};
 
 use super::*;
@@ -13,14 +13,14 @@ struct Api {
     text: String,
 }
 
-impl Stored for Api {
+impl DocumentType for Api {
     const KIND: &'static str = "test/api";
 }
 
-impl Watched for Api {
+impl WatchedDocument for Api {
     type View = (Api, Option<String>);
 
-    fn view(found: Found<Self>) -> Self::View {
+    fn view(found: StoredDocument<Self>) -> Self::View {
         (found.value, found.secret)
     }
 
@@ -33,21 +33,21 @@ fn account() -> AccountId {
     "123456789012".parse().unwrap()
 }
 
-fn content(id: &str, text: &str) -> Content {
+fn content(id: &str, text: &str) -> DocumentContent {
     let value = Api {
         id: id.into(),
         text: text.into(),
     };
-    Content {
+    DocumentContent {
         schema: 1,
         tags: BTreeMap::new(),
-        body: Body::of(&value).unwrap(),
+        body: JsonBody::from_value(&value).unwrap(),
         secret: None,
         blobs: Vec::new(),
     }
 }
 
-fn changed(name: &str, revision: u64, content: Option<Content>) -> ChangedDocument {
+fn changed(name: &str, revision: u64, content: Option<DocumentContent>) -> ChangedDocument {
     ChangedDocument {
         account: account(),
         key: Key::new(Api::KIND, name),
@@ -62,11 +62,11 @@ fn live(name: &str, revision: u64) -> ChangedDocument {
     changed(name, revision, Some(content(name, &text)))
 }
 
-fn written(name: &str, content: Option<Content>) -> Transaction {
+fn written(name: &str, content: Option<DocumentContent>) -> Transaction {
     Transaction {
         account: account(),
         checks: Vec::new(),
-        writes: vec![Write {
+        writes: vec![DocumentWrite {
             key: Key::new(Api::KIND, name),
             content,
         }],
@@ -133,30 +133,30 @@ fn a_full_snapshot_and_changes_make_the_same_documents_as_the_store_has() {
 }
 
 #[test]
-fn a_gateway_sees_its_own_writes_at_once_and_late_answers_undo_nothing() {
+fn a_gateway_sees_its_own_writes_at_once_and_late_responses_undo_nothing() {
     let mirror = mirror();
     mirror.apply(snapshot(5, vec![live("a", 3)]));
-    mirror.wrote(&written("a", Some(content("a", "7"))), 7);
-    mirror.wrote(&written("b", Some(content("b", "8"))), 8);
+    mirror.apply_local_write(&written("a", Some(content("a", "7"))), 7);
+    mirror.apply_local_write(&written("b", Some(content("b", "8"))), 8);
     assert_eq!(texts(&mirror), "a7 b8");
     mirror.apply(changes(6, vec![live("a", 6)]));
     mirror.apply(snapshot(6, vec![live("a", 6)]));
     assert_eq!(texts(&mirror), "a7 b8", "the stream is behind");
-    mirror.wrote(&written("a", None), 9);
+    mirror.apply_local_write(&written("a", None), 9);
     mirror.apply(changes(7, vec![live("a", 7)]));
     assert_eq!(texts(&mirror), "b8", "deleted here");
     mirror.apply(changes(
         10,
         vec![changed("a", 9, None), changed("b", 10, None)],
     ));
-    mirror.wrote(&written("b", Some(content("b", "8"))), 8);
+    mirror.apply_local_write(&written("b", Some(content("b", "8"))), 8);
     assert_eq!(texts(&mirror), "", "deleted by others since");
-    mirror.wrote(&written("b", Some(content("b", "11"))), 11);
+    mirror.apply_local_write(&written("b", Some(content("b", "11"))), 11);
     assert_eq!(texts(&mirror), "b11", "made again");
 }
 
 #[test]
-fn a_late_answer_during_a_full_snapshot_ends_with_it() {
+fn a_late_response_during_a_full_snapshot_ends_with_it() {
     let mirror = mirror();
     mirror.apply(snapshot(5, vec![]));
     mirror.apply(Update {
@@ -164,7 +164,7 @@ fn a_late_answer_during_a_full_snapshot_ends_with_it() {
         ..snapshot(20, vec![])
     });
     // Written at 10, and deleted by others at 15.
-    mirror.wrote(&written("a", Some(content("a", "10"))), 10);
+    mirror.apply_local_write(&written("a", Some(content("a", "10"))), 10);
     mirror.apply(Update {
         completes: true,
         ..changes(20, vec![])
@@ -195,7 +195,7 @@ fn documents_are_found_by_their_ids_as_long_as_they_have_them() {
 fn a_log_that_began_anew_is_believed_although_its_numbers_are_smaller() {
     let mirror = mirror();
     mirror.apply(snapshot(50, vec![live("a", 40), live("b", 41)]));
-    mirror.log_began_anew();
+    mirror.mark_log_restarted();
     mirror.apply(snapshot(5, vec![live("a", 4)]));
     assert_eq!(texts(&mirror), "a4");
 }
@@ -205,7 +205,7 @@ fn secrets_do_not_reach_a_mirror() {
     let mirror = mirror();
     let mut secret = content("a", "1");
     secret.secret = Some(Secret::Plain("hush".into()));
-    mirror.wrote(&written("a", Some(secret)), 5);
+    mirror.apply_local_write(&written("a", Some(secret)), 5);
     let view = mirror.get::<Api>(&account(), "a").unwrap();
     assert_eq!(view.1, None);
 }

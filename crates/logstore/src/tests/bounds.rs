@@ -40,7 +40,7 @@ fn a_flood_is_dropped_counted_and_said() {
     assert_eq!(messages.len(), accepted + 2);
     assert_eq!(fixture.store.stats().queued_bytes, 0);
     // The line about dropped events is written only once.
-    fixture.keep("g", "flood", &[(1, "z")]);
+    fixture.append_and_write("g", "flood", &[(1, "z")]);
     assert_eq!(fixture.messages("g").len(), accepted + 3);
 }
 
@@ -51,7 +51,7 @@ fn the_store_is_never_larger_than_it_may_be() {
         queue_bytes: 20_000,
         ..small()
     });
-    fixture.keep("small", "s", &[(1, "kept")]);
+    fixture.append_and_write("small", "s", &[(1, "kept")]);
     for n in 0..500_u64 {
         let stream = format!("s{}", n % 9);
         fixture.append("large", &stream, &[(n, &"x".repeat(300))]);
@@ -64,7 +64,7 @@ fn the_store_is_never_larger_than_it_may_be() {
     }
     fixture.writer.step();
     // The disk was full, and the index was not.
-    assert_eq!(fixture.writer.index_said_ms(), None);
+    assert_eq!(fixture.writer.index_logged_ms(), None);
     // The largest group has lost its oldest events.
     assert_eq!(fixture.messages("small"), ["kept"]);
     let left = fixture.all("large");
@@ -84,8 +84,8 @@ fn expired_events_are_deleted_with_their_folder() {
         .store
         .set_retention(&account(), &group("g"), Some(days));
     for n in 0..40 {
-        fixture.keep("g", "s", &[(NOW_MS + n * 1_000, &"x".repeat(100))]);
-        fixture.keep("other", "s", &[(NOW_MS + n * 1_000, &"x".repeat(100))]);
+        fixture.append_and_write("g", "s", &[(NOW_MS + n * 1_000, &"x".repeat(100))]);
+        fixture.append_and_write("other", "s", &[(NOW_MS + n * 1_000, &"x".repeat(100))]);
     }
     assert_eq!(fixture.store.groups(&account())[0].retention, Some(days));
     // All events of the first segment have expired, but not those of later ones.
@@ -100,19 +100,19 @@ fn expired_events_are_deleted_with_their_folder() {
     assert_eq!(fixture.all("other").len(), 40);
     assert!(!fixture.dir.path().join("123456789012/g").exists());
     // New events of the group can be written.
-    fixture.keep("g", "s", &[(NOW_MS, "x")]);
+    fixture.append_and_write("g", "s", &[(NOW_MS, "x")]);
     assert_eq!(fixture.messages("g"), ["x"]);
 }
 
 #[test]
 fn a_segment_is_closed_when_it_is_old() {
     let mut fixture = Fixture::new(small());
-    fixture.keep("g", "s", &[(1, "a")]);
+    fixture.append_and_write("g", "s", &[(1, "a")]);
     let open = fixture.bytes_on_disk();
     fixture.clock.advance_ms(fixture.options.segment_age_ms);
     fixture.writer.step();
     assert!(fixture.bytes_on_disk() > open);
-    fixture.keep("g", "s", &[(2, "b")]);
+    fixture.append_and_write("g", "s", &[(2, "b")]);
     assert_eq!(fixture.files().len(), 2);
     assert_eq!(fixture.messages("g"), ["a", "b"]);
 }
@@ -134,7 +134,7 @@ fn the_index_of_many_streams_is_limited() {
     }
     fixture.writer.step();
     // The disk has space, so the log gave the reason for the deletion.
-    assert_eq!(fixture.writer.index_said_ms(), Some(0));
+    assert_eq!(fixture.writer.index_logged_ms(), Some(0));
     assert_eq!(fixture.store.stats().dropped, 0);
     let streams = fixture.store.streams(&account(), &group("g"));
     assert!(
@@ -191,7 +191,7 @@ fn hostile_names_stay_in_the_directory_and_are_read_again() {
     let streams = ["../../x", "\0", "\u{202e}a/é\n", &"é".repeat(512)];
     for name in groups {
         for stream in streams {
-            fixture.keep(name, stream, &[(1, name)]);
+            fixture.append_and_write(name, stream, &[(1, name)]);
         }
     }
     let outside = fixture.dir.path().parent().unwrap().join("x");
@@ -208,9 +208,9 @@ fn hostile_names_stay_in_the_directory_and_are_read_again() {
 
 /// A clock that is 50 ms later at each reading.
 #[derive(Debug)]
-struct Hasty(AtomicU64);
+struct FastClock(AtomicU64);
 
-impl Clock for Hasty {
+impl Clock for FastClock {
     fn unix_ms(&self) -> u64 {
         NOW_MS
     }
@@ -225,7 +225,7 @@ impl Clock for Hasty {
 #[test]
 fn a_slow_disk_makes_a_few_groups_durable_in_each_step() {
     let dir = tempfile::tempdir().unwrap();
-    let clock = Arc::new(Hasty(AtomicU64::new(0)));
+    let clock = Arc::new(FastClock(AtomicU64::new(0)));
     let random = SystemRandom::shared();
     let (store, mut writer) = LogStore::open(dir.path(), small(), clock.clone(), random).unwrap();
     let append = |name: &str| {
@@ -269,6 +269,6 @@ fn events_that_cannot_be_written_are_counted_as_dropped() {
     assert!(fixture.all("bad").is_empty());
     assert_eq!(fixture.messages("good"), ["c"]);
     std::fs::remove_file(fixture.dir.path().join("123456789012/bad")).unwrap();
-    fixture.keep("bad", "s", &[(3, "d")]);
+    fixture.append_and_write("bad", "s", &[(3, "d")]);
     assert_eq!(fixture.messages("bad"), ["d"]);
 }

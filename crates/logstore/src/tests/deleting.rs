@@ -12,8 +12,8 @@ fn delete(fixture: &Fixture, name: &str, before_ms: u64) {
 #[test]
 fn deleted_events_disappear_at_once_and_their_segments_soon() {
     let mut fixture = Fixture::new(small());
-    fixture.keep("g", "old", &[(1, "a"), (NOW_MS + 9_000, "b")]);
-    fixture.keep("h", "s", &[(1, "other")]);
+    fixture.append_and_write("g", "old", &[(1, "a"), (NOW_MS + 9_000, "b")]);
+    fixture.append_and_write("h", "s", &[(1, "other")]);
     fixture.clock.advance_ms(10);
     delete(&fixture, "g", NOW_MS + 10);
     assert!(fixture.messages("g").is_empty());
@@ -27,7 +27,7 @@ fn deleted_events_disappear_at_once_and_their_segments_soon() {
     fixture.writer.step();
     assert_eq!(fixture.files().len(), 1);
     // Later events are visible, even if their own time is earlier.
-    fixture.keep("g", "new", &[(2, "c")]);
+    fixture.append_and_write("g", "new", &[(2, "c")]);
     assert_eq!(fixture.messages("g"), ["c"]);
     assert_eq!(names(&fixture), ["g", "h"]);
     assert_eq!(fixture.messages("h"), ["other"]);
@@ -36,10 +36,10 @@ fn deleted_events_disappear_at_once_and_their_segments_soon() {
 #[test]
 fn of_a_segment_with_both_the_deleted_ones_are_passed_over() {
     let mut fixture = Fixture::new(small());
-    fixture.keep("g", "old", &[(NOW_MS, "a")]);
-    fixture.keep("g", "both", &[(NOW_MS, "b")]);
+    fixture.append_and_write("g", "old", &[(NOW_MS, "a")]);
+    fixture.append_and_write("g", "both", &[(NOW_MS, "b")]);
     fixture.clock.advance_ms(100);
-    fixture.keep("g", "both", &[(NOW_MS + 100, "c")]);
+    fixture.append_and_write("g", "both", &[(NOW_MS + 100, "c")]);
     delete(&fixture, "g", NOW_MS + 50);
     for _ in 0..2 {
         assert_eq!(fixture.messages("g"), ["c"]);
@@ -53,7 +53,7 @@ fn of_a_segment_with_both_the_deleted_ones_are_passed_over() {
     }
     // No events are appended to this segment any more. It is deleted when the rest of its events
     // are.
-    fixture.keep("g", "both", &[(NOW_MS + 101, "d")]);
+    fixture.append_and_write("g", "both", &[(NOW_MS + 101, "d")]);
     assert_eq!(fixture.files().len(), 2);
     fixture.clock.advance_ms(100);
     delete(&fixture, "g", NOW_MS + 200);
@@ -65,9 +65,9 @@ fn of_a_segment_with_both_the_deleted_ones_are_passed_over() {
 #[test]
 fn a_deletion_is_never_taken_back_but_by_a_restart() {
     let mut fixture = Fixture::new(small());
-    fixture.keep("g", "s", &[(1, "a")]);
+    fixture.append_and_write("g", "s", &[(1, "a")]);
     fixture.clock.advance_ms(100);
-    fixture.keep("g", "s", &[(2, "b")]);
+    fixture.append_and_write("g", "s", &[(2, "b")]);
     delete(&fixture, "g", NOW_MS + 100);
     delete(&fixture, "g", NOW_MS + 1);
     assert_eq!(fixture.messages("g"), ["b"]);
@@ -77,17 +77,17 @@ fn a_deletion_is_never_taken_back_but_by_a_restart() {
     assert_eq!(fixture.messages("g"), ["b"]);
     // A deletion in a group without events has no effect on later events.
     delete(&fixture, "none", NOW_MS);
-    fixture.keep("none", "s", &[(1, "c")]);
+    fixture.append_and_write("none", "s", &[(1, "c")]);
     assert_eq!(fixture.messages("none"), ["c"]);
 }
 
 #[test]
 fn events_that_a_slow_clock_dates_before_a_deletion_expire() {
     let mut fixture = Fixture::new(small());
-    fixture.keep("g", "s", &[(1, "a")]);
+    fixture.append_and_write("g", "s", &[(1, "a")]);
     delete(&fixture, "g", NOW_MS + 50);
-    fixture.keep("g", "s", &[(1, "b")]);
-    fixture.keep("g", "t", &[(1, "c")]);
+    fixture.append_and_write("g", "s", &[(1, "b")]);
+    fixture.append_and_write("g", "t", &[(1, "c")]);
     delete(&fixture, "g", NOW_MS + 60);
     fixture.clock.advance_ms(61_000);
     fixture.writer.step();
@@ -97,10 +97,10 @@ fn events_that_a_slow_clock_dates_before_a_deletion_expire() {
 #[test]
 fn new_events_do_not_restore_the_deleted_ones() {
     let mut fixture = Fixture::new(small());
-    fixture.keep("g", "s", &[(1, "a")]);
+    fixture.append_and_write("g", "s", &[(1, "a")]);
     fixture.clock.advance_ms(100);
     delete(&fixture, "g", NOW_MS + 100);
-    fixture.keep("g", "s", &[(2, "b")]);
+    fixture.append_and_write("g", "s", &[(2, "b")]);
     // The store forgets the deletion when it is reopened.
     fixture.reopen(false);
     assert_eq!(fixture.messages("g"), ["b"]);
@@ -109,33 +109,33 @@ fn new_events_do_not_restore_the_deleted_ones() {
 #[test]
 fn events_of_a_fast_clock_are_deleted_and_later_ones_are_shown() {
     let mut fixture = Fixture::new(small());
-    fixture.keep("g", "s", &[(1, "a")]);
+    fixture.append_and_write("g", "s", &[(1, "a")]);
     let now_ms = NOW_MS - 1_000_000;
     fixture.clock.set_unix_ms(now_ms);
-    fixture.keep("g", "s", &[(2, "b")]);
+    fixture.append_and_write("g", "s", &[(2, "b")]);
     fixture
         .store
         .delete_written(&account(), &group("g"), now_ms);
     assert!(fixture.messages("g").is_empty());
-    fixture.keep("g", "s", &[(3, "c")]);
+    fixture.append_and_write("g", "s", &[(3, "c")]);
     assert_eq!(fixture.messages("g"), ["c"]);
 }
 
 #[test]
 fn groups_are_named_with_their_accounts_and_a_new_one_is_noticed() {
     let mut fixture = Fixture::new(small());
-    let begun = fixture.store.groups_begun();
-    fixture.keep("g", "s", &[(1, "a")]);
-    assert_eq!(fixture.store.groups_begun(), begun + 1);
-    fixture.keep("g", "t", &[(1, "b")]);
-    assert_eq!(fixture.store.groups_begun(), begun + 1);
+    let begun = fixture.store.groups_started();
+    fixture.append_and_write("g", "s", &[(1, "a")]);
+    assert_eq!(fixture.store.groups_started(), begun + 1);
+    fixture.append_and_write("g", "t", &[(1, "b")]);
+    assert_eq!(fixture.store.groups_started(), begun + 1);
     assert_eq!(fixture.store.groups_all(), [(account(), group("g"))]);
     fixture.clock.advance_ms(5);
     delete(&fixture, "g", NOW_MS + 5);
     fixture.writer.step();
     assert!(fixture.store.groups_all().is_empty());
-    fixture.keep("g", "s", &[(1, "c")]);
-    assert_eq!(fixture.store.groups_begun(), begun + 2);
+    fixture.append_and_write("g", "s", &[(1, "c")]);
+    assert_eq!(fixture.store.groups_started(), begun + 2);
 }
 
 #[tokio::test]

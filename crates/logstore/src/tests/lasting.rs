@@ -15,7 +15,7 @@ fn everything_is_there_after_an_end_and_after_a_crash() {
     let mut expected = Vec::new();
     for (n, is_crash) in [false, true, true, false, true].into_iter().enumerate() {
         let text = n.to_string();
-        fixture.keep("g", "s", &[(5, &text)]);
+        fixture.append_and_write("g", "s", &[(5, &text)]);
         expected.push(text);
         // The clock goes back, but the order of the events stays the same.
         fixture.clock.set_unix_ms(NOW_MS - n as u64);
@@ -48,7 +48,7 @@ fn a_lot_that_came_together_is_in_one_segment() {
 #[test]
 fn of_closed_segments_no_events_are_read_at_the_start() {
     let mut fixture = Fixture::new(small());
-    fixture.keep("g", "s", &[(1, "first"), (2, "second")]);
+    fixture.append_and_write("g", "s", &[(1, "first"), (2, "second")]);
     fixture.reopen(false);
     // Damaged events are noticed only when they are read.
     let path = fixture.files().remove(0);
@@ -66,7 +66,7 @@ fn of_closed_segments_no_events_are_read_at_the_start() {
 #[test]
 fn foreign_files_are_left_alone() {
     let mut fixture = Fixture::new(small());
-    fixture.keep("g", "s", &[(1, "a")]);
+    fixture.append_and_write("g", "s", &[(1, "a")]);
     let root = fixture.dir.path().to_owned();
     let foreign = [
         "lock",
@@ -83,7 +83,7 @@ fn foreign_files_are_left_alone() {
     assert_eq!(fixture.messages("g"), ["a"]);
     assert!(foreign.iter().all(|path| root.join(path).exists()));
     // Each number is used only once.
-    fixture.keep("g", "s", &[(2, "b")]);
+    fixture.append_and_write("g", "s", &[(2, "b")]);
     assert!(root.join("123456789012/g/00000000000000ab.log").exists());
 }
 
@@ -109,7 +109,7 @@ fn whole_before(path: &Path, cut: u64) -> Vec<u64> {
 
 /// An action on the store.
 #[derive(Clone, Debug)]
-enum Step {
+enum StoreAction {
     /// Appends events. The numbers are the group, the stream, the number of events and the length
     /// of their messages.
     Append(usize, usize, usize, usize),
@@ -121,12 +121,12 @@ enum Step {
     Tear(f64),
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = StoreAction> {
     prop_oneof![
-        8 => (0..3_usize, 0..4_usize, 1..6_usize, 0..700_usize).prop_map(|(g, s, n, l)| Step::Append(g, s, n, l)),
-        5 => Just(Step::Write),
-        1 => any::<bool>().prop_map(|is_crash| Step::Reopen { is_crash }),
-        1 => (0.0..1.0_f64).prop_map(Step::Tear),
+        8 => (0..3_usize, 0..4_usize, 1..6_usize, 0..700_usize).prop_map(|(g, s, n, l)| StoreAction::Append(g, s, n, l)),
+        5 => Just(StoreAction::Write),
+        1 => any::<bool>().prop_map(|is_crash| StoreAction::Reopen { is_crash }),
+        1 => (0.0..1.0_f64).prop_map(StoreAction::Tear),
     ]
 }
 
@@ -224,21 +224,21 @@ proptest! {
         for step in steps {
             fixture.clock.advance_ms(1);
             match step {
-                Step::Append(group, stream, events, length) => model.append(&fixture, (group, stream), events, length),
-                Step::Write => {
+                StoreAction::Append(group, stream, events, length) => model.append(&fixture, (group, stream), events, length),
+                StoreAction::Write => {
                     fixture.writer.step();
                     model.write();
                 }
-                Step::Reopen { is_crash: false } => {
+                StoreAction::Reopen { is_crash: false } => {
                     fixture.reopen(false);
                     model.write();
                 }
-                Step::Reopen { is_crash: true } => {
+                StoreAction::Reopen { is_crash: true } => {
                     // The waiting events were not on disk.
                     model.waiting.clear();
                     fixture.reopen(true);
                 }
-                Step::Tear(part) => {
+                StoreAction::Tear(part) => {
                     model.waiting.clear();
                     model.tear(&fixture, part);
                     fixture.reopen(true);

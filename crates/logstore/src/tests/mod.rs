@@ -11,13 +11,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use hearth_core::ids::AccountId;
-use hearth_core::logs::page::Position;
-use hearth_core::logs::{GroupName, Streams};
+use hearth_core::logs::page::EventPosition;
+use hearth_core::logs::{GroupName, StreamSelection};
 use hearth_node::clock::ManualClock;
 use hearth_node::random::SystemRandom;
 use tempfile::TempDir;
 
-use crate::queue::Appended;
+use crate::queue::AppendResult;
 use crate::{LogStore, NewEvent, ReadQuery, StoreOptions, StoredEvent, Writer};
 
 const NOW_MS: u64 = 1_700_000_000_000;
@@ -70,7 +70,7 @@ impl Fixture {
         }
     }
 
-    fn append(&self, name: &str, stream: &str, events: &[(u64, &str)]) -> Appended {
+    fn append(&self, name: &str, stream: &str, events: &[(u64, &str)]) -> AppendResult {
         let mut new = Vec::new();
         for (timestamp_ms, message) in events {
             new.push(NewEvent {
@@ -83,7 +83,7 @@ impl Fixture {
     }
 
     /// Appends events and writes them.
-    fn keep(&mut self, name: &str, stream: &str, events: &[(u64, &str)]) {
+    fn append_and_write(&mut self, name: &str, stream: &str, events: &[(u64, &str)]) {
         assert_eq!(self.append(name, stream, events).dropped, 0);
         self.writer.step();
     }
@@ -140,8 +140,8 @@ impl Fixture {
 
 fn everything() -> ReadQuery {
     ReadQuery {
-        streams: Streams::All,
-        bounds: Position::FIRST..Position::LAST,
+        streams: StreamSelection::All,
+        bounds: EventPosition::FIRST..EventPosition::LAST,
         ingested_from_ms: 0,
         is_ascending: true,
         looked_at: usize::MAX,

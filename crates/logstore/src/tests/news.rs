@@ -19,31 +19,31 @@ fn news(at: &Fixture, after: u64, since_ms: u64) -> (Vec<String>, u64) {
 fn each_event_is_new_once() {
     let mut at = Fixture::new(StoreOptions::default());
     assert_eq!(news(&at, 0, 0).0, [""; 0]);
-    at.keep("a", "s", &[(5, "1"), (3, "2")]);
-    at.keep("b", "s", &[(5, "3")]);
-    at.keep("c", "s", &[(5, "other")]);
+    at.append_and_write("a", "s", &[(5, "1"), (3, "2")]);
+    at.append_and_write("b", "s", &[(5, "3")]);
+    at.append_and_write("c", "s", &[(5, "other")]);
     let (found, first) = news(&at, 0, 0);
     assert_eq!(found, ["a 1", "a 2", "b 3"]);
     assert_eq!(news(&at, first, 0), (Vec::new(), first));
     at.clock.advance_ms(1_000);
-    at.keep("a", "t", &[(5, "4")]);
+    at.append_and_write("a", "t", &[(5, "4")]);
     let (found, second) = news(&at, first, 0);
     assert_eq!(found, ["a 4"]);
     assert_eq!(news(&at, 0, NOW_MS + 1_000).0, ["a 4"]);
     // The numbers continue after a crash.
     at.reopen(true);
-    at.keep("b", "s", &[(5, "5")]);
+    at.append_and_write("b", "s", &[(5, "5")]);
     assert_eq!(news(&at, second, 0).0, ["b 5"]);
     assert_eq!(news(&at, first, 0).0, ["a 4", "b 5"]);
 }
 
 #[test]
-fn much_output_comes_in_several_answers() {
+fn much_output_comes_in_several_responses() {
     let mut at = Fixture::new(StoreOptions::default());
     let line = "x".repeat(100_000);
     for round in 0..10 {
         let name = if round % 2 == 0 { "a" } else { "b" };
-        at.keep(name, "s", &[(1, line.as_str()); 20]);
+        at.append_and_write(name, "s", &[(1, line.as_str()); 20]);
     }
     let (mut after, mut counts) = (0, Vec::new());
     while counts.iter().sum::<usize>() < 200 {

@@ -1,23 +1,24 @@
 //! Tests of reading: groups, streams, ranges, both directions, pages and listeners.
 
 use hearth_core::logs::page::{
-    Described, FilterQuery, FilterRequest, Position, Scope, StreamQuery, StreamRequest,
+    DescribeEntry, EventPosition, FilterQuery, FilterRequest, StreamQuery, StreamRequest,
+    TokenScope,
 };
-use hearth_core::logs::{StreamName, Streams};
+use hearth_core::logs::{StreamName, StreamSelection};
 
 use super::*;
-use crate::Heard;
+use crate::TailMessage;
 
-fn named(name: &str) -> Streams {
-    Streams::Named([name.parse().unwrap()].into())
+fn named(name: &str) -> StreamSelection {
+    StreamSelection::Named([name.parse().unwrap()].into())
 }
 
 #[test]
 fn events_are_ordered_by_time_and_then_by_arrival() {
     let mut fixture = Fixture::new(small());
-    fixture.keep("g", "a", &[(30, "1"), (10, "2"), (20, "3")]);
+    fixture.append_and_write("g", "a", &[(30, "1"), (10, "2"), (20, "3")]);
     fixture.clock.advance_ms(5);
-    fixture.keep("g", "b", &[(20, "4"), (5, "5")]);
+    fixture.append_and_write("g", "b", &[(20, "4"), (5, "5")]);
     assert_eq!(fixture.messages("g"), ["5", "2", "3", "4", "1"]);
     let events = fixture.all("g");
     assert_eq!(events[0].stream.as_str(), "b");
@@ -32,7 +33,7 @@ fn events_are_ordered_by_time_and_then_by_arrival() {
     assert_eq!(texts(&fixture.read("g", latest)), ["1", "4"]);
     let some = ReadQuery {
         streams: named("a"),
-        bounds: Position::start_of(10)..Position::start_of(30),
+        bounds: EventPosition::start_of(10)..EventPosition::start_of(30),
         ..everything()
     };
     assert_eq!(texts(&fixture.read("g", some)), ["2", "3"]);
@@ -42,12 +43,12 @@ fn events_are_ordered_by_time_and_then_by_arrival() {
 #[test]
 fn groups_and_streams_are_described() {
     let mut fixture = Fixture::new(small());
-    fixture.keep("/aws/lambda/f", "s1", &[(10, "abc"), (5, "d")]);
-    fixture.keep("/aws/lambda/f", "s2", &[(7, "e")]);
-    fixture.keep("a", "s", &[(1, "x")]);
+    fixture.append_and_write("/aws/lambda/f", "s1", &[(10, "abc"), (5, "d")]);
+    fixture.append_and_write("/aws/lambda/f", "s2", &[(7, "e")]);
+    fixture.append_and_write("a", "s", &[(1, "x")]);
     for _ in 0..2 {
         let groups = fixture.store.groups(&account());
-        let names: Vec<_> = groups.iter().map(Described::name).collect();
+        let names: Vec<_> = groups.iter().map(DescribeEntry::name).collect();
         assert_eq!(names, ["/aws/lambda/f", "a"]);
         assert_eq!((groups[0].first_event_ms, groups[0].last_event_ms), (5, 10));
         assert_eq!(groups[0].created_ms, NOW_MS);
@@ -95,7 +96,7 @@ fn pages_of_the_logs_api_are_all_events_once() {
             limit: Some(33),
             ..FilterRequest::default()
         };
-        let query = FilterQuery::new(Scope::group(&group("g")), &request).unwrap();
+        let query = FilterQuery::new(TokenScope::group(&group("g")), &request).unwrap();
         let read = ReadQuery {
             bounds: query.bounds(),
             is_ascending: query.is_ascending(),
@@ -118,14 +119,14 @@ fn a_page_of_a_stream_is_its_last_events() {
     let mut fixture = Fixture::new(small());
     let texts_of: Vec<String> = (0..200).map(|n| format!("{n:050}")).collect();
     for (time, text) in (0..).zip(&texts_of) {
-        fixture.keep(
+        fixture.append_and_write(
             "g",
             if time % 2 == 0 { "even" } else { "odd" },
             &[(time, text)],
         );
     }
     let stream: StreamName = "odd".parse().unwrap();
-    let scope = Scope::stream(&group("g"), &stream);
+    let scope = TokenScope::stream(&group("g"), &stream);
     let request = StreamRequest {
         limit: Some(3),
         ..StreamRequest::default()
@@ -151,11 +152,11 @@ fn a_page_of_a_stream_is_its_last_events() {
 fn a_reader_has_what_there_was_and_goes_on_without_what_is_deleted() {
     let mut fixture = Fixture::new(small());
     for n in 0..100_u64 {
-        fixture.keep("g", "s", &[(n, &"x".repeat(100))]);
+        fixture.append_and_write("g", "s", &[(n, &"x".repeat(100))]);
     }
     let mut events = fixture.store.events(&account(), &group("g"), everything());
     assert!(events.next().is_some());
-    fixture.keep("g", "s", &[(50, "later")]);
+    fixture.append_and_write("g", "s", &[(50, "later")]);
     let files = fixture.files();
     std::fs::remove_file(&files[1]).unwrap();
     let rest: Vec<_> = events.by_ref().collect();
@@ -218,20 +219,20 @@ fn readers_and_the_writer_do_not_disturb_each_other() {
 #[tokio::test]
 async fn a_listener_hears_what_is_written_of_its_streams() {
     let mut fixture = Fixture::new(small());
-    fixture.keep("g", "a", &[(1, "before")]);
+    fixture.append_and_write("g", "a", &[(1, "before")]);
     let subscribe = |streams| fixture.store.subscribe(&account(), &[group("g")], streams);
-    let mut all = subscribe(Streams::All).unwrap();
+    let mut all = subscribe(StreamSelection::All).unwrap();
     let mut b = subscribe(named("b")).unwrap();
     fixture.append("g", "a", &[(2, "x")]);
     fixture.append("g", "b", &[(1, "y")]);
     fixture.append("h", "b", &[(1, "z")]);
     fixture.writer.step();
-    let Some(Heard::Events(heard)) = all.next().await else {
+    let Some(TailMessage::Events(heard)) = all.next().await else {
         panic!("events were written");
     };
     let heard: Vec<StoredEvent> = heard.into_iter().map(|(_, event)| event).collect();
     assert_eq!(texts(&heard), ["x", "y"]);
-    let Some(Heard::Events(of_b)) = b.next().await else {
+    let Some(TailMessage::Events(of_b)) = b.next().await else {
         panic!("events were written");
     };
     // The listener gets the same event as a reader.
@@ -240,7 +241,7 @@ async fn a_listener_hears_what_is_written_of_its_streams() {
         fixture.append("g", "a", &[(n, "many")]);
         fixture.writer.step();
     }
-    assert_eq!(all.next().await, Some(Heard::Missed));
+    assert_eq!(all.next().await, Some(TailMessage::Missed));
     let Fixture { writer, .. } = fixture;
     drop(writer);
     while b.next().await.is_some() {}
@@ -256,7 +257,7 @@ async fn the_writer_runs_until_the_store_is_closed() {
         options,
     } = Fixture::new(small());
     let mut heard = store
-        .subscribe(&account(), &[group("g")], Streams::All)
+        .subscribe(&account(), &[group("g")], StreamSelection::All)
         .unwrap();
     let writer = tokio::spawn(writer.run());
     let append = |message: &[u8]| {
@@ -267,14 +268,14 @@ async fn the_writer_runs_until_the_store_is_closed() {
         store.append(&account(), &group("g"), &"s".parse().unwrap(), &[event])
     };
     append(b"first");
-    assert!(matches!(heard.next().await, Some(Heard::Events(_))));
+    assert!(matches!(heard.next().await, Some(TailMessage::Events(_))));
     append(b"second");
     store.close();
     writer.await.unwrap();
     assert_eq!(append(b"third").dropped, 1);
     assert!(
         store
-            .subscribe(&account(), &[group("g")], Streams::All)
+            .subscribe(&account(), &[group("g")], StreamSelection::All)
             .is_none()
     );
     let (store, _writer) = open(dir.path(), &options, &clock);

@@ -56,7 +56,7 @@ pub struct PublicKey {
 }
 
 #[derive(Serialize)]
-struct Header<'a> {
+struct JwtHeader<'a> {
     alg: &'static str,
     kid: &'a str,
     typ: &'static str,
@@ -98,7 +98,7 @@ impl IdentityKey {
     /// Returns a signed JSON Web Token (RFC 7519) with these claims, or `None` if the claims cannot
     /// be written as JSON.
     pub fn sign(&self, claims: &impl Serialize) -> Option<String> {
-        let header = Header {
+        let header = JwtHeader {
             alg: IDENTITY_ALGORITHM,
             kid: &self.public.kid,
             typ: "JWT",

@@ -12,5 +12,5 @@ mod session;
 mod vault;
 
 pub use identity::{IDENTITY_ALGORITHM, IdentityKey, PublicKey};
-pub use session::{Issued, Session, Whose, new_key_id, new_secret};
+pub use session::{Session, SessionOwner, TemporaryCredentials, new_key_id, new_secret};
 pub use vault::{Vault, session_key};

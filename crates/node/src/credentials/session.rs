@@ -23,7 +23,7 @@ pub struct Session {
     /// The account's id.
     pub account: String,
     /// The identity in the account that the session belongs to.
-    pub whose: Whose,
+    pub whose: SessionOwner,
     /// The start of the session, in milliseconds since 1970. 0 if the token does not have it.
     #[serde(default)]
     pub issued_ms: u64,
@@ -45,7 +45,7 @@ impl fmt::Debug for Session {
 /// The owner of a session. It has the unique id, because a new user or role with an old name is not
 /// the old one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Whose {
+pub enum SessionOwner {
     /// The account itself.
     Root,
     /// A user.
@@ -89,7 +89,7 @@ pub enum Whose {
 }
 
 /// Temporary credentials for a client. Never print them.
-pub struct Issued {
+pub struct TemporaryCredentials {
     /// The access key id: `ASIA...`
     pub access_key_id: String,
     /// The secret that signs requests.
@@ -100,9 +100,9 @@ pub struct Issued {
     pub expires_ms: u64,
 }
 
-impl fmt::Debug for Issued {
+impl fmt::Debug for TemporaryCredentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Issued")
+        f.debug_struct("TemporaryCredentials")
             .field("access_key_id", &self.access_key_id)
             .field("expires_ms", &self.expires_ms)
             .finish_non_exhaustive()
@@ -132,11 +132,11 @@ impl Session {
     /// Issues the credentials of a session with a start and an end time. Returns `None` if the
     /// token cannot be encrypted.
     pub fn issue(
-        (account, whose): (String, Whose),
+        (account, whose): (String, SessionOwner),
         (issued_ms, expires_ms): (u64, u64),
         vault: &Vault,
         random: &SharedRandom,
-    ) -> Option<Issued> {
+    ) -> Option<TemporaryCredentials> {
         let session = Self {
             account,
             whose,
@@ -146,8 +146,8 @@ impl Session {
         };
         let access_key_id = new_key_id("ASIA", random);
         let plain = serde_json::to_vec(&session).ok()?;
-        let token = vault.seal(&purpose(&access_key_id), &plain, random)?;
-        Some(Issued {
+        let token = vault.encrypt(&purpose(&access_key_id), &plain, random)?;
+        Some(TemporaryCredentials {
             access_key_id,
             secret: session.secret,
             token,
@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn a_token_opens_only_with_the_key_and_its_access_key_id() {
         let (random, vault) = (SystemRandom::shared(), Vault::new(["k"], "c"));
-        let whose = Whose::User {
+        let whose = SessionOwner::User {
             name: "u".into(),
             id: "AIDA".into(),
         };

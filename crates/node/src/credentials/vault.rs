@@ -14,13 +14,13 @@ use crate::random::SharedRandom;
 /// The bytes of a key's id. Each ciphertext starts with the id of its key.
 const KEY_ID_BYTES: usize = 8;
 
-struct Key {
+struct VaultKey {
     id: [u8; KEY_ID_BYTES],
     key: LessSafeKey,
 }
 
 /// A list of keys. The first key encrypts, and every key decrypts.
-pub struct Vault(Vec<Key>);
+pub struct Vault(Vec<VaultKey>);
 
 impl fmt::Debug for Vault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -51,7 +51,7 @@ impl Vault {
             id.copy_from_slice(&derived(secret, cluster_id, "id")[..KEY_ID_BYTES]);
             let key = UnboundKey::new(&AES_256_GCM, &derived(secret, cluster_id, "key"))
                 .expect("the key has the length of the algorithm's");
-            Key {
+            VaultKey {
                 id,
                 key: LessSafeKey::new(key),
             }
@@ -61,14 +61,14 @@ impl Vault {
 
     /// Adds the keys of `other`, so that this vault also decrypts what `other` encrypted.
     #[must_use]
-    pub fn opening_also(mut self, other: Self) -> Self {
+    pub fn with_decryption_keys(mut self, other: Self) -> Self {
         self.0.extend(other.0);
         self
     }
 
     /// Encrypts a value. Only `open` with the same `purpose` returns it. Returns `None` if the
     /// vault has no key.
-    pub fn seal(&self, purpose: &str, plain: &[u8], random: &SharedRandom) -> Option<String> {
+    pub fn encrypt(&self, purpose: &str, plain: &[u8], random: &SharedRandom) -> Option<String> {
         let mut nonce = [0; NONCE_LEN];
         random.fill(&mut nonce);
         self.0.first()?.seal(purpose, plain, nonce)
@@ -79,7 +79,7 @@ impl Vault {
         let whole = URL_SAFE_NO_PAD.decode(sealed).ok()?;
         let (id, rest) = whole.split_at_checked(KEY_ID_BYTES)?;
         let (nonce, sealed) = rest.split_at_checked(NONCE_LEN)?;
-        let Key { key, .. } = self.0.iter().find(|key| key.id == id)?;
+        let VaultKey { key, .. } = self.0.iter().find(|key| key.id == id)?;
         let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
         let mut opened = sealed.to_vec();
         let plain = key
@@ -89,7 +89,7 @@ impl Vault {
     }
 }
 
-impl Key {
+impl VaultKey {
     fn seal(&self, purpose: &str, plain: &[u8], nonce: [u8; NONCE_LEN]) -> Option<String> {
         let mut sealed = plain.to_vec();
         let aad = Aad::from(purpose.as_bytes());
@@ -119,8 +119,8 @@ mod tests {
     fn sealed_data_opens_only_with_its_key_and_purpose() {
         let random = SystemRandom::shared();
         let vault = Vault::new(["one"], "c");
-        let sealed = vault.seal("p", b"secret", &random).unwrap();
-        assert_ne!(sealed, vault.seal("p", b"secret", &random).unwrap());
+        let sealed = vault.encrypt("p", b"secret", &random).unwrap();
+        assert_ne!(sealed, vault.encrypt("p", b"secret", &random).unwrap());
         assert_eq!(vault.open("p", &sealed).unwrap(), b"secret");
         let rotated = Vault::new(["two", "one"], "c");
         assert_eq!(rotated.open("p", &sealed).unwrap(), b"secret");

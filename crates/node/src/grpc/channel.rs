@@ -94,10 +94,10 @@ pub enum ChannelError {
 
 /// The last failure of a channel to connect, and the pause before the next attempt.
 #[derive(Debug, Default)]
-struct LastFailure(Mutex<Option<Failure>>);
+struct LastFailure(Mutex<Option<ConnectFailure>>);
 
 #[derive(Debug)]
-struct Failure {
+struct ConnectFailure {
     pause: Pin<Box<Sleep>>,
     kind: io::ErrorKind,
     text: String,
@@ -116,7 +116,7 @@ impl LastFailure {
     }
 
     fn note(&self, error: Option<&io::Error>) {
-        let failure = error.map(|error| Failure {
+        let failure = error.map(|error| ConnectFailure {
             pause: Box::pin(tokio::time::sleep(CONNECT_PAUSE)),
             kind: error.kind(),
             text: error.to_string(),

@@ -12,8 +12,8 @@ pub fn check_claim(extensions: &Extensions, role: NodeRole, id: u64) -> Result<(
     let Some(peer) = extensions.get::<Peer>() else {
         return Ok(());
     };
-    access::check_claim(&peer.caller, role, id).map_err(|refusal| {
-        warn!(peer = %peer.addr, refusal, "a node sent the name of another node");
-        Status::permission_denied(refusal)
+    access::check_claim(&peer.caller, role, id).map_err(|rejection| {
+        warn!(peer = %peer.addr, rejection, "a node sent the name of another node");
+        Status::permission_denied(rejection)
     })
 }

@@ -198,9 +198,9 @@ impl<S> CheckClusterId<S> {
     fn check(&self, request: &http::Request<Body>) -> Result<(), Status> {
         if let Some(peer) = request.extensions().get::<Peer>() {
             let path = request.uri().path();
-            access::check(&peer.caller, path).map_err(|refusal| {
-                warn!(peer = %peer.addr, refusal, "a call was refused");
-                Status::permission_denied(refusal)
+            access::check(&peer.caller, path).map_err(|rejection| {
+                warn!(peer = %peer.addr, rejection, "a call was refused");
+                Status::permission_denied(rejection)
             })?;
         }
         let peer = request.headers().get(CLUSTER_ID_HEADER);

@@ -9,13 +9,13 @@ use futures::{Stream, StreamExt as _};
 /// Their messages are then sent in the same write. No timer is used, so a node without other work
 /// sends at once. `make bench-compare` measures the gain.
 #[derive(Debug)]
-pub struct Gathered<S: Stream> {
+pub struct BatchingStream<S: Stream> {
     inner: S,
     held: Option<S::Item>,
     was_empty: bool,
 }
 
-impl<S: Stream> Gathered<S> {
+impl<S: Stream> BatchingStream<S> {
     /// Wraps the stream that is given to tonic.
     pub fn new(inner: S) -> Self {
         Self {
@@ -26,7 +26,7 @@ impl<S: Stream> Gathered<S> {
     }
 }
 
-impl<S: Stream<Item: Unpin> + Unpin> Stream for Gathered<S> {
+impl<S: Stream<Item: Unpin> + Unpin> Stream for BatchingStream<S> {
     type Item = S::Item;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<S::Item>> {
@@ -56,7 +56,11 @@ mod tests {
     #[tokio::test]
     async fn messages_of_ready_tasks_leave_together_and_in_order() {
         let (sender, messages) = futures::channel::mpsc::channel(8);
-        let batches = tokio::spawn(Gathered::new(messages).ready_chunks(8).collect::<Vec<_>>());
+        let batches = tokio::spawn(
+            BatchingStream::new(messages)
+                .ready_chunks(8)
+                .collect::<Vec<_>>(),
+        );
         tokio::task::yield_now().await;
         tokio::spawn(async move {
             let (mut first, mut second) = (sender.clone(), sender);

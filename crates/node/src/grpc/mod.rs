@@ -23,7 +23,7 @@ pub use cluster::{
     AddClusterId, CLUSTER_ID_HEADER, CheckClusterId, CheckClusterIdLayer, ClusterIdError,
     ClusterIdentity,
 };
-pub use gathered::Gathered;
+pub use gathered::BatchingStream;
 pub use retry::{Backoff, retry};
 pub use server::{ClusterRouter, ClusterServer, ServeError, ServerOptions, serve, server};
 
@@ -38,7 +38,7 @@ pub async fn with_deadline<T>(
     limit: Duration,
 ) -> Result<T, Status> {
     match tokio::time::timeout(limit, call).await {
-        Ok(answer) => answer.map_err(explained),
+        Ok(response) => response.map_err(with_root_cause),
         Err(_) => Err(Status::deadline_exceeded(format!(
             "no answer within {} ms",
             limit.as_millis()
@@ -49,7 +49,7 @@ pub async fn with_deadline<T>(
 /// Adds the innermost cause to the message of a status. tonic only says `transport error` for every
 /// problem with a connection. The innermost cause names the problem, such as a rejected certificate
 /// or a refused connection.
-pub fn explained(status: Status) -> Status {
+pub fn with_root_cause(status: Status) -> Status {
     let mut cause = std::error::Error::source(&status);
     let mut innermost = None;
     while let Some(error) = cause {

@@ -49,7 +49,7 @@ where
     let mut failed = 0;
     loop {
         let error = match call().await {
-            Ok(answer) => return Ok(answer),
+            Ok(response) => return Ok(response),
             Err(error) => error,
         };
         failed += 1;
@@ -102,7 +102,7 @@ mod tests {
             attempts: 3,
         };
         let random = SeededRandom::new(1);
-        for (answers, wanted, calls) in [
+        for (responses, wanted, calls) in [
             (vec![Err("again"), Ok(1)], Ok(1), 2),
             (vec![Err("again"); 5], Err("again"), 3),
             (vec![Err("final"), Ok(1)], Err("final"), 1),
@@ -114,7 +114,7 @@ mod tests {
                 |error| *error == "again",
                 || {
                     made += 1;
-                    let answer: Result<i32, &str> = answers[made - 1];
+                    let answer: Result<i32, &str> = responses[made - 1];
                     async move { answer }
                 },
             )

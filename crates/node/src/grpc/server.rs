@@ -130,7 +130,7 @@ fn incoming(
             .expect("the semaphore is never closed");
         loop {
             match listener.accept().await {
-                Ok(stream) => return Some((Ok(stream.holding(place)), (listener, places))),
+                Ok(stream) => return Some((Ok(stream.with_permit(place)), (listener, places))),
                 Err(error) => {
                     warn!(%error, "a connection could not be accepted");
                     tokio::time::sleep(ACCEPT_BACKOFF).await;

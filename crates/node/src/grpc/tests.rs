@@ -21,17 +21,17 @@ use crate::net::{Net, NetListener, NetStream, SharedNet, TcpNet};
 
 const LONG: Duration = Duration::from_secs(10);
 
-struct Node {
+struct TestNode {
     addr: SocketAddr,
     token: CancellationToken,
     served: JoinHandle<Result<(), ServeError>>,
 }
 
-async fn start(identity: &ClusterIdentity) -> Node {
+async fn start(identity: &ClusterIdentity) -> TestNode {
     start_with(identity, ServerOptions::default()).await
 }
 
-async fn start_with(identity: &ClusterIdentity, options: ServerOptions) -> Node {
+async fn start_with(identity: &ClusterIdentity, options: ServerOptions) -> TestNode {
     let any = "127.0.0.1:0".parse().unwrap();
     let listener = TcpNet::shared().listen(any).await.unwrap();
     let addr = listener.local_addr();
@@ -40,7 +40,7 @@ async fn start_with(identity: &ClusterIdentity, options: ServerOptions) -> Node 
     let router = server(&options, identity).add_service(service);
     let ended = token.clone();
     let served = tokio::spawn(async move { serve(router, listener, &options, ended).await });
-    Node {
+    TestNode {
         addr,
         token,
         served,
@@ -60,15 +60,15 @@ fn of(id: &str) -> ClusterIdentity {
 }
 
 #[tokio::test]
-async fn a_peer_of_another_cluster_is_refused() {
+async fn a_peer_of_another_cluster_is_rejected() {
     let node = start(&of("c1")).await;
     call(node.addr, &of("c1")).await.unwrap();
     call(node.addr, &ClusterIdentity::unknown()).await.unwrap();
-    let refused = call(node.addr, &of("c2"))
+    let rejected = call(node.addr, &of("c2"))
         .await
         .expect_err("of another cluster");
-    assert_eq!(refused.code(), Code::FailedPrecondition);
-    assert!(refused.message().contains("`c1`"), "{refused}");
+    assert_eq!(rejected.code(), Code::FailedPrecondition);
+    assert!(rejected.message().contains("`c1`"), "{rejected}");
 }
 
 #[tokio::test]
@@ -132,10 +132,10 @@ async fn a_channel_reconnects_after_its_node_restarted() {
 
 /// A network that refuses all connections and counts them.
 #[derive(Debug, Default)]
-struct RefusingNet(AtomicUsize);
+struct RejectingNet(AtomicUsize);
 
 #[async_trait]
-impl Net for RefusingNet {
+impl Net for RejectingNet {
     async fn connect(&self, _addr: &str) -> io::Result<NetStream> {
         self.0.fetch_add(1, Ordering::Relaxed);
         Err(io::ErrorKind::ConnectionRefused.into())
@@ -151,15 +151,15 @@ impl Net for RefusingNet {
 
 #[tokio::test]
 async fn callers_of_a_node_that_is_down_share_its_connections() {
-    let refusing = Arc::new(RefusingNet::default());
-    let net: SharedNet = refusing.clone();
+    let rejecting = Arc::new(RejectingNet::default());
+    let net: SharedNet = rejecting.clone();
     let channel = channel(&net, "down:1", &ChannelOptions::default(), &of("c1")).unwrap();
-    let connections = || refusing.0.load(Ordering::Relaxed);
+    let connections = || rejecting.0.load(Ordering::Relaxed);
     let mut calls = 0;
     while connections() < 3 {
         let mut client = HealthClient::new(channel.clone());
-        let refused = client.check(HealthCheckRequest::default()).await;
-        assert_eq!(refused.expect_err("down").code(), Code::Unavailable);
+        let rejected = client.check(HealthCheckRequest::default()).await;
+        assert_eq!(rejected.expect_err("down").code(), Code::Unavailable);
         calls += 1;
     }
     assert!(calls > 3, "each call had its own");
@@ -234,7 +234,7 @@ async fn a_call_ends_at_its_deadline() {
 }
 
 #[tokio::test]
-async fn a_malformed_address_is_refused() {
+async fn a_malformed_address_is_rejected() {
     let identity = ClusterIdentity::unknown();
     let options = ChannelOptions::default();
     assert!(channel(&TcpNet::shared(), "a b", &options, &identity).is_err());

@@ -37,8 +37,8 @@ pub fn set_parent(span: &Span, traceparent: &str) {
 }
 
 fn remote_context(traceparent: &str) -> Context {
-    struct One<'a>(&'a str);
-    impl Extractor for One<'_> {
+    struct TraceparentExtractor<'a>(&'a str);
+    impl Extractor for TraceparentExtractor<'_> {
         fn get(&self, key: &str) -> Option<&str> {
             (key == "traceparent").then_some(self.0)
         }
@@ -47,5 +47,6 @@ fn remote_context(traceparent: &str) -> Context {
             vec!["traceparent"]
         }
     }
-    TraceContextPropagator::new().extract_with_context(&Context::new(), &One(traceparent))
+    TraceContextPropagator::new()
+        .extract_with_context(&Context::new(), &TraceparentExtractor(traceparent))
 }

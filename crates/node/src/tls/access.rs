@@ -11,25 +11,25 @@ use crate::net::Caller;
 
 /// A row of the table: service, method, and the callers that may call it. The method `*` stands for
 /// all methods without a row of their own.
-type Row = (&'static str, &'static str, &'static [Who]);
+type AccessRule = (&'static str, &'static str, &'static [CallerKind]);
 
 /// A kind of caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Who {
+enum CallerKind {
     /// A node of the cluster, or an operator.
     Role(NodeRole),
     /// A node that has no certificate yet, on a connection for joining.
     Joining,
 }
 
-const CONTROLLER: Who = Who::Role(NodeRole::Controller);
-const WORKER: Who = Who::Role(NodeRole::Worker);
-const GATEWAY: Who = Who::Role(NodeRole::Gateway);
-const OPERATOR: Who = Who::Role(NodeRole::Operator);
+const CONTROLLER: CallerKind = CallerKind::Role(NodeRole::Controller);
+const WORKER: CallerKind = CallerKind::Role(NodeRole::Worker);
+const GATEWAY: CallerKind = CallerKind::Role(NodeRole::Gateway);
+const OPERATOR: CallerKind = CallerKind::Role(NodeRole::Operator);
 
 /// The table of permissions. Controllers have some rows because they forward other callers'
 /// requests to the leader.
-const TABLE: &[Row] = &[
+const TABLE: &[AccessRule] = &[
     ("RaftPeer", "*", &[CONTROLLER]),
     // Workers read code from any controller that has it.
     ("BlobPeer", "GetBlob", &[CONTROLLER, WORKER]),
@@ -55,7 +55,7 @@ const TABLE: &[Row] = &[
     ("FunctionLogs", "*", &[GATEWAY]),
     ("MetricStore", "*", &[GATEWAY]),
     ("Invocations", "*", &[GATEWAY]),
-    ("Trust", "Join", &[Who::Joining]),
+    ("Trust", "Join", &[CallerKind::Joining]),
     ("Trust", "Renew", &[CONTROLLER, WORKER, GATEWAY]),
     ("Trust", "Bundle", &[CONTROLLER, WORKER, GATEWAY]),
     ("Trust", "CreateToken", &[OPERATOR]),
@@ -73,8 +73,8 @@ const MESSAGES: &str = "/messages/";
 pub fn check(caller: &Caller, path: &str) -> Result<(), String> {
     let who = match caller {
         Caller::Unknown => return Ok(()),
-        Caller::Joining => Who::Joining,
-        Caller::Node(name) => Who::Role(name.role),
+        Caller::Joining => CallerKind::Joining,
+        Caller::Node(name) => CallerKind::Role(name.role),
     };
     let of_group = path.strip_prefix(MESSAGES);
     let of_group = of_group.and_then(|rest| rest.get(rest.find('/')?..));
@@ -105,7 +105,7 @@ pub fn check_claim(caller: &Caller, role: NodeRole, id: u64) -> Result<(), Strin
     }
 }
 
-fn allowed(service: &str, method: &str) -> &'static [Who] {
+fn allowed(service: &str, method: &str) -> &'static [CallerKind] {
     let find = |wanted: &str| {
         TABLE
             .iter()
@@ -175,14 +175,14 @@ mod tests {
         assert_eq!(check_claim(&worker, NodeRole::Worker, 1), Ok(()));
         assert_eq!(check_claim(&Caller::Unknown, NodeRole::Worker, 9), Ok(()));
         for (role, id) in [(NodeRole::Worker, 2), (NodeRole::Controller, 1)] {
-            let refused = check_claim(&worker, role, id).expect_err("another");
-            assert_eq!(refused, format!("hearth://c/worker/1 is not {role} {id}"));
+            let rejected = check_claim(&worker, role, id).expect_err("another");
+            assert_eq!(rejected, format!("hearth://c/worker/1 is not {role} {id}"));
             assert!(check_claim(&Caller::Joining, role, id).is_err());
         }
     }
 
     #[test]
-    fn methods_outside_the_table_are_refused_unless_tls_is_off() {
+    fn methods_outside_the_table_are_rejected_unless_tls_is_off() {
         for path in [
             "/hearth.internal.v1.New/Call",
             "/other.RaftPeer/Vote",
@@ -194,9 +194,9 @@ mod tests {
             }
             assert!(check(&Caller::Unknown, path).is_ok());
         }
-        let refused = check(&node(NodeRole::Worker), "/hearth.internal.v1.RaftPeer/Vote");
+        let rejected = check(&node(NodeRole::Worker), "/hearth.internal.v1.RaftPeer/Vote");
         assert_eq!(
-            refused.expect_err("a worker"),
+            rejected.expect_err("a worker"),
             "hearth://c/worker/1 may not call /hearth.internal.v1.RaftPeer/Vote"
         );
     }

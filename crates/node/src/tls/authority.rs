@@ -16,7 +16,7 @@ use rcgen::{
 use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
 use time::OffsetDateTime;
 
-use super::credentials::{Bundle, Credentials, CredentialsError, KeyPem};
+use super::credentials::{CaBundle, Credentials, CredentialsError, KeyPem};
 use super::name::NodeName;
 use super::refusal::fingerprint;
 
@@ -51,14 +51,14 @@ fn sign_error(error: rcgen::Error) -> AuthorityError {
 }
 
 /// A CA with its private key.
-pub struct Authority {
+pub struct CertificateAuthority {
     certificate: CertificateDer<'static>,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl fmt::Debug for Authority {
+impl fmt::Debug for CertificateAuthority {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Authority")
+        f.debug_struct("CertificateAuthority")
             .field("fingerprint", &self.fingerprint())
             .finish_non_exhaustive()
     }
@@ -74,7 +74,7 @@ fn life(params: &mut CertificateParams, now_ms: u64, life: Duration) {
     params.not_after = moment(now_ms) + life;
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Generates a new CA for a cluster.
     pub fn generate(cluster: &str, now_ms: u64) -> Result<Self, AuthorityError> {
         let key = KeyPair::generate().map_err(sign_error)?;
@@ -98,7 +98,7 @@ impl Authority {
     }
 
     /// Returns the CA of `bundle` that the private key in `key` belongs to.
-    pub fn of(bundle: &Bundle, key: &KeyPem) -> Result<Self, AuthorityError> {
+    pub fn from_bundle(bundle: &CaBundle, key: &KeyPem) -> Result<Self, AuthorityError> {
         let key = KeyPair::from_pem(key.text())
             .map_err(|error| AuthorityError::Key(error.to_string()))?;
         let own = key.subject_public_key_info();
@@ -117,9 +117,9 @@ impl Authority {
 
     /// Reads the CA from files.
     pub fn load(ca: &Path, key: &Path) -> Result<Self, AuthorityError> {
-        let bundle = Bundle::load(ca).map_err(AuthorityError::Read)?;
+        let bundle = CaBundle::load(ca).map_err(AuthorityError::Read)?;
         let key = KeyPem::load(key).map_err(AuthorityError::Read)?;
-        Self::of(&bundle, &key)
+        Self::from_bundle(&bundle, &key)
     }
 
     /// Returns the CA's certificate.
@@ -162,12 +162,12 @@ impl Authority {
     /// Generates a key and its certificate, without a request.
     pub fn issue(
         &self,
-        bundle: &Bundle,
+        bundle: &CaBundle,
         name: &NodeName,
         now_ms: u64,
         lifetime: Duration,
     ) -> Result<Credentials, AuthorityError> {
-        let request = Request::new(name)?;
+        let request = CertificateSigningRequest::new(name)?;
         let chain = self.sign(&request.der, name, now_ms, lifetime)?;
         Credentials::parse(bundle.clone(), &chain, request.key).map_err(AuthorityError::Read)
     }
@@ -191,14 +191,14 @@ fn node_params(name: &NodeName) -> Result<CertificateParams, AuthorityError> {
 
 /// A new key of a node, and the request for its certificate.
 #[derive(Debug)]
-pub struct Request {
+pub struct CertificateSigningRequest {
     /// The request that is sent, DER (PKCS #10).
     pub der: Vec<u8>,
     /// The private key. It stays on this machine.
     pub key: KeyPem,
 }
 
-impl Request {
+impl CertificateSigningRequest {
     /// Generates a key (ECDSA P-256) and a request for `name`.
     pub fn new(name: &NodeName) -> Result<Self, AuthorityError> {
         let key = KeyPair::generate().map_err(sign_error)?;
@@ -226,11 +226,11 @@ mod tests {
     #[test]
     fn a_ca_is_found_again_by_its_key_and_signs() {
         let (old, new) = (
-            Authority::generate("c", NOW).unwrap(),
-            Authority::generate("c", NOW).unwrap(),
+            CertificateAuthority::generate("c", NOW).unwrap(),
+            CertificateAuthority::generate("c", NOW).unwrap(),
         );
-        let bundle = Bundle::of(&[old.certificate(), new.certificate()]);
-        let found = Authority::of(&bundle, &new.key_pem()).unwrap();
+        let bundle = CaBundle::from_certificates(&[old.certificate(), new.certificate()]);
+        let found = CertificateAuthority::from_bundle(&bundle, &new.key_pem()).unwrap();
         assert_eq!(found.fingerprint(), new.fingerprint());
         let name = NodeName::new("c", NodeRole::Worker, 7).unwrap();
         let life = Duration::from_secs(3_000);
@@ -244,12 +244,13 @@ mod tests {
     #[test]
     fn a_foreign_key_is_no_ca_and_no_key_is_shown() {
         let (one, other) = (
-            Authority::generate("c", NOW).unwrap(),
-            Authority::generate("c", NOW).unwrap(),
+            CertificateAuthority::generate("c", NOW).unwrap(),
+            CertificateAuthority::generate("c", NOW).unwrap(),
         );
-        let bundle = Bundle::of(&[one.certificate()]);
-        let refused = Authority::of(&bundle, &other.key_pem()).expect_err("foreign");
-        assert!(matches!(refused, AuthorityError::Foreign));
+        let bundle = CaBundle::from_certificates(&[one.certificate()]);
+        let rejected =
+            CertificateAuthority::from_bundle(&bundle, &other.key_pem()).expect_err("foreign");
+        assert!(matches!(rejected, AuthorityError::Foreign));
         let key = one.key_pem();
         let secret = key.text().lines().nth(1).unwrap();
         for shown in [format!("{key:?}"), format!("{one:?}")] {
@@ -259,9 +260,9 @@ mod tests {
 
     #[test]
     fn nonsense_is_not_signed() {
-        let ca = Authority::generate("c", NOW).unwrap();
+        let ca = CertificateAuthority::generate("c", NOW).unwrap();
         let name = NodeName::new("c", NodeRole::Worker, 7).unwrap();
-        let refused = ca.sign(b"nonsense", &name, NOW, Duration::from_secs(1));
-        assert!(matches!(refused, Err(AuthorityError::Request(_))));
+        let rejected = ca.sign(b"nonsense", &name, NOW, Duration::from_secs(1));
+        assert!(matches!(rejected, Err(AuthorityError::Request(_))));
     }
 }

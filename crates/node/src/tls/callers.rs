@@ -37,17 +37,17 @@ pub(super) struct Handshakes(Vec<(IpAddr, AbortHandle)>);
 
 impl Handshakes {
     /// Whether another handshake may start. If not, the caller waits in the kernel's queue.
-    pub(super) fn has_place(&mut self) -> bool {
+    pub(super) fn has_capacity(&mut self) -> bool {
         if self.0.len() >= HANDSHAKES_MAX {
             self.0.retain(|(_, task)| !task.is_finished());
         }
-        self.0.len() < HANDSHAKES_MAX || gives_way(&self.0).is_some()
+        self.0.len() < HANDSHAKES_MAX || eviction_candidate(&self.0).is_some()
     }
 
     /// Adds a new handshake. If there are too many, another handshake is aborted to make room.
     pub(super) fn begin(&mut self, caller: IpAddr, task: AbortHandle) {
         if self.0.len() >= HANDSHAKES_MAX
-            && let Some(place) = gives_way(&self.0)
+            && let Some(place) = eviction_candidate(&self.0)
         {
             self.0.remove(place).1.abort();
         }
@@ -58,7 +58,7 @@ impl Handshakes {
 /// Returns the index of the handshake to abort: the oldest one of the address that has the most.
 /// Returns `None` if that address has no more than its share. A node finishes its handshake within
 /// milliseconds, so an old handshake belongs to a client that sends nothing.
-fn gives_way<T>(handshakes: &[(IpAddr, T)]) -> Option<usize> {
+fn eviction_candidate<T>(handshakes: &[(IpAddr, T)]) -> Option<usize> {
     let mut counts = BTreeMap::<IpAddr, usize>::new();
     for (caller, _) in handshakes {
         *counts.entry(*caller).or_default() += 1;
@@ -72,29 +72,29 @@ fn gives_way<T>(handshakes: &[(IpAddr, T)]) -> Option<usize> {
 
 /// Returns the connection of a caller without a certificate. The connection closes after `limit`
 /// and holds `place` until it is dropped.
-pub(super) fn guest(
+pub(super) fn joining_connection(
     stream: impl Io,
     addr: SocketAddr,
     place: OwnedSemaphorePermit,
     limit: Duration,
 ) -> NetStream {
     let (reader, writer) = tokio::io::split(stream);
-    let reader = Until {
+    let reader = DeadlineReader {
         reader: reader.take(GUEST_BYTES),
         end: Box::pin(tokio::time::sleep(limit)),
     };
-    let held = NetStream::new(tokio::io::join(reader, writer), addr).holding(place);
+    let held = NetStream::new(tokio::io::join(reader, writer), addr).with_permit(place);
     // The connection is wrapped twice, because the server gives it a slot of its own, too.
-    NetStream::new(held, addr).of_caller(Caller::Joining)
+    NetStream::new(held, addr).with_caller(Caller::Joining)
 }
 
 /// A reader that returns EOF at its deadline, as if the other side had closed the connection.
-struct Until<R> {
+struct DeadlineReader<R> {
     reader: R,
     end: Pin<Box<Sleep>>,
 }
 
-impl<R: AsyncRead + Unpin> AsyncRead for Until<R> {
+impl<R: AsyncRead + Unpin> AsyncRead for DeadlineReader<R> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -126,16 +126,16 @@ mod tests {
         let mut handshakes = vec![(ip(1), ())];
         handshakes.extend(vec![(ip(2), ()); SHARE + 1]);
         handshakes.push((ip(3), ()));
-        assert_eq!(gives_way(&handshakes), Some(1));
+        assert_eq!(eviction_candidate(&handshakes), Some(1));
         handshakes.remove(1);
-        assert_eq!(gives_way(&handshakes), None);
+        assert_eq!(eviction_candidate(&handshakes), None);
     }
 
     #[tokio::test]
     async fn callers_that_say_nothing_keep_nobody_out() {
         let (mut tasks, mut handshakes) = (JoinSet::new(), Handshakes::default());
         for _ in 0..=HANDSHAKES_MAX {
-            assert!(handshakes.has_place());
+            assert!(handshakes.has_capacity());
             let silent = tasks.spawn(std::future::pending::<()>());
             handshakes.begin(ip(1), silent);
         }
@@ -153,7 +153,7 @@ mod tests {
         ] {
             let place = Arc::clone(&places).try_acquire_owned().unwrap();
             let (mut client, server) = tokio::io::duplex(1 << 20);
-            let mut guest = guest(server, (ip(1), 1).into(), place, limit);
+            let mut guest = joining_connection(server, (ip(1), 1).into(), place, limit);
             client.write_all(&vec![0u8; said]).await.unwrap();
             let mut heard = Vec::new();
             // The client's end is still open.

@@ -24,7 +24,7 @@ const ALPN_GRPC: &[u8] = b"h2";
 pub(super) const ALPN_JOIN: &[u8] = b"hearth-join";
 
 /// A node's configurations. They are rebuilt when its credentials change.
-pub(super) struct Configs {
+pub(super) struct RustlsConfigs {
     /// The configuration for callers with a certificate: all callers except joining nodes.
     pub(super) server: Arc<ServerConfig>,
     /// The configuration for joining nodes. Only controllers have it.
@@ -52,7 +52,7 @@ fn library(error: rustls::Error) -> TlsError {
     TlsError::Library(error.to_string())
 }
 
-impl Configs {
+impl RustlsConfigs {
     pub(super) fn new(credentials: &Credentials, clock: &SharedClock) -> Result<Self, TlsError> {
         let provider = provider();
         let verifier = |role| {

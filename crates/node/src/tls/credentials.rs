@@ -52,7 +52,7 @@ pub enum CredentialsError {
     Pem {
         /// The path of the file.
         path: PathBuf,
-        /// What is wrong with the file.
+        /// The problem with the file.
         problem: String,
     },
     /// The certificate is not X.509.
@@ -109,11 +109,11 @@ impl fmt::Debug for KeyPem {
 
 /// The CAs that are trusted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Bundle(Vec<CertificateDer<'static>>);
+pub struct CaBundle(Vec<CertificateDer<'static>>);
 
-impl Bundle {
+impl CaBundle {
     /// Returns a bundle of these CAs' certificates.
-    pub fn of(certificates: &[&CertificateDer<'static>]) -> Self {
+    pub fn from_certificates(certificates: &[&CertificateDer<'static>]) -> Self {
         Self(certificates.iter().map(|&c| c.clone()).collect())
     }
 
@@ -152,7 +152,7 @@ impl Bundle {
 #[derive(Debug, Clone)]
 pub struct Credentials {
     /// The CAs that the node trusts.
-    pub bundle: Bundle,
+    pub bundle: CaBundle,
     /// The node's certificate and those up to the CA's.
     pub chain: Vec<CertificateDer<'static>>,
     /// The node's private key.
@@ -167,7 +167,7 @@ pub struct Credentials {
 
 impl Credentials {
     /// Parses the credentials from their texts.
-    pub fn parse(bundle: Bundle, chain: &str, key: KeyPem) -> Result<Self, CredentialsError> {
+    pub fn parse(bundle: CaBundle, chain: &str, key: KeyPem) -> Result<Self, CredentialsError> {
         let path = Path::new("the certificate");
         Self::of(bundle, certificates(path, chain, CHAIN_MAX)?, key)
     }
@@ -175,15 +175,16 @@ impl Credentials {
     /// Reads the credentials from files.
     pub fn load(files: &TlsFiles) -> Result<Self, CredentialsError> {
         let chain = certificates(&files.cert, &read(&files.cert)?, CHAIN_MAX)?;
-        Self::of(Bundle::load(&files.ca)?, chain, KeyPem::load(&files.key)?)
+        Self::of(CaBundle::load(&files.ca)?, chain, KeyPem::load(&files.key)?)
     }
 
     fn of(
-        bundle: Bundle,
+        bundle: CaBundle,
         mut chain: Vec<CertificateDer<'static>>,
         key: KeyPem,
     ) -> Result<Self, CredentialsError> {
-        let (name, validity) = facts(chain.first().ok_or(CredentialsError::Certificate)?)?;
+        let (name, validity) =
+            name_and_validity(chain.first().ok_or(CredentialsError::Certificate)?)?;
         let last = chain.last().ok_or(CredentialsError::Certificate)?.clone();
         let ca = bundle
             .certificates()
@@ -207,7 +208,7 @@ impl Credentials {
 
     /// Whether the bundle has a CA that issued a certificate of the chain. The CA is compared by
     /// name. If it is there, a peer that trusts only this bundle can trust this node.
-    pub(super) fn is_of_bundle(&self) -> bool {
+    pub(super) fn is_issued_by_bundle(&self) -> bool {
         let cas = self.bundle.certificates();
         self.chain
             .iter()
@@ -287,7 +288,7 @@ pub(super) fn to_pem(label: &str, der: &[u8]) -> String {
 }
 
 /// Returns the node that a certificate names, and the certificate's validity.
-pub(super) fn facts(
+pub(super) fn name_and_validity(
     certificate: &CertificateDer<'_>,
 ) -> Result<(NodeName, Validity), CredentialsError> {
     let (_, parsed) =

@@ -28,7 +28,7 @@ impl Validity {
     }
 
     /// Whether the certificate is valid now.
-    pub fn is_good(&self, now_ms: u64) -> bool {
+    pub fn is_valid(&self, now_ms: u64) -> bool {
         (self.not_before_ms..=self.not_after_ms).contains(&now_ms)
     }
 
@@ -52,8 +52,8 @@ mod tests {
         assert_eq!(validity.renew_from_ms(), 21_000);
         assert!(!validity.is_due(20_999));
         assert!(validity.is_due(21_000));
-        assert!(validity.is_good(1_000) && validity.is_good(31_000));
-        assert!(!validity.is_good(999) && !validity.is_good(31_001));
+        assert!(validity.is_valid(1_000) && validity.is_valid(31_000));
+        assert!(!validity.is_valid(999) && !validity.is_valid(31_001));
         assert_eq!(validity.seconds_left(30_000), 1);
         assert_eq!(validity.seconds_left(33_000), -2);
     }

@@ -114,9 +114,9 @@ mod tests {
             };
             let calling = async {
                 let name = ServerName::try_from(name).unwrap();
-                let mut answer = String::new();
+                let mut response = String::new();
                 let mut stream = connector.connect(name, client).await?;
-                stream.read_to_string(&mut answer).await
+                stream.read_to_string(&mut response).await
             };
             let (_, called) = tokio::join!(serving, calling);
             assert_eq!(called.is_ok(), is_trusted, "{name}: {called:?}");

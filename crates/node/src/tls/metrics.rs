@@ -7,16 +7,16 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::info::Info;
 
-use super::Inner;
+use super::TlsInner;
 
 /// The collector of the TLS metrics. It runs at each scrape.
 #[derive(Debug)]
 pub(super) struct TlsCollector {
-    tls: Arc<Inner>,
+    tls: Arc<TlsInner>,
 }
 
 impl TlsCollector {
-    pub(super) fn new(tls: Arc<Inner>) -> Self {
+    pub(super) fn new(tls: Arc<TlsInner>) -> Self {
         Self { tls }
     }
 }

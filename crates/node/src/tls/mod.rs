@@ -44,21 +44,21 @@ use arc_swap::ArcSwap;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-pub use authority::{Authority, AuthorityError, Request};
-pub use credentials::{Bundle, Credentials, CredentialsError, KeyPem};
+pub use authority::{AuthorityError, CertificateAuthority, CertificateSigningRequest};
+pub use credentials::{CaBundle, Credentials, CredentialsError, KeyPem};
 pub use life::Validity;
 pub use loopback::LoopbackTls;
 pub use name::{NameError, NodeName, NodeRole};
 pub use net::joining_net;
 pub use options::{TlsFiles, TlsMode, TlsOptions};
-pub use refusal::{Refusal, fingerprint, rfc3339};
+pub use refusal::{CertificateRejection, fingerprint, rfc3339};
 pub use verify::{Trust, Verifier};
 
 use crate::clock::SharedClock;
 use crate::metrics::Metrics;
 use crate::net::SharedNet;
-use configs::Configs;
-use net::{Complaints, TlsNet};
+use configs::RustlsConfigs;
+use net::{PeerErrorLog, TlsNet};
 use plain::PlainNet;
 
 /// The reason why a node cannot speak TLS.
@@ -94,7 +94,7 @@ pub enum TlsError {
 /// The TLS of a node. It may be off. Clones share it.
 #[derive(Clone, Default)]
 pub struct Tls {
-    inner: Option<Arc<Inner>>,
+    inner: Option<Arc<TlsInner>>,
 }
 
 impl fmt::Debug for Tls {
@@ -105,18 +105,18 @@ impl fmt::Debug for Tls {
 }
 
 /// The state that all connections of a node share.
-struct Inner {
+struct TlsInner {
     name: NodeName,
     clock: SharedClock,
     /// The files that the credentials are read from again. `None` if the credentials are only in
     /// memory.
     files: Option<TlsFiles>,
     check_every: Duration,
-    now: ArcSwap<Loaded>,
-    complaints: Complaints,
+    now: ArcSwap<LoadedCredentials>,
+    complaints: PeerErrorLog,
 }
 
-impl fmt::Debug for Inner {
+impl fmt::Debug for TlsInner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("TlsInner")
             .field("name", &self.name)
@@ -125,17 +125,17 @@ impl fmt::Debug for Inner {
 }
 
 /// The credentials and settings of new connections.
-struct Loaded {
+struct LoadedCredentials {
     credentials: Credentials,
-    configs: Configs,
-    stamp: Stamp,
+    configs: RustlsConfigs,
+    stamp: FileStamps,
 }
 
 /// The size and time of each file. A change of them shows that a file was replaced.
-type Stamp = [Option<(u64, SystemTime)>; 3];
+type FileStamps = [Option<(u64, SystemTime)>; 3];
 
 impl TlsFiles {
-    fn stamp(&self) -> Stamp {
+    fn stamp(&self) -> FileStamps {
         [&self.ca, &self.cert, &self.key].map(|path| {
             let metadata = std::fs::metadata(path).ok()?;
             Some((metadata.len(), metadata.modified().ok()?))
@@ -162,14 +162,14 @@ impl Tls {
         }
         let name = NodeName::new(cluster, role, id).map_err(TlsError::Name)?;
         let files = options.files(data_dir);
-        let loaded = Loaded::from_files(&files, &name, clock)?;
-        let inner = Inner {
+        let loaded = LoadedCredentials::from_files(&files, &name, clock)?;
+        let inner = TlsInner {
             name,
             clock: Arc::clone(clock),
             files: Some(files),
             check_every: options.check_every.0,
             now: ArcSwap::from_pointee(loaded),
-            complaints: Complaints::default(),
+            complaints: PeerErrorLog::default(),
         };
         inner.warn_of_expiry();
         Ok(Self {
@@ -178,14 +178,21 @@ impl Tls {
     }
 
     /// Sets up TLS with credentials that are in no file.
-    pub fn of(credentials: Credentials, clock: &SharedClock) -> Result<Self, TlsError> {
-        let inner = Inner {
+    pub fn from_credentials(
+        credentials: Credentials,
+        clock: &SharedClock,
+    ) -> Result<Self, TlsError> {
+        let inner = TlsInner {
             name: credentials.name.clone(),
             clock: Arc::clone(clock),
             files: None,
             check_every: Duration::MAX,
-            now: ArcSwap::from_pointee(Loaded::new(credentials, clock, Stamp::default())?),
-            complaints: Complaints::default(),
+            now: ArcSwap::from_pointee(LoadedCredentials::new(
+                credentials,
+                clock,
+                FileStamps::default(),
+            )?),
+            complaints: PeerErrorLog::default(),
         };
         Ok(Self {
             inner: Some(Arc::new(inner)),
@@ -219,7 +226,7 @@ impl Tls {
     }
 
     /// Returns the CAs that are trusted now.
-    pub fn bundle(&self) -> Option<Bundle> {
+    pub fn bundle(&self) -> Option<CaBundle> {
         let now = self.inner.as_ref()?.now.load();
         Some(now.credentials.bundle.clone())
     }
@@ -256,7 +263,7 @@ impl Tls {
     }
 }
 
-impl Inner {
+impl TlsInner {
     fn reload(&self) {
         let Some(files) = &self.files else {
             return;
@@ -266,7 +273,7 @@ impl Inner {
         }
         // The three files cannot be replaced in one step. Between two steps they may not match, and
         // the next check will read them again.
-        let loaded = Loaded::from_files(files, &self.name, &self.clock);
+        let loaded = LoadedCredentials::from_files(files, &self.name, &self.clock);
         match loaded.and_then(|loaded| self.check_trust(loaded)) {
             Ok(loaded) => {
                 let until = rfc3339(loaded.credentials.validity.not_after_ms);
@@ -275,7 +282,7 @@ impl Inner {
                 self.warn_of_expiry();
             }
             Err(error) => {
-                let reason = chain(&error);
+                let reason = error_chain(&error);
                 warn!(
                     reason,
                     "the new certificate files cannot be used; the old ones stay in use"
@@ -287,8 +294,10 @@ impl Inner {
     /// Rejects a bundle without the CA of this node's own certificate. With such a bundle a node
     /// rejects all nodes that are not renewed yet, and also itself. Then no node could renew its
     /// certificate there any more.
-    fn check_trust(&self, loaded: Loaded) -> Result<Loaded, TlsError> {
-        if self.now.load().credentials.is_of_bundle() && !loaded.credentials.is_of_bundle() {
+    fn check_trust(&self, loaded: LoadedCredentials) -> Result<LoadedCredentials, TlsError> {
+        if self.now.load().credentials.is_issued_by_bundle()
+            && !loaded.credentials.is_issued_by_bundle()
+        {
             return Err(TlsError::OwnCa);
         }
         Ok(loaded)
@@ -296,20 +305,24 @@ impl Inner {
 
     fn warn_of_expiry(&self) {
         let validity = self.now.load().credentials.validity;
-        if !validity.is_good(self.clock.unix_ms()) {
+        if !validity.is_valid(self.clock.unix_ms()) {
             let (from, until) = (
                 rfc3339(validity.not_before_ms),
                 rfc3339(validity.not_after_ms),
             );
-            let way_back = way_back(&self.name);
+            let way_back = recovery_instructions(&self.name);
             error!(node = %self.name, from, until, "this node's certificate is not valid now: other nodes will refuse it; {way_back}");
         }
     }
 }
 
-impl Loaded {
-    fn new(credentials: Credentials, clock: &SharedClock, stamp: Stamp) -> Result<Self, TlsError> {
-        let configs = Configs::new(&credentials, clock)?;
+impl LoadedCredentials {
+    fn new(
+        credentials: Credentials,
+        clock: &SharedClock,
+        stamp: FileStamps,
+    ) -> Result<Self, TlsError> {
+        let configs = RustlsConfigs::new(&credentials, clock)?;
         Ok(Self {
             credentials,
             configs,
@@ -339,7 +352,7 @@ impl Loaded {
 /// Returns the instructions for a new certificate, for a node that cannot renew its certificate
 /// with the one it has. A join token needs a controller leader, so controllers get theirs from
 /// `hearth ca issue`.
-fn way_back(name: &NodeName) -> String {
+fn recovery_instructions(name: &NodeName) -> String {
     let (role, id) = (name.role, name.id);
     match role {
         NodeRole::Controller | NodeRole::Operator => {
@@ -352,7 +365,7 @@ fn way_back(name: &NodeName) -> String {
 }
 
 /// Returns an error with its causes in one line.
-fn chain(error: &dyn std::error::Error) -> String {
+fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {

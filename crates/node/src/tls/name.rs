@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_names_are_refused() {
+    fn invalid_names_are_rejected() {
         for text in [
             "",
             "hearth://",

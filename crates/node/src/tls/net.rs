@@ -17,13 +17,13 @@ use tokio::task::JoinSet;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, client, server};
 use tracing::warn;
 
-use super::callers::{GUEST_LIMIT, GUESTS_MAX, Handshakes, guest};
+use super::callers::{GUEST_LIMIT, GUESTS_MAX, Handshakes, joining_connection};
 use super::configs::{self, ALPN_JOIN};
-use super::credentials::facts;
+use super::credentials::name_and_validity;
 use super::name::NodeRole;
 use super::refusal::explain;
 use super::verify::{Trust, Verifier};
-use super::{Inner, TlsError};
+use super::{TlsError, TlsInner};
 use crate::clock::SharedClock;
 use crate::grpc::FRAME_MAX_BYTES;
 use crate::listen::ListenError;
@@ -33,7 +33,7 @@ use crate::net::{Caller, Net, NetListener, NetStream, SharedNet};
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(5);
 /// The time that a rejected caller has to read the reason. If the connection were closed at once,
 /// the alert could be lost.
-const REFUSAL_LIMIT: Duration = Duration::from_secs(1);
+const REJECTION_LIMIT: Duration = Duration::from_secs(1);
 /// The shortest time between two log lines about the same peer with the same reason.
 const COMPLAINT_EVERY_MS: u64 = 30_000;
 /// The maximum number of peers whose last logged TLS error is remembered.
@@ -52,7 +52,7 @@ const SERVER_NAME: &str = "node.hearth.invalid";
 #[derive(Debug)]
 pub(super) struct TlsNet {
     pub(super) plain: SharedNet,
-    pub(super) tls: Arc<Inner>,
+    pub(super) tls: Arc<TlsInner>,
     pub(super) callee: NodeRole,
 }
 
@@ -62,7 +62,7 @@ impl Net for TlsNet {
         let stream = read_ahead(self.plain.connect(addr).await?, self.callee);
         let config = self.tls.now.load().configs.client(self.callee);
         let own = self.tls.name.to_string();
-        let peer = Peer {
+        let peer = PeerContext {
             own,
             addr: addr.to_owned(),
             tls: Some(Arc::clone(&self.tls)),
@@ -121,7 +121,7 @@ struct JoiningNet {
 impl Net for JoiningNet {
     async fn connect(&self, addr: &str) -> io::Result<NetStream> {
         let stream = self.plain.connect(addr).await?;
-        let peer = Peer {
+        let peer = PeerContext {
             own: "about to join".to_owned(),
             addr: addr.to_owned(),
             tls: None,
@@ -136,17 +136,17 @@ impl Net for JoiningNet {
 }
 
 /// The data for error messages about a connection that this node opened.
-struct Peer {
+struct PeerContext {
     own: String,
     addr: String,
     /// The TLS that rate-limits repeated error logs. `None` for a joining node: its errors go
     /// straight to the user.
-    tls: Option<Arc<Inner>>,
+    tls: Option<Arc<TlsInner>>,
 }
 
-impl Peer {
+impl PeerContext {
     /// Returns the error with a readable reason. The reason is logged, too.
-    fn explained(&self, error: &io::Error) -> io::Error {
+    fn explain_error(&self, error: &io::Error) -> io::Error {
         let reason = format!("TLS to {}: {}", self.addr, explain(error, &self.own));
         if let Some(tls) = &self.tls {
             tls.complain(&self.addr, &reason, "a connection to another node failed");
@@ -158,27 +158,27 @@ impl Peer {
 async fn connect(
     config: Arc<ClientConfig>,
     stream: NetStream,
-    peer: Peer,
+    peer: PeerContext,
 ) -> io::Result<NetStream> {
     let addr = stream.peer();
     let name = ServerName::try_from(SERVER_NAME).expect("a DNS name");
     match TlsConnector::from(config).connect(name, stream).await {
         Ok(mut stream) => {
             stream.get_mut().1.set_buffer_limit(WRITE_BYTES);
-            Ok(NetStream::new(Explained { stream, peer }, addr))
+            Ok(NetStream::new(OutboundTlsStream { stream, peer }, addr))
         }
-        Err(error) => Err(peer.explained(&error)),
+        Err(error) => Err(peer.explain_error(&error)),
     }
 }
 
 /// A connection that this node opened. In TLS 1.3 the caller is done before the callee has checked
 /// its certificate. So a rejection arrives with the first read.
-struct Explained {
+struct OutboundTlsStream {
     stream: client::TlsStream<NetStream>,
-    peer: Peer,
+    peer: PeerContext,
 }
 
-impl AsyncRead for Explained {
+impl AsyncRead for OutboundTlsStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -187,13 +187,13 @@ impl AsyncRead for Explained {
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
         read.map_err(|error| match error.kind() {
             // TLS itself reports its errors with this kind.
-            io::ErrorKind::InvalidData => self.peer.explained(&error),
+            io::ErrorKind::InvalidData => self.peer.explain_error(&error),
             _ => error,
         })
     }
 }
 
-impl AsyncWrite for Explained {
+impl AsyncWrite for OutboundTlsStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -227,7 +227,7 @@ impl AsyncWrite for Explained {
 /// delay other callers.
 struct TlsListener {
     plain: Box<dyn NetListener>,
-    tls: Arc<Inner>,
+    tls: Arc<TlsInner>,
     /// The handshakes in progress. They are aborted with the listener.
     handshakes: JoinSet<Option<NetStream>>,
     /// The callers of these handshakes.
@@ -240,7 +240,7 @@ struct TlsListener {
 impl NetListener for TlsListener {
     async fn accept(&mut self) -> io::Result<NetStream> {
         loop {
-            let has_place = self.callers.has_place();
+            let has_place = self.callers.has_capacity();
             tokio::select! {
                 // Finished handshakes come before new connections.
                 biased;
@@ -270,7 +270,7 @@ impl NetListener for TlsListener {
 
 /// Performs the handshake and returns the connection with the identity of its caller. Returns
 /// `None` if the caller does not belong to this cluster.
-async fn handshake(tls: &Inner, stream: NetStream, guests: Arc<Semaphore>) -> Option<NetStream> {
+async fn handshake(tls: &TlsInner, stream: NetStream, guests: Arc<Semaphore>) -> Option<NetStream> {
     let addr = stream.peer();
     let stream = read_ahead(stream, tls.name.role);
     let mut hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream);
@@ -295,12 +295,12 @@ async fn handshake(tls: &Inner, stream: NetStream, guests: Arc<Semaphore>) -> Op
     match start.into_stream(config).into_fallible().await {
         Ok(stream) if is_joining => {
             let place = guests.acquire_owned().await.ok()?;
-            Some(guest(stream, addr, place, GUEST_LIMIT))
+            Some(joining_connection(stream, addr, place, GUEST_LIMIT))
         }
         Ok(mut stream) => {
             stream.get_mut().1.set_buffer_limit(WRITE_BYTES);
             let caller = caller(&stream)?;
-            Some(NetStream::new(stream, addr).of_caller(caller))
+            Some(NetStream::new(stream, addr).with_caller(caller))
         }
         Err((error, stream)) => {
             tls.refused(addr, &error);
@@ -313,7 +313,7 @@ async fn handshake(tls: &Inner, stream: NetStream, guests: Arc<Semaphore>) -> Op
 fn caller(stream: &server::TlsStream<NetStream>) -> Option<Caller> {
     let certificate = stream.get_ref().1.peer_certificates()?.first()?;
     // The verifier has already parsed this certificate.
-    let (name, _) = facts(certificate).ok()?;
+    let (name, _) = name_and_validity(certificate).ok()?;
     Some(Caller::Node(Arc::new(name)))
 }
 
@@ -325,16 +325,16 @@ async fn linger(mut stream: NetStream) {
         let _ = stream.shutdown().await;
         while !matches!(stream.read(&mut scrap).await, Ok(0) | Err(_)) {}
     };
-    let _ = tokio::time::timeout(REFUSAL_LIMIT, reading).await;
+    let _ = tokio::time::timeout(REJECTION_LIMIT, reading).await;
 }
 
 /// The last logged error about each peer, with its time.
 #[derive(Debug, Default)]
-pub(super) struct Complaints {
+pub(super) struct PeerErrorLog {
     last: Mutex<BTreeMap<String, (String, u64)>>,
 }
 
-impl Complaints {
+impl PeerErrorLog {
     fn is_new(&self, peer: &str, reason: &str, now_ms: u64) -> bool {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let said = last
@@ -351,7 +351,7 @@ impl Complaints {
     }
 }
 
-impl Inner {
+impl TlsInner {
     fn complain(&self, peer: &str, reason: &str, what: &str) {
         if self
             .complaints

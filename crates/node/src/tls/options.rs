@@ -130,7 +130,7 @@ impl TlsOptions {
     }
 
     /// Whether the operator provides and replaces the certificate or the key.
-    pub fn is_operators(&self) -> bool {
+    pub fn is_operator_managed(&self) -> bool {
         !self.cert.as_os_str().is_empty() || !self.key.as_os_str().is_empty()
     }
 
@@ -142,7 +142,7 @@ impl TlsOptions {
             TlsMode::Off => false,
             TlsMode::Auto => {
                 !self.join_token_file.as_os_str().is_empty()
-                    || self.is_operators()
+                    || self.is_operator_managed()
                     || self.files(data_dir).cert.exists()
             }
         }

@@ -15,7 +15,7 @@ use super::name::{NodeName, NodeRole};
 
 /// The reason why a peer's certificate is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum CertificateRejection {
     /// The certificate has expired.
     #[error("its certificate expired at {}", rfc3339(*.0))]
     Expired(u64),
@@ -63,9 +63,9 @@ pub fn fingerprint(der: &[u8]) -> String {
     hex::encode(Sha256::digest(der))
 }
 
-impl Refusal {
+impl CertificateRejection {
     /// Returns the rejection for an error of the chain check.
-    pub(super) fn of_chain(error: &webpki::Error) -> Self {
+    pub(super) fn from_chain_error(error: &webpki::Error) -> Self {
         match error {
             webpki::Error::CertExpired { not_after, .. } => {
                 Self::Expired(not_after.as_secs() * 1000)
@@ -82,7 +82,8 @@ impl Refusal {
     }
 
     /// Returns the rejection as an error of rustls. The error's kind determines the alert that the
-    /// peer gets. From the alert the peer builds the message for its operator: see [`of_alert`].
+    /// peer gets. From the alert the peer builds the message for its operator: see
+    /// [`describe_alert`].
     pub(super) fn into_tls(self) -> rustls::Error {
         let at = |ms: u64| UnixTime::since_unix_epoch(Duration::from_millis(ms));
         let error = match self {
@@ -105,23 +106,23 @@ impl Refusal {
 }
 
 fn of_certificate_error(error: &CertificateError) -> String {
-    let refusal = match error {
+    let rejection = match error {
         CertificateError::ExpiredContext { not_after, .. } => {
-            Refusal::Expired(not_after.as_secs() * 1000)
+            CertificateRejection::Expired(not_after.as_secs() * 1000)
         }
         CertificateError::NotValidYetContext { not_before, .. } => {
-            Refusal::NotYetValid(not_before.as_secs() * 1000)
+            CertificateRejection::NotYetValid(not_before.as_secs() * 1000)
         }
-        CertificateError::UnknownIssuer => Refusal::UnknownCa,
+        CertificateError::UnknownIssuer => CertificateRejection::UnknownCa,
         CertificateError::Other(OtherError(reason)) => return reason.to_string(),
-        other => Refusal::Other(other.to_string()),
+        other => CertificateRejection::Other(other.to_string()),
     };
-    refusal.to_string()
+    rejection.to_string()
 }
 
 /// Returns the meaning of the peer's alert between nodes of Hearth. `own` is the name that this
 /// node presented.
-fn of_alert(alert: AlertDescription, own: &str) -> String {
+fn describe_alert(alert: AlertDescription, own: &str) -> String {
     match alert {
         AlertDescription::CertificateExpired => {
             format!(
@@ -147,7 +148,7 @@ pub(super) fn explain(error: &io::Error, own: &str) -> String {
     if let Some(tls) = inner.and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
         return match tls {
             rustls::Error::InvalidCertificate(error) => of_certificate_error(error),
-            rustls::Error::AlertReceived(alert) => of_alert(*alert, own),
+            rustls::Error::AlertReceived(alert) => describe_alert(*alert, own),
             rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
                 "the peer does not speak TLS; is its tls.mode \"off\"?".to_owned()
             }
@@ -169,29 +170,29 @@ mod tests {
 
     #[test]
     fn times_are_written_as_dates() {
-        let text = Refusal::Expired(1_700_000_000_000).to_string();
+        let text = CertificateRejection::Expired(1_700_000_000_000).to_string();
         assert_eq!(text, "its certificate expired at 2023-11-14T22:13:20Z");
     }
 
     #[test]
-    fn refusals_have_the_same_text_on_both_sides() {
+    fn rejections_have_the_same_text_on_both_sides() {
         let found = NodeName::new("b", NodeRole::Worker, 3).unwrap();
-        for refusal in [
-            Refusal::Expired(1_000),
-            Refusal::NotYetValid(5_000),
-            Refusal::UnknownCa,
-            Refusal::OtherCluster {
+        for rejection in [
+            CertificateRejection::Expired(1_000),
+            CertificateRejection::NotYetValid(5_000),
+            CertificateRejection::UnknownCa,
+            CertificateRejection::OtherCluster {
                 own: "a".into(),
                 found: found.clone(),
             },
-            Refusal::WrongRole {
+            CertificateRejection::WrongRole {
                 wanted: NodeRole::Controller,
                 found,
             },
-            Refusal::Nameless("it has no URI".into()),
+            CertificateRejection::Nameless("it has no URI".into()),
         ] {
-            let said = explain(&io::Error::other(refusal.clone().into_tls()), "me");
-            assert_eq!(said, refusal.to_string());
+            let said = explain(&io::Error::other(rejection.clone().into_tls()), "me");
+            assert_eq!(said, rejection.to_string());
             assert!(!said.contains('\n'));
         }
     }

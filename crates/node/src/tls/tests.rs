@@ -18,17 +18,17 @@ const NOW: u64 = 1_700_000_000_000;
 const LIFE: Duration = Duration::from_secs(3_000);
 const LONG: Duration = Duration::from_secs(10);
 
-struct World {
+struct TlsFixture {
     clock: Arc<ManualClock>,
-    ca: Authority,
+    ca: CertificateAuthority,
     dir: tempfile::TempDir,
 }
 
-impl World {
+impl TlsFixture {
     fn new() -> Self {
         Self {
             clock: Arc::new(ManualClock::new(NOW)),
-            ca: Authority::generate("c", NOW).unwrap(),
+            ca: CertificateAuthority::generate("c", NOW).unwrap(),
             dir: tempfile::tempdir().unwrap(),
         }
     }
@@ -37,8 +37,8 @@ impl World {
         Arc::clone(&self.clock) as SharedClock
     }
 
-    fn bundle(&self) -> Bundle {
-        Bundle::of(&[self.ca.certificate()])
+    fn bundle(&self) -> CaBundle {
+        CaBundle::from_certificates(&[self.ca.certificate()])
     }
 
     fn issue(&self, cluster: &str, role: NodeRole) -> Credentials {
@@ -48,11 +48,11 @@ impl World {
     }
 
     fn tls(&self, role: NodeRole) -> Tls {
-        Tls::of(self.issue("c", role), &self.clock()).unwrap()
+        Tls::from_credentials(self.issue("c", role), &self.clock()).unwrap()
     }
 
     /// Returns the TLS of a node that has its credentials in files.
-    fn filed(&self, role: NodeRole) -> (Tls, TlsFiles) {
+    fn tls_with_files(&self, role: NodeRole) -> (Tls, TlsFiles) {
         let dir: PathBuf = self.dir.path().join(role.as_str());
         let files = TlsFiles::in_dir(&dir);
         self.issue("c", role).save(&dir).unwrap();
@@ -94,8 +94,8 @@ async fn call(net: &SharedNet, addr: SocketAddr) -> Status {
     let identity = ClusterIdentity::unknown();
     let channel = grpc::channel(net, &addr.to_string(), &options, &identity).unwrap();
     let mut client = HealthClient::new(channel);
-    let asked = client.check(HealthCheckRequest::default());
-    match with_deadline(asked, LONG).await {
+    let request = client.check(HealthCheckRequest::default());
+    match with_deadline(request, LONG).await {
         Ok(_) => Status::ok("answered"),
         Err(status) => status,
     }
@@ -107,7 +107,7 @@ fn calling(tls: &Tls) -> SharedNet {
 
 #[tokio::test]
 async fn a_node_of_the_cluster_is_known_by_name_to_the_services() {
-    let world = World::new();
+    let world = TlsFixture::new();
     let (addr, _served) = serve(&world.tls(NodeRole::Controller)).await;
     let status = call(&calling(&world.tls(NodeRole::Worker)), addr).await;
     assert_eq!(status.code(), Code::PermissionDenied, "{status}");
@@ -119,10 +119,10 @@ async fn a_node_of_the_cluster_is_known_by_name_to_the_services() {
 }
 
 #[tokio::test]
-async fn refused_callers_get_the_reason() {
-    let world = World::new();
+async fn rejected_callers_get_the_reason() {
+    let world = TlsFixture::new();
     let (addr, _served) = serve(&world.tls(NodeRole::Controller)).await;
-    let foreign = World::new().issue("c", NodeRole::Worker);
+    let foreign = TlsFixture::new().issue("c", NodeRole::Worker);
     // This node trusts the cluster's CA, so that the rejection comes from the server.
     let foreign = Credentials {
         bundle: world.bundle(),
@@ -137,27 +137,27 @@ async fn refused_callers_get_the_reason() {
         (foreign, "does not know the CA"),
         (other_cluster, "does not take this node"),
     ] {
-        let tls = Tls::of(shown, &world.clock()).unwrap();
+        let tls = Tls::from_credentials(shown, &world.clock()).unwrap();
         let status = call(&calling(&tls), addr).await;
         assert!(status.message().contains(reason), "{status}");
     }
     // An hour later the server has a new certificate, and the caller has not.
     world.clock.advance_ms(3_600_000);
     let (addr, _served) = serve(&world.tls(NodeRole::Controller)).await;
-    let tls = Tls::of(old, &world.clock()).unwrap();
+    let tls = Tls::from_credentials(old, &world.clock()).unwrap();
     let status = call(&calling(&tls), addr).await;
     assert!(status.message().contains("has expired"), "{status}");
 }
 
 #[tokio::test]
-async fn callees_that_are_refused_are_named_with_the_reason() {
-    let world = World::new();
+async fn callees_that_are_rejected_are_named_with_the_reason() {
+    let world = TlsFixture::new();
     let caller = calling(&world.tls(NodeRole::Worker));
     let (addr, _served) = serve(&world.tls(NodeRole::Gateway)).await;
     let status = call(&caller, addr).await;
     let reason = "it is hearth://c/gateway/1, and a controller was to be there";
     assert!(status.message().contains(reason), "{status}");
-    let (addr, _served) = serve(&World::new().tls(NodeRole::Controller)).await;
+    let (addr, _served) = serve(&TlsFixture::new().tls(NodeRole::Controller)).await;
     let status = call(&caller, addr).await;
     assert!(status.message().contains("unknown CA"), "{status}");
     let controller = world.tls(NodeRole::Controller);
@@ -175,7 +175,7 @@ async fn callees_that_are_refused_are_named_with_the_reason() {
 
 #[tokio::test]
 async fn plaintext_and_tls_do_not_meet_and_say_so() {
-    let world = World::new();
+    let world = TlsFixture::new();
     let (secure, _served) = serve(&world.tls(NodeRole::Controller)).await;
     let status = call(&calling(&Tls::off()), secure).await;
     assert!(status.message().contains("the peer speaks TLS"), "{status}");
@@ -187,17 +187,17 @@ async fn plaintext_and_tls_do_not_meet_and_say_so() {
     raw.write_all(b"GET /metrics HTTP/1.1\r\nhost: a\r\n\r\n")
         .await
         .unwrap();
-    let mut answer = Vec::new();
-    let _ = raw.read_to_end(&mut answer).await;
+    let mut response = Vec::new();
+    let _ = raw.read_to_end(&mut response).await;
     assert!(
-        answer.len() < 16 && answer.first() == Some(&21),
-        "{answer:?}"
+        response.len() < 16 && response.first() == Some(&21),
+        "{response:?}"
     );
 }
 
 #[tokio::test]
 async fn a_caller_without_a_certificate_may_only_join_a_controller() {
-    let world = World::new();
+    let world = TlsFixture::new();
     let pinned = |pin: &str| joining_net(&TcpNet::shared(), pin, "c", &world.clock()).unwrap();
     let pin = world.ca.fingerprint();
     let (controller, _served) = serve(&world.tls(NodeRole::Controller)).await;
@@ -210,8 +210,8 @@ async fn a_caller_without_a_certificate_may_only_join_a_controller() {
     let net = TlsNetOf(&world.tls(NodeRole::Worker)).listen().await;
     let (mut listener, addr) = net;
     let accepting = tokio::spawn(async move { listener.accept().await });
-    let refused = pinned(&pin).connect(&addr.to_string()).await;
-    assert!(refused.is_err());
+    let rejected = pinned(&pin).connect(&addr.to_string()).await;
+    assert!(rejected.is_err());
     accepting.abort();
 }
 
@@ -228,7 +228,7 @@ impl TlsNetOf<'_> {
 
 #[tokio::test]
 async fn a_silent_caller_holds_up_nobody() {
-    let world = World::new();
+    let world = TlsFixture::new();
     let (addr, _served) = serve(&world.tls(NodeRole::Controller)).await;
     let _silent = tokio::net::TcpStream::connect(addr).await.unwrap();
     let status = call(&calling(&world.tls(NodeRole::Worker)), addr).await;
@@ -237,9 +237,9 @@ async fn a_silent_caller_holds_up_nobody() {
 
 #[tokio::test]
 async fn replaced_files_are_taken_up_and_running_connections_go_on() {
-    let world = World::new();
-    let (server, server_files) = world.filed(NodeRole::Controller);
-    let (worker, worker_files) = world.filed(NodeRole::Worker);
+    let world = TlsFixture::new();
+    let (server, server_files) = world.tls_with_files(NodeRole::Controller);
+    let (worker, worker_files) = world.tls_with_files(NodeRole::Worker);
     let (mut listener, addr) = TlsNetOf(&server).listen().await;
     let connect = async |tls: &Tls| calling(tls).connect(&addr.to_string()).await;
     let (client, accepted) = tokio::join!(connect(&worker), listener.accept());
@@ -289,8 +289,8 @@ async fn replaced_files_are_taken_up_and_running_connections_go_on() {
 
 #[test]
 fn unusable_files_leave_the_old_certificate_in_use() {
-    let world = World::new();
-    let (tls, files) = world.filed(NodeRole::Worker);
+    let world = TlsFixture::new();
+    let (tls, files) = world.tls_with_files(NodeRole::Worker);
     let before = tls.certificate().unwrap();
     std::fs::write(&files.key, "half a key").unwrap();
     tls.reload();
@@ -305,12 +305,12 @@ fn unusable_files_leave_the_old_certificate_in_use() {
 
 #[test]
 fn a_ca_is_trusted_until_the_nodes_own_certificate_is_of_another() {
-    let world = World::new();
-    let (tls, files) = world.filed(NodeRole::Controller);
-    let other = Authority::generate("c", NOW).unwrap();
+    let world = TlsFixture::new();
+    let (tls, files) = world.tls_with_files(NodeRole::Controller);
+    let other = CertificateAuthority::generate("c", NOW).unwrap();
     // The certificate is there twice, so that the file has a different length. The file system's
     // clock does not matter then.
-    let bundle = Bundle::of(&[other.certificate(), other.certificate()]);
+    let bundle = CaBundle::from_certificates(&[other.certificate(), other.certificate()]);
     bundle.save(&files.ca).unwrap();
     tls.reload();
     assert_eq!(tls.bundle(), Some(world.bundle()));
@@ -323,8 +323,8 @@ fn a_ca_is_trusted_until_the_nodes_own_certificate_is_of_another() {
 
 #[test]
 fn a_node_starts_with_its_own_certificate_alone() {
-    let world = World::new();
-    let (_, files) = world.filed(NodeRole::Worker);
+    let world = TlsFixture::new();
+    let (_, files) = world.tls_with_files(NodeRole::Worker);
     let options = TlsOptions {
         dir: files.ca.parent().unwrap().to_owned(),
         ..TlsOptions::default()
@@ -340,7 +340,7 @@ fn a_node_starts_with_its_own_certificate_alone() {
 
 #[test]
 fn metrics_tell_how_long_the_certificate_lasts_and_whose_it_is() {
-    let world = World::new();
+    let world = TlsFixture::new();
     let metrics = Metrics::new("worker");
     world.tls(NodeRole::Worker).register(&metrics);
     let text = metrics.render();

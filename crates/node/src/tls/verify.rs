@@ -14,15 +14,15 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, SignatureScheme};
 use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyUsage, anchor_from_trusted_cert};
 
-use super::credentials::{Bundle, CredentialsError, facts};
+use super::credentials::{CaBundle, CredentialsError, name_and_validity};
 use super::name::{NodeName, NodeRole};
-use super::refusal::{Refusal, fingerprint};
+use super::refusal::{CertificateRejection, fingerprint};
 
 /// The CAs that a node trusts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Trust {
     /// A list of CAs.
-    Bundle(Bundle),
+    Bundle(CaBundle),
     /// The CA with this fingerprint (SHA-256, hex). The peer presents that CA's certificate. This
     /// is for a joining node, which has the hash from its token.
     Pinned(String),
@@ -72,7 +72,7 @@ impl Verifier {
         others: &[CertificateDer<'_>],
         is_server: bool,
         now_ms: u64,
-    ) -> Result<NodeName, Refusal> {
+    ) -> Result<NodeName, CertificateRejection> {
         let (usage, now) = (
             if is_server {
                 KeyUsage::server_auth()
@@ -82,18 +82,20 @@ impl Verifier {
             UnixTime::since_unix_epoch(Duration::from_millis(now_ms)),
         );
         self.check_chain(certificate, others, usage, now)?;
-        let (found, _) = facts(certificate).map_err(|error| match error {
-            CredentialsError::Name(name) => Refusal::Nameless(name.to_string()),
-            other => Refusal::Nameless(other.to_string()),
+        let (found, _) = name_and_validity(certificate).map_err(|error| match error {
+            CredentialsError::Name(name) => CertificateRejection::Nameless(name.to_string()),
+            other => CertificateRejection::Nameless(other.to_string()),
         })?;
         if found.cluster() != self.cluster {
-            return Err(Refusal::OtherCluster {
+            return Err(CertificateRejection::OtherCluster {
                 own: self.cluster.clone(),
                 found,
             });
         }
         match self.role {
-            Some(wanted) if wanted != found.role => Err(Refusal::WrongRole { wanted, found }),
+            Some(wanted) if wanted != found.role => {
+                Err(CertificateRejection::WrongRole { wanted, found })
+            }
             _ => Ok(found),
         }
     }
@@ -104,8 +106,8 @@ impl Verifier {
         others: &[CertificateDer<'_>],
         usage: impl ExtendedKeyUsageValidator,
         now: UnixTime,
-    ) -> Result<(), Refusal> {
-        let wrong = |error: webpki::Error| Refusal::of_chain(&error);
+    ) -> Result<(), CertificateRejection> {
+        let wrong = |error: webpki::Error| CertificateRejection::from_chain_error(&error);
         let parsed = EndEntityCert::try_from(certificate).map_err(wrong)?;
         let anchors: Vec<TrustAnchor<'_>> = match &self.trust {
             Trust::Bundle(bundle) => {
@@ -162,7 +164,7 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, rustls::Error> {
         self.check(end_entity, intermediates, true, millis(now))
             .map(|_| ServerCertVerified::assertion())
-            .map_err(Refusal::into_tls)
+            .map_err(CertificateRejection::into_tls)
     }
 
     fn verify_tls12_signature(
@@ -202,7 +204,7 @@ impl ClientCertVerifier for Verifier {
     ) -> Result<ClientCertVerified, rustls::Error> {
         self.check(end_entity, intermediates, false, millis(now))
             .map(|_| ClientCertVerified::assertion())
-            .map_err(Refusal::into_tls)
+            .map_err(CertificateRejection::into_tls)
     }
 
     fn verify_tls12_signature(

@@ -1,21 +1,21 @@
 //! Tests of the verifier: the accepted certificates, and each reason for a rejection.
 
 use super::*;
-use crate::tls::authority::Authority;
+use crate::tls::authority::CertificateAuthority;
 use crate::tls::credentials::Credentials;
 
 const NOW: u64 = 1_700_000_000_000;
 const HOUR: u64 = 3_600_000;
 
-struct Cluster {
-    ca: Authority,
-    bundle: Bundle,
+struct TestPki {
+    ca: CertificateAuthority,
+    bundle: CaBundle,
 }
 
-impl Cluster {
+impl TestPki {
     fn new(id: &str) -> Self {
-        let ca = Authority::generate(id, NOW - 10 * HOUR).unwrap();
-        let bundle = Bundle::of(&[ca.certificate()]);
+        let ca = CertificateAuthority::generate(id, NOW - 10 * HOUR).unwrap();
+        let bundle = CaBundle::from_certificates(&[ca.certificate()]);
         Self { ca, bundle }
     }
 
@@ -36,7 +36,7 @@ fn verifier(trust: Trust, role: Option<NodeRole>) -> Verifier {
     Verifier::new(trust, "a", role, provider)
 }
 
-fn check(verifier: &Verifier, shown: &Credentials) -> Result<NodeName, Refusal> {
+fn check(verifier: &Verifier, shown: &Credentials) -> Result<NodeName, CertificateRejection> {
     let client = verifier.check(&shown.chain[0], &shown.chain[1..], false, NOW);
     let server = verifier.check(&shown.chain[0], &shown.chain[1..], true, NOW);
     assert_eq!(client, server, "both ways alike");
@@ -44,9 +44,9 @@ fn check(verifier: &Verifier, shown: &Credentials) -> Result<NodeName, Refusal> 
 }
 
 #[test]
-fn certificates_are_accepted_or_refused_with_a_reason() {
+fn certificates_are_accepted_or_rejected_with_a_reason() {
     use NodeRole::{Controller, Gateway, Worker};
-    let (own, other) = (Cluster::new("a"), Cluster::new("a"));
+    let (own, other) = (TestPki::new("a"), TestPki::new("a"));
     let foreign = NodeName::new("b", Worker, 1).unwrap();
     let worker = NodeName::new("a", Worker, 1).unwrap();
     let table = [
@@ -59,17 +59,17 @@ fn certificates_are_accepted_or_refused_with_a_reason() {
         (
             own.issue("a", Worker, NOW - 2 * HOUR),
             None,
-            Err(Refusal::Expired(NOW - HOUR)),
+            Err(CertificateRejection::Expired(NOW - HOUR)),
         ),
         (
             own.issue("a", Worker, NOW + HOUR),
             None,
-            Err(Refusal::NotYetValid(NOW + HOUR - 300_000)),
+            Err(CertificateRejection::NotYetValid(NOW + HOUR - 300_000)),
         ),
         (
             own.issue("b", Worker, NOW),
             None,
-            Err(Refusal::OtherCluster {
+            Err(CertificateRejection::OtherCluster {
                 own: "a".into(),
                 found: foreign,
             }),
@@ -77,7 +77,7 @@ fn certificates_are_accepted_or_refused_with_a_reason() {
         (
             own.issue("a", Worker, NOW),
             Some(Controller),
-            Err(Refusal::WrongRole {
+            Err(CertificateRejection::WrongRole {
                 wanted: Controller,
                 found: worker,
             }),
@@ -85,7 +85,7 @@ fn certificates_are_accepted_or_refused_with_a_reason() {
         (
             other.issue("a", Gateway, NOW),
             None,
-            Err(Refusal::UnknownCa),
+            Err(CertificateRejection::UnknownCa),
         ),
     ];
     for (shown, role, wanted) in table {
@@ -94,23 +94,23 @@ fn certificates_are_accepted_or_refused_with_a_reason() {
 }
 
 #[test]
-fn a_self_signed_certificate_is_refused() {
-    let own = Cluster::new("a");
+fn a_self_signed_certificate_is_rejected() {
+    let own = TestPki::new("a");
     let key = rcgen::KeyPair::generate().unwrap();
     let mut params = rcgen::CertificateParams::default();
     let uri = "hearth://a/controller/1".try_into().unwrap();
     params.subject_alt_names = vec![rcgen::SanType::URI(uri)];
     let certificate = params.self_signed(&key).unwrap();
-    let refused = own.verifier(None).check(certificate.der(), &[], false, NOW);
-    assert_eq!(refused, Err(Refusal::UnknownCa));
+    let rejected = own.verifier(None).check(certificate.der(), &[], false, NOW);
+    assert_eq!(rejected, Err(CertificateRejection::UnknownCa));
     // A CA's own certificate is not a node's, although the CA is trusted.
     let ca = own.ca.certificate();
     assert!(own.verifier(None).check(ca, &[], false, NOW).is_err());
 }
 
 #[test]
-fn a_certificate_with_two_names_or_none_is_refused() {
-    let own = Cluster::new("a");
+fn a_certificate_with_two_names_or_none_is_rejected() {
+    let own = TestPki::new("a");
     let issuer_key = rcgen::KeyPair::from_pem(own.ca.key_pem().text()).unwrap();
     let issuer = rcgen::Issuer::from_ca_cert_der(own.ca.certificate(), issuer_key).unwrap();
     for uris in [
@@ -126,18 +126,18 @@ fn a_certificate_with_two_names_or_none_is_refused() {
             .map(|uri| rcgen::SanType::URI((*uri).try_into().unwrap()))
             .collect();
         let certificate = params.signed_by(&key, &issuer).unwrap();
-        let refused = own.verifier(None).check(certificate.der(), &[], false, NOW);
+        let rejected = own.verifier(None).check(certificate.der(), &[], false, NOW);
         assert!(
-            matches!(refused, Err(Refusal::Nameless(_))),
-            "{uris:?}: {refused:?}"
+            matches!(rejected, Err(CertificateRejection::Nameless(_))),
+            "{uris:?}: {rejected:?}"
         );
     }
 }
 
 #[test]
 fn a_bundle_of_two_cas_believes_both() {
-    let (old, new) = (Cluster::new("a"), Cluster::new("a"));
-    let both = Bundle::of(&[old.ca.certificate(), new.ca.certificate()]);
+    let (old, new) = (TestPki::new("a"), TestPki::new("a"));
+    let both = CaBundle::from_certificates(&[old.ca.certificate(), new.ca.certificate()]);
     let verifier = verifier(Trust::Bundle(both), None);
     for cluster in [&old, &new] {
         check(&verifier, &cluster.issue("a", NodeRole::Worker, NOW)).unwrap();
@@ -146,7 +146,7 @@ fn a_bundle_of_two_cas_believes_both() {
 
 #[test]
 fn a_pin_believes_the_ca_of_that_hash_alone() {
-    let (own, other) = (Cluster::new("a"), Cluster::new("a"));
+    let (own, other) = (TestPki::new("a"), TestPki::new("a"));
     let pinned = verifier(
         Trust::Pinned(own.ca.fingerprint()),
         Some(NodeRole::Controller),
@@ -154,11 +154,14 @@ fn a_pin_believes_the_ca_of_that_hash_alone() {
     let shown = own.issue("a", NodeRole::Controller, NOW);
     check(&pinned, &shown).unwrap();
     let foreign = other.issue("a", NodeRole::Controller, NOW);
-    assert_eq!(check(&pinned, &foreign), Err(Refusal::UnknownCa));
+    assert_eq!(
+        check(&pinned, &foreign),
+        Err(CertificateRejection::UnknownCa)
+    );
     // A foreign certificate is rejected, even with the right CA's certificate beside it.
     let mut mixed = foreign;
     mixed.chain.push(own.ca.certificate().clone());
-    assert_eq!(check(&pinned, &mixed), Err(Refusal::UnknownCa));
+    assert_eq!(check(&pinned, &mixed), Err(CertificateRejection::UnknownCa));
     let hidden = pinned.check(&shown.chain[0], &[], true, NOW);
-    assert_eq!(hidden, Err(Refusal::UnknownCa));
+    assert_eq!(hidden, Err(CertificateRejection::UnknownCa));
 }

@@ -17,8 +17,8 @@ use hearth_core::ids::MonotonicMs;
 use hearth_core::name::FunctionRef;
 use hearth_node::clock::SharedClock;
 
-use super::{Catalog, FunctionKey, Record, not_found};
-use crate::controllers::Controllers;
+use super::{Catalog, FunctionKey, FunctionRecord, not_found};
+use crate::controllers::ControllerClient;
 
 /// How long a "no such function" result is cached.
 const MISSING_TTL_MS: u64 = 200;
@@ -34,11 +34,11 @@ const PENDING_WAIT: Duration = Duration::from_secs(2);
 /// that, a flood of made-up names is handled without caching.
 const KEYS_MAX: usize = 4_096;
 
-type Asking = Shared<BoxFuture<'static, Result<Arc<Record>, Error>>>;
+type SharedLookup = Shared<BoxFuture<'static, Result<Arc<FunctionRecord>, Error>>>;
 
 #[derive(Debug)]
-enum Slot {
-    Asking(Asking),
+enum LookupState {
+    Asking(SharedLookup),
     Missing {
         until: MonotonicMs,
     },
@@ -50,18 +50,18 @@ enum Slot {
 
 /// Looks up functions at the controllers.
 #[derive(Debug)]
-pub struct Lookups {
+pub struct FunctionLookup {
     catalog: Arc<Catalog>,
-    controllers: Arc<Controllers>,
+    controllers: Arc<ControllerClient>,
     /// The clock for timestamping results.
     clock: SharedClock,
-    slots: Mutex<HashMap<FunctionKey, Slot>>,
+    slots: Mutex<HashMap<FunctionKey, LookupState>>,
 }
 
-impl Lookups {
+impl FunctionLookup {
     pub(crate) fn new(
         catalog: &Arc<Catalog>,
-        controllers: &Arc<Controllers>,
+        controllers: &Arc<ControllerClient>,
         clock: &SharedClock,
     ) -> Self {
         Self {
@@ -72,7 +72,7 @@ impl Lookups {
         }
     }
 
-    fn slots(&self) -> MutexGuard<'_, HashMap<FunctionKey, Slot>> {
+    fn slots(&self) -> MutexGuard<'_, HashMap<FunctionKey, LookupState>> {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -83,52 +83,52 @@ impl Lookups {
         &self,
         function: &FunctionRef,
         now: MonotonicMs,
-    ) -> Result<Arc<Record>, Error> {
+    ) -> Result<Arc<FunctionRecord>, Error> {
         let key = FunctionKey::new(&function.account, &function.name);
-        match self.known(&key, function) {
+        match self.find_in_catalog(&key, function) {
             // The futures are boxed: few functions are pending or unknown, and the queries would
             // enlarge the state of all invocations.
             Some(record) if record.is_pending(function.qualifier.as_ref()) => {
-                Box::pin(self.settled(function, &key, record, now)).await
+                Box::pin(self.refresh_pending(function, &key, record, now)).await
             }
             Some(record) => Ok(record),
-            None => Box::pin(self.asked(function, &key, now, false)).await,
+            None => Box::pin(self.query_controller(function, &key, now, false)).await,
         }
     }
 
     /// Returns the current state of a function that is pending in the copy `known` here.
-    async fn settled(
+    async fn refresh_pending(
         &self,
         function: &FunctionRef,
         key: &FunctionKey,
-        known: Arc<Record>,
+        known: Arc<FunctionRecord>,
         now: MonotonicMs,
-    ) -> Result<Arc<Record>, Error> {
-        let asked = self.asked(function, key, now, true);
-        match tokio::time::timeout(PENDING_WAIT, asked).await {
+    ) -> Result<Arc<FunctionRecord>, Error> {
+        let request = self.query_controller(function, key, now, true);
+        match tokio::time::timeout(PENDING_WAIT, request).await {
             Ok(Ok(record)) => Ok(record),
             Ok(Err(error)) if error.code == ErrorCode::NotFound => Err(error),
             Ok(Err(_)) | Err(_) => Ok(known),
         }
     }
 
-    /// Returns the function as a controller has it. For `is_known` see [`Self::question`].
-    async fn asked(
+    /// Returns the function as a controller has it. For `is_known` see [`Self::shared_query`].
+    async fn query_controller(
         &self,
         function: &FunctionRef,
         key: &FunctionKey,
         now: MonotonicMs,
         is_known: bool,
-    ) -> Result<Arc<Record>, Error> {
+    ) -> Result<Arc<FunctionRecord>, Error> {
         let missing = || not_found(function, &self.catalog.region);
-        let asking = self.question(key, now, is_known).ok_or_else(missing)?;
-        let waiting = Waiting {
+        let asking = self.shared_query(key, now, is_known).ok_or_else(missing)?;
+        let waiting = LookupWaiter {
             lookups: self,
             key,
             asking: Some(asking.clone()),
         };
         let found = asking.await;
-        waiting.on_answer(&found);
+        waiting.on_response(&found);
         found.map_err(|error| {
             if error.code == ErrorCode::NotFound {
                 missing()
@@ -140,18 +140,23 @@ impl Lookups {
 
     /// Returns the query in flight, or else a new one. Returns `None` for a function that is cached
     /// as missing, unless `is_known` says that the function was created since.
-    fn question(&self, key: &FunctionKey, now: MonotonicMs, is_known: bool) -> Option<Asking> {
+    fn shared_query(
+        &self,
+        key: &FunctionKey,
+        now: MonotonicMs,
+        is_known: bool,
+    ) -> Option<SharedLookup> {
         let mut slots = self.slots();
         let pause_ms = match slots.get(key) {
-            Some(Slot::Asking(asking)) => return Some(asking.clone()),
-            Some(Slot::Missing { until }) if now < *until && !is_known => return None,
-            Some(Slot::Asked { until }) => until.since(now),
-            Some(Slot::Missing { .. }) | None => 0,
+            Some(LookupState::Asking(asking)) => return Some(asking.clone()),
+            Some(LookupState::Missing { until }) if now < *until && !is_known => return None,
+            Some(LookupState::Asked { until }) => until.since(now),
+            Some(LookupState::Missing { .. }) | None => 0,
         };
         let asking = self.ask_after(pause_ms, key);
         make_room(&mut slots, now);
         if slots.len() < KEYS_MAX {
-            slots.insert(key.clone(), Slot::Asking(asking.clone()));
+            slots.insert(key.clone(), LookupState::Asking(asking.clone()));
         }
         Some(asking)
     }
@@ -162,9 +167,9 @@ impl Lookups {
     pub(crate) async fn find_for_event(
         &self,
         function: &FunctionRef,
-    ) -> Result<Arc<Record>, Error> {
+    ) -> Result<Arc<FunctionRecord>, Error> {
         let key = FunctionKey::new(&function.account, &function.name);
-        match self.known(&key, function) {
+        match self.find_in_catalog(&key, function) {
             Some(record) => Ok(record),
             None => self.ask(&key).await,
         }
@@ -178,18 +183,22 @@ impl Lookups {
     }
 
     /// Returns the function if the catalog has it with the named version or alias.
-    fn known(&self, key: &FunctionKey, function: &FunctionRef) -> Option<Arc<Record>> {
+    fn find_in_catalog(
+        &self,
+        key: &FunctionKey,
+        function: &FunctionRef,
+    ) -> Option<Arc<FunctionRecord>> {
         let record = self.catalog.find(key)?;
         record.entry(function.qualifier.as_ref(), 0)?;
         Some(record)
     }
 
     /// Records that a function created through this gateway is no longer missing.
-    pub fn made_here(&self, key: &FunctionKey) {
+    pub fn mark_created(&self, key: &FunctionKey) {
         self.slots().remove(key);
     }
 
-    fn ask_after(&self, pause_ms: u64, key: &FunctionKey) -> Asking {
+    fn ask_after(&self, pause_ms: u64, key: &FunctionKey) -> SharedLookup {
         let asking = self.ask(key);
         if pause_ms == 0 {
             return asking;
@@ -201,7 +210,7 @@ impl Lookups {
         later.boxed().shared()
     }
 
-    fn ask(&self, key: &FunctionKey) -> Asking {
+    fn ask(&self, key: &FunctionKey) -> SharedLookup {
         let (catalog, controllers) = (Arc::clone(&self.catalog), Arc::clone(&self.controllers));
         let request = ControlRequest::GetFunction {
             account: key.account.clone(),
@@ -212,7 +221,7 @@ impl Lookups {
             let before = catalog.find(&key);
             match controllers.execute(&request).await? {
                 ControlReply::Function(function) => {
-                    catalog.answered(&function, before.as_ref());
+                    catalog.merge_response(&function, before.as_ref());
                     // The catalog may have received a newer state or a deletion meanwhile. The next
                     // response shows whether that concerns this function.
                     catalog.find(&key).ok_or_else(|| {
@@ -232,27 +241,27 @@ impl Lookups {
 
 /// A request waiting for a lookup result. Only waiting requests poll the query, so the last one to
 /// leave removes it, and a later request gets a fresh result.
-struct Waiting<'a> {
-    lookups: &'a Lookups,
+struct LookupWaiter<'a> {
+    lookups: &'a FunctionLookup,
     key: &'a FunctionKey,
     /// The query. Present until drop.
-    asking: Option<Asking>,
+    asking: Option<SharedLookup>,
 }
 
-impl Waiting<'_> {
-    fn on_answer(&self, found: &Result<Arc<Record>, Error>) {
+impl LookupWaiter<'_> {
+    fn on_response(&self, found: &Result<Arc<FunctionRecord>, Error>) {
         let now = MonotonicMs(self.lookups.clock.monotonic_ms());
         let mut slots = self.lookups.slots();
         let is_current = match (slots.get(self.key), &self.asking) {
-            (Some(Slot::Asking(current)), Some(asking)) => current.ptr_eq(asking),
+            (Some(LookupState::Asking(current)), Some(asking)) => current.ptr_eq(asking),
             _ => false,
         };
         if is_current {
             let next = match found {
-                Ok(_) => Some(Slot::Asked {
+                Ok(_) => Some(LookupState::Asked {
                     until: now.plus(ASKED_PAUSE_MS),
                 }),
-                Err(error) if error.code == ErrorCode::NotFound => Some(Slot::Missing {
+                Err(error) if error.code == ErrorCode::NotFound => Some(LookupState::Missing {
                     until: now.plus(MISSING_TTL_MS),
                 }),
                 Err(_) => None,
@@ -265,15 +274,15 @@ impl Waiting<'_> {
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for LookupWaiter<'_> {
     fn drop(&mut self) {
         let mut slots = self.lookups.slots();
         // This happens under the lock, so that exactly one of two requests that leave at the same
         // time is the last.
         self.asking = None;
         let is_left = match slots.get(self.key) {
-            Some(Slot::Asking(asking)) => asking.strong_count() == Some(1),
-            Some(Slot::Missing { .. } | Slot::Asked { .. }) | None => false,
+            Some(LookupState::Asking(asking)) => asking.strong_count() == Some(1),
+            Some(LookupState::Missing { .. } | LookupState::Asked { .. }) | None => false,
         };
         if is_left {
             slots.remove(self.key);
@@ -281,11 +290,11 @@ impl Drop for Waiting<'_> {
     }
 }
 
-fn make_room(slots: &mut HashMap<FunctionKey, Slot>, now: MonotonicMs) {
+fn make_room(slots: &mut HashMap<FunctionKey, LookupState>, now: MonotonicMs) {
     if slots.len() >= KEYS_MAX {
         slots.retain(|_, slot| match slot {
-            Slot::Asking(asking) => asking.peek().is_none(),
-            Slot::Missing { until } | Slot::Asked { until } => now < *until,
+            LookupState::Asking(asking) => asking.peek().is_none(),
+            LookupState::Missing { until } | LookupState::Asked { until } => now < *until,
         });
     }
 }
@@ -293,7 +302,7 @@ fn make_room(slots: &mut HashMap<FunctionKey, Slot>, now: MonotonicMs) {
 #[cfg(test)]
 mod tests {
     use hearth_core::function::{Function, State};
-    use hearth_node::Seams;
+    use hearth_node::NodeEnv;
     use hearth_node::clock::ManualClock;
     use hearth_node::grpc::ClusterIdentity;
 
@@ -302,14 +311,14 @@ mod tests {
     use crate::testing;
 
     /// Creates lookups with a controller that never responds.
-    fn lookups(clock: &SharedClock) -> Lookups {
-        let seams = Seams::system();
+    fn lookups(clock: &SharedClock) -> FunctionLookup {
+        let seams = NodeEnv::system();
         let dialer = Dialer::new(Arc::clone(&seams.net), ClusterIdentity::unknown());
         let addrs = ["127.0.0.1:1".to_owned()];
         let timeout = Duration::from_secs(60);
-        let controllers = Controllers::new(&addrs, &dialer, &seams, timeout).unwrap();
+        let controllers = ControllerClient::new(&addrs, &dialer, &seams, timeout).unwrap();
         let catalog = Arc::new(Catalog::new("us-east-1".into()));
-        Lookups::new(&catalog, &Arc::new(controllers), clock)
+        FunctionLookup::new(&catalog, &Arc::new(controllers), clock)
     }
 
     fn function() -> FunctionRef {
@@ -321,7 +330,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_missing_function_is_remembered_from_the_answer_on_however_long_that_took() {
+    async fn a_missing_function_is_remembered_from_the_response_on_however_long_that_took() {
         let clock = Arc::new(ManualClock::new(0));
         let shared: SharedClock = clock.clone();
         let lookups = lookups(&shared);
@@ -334,31 +343,33 @@ mod tests {
             clock.advance_ms(1_000);
             Err(Error::new(ErrorCode::NotFound, "no such function"))
         };
-        let asking = Slot::Asking(slow.boxed().shared());
+        let asking = LookupState::Asking(slow.boxed().shared());
         lookups.slots().insert(key.clone(), asking);
         assert!(lookups.find(&function, MonotonicMs(0)).await.is_err());
         let slots = lookups.slots();
-        assert!(matches!(slots[&key], Slot::Missing { until } if until > MonotonicMs(1_000)));
+        assert!(
+            matches!(slots[&key], LookupState::Missing { until } if until > MonotonicMs(1_000))
+        );
     }
 
     /// The catalog learned of the creation after the query was sent.
     #[tokio::test]
-    async fn a_pending_function_is_as_the_catalog_has_it_when_no_controller_answers() {
-        let lookups = lookups(&Seams::system().clock);
+    async fn a_pending_function_is_as_the_catalog_has_it_when_no_controller_responds() {
+        let lookups = lookups(&NodeEnv::system().clock);
         let function = function();
         let key = FunctionKey::new(&function.account, &function.name);
         lookups.catalog.merge([&Function {
             state: State::Pending,
             ..testing::function("f", 1)
         }]);
-        let missing = Slot::Missing {
+        let missing = LookupState::Missing {
             until: MonotonicMs(1_000),
         };
         lookups.slots().insert(key.clone(), missing);
         let found = lookups.find(&function, MonotonicMs(0)).now_or_never();
         assert!(found.is_none(), "a controller is asked");
         let away = async { Err(Error::new(ErrorCode::Unavailable, "no leader")) };
-        let asking = Slot::Asking(away.boxed().shared());
+        let asking = LookupState::Asking(away.boxed().shared());
         lookups.slots().insert(key, asking);
         let found = lookups.find(&function, MonotonicMs(0)).await.unwrap();
         assert!(found.is_pending(None));
@@ -366,19 +377,19 @@ mod tests {
 
     #[tokio::test]
     async fn that_a_function_was_missing_is_not_said_to_an_event() {
-        let lookups = lookups(&Seams::system().clock);
+        let lookups = lookups(&NodeEnv::system().clock);
         let (function, until) = (function(), MonotonicMs(1_000));
         let key = FunctionKey::new(&function.account, &function.name);
-        lookups.slots().insert(key, Slot::Missing { until });
+        lookups.slots().insert(key, LookupState::Missing { until });
         let remembered = lookups.find(&function, MonotonicMs(0)).now_or_never();
         assert!(remembered.is_some_and(|found| found.is_err()));
-        let asked = lookups.find_for_event(&function).now_or_never();
-        assert!(asked.is_none(), "a controller is asked");
+        let request = lookups.find_for_event(&function).now_or_never();
+        assert!(request.is_none(), "a controller is asked");
     }
 
     #[tokio::test]
     async fn a_lookup_ends_with_its_last_waiting_request() {
-        let lookups = lookups(&Seams::system().clock);
+        let lookups = lookups(&NodeEnv::system().clock);
         let function = function();
         let now = MonotonicMs(1_000);
         let mut first = Box::pin(lookups.find(&function, now));

@@ -8,18 +8,18 @@ use std::sync::Arc;
 
 use hearth_core::function::Function;
 
-use super::{Catalog, FunctionKey, Record};
+use super::{Catalog, FunctionKey, FunctionRecord};
 
 /// The version of a document: a larger value is newer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Edition {
+pub(super) struct DocumentVersion {
     /// Log index of the newest change in the document.
     pub(super) generation: u64,
     /// Whether the last creation or update has finished. Finishing does not advance the index.
     is_settled: bool,
 }
 
-impl Edition {
+impl DocumentVersion {
     pub(super) fn of(function: &Function) -> Self {
         Self {
             generation: function.last_change(),
@@ -30,15 +30,15 @@ impl Edition {
 
 /// How a document arrived.
 #[derive(Clone, Copy, Debug)]
-enum Heard<'a> {
+enum UpdateSource<'a> {
     Stream,
     /// A response, with the record that was known when the query was sent.
-    Answer(Option<&'a Arc<Record>>),
+    Answer(Option<&'a Arc<FunctionRecord>>),
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Known {
-    Live(Arc<Record>),
+pub(super) enum CatalogSlot {
+    Live(Arc<FunctionRecord>),
     /// The tombstone of a function that was deleted through this gateway. Older updates to the
     /// function are ignored.
     Deleted {
@@ -46,17 +46,17 @@ pub(super) enum Known {
     },
 }
 
-impl Known {
-    fn yields_to(&self, edition: Edition, heard: Heard<'_>) -> bool {
+impl CatalogSlot {
+    fn yields_to(&self, edition: DocumentVersion, heard: UpdateSource<'_>) -> bool {
         let known = match self {
             Self::Live(record) => record,
             Self::Deleted { generation } => return *generation < edition.generation,
         };
         match (edition.cmp(&known.edition), heard) {
-            (Ordering::Greater, _) | (Ordering::Equal, Heard::Stream) => true,
+            (Ordering::Greater, _) | (Ordering::Equal, UpdateSource::Stream) => true,
             // A response contains all that was known when the query was sent. It may lack newer
             // changes.
-            (Ordering::Equal, Heard::Answer(before)) => {
+            (Ordering::Equal, UpdateSource::Answer(before)) => {
                 before.is_some_and(|before| Arc::ptr_eq(before, known))
             }
             (Ordering::Less, _) => false,
@@ -65,10 +65,10 @@ impl Known {
 }
 
 /// Returns the ids of a function's URLs.
-fn urls_of(known: Option<&Known>, key: &FunctionKey) -> Vec<(String, FunctionKey)> {
+fn urls_of(known: Option<&CatalogSlot>, key: &FunctionKey) -> Vec<(String, FunctionKey)> {
     match known {
-        Some(Known::Live(record)) => record.url_ids().map(|id| (id, key.clone())).collect(),
-        Some(Known::Deleted { .. }) | None => Vec::new(),
+        Some(CatalogSlot::Live(record)) => record.url_ids().map(|id| (id, key.clone())).collect(),
+        Some(CatalogSlot::Deleted { .. }) | None => Vec::new(),
     }
 }
 
@@ -84,7 +84,7 @@ impl Catalog {
         let mut touched = Vec::new();
         self.functions
             .update_many(items.collect(), |map, key, function| {
-                let urls = self.take(map, key, function, Heard::Stream);
+                let urls = self.apply_if_newer(map, key, function, UpdateSource::Stream);
                 touched.extend(urls.unwrap_or_default());
             });
         self.index_urls(touched);
@@ -93,10 +93,14 @@ impl Catalog {
     /// Merges the response to a query or to a change. `before` is the result of [`Self::find`]
     /// before the request was sent. Returns whether the response was applied. If not, the known
     /// record is newer, or arrived meanwhile and may be newer.
-    pub fn answered(&self, function: &Function, before: Option<&Arc<Record>>) -> bool {
+    pub fn merge_response(
+        &self,
+        function: &Function,
+        before: Option<&Arc<FunctionRecord>>,
+    ) -> bool {
         let key = FunctionKey::new(&function.account, &function.name);
         let touched = self.functions.update(&key, |map| {
-            self.take(map, key.clone(), function, Heard::Answer(before))
+            self.apply_if_newer(map, key.clone(), function, UpdateSource::Answer(before))
         });
         let is_taken = touched.is_some();
         self.index_urls(touched.unwrap_or_default());
@@ -105,42 +109,42 @@ impl Catalog {
 
     /// Applies a document if it wins, and returns the function's old and new URLs. The record is
     /// built only in that case, because building it also sets the function's limits.
-    fn take(
+    fn apply_if_newer(
         &self,
-        map: &mut HashMap<FunctionKey, Known>,
+        map: &mut HashMap<FunctionKey, CatalogSlot>,
         key: FunctionKey,
         function: &Function,
-        heard: Heard<'_>,
+        heard: UpdateSource<'_>,
     ) -> Option<Vec<(String, FunctionKey)>> {
-        let edition = Edition::of(function);
+        let edition = DocumentVersion::of(function);
         let known = map.get(&key);
         if known.is_some_and(|known| !known.yields_to(edition, heard))
-            || self.tombstones.is_over(&key, edition.generation)
+            || self.tombstones.predates_deletion(&key, edition.generation)
         {
             return None;
         }
-        let record = Arc::new(Record::new(function, &self.region, &self.quotas));
+        let record = Arc::new(FunctionRecord::new(function, &self.region, &self.quotas));
         let mut touched = urls_of(known, &key);
         touched.extend(record.url_ids().map(|id| (id, key.clone())));
-        map.insert(key, Known::Live(record));
+        map.insert(key, CatalogSlot::Live(record));
         Some(touched)
     }
 
     /// Records that this gateway deleted the function. `before` is the result of [`Self::find`]
     /// before the deletion was requested. A newer record may be a new function, so the stream
     /// determines its fate.
-    pub fn deleted_here(&self, key: &FunctionKey, before: Option<&Arc<Record>>) {
+    pub fn mark_deleted(&self, key: &FunctionKey, before: Option<&Arc<FunctionRecord>>) {
         let Some(before) = before else { return };
         let touched = self.functions.update(key, |map| {
             let touched = urls_of(map.get(key), key);
             let generation = match map.get(key) {
-                Some(Known::Live(record)) => record.edition.generation,
-                Some(Known::Deleted { .. }) | None => return Vec::new(),
+                Some(CatalogSlot::Live(record)) => record.edition.generation,
+                Some(CatalogSlot::Deleted { .. }) | None => return Vec::new(),
             };
             if generation > before.edition.generation {
                 return Vec::new();
             }
-            map.insert(key.clone(), Known::Deleted { generation });
+            map.insert(key.clone(), CatalogSlot::Deleted { generation });
             touched
         });
         self.index_urls(touched);
@@ -148,9 +152,9 @@ impl Catalog {
 
     /// Removes the functions that a controller reports as deleted as of `index`. Older responses
     /// with these functions may still be in flight.
-    pub(super) fn forget(&self, keys: Vec<FunctionKey>, index: u64) {
+    pub(super) fn remove_deleted(&self, keys: Vec<FunctionKey>, index: u64) {
         for key in &keys {
-            self.tombstones.note(key.clone(), index);
+            self.tombstones.record_deletion(key.clone(), index);
         }
         let items = keys.into_iter().map(|key| (key, ())).collect();
         let mut touched = Vec::new();
@@ -163,7 +167,7 @@ impl Catalog {
     }
 
     /// Removes the functions that a complete snapshot does not contain.
-    pub(super) fn completed(&self, named: impl Fn(&FunctionKey) -> bool) {
+    pub(super) fn finish_snapshot(&self, named: impl Fn(&FunctionKey) -> bool) {
         let mut touched = Vec::new();
         self.functions.retain(|key, known| {
             let stays = named(key);
@@ -226,7 +230,7 @@ mod tests {
         catalog.merge([&function("f", 5)]);
         catalog.merge([&function("f", 4)]);
         assert_eq!(found(&catalog), Some(5));
-        catalog.deleted_here(&key(), catalog.find(&key()).as_ref());
+        catalog.mark_deleted(&key(), catalog.find(&key()).as_ref());
         catalog.merge([&function("f", 5)]);
         assert_eq!(
             found(&catalog),
@@ -239,12 +243,12 @@ mod tests {
 
     /// Completing a creation or update does not advance the generation.
     #[test]
-    fn a_late_answer_does_not_make_a_settled_function_pending_again() {
+    fn a_late_response_does_not_make_a_settled_function_pending_again() {
         let catalog = Catalog::new("us-east-1".into());
         catalog.merge([&pending(5)]);
         let before = catalog.find(&key());
         catalog.merge([&function("f", 5)]);
-        assert!(!catalog.answered(&pending(5), before.as_ref()));
+        assert!(!catalog.merge_response(&pending(5), before.as_ref()));
         assert!(is_invocable(&catalog));
     }
 
@@ -252,20 +256,20 @@ mod tests {
     fn a_function_that_was_seen_active_here_is_invocable_here_although_the_stream_is_behind() {
         let catalog = Catalog::new("us-east-1".into());
         catalog.merge([&pending(5)]);
-        assert!(catalog.answered(&function("f", 5), None));
+        assert!(catalog.merge_response(&function("f", 5), None));
         catalog.merge([&pending(5)]);
         assert!(is_invocable(&catalog));
     }
 
     /// All records of a function share the limit.
     #[test]
-    fn a_late_answer_with_an_old_limit_leaves_the_newer_one() {
+    fn a_late_response_with_an_old_limit_leaves_the_newer_one() {
         let catalog = Catalog::new("us-east-1".into());
         catalog.merge([&reserved(0, 5)]);
         let before = catalog.find(&key());
         catalog.merge([&reserved(50, 5)]);
         for late in [reserved(0, 5), reserved(0, 4)] {
-            assert!(!catalog.answered(&late, before.as_ref()));
+            assert!(!catalog.merge_response(&late, before.as_ref()));
             assert!(!is_stopped(&catalog));
         }
         catalog.merge([&reserved(0, 4)]);
@@ -277,29 +281,29 @@ mod tests {
         let catalog = Catalog::new("us-east-1".into());
         catalog.merge([&reserved(50, 5)]);
         let before = catalog.find(&key());
-        assert!(catalog.answered(&reserved(0, 5), before.as_ref()));
+        assert!(catalog.merge_response(&reserved(0, 5), before.as_ref()));
         assert!(is_stopped(&catalog));
     }
 
     #[test]
-    fn a_late_answer_does_not_bring_back_what_others_deleted() {
+    fn a_late_response_does_not_bring_back_what_others_deleted() {
         let catalog = Catalog::new("us-east-1".into());
         catalog.merge([&function("f", 5)]);
-        catalog.forget(vec![key()], 7);
-        assert!(!catalog.answered(&function("f", 6), None));
+        catalog.remove_deleted(vec![key()], 7);
+        assert!(!catalog.merge_response(&function("f", 6), None));
         assert_eq!((found(&catalog), catalog.len()), (None, 0));
-        assert!(catalog.answered(&function("f", 8), None));
+        assert!(catalog.merge_response(&function("f", 8), None));
         assert_eq!(found(&catalog), Some(8), "made again");
     }
 
     #[test]
-    fn a_late_answer_to_a_deletion_leaves_what_was_made_anew() {
+    fn a_late_response_to_a_deletion_leaves_what_was_made_anew() {
         let catalog = Catalog::new("us-east-1".into());
         catalog.merge([&function("f", 5)]);
         let before = catalog.find(&key());
-        catalog.forget(vec![key()], 7);
+        catalog.remove_deleted(vec![key()], 7);
         catalog.merge([&function("f", 8)]);
-        catalog.deleted_here(&key(), before.as_ref());
+        catalog.mark_deleted(&key(), before.as_ref());
         assert_eq!(found(&catalog), Some(8));
     }
 
@@ -308,7 +312,7 @@ mod tests {
         let catalog = Catalog::new("us-east-1".into());
         catalog.merge([&function("f", 1), &function("g", 2)]);
         assert!(!catalog.is_complete());
-        catalog.completed(|key| key.name.as_str() == "g");
+        catalog.finish_snapshot(|key| key.name.as_str() == "g");
         assert_eq!((found(&catalog), catalog.len()), (None, 1));
         assert!(catalog.is_complete());
     }

@@ -12,25 +12,25 @@ mod watch;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
 
-use hearth_core::attached::{EventInvokeMembers, LATEST, UrlConfig};
+use hearth_core::attached::{EventInvokeFields, LATEST, UrlConfig};
 use hearth_core::error::{Error, ErrorCode};
 use hearth_core::function::{Function, FunctionVersion, State};
 use hearth_core::ids::{AccountId, Version, VersionKey};
-use hearth_core::lineage::Mark;
+use hearth_core::lineage::LineageId;
 use hearth_core::metrics;
 use hearth_core::name::{FunctionName, FunctionRef, Qualifier, function_arn};
 use hearth_core::policy::{self, Policy};
 use hearth_core::versions::Alias;
 use tokio::sync::SetOnce;
 
-use crate::durable::DurableTerms;
-use crate::invoke::{Quotas, Terms};
-use crate::sharded::Sharded;
+use crate::durable::DurableLimits;
+use crate::invoke::{Quotas, VersionSettings};
+use crate::sharded::ShardedMap;
 
-pub use lookup::Lookups;
-use merge::{Edition, Known};
-pub use urls::Url;
-pub(crate) use watch::{Watching, run as watch};
+pub use lookup::FunctionLookup;
+use merge::{CatalogSlot, DocumentVersion};
+pub use urls::FunctionUrlEntry;
+pub(crate) use watch::{CatalogWatcher, run as watch};
 
 /// The account and name of a function.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -53,11 +53,11 @@ impl FunctionKey {
 
 /// A version, with the values that each invocation needs already computed.
 #[derive(Debug)]
-pub struct Entry {
+pub struct VersionEntry {
     /// The key of the version. For `$LATEST` this is the version that serves now.
     pub key: VersionKey,
     /// Pools and memory.
-    pub(crate) terms: Terms,
+    pub(crate) terms: VersionSettings,
     /// Timeout of an invocation, seconds.
     pub timeout_s: u32,
     /// ARN of the function, without a qualifier.
@@ -69,22 +69,23 @@ pub struct Entry {
     /// Whether each tenant has its own sandboxes. Then an invocation must name a tenant.
     pub isolates_tenants: bool,
     /// The limits of the function's durable executions. `None`: the function is not durable.
-    pub durable: Option<DurableTerms>,
+    pub durable: Option<DurableLimits>,
     /// The function's marker in the request lineage.
-    pub mark: Mark,
+    pub mark: LineageId,
     /// Whether the function may continue a recursive loop.
     pub may_loop: bool,
     /// The keys of the metric `Throttles`, from the first throttle on.
-    pub(crate) throttles: OnceLock<Vec<metrics::Key>>,
+    pub(crate) throttles: OnceLock<Vec<metrics::SeriesKey>>,
     state: State,
 }
 
-impl Entry {
+impl VersionEntry {
     fn new(
         function: &Function,
         version: &FunctionVersion,
         state: &State,
-        (region, quotas): (&str, &Quotas),
+        region: &str,
+        quotas: &Quotas,
     ) -> Self {
         let key = function.version_key(version);
         let arn = function_arn(region, &function.account, &function.name);
@@ -93,21 +94,21 @@ impl Entry {
             Version::Latest => None,
         };
         Self {
-            terms: Terms {
+            terms: VersionSettings {
                 place: version.config.place.as_deref().cloned().map(Arc::new),
                 sandboxes_max: scaling.and_then(|scaling| scaling.max),
                 ..quotas.terms(function, key.version, version.config.memory_mib)
             },
             key,
             timeout_s: version.config.timeout_s,
-            mark: Mark::of(&arn),
+            mark: LineageId::from_arn(&arn),
             may_loop: function.attached.allows_recursion,
             throttles: OnceLock::new(),
             arn,
             role: version.config.role.clone(),
             dead_letter: version.config.dead_letter(),
             isolates_tenants: version.config.isolates_tenants(),
-            durable: DurableTerms::of(&version.config),
+            durable: DurableLimits::from_config(&version.config),
             state: state.clone(),
         }
     }
@@ -135,18 +136,18 @@ impl Entry {
 
 /// A function with its versions and the targets of its aliases.
 #[derive(Debug)]
-pub struct Record {
-    latest: Arc<Entry>,
-    published: HashMap<u64, Arc<Entry>>,
+pub struct FunctionRecord {
+    latest: Arc<VersionEntry>,
+    published: HashMap<u64, Arc<VersionEntry>>,
     aliases: BTreeMap<String, Alias>,
     policies: BTreeMap<Qualifier, Policy>,
     urls: BTreeMap<Qualifier, Arc<UrlConfig>>,
-    event_invoke: BTreeMap<Qualifier, EventInvokeMembers>,
+    event_invoke: BTreeMap<Qualifier, EventInvokeFields>,
     tags: BTreeMap<String, String>,
-    edition: Edition,
+    edition: DocumentVersion,
 }
 
-impl Record {
+impl FunctionRecord {
     /// Returns the function's tags, which policies can test.
     pub fn tags(&self) -> &BTreeMap<String, String> {
         &self.tags
@@ -155,7 +156,7 @@ impl Record {
     fn new(function: &Function, region: &str, quotas: &Quotas) -> Self {
         let serving = function.serving.as_ref().unwrap_or(&function.latest);
         let entry = |version: &FunctionVersion, state: &State| {
-            Arc::new(Entry::new(function, version, state, (region, quotas)))
+            Arc::new(VersionEntry::new(function, version, state, region, quotas))
         };
         let published = function.versions.iter();
         let urls = function.attached.urls.iter();
@@ -174,17 +175,17 @@ impl Record {
             event_invoke: event_invoke
                 .map(|(of, config)| (of.clone(), config.members.clone()))
                 .collect(),
-            edition: Edition::of(function),
+            edition: DocumentVersion::of(function),
         }
     }
 
     /// Returns the version that a qualifier names. The weights of an alias decide between its
     /// versions. `chance` is a uniformly distributed random value.
-    pub fn find(&self, qualifier: Option<&Qualifier>, chance: u64) -> Option<Arc<Entry>> {
+    pub fn find(&self, qualifier: Option<&Qualifier>, chance: u64) -> Option<Arc<VersionEntry>> {
         self.entry(qualifier, chance).cloned()
     }
 
-    fn entry(&self, qualifier: Option<&Qualifier>, chance: u64) -> Option<&Arc<Entry>> {
+    fn entry(&self, qualifier: Option<&Qualifier>, chance: u64) -> Option<&Arc<VersionEntry>> {
         let version = match qualifier {
             None => Version::Latest,
             Some(Qualifier::Version(version)) => *version,
@@ -205,7 +206,7 @@ impl Record {
 
     /// Returns the retry settings and destinations for events of the version or alias that a
     /// qualifier names.
-    pub fn event_invoke(&self, qualifier: Option<&Qualifier>) -> Option<&EventInvokeMembers> {
+    pub fn event_invoke(&self, qualifier: Option<&Qualifier>) -> Option<&EventInvokeFields> {
         self.event_invoke.get(qualifier.unwrap_or(&LATEST))
     }
 
@@ -220,7 +221,7 @@ impl Record {
             .is_some_and(|policy| policy.allows(request))
     }
 
-    fn version(&self, version: Version) -> Option<&Arc<Entry>> {
+    fn version(&self, version: Version) -> Option<&Arc<VersionEntry>> {
         match version {
             Version::Latest => Some(&self.latest),
             Version::Number(n) => self.published.get(&n),
@@ -243,7 +244,7 @@ pub struct Catalog {
     pub region: String,
     /// Rate limits of the functions in the catalog.
     pub(crate) quotas: Quotas,
-    functions: Sharded<FunctionKey, Known>,
+    functions: ShardedMap<FunctionKey, CatalogSlot>,
     tombstones: tombstones::Tombstones,
     urls: urls::Index,
     /// Set when a controller has sent a complete snapshot once.
@@ -256,7 +257,7 @@ impl Catalog {
         Self {
             region,
             quotas: Quotas::default(),
-            functions: Sharded::default(),
+            functions: ShardedMap::default(),
             tombstones: tombstones::Tombstones::default(),
             urls: urls::Index::default(),
             first_snapshot: SetOnce::new(),
@@ -275,16 +276,16 @@ impl Catalog {
     }
 
     /// Returns the function if it is known.
-    pub fn find(&self, key: &FunctionKey) -> Option<Arc<Record>> {
+    pub fn find(&self, key: &FunctionKey) -> Option<Arc<FunctionRecord>> {
         match self.functions.get(key)? {
-            Known::Live(record) => Some(record),
-            Known::Deleted { .. } => None,
+            CatalogSlot::Live(record) => Some(record),
+            CatalogSlot::Deleted { .. } => None,
         }
     }
 
     /// Returns the entry that serves under a version's name now, or `None` when the version does
     /// not exist any more.
-    pub(crate) fn serving(&self, version: &VersionKey) -> Option<Arc<Entry>> {
+    pub(crate) fn serving(&self, version: &VersionKey) -> Option<Arc<VersionEntry>> {
         let function = FunctionKey::new(&version.account, &version.function);
         self.find(&function)?.version(version.version).cloned()
     }
@@ -292,8 +293,8 @@ impl Catalog {
     /// Returns the accounts that have functions.
     pub fn accounts(&self) -> BTreeSet<AccountId> {
         let mut accounts = BTreeSet::new();
-        self.functions.each(|key, known| {
-            if matches!(known, Known::Live(_)) {
+        self.functions.for_each(|key, known| {
+            if matches!(known, CatalogSlot::Live(_)) {
                 accounts.insert(key.account.clone());
             }
         });
@@ -318,7 +319,7 @@ pub(crate) mod tests {
         old.generation = 3;
         old.config.timeout_s = 77;
         function.serving = Some(old);
-        let record = Record::new(&function, "us-east-1", &Quotas::default());
+        let record = FunctionRecord::new(&function, "us-east-1", &Quotas::default());
         let entry = record.find(None, 0).unwrap();
         assert_eq!(
             (
@@ -357,7 +358,7 @@ pub(crate) mod tests {
         };
         function.aliases.insert("live".into(), alias);
         function.changed = 12;
-        let record = Record::new(&function, "us-east-1", &Quotas::default());
+        let record = FunctionRecord::new(&function, "us-east-1", &Quotas::default());
         assert_eq!(record.edition.generation, 12);
         let find = |qualifier: &str, chance| {
             let qualifier: Qualifier = qualifier.parse().unwrap();
@@ -378,7 +379,7 @@ pub(crate) mod tests {
             assert_eq!(record.is_pending(Some(&named)), is_pending, "{qualifier}");
         }
         let pending = record.version(Version::Number(2)).unwrap();
-        let refused = pending.check_invocable().unwrap_err();
-        assert_eq!(refused.code, ErrorCode::ResourceConflict);
+        let rejected = pending.check_invocable().unwrap_err();
+        assert_eq!(rejected.code, ErrorCode::ResourceConflict);
     }
 }

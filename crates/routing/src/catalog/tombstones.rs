@@ -12,25 +12,25 @@ use super::FunctionKey;
 const MARKS_MAX: usize = 4_096;
 
 /// The deleted functions, each with the log index as of which the function does not exist.
-type Marks = HashMap<FunctionKey, u64>;
+type TombstoneMap = HashMap<FunctionKey, u64>;
 
 #[derive(Debug, Default)]
-struct Ages {
-    newer: Marks,
-    older: Marks,
+struct TombstoneGenerations {
+    newer: TombstoneMap,
+    older: TombstoneMap,
 }
 
 /// The tombstones of deleted functions.
 #[derive(Debug, Default)]
-pub(super) struct Tombstones(Mutex<Ages>);
+pub(super) struct Tombstones(Mutex<TombstoneGenerations>);
 
 impl Tombstones {
-    fn ages(&self) -> MutexGuard<'_, Ages> {
+    fn ages(&self) -> MutexGuard<'_, TombstoneGenerations> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records that the function does not exist as of `index`.
-    pub(super) fn note(&self, key: FunctionKey, index: u64) {
+    pub(super) fn record_deletion(&self, key: FunctionKey, index: u64) {
         let mut ages = self.ages();
         if ages.newer.len() >= MARKS_MAX {
             let full = std::mem::take(&mut ages.newer);
@@ -40,7 +40,7 @@ impl Tombstones {
     }
 
     /// Whether a document of this generation is older than the deletion of the function.
-    pub(super) fn is_over(&self, key: &FunctionKey, generation: u64) -> bool {
+    pub(super) fn predates_deletion(&self, key: &FunctionKey, generation: u64) -> bool {
         let ages = self.ages();
         let marks = [&ages.newer, &ages.older];
         let mut ends = marks.into_iter().filter_map(|marks| marks.get(key));
@@ -48,7 +48,7 @@ impl Tombstones {
     }
 
     /// Removes the tombstone: the function exists again.
-    pub(super) fn lift(&self, key: &FunctionKey) {
+    pub(super) fn remove(&self, key: &FunctionKey) {
         let mut ages = self.ages();
         ages.newer.remove(key);
         ages.older.remove(key);
@@ -56,6 +56,6 @@ impl Tombstones {
 
     /// Removes all tombstones. The log is restarting, so its old indexes have no meaning.
     pub(super) fn clear(&self) {
-        *self.ages() = Ages::default();
+        *self.ages() = TombstoneGenerations::default();
     }
 }

@@ -7,24 +7,24 @@ use std::sync::Arc;
 use hearth_core::attached::{LATEST, UrlConfig};
 use hearth_core::name::{FunctionRef, Qualifier};
 
-use super::{Catalog, FunctionKey, Record};
-use crate::sharded::Sharded;
+use super::{Catalog, FunctionKey, FunctionRecord};
+use crate::sharded::ShardedMap;
 
 /// The functions by the ids of their URLs.
-pub(super) type Index = Sharded<String, FunctionKey>;
+pub(super) type Index = ShardedMap<String, FunctionKey>;
 
 /// An existing function URL.
 #[derive(Debug)]
-pub struct Url {
+pub struct FunctionUrlEntry {
     /// The function that the URL belongs to.
-    pub record: Arc<Record>,
+    pub record: Arc<FunctionRecord>,
     /// The function with the version or alias that requests invoke.
     pub function: FunctionRef,
     /// The configuration of the URL.
     pub config: Arc<UrlConfig>,
 }
 
-impl Record {
+impl FunctionRecord {
     fn url(&self, id: &str) -> Option<(&Qualifier, &Arc<UrlConfig>)> {
         self.urls.iter().find(|(_, url)| url.id == id)
     }
@@ -36,11 +36,11 @@ impl Record {
 
 impl Catalog {
     /// Returns the URL with this id, if it is known.
-    pub fn url(&self, id: &str) -> Option<Url> {
+    pub fn url(&self, id: &str) -> Option<FunctionUrlEntry> {
         let key = self.urls.get(&id.to_owned())?;
         let record = self.find(&key)?;
         let (qualifier, config) = record.url(id)?;
-        Some(Url {
+        Some(FunctionUrlEntry {
             function: FunctionRef {
                 account: key.account,
                 name: key.name,
@@ -56,9 +56,10 @@ impl Catalog {
         let change = |map: &mut HashMap<String, FunctionKey>, id: String, key: FunctionKey| {
             // The catalog is read under the lock of the index. So the later of two simultaneous
             // changes decides the final state.
-            match self.find(&key).is_some_and(|of| of.url(&id).is_some()) {
-                true => drop(map.insert(id, key)),
-                false => drop(map.remove(&id)),
+            if self.find(&key).is_some_and(|of| of.url(&id).is_some()) {
+                drop(map.insert(id, key))
+            } else {
+                drop(map.remove(&id))
             }
         };
         self.urls.update_many(touched, change);
@@ -107,14 +108,14 @@ mod tests {
             account: "000000000000".parse().unwrap(),
             name: "f".parse().unwrap(),
         };
-        catalog.deleted_here(&key, catalog.find(&key).as_ref());
+        catalog.mark_deleted(&key, catalog.find(&key).as_ref());
         assert!(catalog.url("b").is_none());
         catalog.merge([&with_url("c", LATEST, 9)]);
         assert!(catalog.url("c").is_some());
-        catalog.forget(vec![key], 9);
+        catalog.remove_deleted(vec![key], 9);
         assert!(catalog.url("c").is_none());
         catalog.merge([&with_url("d", LATEST, 10)]);
-        catalog.completed(|_| false);
+        catalog.finish_snapshot(|_| false);
         assert_eq!((catalog.url("d").is_none(), catalog.urls.len()), (true, 0));
     }
 }

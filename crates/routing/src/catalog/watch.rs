@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearth_core::behind::Leaving;
+use hearth_core::behind::ControllerFailover;
 use hearth_core::function::Function;
 use hearth_core::ids::{Incarnation, MonotonicMs, NodeId};
 use hearth_kit::{Mirror, Update};
@@ -18,8 +18,8 @@ use tonic::Status;
 use tracing::{debug, info, warn};
 
 use super::{Catalog, FunctionKey};
-use crate::controllers::Controllers;
-use crate::drain::Drain;
+use crate::controllers::ControllerClient;
+use crate::drain::DrainHandle;
 use crate::invoke::{Invoker, WorkerAddress};
 
 /// How much silence marks a watch as lost: three missed updates, given "an update without content
@@ -32,24 +32,24 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// How long a snapshot older than the known state is rejected, in milliseconds. In that time a
 /// lagging controller catches up, or another one is watched. After that, no newer snapshot exists,
 /// so the cluster must have been started afresh.
-const OLDER_REFUSED_MS: u64 = 10_000;
+const OLDER_REJECTED_MS: u64 = 10_000;
 
 /// Tracks how recent the catalog's state is.
 #[derive(Debug, Default)]
-struct Newest {
+struct CatalogFreshness {
     /// Log index of the last change that was received.
     index: u64,
     /// The time since which only older snapshots are available.
     older_since: Option<MonotonicMs>,
-    leaving: Leaving,
+    leaving: ControllerFailover,
 }
 
-impl Newest {
+impl CatalogFreshness {
     /// Whether to accept a complete snapshot as of `index`.
-    fn takes(&mut self, index: u64, now: MonotonicMs) -> bool {
+    fn accepts_snapshot(&mut self, index: u64, now: MonotonicMs) -> bool {
         if index < self.index {
             let since = *self.older_since.get_or_insert(now);
-            if now.since(since) < OLDER_REFUSED_MS {
+            if now.since(since) < OLDER_REJECTED_MS {
                 return false;
             }
         }
@@ -74,31 +74,31 @@ impl Newest {
 
 /// The names that a complete snapshot has contained so far.
 #[derive(Debug, Default)]
-struct Snapshot {
+struct SnapshotProgress {
     functions: HashSet<FunctionKey>,
     workers: HashSet<NodeId>,
 }
 
 /// The dependencies of the watch.
 #[derive(Debug)]
-pub(crate) struct Watching {
+pub(crate) struct CatalogWatcher {
     pub(crate) catalog: Arc<Catalog>,
     /// The services' documents.
     pub(crate) mirror: Arc<Mirror>,
-    pub(crate) controllers: Arc<Controllers>,
+    pub(crate) controllers: Arc<ControllerClient>,
     pub(crate) invoker: Arc<Invoker>,
     pub(crate) health: Health,
-    pub(crate) drain: Drain,
+    pub(crate) drain: DrainHandle,
     /// The address at which clients reach this gateway, for operators.
     pub(crate) addr: String,
 }
 
 /// Watches the controllers until the gateway shuts down.
-pub(crate) async fn run(watching: Watching, token: CancellationToken) {
+pub(crate) async fn run(watching: CatalogWatcher, token: CancellationToken) {
     let mut backoff = BACKOFF_MIN;
     let mut watched_last = None;
     let mut is_known = false;
-    let mut newest = Newest::default();
+    let mut newest = CatalogFreshness::default();
     loop {
         let watched = tokio::select! {
             () = token.cancelled() => return,
@@ -126,10 +126,14 @@ pub(crate) async fn run(watching: Watching, token: CancellationToken) {
     }
 }
 
-impl Watching {
+impl CatalogWatcher {
     /// Watches the next controller until it is lost or falls behind. Returns `Ok` if the controller
     /// sent a complete snapshot before.
-    async fn watch_one(&self, last: &mut Option<usize>, newest: &mut Newest) -> Result<(), Status> {
+    async fn watch_one(
+        &self,
+        last: &mut Option<usize>,
+        newest: &mut CatalogFreshness,
+    ) -> Result<(), Status> {
         let request = pb::WatchCatalogRequest {
             node_id: self.invoker.parts.node_id.0,
             audience: pb::watch_catalog_request::Audience::Gateway.into(),
@@ -141,7 +145,7 @@ impl Watching {
         let mut client = self.controllers.catalog_client(last)?;
         let opened = tokio::time::timeout(SILENCE, client.watch(request)).await;
         let mut updates = opened.map_err(silent)??.into_inner();
-        let mut snapshot = Snapshot::default();
+        let mut snapshot = SnapshotProgress::default();
         let mut was_complete = false;
         // The first snapshot of a controller mentions draining only if this gateway must drain.
         let mut drain = false;
@@ -161,7 +165,7 @@ impl Watching {
             let is_snapshot = update.complete && !was_complete;
             was_complete |= update.complete;
             if let Some(all) = &update.controllers {
-                self.controllers.learn(&all.addrs);
+                self.controllers.update_addrs(&all.addrs);
             }
             if is_snapshot || update.drain.is_some() {
                 drain = update.drain.unwrap_or(drain);
@@ -182,9 +186,9 @@ impl Watching {
 
     /// Starts a snapshot, or rejects one from a lagging controller. An old snapshot would roll back
     /// known functions, workers and limits.
-    fn begin_snapshot(&self, newest: &mut Newest, index: u64) -> Result<(), Status> {
+    fn begin_snapshot(&self, newest: &mut CatalogFreshness, index: u64) -> Result<(), Status> {
         let is_older = index < newest.index;
-        if !newest.takes(index, self.invoker.now()) {
+        if !newest.accepts_snapshot(index, self.invoker.now()) {
             return Err(Status::unavailable("the controller is behind"));
         }
         if is_older {
@@ -193,7 +197,7 @@ impl Watching {
                 "the log of the controllers started again from the beginning"
             );
             self.catalog.tombstones.clear();
-            self.mirror.log_began_anew();
+            self.mirror.mark_log_restarted();
         }
         Ok(())
     }
@@ -216,7 +220,7 @@ fn take_documents(mirror: &Mirror, update: &pb::CatalogUpdate) {
 fn take(
     catalog: &Catalog,
     invoker: &Arc<Invoker>,
-    snapshot: &mut Snapshot,
+    snapshot: &mut SnapshotProgress,
     update: pb::CatalogUpdate,
 ) {
     if update.restart {
@@ -229,9 +233,9 @@ fn take(
     let functions: Vec<Function> = update
         .functions
         .iter()
-        .filter_map(|bytes| readable(bytes))
+        .filter_map(|bytes| parse_function(bytes))
         .collect();
-    take_functions(catalog, snapshot, &functions);
+    apply_functions(catalog, snapshot, &functions);
     let tombstones: Vec<FunctionKey> = update
         .deleted_functions
         .iter()
@@ -241,7 +245,7 @@ fn take(
         snapshot.functions.remove(key);
     });
     if !tombstones.is_empty() {
-        catalog.forget(tombstones, update.index);
+        catalog.remove_deleted(tombstones, update.index);
     }
     for worker in update.workers {
         snapshot.workers.insert(NodeId(worker.id));
@@ -259,17 +263,17 @@ fn take(
     }
     if update.complete {
         let snapshot = std::mem::take(snapshot);
-        catalog.completed(|key| snapshot.functions.contains(key));
+        catalog.finish_snapshot(|key| snapshot.functions.contains(key));
         invoker.retain_workers(|id| snapshot.workers.contains(&id));
     }
 }
 
 /// Applies the functions in an update. A watch sends them in log order. A function that appears
 /// after its deletion exists again, possibly restored from a backup and with an old number.
-fn take_functions(catalog: &Catalog, snapshot: &mut Snapshot, functions: &[Function]) {
+fn apply_functions(catalog: &Catalog, snapshot: &mut SnapshotProgress, functions: &[Function]) {
     for function in functions {
         let key = FunctionKey::new(&function.account, &function.name);
-        catalog.tombstones.lift(&key);
+        catalog.tombstones.remove(&key);
         snapshot.functions.insert(key);
     }
     catalog.merge(functions);
@@ -277,7 +281,7 @@ fn take_functions(catalog: &Catalog, snapshot: &mut Snapshot, functions: &[Funct
 
 /// Decodes a function. Returns `None` for a function from a newer version of Hearth that this
 /// version cannot read.
-fn readable(bytes: &[u8]) -> Option<Function> {
+fn parse_function(bytes: &[u8]) -> Option<Function> {
     decode_function(bytes)
         .inspect_err(|error| warn!(%error, "a function in the catalog cannot be read"))
         .ok()
@@ -298,20 +302,20 @@ mod tests {
     #[test]
     fn a_function_that_is_named_after_its_end_is_there_whatever_its_number() {
         let catalog = Catalog::new("us-east-1".into());
-        let (restored, mut snapshot) = (function("f", 5), Snapshot::default());
+        let (restored, mut snapshot) = (function("f", 5), SnapshotProgress::default());
         let key = FunctionKey {
             account: restored.account.clone(),
             name: restored.name.clone(),
         };
-        catalog.forget(vec![key.clone()], 7);
-        take_functions(&catalog, &mut snapshot, &[restored]);
+        catalog.remove_deleted(vec![key.clone()], 7);
+        apply_functions(&catalog, &mut snapshot, &[restored]);
         assert!(catalog.find(&key).is_some() && snapshot.functions.contains(&key));
     }
 
     #[test]
     fn a_snapshot_older_than_what_is_known_is_taken_only_when_there_is_no_other() {
-        let (mut newest, now) = (Newest::default(), MonotonicMs(1_000));
-        assert!(newest.takes(5, now));
+        let (mut newest, now) = (CatalogFreshness::default(), MonotonicMs(1_000));
+        assert!(newest.accepts_snapshot(5, now));
         newest.on_update(&pb::CatalogUpdate {
             index: 7,
             deleted_workers: vec![1],
@@ -322,10 +326,13 @@ mod tests {
             index: 8,
             ..pb::CatalogUpdate::default()
         });
-        assert!(!newest.takes(6, now));
-        assert!(newest.takes(7, now), "of another controller");
-        assert!(!newest.takes(6, now.plus(OLDER_REFUSED_MS)), "counted anew");
-        assert!(newest.takes(6, now.plus(2 * OLDER_REFUSED_MS)));
-        assert!(newest.takes(6, now.plus(2 * OLDER_REFUSED_MS)));
+        assert!(!newest.accepts_snapshot(6, now));
+        assert!(newest.accepts_snapshot(7, now), "of another controller");
+        assert!(
+            !newest.accepts_snapshot(6, now.plus(OLDER_REJECTED_MS)),
+            "counted anew"
+        );
+        assert!(newest.accepts_snapshot(6, now.plus(2 * OLDER_REJECTED_MS)));
+        assert!(newest.accepts_snapshot(6, now.plus(2 * OLDER_REJECTED_MS)));
     }
 }

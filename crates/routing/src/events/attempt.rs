@@ -4,17 +4,17 @@
 use std::sync::OnceLock;
 
 use hearth_core::events::Event;
-use hearth_core::events::retry::{Decision, RetryRules, after_attempt, before_attempt};
+use hearth_core::events::retry::{EventDecision, RetryRules, after_attempt, before_attempt};
 use hearth_core::ids::UnixMs;
-use hearth_core::messages::{Change, Step};
+use hearth_core::messages::{MessageChange, MessageStep};
 use hearth_core::name::FunctionRef;
 use tracing::debug;
 
-use super::Events;
-use super::log::Leased;
+use super::EventRunner;
+use super::log::LeasedEvent;
 use super::log_time::LogTime;
-use super::notify::{self, Ending};
-use super::run::{Found, Run, find, run};
+use super::notify::{self, EventCompletion};
+use super::run::{ResolvedFunction, RunParams, find, run};
 use super::run_slots::RunSlot;
 use crate::invoke::InvokeOutcome;
 
@@ -22,18 +22,18 @@ use crate::invoke::InvokeOutcome;
 /// destinations are notified. The event's run slot is released when the function has responded.
 /// From then on `decided` contains the decision about the event.
 pub(super) async fn attempt(
-    events: &Events,
-    event: Leased,
+    events: &EventRunner,
+    event: LeasedEvent,
     time: LogTime,
     mut run_slot: RunSlot,
-    decided: &OnceLock<Decision>,
-) -> Change {
+    decided: &OnceLock<EventDecision>,
+) -> MessageChange {
     let entry = &event.entry;
     let found = find(events, &function(entry)).await;
     let rules = match &found {
         Ok(found) => {
             let members = found.record.event_invoke(entry.details.qualifier.as_ref());
-            RetryRules::of(members, events.options.retry_base_delay.as_millis())
+            RetryRules::from_config(members, events.options.retry_base_delay.as_millis())
         }
         Err(_) => RetryRules::UNKNOWN,
     };
@@ -64,21 +64,21 @@ pub(super) async fn attempt(
         "an attempt of an event ended"
     );
     let mut change = settle(events, event, found.ok(), decision, outcome).await;
-    if let Step::Return { reason, .. } = &mut change.step {
+    if let MessageStep::Return { reason, .. } = &mut change.step {
         *reason = Some(end.as_str().to_owned());
     }
     change
 }
 
 async fn settle(
-    events: &Events,
-    event: Leased,
-    found: Option<Found>,
-    decision: Decision,
+    events: &EventRunner,
+    event: LeasedEvent,
+    found: Option<ResolvedFunction>,
+    decision: EventDecision,
     outcome: Option<InvokeOutcome>,
-) -> Change {
-    if let (Decision::Deliver { condition, .. }, Some(found)) = (decision, found) {
-        let ending = Ending {
+) -> MessageChange {
+    if let (EventDecision::Deliver { condition, .. }, Some(found)) = (decision, found) {
+        let ending = EventCompletion {
             at: UnixMs(events.functions.unix_ms()),
             event: &event,
             condition,
@@ -89,9 +89,9 @@ async fn settle(
                 .after(decision.burns_attempt())
                 .attempts,
         };
-        notify::all(events, &found.record, &found.version, &ending, outcome).await;
+        notify::notify_all(events, &found.record, &found.version, &ending, outcome).await;
     }
-    Change {
+    MessageChange {
         lease: event.lease,
         step: decision.step(),
     }
@@ -105,9 +105,9 @@ fn function(entry: &Event) -> FunctionRef {
     }
 }
 
-fn run_of(event: &Leased) -> Run {
+fn run_of(event: &LeasedEvent) -> RunParams {
     let entry = &event.entry;
-    Run {
+    RunParams {
         request_id: entry.request_id.clone(),
         qualifier: entry.details.qualifier.clone(),
         tenant: entry.details.tenant.clone(),

@@ -7,17 +7,17 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use hearth_core::error::{ErrorCode, Result};
-use hearth_core::events::retry::{Condition, Decision};
+use hearth_core::events::retry::{CompletionCondition, EventDecision};
 use hearth_core::events::{EventDetails, FunctionKey};
 use hearth_core::ids::{NodeId, UnixMs};
 use hearth_core::limits::ASYNC_REQUEST_MAX_BYTES;
-use hearth_core::messages::{Change, LeaseId, Step};
-use hearth_node::Seams;
+use hearth_core::messages::{LeaseId, MessageChange, MessageStep};
+use hearth_node::NodeEnv;
 use hearth_node::grpc::ClusterIdentity;
 
-use super::log::{self, EventGroup, EventLog as _, Leased, NewEvent, Want};
+use super::log::{self, EventGroup, EventLog as _, LeaseQuery, LeasedEvent, NewEvent};
 use crate::channel::Dialer;
-use crate::controllers::Controllers;
+use crate::controllers::ControllerClient;
 use crate::messages::MessageLog;
 
 /// The time limit for each step that must happen. No step should take this long.
@@ -30,45 +30,45 @@ const SHORT: Duration = Duration::from_secs(1);
 
 /// A log of one group.
 #[derive(Clone, Debug)]
-struct Log {
+struct TestLog {
     log: MessageLog,
     group: Arc<dyn EventGroup>,
 }
 
-impl Log {
+impl TestLog {
     async fn append(&self, event: NewEvent) -> Result<()> {
         self.log.append(event).await
     }
 
-    async fn lease(&self, want: Want) -> Result<Vec<Leased>> {
+    async fn lease(&self, want: LeaseQuery) -> Result<Vec<LeasedEvent>> {
         self.group.lease(want).await
     }
 
-    async fn settle(&self, settlements: &[Change]) -> Result<()> {
+    async fn settle(&self, settlements: &[MessageChange]) -> Result<()> {
         self.group.change(settlements).await.map(drop)
     }
 
     async fn renew(&self, leases: &[LeaseId], time: Duration) -> Result<Vec<bool>> {
         let until = UnixMs(now().0 + u64::try_from(time.as_millis()).unwrap());
-        let longer = leases.iter().map(|lease| Change {
+        let longer = leases.iter().map(|lease| MessageChange {
             lease: *lease,
-            step: Step::Hold { until },
+            step: MessageStep::Hold { until },
         });
         self.group.change(&longer.collect::<Vec<_>>()).await
     }
 }
 
 /// One log, as two gateways see it.
-struct Logs {
-    one: Log,
-    other: Log,
+struct GatewayLogs {
+    one: TestLog,
+    other: TestLog,
 }
 
 /// Long enough for two elections on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(20);
 const CLUSTER: &str = "test";
 
-async fn with_controller<F: Future<Output = ()>>(case: impl FnOnce(Logs) -> F) {
+async fn with_controller<F: Future<Output = ()>>(case: impl FnOnce(GatewayLogs) -> F) {
     let dir = tempfile::tempdir().unwrap();
     let name = "controller-1:1".to_owned();
     let mut options = hearth_controller::Options {
@@ -81,7 +81,7 @@ async fn with_controller<F: Future<Output = ()>>(case: impl FnOnce(Logs) -> F) {
         ..hearth_controller::Options::default()
     };
     options.messages.groups = 1;
-    let seams = Seams::system();
+    let seams = NodeEnv::system();
     let controller = hearth_controller::start(options, seams.clone());
     let controller = controller.await.unwrap();
     let log = async |gateway| {
@@ -90,10 +90,10 @@ async fn with_controller<F: Future<Output = ()>>(case: impl FnOnce(Logs) -> F) {
             ClusterIdentity::known(CLUSTER).unwrap(),
         );
         let addrs = [controller.addr.to_string()];
-        let controllers = Controllers::new(&addrs, &dialer, &seams, TIMEOUT).unwrap();
+        let controllers = ControllerClient::new(&addrs, &dialer, &seams, TIMEOUT).unwrap();
         let log = MessageLog::new(Arc::new(controllers), NodeId(gateway), TIMEOUT);
         let group = log::groups(&log).await.unwrap().remove(0);
-        Log { log, group }
+        TestLog { log, group }
     };
     let (one, other) = (log(201).await, log(202).await);
     // Events cannot be awaited while no leader is known.
@@ -104,12 +104,12 @@ async fn with_controller<F: Future<Output = ()>>(case: impl FnOnce(Logs) -> F) {
     };
     let elected = tokio::time::timeout(TIMEOUT, elected).await;
     elected.expect("the controller leads the message log");
-    case(Logs { one, other }).await;
+    case(GatewayLogs { one, other }).await;
     controller.shutdown().await.unwrap();
 }
 
 fn now() -> UnixMs {
-    UnixMs(Seams::system().clock.unix_ms())
+    UnixMs(NodeEnv::system().clock.unix_ms())
 }
 
 fn key(function: &str) -> FunctionKey {
@@ -128,8 +128,8 @@ pub(super) fn event(function: &str, request_id: &str) -> NewEvent {
     }
 }
 
-fn want(count: u32, lease: Duration, wait: Duration) -> Want {
-    Want {
+fn want(count: u32, lease: Duration, wait: Duration) -> LeaseQuery {
+    LeaseQuery {
         count,
         lease,
         wait,
@@ -138,7 +138,7 @@ fn want(count: u32, lease: Duration, wait: Duration) -> Want {
 }
 
 /// Returns the next due event, which must arrive.
-async fn next(log: &Log, lease: Duration) -> Leased {
+async fn next(log: &TestLog, lease: Duration) -> LeasedEvent {
     let begun = tokio::time::timeout(WAIT, async {
         loop {
             let leased = log.lease(want(1, lease, SHORT)).await.unwrap();
@@ -151,26 +151,26 @@ async fn next(log: &Log, lease: Duration) -> Leased {
 }
 
 /// Whether the log has nothing to lease for a moment.
-async fn is_idle(log: &Log) -> bool {
+async fn is_idle(log: &TestLog) -> bool {
     log.lease(want(10, LONG, MOMENT)).await.unwrap().is_empty()
 }
 
-fn settlement(event: &Leased, decision: Decision) -> Change {
-    Change {
+fn settlement(event: &LeasedEvent, decision: EventDecision) -> MessageChange {
+    MessageChange {
         lease: event.lease,
         step: decision.step(),
     }
 }
 
-fn succeeded(event: &Leased) -> Change {
-    let decision = Decision::Deliver {
-        condition: Condition::Success,
+fn succeeded(event: &LeasedEvent) -> MessageChange {
+    let decision = EventDecision::Deliver {
+        condition: CompletionCondition::Success,
         burns_attempt: true,
     };
     settlement(event, decision)
 }
 
-async fn an_event_is_kept_once_for_each_request_id(logs: Logs) {
+async fn an_event_is_kept_once_for_each_request_id(logs: GatewayLogs) {
     for log in [&logs.one, &logs.other, &logs.one] {
         log.append(event("f", "r")).await.unwrap();
     }
@@ -186,25 +186,25 @@ async fn an_event_is_kept_once_for_each_request_id(logs: Logs) {
     assert!(is_idle(&logs.one).await, "it has been run");
 }
 
-async fn an_event_of_the_largest_size_is_kept(logs: Logs) {
+async fn an_event_of_the_largest_size_is_kept(logs: GatewayLogs) {
     let mut large = event("f", "r");
     large.payload = vec![b'1'; ASYNC_REQUEST_MAX_BYTES].into();
     logs.one.append(large.clone()).await.unwrap();
     assert!(next(&logs.other, LONG).await.payload == large.payload);
 }
 
-async fn a_retry_is_due_at_its_time(logs: Logs) {
+async fn a_retry_is_due_at_its_time(logs: GatewayLogs) {
     logs.one.append(event("f", "r")).await.unwrap();
     for (burns_attempt, attempts) in [(false, 1), (true, 2)] {
         let leased = next(&logs.one, LONG).await;
         let at = UnixMs(now().0 + 500);
-        let decision = Decision::RetryAt { at, burns_attempt };
+        let decision = EventDecision::RetryAt { at, burns_attempt };
         let retry = settlement(&leased, decision);
         logs.one.settle(&[retry]).await.unwrap();
         let again = next(&logs.other, LONG).await;
         assert!(now() >= at, "it was not due before");
         assert_eq!(again.entry.progress.attempts, attempts);
-        let decision = Decision::RetryAt {
+        let decision = EventDecision::RetryAt {
             at: now(),
             burns_attempt: false,
         };
@@ -213,7 +213,7 @@ async fn a_retry_is_due_at_its_time(logs: Logs) {
     }
 }
 
-async fn an_event_comes_again_when_its_lease_is_over(logs: Logs) {
+async fn an_event_comes_again_when_its_lease_is_over(logs: GatewayLogs) {
     logs.one.append(event("f", "r")).await.unwrap();
     let lost = next(&logs.one, SHORT).await;
     let again = next(&logs.other, LONG).await;
@@ -225,7 +225,7 @@ async fn an_event_comes_again_when_its_lease_is_over(logs: Logs) {
         [false],
         "the lease is another one's"
     );
-    let decision = Decision::RetryAt {
+    let decision = EventDecision::RetryAt {
         at: now(),
         burns_attempt: true,
     };
@@ -248,7 +248,7 @@ async fn an_event_comes_again_when_its_lease_is_over(logs: Logs) {
     );
 }
 
-async fn a_renewed_lease_is_held(logs: Logs) {
+async fn a_renewed_lease_is_held(logs: GatewayLogs) {
     logs.one.append(event("f", "r")).await.unwrap();
     let mut tries = 0..5;
     loop {
@@ -263,7 +263,7 @@ async fn a_renewed_lease_is_held(logs: Logs) {
     assert!(later.unwrap().is_empty(), "its first lease is over by now");
 }
 
-async fn functions_take_turns_and_can_be_left_out(logs: Logs) {
+async fn functions_take_turns_and_can_be_left_out(logs: GatewayLogs) {
     for n in 0..5 {
         let request_id = format!("r-{n}");
         logs.one.append(event("busy", &request_id)).await.unwrap();
@@ -280,7 +280,7 @@ async fn functions_take_turns_and_can_be_left_out(logs: Logs) {
 }
 
 /// A waiting dispatcher gets new events.
-async fn a_waiting_dispatcher_gets_new_events(logs: Logs) {
+async fn a_waiting_dispatcher_gets_new_events(logs: GatewayLogs) {
     let waiting = {
         let log = logs.other.clone();
         tokio::spawn(async move { log.lease(want(1, LONG, WAIT)).await })
@@ -290,10 +290,10 @@ async fn a_waiting_dispatcher_gets_new_events(logs: Logs) {
     assert_eq!(leased.len(), 1);
 }
 
-async fn no_event_is_given_to_two_dispatchers(logs: Logs) {
+async fn no_event_is_given_to_two_dispatchers(logs: GatewayLogs) {
     const EVENTS: usize = 60;
     let all_taken = Arc::new(AtomicUsize::new(0));
-    let dispatcher = |log: &Log| {
+    let dispatcher = |log: &TestLog| {
         let (log, all_taken) = (log.clone(), Arc::clone(&all_taken));
         tokio::spawn(async move {
             let mut taken = Vec::new();

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use hearth_core::events::FunctionKey;
-use hearth_core::events::adaptive_limit::Space;
-use hearth_core::events::retry::{Condition, Decision};
+use hearth_core::events::adaptive_limit::FreeCapacity;
+use hearth_core::events::retry::{CompletionCondition, EventDecision};
 use hearth_core::ids::UnixMs;
-use hearth_core::messages::{Change, LeaseId, Step};
+use hearth_core::messages::{LeaseId, MessageChange, MessageStep};
 use hearth_node::clock::SharedClock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -17,11 +17,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::attempt::attempt;
-use super::log::{self, EventGroup, Leased, Want};
+use super::log::{self, EventGroup, LeaseQuery, LeasedEvent};
 use super::log_time::LogTime;
 use super::run_slots::{RunSlot, RunSlots};
-use super::settle::{self, Running};
-use super::{Events, LEASE};
+use super::settle::{self, ActiveLeases};
+use super::{EventRunner, LEASE};
 
 /// The maximum number of events in one lease request to one group.
 const BATCH: usize = 32;
@@ -54,7 +54,7 @@ const GIVING_BACK: Duration = Duration::from_millis(500);
 
 /// The capacity for concurrent attempts.
 #[derive(Debug)]
-struct Room {
+struct DispatchCapacity {
     total: usize,
     slots: Arc<Semaphore>,
     memory: Arc<Semaphore>,
@@ -64,12 +64,12 @@ struct Room {
 
 /// The capacity reserved for one attempt.
 #[derive(Debug)]
-struct Place {
+struct AttemptPermit {
     _slot: OwnedSemaphorePermit,
     memory: OwnedSemaphorePermit,
 }
 
-impl Place {
+impl AttemptPermit {
     /// Releases the memory that the event does not need.
     fn shrink_to(&mut self, bytes: usize) {
         let needed = bytes.div_ceil(1_024).max(1);
@@ -80,7 +80,7 @@ impl Place {
     }
 }
 
-impl Room {
+impl DispatchCapacity {
     fn new(slots: u32) -> Self {
         Self {
             total: slots as usize,
@@ -91,18 +91,18 @@ impl Room {
     }
 
     /// Returns how much capacity is free. `places` are reserved, but have no events yet.
-    fn space(&self, places: &[Place]) -> Space {
+    fn free_capacity(&self, places: &[AttemptPermit]) -> FreeCapacity {
         let kib = places.iter().map(|place| place.memory.num_permits());
         let memory = self.memory.available_permits() + kib.sum::<usize>();
         let slots = self.slots.available_permits() + places.len();
-        Space::of(slots, self.total).min(Space::of(memory, MEMORY_KIB))
+        FreeCapacity::from_free(slots, self.total).min(FreeCapacity::from_free(memory, MEMORY_KIB))
     }
 
     /// Returns at most `most` permits. Waits for the first one, and takes more if they are
     /// available.
-    async fn places(&self, most: usize) -> Vec<Place> {
+    async fn acquire_permits(&self, most: usize) -> Vec<AttemptPermit> {
         // All permits held at this moment belong to events.
-        let is_short = self.space(&[]) == Space::Last;
+        let is_short = self.free_capacity(&[]) == FreeCapacity::Last;
         self.is_short.store(is_short, Relaxed);
         let slots = Arc::clone(&self.slots).acquire_owned().await;
         let memory = Arc::clone(&self.memory)
@@ -111,7 +111,7 @@ impl Room {
         let mut places = Vec::with_capacity(most);
         let (mut slot, mut memory) = (slots.ok(), memory.ok());
         while let (Some(_slot), Some(kib)) = (slot, memory) {
-            places.push(Place { _slot, memory: kib });
+            places.push(AttemptPermit { _slot, memory: kib });
             if places.len() == most {
                 break;
             }
@@ -124,7 +124,7 @@ impl Room {
     }
 
     /// Returns when an event that waits for its run slot must give up its capacity.
-    async fn needed(&self) {
+    async fn wait_until_needed(&self) {
         loop {
             tokio::time::sleep(SLOT_WAIT).await;
             if self.is_short.load(Relaxed) {
@@ -138,7 +138,7 @@ impl Room {
 /// again. The log can skip only a limited number of functions. More functions may be at their
 /// limits, and for a long time. Their waiting events must not use up all capacity.
 async fn run_slot(
-    room: &Room,
+    room: &DispatchCapacity,
     run_slots: &Arc<RunSlots>,
     function: &FunctionKey,
     clock: &SharedClock,
@@ -147,15 +147,15 @@ async fn run_slot(
     tokio::select! {
         biased;
         () = stop.cancelled() => Err(0),
-        run_slot = run_slots.begin(function, clock) => Ok(run_slot),
-        () = room.needed() => Err(ROOM_MADE_MS),
+        run_slot = run_slots.acquire(function, clock) => Ok(run_slot),
+        () = room.wait_until_needed() => Err(ROOM_MADE_MS),
     }
 }
 
 /// Dispatches events until `stop`. Each group of the log has its own dispatcher, and all share the
 /// capacity.
-pub(crate) async fn run(events: Arc<Events>, stop: CancellationToken) {
-    let room = Arc::new(Room::new(events.options.max_in_flight));
+pub(crate) async fn run(events: Arc<EventRunner>, stop: CancellationToken) {
+    let room = Arc::new(DispatchCapacity::new(events.options.max_in_flight));
     let run_slots = Arc::new(RunSlots::default());
     let groups = loop {
         tokio::select! {
@@ -184,10 +184,10 @@ pub(crate) async fn run(events: Arc<Events>, stop: CancellationToken) {
 
 /// The dispatcher of one group's events.
 struct Dispatcher {
-    events: Arc<Events>,
+    events: Arc<EventRunner>,
     log: Arc<dyn EventGroup>,
-    running: Arc<Running>,
-    room: Arc<Room>,
+    running: Arc<ActiveLeases>,
+    room: Arc<DispatchCapacity>,
     run_slots: Arc<RunSlots>,
 }
 
@@ -202,7 +202,7 @@ impl Dispatcher {
         tokio::join!(settling, renewing, self.poll(settlements, stop));
     }
 
-    async fn poll(&self, settlements: mpsc::Sender<Change>, stop: CancellationToken) {
+    async fn poll(&self, settlements: mpsc::Sender<MessageChange>, stop: CancellationToken) {
         let mut attempts = JoinSet::new();
         let end = CancellationToken::new();
         let mut most = FEW;
@@ -211,7 +211,7 @@ impl Dispatcher {
             while attempts.try_join_next().is_some() {}
             let taken = tokio::select! {
                 () = stop.cancelled() => break,
-                taken = self.take(most) => taken,
+                taken = self.lease_due_events(most) => taken,
             };
             // While no events arrive, each group holds little capacity.
             most = if taken.len() < most { FEW } else { BATCH };
@@ -220,14 +220,14 @@ impl Dispatcher {
                 attempts.spawn(attempt);
             }
         }
-        if !ended(&mut attempts, LAST).await {
+        if !finish_within(&mut attempts, LAST).await {
             let left = attempts.len();
             debug!(
                 left,
                 "attempts of events are stopped, because the gateway ends"
             );
             end.cancel();
-            ended(&mut attempts, GIVING_BACK).await;
+            finish_within(&mut attempts, GIVING_BACK).await;
         }
         attempts.shutdown().await;
     }
@@ -235,19 +235,19 @@ impl Dispatcher {
     /// Runs the attempt of a leased event, until its settlement is submitted.
     fn attempt(
         &self,
-        event: Leased,
-        place: Place,
-        settlements: &mpsc::Sender<Change>,
+        event: LeasedEvent,
+        place: AttemptPermit,
+        settlements: &mpsc::Sender<MessageChange>,
         stop: &CancellationToken,
         end: &CancellationToken,
     ) -> impl Future<Output = ()> + Send + 'static {
         let (events, settlements) = (Arc::clone(&self.events), settlements.clone());
         let (room, run_slots) = (Arc::clone(&self.room), Arc::clone(&self.run_slots));
         let (stop, end) = (stop.clone(), end.clone());
-        let time = LogTime::of(&event.entry.phase, events.functions.now());
+        let time = LogTime::from_lease(&event.entry.phase, events.functions.now());
         let attempting = self
             .running
-            .begin(event.lease, events.functions.now(), time);
+            .start_renewing(event.lease, events.functions.now(), time);
         async move {
             let _place = place;
             let function = &event.entry.function;
@@ -266,38 +266,41 @@ impl Dispatcher {
                     biased;
                     settlement = attempt(&events, event, time, run_slot, &decided) => settlement,
                     () = end.cancelled() => match decided.get() {
-                        Some(decision) => cut_off(&events, &request_id, lease, *decision, time),
-                        None => given_back(lease, time.at(events.functions.now())),
+                        Some(decision) => settlement_on_shutdown(&events, &request_id, lease, *decision, time),
+                        None => release_settlement(lease, time.at(events.functions.now())),
                     },
                 },
                 // The lease expired during the wait, so another dispatcher has the event by now.
                 Ok(_) => return,
-                Err(after_ms) => given_back(lease, time.at(events.functions.now().plus(after_ms))),
+                Err(after_ms) => {
+                    release_settlement(lease, time.at(events.functions.now().plus(after_ms)))
+                }
             };
             // The receiver lives longer than the last sender.
             let _ = settlements.send(settlement).await;
-            attempting.decided();
+            attempting.mark_settling();
         }
     }
 
     /// Leases at most `most` due events, and returns each with its permit.
-    async fn take(&self, most: usize) -> Vec<(Leased, Place)> {
+    async fn lease_due_events(&self, most: usize) -> Vec<(LeasedEvent, AttemptPermit)> {
         let Self {
             events,
             room,
             run_slots,
             ..
         } = self;
-        if events.drain.is_on() {
+        if events.drain.is_draining() {
             tokio::time::sleep(PAUSE).await;
             return Vec::new();
         }
         let most = if run_slots.are_limited() { FEW } else { most };
-        let places = room.places(most).await;
-        let skip = run_slots.full(room.space(&places), events.functions.now());
+        let places = room.acquire_permits(most).await;
+        let skip =
+            run_slots.saturated_functions(room.free_capacity(&places), events.functions.now());
         // Other groups may have events for these permits.
         let is_wanted_elsewhere = !skip.is_empty() || room.is_short.load(Relaxed);
-        let want = Want {
+        let want = LeaseQuery {
             count: u32::try_from(places.len()).unwrap_or(u32::MAX),
             lease: LEASE,
             wait: if is_wanted_elsewhere {
@@ -325,7 +328,7 @@ impl Dispatcher {
 }
 
 /// Whether all attempts finish within this time.
-async fn ended(attempts: &mut JoinSet<()>, time: Duration) -> bool {
+async fn finish_within(attempts: &mut JoinSet<()>, time: Duration) -> bool {
     let all = async { while attempts.join_next().await.is_some() {} };
     tokio::time::timeout(time, all).await.is_ok()
 }
@@ -333,16 +336,16 @@ async fn ended(attempts: &mut JoinSet<()>, time: Duration) -> bool {
 /// Returns the settlement of a decided event if gateway shutdown interrupts its attempt. A
 /// successful event only waits for its destination, and does not run again for that. A failed event
 /// may run again, because its destination must be notified.
-fn cut_off(
-    events: &Events,
+fn settlement_on_shutdown(
+    events: &EventRunner,
     request_id: &str,
     lease: LeaseId,
-    decision: Decision,
+    decision: EventDecision,
     time: LogTime,
-) -> Change {
-    let success = Condition::Success;
-    if !matches!(decision, Decision::Deliver { condition, .. } if condition == success) {
-        return given_back(lease, time.at(events.functions.now()));
+) -> MessageChange {
+    let success = CompletionCondition::Success;
+    if !matches!(decision, EventDecision::Deliver { condition, .. } if condition == success) {
+        return release_settlement(lease, time.at(events.functions.now()));
     }
     events.metrics.destination_failures.inc();
     warn!(
@@ -350,40 +353,40 @@ fn cut_off(
         "the gateway ended before an event's destinations were notified"
     );
     let step = decision.step();
-    Change { lease, step }
+    MessageChange { lease, step }
 }
 
 /// Returns the settlement of an event that has no function result. The event gave up its capacity,
 /// was waiting when shutdown started, or was still running when the gateway exited.
-fn given_back(lease: LeaseId, due: UnixMs) -> Change {
+fn release_settlement(lease: LeaseId, due: UnixMs) -> MessageChange {
     let counts = false;
-    let step = Step::Return {
+    let step = MessageStep::Return {
         due,
         counts,
         reason: None,
     };
-    Change { lease, step }
+    MessageChange { lease, step }
 }
 
 #[cfg(test)]
 mod tests {
-    use hearth_core::events::retry::AttemptEnd;
+    use hearth_core::events::retry::AttemptOutcome;
     use hearth_node::clock::ManualClock;
 
     use super::*;
 
     #[tokio::test]
     async fn places_that_no_event_has_yet_are_free() {
-        let room = Room::new(32);
-        let places = room.places(BATCH).await;
+        let room = DispatchCapacity::new(32);
+        let places = room.acquire_permits(BATCH).await;
         assert_eq!(places.len(), 32);
-        assert_eq!(room.space(&places), Space::Ample);
-        assert_eq!(room.space(&[]), Space::Last);
+        assert_eq!(room.free_capacity(&places), FreeCapacity::Ample);
+        assert_eq!(room.free_capacity(&[]), FreeCapacity::Last);
     }
 
     #[tokio::test]
     async fn an_event_that_waits_for_its_turn_makes_room_when_there_is_none() {
-        let (room, run_slots) = (Room::new(2), Arc::new(RunSlots::default()));
+        let (room, run_slots) = (DispatchCapacity::new(2), Arc::new(RunSlots::default()));
         let clock: SharedClock = Arc::new(ManualClock::new(0));
         let stop = CancellationToken::new();
         let f = FunctionKey {
@@ -391,14 +394,14 @@ mod tests {
             function: "f".parse().unwrap(),
         };
         // One event runs, and the function may run no more than one.
-        let _runs = run_slots.begin(&f, &clock).await;
+        let _runs = run_slots.acquire(&f, &clock).await;
         run_slots
-            .begin(&f, &clock)
+            .acquire(&f, &clock)
             .await
-            .over(AttemptEnd::Throttled);
-        let _taken = room.places(BATCH).await;
+            .finish(AttemptOutcome::Throttled);
+        let _taken = room.acquire_permits(BATCH).await;
         assert!(!room.is_short.load(Relaxed), "all was free");
-        let mut next = Box::pin(room.places(BATCH));
+        let mut next = Box::pin(room.acquire_permits(BATCH));
         assert!(futures::poll!(&mut next).is_pending());
         let waiting = run_slot(&room, &run_slots, &f, &clock, &stop);
         let waited = tokio::time::timeout(WAIT, waiting).await;

@@ -11,9 +11,9 @@ use bytes::Bytes;
 use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::events::{Event, EventDetails, FUNCTIONS, FunctionKey};
 use hearth_core::lineage;
-use hearth_core::messages::{Change, LeaseId};
-use hearth_core::store::Body;
-use hearth_kit::messages::{self, From, Messages as _, Outgoing, Wanted};
+use hearth_core::messages::{LeaseId, MessageChange};
+use hearth_core::store::JsonBody;
+use hearth_kit::messages::{self, LeaseRequest, LeaseSource, Messages as _, OutgoingMessage};
 
 use crate::messages::MessageLog;
 
@@ -32,7 +32,7 @@ pub struct NewEvent {
 
 /// An event that this gateway must run.
 #[derive(Clone, Debug)]
-pub(crate) struct Leased {
+pub(crate) struct LeasedEvent {
     pub(crate) lease: LeaseId,
     pub(crate) entry: Event,
     pub(crate) payload: Bytes,
@@ -40,7 +40,7 @@ pub(crate) struct Leased {
 
 /// A dispatcher's request for events.
 #[derive(Clone, Debug)]
-pub(crate) struct Want {
+pub(crate) struct LeaseQuery {
     /// The maximum number of events.
     pub(crate) count: u32,
     pub(crate) lease: Duration,
@@ -63,15 +63,15 @@ pub(crate) trait EventLog: Debug + Send + Sync {
 pub(crate) trait EventGroup: Debug + Send + Sync {
     /// Leases due events and counts the attempt of each. No other dispatcher gets these events for
     /// `want.lease`. Waits up to `want.wait` for the first event.
-    async fn lease(&self, want: Want) -> Result<Vec<Leased>>;
+    async fn lease(&self, want: LeaseQuery) -> Result<Vec<LeasedEvent>>;
 
     /// Extends or ends leases. Returns for each lease whether this gateway still had it.
-    async fn change(&self, changes: &[Change]) -> Result<Vec<bool>>;
+    async fn change(&self, changes: &[MessageChange]) -> Result<Vec<bool>>;
 }
 
 /// One group of the log.
 #[derive(Clone, Debug)]
-struct Group {
+struct LogGroup {
     log: MessageLog,
     number: u32,
 }
@@ -80,7 +80,7 @@ struct Group {
 pub(crate) async fn groups(log: &MessageLog) -> Result<Vec<Arc<dyn EventGroup>>> {
     let group = |number| -> Arc<dyn EventGroup> {
         let log = log.clone();
-        Arc::new(Group { log, number })
+        Arc::new(LogGroup { log, number })
     };
     Ok((0..log.groups().await?).map(group).collect())
 }
@@ -91,8 +91,8 @@ impl EventLog for MessageLog {
         let mut details = event.details;
         let trace_id = lineage::kept(&details.trace_id).len();
         details.trace_id.truncate(trace_id);
-        let details = Body::of(&details);
-        let message = Outgoing {
+        let details = JsonBody::from_value(&details);
+        let message = OutgoingMessage {
             id: event.request_id,
             target: event.function.target(),
             details: details.map_err(|e| Error::new(ErrorCode::Internal, e.to_string()))?,
@@ -104,10 +104,10 @@ impl EventLog for MessageLog {
 }
 
 #[async_trait]
-impl EventGroup for Group {
-    async fn lease(&self, want: Want) -> Result<Vec<Leased>> {
-        let wanted = Wanted {
-            from: From::Group {
+impl EventGroup for LogGroup {
+    async fn lease(&self, want: LeaseQuery) -> Result<Vec<LeasedEvent>> {
+        let wanted = LeaseRequest {
+            from: LeaseSource::Group {
                 number: self.number,
                 kind: FUNCTIONS.to_owned(),
                 skip: want.skip.iter().map(FunctionKey::target).collect(),
@@ -117,7 +117,7 @@ impl EventGroup for Group {
             wait: want.wait,
         };
         let leased = self.log.lease(wanted).await?.into_iter().map(|leased| {
-            Ok(Leased {
+            Ok(LeasedEvent {
                 lease: leased.message.lease_id(),
                 entry: leased.message.try_into()?,
                 payload: leased.payload,
@@ -126,7 +126,7 @@ impl EventGroup for Group {
         leased.collect()
     }
 
-    async fn change(&self, changes: &[Change]) -> Result<Vec<bool>> {
+    async fn change(&self, changes: &[MessageChange]) -> Result<Vec<bool>> {
         self.log.change(self.number, changes).await
     }
 }

@@ -3,7 +3,7 @@
 //! short-lived event would be too old before its first attempt.
 
 use hearth_core::ids::{MonotonicMs, UnixMs};
-use hearth_core::messages::Phase;
+use hearth_core::messages::MessagePhase;
 
 use super::LEASE;
 
@@ -18,12 +18,12 @@ pub(super) struct LogTime {
 
 impl LogTime {
     /// Computes the log's time from an event that has just arrived with a lease of [`LEASE`].
-    pub(super) fn of(phase: &Phase, now: MonotonicMs) -> Self {
+    pub(super) fn from_lease(phase: &MessagePhase, now: MonotonicMs) -> Self {
         let lease_ms = u64::try_from(LEASE.as_millis()).unwrap_or(u64::MAX);
         let leased = match *phase {
-            Phase::Leased { until, .. } => UnixMs(until.0.saturating_sub(lease_ms)),
+            MessagePhase::Leased { until, .. } => UnixMs(until.0.saturating_sub(lease_ms)),
             // Logs do not lease out events in these phases. Their times use the log's clock, too.
-            Phase::Queued { due: at } | Phase::Settled { at, .. } => at,
+            MessagePhase::Queued { due: at } | MessagePhase::Settled { at, .. } => at,
         };
         Self { leased, came: now }
     }
@@ -38,7 +38,7 @@ impl LogTime {
 mod tests {
     use hearth_core::events::retry::{RetryRules, before_attempt};
     use hearth_core::ids::NodeId;
-    use hearth_core::messages::Progress;
+    use hearth_core::messages::AttemptProgress;
 
     use super::*;
 
@@ -46,13 +46,13 @@ mod tests {
     #[test]
     fn an_event_ages_by_the_clock_of_the_log() {
         let accepted = 1_000_000;
-        let phase = Phase::Leased {
+        let phase = MessagePhase::Leased {
             holder: NodeId(201),
             until: UnixMs(accepted + 500 + 30_000),
         };
-        let time = LogTime::of(&phase, MonotonicMs(7));
+        let time = LogTime::from_lease(&phase, MonotonicMs(7));
         assert_eq!(time.at(MonotonicMs(7)), UnixMs(accepted + 500));
-        let progress = Progress::new(UnixMs(accepted));
+        let progress = AttemptProgress::new(UnixMs(accepted));
         let rules = RetryRules {
             retries_max: 2,
             age_max_ms: 60_000,

@@ -28,41 +28,41 @@ use std::time::Duration;
 
 use hearth_aws_client::{Sender, Services};
 use hearth_core::error::{Error, ErrorCode, Result};
-use hearth_core::events::retry::{AttemptEnd, Condition};
+use hearth_core::events::retry::{AttemptOutcome, CompletionCondition};
 use hearth_core::events::{Event, FunctionKey};
 use hearth_core::iam::LAMBDA_SERVICE;
 use hearth_core::ids::{AccountId, NodeId, UnixMs};
 use hearth_core::mapping::Mapping;
-use hearth_core::messages::{LeaseId, Phase, Progress};
+use hearth_core::messages::{AttemptProgress, LeaseId, MessagePhase};
 use hearth_core::name::FunctionRef;
-use hearth_kit::{Context, Directory, Failure, Mirror};
+use hearth_kit::{CallError, Context, Directory, Mirror};
 use hearth_node::shutdown::Shutdown;
 use tokio_util::sync::CancellationToken;
 
-use crate::controllers::Controllers;
-use crate::drain::Drain;
-use crate::functions::Functions;
+use crate::controllers::ControllerClient;
+use crate::drain::DrainHandle;
+use crate::functions::FunctionContext;
 use crate::identity_tokens::TokenIssuer;
 use crate::invoke::InvokeOutcome;
 use crate::messages::MessageLog;
 use crate::metrics::EventMetrics;
 use crate::routing::Routing;
-use crate::sources::{self, Unreadable, memory::Memory};
+use crate::sources::{self, UnreadableSourceError, memory::BatchMemoryBudget};
 use crate::support::SourceSupport;
 
 pub use log::NewEvent;
-use log::{EventLog as _, Leased};
-use notify::Ending;
+use log::{EventLog as _, LeasedEvent};
+use notify::EventCompletion;
 pub use options::EventOptions;
-pub use run::Found;
+pub use run::ResolvedFunction;
 
 /// The duration of a dispatcher's lease of an event. If the dispatcher is lost, the event is run
 /// again after that time.
 const LEASE: Duration = Duration::from_secs(30);
 
-/// The dependencies and options of [`Events`], in addition to those of [`Routing`].
+/// The dependencies and options of [`EventRunner`], in addition to those of [`Routing`].
 #[derive(Debug)]
-pub struct Feeding<'a> {
+pub struct EventsConfig<'a> {
     /// Options of event invocations.
     pub options: &'a EventOptions,
     /// The time limit for an operation of the message log.
@@ -78,29 +78,29 @@ pub struct Feeding<'a> {
 /// Runs functions without a waiting client, for events from the message log and messages from event
 /// sources.
 #[derive(Debug)]
-pub struct Events {
+pub struct EventRunner {
     /// The message log.
     pub log: MessageLog,
     /// Clients for destinations and event sources.
     pub services: Services,
     /// Memory for records on their way to destinations.
-    pub(crate) records: Arc<Memory>,
-    pub(crate) functions: Functions,
-    pub(crate) controllers: Arc<Controllers>,
+    pub(crate) records: Arc<BatchMemoryBudget>,
+    pub(crate) functions: FunctionContext,
+    pub(crate) controllers: Arc<ControllerClient>,
     /// Event source mappings, among other documents.
     pub(crate) mirror: Arc<Mirror>,
     pub(crate) directory: Directory,
     pub(crate) token_issuer: Option<TokenIssuer>,
-    pub(crate) drain: Drain,
+    pub(crate) drain: DrainHandle,
     pub(crate) options: EventOptions,
     pub(crate) metrics: EventMetrics,
     /// The services for readers of event sources, as soon as they run.
     pub(crate) support: OnceLock<Arc<dyn SourceSupport>>,
 }
 
-impl Events {
+impl EventRunner {
     /// Creates the event runner. The controllers store the message log.
-    pub fn new(routing: &Routing, feeding: Feeding<'_>) -> Arc<Self> {
+    pub fn new(routing: &Routing, feeding: EventsConfig<'_>) -> Arc<Self> {
         let Routing {
             functions,
             controllers,
@@ -153,13 +153,17 @@ impl Events {
     }
 
     /// Returns an anonymous context for an account.
-    pub(crate) fn context(&self, account: &AccountId, trace_id: &str) -> Result<Context, Failure> {
+    pub(crate) fn context(
+        &self,
+        account: &AccountId,
+        trace_id: &str,
+    ) -> Result<Context, CallError> {
         let cx = self
             .support
             .get()
             .and_then(|support| support.context(account, trace_id));
         cx.ok_or_else(|| {
-            Failure::new(
+            CallError::new(
                 "ServiceUnavailable",
                 "The gateway is starting or stopping.",
                 503,
@@ -183,7 +187,7 @@ impl Events {
 
     /// Notifies the destinations of a function that an event of a durable execution has completed.
     /// `accepted` is the time of its start. An error means that the function cannot be found now.
-    pub async fn ended(
+    pub async fn notify_execution_completed(
         &self,
         event: NewEvent,
         accepted: UnixMs,
@@ -196,28 +200,29 @@ impl Events {
         };
         let found = match self.find(&function).await {
             Ok(found) => found,
-            Err(AttemptEnd::FunctionDeleted) => return Ok(()),
+            Err(AttemptOutcome::FunctionDeleted) => return Ok(()),
             Err(_) => {
                 let text = "The function's destinations are not known now.";
                 return Err(Error::new(ErrorCode::Unavailable, text));
             }
         };
-        let condition = match outcome.function_error.is_empty() {
-            true => Condition::Success,
-            false => Condition::RetriesExhausted,
+        let condition = if outcome.function_error.is_empty() {
+            CompletionCondition::Success
+        } else {
+            CompletionCondition::RetriesExhausted
         };
         let entry = Event {
             request_id: event.request_id,
             function: event.function,
             details: event.details,
             accepted,
-            progress: Progress::new(accepted),
+            progress: AttemptProgress::new(accepted),
             tried: Vec::new(),
-            phase: Phase::Queued { due: accepted },
+            phase: MessagePhase::Queued { due: accepted },
         };
-        let ending = Ending {
+        let ending = EventCompletion {
             at: UnixMs(self.functions.unix_ms()),
-            event: &Leased {
+            event: &LeasedEvent {
                 lease: LeaseId {
                     number: 0,
                     epoch: 0,
@@ -229,13 +234,16 @@ impl Events {
             mark: found.version.mark,
             attempts: 1,
         };
-        notify::all(self, &found.record, &found.version, &ending, Some(outcome)).await;
+        notify::notify_all(self, &found.record, &found.version, &ending, Some(outcome)).await;
         Ok(())
     }
 
     /// Finds the current state of the function that an event or event source names. An alias is
     /// resolved each time.
-    pub async fn find(&self, function: &FunctionRef) -> std::result::Result<Found, AttemptEnd> {
+    pub async fn find(
+        &self,
+        function: &FunctionRef,
+    ) -> std::result::Result<ResolvedFunction, AttemptOutcome> {
         run::find(self, function).await
     }
 
@@ -247,7 +255,7 @@ impl Events {
         &self,
         account: &AccountId,
         mapping: &Mapping,
-    ) -> std::result::Result<(), Unreadable> {
+    ) -> std::result::Result<(), UnreadableSourceError> {
         sources::broker(self, account, mapping).map(drop)
     }
 

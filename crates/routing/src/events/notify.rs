@@ -10,25 +10,25 @@ use hearth_aws_client::{Sender, ServiceError};
 use hearth_core::Arn;
 use hearth_core::error::{Error, ErrorCode};
 use hearth_core::events::document::{
-    BUS_SOURCE, DeadLetter, Invocation, Response, bus_detail_type, object_key, sendable,
+    BUS_SOURCE, DeadLetter, Invocation, Response, bus_detail_type, object_key, sanitize_for_message,
 };
-use hearth_core::events::retry::Condition;
+use hearth_core::events::retry::CompletionCondition;
 use hearth_core::events::{EventDetails, FunctionKey};
 use hearth_core::ids::{AccountId, UnixMs};
 use hearth_core::limits::ASYNC_REQUEST_MAX_BYTES;
-use hearth_core::lineage::{self, Mark, RecursiveLoop};
-use hearth_core::name::{FunctionRef, Scope};
+use hearth_core::lineage::{self, LineageId, RecursiveLoop};
+use hearth_core::name::{FunctionRef, NameScope};
 use hearth_core::tenant;
 use hearth_kit::requests::{BusEvent, EventTime, MessageAttribute};
-use hearth_kit::{Question, TargetMessage};
+use hearth_kit::{AccessQuery, TargetMessage};
 use tracing::{debug, info, warn};
 
-use super::Events;
-use super::log::{EventLog, Leased, NewEvent};
+use super::EventRunner;
+use super::log::{EventLog, LeasedEvent, NewEvent};
 use super::settle::TRIES_AWAY;
-use crate::catalog::{Entry, Record, not_found};
-use crate::invoke::{InvokeOutcome, or_empty};
-use crate::sources::memory::{Memory, Room};
+use crate::catalog::{FunctionRecord, VersionEntry, not_found};
+use crate::invoke::{InvokeOutcome, payload_or_empty_object};
+use crate::sources::memory::{BatchMemoryBudget, MemoryReservation};
 
 /// The maximum message size of AWS topics.
 const TOPIC_MAX_BYTES: usize = 256 * 1_024;
@@ -38,21 +38,21 @@ const MESSAGE_MAX_BYTES: usize = 1_024 * 1_024;
 
 /// A completed event.
 #[derive(Debug)]
-pub(super) struct Ending<'a> {
+pub(super) struct EventCompletion<'a> {
     pub(super) at: UnixMs,
-    pub(super) event: &'a Leased,
-    pub(super) condition: Condition,
+    pub(super) event: &'a LeasedEvent,
+    pub(super) condition: CompletionCondition,
     /// The lineage marker of the event's function.
-    pub(super) mark: Mark,
+    pub(super) mark: LineageId,
     /// The number of attempts that count, including the last one.
     pub(super) attempts: u32,
 }
 
 /// The two forms of the record for a destination.
-struct Records {
+struct DestinationRecords {
     /// The record with its payloads, if the destination may accept them and there is memory for
     /// them.
-    whole: Option<(Room, String)>,
+    whole: Option<(MemoryReservation, String)>,
     /// The record without its payloads.
     brief: String,
 }
@@ -81,11 +81,11 @@ enum NotifyError {
 /// Sends all notifications for a completed event. `outcome` is that of the last attempt, if the
 /// function was run. The outcome may be large and the destinations may be slow, so it is dropped
 /// before the records are sent.
-pub(super) async fn all(
-    events: &Events,
-    record: &Record,
-    version: &Entry,
-    ending: &Ending<'_>,
+pub(super) async fn notify_all(
+    events: &EventRunner,
+    record: &FunctionRecord,
+    version: &VersionEntry,
+    ending: &EventCompletion<'_>,
     outcome: Option<InvokeOutcome>,
 ) {
     let qualifier = ending.event.entry.details.qualifier.as_ref();
@@ -93,7 +93,7 @@ pub(super) async fn all(
         .event_invoke(qualifier)
         .and_then(|m| m.destinations.as_ref());
     let function = &ending.event.entry.function;
-    let sender = events.sender(function, &version.role, &chain(ending));
+    let sender = events.sender(function, &version.role, &propagated_trace_id(ending));
     let is_failure = ending.condition.is_failure();
     let destination = destinations.and_then(|named| {
         let named = if is_failure {
@@ -108,16 +108,21 @@ pub(super) async fn all(
     let letter = dead_letters.map(|arn| (arn, letter(ending, outcome.as_ref())));
     drop(outcome);
     if let Some((arn, records)) = records {
-        let result = to_destination(events, &sender, ending, (arn, records)).await;
+        let result = send_to_destination(events, &sender, ending, arn, records).await;
         said(events, ending, arn, result);
     }
     if let Some((arn, letter)) = letter {
-        let result = to_dead_letters(events, &sender, ending, (arn, letter)).await;
+        let result = to_dead_letters(events, &sender, ending, arn, letter).await;
         said(events, ending, arn, result);
     }
 }
 
-fn said(events: &Events, ending: &Ending<'_>, arn: &str, result: Result<(), NotifyError>) {
+fn said(
+    events: &EventRunner,
+    ending: &EventCompletion<'_>,
+    arn: &str,
+    result: Result<(), NotifyError>,
+) {
     let Err(error) = result else {
         return;
     };
@@ -139,14 +144,14 @@ fn said(events: &Events, ending: &Ending<'_>, arn: &str, result: Result<(), Noti
 }
 
 fn records(
-    events: &Events,
-    ending: &Ending<'_>,
+    events: &EventRunner,
+    ending: &EventCompletion<'_>,
     outcome: Option<&InvokeOutcome>,
     arn: &str,
-) -> Result<Records, Error> {
+) -> Result<DestinationRecords, Error> {
     let entry = &ending.event.entry;
     let function_arn = entry.arn(&events.functions.catalog.region);
-    let payload = or_empty(ending.event.payload.clone());
+    let payload = payload_or_empty_object(ending.event.payload.clone());
     let invocation = Invocation {
         at: ending.at,
         request_id: &entry.request_id,
@@ -157,19 +162,19 @@ fn records(
         response: outcome.map(response),
     };
     let account = &entry.function.account;
-    Ok(Records {
-        whole: held(&events.records, account, arn, invocation.record()?),
+    Ok(DestinationRecords {
+        whole: record_with_payloads(&events.records, account, arn, invocation.record()?),
         brief: invocation.record_without_payloads()?,
     })
 }
 
 /// Returns the record with its payloads, if it may be sent.
-fn held(
-    memory: &Arc<Memory>,
+fn record_with_payloads(
+    memory: &Arc<BatchMemoryBudget>,
     account: &AccountId,
     arn: &str,
     record: String,
-) -> Option<(Room, String)> {
+) -> Option<(MemoryReservation, String)> {
     if record.len() > record_max_bytes(arn) {
         return None;
     }
@@ -183,16 +188,17 @@ fn held(
 
 /// Sends the record. If the destination does not accept the full record, it is sent without its
 /// payloads.
-async fn to_destination(
-    events: &Events,
+async fn send_to_destination(
+    events: &EventRunner,
     sender: &Sender<'_>,
-    ending: &Ending<'_>,
-    (arn, records): (&str, Result<Records, Error>),
+    ending: &EventCompletion<'_>,
+    arn: &str,
+    records: Result<DestinationRecords, Error>,
 ) -> Result<(), NotifyError> {
-    let Records { whole, brief } = records?;
+    let DestinationRecords { whole, brief } = records?;
     if let Some((_room, record)) = whole {
         match send(events, sender, ending, arn, record).await {
-            Err(NotifyError::Service(error)) if error.may_take_less() => {
+            Err(NotifyError::Service(error)) if error.may_accept_smaller() => {
                 info!(
                     %error,
                     arn,
@@ -220,9 +226,9 @@ fn record_max_bytes(arn: &str) -> usize {
 }
 
 async fn send(
-    events: &Events,
+    events: &EventRunner,
     sender: &Sender<'_>,
-    ending: &Ending<'_>,
+    ending: &EventCompletion<'_>,
     arn: &str,
     record: String,
 ) -> Result<(), NotifyError> {
@@ -230,7 +236,7 @@ async fn send(
     let services = &events.services;
     match service_of(arn) {
         Some("sqs" | "sns") => {
-            let body = sendable(&record);
+            let body = sanitize_for_message(&record);
             services
                 .send(sender, arn, &TargetMessage::new(&*body))
                 .await?;
@@ -254,14 +260,14 @@ async fn send(
             };
             services.send(sender, arn, &message).await?;
         }
-        Some("lambda") => to_function(events, sender, ending, arn, record).await?,
+        Some("lambda") => send_to_function(events, sender, ending, arn, record).await?,
         _ => return Err(NotifyError::Unknown),
     }
     Ok(())
 }
 
 /// Returns the trace that the event's function would have propagated.
-fn chain(ending: &Ending<'_>) -> String {
+fn propagated_trace_id(ending: &EventCompletion<'_>) -> String {
     let mut trace_id = ending.event.entry.details.trace_id.clone();
     // The step is counted even if the function did not run. So a chain of notifications terminates
     // too.
@@ -272,14 +278,14 @@ fn chain(ending: &Ending<'_>) -> String {
 
 /// Invokes another function with the record as an event of its own, for the same tenant and in the
 /// same chain of requests.
-async fn to_function(
-    events: &Events,
+async fn send_to_function(
+    events: &EventRunner,
     sender: &Sender<'_>,
-    ending: &Ending<'_>,
+    ending: &EventCompletion<'_>,
     arn: &str,
     record: String,
 ) -> Result<(), NotifyError> {
-    let scope = Scope {
+    let scope = NameScope {
         region: events.functions.catalog.region.clone(),
         account: ending.event.entry.function.account.clone(),
     };
@@ -290,7 +296,7 @@ async fn to_function(
     let session = sender.session.as_ref();
     let session = session.map_err(|failure| NotifyError::Denied(failure.message.clone()))?;
     let allowed = session
-        .authorize(&Question::new("lambda:InvokeFunction", arn))
+        .authorize(&AccessQuery::new("lambda:InvokeFunction", arn))
         .await;
     allowed.map_err(|error| NotifyError::Denied(error.message().to_owned()))?;
     let record_of = events.functions.lookups.find_for_event(&function).await?;
@@ -299,9 +305,9 @@ async fn to_function(
         events.functions.seams.random.u64(),
     );
     let target = target.ok_or_else(|| not_found(&function, &scope.region))?;
-    let trace_id = chain(ending);
-    let is_over = lineage::is_over(&trace_id, target.mark, target.may_loop);
-    if is_over && ending.condition == Condition::RecursiveInvocation {
+    let trace_id = propagated_trace_id(ending);
+    let is_over = lineage::is_limit_reached(&trace_id, target.mark, target.may_loop);
+    if is_over && ending.condition == CompletionCondition::RecursiveInvocation {
         return Err(NotifyError::Loop);
     }
     let tenant = ending.event.entry.details.tenant.clone();
@@ -339,11 +345,11 @@ async fn append(log: &dyn EventLog, event: NewEvent) -> Result<(), Error> {
     log.append(event).await
 }
 
-fn letter(ending: &Ending<'_>, outcome: Option<&InvokeOutcome>) -> DeadLetter {
+fn letter(ending: &EventCompletion<'_>, outcome: Option<&InvokeOutcome>) -> DeadLetter {
     let request_id = &ending.event.entry.request_id;
     match outcome {
-        Some(outcome) => DeadLetter::of_function_error(request_id, &outcome.payload),
-        None if ending.condition == Condition::RecursiveInvocation => {
+        Some(outcome) => DeadLetter::from_function_error(request_id, &outcome.payload),
+        None if ending.condition == CompletionCondition::RecursiveInvocation => {
             DeadLetter::new(request_id, 400, &RecursiveLoop.to_string())
         }
         // The function was not run: the event was throttled until it was too old, or must not run
@@ -353,10 +359,11 @@ fn letter(ending: &Ending<'_>, outcome: Option<&InvokeOutcome>) -> DeadLetter {
 }
 
 async fn to_dead_letters(
-    events: &Events,
+    events: &EventRunner,
     sender: &Sender<'_>,
-    ending: &Ending<'_>,
-    (arn, letter): (&str, DeadLetter),
+    ending: &EventCompletion<'_>,
+    arn: &str,
+    letter: DeadLetter,
 ) -> Result<(), NotifyError> {
     if !matches!(service_of(arn), Some("sqs" | "sns")) {
         return Err(NotifyError::Unknown);
@@ -373,8 +380,8 @@ async fn to_dead_letters(
 /// Returns the event as its function received it, in characters that queues and topics accept. They
 /// also reject a message without a body.
 fn sent_body(payload: &Bytes) -> String {
-    let payload = or_empty(payload.clone());
-    sendable(&String::from_utf8_lossy(&payload)).into_owned()
+    let payload = payload_or_empty_object(payload.clone());
+    sanitize_for_message(&String::from_utf8_lossy(&payload)).into_owned()
 }
 
 fn response(outcome: &InvokeOutcome) -> Response<'_> {
@@ -395,21 +402,22 @@ fn service_of(arn: &str) -> Option<&str> {
 mod tests {
     use super::*;
     use crate::events::contract::event;
-    use crate::events::settle::tests::Away;
+    use crate::events::settle::tests::UnavailableLog;
 
     #[tokio::test]
     async fn a_record_for_a_function_waits_for_a_log_that_is_away() {
-        let log = Away::for_questions(30);
+        let log = UnavailableLog::for_questions(30);
         let appended = append(&*log, event("f", "r")).await;
-        assert_eq!((appended, log.left()), (Ok(()), 0));
+        assert_eq!((appended, log.remaining_failures()), (Ok(()), 0));
     }
 
     #[test]
     fn a_large_record_is_held_where_it_may_be_taken_and_there_is_room() {
-        let memory = Arc::new(Memory::default());
+        let memory = Arc::new(BatchMemoryBudget::default());
         let account = "000000000000".parse().unwrap();
         let queue = "arn:aws:sqs:us-east-1:000000000000:q";
-        let is_held = |bytes| held(&memory, &account, queue, "x".repeat(bytes)).is_some();
+        let is_held =
+            |bytes| record_with_payloads(&memory, &account, queue, "x".repeat(bytes)).is_some();
         assert!(is_held(MESSAGE_MAX_BYTES) && !is_held(MESSAGE_MAX_BYTES + 1));
         let waiting = memory.try_hold(&account, 300 << 20);
         assert!(!is_held(MESSAGE_MAX_BYTES) && is_held(1_024));

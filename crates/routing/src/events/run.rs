@@ -5,27 +5,27 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_core::error::ErrorCode;
-use hearth_core::events::retry::AttemptEnd;
+use hearth_core::events::retry::AttemptOutcome;
 use hearth_core::lineage;
 use hearth_core::name::{FunctionRef, Qualifier};
 use hearth_core::tenant::{self, TenantId};
 use tracing::{Instrument as _, info_span};
 
-use super::Events;
-use crate::catalog::{Entry, Record};
-use crate::invoke::{InvokeCall, InvokeError, InvokeOutcome, or_empty};
+use super::EventRunner;
+use crate::catalog::{FunctionRecord, VersionEntry};
+use crate::invoke::{InvokeCall, InvokeError, InvokeOutcome, payload_or_empty_object};
 
 /// A function in its current state.
 #[derive(Debug)]
-pub struct Found {
+pub struct ResolvedFunction {
     /// The function.
-    pub record: Arc<Record>,
+    pub record: Arc<FunctionRecord>,
     /// The version that the qualifier names.
-    pub version: Arc<Entry>,
+    pub version: Arc<VersionEntry>,
 }
 
 /// The parameters of a run.
-pub(crate) struct Run {
+pub(crate) struct RunParams {
     pub(crate) request_id: String,
     /// The qualifier from the request.
     pub(crate) qualifier: Option<Qualifier>,
@@ -36,47 +36,50 @@ pub(crate) struct Run {
 }
 
 /// Finds the function of a run. An alias is resolved each time.
-pub(crate) async fn find(events: &Events, function: &FunctionRef) -> Result<Found, AttemptEnd> {
+pub(crate) async fn find(
+    events: &EventRunner,
+    function: &FunctionRef,
+) -> Result<ResolvedFunction, AttemptOutcome> {
     let record = events.functions.lookups.find_for_event(function).await;
     let record = record.map_err(|error| match error.code {
-        ErrorCode::NotFound => AttemptEnd::FunctionDeleted,
-        _ => AttemptEnd::SystemError,
+        ErrorCode::NotFound => AttemptOutcome::FunctionDeleted,
+        _ => AttemptOutcome::SystemError,
     })?;
     let version = record.find(
         function.qualifier.as_ref(),
         events.functions.seams.random.u64(),
     );
-    let version = version.ok_or(AttemptEnd::FunctionDeleted)?;
-    Ok(Found { record, version })
+    let version = version.ok_or(AttemptOutcome::FunctionDeleted)?;
+    Ok(ResolvedFunction { record, version })
 }
 
 /// Runs the function once.
 pub(crate) async fn run(
-    events: &Events,
-    run: Run,
-    found: &Found,
-) -> (AttemptEnd, Option<InvokeOutcome>) {
+    events: &EventRunner,
+    run: RunParams,
+    found: &ResolvedFunction,
+) -> (AttemptOutcome, Option<InvokeOutcome>) {
     let version = &found.version;
     if version.terms.quota.is_stopped() {
-        return (AttemptEnd::ZeroConcurrency, None);
+        return (AttemptOutcome::ZeroConcurrency, None);
     }
     if version.check_invocable().is_err() {
         // The function is pending, or its creation failed.
-        return (AttemptEnd::SystemError, None);
+        return (AttemptOutcome::SystemError, None);
     }
     if tenant::check(version.isolates_tenants, run.tenant.as_ref()).is_err() {
         // Another function has the name by now.
-        return (AttemptEnd::FunctionDeleted, None);
+        return (AttemptOutcome::FunctionDeleted, None);
     }
     let mut trace_id = run.trace_id;
     if lineage::enter(&mut trace_id, version.mark, version.may_loop).is_err() {
-        return (AttemptEnd::RecursiveLoop, None);
+        return (AttemptOutcome::RecursiveLoop, None);
     }
     events.metrics.attempts.inc();
     let span = info_span!("event", request_id = run.request_id);
     let call = InvokeCall {
         request_id: run.request_id,
-        payload: or_empty(run.payload),
+        payload: payload_or_empty_object(run.payload),
         client_context: String::new(),
         log_tail: false,
         invoked_arn: match &run.qualifier {
@@ -90,17 +93,19 @@ pub(crate) async fn run(
         entry: Arc::clone(version),
     };
     match events.functions.invoker.invoke(call).instrument(span).await {
-        Ok(outcome) if outcome.function_error.is_empty() => (AttemptEnd::Succeeded, Some(outcome)),
-        Ok(outcome) => (AttemptEnd::FunctionError, Some(outcome)),
-        Err(error) => (end_of(&error), None),
+        Ok(outcome) if outcome.function_error.is_empty() => {
+            (AttemptOutcome::Succeeded, Some(outcome))
+        }
+        Ok(outcome) => (AttemptOutcome::FunctionError, Some(outcome)),
+        Err(error) => (classify_error(&error), None),
     }
 }
 
 /// Classifies an error as an attempt result. The source for the retried errors: "throttling errors
 /// (429) and system errors (500-series)". In both cases the function did not determine the result.
-fn end_of(error: &InvokeError) -> AttemptEnd {
+fn classify_error(error: &InvokeError) -> AttemptOutcome {
     match error {
-        InvokeError::Throttled { .. } | InvokeError::Limited { .. } => AttemptEnd::Throttled,
+        InvokeError::Throttled { .. } | InvokeError::Limited { .. } => AttemptOutcome::Throttled,
         // The function does not exist in this gateway's catalog, which may be stale. The next
         // attempt queries a controller.
         InvokeError::Deleted
@@ -110,7 +115,7 @@ fn end_of(error: &InvokeError) -> AttemptEnd {
         | InvokeError::NotRunnable(_)
         | InvokeError::Superseded
         | InvokeError::Lost
-        | InvokeError::NoAnswer => AttemptEnd::SystemError,
+        | InvokeError::NoResponse => AttemptOutcome::SystemError,
     }
 }
 
@@ -120,6 +125,9 @@ mod tests {
 
     #[test]
     fn an_event_is_not_dropped_by_the_word_of_the_catalog() {
-        assert_eq!(end_of(&InvokeError::Deleted), AttemptEnd::SystemError);
+        assert_eq!(
+            classify_error(&InvokeError::Deleted),
+            AttemptOutcome::SystemError
+        );
     }
 }

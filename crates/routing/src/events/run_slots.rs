@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hearth_core::events::FunctionKey;
-use hearth_core::events::adaptive_limit::{AdaptiveLimits, PROBE_MS, Space};
-use hearth_core::events::retry::AttemptEnd;
+use hearth_core::events::adaptive_limit::{AdaptiveLimits, FreeCapacity, PROBE_MS};
+use hearth_core::events::retry::AttemptOutcome;
 use hearth_core::ids::MonotonicMs;
 use hearth_node::clock::SharedClock;
 use tokio::sync::Notify;
@@ -46,7 +46,7 @@ pub(crate) struct RunSlot {
 impl RunSlot {
     /// Ends the run slot with this result, or with an unknown result, and releases it to other
     /// events. The event holds its capacity until drop.
-    pub(super) fn end(&mut self, end: Option<AttemptEnd>) {
+    pub(super) fn end(&mut self, end: Option<AttemptOutcome>) {
         if std::mem::take(&mut self.is_begun) {
             self.is_ended = true;
             self.run_slots
@@ -59,13 +59,13 @@ impl RunSlot {
     }
 
     /// Ends the run slot of an event that needs no completion notification.
-    pub(crate) fn over(mut self, end: AttemptEnd) {
+    pub(crate) fn finish(mut self, end: AttemptOutcome) {
         self.end(Some(end));
     }
 
     /// Releases the run slot because the function did not accept the event. Other events may have
     /// this run slot, and the event waits for another one. Without a run slot nothing changes.
-    pub(crate) fn refused(&mut self, end: AttemptEnd) {
+    pub(crate) fn release_rejected(&mut self, end: AttemptOutcome) {
         if std::mem::take(&mut self.is_begun) {
             let now = now(&self.clock);
             self.run_slots.end(&self.function, Some((Some(end), now)));
@@ -117,7 +117,7 @@ impl RunSlots {
     }
 
     /// Waits for the run slot of an event.
-    pub(crate) async fn begin(
+    pub(crate) async fn acquire(
         self: &Arc<Self>,
         function: &FunctionKey,
         clock: &SharedClock,
@@ -137,7 +137,7 @@ impl RunSlots {
 
     /// Ends a run slot, or a wait for one. `end` is the result and time of a run slot that had
     /// begun.
-    fn end(&self, function: &FunctionKey, end: Option<(Option<AttemptEnd>, MonotonicMs)>) {
+    fn end(&self, function: &FunctionKey, end: Option<(Option<AttemptOutcome>, MonotonicMs)>) {
         let mut state = self.state();
         let free = if let Some((end, now)) = end {
             state.limits.end(function, end, now)
@@ -161,10 +161,14 @@ impl RunSlots {
     }
 
     /// Returns the functions for which no more events should be leased.
-    pub(super) fn full(&self, space: Space, now: MonotonicMs) -> BTreeSet<FunctionKey> {
+    pub(super) fn saturated_functions(
+        &self,
+        space: FreeCapacity,
+        now: MonotonicMs,
+    ) -> BTreeSet<FunctionKey> {
         let mut state = self.state();
         state.limits.sweep(now);
-        state.limits.full(space, FULL_MAX)
+        state.limits.saturated_functions(space, FULL_MAX)
     }
 }
 
@@ -190,73 +194,84 @@ mod tests {
     #[tokio::test]
     async fn a_waiting_event_begins_when_another_ends() {
         let (run_slots, f, clock) = (Arc::new(RunSlots::default()), key(), clock());
-        let first = run_slots.begin(&f, &clock).await;
+        let first = run_slots.acquire(&f, &clock).await;
         run_slots
-            .begin(&f, &clock)
+            .acquire(&f, &clock)
             .await
-            .over(AttemptEnd::Throttled);
-        let mut second = Box::pin(run_slots.begin(&f, &clock));
-        let mut third = Box::pin(run_slots.begin(&f, &clock));
+            .finish(AttemptOutcome::Throttled);
+        let mut second = Box::pin(run_slots.acquire(&f, &clock));
+        let mut third = Box::pin(run_slots.acquire(&f, &clock));
         assert!(futures::poll!(&mut second).is_pending());
         assert!(futures::poll!(&mut third).is_pending());
         assert_eq!(
-            run_slots.full(Space::Scarce, NOW),
+            run_slots.saturated_functions(FreeCapacity::Scarce, NOW),
             BTreeSet::from([f.clone()])
         );
-        first.over(AttemptEnd::Succeeded);
+        first.finish(AttemptOutcome::Succeeded);
         let second = second.await;
         assert!(futures::poll!(&mut third).is_pending());
         drop(second);
         drop(third.await);
-        assert!(run_slots.full(Space::Scarce, NOW).is_empty());
+        assert!(
+            run_slots
+                .saturated_functions(FreeCapacity::Scarce, NOW)
+                .is_empty()
+        );
     }
 
     #[tokio::test]
     async fn an_ended_event_frees_its_run_slot_and_keeps_its_room() {
         let (run_slots, f, clock) = (Arc::new(RunSlots::default()), key(), clock());
-        let mut first = run_slots.begin(&f, &clock).await;
+        let mut first = run_slots.acquire(&f, &clock).await;
         run_slots
-            .begin(&f, &clock)
+            .acquire(&f, &clock)
             .await
-            .over(AttemptEnd::Throttled);
-        let mut second = Box::pin(run_slots.begin(&f, &clock));
+            .finish(AttemptOutcome::Throttled);
+        let mut second = Box::pin(run_slots.acquire(&f, &clock));
         assert!(futures::poll!(&mut second).is_pending());
-        first.end(Some(AttemptEnd::Succeeded));
+        first.end(Some(AttemptOutcome::Succeeded));
         drop(second.await);
-        assert_eq!(run_slots.full(Space::Last, NOW), BTreeSet::from([f]));
+        assert_eq!(
+            run_slots.saturated_functions(FreeCapacity::Last, NOW),
+            BTreeSet::from([f])
+        );
         drop(first);
-        assert!(run_slots.full(Space::Last, NOW).is_empty());
+        assert!(
+            run_slots
+                .saturated_functions(FreeCapacity::Last, NOW)
+                .is_empty()
+        );
     }
 
     #[tokio::test]
     async fn the_run_slot_of_a_dropped_wait_goes_to_the_next_event() {
         let (run_slots, f, clock) = (Arc::new(RunSlots::default()), key(), clock());
-        let first = run_slots.begin(&f, &clock).await;
+        let first = run_slots.acquire(&f, &clock).await;
         run_slots
-            .begin(&f, &clock)
+            .acquire(&f, &clock)
             .await
-            .over(AttemptEnd::Throttled);
-        let mut dropped = Box::pin(run_slots.begin(&f, &clock));
-        let mut next = Box::pin(run_slots.begin(&f, &clock));
+            .finish(AttemptOutcome::Throttled);
+        let mut dropped = Box::pin(run_slots.acquire(&f, &clock));
+        let mut next = Box::pin(run_slots.acquire(&f, &clock));
         assert!(futures::poll!(&mut dropped).is_pending());
         assert!(futures::poll!(&mut next).is_pending());
-        first.over(AttemptEnd::Succeeded);
+        first.finish(AttemptOutcome::Succeeded);
         drop(dropped);
         drop(next.await);
     }
 
     #[tokio::test]
-    async fn one_that_is_refused_does_not_run_and_has_the_next_turn() {
+    async fn one_that_is_rejected_does_not_run_and_has_the_next_turn() {
         let (run_slots, f, clock) = (Arc::new(RunSlots::default()), key(), clock());
-        let first = run_slots.begin(&f, &clock).await;
-        let mut second = run_slots.begin(&f, &clock).await;
-        let mut third = run_slots.begin(&f, &clock).await;
-        second.refused(AttemptEnd::Throttled);
-        third.refused(AttemptEnd::Throttled);
+        let first = run_slots.acquire(&f, &clock).await;
+        let mut second = run_slots.acquire(&f, &clock).await;
+        let mut third = run_slots.acquire(&f, &clock).await;
+        second.release_rejected(AttemptOutcome::Throttled);
+        third.release_rejected(AttemptOutcome::Throttled);
         let (mut second, mut third) = (Box::pin(second.wait()), Box::pin(third.wait()));
         assert!(futures::poll!(&mut second).is_pending(), "one runs");
         assert!(futures::poll!(&mut third).is_pending());
-        first.over(AttemptEnd::Succeeded);
+        first.finish(AttemptOutcome::Succeeded);
         second.await;
         assert!(futures::poll!(&mut third).is_pending(), "and one again");
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hearth_core::error::ErrorCode;
 use hearth_core::ids::{MonotonicMs, UnixMs};
-use hearth_core::messages::{Change, LeaseId, Step};
+use hearth_core::messages::{LeaseId, MessageChange, MessageStep};
 use hearth_node::clock::SharedClock;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -40,7 +40,7 @@ fn lease_end(now: MonotonicMs) -> MonotonicMs {
 
 /// The state of a lease, as far as this gateway knows.
 #[derive(Debug)]
-struct Held {
+struct LeaseState {
     epoch: u64,
     /// The time until which this gateway definitely holds the lease.
     until: MonotonicMs,
@@ -50,28 +50,28 @@ struct Held {
 
 /// The leases of running or waiting attempts, by message number.
 #[derive(Debug, Default)]
-pub(super) struct Running(Mutex<HashMap<u64, Held>>);
+pub(super) struct ActiveLeases(Mutex<HashMap<u64, LeaseState>>);
 
-impl Running {
-    fn leases(&self) -> MutexGuard<'_, HashMap<u64, Held>> {
+impl ActiveLeases {
+    fn leases(&self) -> MutexGuard<'_, HashMap<u64, LeaseState>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Starts renewing a lease. The renewals stop when the event is settled, or when the result is
     /// dropped before that.
-    pub(super) fn begin(
+    pub(super) fn start_renewing(
         self: &Arc<Self>,
         lease: LeaseId,
         now: MonotonicMs,
         time: LogTime,
-    ) -> Attempting {
-        let held = Held {
+    ) -> LeaseGuard {
+        let held = LeaseState {
             epoch: lease.epoch,
             until: lease_end(now),
             time,
         };
         self.leases().insert(lease.number, held);
-        Attempting {
+        LeaseGuard {
             running: Arc::clone(self),
             lease: Some(lease),
         }
@@ -87,7 +87,7 @@ impl Running {
     }
 
     /// Records that the lease was renewed at `now` or later.
-    fn renewed(&self, lease: &LeaseId, now: MonotonicMs) {
+    fn mark_renewed(&self, lease: &LeaseId, now: MonotonicMs) {
         if let Some(held) = self.leases().get_mut(&lease.number)
             && held.epoch == lease.epoch
         {
@@ -96,14 +96,14 @@ impl Running {
     }
 
     /// Returns the changes that extend all leases, from `now` on.
-    fn longer(&self, now: MonotonicMs) -> Vec<Change> {
+    fn renewal_changes(&self, now: MonotonicMs) -> Vec<MessageChange> {
         let lease_ms = u64::try_from(LEASE.as_millis()).unwrap_or(u64::MAX);
-        let longer = |(&number, held): (&u64, &Held)| Change {
+        let longer = |(&number, held): (&u64, &LeaseState)| MessageChange {
             lease: LeaseId {
                 number,
                 epoch: held.epoch,
             },
-            step: Step::Hold {
+            step: MessageStep::Hold {
                 until: UnixMs(held.time.at(now).0.saturating_add(lease_ms)),
             },
         };
@@ -114,12 +114,12 @@ impl Running {
 /// An attempt in progress. If the attempt is cancelled without a settlement, its lease is no longer
 /// renewed.
 #[derive(Debug)]
-pub(super) struct Attempting {
-    running: Arc<Running>,
+pub(super) struct LeaseGuard {
+    running: Arc<ActiveLeases>,
     lease: Option<LeaseId>,
 }
 
-impl Attempting {
+impl LeaseGuard {
     /// Whether this gateway definitely still holds the event: no other gateway can have leased it
     /// by now.
     pub(super) fn is_held(&self, now: MonotonicMs) -> bool {
@@ -131,12 +131,12 @@ impl Attempting {
     }
 
     /// Records that the settlement has been submitted.
-    pub(super) fn decided(mut self) {
+    pub(super) fn mark_settling(mut self) {
         self.lease = None;
     }
 }
 
-impl Drop for Attempting {
+impl Drop for LeaseGuard {
     fn drop(&mut self) {
         if let Some(lease) = &self.lease {
             self.running.end(lease);
@@ -148,8 +148,8 @@ impl Drop for Attempting {
 /// unavailable log.
 pub(super) async fn run(
     log: Arc<dyn EventGroup>,
-    running: Arc<Running>,
-    mut queue: mpsc::Receiver<Change>,
+    running: Arc<ActiveLeases>,
+    mut queue: mpsc::Receiver<MessageChange>,
     stop: CancellationToken,
 ) {
     let mut batch = Vec::with_capacity(BATCH);
@@ -179,7 +179,7 @@ pub(super) async fn run(
 /// Renews leases until `stop`.
 pub(super) async fn renew(
     log: Arc<dyn EventGroup>,
-    running: Arc<Running>,
+    running: Arc<ActiveLeases>,
     clock: SharedClock,
     stop: CancellationToken,
 ) {
@@ -189,12 +189,12 @@ pub(super) async fn renew(
             () = tokio::time::sleep(RENEW_EVERY) => {}
         }
         let now = MonotonicMs(clock.monotonic_ms());
-        for changes in running.longer(now).chunks(BATCH) {
+        for changes in running.renewal_changes(now).chunks(BATCH) {
             match log.change(changes).await {
                 Ok(renewed) => {
                     for (change, is_held) in changes.iter().zip(renewed) {
                         if is_held {
-                            running.renewed(&change.lease, now);
+                            running.mark_renewed(&change.lease, now);
                         } else {
                             running.end(&change.lease);
                         }
@@ -214,29 +214,29 @@ pub(super) mod tests {
 
     use async_trait::async_trait;
     use hearth_core::error::{Error, Result};
-    use hearth_core::events::retry::Decision;
+    use hearth_core::events::retry::EventDecision;
     use hearth_core::ids::NodeId;
-    use hearth_core::messages::Phase;
+    use hearth_core::messages::MessagePhase;
 
     use super::*;
-    use crate::events::log::{EventLog, Leased, NewEvent, Want};
+    use crate::events::log::{EventLog, LeaseQuery, LeasedEvent, NewEvent};
 
     /// A log that is unavailable for a number of requests.
     #[derive(Debug)]
-    pub(in crate::events) struct Away(AtomicU32);
+    pub(in crate::events) struct UnavailableLog(AtomicU32);
 
-    impl Away {
+    impl UnavailableLog {
         pub(in crate::events) fn for_questions(count: u32) -> Arc<Self> {
             Arc::new(Self(AtomicU32::new(count)))
         }
 
         /// Returns the number of requests until the log is back.
-        pub(in crate::events) fn left(&self) -> u32 {
+        pub(in crate::events) fn remaining_failures(&self) -> u32 {
             self.0.load(Relaxed)
         }
 
         fn answer(&self) -> Result<()> {
-            if self.left() == 0 {
+            if self.remaining_failures() == 0 {
                 return Ok(());
             }
             self.0.fetch_sub(1, Relaxed);
@@ -245,31 +245,31 @@ pub(super) mod tests {
     }
 
     #[async_trait]
-    impl EventLog for Away {
+    impl EventLog for UnavailableLog {
         async fn append(&self, _event: NewEvent) -> Result<()> {
             self.answer()
         }
     }
 
     #[async_trait]
-    impl EventGroup for Away {
-        async fn lease(&self, _want: Want) -> Result<Vec<Leased>> {
+    impl EventGroup for UnavailableLog {
+        async fn lease(&self, _want: LeaseQuery) -> Result<Vec<LeasedEvent>> {
             self.answer().map(|()| Vec::new())
         }
 
-        async fn change(&self, changes: &[Change]) -> Result<Vec<bool>> {
+        async fn change(&self, changes: &[MessageChange]) -> Result<Vec<bool>> {
             self.answer().map(|()| vec![true; changes.len()])
         }
     }
 
     /// Settles an event that has completed while the log is unavailable.
-    async fn settled(log: &Arc<Away>, stop: &CancellationToken) {
-        let change = Change {
+    async fn settled(log: &Arc<UnavailableLog>, stop: &CancellationToken) {
+        let change = MessageChange {
             lease: LeaseId {
                 number: 1,
                 epoch: 1,
             },
-            step: Decision::Drop.step(),
+            step: EventDecision::Drop.step(),
         };
         let (settlements, queue) = mpsc::channel(1);
         settlements.send(change).await.unwrap();
@@ -280,40 +280,41 @@ pub(super) mod tests {
 
     #[tokio::test]
     async fn ended_events_are_settled_after_any_outage_of_the_log() {
-        let (log, stop) = (Away::for_questions(100), CancellationToken::new());
+        let (log, stop) = (UnavailableLog::for_questions(100), CancellationToken::new());
         settled(&log, &stop).await;
-        assert_eq!(log.left(), 0);
+        assert_eq!(log.remaining_failures(), 0);
         // A gateway that is shutting down does not wait for the log.
-        let log = Away::for_questions(100);
+        let log = UnavailableLog::for_questions(100);
         stop.cancel();
         settled(&log, &stop).await;
-        assert_eq!(log.left(), 100 - TRIES);
+        assert_eq!(log.remaining_failures(), 100 - TRIES);
     }
 
     #[test]
     fn a_later_lease_of_the_same_event_stays() {
         let lease = |epoch| LeaseId { number: 1, epoch };
-        let running = Arc::new(Running::default());
+        let running = Arc::new(ActiveLeases::default());
         let now = MonotonicMs(0);
-        let phase = Phase::Leased {
+        let phase = MessagePhase::Leased {
             holder: NodeId(201),
             until: UnixMs(1_030_000),
         };
-        let begin = |epoch| running.begin(lease(epoch), now, LogTime::of(&phase, now));
+        let begin =
+            |epoch| running.start_renewing(lease(epoch), now, LogTime::from_lease(&phase, now));
         let (first, second) = (begin(1), begin(2));
-        let held = |at| -> Vec<(LeaseId, Step)> {
-            let longer = running.longer(MonotonicMs(at)).into_iter();
+        let held = |at| -> Vec<(LeaseId, MessageStep)> {
+            let longer = running.renewal_changes(MonotonicMs(at)).into_iter();
             longer.map(|change| (change.lease, change.step)).collect()
         };
         assert!(!first.is_held(now), "the event is the second one's");
         assert!(second.is_held(MonotonicMs(27_999)) && !second.is_held(MonotonicMs(28_000)));
-        running.renewed(&lease(1), MonotonicMs(9_000));
-        running.renewed(&lease(2), MonotonicMs(10_000));
+        running.mark_renewed(&lease(1), MonotonicMs(9_000));
+        running.mark_renewed(&lease(2), MonotonicMs(10_000));
         assert!(second.is_held(MonotonicMs(37_999)) && !second.is_held(MonotonicMs(38_000)));
         drop(first);
         let until = UnixMs(1_035_000);
-        assert_eq!(held(5_000), [(lease(2), Step::Hold { until })]);
-        second.decided();
+        assert_eq!(held(5_000), [(lease(2), MessageStep::Hold { until })]);
+        second.mark_settling();
         assert_eq!(held(0).len(), 1, "until it is settled");
         running.end(&lease(2));
         assert_eq!(held(0), []);

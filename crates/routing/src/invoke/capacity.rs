@@ -13,17 +13,17 @@ use hearth_node::clock::SharedClock;
 use hearth_proto::internal::v1 as pb;
 use pb::need_capacity_reply::Outcome as Said;
 
-use super::queue::Need;
-use crate::controllers::Controllers;
+use super::queue::PermitRequest;
+use crate::controllers::ControllerClient;
 
 /// How long a "limit reached" response is cached.
-pub(super) const REFUSAL_TTL_MS: u64 = 100;
+pub(super) const REJECTION_TTL_MS: u64 = 100;
 /// The number of cached rejections at which the expired ones are removed.
 const POOLS_MAX: usize = 4_096;
 
 /// The leader's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum CapacityOutcome {
     /// The workers that have permits now.
     Granted(Vec<NodeId>),
     /// The pool's limit is reached, with AWS's reason.
@@ -36,48 +36,48 @@ pub(crate) enum Outcome {
     Unreachable,
 }
 
-type Asking = Shared<BoxFuture<'static, Outcome>>;
+type SharedCapacityQuery = Shared<BoxFuture<'static, CapacityOutcome>>;
 
 /// A pool, with the ARN of the capacity provider if only that provider's workers are useful.
-type Place = (PoolKey, Option<String>);
+type PoolScope = (PoolKey, Option<String>);
 
 /// The data on which the leader's response depends: whether the function exists, and whether a
 /// worker has the memory.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Question {
+struct CapacityQuery {
     /// The version, without the tenant.
     version: VersionKey,
     memory_mib: u32,
-    place: Place,
+    place: PoolScope,
 }
 
 #[derive(Debug)]
-struct Refusal {
+struct CachedRejection {
     reason: String,
     until: MonotonicMs,
 }
 
 #[derive(Debug, Default)]
-struct Asked {
+struct CapacityQueries {
     /// The queries in flight, at most one for each queue with waiting invocations.
-    questions: HashMap<Question, Asking>,
+    questions: HashMap<CapacityQuery, SharedCapacityQuery>,
     /// The limits known to be reached, regardless of which function asked.
-    refused: HashMap<Place, Refusal>,
+    refused: HashMap<PoolScope, CachedRejection>,
 }
 
-impl Asked {
+impl CapacityQueries {
     /// Returns the query in flight, and starts one if there is none. Returns the rejection reason
     /// if the limit is known to be reached.
     fn join(
         &mut self,
-        question: &Question,
+        question: &CapacityQuery,
         now: MonotonicMs,
-        begin: impl FnOnce() -> Asking,
-    ) -> Result<Asking, String> {
-        if let Some(refusal) = self.refused.get(&question.place)
-            && now < refusal.until
+        begin: impl FnOnce() -> SharedCapacityQuery,
+    ) -> Result<SharedCapacityQuery, String> {
+        if let Some(rejection) = self.refused.get(&question.place)
+            && now < rejection.until
         {
-            return Err(refusal.reason.clone());
+            return Err(rejection.reason.clone());
         }
         let asking = self.questions.entry(question.clone());
         Ok(asking.or_insert_with(begin).clone())
@@ -85,11 +85,11 @@ impl Asked {
 
     /// Applies the leader's response. Only the first of the requests that share a query has an
     /// effect.
-    fn on_answer(
+    fn on_response(
         &mut self,
-        question: Question,
-        asking: &Asking,
-        outcome: &Outcome,
+        question: CapacityQuery,
+        asking: &SharedCapacityQuery,
+        outcome: &CapacityOutcome,
         now: MonotonicMs,
     ) {
         let current = self.questions.get(&question);
@@ -97,27 +97,27 @@ impl Asked {
             return;
         }
         self.questions.remove(&question);
-        if let Outcome::AtLimit { reason } = outcome {
+        if let CapacityOutcome::AtLimit { reason } = outcome {
             if self.refused.len() >= POOLS_MAX {
-                self.refused.retain(|_, refusal| now < refusal.until);
+                self.refused.retain(|_, rejection| now < rejection.until);
             }
-            let (reason, until) = (reason.clone(), now.plus(REFUSAL_TTL_MS));
+            let (reason, until) = (reason.clone(), now.plus(REJECTION_TTL_MS));
             self.refused
-                .insert(question.place, Refusal { reason, until });
+                .insert(question.place, CachedRejection { reason, until });
         }
     }
 }
 
 /// The client that requests permits from the leader.
 #[derive(Debug)]
-pub(crate) struct Capacity {
-    controllers: Arc<Controllers>,
+pub(crate) struct CapacityClient {
+    controllers: Arc<ControllerClient>,
     clock: SharedClock,
-    asked: Mutex<Asked>,
+    asked: Mutex<CapacityQueries>,
 }
 
-impl Capacity {
-    pub(crate) fn new(controllers: Arc<Controllers>, clock: SharedClock) -> Self {
+impl CapacityClient {
+    pub(crate) fn new(controllers: Arc<ControllerClient>, clock: SharedClock) -> Self {
         Self {
             controllers,
             clock,
@@ -125,7 +125,7 @@ impl Capacity {
         }
     }
 
-    fn asked(&self) -> MutexGuard<'_, Asked> {
+    fn asked(&self) -> MutexGuard<'_, CapacityQueries> {
         self.asked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -133,9 +133,14 @@ impl Capacity {
         MonotonicMs(self.clock.monotonic_ms())
     }
 
-    pub(super) async fn ask(&self, gateway: NodeId, version: &VersionKey, need: Need) -> Outcome {
+    pub(super) async fn ask(
+        &self,
+        gateway: NodeId,
+        version: &VersionKey,
+        need: PermitRequest,
+    ) -> CapacityOutcome {
         let provider = need.place.as_ref().map(|place| place.provider.clone());
-        let question = Question {
+        let question = CapacityQuery {
             version: version.without_tenant().into_owned(),
             memory_mib: need.memory_mib,
             place: (PoolKey::clone(&need.pool), provider),
@@ -146,17 +151,22 @@ impl Capacity {
             .join(&question, now, || self.begin(gateway, version, need));
         let asking = match joined {
             Ok(asking) => asking,
-            Err(reason) => return Outcome::AtLimit { reason },
+            Err(reason) => return CapacityOutcome::AtLimit { reason },
         };
         let outcome = asking.clone().await;
         // Uses the time of the response, not of the query, so a slow leader's response is cached as
         // long as a fast one's.
         let now = self.now();
-        self.asked().on_answer(question, &asking, &outcome, now);
+        self.asked().on_response(question, &asking, &outcome, now);
         outcome
     }
 
-    fn begin(&self, gateway: NodeId, version: &VersionKey, need: Need) -> Asking {
+    fn begin(
+        &self,
+        gateway: NodeId,
+        version: &VersionKey,
+        need: PermitRequest,
+    ) -> SharedCapacityQuery {
         let request = pb::NeedCapacityRequest {
             gateway_id: gateway.0,
             account: need.pool.account.to_string(),
@@ -171,22 +181,22 @@ impl Capacity {
         let asking = async move {
             match controllers.need_capacity(request).await {
                 Ok(reply) => outcome(reply),
-                Err(_) => Outcome::Unreachable,
+                Err(_) => CapacityOutcome::Unreachable,
             }
         };
         asking.boxed().shared()
     }
 }
 
-fn outcome(reply: pb::NeedCapacityReply) -> Outcome {
+fn outcome(reply: pb::NeedCapacityReply) -> CapacityOutcome {
     match reply.outcome() {
-        Said::Granted => Outcome::Granted(reply.workers.into_iter().map(NodeId).collect()),
-        Said::AtLimit => Outcome::AtLimit {
+        Said::Granted => CapacityOutcome::Granted(reply.workers.into_iter().map(NodeId).collect()),
+        Said::AtLimit => CapacityOutcome::AtLimit {
             reason: reply.reason,
         },
-        Said::NoWorker => Outcome::NoWorker,
-        Said::NotFound => Outcome::NotFound,
-        Said::Unspecified => Outcome::Unreachable,
+        Said::NoWorker => CapacityOutcome::NoWorker,
+        Said::NotFound => CapacityOutcome::NotFound,
+        Said::Unspecified => CapacityOutcome::Unreachable,
     }
 }
 
@@ -196,7 +206,7 @@ mod tests {
     use std::time::Duration;
 
     use hearth_core::ids::Version;
-    use hearth_node::Seams;
+    use hearth_node::NodeEnv;
     use hearth_node::clock::ManualClock;
     use hearth_node::grpc::ClusterIdentity;
 
@@ -205,7 +215,7 @@ mod tests {
 
     const NOW: MonotonicMs = MonotonicMs(1_000);
 
-    fn question(function: &str, memory_mib: u32) -> Question {
+    fn question(function: &str, memory_mib: u32) -> CapacityQuery {
         let version = VersionKey {
             account: "000000000000".parse().unwrap(),
             function: function.parse().unwrap(),
@@ -213,73 +223,74 @@ mod tests {
             generation: 1,
             tenant: None,
         };
-        Question {
+        CapacityQuery {
             place: (PoolKey::unreserved(&version.account), None),
             version,
             memory_mib,
         }
     }
 
-    fn answer(outcome: Outcome) -> Asking {
+    fn answer(outcome: CapacityOutcome) -> SharedCapacityQuery {
         std::future::ready(outcome).boxed().shared()
     }
 
     /// All of these functions draw from the account's pool.
     #[test]
-    fn functions_share_only_the_refusal_at_the_limit_of_the_account() {
+    fn functions_share_only_the_rejection_at_the_limit_of_the_account() {
         let (missing, large, small) = (
             question("f", 128),
             question("g", 10_240),
             question("g", 128),
         );
-        let mut asked = Asked::default();
-        let first = asked
-            .join(&missing, NOW, || answer(Outcome::NotFound))
+        let mut request = CapacityQueries::default();
+        let first = request
+            .join(&missing, NOW, || answer(CapacityOutcome::NotFound))
             .unwrap();
-        let again = asked
-            .join(&missing, NOW, || answer(Outcome::NoWorker))
+        let again = request
+            .join(&missing, NOW, || answer(CapacityOutcome::NoWorker))
             .unwrap();
         assert!(again.ptr_eq(&first), "asked once");
-        let second = asked
-            .join(&large, NOW, || answer(Outcome::NoWorker))
+        let second = request
+            .join(&large, NOW, || answer(CapacityOutcome::NoWorker))
             .unwrap();
-        let third = asked
-            .join(&small, NOW, || answer(Outcome::NoWorker))
+        let third = request
+            .join(&small, NOW, || answer(CapacityOutcome::NoWorker))
             .unwrap();
         assert!(!second.ptr_eq(&first) && !third.ptr_eq(&second));
-        asked.on_answer(missing.clone(), &first, &Outcome::NotFound, NOW);
+        request.on_response(missing.clone(), &first, &CapacityOutcome::NotFound, NOW);
         assert!(
-            asked
-                .join(&large, NOW, || answer(Outcome::NoWorker))
+            request
+                .join(&large, NOW, || answer(CapacityOutcome::NoWorker))
                 .is_ok()
         );
         let reason = "Reason".to_owned();
-        asked.on_answer(large, &second, &Outcome::AtLimit { reason }, NOW);
+        request.on_response(large, &second, &CapacityOutcome::AtLimit { reason }, NOW);
         for question in [&missing, &small] {
-            let refused = asked.join(question, NOW, || answer(Outcome::NoWorker));
-            assert_eq!(refused.unwrap_err(), "Reason");
+            let rejected = request.join(question, NOW, || answer(CapacityOutcome::NoWorker));
+            assert_eq!(rejected.unwrap_err(), "Reason");
         }
-        let later = NOW.plus(REFUSAL_TTL_MS);
+        let later = NOW.plus(REJECTION_TTL_MS);
         assert!(
-            asked
-                .join(&missing, later, || answer(Outcome::NoWorker))
+            request
+                .join(&missing, later, || answer(CapacityOutcome::NoWorker))
                 .is_ok()
         );
     }
 
     #[tokio::test]
-    async fn a_refusal_is_remembered_from_the_answer_on_however_long_that_took() {
-        let seams = Seams::system();
+    async fn a_rejection_is_remembered_from_the_response_on_however_long_that_took() {
+        let seams = NodeEnv::system();
         let dialer = Dialer::new(Arc::clone(&seams.net), ClusterIdentity::unknown());
-        let controllers = Controllers::new(&[], &dialer, &seams, Duration::from_secs(1)).unwrap();
+        let controllers =
+            ControllerClient::new(&[], &dialer, &seams, Duration::from_secs(1)).unwrap();
         let clock = Arc::new(ManualClock::new(0));
-        let capacity = Capacity::new(Arc::new(controllers), clock.clone());
-        let refusal = Outcome::AtLimit {
+        let capacity = CapacityClient::new(Arc::new(controllers), clock.clone());
+        let rejection = CapacityOutcome::AtLimit {
             reason: "Reason".to_owned(),
         };
-        let said = refusal.clone();
+        let said = rejection.clone();
         let slow = async move {
-            clock.advance_ms(2 * REFUSAL_TTL_MS);
+            clock.advance_ms(2 * REJECTION_TTL_MS);
             said
         };
         let first = question("f", 128);
@@ -287,7 +298,7 @@ mod tests {
         capacity.asked().questions.insert(first.clone(), asking);
         // There is no controller, so a further query to the leader would fail.
         for question in [first, question("g", 128)] {
-            let need = Need {
+            let need = PermitRequest {
                 pool: Arc::new(question.place.0.clone()),
                 place: None,
                 wanted: 1,
@@ -297,7 +308,7 @@ mod tests {
                 free: BTreeSet::new(),
             };
             let outcome = capacity.ask(NodeId(9), &question.version, need).await;
-            assert_eq!(outcome, refusal);
+            assert_eq!(outcome, rejection);
         }
     }
 }

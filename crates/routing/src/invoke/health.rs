@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_core::ids::{MonotonicMs, NodeId};
-use hearth_core::worker_health::{Case, Record, WorkerHealth, judge};
+use hearth_core::worker_health::{HealthRecord, HealthSample, WorkerHealth, evaluate_health};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -43,21 +43,21 @@ impl Invoker {
         }
     }
 
-    fn judge_workers(&self, records: &mut HashMap<NodeId, Record>, now: MonotonicMs) {
+    fn judge_workers(&self, records: &mut HashMap<NodeId, HealthRecord>, now: MonotonicMs) {
         let workers = self.workers.load();
         let by_id: HashMap<NodeId, &Arc<Worker>> =
             workers.iter().map(|worker| (worker.id, worker)).collect();
         records.retain(|id, _| by_id.contains_key(id));
         let connected = || workers.iter().filter(|w| w.tables.is_connected());
-        let mut cases: Vec<Case> = connected()
-            .map(|worker| Case {
+        let mut cases: Vec<HealthSample> = connected()
+            .map(|worker| HealthSample {
                 worker: worker.id,
                 record: records.get(&worker.id).copied().unwrap_or_default(),
                 lag_ms: worker.lag_ms(now),
-                recent_delay_ms: worker.answers().recent_delay_ms(now),
+                recent_delay_ms: worker.response_tracker().recent_delay_ms(now),
             })
             .collect();
-        judge(&mut cases, now);
+        evaluate_health(&mut cases, now);
         let mut has_changed = false;
         for case in &cases {
             records.insert(case.worker, case.record);
@@ -92,7 +92,7 @@ impl Invoker {
     }
 }
 
-fn log_change(worker: &Worker, case: &Case, before: WorkerHealth) {
+fn log_change(worker: &Worker, case: &HealthSample, before: WorkerHealth) {
     let (worker, lag_ms) = (worker.id, case.lag_ms);
     match case.record.health {
         WorkerHealth::Ejected => {

@@ -19,11 +19,11 @@ type ById = BTreeMap<NodeId, Arc<Worker>>;
 
 /// The workers that hold permits, by pool.
 #[derive(Debug, Default)]
-pub(crate) struct Holders {
+pub(crate) struct PermitHolders {
     pools: Mutex<HashMap<PoolKey, ById>>,
 }
 
-impl Holders {
+impl PermitHolders {
     fn pools(&self) -> MutexGuard<'_, HashMap<PoolKey, ById>> {
         self.pools.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -56,7 +56,7 @@ impl Holders {
     }
 
     /// Returns all workers that hold permits of these pools.
-    pub(crate) fn of(&self, pools: &Pools) -> Vec<Arc<Worker>> {
+    pub(crate) fn for_pools(&self, pools: &Pools) -> Vec<Arc<Worker>> {
         let known = self.pools();
         let holders = pools.iter().filter_map(|pool| known.get(pool));
         let all: ById = holders
@@ -69,18 +69,23 @@ impl Holders {
     /// Returns the workers to consider for an invocation that draws from `pools`: some that hold
     /// permits, and some of all workers. If there are few workers, all are returned. `turn` says
     /// where to start.
-    pub(crate) fn nearby(&self, pools: &Pools, all: &[Arc<Worker>], turn: u64) -> Vec<Arc<Worker>> {
+    pub(crate) fn candidates(
+        &self,
+        pools: &Pools,
+        all: &[Arc<Worker>],
+        turn: u64,
+    ) -> Vec<Arc<Worker>> {
         let mut nearby = Vec::new();
         if all.len() > HOLDERS_LOOKED_AT + OTHERS_LOOKED_AT {
             let known = self.pools();
             for holders in pools.iter().filter_map(|pool| known.get(pool)) {
-                let first = at(turn, holders.len());
+                let first = index_for_turn(turn, holders.len());
                 let around = holders.values().cycle().skip(first);
                 let looked_at = holders.len().min(HOLDERS_LOOKED_AT);
                 nearby.extend(around.take(looked_at).cloned());
             }
             drop(known);
-            let around = all.iter().cycle().skip(at(turn, all.len()));
+            let around = all.iter().cycle().skip(index_for_turn(turn, all.len()));
             nearby.extend(around.take(OTHERS_LOOKED_AT).cloned());
         } else {
             nearby.extend_from_slice(all);
@@ -90,7 +95,7 @@ impl Holders {
 }
 
 /// Returns an index below `count`, uniform enough.
-pub(super) fn at(turn: u64, count: usize) -> usize {
+pub(super) fn index_for_turn(turn: u64, count: usize) -> usize {
     usize::try_from(turn % (count.max(1) as u64)).unwrap_or(0)
 }
 
@@ -120,31 +125,34 @@ mod tests {
     fn of_few_workers_all_are_looked_at() {
         let all = workers(72);
         assert_eq!(
-            ids(&Holders::default().nearby(&pools(), &all, 7)),
+            ids(&PermitHolders::default().candidates(&pools(), &all, 7)),
             ids(&all)
         );
     }
 
     #[test]
     fn of_many_workers_the_holders_and_some_others_in_turn_are_looked_at() {
-        let (holders, all, pool) = (Holders::default(), workers(1_000), pools().on_demand);
+        let (holders, all, pool) = (PermitHolders::default(), workers(1_000), pools().on_demand);
         holders.on_gained(&pool, &all[899]);
-        let nearby = holders.nearby(&pools(), &all, 7);
+        let nearby = holders.candidates(&pools(), &all, 7);
         assert_eq!((nearby.len(), nearby[0].id.0), (1 + OTHERS_LOOKED_AT, 900));
         assert_eq!(nearby[1].id.0, 8);
-        assert_eq!(ids(&holders.of(&pools())), [900]);
+        assert_eq!(ids(&holders.for_pools(&pools())), [900]);
         holders.on_lost([pool.clone()], &workers(900)[899]);
         assert_eq!(
-            holders.nearby(&pools(), &all, 7).len(),
+            holders.candidates(&pools(), &all, 7).len(),
             nearby.len(),
             "another life"
         );
         holders.on_lost([pool.clone()], &all[899]);
-        assert_eq!(holders.nearby(&pools(), &all, 7).len(), OTHERS_LOOKED_AT);
+        assert_eq!(
+            holders.candidates(&pools(), &all, 7).len(),
+            OTHERS_LOOKED_AT
+        );
         for worker in &all {
             holders.on_gained(&pool, worker);
         }
-        let nearby = holders.nearby(&pools(), &all, 999);
+        let nearby = holders.candidates(&pools(), &all, 999);
         assert_eq!(nearby.len(), HOLDERS_LOOKED_AT + OTHERS_LOOKED_AT);
         assert_eq!(ids(&nearby)[..2], [1_000, 1]);
     }

@@ -34,24 +34,26 @@ use bytes::Bytes;
 use hearth_core::ids::{MonotonicMs, NodeId, Version, VersionKey};
 use hearth_core::limits::INIT_TIMEOUT_MS;
 use hearth_core::tenant::TenantId;
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::health::Health;
 use hearth_node::shutdown::Shutdown;
 use hearth_proto::internal::v1 as pb;
 use tracing::{Instrument, debug, debug_span};
 
-use crate::catalog::{Catalog, Entry, Lookups};
+use crate::catalog::{Catalog, FunctionLookup, VersionEntry};
 use crate::channel::Dialer;
-use crate::durable::{Durable, DurableExecutions};
+use crate::durable::{DurableExecutions, DurableServiceSlot};
 use crate::metrics::Metrics;
-use crate::rules::retry::{AttemptFailure, Attempts, Decision, NEED_CAPACITY_MAX, after_failure};
-use crate::sharded::Sharded;
-pub(crate) use capacity::Capacity;
-use holders::Holders;
-pub(crate) use queue::Terms;
-use queue::{Acquired, Slot, VersionQueue};
+use crate::rules::retry::{
+    AttemptCounts, AttemptFailure, NEED_CAPACITY_MAX, RetryDecision, after_failure,
+};
+use crate::sharded::ShardedMap;
+pub(crate) use capacity::CapacityClient;
+use holders::PermitHolders;
+pub(crate) use queue::VersionSettings;
+use queue::{AcquireResult, SandboxSlot, VersionQueue};
 pub(crate) use quota::Quotas;
-use worker::{Reply, Sending, Worker};
+use worker::{SendContext, Worker, WorkerReply};
 pub(crate) use workers::WorkerAddress;
 
 /// A worker gets no invocations once its last sign of life is this old. The keep-alive keeps
@@ -71,7 +73,7 @@ const MOVES_MAX: u32 = 100;
 #[derive(Clone, Debug)]
 pub struct InvokeCall {
     /// The version to run.
-    pub entry: Arc<Entry>,
+    pub entry: Arc<VersionEntry>,
     /// The tenant, if and only if the function isolates tenants.
     pub tenant: Option<TenantId>,
     /// The id that the function and the caller see.
@@ -90,7 +92,7 @@ pub struct InvokeCall {
     pub traceparent: String,
     /// The sink for the parts of a streamed response. Without a sink, the response is returned
     /// whole.
-    pub parts: Option<parts::Sink>,
+    pub parts: Option<parts::PartSender>,
 }
 
 /// The outcome of an invocation that ran.
@@ -145,18 +147,18 @@ pub enum InvokeError {
     /// No response arrived within the function's timeout and the platform's allowance. The function
     /// may have run.
     #[error("no answer in time")]
-    NoAnswer,
+    NoResponse,
 }
 
 /// The invoke path.
 #[derive(Debug)]
 pub struct Invoker {
-    pub(crate) parts: InvokerParts,
+    pub(crate) parts: InvokerDeps,
     /// The address at which clients reach this gateway. Workers get it, for their functions.
     pub(crate) client_address: OnceLock<String>,
-    queues: Sharded<VersionKey, Arc<VersionQueue>>,
+    queues: ShardedMap<VersionKey, Arc<VersionQueue>>,
     workers: ArcSwap<Vec<Arc<Worker>>>,
-    holders: Holders,
+    holders: PermitHolders,
     /// The tokens that cancel the stream task of each worker.
     streams: Mutex<HashMap<NodeId, tokio_util::sync::CancellationToken>>,
     /// The queues with waiting invocations. An invocation that finds a sandbox at once does not use
@@ -165,36 +167,36 @@ pub struct Invoker {
     /// The time at which the queues were last woken by a change on a worker, in milliseconds of
     /// this gateway's clock.
     woken_at: AtomicU64,
-    durable: Durable,
+    durable: DurableServiceSlot,
 }
 
 /// The dependencies of an invoker.
 #[derive(Debug)]
-pub(crate) struct InvokerParts {
+pub(crate) struct InvokerDeps {
     pub(crate) node_id: NodeId,
-    pub(crate) seams: Seams,
+    pub(crate) seams: NodeEnv,
     pub(crate) dialer: Dialer,
     pub(crate) shutdown: Shutdown,
     pub(crate) health: Health,
     pub(crate) metrics: Metrics,
     pub(crate) queue_timeout: Duration,
-    pub(crate) capacity: Capacity,
+    pub(crate) capacity: CapacityClient,
     pub(crate) catalog: Arc<Catalog>,
-    pub(crate) lookups: Arc<Lookups>,
+    pub(crate) lookups: Arc<FunctionLookup>,
 }
 
 impl Invoker {
-    pub(crate) fn new(parts: InvokerParts) -> Self {
+    pub(crate) fn new(parts: InvokerDeps) -> Self {
         Self {
             parts,
             client_address: OnceLock::new(),
-            queues: Sharded::default(),
+            queues: ShardedMap::default(),
             workers: ArcSwap::default(),
-            holders: Holders::default(),
+            holders: PermitHolders::default(),
             streams: Mutex::default(),
             active: Mutex::default(),
             woken_at: AtomicU64::new(0),
-            durable: Durable::default(),
+            durable: DurableServiceSlot::default(),
         }
     }
 
@@ -285,7 +287,7 @@ impl Invoker {
         deadline: MonotonicMs,
     ) -> Result<InvokeOutcome, InvokeError> {
         let queue = self.queue_of(call);
-        let mut attempts = Attempts::default();
+        let mut attempts = AttemptCounts::default();
         let mut tried = Vec::new();
         let mut slot = self.acquire(&queue, call, false, deadline).await?;
         loop {
@@ -301,14 +303,14 @@ impl Invoker {
                 // No invocation waits for permits after its deadline.
                 attempts.leader_asked = NEED_CAPACITY_MAX;
             }
-            let other = queue.grab_other(&tried, self.now(), self.draws());
+            let other = queue.acquire_elsewhere(&tried, self.now(), self.draws());
             match after_failure(failure, attempts, other.is_some()) {
-                Decision::NextCandidate => match other {
+                RetryDecision::NextCandidate => match other {
                     Some(next) => slot = next,
                     None => return Err(InvokeError::NoWorker),
                 },
-                Decision::WaitAgain => {
-                    attempts = Attempts {
+                RetryDecision::WaitAgain => {
+                    attempts = AttemptCounts {
                         workers_tried: 0,
                         waits: attempts.waits + 1,
                         ..attempts
@@ -317,26 +319,26 @@ impl Invoker {
                     drop(other);
                     slot = self.acquire(&queue, call, true, deadline).await?;
                 }
-                Decision::NeedCapacity => {
+                RetryDecision::NeedCapacity => {
                     tried.clear();
                     drop(other);
                     // The queue asks the leader, unless a sandbox with a permit is known.
-                    let answers = queue.answers.load(Ordering::Relaxed);
+                    let responses = queue.answers.load(Ordering::Relaxed);
                     slot = self.acquire(&queue, call, true, deadline).await?;
-                    let has_answered = queue.answers.load(Ordering::Relaxed) != answers;
-                    attempts = Attempts {
+                    let has_answered = queue.answers.load(Ordering::Relaxed) != responses;
+                    attempts = AttemptCounts {
                         workers_tried: 0,
                         leader_asked: attempts.leader_asked + u32::from(has_answered),
                         ..attempts
                     };
                 }
-                Decision::GiveUp { throttled: true } => {
+                RetryDecision::GiveUp { throttled: true } => {
                     return Err(InvokeError::Throttled {
                         reason: call.entry.throttle_reason().to_owned(),
                     });
                 }
-                Decision::GiveUp { throttled: false } => return Err(InvokeError::NoWorker),
-                Decision::Report => return Err(InvokeError::Lost),
+                RetryDecision::GiveUp { throttled: false } => return Err(InvokeError::NoWorker),
+                RetryDecision::Report => return Err(InvokeError::Lost),
             }
         }
     }
@@ -348,13 +350,13 @@ impl Invoker {
         call: &InvokeCall,
         again: bool,
         deadline: MonotonicMs,
-    ) -> Result<Slot, InvokeError> {
+    ) -> Result<SandboxSlot, InvokeError> {
         let now = self.now();
         let terms = &call.entry.terms;
         match queue.acquire(terms, again, deadline, now, self.draws()) {
-            Acquired::Slot(slot) => Ok(slot),
-            Acquired::Refused(error) => Err(error),
-            Acquired::Waiting {
+            AcquireResult::Slot(slot) => Ok(slot),
+            AcquireResult::Refused(error) => Err(error),
+            AcquireResult::Waiting {
                 ticket,
                 slot,
                 start_task,
@@ -374,9 +376,9 @@ impl Invoker {
     async fn attempt(
         &self,
         queue: &Arc<VersionQueue>,
-        slot: Slot,
+        slot: SandboxSlot,
         call: &InvokeCall,
-    ) -> Result<Result<Reply, AttemptFailure>, InvokeError> {
+    ) -> Result<Result<WorkerReply, AttemptFailure>, InvokeError> {
         let budget_ms = u64::from(call.entry.timeout_s) * 1_000 + ALLOWANCE_MS;
         let frame = pb::Invoke {
             id: 0,
@@ -394,7 +396,7 @@ impl Invoker {
             stream_window: call.parts.as_ref().map_or(0, |_| parts::WINDOW_BYTES),
         };
         let now = self.now();
-        let to = Sending {
+        let to = SendContext {
             queue,
             row: slot.row(),
             pools: &call.entry.terms.pools,
@@ -405,24 +407,24 @@ impl Invoker {
             return Ok(Err(AttemptFailure::LostBeforeTaken));
         };
         let worker = slot.worker.id.0;
-        slot.used();
+        slot.mark_used();
         let reply = sent.reply().instrument(debug_span!("function", worker));
         match tokio::time::timeout(Duration::from_millis(budget_ms), reply).await {
             Ok(result) => Ok(result),
-            Err(_) => Err(InvokeError::NoAnswer),
+            Err(_) => Err(InvokeError::NoResponse),
         }
     }
 }
 
 /// Returns the event that a function gets. AWS delivers an empty payload as an empty object.
-pub fn or_empty(payload: Bytes) -> Bytes {
+pub fn payload_or_empty_object(payload: Bytes) -> Bytes {
     if payload.is_empty() {
         return Bytes::from_static(b"{}");
     }
     payload
 }
 
-fn outcome(reply: Reply, call: &InvokeCall) -> InvokeOutcome {
+fn outcome(reply: WorkerReply, call: &InvokeCall) -> InvokeOutcome {
     InvokeOutcome {
         payload: reply.payload,
         function_error: reply.function_error,

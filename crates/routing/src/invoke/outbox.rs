@@ -22,7 +22,7 @@ const ITEMS_MAX: usize = 4_096;
     reason = "the large one is the one of every warm invocation"
 )]
 #[derive(Debug)]
-enum Item {
+enum OutboxItem {
     Frame(Frame),
     /// The rest of an event after the `Invoke` frame was sent.
     Rest {
@@ -31,7 +31,7 @@ enum Item {
     },
 }
 
-impl Item {
+impl OutboxItem {
     fn invocation(&self) -> Option<u64> {
         match self {
             Self::Frame(Frame::Invoke(invoke)) => Some(invoke.id),
@@ -43,7 +43,7 @@ impl Item {
 
 /// The unsent part of a withdrawn invocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Withdrawn {
+pub(crate) enum UnsentPortion {
     /// The whole invocation: the worker will never see it.
     Whole,
     /// The end of the event: the worker cannot start the invocation.
@@ -57,13 +57,13 @@ struct State {
     /// The number of the current stream. Streams with an older number end.
     life: u64,
     open: bool,
-    items: VecDeque<Item>,
+    items: VecDeque<OutboxItem>,
 }
 
 /// The error when the worker is not connected or does not read. Nothing was sent.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the worker takes no more frames now")]
-pub(crate) struct NotTaken;
+pub(crate) struct OutboxUnavailable;
 
 /// The queue of frames to one worker.
 #[derive(Debug, Default)]
@@ -83,7 +83,7 @@ impl Outbox {
         state.life += 1;
         state.open = true;
         state.items.clear();
-        state.items.push_back(Item::Frame(first));
+        state.items.push_back(OutboxItem::Frame(first));
         OutboxStream {
             outbox: Arc::clone(self),
             life: state.life,
@@ -96,7 +96,11 @@ impl Outbox {
         let mut state = self.state();
         state.open = false;
         state.life += 1;
-        let unsent = state.items.iter().filter_map(Item::invocation).collect();
+        let unsent = state
+            .items
+            .iter()
+            .filter_map(OutboxItem::invocation)
+            .collect();
         state.items.clear();
         drop(state);
         self.waker.wake();
@@ -104,30 +108,30 @@ impl Outbox {
     }
 
     /// Queues a frame.
-    pub(crate) fn push(&self, frame: Frame) -> Result<(), NotTaken> {
+    pub(crate) fn push(&self, frame: Frame) -> Result<(), OutboxUnavailable> {
         let mut state = self.state();
         if !state.open || state.items.len() >= ITEMS_MAX {
-            return Err(NotTaken);
+            return Err(OutboxUnavailable);
         }
-        state.items.push_back(Item::Frame(frame));
+        state.items.push_back(OutboxItem::Frame(frame));
         drop(state);
         self.waker.wake();
         Ok(())
     }
 
     /// Withdraws the unsent part of an invocation.
-    pub(crate) fn withdraw(&self, id: u64) -> Withdrawn {
-        let mut withdrawn = Withdrawn::Nothing;
+    pub(crate) fn withdraw(&self, id: u64) -> UnsentPortion {
+        let mut withdrawn = UnsentPortion::Nothing;
         self.state().items.retain(|item| match item {
-            Item::Frame(Frame::Invoke(invoke)) if invoke.id == id => {
-                withdrawn = Withdrawn::Whole;
+            OutboxItem::Frame(Frame::Invoke(invoke)) if invoke.id == id => {
+                withdrawn = UnsentPortion::Whole;
                 false
             }
-            Item::Rest { id: rest, .. } if *rest == id => {
-                withdrawn = Withdrawn::Rest;
+            OutboxItem::Rest { id: rest, .. } if *rest == id => {
+                withdrawn = UnsentPortion::Rest;
                 false
             }
-            Item::Frame(_) | Item::Rest { .. } => true,
+            OutboxItem::Frame(_) | OutboxItem::Rest { .. } => true,
         });
         withdrawn
     }
@@ -148,9 +152,11 @@ impl Outbox {
         }
         let frame = match state.items.pop_front() {
             None => return Poll::Pending,
-            Some(Item::Frame(Frame::Invoke(invoke))) => cut_invoke(invoke, &mut state.items),
-            Some(Item::Frame(frame)) => frame,
-            Some(Item::Rest { id, payload }) => cut_rest(id, payload, &mut state.items),
+            Some(OutboxItem::Frame(Frame::Invoke(invoke))) => {
+                split_invoke(invoke, &mut state.items)
+            }
+            Some(OutboxItem::Frame(frame)) => frame,
+            Some(OutboxItem::Rest { id, payload }) => cut_rest(id, payload, &mut state.items),
         };
         Poll::Ready(Some(GatewayFrame { frame: Some(frame) }))
     }
@@ -158,14 +164,14 @@ impl Outbox {
 
 /// Returns the `Invoke` frame with the first chunk of the event. The rest goes to the end of the
 /// queue.
-fn cut_invoke(mut invoke: Invoke, items: &mut VecDeque<Item>) -> Frame {
+fn split_invoke(mut invoke: Invoke, items: &mut VecDeque<OutboxItem>) -> Frame {
     let rest = invoke
         .payload
         .split_off(invoke.payload.len().min(FRAME_BYTES));
     invoke.last = rest.is_empty();
     invoke.rest_bytes = u32::try_from(rest.len()).unwrap_or_default();
     if !rest.is_empty() {
-        items.push_back(Item::Rest {
+        items.push_back(OutboxItem::Rest {
             id: invoke.id,
             payload: rest,
         });
@@ -173,11 +179,11 @@ fn cut_invoke(mut invoke: Invoke, items: &mut VecDeque<Item>) -> Frame {
     Frame::Invoke(invoke)
 }
 
-fn cut_rest(id: u64, mut payload: Bytes, items: &mut VecDeque<Item>) -> Frame {
+fn cut_rest(id: u64, mut payload: Bytes, items: &mut VecDeque<OutboxItem>) -> Frame {
     let rest = payload.split_off(payload.len().min(FRAME_BYTES));
     let last = rest.is_empty();
     if !last {
-        items.push_back(Item::Rest { id, payload: rest });
+        items.push_back(OutboxItem::Rest { id, payload: rest });
     }
     Frame::Chunk(Chunk { id, payload, last })
 }
@@ -274,7 +280,7 @@ mod tests {
             Some(None),
             "the old stream ends"
         );
-        assert_eq!(outbox.push(invoke(4, 1)), Err(NotTaken));
+        assert_eq!(outbox.push(invoke(4, 1)), Err(OutboxUnavailable));
     }
 
     #[test]
@@ -282,13 +288,13 @@ mod tests {
         let (outbox, mut stream) = opened();
         outbox.push(invoke(1, 2 * FRAME_BYTES)).unwrap();
         assert_eq!(next(&mut stream), Some((1, FRAME_BYTES, false)));
-        assert_eq!(outbox.withdraw(1), Withdrawn::Rest);
+        assert_eq!(outbox.withdraw(1), UnsentPortion::Rest);
         outbox.cancel(1);
         assert_eq!(next(&mut stream), Some((1, 0, true)), "the cancel frame");
         assert_eq!(next(&mut stream), None);
         outbox.push(invoke(2, 1)).unwrap();
-        assert_eq!(outbox.withdraw(2), Withdrawn::Whole);
-        assert_eq!(outbox.withdraw(2), Withdrawn::Nothing);
+        assert_eq!(outbox.withdraw(2), UnsentPortion::Whole);
+        assert_eq!(outbox.withdraw(2), UnsentPortion::Nothing);
         assert_eq!(next(&mut stream), None);
     }
 

@@ -20,7 +20,7 @@ pub(crate) const WINDOW_BYTES: u32 = 1 << 20;
 
 /// One part of a response.
 #[derive(Debug)]
-struct Part {
+struct ResponsePart {
     payload: Bytes,
     /// The payloads of later parts that are forwarded together with this one.
     more: Vec<u8>,
@@ -29,7 +29,7 @@ struct Part {
     id: u64,
 }
 
-impl Part {
+impl ResponsePart {
     /// Whether `bytes` more fit into this part. Small parts that wait for the client are joined.
     /// Otherwise a function that writes single bytes could cause a million parts.
     fn has_room(&self, bytes: usize) -> bool {
@@ -47,7 +47,7 @@ impl Part {
 
 #[derive(Debug, Default)]
 struct State {
-    parts: VecDeque<Part>,
+    parts: VecDeque<ResponsePart>,
     /// The number of bytes in the parts, at most a window.
     held: usize,
     /// The content type of the response, which arrives with the first part.
@@ -55,12 +55,12 @@ struct State {
 }
 
 #[derive(Debug, Default)]
-struct Shared {
+struct PartChannel {
     state: Mutex<State>,
     waker: AtomicWaker,
 }
 
-impl Shared {
+impl PartChannel {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -68,24 +68,24 @@ impl Shared {
 
 /// The sending side of the channel for one response's parts.
 #[derive(Clone, Debug)]
-pub struct Sink(Arc<Shared>);
+pub struct PartSender(Arc<PartChannel>);
 
 /// The receiving side of the channel, which delivers the parts to the client.
 #[derive(Debug)]
-pub struct Source {
-    shared: Arc<Shared>,
+pub struct PartReceiver {
+    shared: Arc<PartChannel>,
     /// The number of bytes that were forwarded but not yet reported to the worker.
     owed: u32,
 }
 
 /// Creates a channel for the parts of one response. It holds at most a window.
-pub fn channel() -> (Sink, Source) {
-    let shared = Arc::new(Shared::default());
-    let sink = Sink(Arc::clone(&shared));
-    (sink, Source { shared, owed: 0 })
+pub fn channel() -> (PartSender, PartReceiver) {
+    let shared = Arc::new(PartChannel::default());
+    let sink = PartSender(Arc::clone(&shared));
+    (sink, PartReceiver { shared, owed: 0 })
 }
 
-impl Sink {
+impl PartSender {
     /// Queues a part. Returns `false` when the worker sent more than it may.
     pub(super) fn push(&self, part: pb::Part, outbox: &Arc<Outbox>) -> bool {
         let pb::Part {
@@ -105,7 +105,7 @@ impl Sink {
         if let Some(last) = last.filter(|last| last.has_room(payload.len())) {
             last.more.extend_from_slice(&payload);
         } else {
-            state.parts.push_back(Part {
+            state.parts.push_back(ResponsePart {
                 payload,
                 more: Vec::new(),
                 outbox: Arc::clone(outbox),
@@ -118,7 +118,7 @@ impl Sink {
     }
 }
 
-impl Source {
+impl PartReceiver {
     /// Returns the next part. The result stays pending when no part is there now, and also after
     /// the last part.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Bytes> {
@@ -139,7 +139,7 @@ impl Source {
         self.shared.state().content_type.clone()
     }
 
-    fn passed_on(&mut self, part: &Part, bytes: usize) {
+    fn passed_on(&mut self, part: &ResponsePart, bytes: usize) {
         self.owed += u32::try_from(bytes).unwrap_or(u32::MAX);
         if self.owed < WINDOW_BYTES / 2 {
             return;

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use hearth_core::ids::{MonotonicMs, VersionKey};
 
-use super::capacity::Outcome;
-use super::queue::{Need, Plan, VersionQueue};
+use super::capacity::CapacityOutcome;
+use super::queue::{PermitRequest, QueuePlan, VersionQueue};
 use super::{InvokeError, Invoker};
 use crate::catalog::FunctionKey;
-use crate::rules::queue::look_again_ms;
+use crate::rules::queue::poll_interval_ms;
 
 /// The maximum number of queues that a change on a worker wakes.
 const WOKEN_MAX: usize = 16;
@@ -62,8 +62,8 @@ impl Invoker {
             // invocations follow the function. Invocations also leave a queue that reports do not
             // reach. This check comes before the plan, because the plan reserves capacity for the
             // sandboxes that it requests.
-            if !is_serving || !self.is_found(queue) {
-                queue.refuse_all(|| InvokeError::Superseded);
+            if !is_serving || !self.ensure_registered(queue) {
+                queue.reject_all(|| InvokeError::Superseded);
             }
             let Some(plan) = self.plan(queue) else { return };
             for (worker, count) in plan.starts {
@@ -73,12 +73,12 @@ impl Invoker {
             if let Some(mut need) = plan.need
                 && !queue.asking.swap(true, Ordering::AcqRel)
             {
-                need.name_useless(&self.workers.load_full(), self.now());
+                need.add_unusable_workers(&self.workers.load_full(), self.now());
                 self.ask_leader(queue, need);
             }
             tokio::select! {
                 () = queue.changed.notified() => {}
-                () = tokio::time::sleep(self.until_next_look()) => {}
+                () = tokio::time::sleep(self.poll_interval()) => {}
             }
         }
     }
@@ -88,23 +88,23 @@ impl Invoker {
     }
 
     /// Returns the time after which a queue is checked again even without any change.
-    fn until_next_look(&self) -> Duration {
-        Duration::from_millis(look_again_ms(self.active().len()))
+    fn poll_interval(&self) -> Duration {
+        Duration::from_millis(poll_interval_ms(self.active().len()))
     }
 
-    fn plan(&self, queue: &Arc<VersionQueue>) -> Option<Plan> {
+    fn plan(&self, queue: &Arc<VersionQueue>) -> Option<QueuePlan> {
         let (workers, turn) = (self.workers.load_full(), self.parts.seams.random.u64());
         let workers = queue.allowed(workers);
-        let nearby = self.holders.nearby(&queue.pools(), &workers, turn);
+        let nearby = self.holders.candidates(&queue.pools(), &workers, turn);
         queue.plan(&workers, &nearby, self.now())
     }
 
-    fn ask_leader(self: &Arc<Self>, queue: &Arc<VersionQueue>, need: Need) {
+    fn ask_leader(self: &Arc<Self>, queue: &Arc<VersionQueue>, need: PermitRequest) {
         let (invoker, queue) = (Arc::clone(self), Arc::clone(queue));
         self.parts
             .shutdown
             .spawn("permits for a queue", async move {
-                let pause = invoker.obtain(&queue, need).await;
+                let pause = invoker.request_permits(&queue, need).await;
                 queue.changed.notify_one();
                 if let Some(pause) = pause {
                     tokio::time::sleep(pause).await;
@@ -116,18 +116,18 @@ impl Invoker {
 
     /// Asks the leader and passes the response to the queue. Returns the pause before the next
     /// request.
-    async fn obtain(&self, queue: &VersionQueue, need: Need) -> Option<Duration> {
+    async fn request_permits(&self, queue: &VersionQueue, need: PermitRequest) -> Option<Duration> {
         let pool = Arc::clone(&need.pool);
         let asking = self
             .parts
             .capacity
             .ask(self.parts.node_id, &queue.key, need);
         let outcome = asking.await;
-        if outcome != Outcome::Unreachable {
+        if outcome != CapacityOutcome::Unreachable {
             queue.answers.fetch_add(1, Ordering::Relaxed);
         }
         match outcome {
-            Outcome::Granted(workers) => {
+            CapacityOutcome::Granted(workers) => {
                 for worker in self
                     .workers
                     .load()
@@ -139,8 +139,8 @@ impl Invoker {
                 }
                 Some(AFTER_GRANT)
             }
-            Outcome::AtLimit { reason } => {
-                let holders = self.holders.of(&queue.pools());
+            CapacityOutcome::AtLimit { reason } => {
+                let holders = self.holders.for_pools(&queue.pools());
                 queue.throttle(&holders, &reason, self.now());
                 // Permits seem to be free for the invocations that stay. The response is cached for
                 // a while, so a new request would get the same response at once, in an endless
@@ -150,7 +150,9 @@ impl Invoker {
             // This can change: permits become free, a leader is elected, or a worker joins. The
             // catalog, which is read next, decides whether the function still exists, because the
             // controller that responded may be behind.
-            Outcome::NoWorker | Outcome::NotFound | Outcome::Unreachable => Some(AFTER_NOTHING),
+            CapacityOutcome::NoWorker
+            | CapacityOutcome::NotFound
+            | CapacityOutcome::Unreachable => Some(AFTER_NOTHING),
         }
     }
 

@@ -16,8 +16,8 @@ use hearth_core::limits::{
 use hearth_core::name::FunctionName;
 use hearth_proto::internal::v1 as pb;
 
-use super::capacity::REFUSAL_TTL_MS;
-use super::{InvokeError, Terms};
+use super::capacity::REJECTION_TTL_MS;
+use super::{InvokeError, VersionSettings};
 use crate::rules::rate::{Nanos, Rate};
 
 const NANOS_PER_MS: Nanos = 1_000_000;
@@ -35,13 +35,13 @@ fn seconds(wait: Nanos) -> u32 {
 
 /// A rate limit in use, with its state in one number.
 #[derive(Debug)]
-struct Meter {
+struct RateLimiter {
     count: AtomicU64,
     span_ms: u64,
     full_at: AtomicU64,
 }
 
-impl Meter {
+impl RateLimiter {
     fn new(count: u64, span_ms: u64) -> Self {
         Self {
             count: AtomicU64::new(count),
@@ -62,7 +62,7 @@ impl Meter {
         let mut wait = 0;
         let one = |full_at| {
             let taken = rate.take(full_at, nanos(now), 1);
-            taken.map_err(|refused| wait = refused.wait).ok()
+            taken.map_err(|rejected| wait = rejected.wait).ok()
         };
         let taken = self.full_at.fetch_update(Relaxed, Relaxed, one);
         taken.map(drop).map_err(|_| wait)
@@ -86,9 +86,9 @@ pub(crate) struct PoolQuota {
     is_reserved: bool,
     /// The available concurrency: the reserved one, or that of the account.
     units: AtomicU32,
-    requests: Meter,
+    requests: RateLimiter,
     /// The time until which the leader's response "the limit is reached" is assumed to hold.
-    refused_until: AtomicU64,
+    rejected_until: AtomicU64,
     /// The number of permits that were free and not needed at the time of that response, minus
     /// those for newly waiting invocations.
     spare: AtomicU32,
@@ -110,8 +110,8 @@ impl PoolQuota {
         let quota = Self {
             is_reserved,
             units: AtomicU32::new(units),
-            requests: Meter::new(0, 1_000),
-            refused_until: AtomicU64::new(0),
+            requests: RateLimiter::new(0, 1_000),
+            rejected_until: AtomicU64::new(0),
             spare: AtomicU32::new(0),
         };
         quota.set(units, limits);
@@ -122,7 +122,7 @@ impl PoolQuota {
         let count = u64::from(units) * u64::from(limits.requests_per_unit);
         self.requests.count.store(count, Relaxed);
         if self.units.swap(units, Relaxed) != units {
-            self.refused_until.store(0, Relaxed);
+            self.rejected_until.store(0, Relaxed);
         }
     }
 
@@ -168,15 +168,15 @@ impl PoolQuota {
 
     /// Briefly caches the leader's rejection, so that a flood of throttled requests costs nothing.
     /// `spare` is the number of free permits that no invocation needs.
-    pub(crate) fn on_refused(&self, spare: u32, now: MonotonicMs) {
+    pub(crate) fn on_rejected(&self, spare: u32, now: MonotonicMs) {
         self.spare.store(spare, Relaxed);
-        self.refused_until
-            .store(now.plus(REFUSAL_TTL_MS).0, Relaxed);
+        self.rejected_until
+            .store(now.plus(REJECTION_TTL_MS).0, Relaxed);
     }
 
     /// Whether the leader just reported that the limit is reached.
     pub(crate) fn is_refused(&self, now: MonotonicMs) -> bool {
-        now.0 < self.refused_until.load(Relaxed)
+        now.0 < self.rejected_until.load(Relaxed)
     }
 
     /// Whether a spare permit is left for an invocation that will wait. If so, the permit is taken.
@@ -189,28 +189,31 @@ impl PoolQuota {
 
 /// The rate limit for the new sandboxes of a function.
 #[derive(Debug)]
-pub(crate) struct ScaleOut(Meter);
+pub(crate) struct ScaleOutLimiter(RateLimiter);
 
-impl Default for ScaleOut {
+impl Default for ScaleOutLimiter {
     fn default() -> Self {
-        Self(Meter::new(u64::from(SCALE_OUT_DEFAULT), SCALE_OUT_SPAN_MS))
+        Self(RateLimiter::new(
+            u64::from(SCALE_OUT_DEFAULT),
+            SCALE_OUT_SPAN_MS,
+        ))
     }
 }
 
-impl ScaleOut {
+impl ScaleOutLimiter {
     /// Whether the function may add a sandbox now.
-    pub(crate) fn is_open(&self, now: MonotonicMs) -> bool {
+    pub(crate) fn allows_start(&self, now: MonotonicMs) -> bool {
         let rate = self.0.rate();
         rate.is_some_and(|rate| rate.available(self.0.full_at.load(Relaxed), nanos(now)) > 0)
     }
 
     /// Counts a requested sandbox.
-    pub(crate) fn on_asked(&self, now: MonotonicMs) {
+    pub(crate) fn on_requested(&self, now: MonotonicMs) {
         self.0.charge(1, now);
     }
 
     /// Refunds the units of requested sandboxes that were not started.
-    pub(crate) fn on_not_begun(&self, n: u32) {
+    pub(crate) fn on_not_started(&self, n: u32) {
         if n > 0 {
             self.0
                 .update(|rate, full_at| rate.refund(full_at, u64::from(n)));
@@ -241,25 +244,30 @@ impl Default for Limits {
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct QuotaState {
     limits: Limits,
     pools: HashMap<PoolKey, Arc<PoolQuota>>,
-    functions: HashMap<(AccountId, FunctionName), Arc<ScaleOut>>,
+    functions: HashMap<(AccountId, FunctionName), Arc<ScaleOutLimiter>>,
 }
 
 /// The limits of all pools and functions. Catalog changes and worker reports lock them, but
 /// invocations never do.
 #[derive(Debug, Default)]
-pub(crate) struct Quotas(Mutex<Known>);
+pub(crate) struct Quotas(Mutex<QuotaState>);
 
 impl Quotas {
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, QuotaState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the settings of a function's version as the catalog has it now. `memory_mib` is the
     /// memory of a sandbox.
-    pub(crate) fn terms(&self, function: &Function, version: Version, memory_mib: u32) -> Terms {
+    pub(crate) fn terms(
+        &self,
+        function: &Function,
+        version: Version,
+        memory_mib: u32,
+    ) -> VersionSettings {
         let mut known = self.known();
         let limits = known.limits;
         let pools = function.pools(version);
@@ -274,7 +282,7 @@ impl Quotas {
         let scale_out = Arc::clone(known.functions.entry(named).or_default());
         let most = u64::from(limits.scale_out);
         scale_out.0.count.store(most, Relaxed);
-        Terms {
+        VersionSettings {
             pools: Arc::new(pools),
             place: None,
             memory_mib,
@@ -332,7 +340,7 @@ impl Quotas {
     pub(crate) fn sweep(&self) {
         let mut known = self.known();
         known.pools.retain(|_, quota| Arc::strong_count(quota) > 1);
-        let is_used = |scale_out: &Arc<ScaleOut>| Arc::strong_count(scale_out) > 1;
+        let is_used = |scale_out: &Arc<ScaleOutLimiter>| Arc::strong_count(scale_out) > 1;
         known.functions.retain(|_, scale_out| is_used(scale_out));
     }
 }
@@ -392,8 +400,8 @@ mod tests {
     fn reserved_zero_stops_with_the_concurrency_reason() {
         let quotas = Quotas::default();
         let before = quotas.terms(&reserved(2), Version::Latest, 128).quota;
-        before.on_refused(0, NOW);
-        assert!(before.is_refused(NOW.plus(REFUSAL_TTL_MS - 1)));
+        before.on_rejected(0, NOW);
+        assert!(before.is_refused(NOW.plus(REJECTION_TTL_MS - 1)));
         let reason = "ReservedFunctionConcurrentInvocationLimitExceeded".to_owned();
         drop(quotas.terms(&reserved(0), Version::Latest, 128));
         assert_eq!(before.admit(NOW), Err(InvokeError::Throttled { reason }));
@@ -413,17 +421,21 @@ mod tests {
         });
         assert_eq!(admitted(&terms.quota, NOW), 200);
         for _ in 0..3 {
-            assert!(terms.scale_out.is_open(NOW));
-            terms.scale_out.on_asked(NOW);
+            assert!(terms.scale_out.allows_start(NOW));
+            terms.scale_out.on_requested(NOW);
         }
-        assert!(!terms.scale_out.is_open(NOW));
-        assert!(terms.scale_out.is_open(NOW.plus(SCALE_OUT_SPAN_MS / 3 + 1)));
+        assert!(!terms.scale_out.allows_start(NOW));
+        assert!(
+            terms
+                .scale_out
+                .allows_start(NOW.plus(SCALE_OUT_SPAN_MS / 3 + 1))
+        );
         // A function with a changed configuration is the same function.
         assert!(
             !quotas
                 .terms(&function("a", 2), Version::Latest, 128)
                 .scale_out
-                .is_open(NOW)
+                .allows_start(NOW)
         );
     }
 

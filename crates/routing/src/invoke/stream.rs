@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_core::ids::{Incarnation, MonotonicMs, PoolKey, VersionKey};
-use hearth_core::worker_health::{Answers, HeartbeatInterval};
-use hearth_node::grpc::Gathered;
+use hearth_core::worker_health::{HeartbeatInterval, ResponseStats};
+use hearth_node::grpc::BatchingStream;
 use hearth_node::shutdown::Shutdown;
 use hearth_proto::convert::required_version;
 use hearth_proto::internal::v1 as pb;
@@ -20,8 +20,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 use super::Invoker;
-use super::queue::{Free, StartRefusal};
-use super::tables::Report;
+use super::queue::{FreeSandboxes, StartRejection};
+use super::tables::WorkerLoadReport;
 use super::worker::Worker;
 use crate::channel::MESSAGE_MAX_BYTES;
 
@@ -89,9 +89,9 @@ async fn exchange(invoker: &Arc<Invoker>, worker: &Arc<Worker>) -> Result<(), to
         answers_heartbeats: true,
         client_address: invoker.client_address.get().cloned().unwrap_or_default(),
     });
-    let outgoing = Gathered::new(worker.outbox.open(hello));
+    let outgoing = BatchingStream::new(worker.outbox.open(hello));
     let mut frames = client.exchange(outgoing).await?.into_inner();
-    *worker.answers() = Answers::new(invoker.now());
+    *worker.response_tracker() = ResponseStats::new(invoker.now());
     worker.tables.set_connected(true, invoker.now());
     invoker.on_connections_changed();
     info!(worker = %worker.id, addr = worker.addr, "the stream to a worker is open");
@@ -111,7 +111,7 @@ fn on_frame(
     frame: FromWorker,
 ) {
     let now = invoker.now();
-    worker.answers().on_heard(now);
+    worker.response_tracker().on_frame(now);
     match frame {
         FromWorker::Taken(taken) => worker.on_taken(&taken.ids, now),
         FromWorker::Closing(_) => worker.on_closing(),
@@ -119,23 +119,25 @@ fn on_frame(
         FromWorker::Response(response) => worker.on_response(response, now),
         FromWorker::Chunk(chunk) => worker.on_chunk(&chunk, now),
         FromWorker::Part(part) => worker.on_part(part),
-        FromWorker::Refused(refused) => worker.on_refused(&refused, now),
+        FromWorker::Refused(rejected) => worker.on_rejected(&rejected, now),
         FromWorker::Load(load) => on_load(invoker, worker, known, &load, now),
-        FromWorker::StartRefused(refused) => on_start_refused(invoker, worker, refused, now),
+        FromWorker::StartRefused(rejected) => on_start_rejected(invoker, worker, rejected, now),
     }
 }
 
 fn on_heartbeat(invoker: &Invoker, worker: &Worker, sent_at_ms: u64) {
-    let interval = HeartbeatInterval::of_workers(invoker.workers.load().len());
+    let interval = HeartbeatInterval::for_worker_count(invoker.workers.load().len());
     // The heartbeat response is recorded before it can reach the worker. So the worker's lease is
     // never longer than this gateway assumes.
-    worker.answers().on_heartbeat(interval, invoker.now());
-    let answer = Frame::HeartbeatAnswer(pb::HeartbeatAnswer {
+    worker
+        .response_tracker()
+        .on_heartbeat(interval, invoker.now());
+    let response = Frame::HeartbeatAnswer(pb::HeartbeatAnswer {
         sent_at_ms,
         interval_ms: interval.interval_ms,
     });
     // A worker that accepts no frames gets no lease either.
-    let _ = worker.outbox.push(answer);
+    let _ = worker.outbox.push(response);
 }
 
 pub(super) fn on_load(
@@ -150,7 +152,7 @@ pub(super) fn on_load(
         let key = PoolKey::try_from(p.pool.as_ref()?).ok()?;
         Some((key, p.ceiling, p.in_flight))
     };
-    let moved = worker.tables.on_report(Report {
+    let moved = worker.tables.on_report(WorkerLoadReport {
         free_memory_mib: load.free_memory_mib,
         idle_memory_mib: load.idle_memory_mib,
         start_budget: load.start_budget,
@@ -179,13 +181,13 @@ pub(super) fn on_load(
         let Ok(key) = required_version(version.version.as_ref()) else {
             continue;
         };
-        let free = Free {
+        let free = FreeSandboxes {
             idle: version.idle,
             received: version.received,
         };
         let counts = [version.starting, version.busy];
         let queue = invoker.queue(&key);
-        queue.on_begun(worker, version.begun, now);
+        queue.on_sandboxes_started(worker, version.begun, now);
         queue.on_report(worker, free, counts, now);
         named.insert(key);
     }
@@ -199,22 +201,22 @@ pub(super) fn on_load(
     invoker.wake_waiting();
 }
 
-fn on_start_refused(
+fn on_start_rejected(
     invoker: &Arc<Invoker>,
     worker: &Arc<Worker>,
-    refused: pb::StartRefused,
+    rejected: pb::StartRefused,
     now: MonotonicMs,
 ) {
     use pb::start_refused::Reason;
-    let Ok(key) = required_version(refused.version.as_ref()) else {
+    let Ok(key) = required_version(rejected.version.as_ref()) else {
         return;
     };
-    let why = match refused.reason() {
-        Reason::UnknownVersion => StartRefusal::UnknownVersion,
-        Reason::NotRunnable => StartRefusal::NotRunnable(refused.detail),
-        Reason::NoMemory | Reason::Draining | Reason::Unspecified => StartRefusal::NoMemory,
+    let why = match rejected.reason() {
+        Reason::UnknownVersion => StartRejection::UnknownVersion,
+        Reason::NotRunnable => StartRejection::NotRunnable(rejected.detail),
+        Reason::NoMemory | Reason::Draining | Reason::Unspecified => StartRejection::NoMemory,
     };
-    if invoker.queue(&key).on_start_refused(worker, why, now) {
+    if invoker.queue(&key).on_start_rejected(worker, why, now) {
         invoker.refresh(&key);
     }
 }

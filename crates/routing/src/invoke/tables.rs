@@ -11,8 +11,8 @@ use hearth_core::ids::{MonotonicMs, NodeId, PoolKey};
 use hearth_core::versions::Pools;
 use hearth_core::worker_health::WorkerHealth;
 
-use crate::rules::placement::Room;
-use crate::rules::rate::Others;
+use crate::rules::placement::StartCapacity;
+use crate::rules::rate::RemoteCountTracker;
 
 /// The time without a stream after which a worker counts as unreachable, in milliseconds. The time
 /// is not zero: a gateway that has just started would have permits revoked from warm sandboxes.
@@ -27,7 +27,7 @@ pub(crate) struct PoolSlot {
     exhausted: AtomicBool,
     /// The number of this gateway's invocations that the worker accepted or may have accepted.
     own: AtomicU64,
-    others: Mutex<Others>,
+    others: Mutex<RemoteCountTracker>,
 }
 
 /// Subtracts one, but not below zero.
@@ -92,7 +92,7 @@ impl PoolSlot {
 /// The tables of one worker. Many tasks read and write the counters without a lock, so each counter
 /// is only a hint.
 #[derive(Debug, Default)]
-pub(crate) struct Tables {
+pub(crate) struct WorkerTables {
     connected: AtomicBool,
     /// The time since which there is no stream to the worker, in milliseconds of this gateway's
     /// clock. 0 while there is a stream.
@@ -107,11 +107,11 @@ pub(crate) struct Tables {
     saturated_cpus: AtomicU32,
     /// Whether the catalog no longer lists the worker.
     unlisted: AtomicBool,
-    /// The worker's health, see [`Tables::health`].
+    /// The worker's health, see [`WorkerTables::health`].
     health: AtomicU8,
     memory: MemoryMib,
     start_budget: AtomicU32,
-    in_flight: InFlight,
+    in_flight: InFlightCounts,
     pools: ArcSwap<HashMap<PoolKey, Arc<PoolSlot>>>,
 }
 
@@ -125,7 +125,7 @@ struct MemoryMib {
 
 /// The numbers of invocations in flight on a worker.
 #[derive(Debug, Default)]
-struct InFlight {
+struct InFlightCounts {
     /// All invocations: the reported number, updated by this gateway's own since.
     all: AtomicU32,
     /// This gateway's invocations.
@@ -134,14 +134,14 @@ struct InFlight {
 
 /// The pools in which a worker has gained or lost permits.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Moved {
+pub(crate) struct PermitChanges {
     pub(crate) gained: Vec<PoolKey>,
     pub(crate) lost: Vec<PoolKey>,
 }
 
 /// The part of a load report about the worker as a whole.
 #[derive(Clone, Debug)]
-pub(crate) struct Report {
+pub(crate) struct WorkerLoadReport {
     pub(crate) free_memory_mib: u64,
     pub(crate) idle_memory_mib: u64,
     pub(crate) start_budget: u32,
@@ -151,15 +151,15 @@ pub(crate) struct Report {
     pub(crate) complete: bool,
 }
 
-impl Tables {
+impl WorkerTables {
     /// Applies a report. Returns the pools in which the worker gained its first permits or lost its
     /// last ones.
-    pub(crate) fn on_report(&self, report: Report) -> Moved {
+    pub(crate) fn on_report(&self, report: WorkerLoadReport) -> PermitChanges {
         self.memory.free.store(report.free_memory_mib, Relaxed);
         self.memory.idle.store(report.idle_memory_mib, Relaxed);
         self.start_budget.store(report.start_budget, Relaxed);
         self.draining.store(report.draining, Relaxed);
-        let mut moved = Moved::default();
+        let mut moved = PermitChanges::default();
         let known = self.pools.load();
         let is_new = |key: &PoolKey| !known.contains_key(key);
         if report.complete || report.pools.iter().any(|(key, ..)| is_new(key)) {
@@ -300,7 +300,7 @@ impl Tables {
     }
 
     /// Records a requested sandbox. Its memory is no longer available to others.
-    pub(crate) fn on_start_asked(&self, memory_mib: u32) {
+    pub(crate) fn on_start_requested(&self, memory_mib: u32) {
         decrement(&self.start_budget);
         let needed = u64::from(memory_mib);
         let take = |counter: &AtomicU64, mib: u64| {
@@ -385,8 +385,8 @@ impl Tables {
     }
 
     /// Returns the worker's capacity for cold starts.
-    pub(crate) fn room(&self, worker: NodeId, code_cached: bool) -> Room {
-        Room {
+    pub(crate) fn start_capacity(&self, worker: NodeId, code_cached: bool) -> StartCapacity {
+        StartCapacity {
             worker,
             free_memory_mib: self.memory.free.load(Relaxed),
             idle_memory_mib: self.memory.idle.load(Relaxed),
@@ -419,7 +419,7 @@ mod tests {
 
     #[test]
     fn provisioned_permits_count_and_are_drawn_first() {
-        let tables = Tables::default();
+        let tables = WorkerTables::default();
         let provisioned = PoolKey::provisioned(&pool().account, &"f".parse().unwrap(), 1);
         let mut both = report(1, 0, true);
         both.pools.push((provisioned.clone(), 2, 1));
@@ -441,8 +441,8 @@ mod tests {
         );
     }
 
-    fn report(ceiling: u32, in_flight: u32, complete: bool) -> Report {
-        Report {
+    fn report(ceiling: u32, in_flight: u32, complete: bool) -> WorkerLoadReport {
+        WorkerLoadReport {
             free_memory_mib: 1_000,
             idle_memory_mib: 300,
             start_budget: 2,
@@ -454,7 +454,7 @@ mod tests {
 
     #[test]
     fn reports_are_absolute_and_own_sends_move_them_on() {
-        let tables = Tables::default();
+        let tables = WorkerTables::default();
         assert_eq!(tables.permits_free(&pools()), 0);
         tables.on_report(report(2, 0, true));
         let slot = tables.pool(&pool()).unwrap();
@@ -475,7 +475,7 @@ mod tests {
 
     #[test]
     fn the_leaders_word_makes_one_permit_until_the_worker_reports() {
-        let tables = Tables::default();
+        let tables = WorkerTables::default();
         tables.on_granted(&pool());
         assert_eq!(tables.permits_free(&pools()), 1);
         tables.set_connected(false, MonotonicMs(1));
@@ -484,7 +484,7 @@ mod tests {
 
     #[test]
     fn an_idle_pool_has_no_more_permits_than_its_worker_reported() {
-        let tables = Tables::default();
+        let tables = WorkerTables::default();
         tables.on_report(report(3, 0, false));
         let slot = tables.pool(&pool()).unwrap();
         (0..3).for_each(|_| slot.on_sent());
@@ -496,11 +496,11 @@ mod tests {
 
     #[test]
     fn asked_starts_are_no_room_for_others() {
-        let tables = Tables::default();
+        let tables = WorkerTables::default();
         tables.on_report(report(1, 0, true));
-        tables.on_start_asked(600);
-        tables.on_start_asked(600);
-        let room = tables.room(NodeId(1), false);
+        tables.on_start_requested(600);
+        tables.on_start_requested(600);
+        let room = tables.start_capacity(NodeId(1), false);
         assert_eq!((room.free_memory_mib, room.start_budget), (0, 0));
         assert_eq!(room.idle_memory_mib, 100, "idle ones give way for 200");
     }

@@ -12,15 +12,15 @@ use hearth_core::ids::{Incarnation, MonotonicMs, NodeId, VersionKey};
 use hearth_core::limits::{FRAME_BYTES, LOG_TAIL_BYTES, SYNC_RESPONSE_MAX_BYTES};
 use hearth_core::provider::Labels;
 use hearth_core::versions::Pools;
-use hearth_core::worker_health::Answers;
+use hearth_core::worker_health::ResponseStats;
 use hearth_proto::internal::v1 as pb;
 use pb::gateway_frame::Frame;
 use tokio::sync::oneshot;
 
-use super::outbox::{NotTaken, Outbox, Withdrawn};
-use super::parts::Sink;
-use super::queue::{Free, VersionQueue};
-use super::tables::{PoolSlot, Tables};
+use super::outbox::{Outbox, OutboxUnavailable, UnsentPortion};
+use super::parts::PartSender;
+use super::queue::{FreeSandboxes, VersionQueue};
+use super::tables::{PoolSlot, WorkerTables};
 use crate::rules::retry::AttemptFailure;
 
 /// The maximum size of a response and its frame. A worker that sends more violates the protocol.
@@ -28,7 +28,7 @@ const RESPONSE_MAX_BYTES: usize = SYNC_RESPONSE_MAX_BYTES + LOG_TAIL_BYTES;
 
 /// A worker's response to an invocation that it started.
 #[derive(Debug)]
-pub(crate) struct Reply {
+pub(crate) struct WorkerReply {
     pub(crate) payload: Bytes,
     pub(crate) function_error: String,
     pub(crate) log_tail: Bytes,
@@ -36,27 +36,27 @@ pub(crate) struct Reply {
 
 /// The context of an invocation to send.
 #[derive(Debug)]
-pub(super) struct Sending<'a> {
+pub(super) struct SendContext<'a> {
     pub(super) queue: &'a Arc<VersionQueue>,
     /// The row of the queue that counts the invocation.
     pub(super) row: u64,
     pub(super) pools: &'a Pools,
-    pub(super) parts: Option<Sink>,
+    pub(super) parts: Option<PartSender>,
 }
 
 /// An invocation in flight.
 #[derive(Debug)]
-struct Pending {
+struct PendingInvocation {
     queue: Arc<VersionQueue>,
     /// The row of the queue that counts the invocation as sent.
     row: u64,
     pool: Option<Arc<PoolSlot>>,
-    reply: oneshot::Sender<Result<Reply, AttemptFailure>>,
+    reply: oneshot::Sender<Result<WorkerReply, AttemptFailure>>,
     head: Option<pb::Response>,
     /// The chunks of the response that have arrived so far.
     body: BytesMut,
     /// The sink for the parts of a streamed response.
-    parts: Option<Sink>,
+    parts: Option<PartSender>,
     sent_at: MonotonicMs,
     /// Whether the invocation fits into one frame. Then its delay shows the speed of the worker,
     /// not of the network.
@@ -66,8 +66,8 @@ struct Pending {
     taken: bool,
 }
 
-impl Pending {
-    fn answer(self, result: Result<Reply, AttemptFailure>) {
+impl PendingInvocation {
+    fn answer(self, result: Result<WorkerReply, AttemptFailure>) {
         // A caller that has left needs no response.
         let _ = self.reply.send(result);
     }
@@ -85,11 +85,11 @@ pub(crate) struct Worker {
     pub(crate) addr: String,
     /// The labels of this incarnation.
     pub(crate) labels: Labels,
-    pub(crate) tables: Tables,
+    pub(crate) tables: WorkerTables,
     pub(crate) outbox: Arc<Outbox>,
-    in_flight: Mutex<HashMap<u64, Pending>>,
+    in_flight: Mutex<HashMap<u64, PendingInvocation>>,
     next_id: AtomicU64,
-    answers: Mutex<Answers>,
+    answers: Mutex<ResponseStats>,
     /// Whether the worker has sent its last frame on this stream.
     is_closing: AtomicBool,
 }
@@ -102,17 +102,17 @@ impl Worker {
             heard: AtomicU64::new(incarnation.0),
             addr,
             labels: Labels::new(),
-            tables: Tables::default(),
+            tables: WorkerTables::default(),
             outbox: Arc::default(),
             in_flight: Mutex::default(),
             next_id: AtomicU64::new(1),
-            answers: Mutex::new(Answers::new(MonotonicMs(0))),
+            answers: Mutex::new(ResponseStats::new(MonotonicMs(0))),
             is_closing: AtomicBool::new(false),
         }
     }
 
     /// Returns the worker with these labels.
-    pub(crate) fn labelled(self, labels: Labels) -> Self {
+    pub(crate) fn with_labels(self, labels: Labels) -> Self {
         Self { labels, ..self }
     }
 
@@ -128,7 +128,7 @@ impl Worker {
 
     /// Adopts the incarnation that the catalog lists at the same address. Returns whether the
     /// existing stream, with its invocations, belongs to that incarnation.
-    pub(super) fn goes_on_as(&self, named: Incarnation) -> bool {
+    pub(super) fn adopt_incarnation(&self, named: Incarnation) -> bool {
         let is_known = [&self.incarnation, &self.heard]
             .iter()
             .any(|life| life.load(Relaxed) == named.0);
@@ -139,11 +139,11 @@ impl Worker {
     }
 
     /// Returns the record of the worker's responses on its stream.
-    pub(super) fn answers(&self) -> MutexGuard<'_, Answers> {
+    pub(super) fn response_tracker(&self) -> MutexGuard<'_, ResponseStats> {
         self.answers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn in_flight(&self) -> MutexGuard<'_, HashMap<u64, Pending>> {
+    fn in_flight(&self) -> MutexGuard<'_, HashMap<u64, PendingInvocation>> {
         self.in_flight
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -153,10 +153,10 @@ impl Worker {
     /// before the reply cancels the invocation.
     pub(super) fn send(
         self: &Arc<Self>,
-        to: Sending<'_>,
+        to: SendContext<'_>,
         mut invoke: pb::Invoke,
         now: MonotonicMs,
-    ) -> Result<InFlight, NotTaken> {
+    ) -> Result<InvocationHandle, OutboxUnavailable> {
         let id = self.next_id.fetch_add(1, Relaxed);
         invoke.id = id;
         let (sender, reply) = oneshot::channel();
@@ -165,7 +165,7 @@ impl Worker {
             pool.on_sent();
         }
         self.tables.on_sent();
-        let pending = Pending {
+        let pending = PendingInvocation {
             queue: Arc::clone(to.queue),
             row: to.row,
             pool,
@@ -184,7 +184,7 @@ impl Worker {
             }
             return Err(not_taken);
         }
-        Ok(InFlight {
+        Ok(InvocationHandle {
             worker: Arc::clone(self),
             id,
             reply,
@@ -203,7 +203,7 @@ impl Worker {
     }
 
     /// Removes an invocation from the table, and frees its slot in the tables.
-    fn take(&self, id: u64) -> Option<Pending> {
+    fn take(&self, id: u64) -> Option<PendingInvocation> {
         let pending = self.in_flight().remove(&id)?;
         self.tables.on_ended();
         if let Some(pool) = &pending.pool {
@@ -213,9 +213,9 @@ impl Worker {
     }
 
     /// Handles the rejection of an invocation that was not started.
-    pub(super) fn on_refused(self: &Arc<Self>, refused: &pb::Refused, now: MonotonicMs) {
-        let failure = refusal(refused.reason());
-        let Some(pending) = self.take(refused.id) else {
+    pub(super) fn on_rejected(self: &Arc<Self>, rejected: &pb::Refused, now: MonotonicMs) {
+        let failure = refusal(rejected.reason());
+        let Some(pending) = self.take(rejected.id) else {
             return;
         };
         if let Some(pool) = &pending.pool {
@@ -224,9 +224,9 @@ impl Worker {
                 pool.on_exhausted();
             }
         }
-        let free = Free {
-            idle: refused.idle,
-            received: refused.received,
+        let free = FreeSandboxes {
+            idle: rejected.idle,
+            received: rejected.received,
         };
         pending.queue.on_ended(self, free, now);
         pending.answer(Err(failure));
@@ -240,9 +240,9 @@ impl Worker {
             if pending.is_small && !pending.taken {
                 let after_ms = now.since(pending.sent_at);
                 let ran_ms = u64::from(response.billed_ms);
-                self.answers().on_answered(after_ms, ran_ms);
+                self.response_tracker().on_response(after_ms, ran_ms);
             }
-            pending.queue.on_answered(self, free(&response), now);
+            pending.queue.on_response(self, free(&response), now);
             let payload = std::mem::take(&mut response.payload);
             pending.answer(Ok(reply(response, payload)));
             return;
@@ -283,7 +283,7 @@ impl Worker {
             pending.answer(Err(AttemptFailure::LostAfterTaken));
             return;
         };
-        pending.queue.on_answered(self, free(&head), now);
+        pending.queue.on_response(self, free(&head), now);
         let body = std::mem::take(&mut pending.body).freeze();
         pending.answer(Ok(reply(head, body)));
     }
@@ -318,7 +318,7 @@ impl Worker {
         }
         drop(in_flight);
         if let Some(longest) = longest {
-            self.answers().on_taken(longest);
+            self.response_tracker().on_acknowledged(longest);
         }
     }
 
@@ -330,7 +330,7 @@ impl Worker {
             .filter(|pending| !pending.taken && pending.is_small)
             .map(|pending| now.since(pending.sent_at))
             .max();
-        self.answers().lag_ms(oldest.unwrap_or(0), now)
+        self.response_tracker().lag_ms(oldest.unwrap_or(0), now)
     }
 
     /// Recalls the invocations that were not completely sent, if the worker's lease has expired.
@@ -338,7 +338,7 @@ impl Worker {
     /// flight. The worker rejects them when it resumes, or its stream ends. Returns the number of
     /// recalled invocations.
     pub(super) fn recall(&self, now: MonotonicMs) -> usize {
-        if !self.answers().is_lease_over(now) {
+        if !self.response_tracker().is_lease_expired(now) {
             return 0;
         }
         let withdrawn = self.untaken().into_iter().filter_map(|id| {
@@ -350,17 +350,17 @@ impl Worker {
     }
 
     /// Removes an invocation from the table if at least a part of it was not sent.
-    fn withdraw(&self, id: u64) -> Option<Pending> {
+    fn withdraw(&self, id: u64) -> Option<PendingInvocation> {
         let withdrawn = self.outbox.withdraw(id);
-        if withdrawn == Withdrawn::Nothing {
+        if withdrawn == UnsentPortion::Nothing {
             return None;
         }
-        if withdrawn == Withdrawn::Rest {
+        if withdrawn == UnsentPortion::Rest {
             self.outbox.cancel(id);
         }
         let pending = self.take(id)?;
-        if withdrawn == Withdrawn::Whole {
-            pending.queue.take_back(pending.row);
+        if withdrawn == UnsentPortion::Whole {
+            pending.queue.release_reservation(pending.row);
         }
         Some(pending)
     }
@@ -405,15 +405,15 @@ impl Worker {
     }
 }
 
-fn free(head: &pb::Response) -> Free {
-    Free {
+fn free(head: &pb::Response) -> FreeSandboxes {
+    FreeSandboxes {
         idle: head.idle,
         received: head.received,
     }
 }
 
-fn reply(head: pb::Response, payload: Bytes) -> Reply {
-    Reply {
+fn reply(head: pb::Response, payload: Bytes) -> WorkerReply {
+    WorkerReply {
         payload,
         function_error: head.function_error,
         log_tail: head.log_tail,
@@ -437,15 +437,15 @@ fn refusal(reason: pb::refused::Reason) -> AttemptFailure {
 
 /// An invocation that was sent.
 #[derive(Debug)]
-pub(crate) struct InFlight {
+pub(crate) struct InvocationHandle {
     worker: Arc<Worker>,
     id: u64,
-    reply: oneshot::Receiver<Result<Reply, AttemptFailure>>,
+    reply: oneshot::Receiver<Result<WorkerReply, AttemptFailure>>,
 }
 
-impl InFlight {
+impl InvocationHandle {
     /// Waits for the outcome.
-    pub(crate) async fn reply(mut self) -> Result<Reply, AttemptFailure> {
+    pub(crate) async fn reply(mut self) -> Result<WorkerReply, AttemptFailure> {
         // The sender is dropped unused only with the whole table, when the gateway shuts down.
         (&mut self.reply)
             .await
@@ -453,7 +453,7 @@ impl InFlight {
     }
 }
 
-impl Drop for InFlight {
+impl Drop for InvocationHandle {
     fn drop(&mut self) {
         let (worker, id) = (&self.worker, self.id);
         // Most invocations already have their response.
@@ -471,7 +471,7 @@ mod tests {
     use hearth_core::ids::Version;
 
     use super::*;
-    use crate::invoke::tables::Report;
+    use crate::invoke::tables::WorkerLoadReport;
 
     const NOW: MonotonicMs = MonotonicMs(1_000);
 
@@ -489,7 +489,7 @@ mod tests {
         let _stream = worker
             .outbox
             .open(Frame::Hello(pb::GatewayHello::default()));
-        worker.tables.on_report(Report {
+        worker.tables.on_report(WorkerLoadReport {
             free_memory_mib: 0,
             idle_memory_mib: 0,
             start_budget: 0,
@@ -497,20 +497,20 @@ mod tests {
             pools: vec![(pools.on_demand.clone(), 2, 0)],
             complete: true,
         });
-        let to = Sending {
+        let to = SendContext {
             queue: &queue,
             row: 1,
             pools: &pools,
             parts: None,
         };
         let sent = worker.send(to, pb::Invoke::default(), NOW).unwrap();
-        let refused = pb::Refused {
+        let rejected = pb::Refused {
             id: sent.id,
             reason: pb::refused::Reason::Fenced.into(),
             idle: 1,
             received: 1,
         };
-        worker.on_refused(&refused, NOW);
+        worker.on_rejected(&rejected, NOW);
         assert_eq!(worker.tables.permits_free(&pools), 0);
         assert!(!worker.tables.may_be_free(&pools));
     }

@@ -50,7 +50,7 @@ impl Invoker {
         if let Some(worker) = known
             && worker.addr == address.addr
             && worker.labels == address.labels
-            && worker.goes_on_as(address.incarnation)
+            && worker.adopt_incarnation(address.incarnation)
         {
             worker.tables.set_draining(address.draining);
             worker.tables.set_listed(true);
@@ -58,7 +58,7 @@ impl Invoker {
         }
         self.remove_worker(address.id);
         let worker = Worker::new(address.id, address.incarnation, address.addr);
-        let worker = Arc::new(worker.labelled(address.labels));
+        let worker = Arc::new(worker.with_labels(address.labels));
         worker.tables.set_draining(address.draining);
         self.workers.rcu(|workers| {
             let mut workers = Vec::clone(workers);
@@ -148,13 +148,13 @@ impl Invoker {
 
     /// Removes an unreachable worker's sandboxes from the queues.
     pub(super) fn forget_worker(&self, id: NodeId) {
-        self.queues.each(|_, queue| queue.forget(id));
+        self.queues.for_each(|_, queue| queue.forget(id));
     }
 
     /// Whether reports reach the queue. The sweep may have dropped the queue just when an
     /// invocation started waiting in it. Then the queue is put back, unless another one has taken
     /// its place.
-    pub(super) fn is_found(&self, queue: &Arc<VersionQueue>) -> bool {
+    pub(super) fn ensure_registered(&self, queue: &Arc<VersionQueue>) -> bool {
         let found = self
             .queues
             .get_or_insert_with(&queue.key, || Arc::clone(queue));
@@ -186,7 +186,7 @@ mod tests {
 
     use futures::FutureExt as _;
     use hearth_core::ids::{Version, VersionKey};
-    use hearth_node::Seams;
+    use hearth_node::NodeEnv;
     use hearth_node::clock::ManualClock;
     use hearth_node::grpc::ClusterIdentity;
     use hearth_node::health::Health;
@@ -194,29 +194,29 @@ mod tests {
     use hearth_proto::internal::v1 as pb;
 
     use super::*;
-    use crate::catalog::{Catalog, Lookups};
+    use crate::catalog::{Catalog, FunctionLookup};
     use crate::channel::Dialer;
-    use crate::controllers::Controllers;
-    use crate::invoke::{Capacity, InvokerParts};
+    use crate::controllers::ControllerClient;
+    use crate::invoke::{CapacityClient, InvokerDeps};
     use crate::metrics::Metrics;
 
     /// Creates an invoker without a cluster.
     fn invoker() -> Arc<Invoker> {
-        invoker_with(Seams::system())
+        invoker_with(NodeEnv::system())
     }
 
-    fn invoker_with(seams: Seams) -> Arc<Invoker> {
+    fn invoker_with(seams: NodeEnv) -> Arc<Invoker> {
         let health = Health::new(Arc::clone(&seams.clock));
         let dialer = Dialer::new(Arc::clone(&seams.net), ClusterIdentity::unknown());
         let timeout = Duration::from_secs(1);
-        let controllers = Controllers::new(&[], &dialer, &seams, timeout).unwrap();
+        let controllers = ControllerClient::new(&[], &dialer, &seams, timeout).unwrap();
         let (controllers, catalog) = (
             Arc::new(controllers),
             Arc::new(Catalog::new("us-east-1".into())),
         );
-        let lookups = Lookups::new(&catalog, &controllers, &seams.clock);
-        let capacity = Capacity::new(controllers, Arc::clone(&seams.clock));
-        Arc::new(Invoker::new(InvokerParts {
+        let lookups = FunctionLookup::new(&catalog, &controllers, &seams.clock);
+        let capacity = CapacityClient::new(controllers, Arc::clone(&seams.clock));
+        Arc::new(Invoker::new(InvokerDeps {
             node_id: NodeId(9),
             seams,
             dialer,
@@ -299,9 +299,9 @@ mod tests {
     #[test]
     fn reports_of_many_workers_do_not_wake_a_waiting_queue_each() {
         let clock = Arc::new(ManualClock::new(0));
-        let invoker = invoker_with(Seams {
+        let invoker = invoker_with(NodeEnv {
             clock: clock.clone(),
-            ..Seams::system()
+            ..NodeEnv::system()
         });
         let queue = invoker.queue(&key());
         let is_woken = || {
@@ -325,11 +325,14 @@ mod tests {
         let (invoker, key) = (invoker(), key());
         let queue = invoker.queue(&key);
         invoker.sweep();
-        assert!(invoker.is_found(&queue));
+        assert!(invoker.ensure_registered(&queue));
         assert!(Arc::ptr_eq(&invoker.queue(&key), &queue));
         invoker.sweep();
         let other = invoker.queue(&key);
-        assert!(!invoker.is_found(&queue), "who waits there goes elsewhere");
-        assert!(invoker.is_found(&other));
+        assert!(
+            !invoker.ensure_registered(&queue),
+            "who waits there goes elsewhere"
+        );
+        assert!(invoker.ensure_registered(&other));
     }
 }

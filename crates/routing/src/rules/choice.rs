@@ -4,7 +4,7 @@
 use hearth_core::ids::{MonotonicMs, NodeId};
 use hearth_core::worker_health::WorkerHealth;
 
-/// What a gateway knows about a worker, for one function version. All of it may be slightly stale.
+/// A gateway's view of a worker, for one function version. All of it may be slightly stale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Candidate {
     /// The worker.

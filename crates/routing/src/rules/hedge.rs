@@ -14,16 +14,16 @@ pub(crate) const ASKED_MAX: usize = 3;
 /// The time for which an unresponsive controller is tried last, milliseconds.
 const AVOIDED_MS: u64 = 5_000;
 
-/// What is known about one controller.
+/// The known state of one controller.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Known {
+pub(crate) struct ControllerStatus {
     /// The time when the controller failed to respond. `None` if it has responded since.
     pub(crate) failed_at: Option<MonotonicMs>,
 }
 
 /// Returns the order in which controllers are tried. The preferred one is first; those that
 /// recently failed to respond are last.
-pub(crate) fn order(known: &[Known], preferred: usize, now: MonotonicMs) -> Vec<usize> {
+pub(crate) fn order(known: &[ControllerStatus], preferred: usize, now: MonotonicMs) -> Vec<usize> {
     let count = known.len();
     let mut order: Vec<usize> = (0..count).map(|turn| (preferred + turn) % count).collect();
     order.sort_by_key(|index| {
@@ -40,10 +40,14 @@ mod tests {
 
     #[test]
     fn silent_ones_are_asked_last_for_a_while() {
-        let failed = |at| Known {
+        let failed = |at| ControllerStatus {
             failed_at: Some(MonotonicMs(at)),
         };
-        let known = [Known::default(), failed(1_000), Known::default()];
+        let known = [
+            ControllerStatus::default(),
+            failed(1_000),
+            ControllerStatus::default(),
+        ];
         let at = |now| order(&known, 1, MonotonicMs(now));
         assert_eq!(at(1_001), [2, 0, 1]);
         assert_eq!(at(1_000 + AVOIDED_MS), [1, 2, 0]);

@@ -92,7 +92,7 @@ impl<const WINDOW_MS: u64> ServiceRate<WINDOW_MS> {
 /// served within `wait_ms` at the measured throughput. It is at least one for each sandbox that is
 /// busy or starting, so that the next requests of a slow function may wait. It is never zero: after
 /// the loss of the last sandbox, one request must be able to ask for another.
-pub(crate) fn may_wait(under_way: u32, served_per_second: u64, wait_ms: u64) -> usize {
+pub(crate) fn max_waiting(under_way: u32, served_per_second: u64, wait_ms: u64) -> usize {
     let in_time = served_per_second.saturating_mul(wait_ms) / 1_000;
     let most = in_time.max(u64::from(under_way)).max(1);
     usize::try_from(most).unwrap_or(usize::MAX)
@@ -100,7 +100,7 @@ pub(crate) fn may_wait(under_way: u32, served_per_second: u64, wait_ms: u64) -> 
 
 /// Returns the number of requests that can be served within `left_ms`. Without a measured
 /// throughput there is no limit, since no request is known to be too late.
-pub(crate) fn in_time(served_per_second: u64, left_ms: u64) -> usize {
+pub(crate) fn servable_in_time(served_per_second: u64, left_ms: u64) -> usize {
     let most = match served_per_second {
         0 => u64::MAX,
         rate => rate.saturating_mul(left_ms) / 1_000,
@@ -132,15 +132,19 @@ mod tests {
             ("more sandboxes than that", 400, 640, 400),
         ];
         for (name, under_way, rate, expected) in table {
-            assert_eq!(may_wait(under_way, rate, WAIT_MAX_MS), expected, "{name}");
+            assert_eq!(
+                max_waiting(under_way, rate, WAIT_MAX_MS),
+                expected,
+                "{name}"
+            );
         }
     }
 
     #[test]
     fn requests_that_would_be_served_too_late_do_not_wait() {
-        assert_eq!(in_time(100, 50), 5);
-        assert_eq!(in_time(100, 0), 0);
-        assert_eq!(in_time(0, 0), usize::MAX, "nothing is known");
+        assert_eq!(servable_in_time(100, 50), 5);
+        assert_eq!(servable_in_time(100, 0), 0);
+        assert_eq!(servable_in_time(0, 0), usize::MAX, "nothing is known");
     }
 
     #[test]

@@ -6,7 +6,7 @@ use hearth_core::ids::NodeId;
 
 /// A worker's capacity for a cold start of one function version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Room {
+pub(crate) struct StartCapacity {
     /// The worker.
     pub(crate) worker: NodeId,
     /// Memory not reserved for any sandbox, less the requests since the report, MB.
@@ -23,7 +23,7 @@ pub(crate) struct Room {
     pub(crate) disk_stalls: bool,
 }
 
-impl Room {
+impl StartCapacity {
     /// Returns the memory that a start can have, idle sandboxes' included.
     fn memory_mib(&self) -> u64 {
         self.free_memory_mib.saturating_add(self.idle_memory_mib)
@@ -37,7 +37,7 @@ const MEMORY_STEP_MIB: u64 = 512;
 /// Returns the worker that should start a sandbox of `memory_mib`, or `None` when no worker can
 /// now. Workers where no idle sandbox has to be evicted come first. Then the order is: most memory
 /// in coarse steps, code unpacked, larger start budget, lowest id.
-pub(crate) fn place(rooms: &[Room], memory_mib: u32) -> Option<NodeId> {
+pub(crate) fn place(rooms: &[StartCapacity], memory_mib: u32) -> Option<NodeId> {
     let needed = u64::from(memory_mib);
     rooms
         .iter()
@@ -64,7 +64,7 @@ pub(crate) fn place(rooms: &[Room], memory_mib: u32) -> Option<NodeId> {
 /// Returns the workers with stalling disks, if another worker has memory for a sandbox of
 /// `memory_mib`. They get no start requests, and starts in progress there are not awaited. If no
 /// other worker has memory, they are treated like the rest.
-pub(crate) fn stalled(rooms: &[Room], memory_mib: u32) -> Vec<NodeId> {
+pub(crate) fn stalled(rooms: &[StartCapacity], memory_mib: u32) -> Vec<NodeId> {
     let needed = u64::from(memory_mib);
     let mut others = rooms.iter().filter(|r| !r.disk_stalls);
     if !others.any(|r| !r.draining && r.memory_mib() >= needed) {
@@ -79,8 +79,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn room(id: u64, free_memory_mib: u64) -> Room {
-        Room {
+    fn room(id: u64, free_memory_mib: u64) -> StartCapacity {
+        StartCapacity {
             worker: NodeId(id),
             free_memory_mib,
             idle_memory_mib: 0,
@@ -93,16 +93,16 @@ mod tests {
 
     #[test]
     fn table_of_choices() {
-        let cached = |r: Room| Room {
+        let cached = |r: StartCapacity| StartCapacity {
             code_cached: true,
             ..r
         };
-        let budget = |r: Room, start_budget| Room { start_budget, ..r };
-        let idle = |r: Room, idle_memory_mib| Room {
+        let budget = |r: StartCapacity, start_budget| StartCapacity { start_budget, ..r };
+        let idle = |r: StartCapacity, idle_memory_mib| StartCapacity {
             idle_memory_mib,
             ..r
         };
-        let draining = |r: Room| Room {
+        let draining = |r: StartCapacity| StartCapacity {
             draining: true,
             ..r
         };
@@ -152,15 +152,15 @@ mod tests {
 
     #[test]
     fn workers_whose_disks_stall_are_spared_as_long_as_another_has_memory() {
-        let stalls = |id| Room {
+        let stalls = |id| StartCapacity {
             disk_stalls: true,
             ..room(id, 8_192)
         };
-        let slow = Room {
+        let slow = StartCapacity {
             start_budget: 0,
             ..room(3, 128)
         };
-        let leaving = Room {
+        let leaving = StartCapacity {
             draining: true,
             ..room(3, 8_192)
         };
@@ -186,7 +186,7 @@ mod tests {
         fn order_of_candidates_does_not_matter(
             memories in prop::collection::vec(0_u64..4_096, 1..10), turn in 0_usize..10,
         ) {
-            let mut rooms: Vec<Room> = (0..).zip(&memories).map(|(id, m)| room(id, *m)).collect();
+            let mut rooms: Vec<StartCapacity> = (0..).zip(&memories).map(|(id, m)| room(id, *m)).collect();
             let before = place(&rooms, 256);
             let turn = turn % rooms.len();
             rooms.rotate_left(turn);

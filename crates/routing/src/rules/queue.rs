@@ -147,7 +147,7 @@ impl WaitQueue {
 
 /// The counts that determine how many new sandboxes a function version needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Demand {
+pub(crate) struct SandboxDemand {
     /// Waiting invocations.
     pub(crate) queued: u32,
     /// Sandboxes that are being created.
@@ -158,7 +158,7 @@ pub(crate) struct Demand {
     pub(crate) limit: u32,
 }
 
-impl Demand {
+impl SandboxDemand {
     /// Returns the number of sandboxes to start now: one for each waiting invocation without a
     /// starting sandbox, as AWS does. Busy and starting sandboxes together stay within the limit.
     /// Busy sandboxes are not awaited, since it is unknown when they will finish.
@@ -213,7 +213,7 @@ const LOOKS_PER_S: u64 = 2_000;
 
 /// Returns the time until a queue is checked without an event, milliseconds. `queues` is the number
 /// of queues with waiting requests.
-pub(crate) fn look_again_ms(queues: usize) -> u64 {
+pub(crate) fn poll_interval_ms(queues: usize) -> u64 {
     let queues = u64::try_from(queues).unwrap_or(u64::MAX);
     let wanted = queues.saturating_mul(1_000) / LOOKS_PER_S;
     wanted.clamp(LOOK_AGAIN_MS, LOOK_AGAIN_MAX_MS)
@@ -227,7 +227,7 @@ mod tests {
     #[test]
     fn many_lines_are_looked_at_more_seldom() {
         for (queues, wanted) in [(0, 20), (40, 20), (100, 50), (400, 200), (9_000, 200)] {
-            assert_eq!(look_again_ms(queues), wanted, "{queues}");
+            assert_eq!(poll_interval_ms(queues), wanted, "{queues}");
         }
     }
 
@@ -259,7 +259,7 @@ mod tests {
 
     #[test]
     fn starts_wanted_table() {
-        let demand = |queued, starting, busy, limit| Demand {
+        let demand = |queued, starting, busy, limit| SandboxDemand {
             queued,
             starting,
             busy,
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[derive(Clone, Debug)]
-    enum Op {
+    enum QueueOp {
         Enqueue(u64),
         Bind,
         DropLast,
@@ -325,13 +325,13 @@ mod tests {
         Expire,
     }
 
-    fn op() -> impl Strategy<Value = Op> {
+    fn op() -> impl Strategy<Value = QueueOp> {
         prop_oneof![
-            3 => (1_u64..30).prop_map(Op::Enqueue),
-            2 => Just(Op::Bind),
-            1 => Just(Op::DropLast),
-            1 => (0_usize..10).prop_map(Op::Cancel),
-            1 => Just(Op::Expire),
+            3 => (1_u64..30).prop_map(QueueOp::Enqueue),
+            2 => Just(QueueOp::Bind),
+            1 => Just(QueueOp::DropLast),
+            1 => (0_usize..10).prop_map(QueueOp::Cancel),
+            1 => Just(QueueOp::Expire),
         ]
     }
 
@@ -344,25 +344,25 @@ mod tests {
             for (now, op) in (0_u64..).zip(ops) {
                 let at = MonotonicMs(now);
                 match op {
-                    Op::Enqueue(wait) => {
+                    QueueOp::Enqueue(wait) => {
                         let result = queue.enqueue(MonotonicMs(now + wait));
                         prop_assert_eq!(result.is_ok(), model.len() < 8);
                         model.extend(result.map(|t| (t, now + wait)));
                     }
-                    Op::Bind => {
+                    QueueOp::Bind => {
                         let position = model.iter().position(|(_, d)| *d > now);
                         let expected = position.map(|p| model.remove(p).0);
                         prop_assert_eq!(queue.bind(at), expected);
                     }
-                    Op::DropLast => {
+                    QueueOp::DropLast => {
                         prop_assert_eq!(queue.drop_last(), model.pop().map(|(t, _)| t));
                     }
-                    Op::Cancel(n) => {
+                    QueueOp::Cancel(n) => {
                         if n < model.len() {
                             prop_assert!(queue.cancel(model.remove(n).0));
                         }
                     }
-                    Op::Expire => {
+                    QueueOp::Expire => {
                         let mut expired: Vec<_> = model.iter().filter(|(_, d)| *d <= now).copied().collect();
                         expired.sort_by_key(|(t, d)| (*d, *t));
                         let expired: Vec<Ticket> = expired.into_iter().map(|(t, _)| t).collect();

@@ -21,7 +21,7 @@ pub(crate) struct Rate {
 /// The error for a caller that exceeds the rate. Nothing was consumed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("over the rate; the next may be taken in {wait} ns")]
-pub(crate) struct TooFast {
+pub(crate) struct RateExceeded {
     /// The time until the requested number may be taken, if no other caller takes any before.
     /// Nanoseconds.
     pub(crate) wait: Nanos,
@@ -46,14 +46,14 @@ impl Rate {
 
     /// Takes `n` units at `now`. `full_at` is the state, which is 0 at first. Returns the next
     /// state.
-    pub(crate) fn take(&self, full_at: Nanos, now: Nanos, n: u64) -> Result<Nanos, TooFast> {
+    pub(crate) fn take(&self, full_at: Nanos, now: Nanos, n: u64) -> Result<Nanos, RateExceeded> {
         let after = self.charge_unbounded(full_at, now, n);
         let ahead = after.saturating_sub(now);
         if ahead <= self.span() {
             Ok(after)
         } else {
             let wait = ahead - self.span();
-            Err(TooFast { wait })
+            Err(RateExceeded { wait })
         }
     }
 
@@ -87,14 +87,14 @@ impl Rate {
 /// little late, but the reader knows its own part at once. So the difference may seem to shrink.
 /// The counted number never shrinks, and nothing is counted twice.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Others {
+pub(crate) struct RemoteCountTracker {
     /// The counted part of others; `None` before the first report.
     counted: Option<u64>,
     /// The total at the last report.
     whole: u64,
 }
 
-impl Others {
+impl RemoteCountTracker {
     /// Applies a report. `whole` is the count of all readers, `own` the part that this reader knows
     /// as its own. Returns the increase due to other readers. The first report, and one of a count
     /// that was reset, only set the starting point.
@@ -129,10 +129,10 @@ mod tests {
         for _ in 0..10 {
             full_at = rate.take(full_at, SECOND, 1).unwrap();
         }
-        let refused = rate.take(full_at, SECOND, 1).unwrap_err();
-        assert_eq!(refused.wait, SECOND / 10);
+        let rejected = rate.take(full_at, SECOND, 1).unwrap_err();
+        assert_eq!(rejected.wait, SECOND / 10);
         assert_eq!(rate.available(full_at, SECOND), 0);
-        let later = SECOND + refused.wait;
+        let later = SECOND + rejected.wait;
         assert_eq!(rate.available(full_at, later), 1);
         full_at = rate.take(full_at, later, 1).unwrap();
         assert!(rate.take(full_at, later, 1).is_err());
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn a_count_that_lags_is_not_counted_twice() {
-        let mut others = Others::default();
+        let mut others = RemoteCountTracker::default();
         assert_eq!(others.on_report(100, 0), 0, "what was before is not new");
         assert_eq!(others.on_report(110, 4), 6);
         assert_eq!(others.on_report(110, 9), 0, "own ones on their way");
@@ -180,9 +180,9 @@ mod tests {
                         full_at = after;
                         taken.push((now, n));
                     }
-                    Err(refused) => {
+                    Err(rejected) => {
                         prop_assert!(!fits);
-                        let later = now + refused.wait;
+                        let later = now + rejected.wait;
                         prop_assert!(n > count || rate.take(full_at, later, n).is_ok());
                     }
                 }
@@ -207,7 +207,7 @@ mod tests {
             let seconds = 20;
             let mut full_at = vec![0; gateways];
             let mut own = vec![0_u64; gateways];
-            let mut others = vec![Others::default(); gateways];
+            let mut others = vec![RemoteCountTracker::default(); gateways];
             let mut history: Vec<u64> = vec![0];
             for other in &mut others {
                 other.on_report(0, 0);

@@ -36,7 +36,7 @@ pub(crate) enum AttemptFailure {
 
 /// The counts of one invocation's attempts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Attempts {
+pub(crate) struct AttemptCounts {
     /// Workers tried since the last request to the leader.
     pub(crate) workers_tried: u32,
     /// Number of requests to the leader.
@@ -47,7 +47,7 @@ pub(crate) struct Attempts {
 
 /// The next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Decision {
+pub(crate) enum RetryDecision {
     /// Try another worker, not one already tried.
     NextCandidate,
     /// Return to the queue for the next free sandbox: another request was simply faster.
@@ -68,11 +68,11 @@ pub(crate) enum Decision {
 /// an untried candidate is known.
 pub(crate) fn after_failure(
     failure: AttemptFailure,
-    attempts: Attempts,
+    attempts: AttemptCounts,
     others_left: bool,
-) -> Decision {
+) -> RetryDecision {
     let (throttled, lacks_permit) = match failure {
-        AttemptFailure::LostAfterTaken => return Decision::Report,
+        AttemptFailure::LostAfterTaken => return RetryDecision::Report,
         AttemptFailure::NoPermit => (true, true),
         AttemptFailure::Fenced => (false, true),
         AttemptFailure::NoSandbox | AttemptFailure::Draining | AttemptFailure::LostBeforeTaken => {
@@ -80,13 +80,13 @@ pub(crate) fn after_failure(
         }
     };
     if others_left && attempts.workers_tried <= OTHER_CANDIDATES_MAX {
-        Decision::NextCandidate
+        RetryDecision::NextCandidate
     } else if !lacks_permit && attempts.waits < WAITS_MAX {
-        Decision::WaitAgain
+        RetryDecision::WaitAgain
     } else if lacks_permit && attempts.leader_asked < NEED_CAPACITY_MAX {
-        Decision::NeedCapacity
+        RetryDecision::NeedCapacity
     } else {
-        Decision::GiveUp { throttled }
+        RetryDecision::GiveUp { throttled }
     }
 }
 
@@ -103,8 +103,8 @@ mod tests {
         AttemptFailure::LostAfterTaken,
     ];
 
-    fn attempts(workers_tried: u32, leader_asked: u32) -> Attempts {
-        Attempts {
+    fn attempts(workers_tried: u32, leader_asked: u32) -> AttemptCounts {
+        AttemptCounts {
             workers_tried,
             leader_asked,
             waits: 0,
@@ -115,13 +115,13 @@ mod tests {
     fn an_event_that_may_have_been_taken_is_never_sent_again() {
         for tried in 0..5 {
             let decision = after_failure(AttemptFailure::LostAfterTaken, attempts(tried, 0), true);
-            assert_eq!(decision, Decision::Report);
+            assert_eq!(decision, RetryDecision::Report);
         }
     }
 
     #[test]
     fn two_other_workers_then_the_leader_then_the_end() {
-        use Decision::{GiveUp, NeedCapacity, NextCandidate};
+        use RetryDecision::{GiveUp, NeedCapacity, NextCandidate};
         let no_permit = |a, left| after_failure(AttemptFailure::NoPermit, a, left);
         assert_eq!(no_permit(attempts(1, 0), true), NextCandidate);
         assert_eq!(no_permit(attempts(2, 0), true), NextCandidate);
@@ -144,11 +144,11 @@ mod tests {
             AttemptFailure::LostBeforeTaken,
         ] {
             let mut a = attempts(1, NEED_CAPACITY_MAX);
-            assert_eq!(after_failure(failure, a, false), Decision::WaitAgain);
+            assert_eq!(after_failure(failure, a, false), RetryDecision::WaitAgain);
             a.waits = WAITS_MAX;
             assert_eq!(
                 after_failure(failure, a, false),
-                Decision::GiveUp { throttled: false }
+                RetryDecision::GiveUp { throttled: false }
             );
         }
     }
@@ -160,24 +160,24 @@ mod tests {
             let end = (0..1_000).find(|_| {
                 a.workers_tried += 1;
                 match after_failure(failure, a, true) {
-                    Decision::NextCandidate => false,
-                    Decision::WaitAgain => {
-                        a = Attempts {
+                    RetryDecision::NextCandidate => false,
+                    RetryDecision::WaitAgain => {
+                        a = AttemptCounts {
                             workers_tried: 0,
                             waits: a.waits + 1,
                             ..a
                         };
                         false
                     }
-                    Decision::NeedCapacity => {
-                        a = Attempts {
+                    RetryDecision::NeedCapacity => {
+                        a = AttemptCounts {
                             workers_tried: 0,
                             leader_asked: a.leader_asked + 1,
                             ..a
                         };
                         false
                     }
-                    Decision::GiveUp { .. } | Decision::Report => true,
+                    RetryDecision::GiveUp { .. } | RetryDecision::Report => true,
                 }
             });
             assert!(end.is_some(), "{failure:?}");

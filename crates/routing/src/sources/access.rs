@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use hearth_kit::requests::GetSecretValue;
 use serde_json::Value;
 
-use super::receiver::Receiver;
-use crate::events::Events;
+use super::receiver::EventReceiver;
+use crate::events::EventRunner;
 
 /// The reason why there are no credentials.
 #[derive(Debug, thiserror::Error)]
@@ -22,9 +22,9 @@ pub(super) enum AccessError {
 
 /// The reader of an account's secrets.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Secrets<'a> {
-    pub(super) events: &'a Events,
-    pub(super) receiver: &'a Receiver,
+pub(super) struct SecretReader<'a> {
+    pub(super) events: &'a EventRunner,
+    pub(super) receiver: &'a EventReceiver,
     /// The role that reads them.
     pub(super) role: &'a str,
 }
@@ -35,7 +35,7 @@ pub(super) struct Secret {
     members: Value,
 }
 
-impl Secrets<'_> {
+impl SecretReader<'_> {
     /// Returns a secret.
     pub(super) async fn read(&self, arn: &str) -> Result<Secret, AccessError> {
         let unusable = |reason: String| AccessError::Secret(arn.to_owned(), reason);
@@ -67,7 +67,7 @@ impl Secret {
 }
 
 /// Returns the CA certificates in the operator's file, or `None` without a file.
-pub(super) async fn authorities(file: &Path) -> Result<Option<String>, AccessError> {
+pub(super) async fn read_ca_certificates(file: &Path) -> Result<Option<String>, AccessError> {
     if file.as_os_str().is_empty() {
         return Ok(None);
     }
@@ -102,7 +102,7 @@ const PROBLEMS: [(&str, &str); 7] = [
 const PROBLEM_MAX: usize = 300;
 
 /// Formats a client error, prefixed with AWS's message for such errors.
-pub(super) fn explained(error: &impl Display) -> String {
+pub(super) fn describe_error(error: &impl Display) -> String {
     let error = error.to_string();
     let known = PROBLEMS.iter().find(|(words, _)| error.contains(words));
     let text = known.map_or("", |(_, text)| text);

@@ -50,7 +50,7 @@ pub struct Brokers {
 
 /// The reason why the source of a mapping is not read.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unreadable {
+pub enum UnreadableSourceError {
     /// The source belongs to a service without an endpoint.
     #[error("{0}")]
     Service(ServiceError),
@@ -90,12 +90,12 @@ impl Brokers {
         &self,
         account: &AccountId,
         mapping: &Mapping,
-    ) -> Result<BrokerOptions, Unreadable> {
+    ) -> Result<BrokerOptions, UnreadableSourceError> {
         let Some(arn) = &mapping.source_arn else {
             let mut servers = mapping.servers();
             servers.retain(|server| self.reach_private || self.options.contains_key(server));
             if servers.is_empty() {
-                return Err(Unreadable::NotAllowed);
+                return Err(UnreadableSourceError::NotAllowed);
             }
             let named = servers.iter().find_map(|server| self.options.get(server));
             return Ok(BrokerOptions {
@@ -104,7 +104,7 @@ impl Brokers {
             });
         };
         if Arn::parts(arn).account != account.as_str() {
-            return Err(Unreadable::OtherAccount);
+            return Err(UnreadableSourceError::OtherAccount);
         }
         let exact = [arn.as_str(), name(arn)];
         let exact = exact.into_iter().find_map(|key| self.options.get(key));
@@ -118,26 +118,26 @@ impl Brokers {
         let found = found.filter(|options| !options.address.is_empty());
         found
             .cloned()
-            .ok_or_else(|| Unreadable::NoAddress(arn.clone()))
+            .ok_or_else(|| UnreadableSourceError::NoAddress(arn.clone()))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use hearth_core::ids::UnixMs;
-    use hearth_core::mapping::MappingMembers;
+    use hearth_core::mapping::MappingRequestFields;
     use serde_json::json;
 
     use super::*;
 
-    fn find(brokers: &Brokers, mapping: &Mapping) -> Result<BrokerOptions, Unreadable> {
+    fn find(brokers: &Brokers, mapping: &Mapping) -> Result<BrokerOptions, UnreadableSourceError> {
         brokers.find(&"123456789012".parse().unwrap(), mapping)
     }
 
     fn mapping(arn: Option<&str>) -> Mapping {
-        let mut said = MappingMembers {
+        let mut said = MappingRequestFields {
             source_arn: arn.map(str::to_owned),
-            ..MappingMembers::default()
+            ..MappingRequestFields::default()
         };
         if arn.is_none() {
             let servers = json!({"Endpoints": {"KAFKA_BOOTSTRAP_SERVERS": ["a:1", "b:1"]}});
@@ -180,15 +180,18 @@ mod tests {
         let kafka = mapping(Some(kafka));
         assert_eq!(find(&named, &kafka).unwrap().address, "a:1");
         let other = named.find(&"111111111111".parse().unwrap(), &kafka);
-        assert_eq!(other, Err(Unreadable::OtherAccount));
+        assert_eq!(other, Err(UnreadableSourceError::OtherAccount));
         let nowhere = find(&named, &mapping(Some(rabbit))).unwrap_err();
-        assert_eq!(nowhere, Unreadable::NoAddress(rabbit.to_owned()));
+        assert_eq!(nowhere, UnreadableSourceError::NoAddress(rabbit.to_owned()));
     }
 
     #[test]
     fn servers_that_an_account_names_need_the_operators_word() {
         let own = mapping(None);
-        assert_eq!(find(&brokers(&[]), &own), Err(Unreadable::NotAllowed));
+        assert_eq!(
+            find(&brokers(&[]), &own),
+            Err(UnreadableSourceError::NotAllowed)
+        );
         let open = Brokers {
             reach_private: true,
             ..Brokers::default()

@@ -7,28 +7,28 @@ use tokio::sync::watch;
 
 /// A counter that tasks can wait for.
 #[derive(Debug, Default)]
-pub(super) struct Count(watch::Sender<usize>);
+pub(super) struct AsyncCounter(watch::Sender<usize>);
 
 /// Holds one unit of the count until dropped.
 #[derive(Debug)]
-pub(super) struct Counted(Arc<Count>);
+pub(super) struct CounterGuard(Arc<AsyncCounter>);
 
-impl Count {
+impl AsyncCounter {
     /// Returns the current count.
-    pub(super) fn now(&self) -> usize {
+    pub(super) fn current(&self) -> usize {
         *self.0.borrow()
     }
 
     /// Adds one, however large the count is.
-    pub(super) fn add(self: &Arc<Self>) -> Counted {
+    pub(super) fn add(self: &Arc<Self>) -> CounterGuard {
         self.0.send_modify(|count| *count += 1);
-        Counted(Arc::clone(self))
+        CounterGuard(Arc::clone(self))
     }
 
     /// Adds one, as soon as the count is below `most`.
-    pub(super) async fn add_below(self: &Arc<Self>, most: usize) -> Counted {
+    pub(super) async fn add_below(self: &Arc<Self>, most: usize) -> CounterGuard {
         loop {
-            self.below(most).await;
+            self.wait_below(most).await;
             // Other tasks may have waited for the same unit.
             let is_added = self.0.send_if_modified(|count| {
                 let has_room = *count < most;
@@ -36,20 +36,20 @@ impl Count {
                 has_room
             });
             if is_added {
-                return Counted(Arc::clone(self));
+                return CounterGuard(Arc::clone(self));
             }
         }
     }
 
     /// Waits until the count is below `most`.
-    pub(super) async fn below(&self, most: usize) {
+    pub(super) async fn wait_below(&self, most: usize) {
         let mut counts = self.0.subscribe();
         // The wait fails only without a sender, and `self` has the sender.
         let _ = counts.wait_for(|count| *count < most).await;
     }
 }
 
-impl Drop for Counted {
+impl Drop for CounterGuard {
     fn drop(&mut self) {
         self.0.0.send_modify(|count| *count -= 1);
     }
@@ -63,11 +63,11 @@ mod tests {
 
     #[test]
     fn a_number_that_was_lowered_holds_for_those_that_are_there() {
-        let count = Arc::new(Count::default());
-        let mut held: Vec<Counted> = (0..3)
+        let count = Arc::new(AsyncCounter::default());
+        let mut held: Vec<CounterGuard> = (0..3)
             .filter_map(|_| count.add_below(3).now_or_never())
             .collect();
-        assert_eq!((held.len(), count.now()), (3, 3));
+        assert_eq!((held.len(), count.current()), (3, 3));
         assert!(count.add_below(3).now_or_never().is_none());
         let mut next = Box::pin(count.add_below(2));
         for _ in 0..2 {
@@ -76,16 +76,16 @@ mod tests {
         }
         let next = next.now_or_never();
         assert!(next.is_some());
-        assert_eq!(count.now(), 2);
+        assert_eq!(count.current(), 2);
         drop((next, held));
-        assert_eq!(count.now(), 0);
+        assert_eq!(count.current(), 0);
     }
 
     #[test]
     fn a_wait_for_zero_ends_with_the_last_item() {
-        let count = Arc::new(Count::default());
+        let count = Arc::new(AsyncCounter::default());
         let (first, last) = (count.add(), count.add());
-        let mut none = Box::pin(count.below(1));
+        let mut none = Box::pin(count.wait_below(1));
         assert!(none.as_mut().now_or_never().is_none());
         drop(first);
         assert!(none.as_mut().now_or_never().is_none());

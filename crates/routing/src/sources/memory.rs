@@ -25,13 +25,13 @@ const SHARE: usize = 3;
 
 /// The memory in use, in KiB.
 #[derive(Debug, Default)]
-struct Taken {
+struct MemoryUsage {
     all: usize,
     /// The memory in use by each account.
     accounts: BTreeMap<AccountId, usize>,
 }
 
-impl Taken {
+impl MemoryUsage {
     /// Whether an account may start a batch. `is_first` says that the reader has no other batch.
     fn has_room(&self, account: &AccountId, is_first: bool) -> bool {
         let most = if is_first { WITH_FIRST_KIB } else { ALL_KIB };
@@ -58,14 +58,14 @@ impl Taken {
 
 /// The memory budget.
 #[derive(Debug, Default)]
-pub(crate) struct Memory {
-    taken: Mutex<Taken>,
+pub(crate) struct BatchMemoryBudget {
+    taken: Mutex<MemoryUsage>,
     /// The notification that memory was released.
     freed: Notify,
 }
 
-impl Memory {
-    fn taken(&self) -> MutexGuard<'_, Taken> {
+impl BatchMemoryBudget {
+    fn taken(&self) -> MutexGuard<'_, MemoryUsage> {
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -75,7 +75,7 @@ impl Memory {
         self: &Arc<Self>,
         account: &AccountId,
         is_first: impl Fn() -> bool,
-    ) -> Room {
+    ) -> MemoryReservation {
         loop {
             // This observes all memory that is released from here on.
             let freed = self.freed.notified();
@@ -86,13 +86,17 @@ impl Memory {
         }
     }
 
-    fn try_take(self: &Arc<Self>, account: &AccountId, is_first: bool) -> Option<Room> {
+    fn try_take(
+        self: &Arc<Self>,
+        account: &AccountId,
+        is_first: bool,
+    ) -> Option<MemoryReservation> {
         let mut taken = self.taken();
         if !taken.has_room(account, is_first) {
             return None;
         }
         taken.add(account, BATCH_KIB);
-        Some(Room {
+        Some(MemoryReservation {
             memory: Arc::clone(self),
             account: account.clone(),
             kib: BATCH_KIB,
@@ -101,14 +105,18 @@ impl Memory {
 
     /// Reserves `bytes` bytes that are already in memory, or `None` if there is no room. There is
     /// always room for data that are no larger than the reservation for a new batch.
-    pub(crate) fn try_hold(self: &Arc<Self>, account: &AccountId, bytes: usize) -> Option<Room> {
+    pub(crate) fn try_hold(
+        self: &Arc<Self>,
+        account: &AccountId,
+        bytes: usize,
+    ) -> Option<MemoryReservation> {
         let kib = bytes.div_ceil(1_024);
         let mut taken = self.taken();
         if kib > BATCH_KIB && !taken.has_room(account, false) {
             return None;
         }
         taken.add(account, kib);
-        Some(Room {
+        Some(MemoryReservation {
             memory: Arc::clone(self),
             account: account.clone(),
             kib,
@@ -118,13 +126,13 @@ impl Memory {
 
 /// The memory reserved for one batch. It is released on drop.
 #[derive(Debug)]
-pub(crate) struct Room {
-    memory: Arc<Memory>,
+pub(crate) struct MemoryReservation {
+    memory: Arc<BatchMemoryBudget>,
     account: AccountId,
     kib: usize,
 }
 
-impl Room {
+impl MemoryReservation {
     /// Reserves as many bytes as the previous batch had, because many batches may be received at a
     /// time.
     pub(super) fn reserve(&mut self, bytes: usize) {
@@ -146,7 +154,7 @@ impl Room {
     }
 }
 
-impl Drop for Room {
+impl Drop for MemoryReservation {
     fn drop(&mut self) {
         self.memory.taken().remove(&self.account, self.kib);
         self.memory.freed.notify_waiters();
@@ -166,7 +174,11 @@ mod tests {
     }
 
     /// Reserves batches of 6 MB, until there is no room for one more.
-    fn fill(memory: &Arc<Memory>, account: &AccountId, is_first: bool) -> Vec<Room> {
+    fn fill(
+        memory: &Arc<BatchMemoryBudget>,
+        account: &AccountId,
+        is_first: bool,
+    ) -> Vec<MemoryReservation> {
         let mut rooms = Vec::new();
         while let Some(mut room) = memory.try_take(account, is_first) {
             room.fit(6 * MIB);
@@ -177,7 +189,7 @@ mod tests {
 
     #[test]
     fn received_bytes_count_even_if_they_exceed_the_limit() {
-        let (memory, one) = (Arc::new(Memory::default()), account("1"));
+        let (memory, one) = (Arc::new(BatchMemoryBudget::default()), account("1"));
         let mut large = memory.try_take(&one, false).unwrap();
         let mut small = memory.try_take(&one, false).unwrap();
         small.reserve(1_025);
@@ -199,9 +211,13 @@ mod tests {
 
     #[test]
     fn the_share_of_an_account_limits_large_records_only() {
-        let (memory, one, two) = (Arc::new(Memory::default()), account("1"), account("2"));
+        let (memory, one, two) = (
+            Arc::new(BatchMemoryBudget::default()),
+            account("1"),
+            account("2"),
+        );
         let held = std::iter::from_fn(|| memory.try_hold(&one, 2 * MIB));
-        let held: Vec<Room> = held.collect();
+        let held: Vec<MemoryReservation> = held.collect();
         assert_eq!(held.len(), 96, "three quarters");
         assert!(memory.try_hold(&one, MIB / 16).is_some());
         assert!(memory.try_hold(&two, 2 * MIB).is_some());
@@ -212,7 +228,11 @@ mod tests {
 
     #[test]
     fn no_account_and_no_reader_stops_the_others() {
-        let (memory, one, two) = (Arc::new(Memory::default()), account("1"), account("2"));
+        let (memory, one, two) = (
+            Arc::new(BatchMemoryBudget::default()),
+            account("1"),
+            account("2"),
+        );
         let of_one = fill(&memory, &one, false);
         assert!(of_one.len() >= 30, "{}", of_one.len());
         assert!(memory.try_take(&one, true).is_some(), "another queue");

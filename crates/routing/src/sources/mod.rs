@@ -30,9 +30,9 @@ use std::time::Duration;
 
 use hearth_aws_client::{Service, ServiceError};
 use hearth_core::ids::{AccountId, NodeId, UnixMs};
-use hearth_core::mapping::stream::Progress;
+use hearth_core::mapping::stream::ShardProgress;
 use hearth_core::mapping::{Mapping, Pipe, SourceKind, reader};
-use hearth_kit::{Found, Stored, Watched, WatchedKind};
+use hearth_kit::{DocumentType, StoredDocument, WatchedDocument, WatchedKind};
 use hearth_proto::internal::v1 as pb;
 use pb::catalog_client::CatalogClient;
 use serde::{Deserialize, Serialize};
@@ -41,14 +41,14 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tracing::debug;
 
-use self::count::Count;
-use self::memory::Memory;
-use self::positions::Positions;
-use self::receiver::Receiver;
+use self::count::AsyncCounter;
+use self::memory::BatchMemoryBudget;
+use self::positions::PositionStore;
+use self::receiver::EventReceiver;
 use crate::channel::MESSAGE_MAX_BYTES;
-use crate::events::Events;
+use crate::events::EventRunner;
 
-pub use self::brokers::{BrokerOptions, Brokers, Unreadable};
+pub use self::brokers::{BrokerOptions, Brokers, UnreadableSourceError};
 
 /// The interval between requests to the leader. If the leader does not hear from a gateway for four
 /// times as long, it reassigns the gateway's mappings to others.
@@ -62,13 +62,13 @@ const LAST: Duration = Duration::from_secs(4);
 /// A source as every gateway mirrors it. Fields that do not affect the reader are omitted, so
 /// changing them does not replace the reader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Source {
+struct EventSource {
     mapping: Arc<Mapping>,
     /// The pipe that gets the events, if it is not a function.
     pipe: Option<Arc<Pipe>>,
 }
 
-impl Source {
+impl EventSource {
     fn new(mapping: Mapping, pipe: Option<Pipe>) -> Self {
         let mapping = Arc::new(Mapping {
             last_modified: UnixMs(0),
@@ -85,17 +85,17 @@ impl Source {
 /// A mapping in the mirror.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(transparent)]
-struct Mirrored(Mapping);
+struct MirroredMapping(Mapping);
 
-impl Stored for Mirrored {
+impl DocumentType for MirroredMapping {
     const KIND: &'static str = Mapping::KIND;
 }
 
-impl Watched for Mirrored {
-    type View = Source;
+impl WatchedDocument for MirroredMapping {
+    type View = EventSource;
 
-    fn view(found: Found<Self>) -> Source {
-        Source::new(found.value.0, None)
+    fn view(found: StoredDocument<Self>) -> EventSource {
+        EventSource::new(found.value.0, None)
     }
 }
 
@@ -104,23 +104,23 @@ impl Watched for Mirrored {
 #[serde(transparent)]
 struct MirroredPipe(Pipe);
 
-impl Stored for MirroredPipe {
+impl DocumentType for MirroredPipe {
     const KIND: &'static str = Pipe::KIND;
 }
 
-impl Watched for MirroredPipe {
-    type View = Source;
+impl WatchedDocument for MirroredPipe {
+    type View = EventSource;
 
-    fn view(found: Found<Self>) -> Source {
+    fn view(found: StoredDocument<Self>) -> EventSource {
         let pipe = found.value.0;
-        Source::new(pipe.source.clone(), Some(pipe))
+        EventSource::new(pipe.source.clone(), Some(pipe))
     }
 }
 
 /// The kinds of documents that readers of event sources need.
-pub fn watched() -> [WatchedKind; 2] {
+pub fn watched_kinds() -> [WatchedKind; 2] {
     [
-        WatchedKind::of::<Mirrored>(),
+        WatchedKind::of::<MirroredMapping>(),
         WatchedKind::of::<MirroredPipe>(),
     ]
 }
@@ -130,29 +130,37 @@ pub fn watched() -> [WatchedKind; 2] {
 /// # Errors
 /// This gateway cannot read the source.
 pub(crate) fn broker(
-    events: &Events,
+    events: &EventRunner,
     account: &AccountId,
     mapping: &Mapping,
-) -> Result<Option<BrokerOptions>, Unreadable> {
+) -> Result<Option<BrokerOptions>, UnreadableSourceError> {
     let service = match mapping.kind() {
         Ok(SourceKind::Sqs { .. }) => Service::Sqs,
         Ok(SourceKind::Kinesis) => Service::Kinesis,
         Ok(SourceKind::DynamoDb) => Service::DynamoDb,
         Ok(SourceKind::ManagedKafka | SourceKind::SelfManagedKafka | SourceKind::Mq) => {
-            let support = events.support.get().ok_or(Unreadable::Starting)?;
+            let support = events
+                .support
+                .get()
+                .ok_or(UnreadableSourceError::Starting)?;
             return support.brokers().find(account, mapping).map(Some);
         }
-        Ok(kind @ SourceKind::DocumentDb) => return Err(Unreadable::NoReader(kind.name())),
-        Err(_) => return Err(Unreadable::NoReader("source of this kind")),
+        Ok(kind @ SourceKind::DocumentDb) => {
+            return Err(UnreadableSourceError::NoReader(kind.name()));
+        }
+        Err(_) => return Err(UnreadableSourceError::NoReader("source of this kind")),
     };
-    match events.services.has(service) {
-        true => Ok(None),
-        false => Err(Unreadable::Service(ServiceError::NotConfigured { service })),
+    if events.services.has(service) {
+        Ok(None)
+    } else {
+        Err(UnreadableSourceError::Service(
+            ServiceError::NotConfigured { service },
+        ))
     }
 }
 
 /// Reads event sources until `stop`. A draining gateway reads nothing.
-pub(crate) async fn run(events: Arc<Events>, stop: CancellationToken) {
+pub(crate) async fn run(events: Arc<EventRunner>, stop: CancellationToken) {
     let sources = [Service::Sqs, Service::DynamoDb, Service::Kinesis];
     if !sources.iter().any(|source| events.services.has(*source)) {
         // A gateway that can read no sources asks for no mappings.
@@ -164,7 +172,7 @@ pub(crate) async fn run(events: Arc<Events>, stop: CancellationToken) {
             () = stop.cancelled() => break,
             () = tokio::time::sleep(ASK_EVERY) => {}
         }
-        let leaves = events.drain.is_on();
+        let leaves = events.drain.is_draining();
         match ask(&events, leaves).await {
             Ok(reply) => readers.gateways = reply.gateways.into_iter().map(NodeId).collect(),
             // The readers continue without controllers.
@@ -173,11 +181,11 @@ pub(crate) async fn run(events: Arc<Events>, stop: CancellationToken) {
         let own = if leaves {
             Vec::new()
         } else {
-            readers.own(&events)
+            readers.assigned_sources(&events)
         };
-        readers.take(&events, own);
+        readers.set_sources(&events, own);
     }
-    readers.take(&events, Vec::new());
+    readers.set_sources(&events, Vec::new());
     let last = async { while readers.tasks.join_next().await.is_some() {} };
     // Other gateways take over the mappings at once.
     let ending = async { tokio::join!(ask(&events, true), last) };
@@ -185,7 +193,7 @@ pub(crate) async fn run(events: Arc<Events>, stop: CancellationToken) {
     readers.tasks.shutdown().await;
 }
 
-async fn ask(events: &Events, leaves: bool) -> Result<pb::EventSourcesReply, Status> {
+async fn ask(events: &EventRunner, leaves: bool) -> Result<pb::EventSourcesReply, Status> {
     let mut last = Status::unavailable("no controller is known");
     let request = pb::EventSourcesRequest {
         node_id: events.functions.invoker.parts.node_id.0,
@@ -194,11 +202,11 @@ async fn ask(events: &Events, leaves: bool) -> Result<pb::EventSourcesReply, Sta
     for controller in events.controllers.in_order() {
         let client = CatalogClient::new(controller.channel());
         let mut client = client.max_decoding_message_size(MESSAGE_MAX_BYTES);
-        let answer = tokio::time::timeout(ASK_TIMEOUT, client.event_sources(request)).await;
+        let response = tokio::time::timeout(ASK_TIMEOUT, client.event_sources(request)).await;
         let late = |_| Err(Status::deadline_exceeded("no answer in time"));
-        let answer = answer.unwrap_or_else(late);
-        events.controllers.on_answer(&controller, &answer);
-        match answer {
+        let response = response.unwrap_or_else(late);
+        events.controllers.record_attempt(&controller, &response);
+        match response {
             Ok(reply) => return Ok(reply.into_inner()),
             Err(status) => last = status,
         }
@@ -209,11 +217,11 @@ async fn ask(events: &Events, leaves: bool) -> Result<pb::EventSourcesReply, Sta
 /// A reader and its source.
 #[derive(Debug)]
 struct Reader {
-    source: (AccountId, Arc<Source>),
+    source: (AccountId, Arc<EventSource>),
     stop: CancellationToken,
     /// The count of the mapping's batches. The next reader of the mapping continues the count,
     /// because running batches are not aborted.
-    slots: Arc<Count>,
+    slots: Arc<AsyncCounter>,
 }
 
 /// The readers of this gateway, by the ids of their mappings.
@@ -223,15 +231,15 @@ struct Readers {
     gateways: Vec<NodeId>,
     reading: BTreeMap<String, Reader>,
     tasks: JoinSet<()>,
-    memory: Arc<Memory>,
+    memory: Arc<BatchMemoryBudget>,
 }
 
 impl Readers {
     /// The sources that this gateway is to read.
-    fn own(&self, events: &Events) -> Vec<(AccountId, Arc<Source>)> {
+    fn assigned_sources(&self, events: &EventRunner) -> Vec<(AccountId, Arc<EventSource>)> {
         let me = Some(events.functions.invoker.parts.node_id);
-        let mut all = events.mirror.everywhere::<Mirrored>();
-        all.extend(events.mirror.everywhere::<MirroredPipe>());
+        let mut all = events.mirror.all_accounts_documents::<MirroredMapping>();
+        all.extend(events.mirror.all_accounts_documents::<MirroredPipe>());
         all.retain(|(_, source)| {
             let mapping = &source.mapping;
             mapping.enabled && reader(&self.gateways, &mapping.id) == me
@@ -241,7 +249,11 @@ impl Readers {
 
     /// Reads these sources from now on, and no others. A reader that has to stop finishes its
     /// current batches first.
-    fn take(&mut self, events: &Arc<Events>, sources: Vec<(AccountId, Arc<Source>)>) {
+    fn set_sources(
+        &mut self,
+        events: &Arc<EventRunner>,
+        sources: Vec<(AccountId, Arc<EventSource>)>,
+    ) {
         while self.tasks.try_join_next().is_some() {}
         let mut before = std::mem::take(&mut self.reading);
         for source in sources {
@@ -261,13 +273,13 @@ impl Readers {
 
     fn begin(
         &mut self,
-        events: &Arc<Events>,
-        source: (AccountId, Arc<Source>),
-        slots: Arc<Count>,
+        events: &Arc<EventRunner>,
+        source: (AccountId, Arc<EventSource>),
+        slots: Arc<AsyncCounter>,
     ) -> Reader {
         let stop = CancellationToken::new();
         let (account, own) = &source;
-        let own: &Source = own;
+        let own: &EventSource = own;
         let broker = broker(events, account, &own.mapping);
         let (events, account) = (Arc::clone(events), account.clone());
         let (memory, count) = (Arc::clone(&self.memory), Arc::clone(&slots));
@@ -277,25 +289,25 @@ impl Readers {
                 self.tasks.spawn(reader.run(stop.clone()));
             }
             (Ok(SourceKind::Mq), Ok(Some(broker))) => {
-                let reader = rabbit::Reader::new(events, account, (own, broker), memory);
+                let reader = rabbit::Reader::new(events, account, own, broker, memory);
                 self.tasks.spawn(reader.run(count, stop.clone()));
             }
             (_, Ok(broker)) => {
-                let reader = stream::Stream::new(events, account, (own, broker), memory);
+                let reader = stream::Stream::new(events, account, own, broker, memory);
                 self.tasks.spawn(reader.run(count, stop.clone()));
             }
             // Mappings detect this reason themselves.
             (_, Err(reason)) if own.pipe.is_some() => {
-                let receiver = Receiver::new(account, own);
+                let receiver = EventReceiver::new(account, own);
                 let id = own.mapping.id.clone();
                 self.tasks.spawn(async move {
-                    let problem = Progress::result(None, Some(reason.to_string()));
-                    let positions = Positions {
+                    let problem = ShardProgress::result(None, Some(reason.to_string()));
+                    let positions = PositionStore {
                         events: &events,
                         receiver: &receiver,
                         mapping: &id,
                     };
-                    positions.show(&mut None, problem).await;
+                    positions.store_result(&mut None, problem).await;
                 });
             }
             (_, Err(_)) => {}
@@ -312,15 +324,15 @@ impl Readers {
 mod tests {
     use std::collections::BTreeMap;
 
-    use hearth_core::mapping::MappingMembers;
+    use hearth_core::mapping::MappingRequestFields;
 
     use super::*;
 
-    fn mirrored(mapping: &Mapping) -> Source {
-        Mirrored::view(Found {
+    fn mirrored(mapping: &Mapping) -> EventSource {
+        MirroredMapping::view(StoredDocument {
             name: mapping.id.clone(),
             revision: 1,
-            value: Mirrored(mapping.clone()),
+            value: MirroredMapping(mapping.clone()),
             tags: BTreeMap::new(),
             secret: None,
         })
@@ -328,9 +340,9 @@ mod tests {
 
     #[test]
     fn a_reader_is_replaced_for_what_it_reads_and_not_for_the_steps_of_an_update() {
-        let mut said = MappingMembers {
+        let mut said = MappingRequestFields {
             source_arn: Some("arn:aws:sqs:eu-west-1:123456789012:q".to_owned()),
-            ..MappingMembers::default()
+            ..MappingRequestFields::default()
         };
         let before = Mapping::new("id", &"f".parse().unwrap(), &said, UnixMs(1)).unwrap();
         let same = before.updated(&said, UnixMs(2)).unwrap();

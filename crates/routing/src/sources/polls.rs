@@ -14,7 +14,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// The results of earlier receives that the next ones need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Polls {
+pub(super) struct PollState {
     /// The maximum number of simultaneous receives.
     pub(super) most: usize,
     /// The pause after the next receive if it fails.
@@ -23,7 +23,7 @@ pub(super) struct Polls {
     pub(super) bytes: usize,
 }
 
-impl Default for Polls {
+impl Default for PollState {
     fn default() -> Self {
         Self {
             most: 1,
@@ -33,7 +33,7 @@ impl Default for Polls {
     }
 }
 
-impl Polls {
+impl PollState {
     /// Records a received batch. Its last receive returned `messages` messages, and `wanted` were
     /// requested. This shows whether the queue has more. The number of messages in the batch does
     /// not: a batch of thousands may end by its window or its size though the queue is full.
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn full_batches_bring_more_receives_and_an_empty_queue_has_one() {
-        let mut polls = Polls::default();
+        let mut polls = PollState::default();
         let received = [10, 10, 10, 10, 10, 10, 9, 10, 0, 3];
         let most = received.map(|messages| {
             polls.on_batch(messages, 10, 1);
@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn a_full_queue_has_more_receives_whatever_the_size_of_batches() {
-        let mut polls = Polls::default();
+        let mut polls = PollState::default();
         // These batches are of 10,000 messages, which do not arrive within a window of one second.
         for (messages, wanted, most) in [(10, 9_340, 2), (10, 9_220, 4), (7, 9_950, 2)] {
             polls.on_batch(messages, wanted, 1);
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn failures_pause_longer_and_longer_and_those_begun_together_once() {
-        let mut polls = Polls::default();
+        let mut polls = PollState::default();
         polls.on_batch(10, 10, 1);
         let mut pauses = Vec::new();
         for _ in 0..8 {
@@ -96,6 +96,6 @@ mod tests {
         assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 60, 60]);
         assert_eq!(polls.most, 1);
         polls.on_batch(0, 10, 0);
-        assert_eq!(polls, Polls::default());
+        assert_eq!(polls, PollState::default());
     }
 }

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use hearth_core::control::{ControlReply, ControlRequest};
 use hearth_core::error::{Error, ErrorCode, Result};
-use hearth_core::mapping::stream::{Progress, SOURCE};
+use hearth_core::mapping::stream::{SOURCE, ShardProgress};
 use hearth_core::store::{
-    Body, Check, Conflict, Content, DocumentQuery, Key, Prefix, Stored as _, Transaction, Write,
+    Conflict, DocumentContent, DocumentQuery, DocumentType as _, DocumentWrite, JsonBody, Key,
+    KeyPrefix, Transaction, TransactionCheck,
 };
 
-use super::receiver::Receiver;
-use crate::events::Events;
+use super::receiver::EventReceiver;
+use crate::events::EventRunner;
 
 /// The number of documents per response page.
 const PAGE: usize = 500;
@@ -22,21 +23,25 @@ const PAGE: usize = 500;
 const SHOW_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A stored position with its revision.
-pub(super) type Known = (u64, Progress);
+pub(super) type StoredPosition = (u64, ShardProgress);
 
 /// The positions of one mapping.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Positions<'a> {
-    pub(super) events: &'a Events,
-    pub(super) receiver: &'a Receiver,
+pub(super) struct PositionStore<'a> {
+    pub(super) events: &'a EventRunner,
+    pub(super) receiver: &'a EventReceiver,
     /// The id of the mapping.
     pub(super) mapping: &'a str,
 }
 
-impl Positions<'_> {
+impl PositionStore<'_> {
     /// Stores the result of the last connection or batch, unless it is `shown` already. A result
     /// that cannot be stored is skipped, because the next one follows.
-    pub(super) async fn show(&self, shown: &mut Option<Progress>, result: Progress) {
+    pub(super) async fn store_result(
+        &self,
+        shown: &mut Option<ShardProgress>,
+        result: ShardProgress,
+    ) {
         if shown.as_ref() == Some(&result) {
             return;
         }
@@ -53,13 +58,13 @@ impl Positions<'_> {
     }
 
     /// Returns all positions by the ids of their shards.
-    pub(super) async fn all(&self) -> Result<BTreeMap<String, Known>> {
+    pub(super) async fn all(&self) -> Result<BTreeMap<String, StoredPosition>> {
         let mut all = BTreeMap::new();
-        let own = Progress::name(self.mapping, "");
+        let own = ShardProgress::name(self.mapping, "");
         let mut after = None;
         loop {
             let query = DocumentQuery::Scan {
-                prefix: Prefix::new(Progress::KIND, &own),
+                prefix: KeyPrefix::new(ShardProgress::KIND, &own),
                 after,
                 limit: PAGE,
             };
@@ -87,12 +92,15 @@ impl Positions<'_> {
         &self,
         shard: &str,
         revision: Option<u64>,
-        progress: Option<&Progress>,
+        progress: Option<&ShardProgress>,
     ) -> Result<std::result::Result<u64, Conflict>> {
-        let key = Key::new(Progress::KIND, Progress::name(self.mapping, shard));
+        let key = Key::new(
+            ShardProgress::KIND,
+            ShardProgress::name(self.mapping, shard),
+        );
         let check = match revision {
-            Some(revision) => Check::Revision(key.clone(), revision),
-            None => Check::Absent(key.clone()),
+            Some(revision) => TransactionCheck::Revision(key.clone(), revision),
+            None => TransactionCheck::Absent(key.clone()),
         };
         let account = &self.receiver.key.account;
         let is_deleted = || !self.receiver.exists(self.events, self.mapping);
@@ -101,15 +109,15 @@ impl Positions<'_> {
             return Ok(Err(Conflict { check: 0 }));
         }
         let content = progress.map(|progress| {
-            Ok::<_, Error>(Content {
-                schema: Progress::SCHEMA,
+            Ok::<_, Error>(DocumentContent {
+                schema: ShardProgress::SCHEMA,
                 tags: BTreeMap::new(),
-                body: Body::of(progress).map_err(|error| internal(&error))?,
+                body: JsonBody::from_value(progress).map_err(|error| internal(&error))?,
                 secret: None,
                 blobs: Vec::new(),
             })
         });
-        let write = Write {
+        let write = DocumentWrite {
             key,
             content: content.transpose()?,
         };

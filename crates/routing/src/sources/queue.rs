@@ -17,22 +17,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use hearth_aws_client::ServiceError;
 use hearth_core::events::FunctionKey;
-use hearth_core::events::retry::AttemptEnd;
+use hearth_core::events::retry::AttemptOutcome;
 use hearth_core::ids::{AccountId, MonotonicMs};
 use hearth_core::limits::TRACE_ID_MAX_BYTES;
-use hearth_core::lineage::{self, Mark};
+use hearth_core::lineage::{self, LineageId};
 use hearth_core::mapping::queue::{Batch, QueueMessage, QueueRules, events, failed};
 use hearth_node::clock::SharedClock;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use super::Source;
-use super::count::{Count, Counted};
-use super::memory::{Memory, Room};
-use super::polls::{PAUSE_MIN, Polls};
-use super::receiver::{Found, Receiver, Sent};
-use crate::events::Events;
+use super::EventSource;
+use super::count::{AsyncCounter, CounterGuard};
+use super::memory::{BatchMemoryBudget, MemoryReservation};
+use super::polls::{PAUSE_MIN, PollState};
+use super::receiver::{EventReceiver, OutgoingEvent, ResolvedReceiver};
+use crate::events::EventRunner;
 use crate::events::run_slots::{RunSlot, RunSlots};
 
 /// The long-poll duration. A reader that must stop waits for the response, because it may contain
@@ -52,43 +52,43 @@ const TRACE: &str = "AWSTraceHeader";
 /// The reader of a queue.
 #[derive(Debug)]
 pub(super) struct Reader {
-    events: Arc<Events>,
-    receiver: Receiver,
+    events: Arc<EventRunner>,
+    receiver: EventReceiver,
     arn: String,
     rules: QueueRules,
-    memory: Arc<Memory>,
+    memory: Arc<BatchMemoryBudget>,
     /// The count of the mapping's batches, including those of earlier readers.
-    slots: Arc<Count>,
+    slots: Arc<AsyncCounter>,
     run_slots: Arc<RunSlots>,
     /// The count of batches that the function did not accept and that wait for their next run
     /// slots.
-    refused: Arc<Count>,
+    refused: Arc<AsyncCounter>,
     /// The count of receives in flight.
-    polling: Arc<Count>,
-    polls: Mutex<Polls>,
+    polling: Arc<AsyncCounter>,
+    polls: Mutex<PollState>,
 }
 
 /// The resources of a batch in memory. The order of the fields matters: a reader that waits for
 /// memory checks the slots.
 #[derive(Debug)]
-struct Held {
-    _slot: Counted,
-    room: Room,
+struct BatchResources {
+    _slot: CounterGuard,
+    room: MemoryReservation,
 }
 
 /// The resources that are needed to receive one more batch.
 #[derive(Debug)]
-struct Place {
-    poll: Counted,
+struct ReceivePermit {
+    poll: CounterGuard,
     /// The pause without receives if this one fails.
     pause: Duration,
-    held: Held,
+    held: BatchResources,
     run_slot: RunSlot,
 }
 
 /// The reason why there is no batch to run.
 #[derive(Debug, thiserror::Error)]
-enum NoBatch {
+enum NoBatchReason {
     #[error("the function cannot be invoked now")]
     NotInvocable,
     #[error("{0}")]
@@ -97,7 +97,7 @@ enum NoBatch {
 
 /// Messages that were received together.
 #[derive(Debug)]
-struct Received {
+struct ReceivedBatch {
     batch: Batch,
     /// The time since which the messages are hidden.
     since: MonotonicMs,
@@ -107,18 +107,18 @@ struct Received {
 
 impl Reader {
     pub(super) fn new(
-        events: Arc<Events>,
+        events: Arc<EventRunner>,
         account: AccountId,
-        source: &Source,
-        memory: Arc<Memory>,
-        slots: Arc<Count>,
+        source: &EventSource,
+        memory: Arc<BatchMemoryBudget>,
+        slots: Arc<AsyncCounter>,
     ) -> Self {
         let mapping = &source.mapping;
         Self {
             events,
-            receiver: Receiver::new(account, source),
+            receiver: EventReceiver::new(account, source),
             arn: mapping.source_arn.clone().unwrap_or_default(),
-            rules: QueueRules::of(mapping),
+            rules: QueueRules::from_mapping(mapping),
             memory,
             slots,
             run_slots: Arc::new(RunSlots::starting_with(FIRST)),
@@ -128,7 +128,7 @@ impl Reader {
         }
     }
 
-    fn polls(&self) -> MutexGuard<'_, Polls> {
+    fn polls(&self) -> MutexGuard<'_, PollState> {
         self.polls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -143,17 +143,17 @@ impl Reader {
             let place = tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
-                place = reader.place() => place,
+                place = reader.acquire_permit() => place,
             };
             let (reader, stop) = (Arc::clone(&reader), stop.clone());
-            batches.spawn(async move { reader.fill(place, &stop).await });
+            batches.spawn(async move { reader.receive_and_run(place, &stop).await });
         }
         while batches.join_next().await.is_some() {}
         info!(queue = reader.arn, %function, node, "this gateway no longer reads a queue");
     }
 
     /// Waits until one more batch may be received.
-    async fn place(&self) -> Place {
+    async fn acquire_permit(&self) -> ReceivePermit {
         let most = self.polls().most;
         let poll = self.polling.add_below(most).await;
         let slot = self.slots.add_below(self.rules.max_concurrency).await;
@@ -165,22 +165,22 @@ impl Reader {
         )
         .await;
         // No other slot than that of this batch is taken.
-        let is_first = || self.slots.now() <= 1;
+        let is_first = || self.slots.current() <= 1;
         let mut room = self.memory.take(&self.receiver.key.account, is_first).await;
         // The state is read only now, because other receives may have failed meanwhile.
         let polls = *self.polls();
         room.reserve(polls.bytes);
-        Place {
+        ReceivePermit {
             poll,
             pause: polls.pause,
-            held: Held { _slot: slot, room },
+            held: BatchResources { _slot: slot, room },
             run_slot,
         }
     }
 
     /// Receives a batch and runs it.
-    async fn fill(&self, place: Place, stop: &CancellationToken) {
-        let Place {
+    async fn receive_and_run(&self, place: ReceivePermit, stop: &CancellationToken) {
+        let ReceivePermit {
             poll,
             pause,
             mut held,
@@ -204,15 +204,15 @@ impl Reader {
         }
     }
 
-    async fn pause(&self, error: &NoBatch, pause: Duration, stop: &CancellationToken) {
+    async fn pause(&self, error: &NoBatchReason, pause: Duration, stop: &CancellationToken) {
         let function = &self.receiver.key.function;
         let pause = match error {
-            NoBatch::NotInvocable => {
+            NoBatchReason::NotInvocable => {
                 debug!(%function, "{error}");
                 // The next check costs as little as this one.
                 PAUSE_MIN
             }
-            NoBatch::Queue(_) => {
+            NoBatchReason::Queue(_) => {
                 self.events.metrics.source_failures.inc();
                 warn!(queue = self.arn, %function, %error, "a queue cannot be read");
                 pause
@@ -227,11 +227,14 @@ impl Reader {
 
     /// Returns the next batch of messages that pass the filters. The batch may be empty. Nothing is
     /// received for a function that cannot accept a batch.
-    async fn batch(&self, stop: &CancellationToken) -> Result<(Found, Received), NoBatch> {
+    async fn batch(
+        &self,
+        stop: &CancellationToken,
+    ) -> Result<(ResolvedReceiver, ReceivedBatch), NoBatchReason> {
         let found = self.receiver.find(&self.events).await;
-        let found = found.map_err(|_| NoBatch::NotInvocable)?;
+        let found = found.map_err(|_| NoBatchReason::NotInvocable)?;
         if !found.is_invocable() {
-            return Err(NoBatch::NotInvocable);
+            return Err(NoBatchReason::NotInvocable);
         }
         let (mut batch, mut since) = (Batch::default(), self.events.functions.now());
         let mut window_s = 0;
@@ -270,17 +273,22 @@ impl Reader {
             };
             next = (count, Duration::from_secs(wait_s).min(POLL));
         };
-        let received = Received { batch, since, last };
+        let received = ReceivedBatch { batch, since, last };
         Ok((found, received))
     }
 
     /// Runs the function with a batch, split into as many events as needed.
-    async fn handle(&self, found: &Found, received: Received, mut run_slot: RunSlot) {
-        let Received { batch, since, .. } = received;
+    async fn handle(
+        &self,
+        found: &ResolvedReceiver,
+        received: ReceivedBatch,
+        mut run_slot: RunSlot,
+    ) {
+        let ReceivedBatch { batch, since, .. } = received;
         let (records, messages): (Vec<String>, Vec<QueueMessage>) =
             self.without_loops(found, batch).into_iter().unzip();
         if messages.is_empty() {
-            return run_slot.over(AttemptEnd::RecursiveLoop);
+            return run_slot.finish(AttemptOutcome::RecursiveLoop);
         }
         let events = events(&records);
         // The events contain all of the records, and runs may take long.
@@ -291,7 +299,10 @@ impl Reader {
             if let Some((_, is_done)) = last {
                 let hidden = self.hidden_for(found).await;
                 let waited = Duration::from_millis(self.events.functions.now().since(since));
-                if !self.rules.goes_on(is_done, hidden.saturating_sub(waited)) {
+                if !self
+                    .rules
+                    .should_continue(is_done, hidden.saturating_sub(waited))
+                {
                     break;
                 }
             }
@@ -301,19 +312,19 @@ impl Reader {
             begin = end;
         }
         if let Some((end, _)) = last {
-            run_slot.over(end);
+            run_slot.finish(end);
         }
     }
 
     /// Returns the messages of a batch that do not continue a recursive loop. The others stay in
     /// the queue until its redrive policy or their expiry removes them.
-    fn without_loops(&self, found: &Found, batch: Batch) -> Vec<(String, QueueMessage)> {
+    fn without_loops(&self, found: &ResolvedReceiver, batch: Batch) -> Vec<(String, QueueMessage)> {
         let mut messages = batch.messages;
         let count = messages.len();
         let (mark, may_loop) = found.mark();
         messages.retain(|(_, message)| {
             let trace = message.attributes.get(TRACE);
-            !trace.is_some_and(|trace| lineage::is_over(trace, mark, may_loop))
+            !trace.is_some_and(|trace| lineage::is_limit_reached(trace, mark, may_loop))
         });
         let stopped = count - messages.len();
         if stopped > 0 {
@@ -328,18 +339,18 @@ impl Reader {
     /// messages.
     async fn invoke(
         &self,
-        found: &Found,
+        found: &ResolvedReceiver,
         messages: &[QueueMessage],
         event: Bytes,
         since: MonotonicMs,
         run_slot: &mut RunSlot,
-    ) -> (AttemptEnd, bool) {
+    ) -> (AttemptOutcome, bool) {
         let trace_id = trace(messages, found.mark().0)
             .map_or_else(|| self.events.functions.new_trace_id(), String::clone);
         let mut pause = RETRY_MIN;
         let mut hidden = None;
         loop {
-            let sent = Sent {
+            let sent = OutgoingEvent {
                 request_id: self.events.functions.seams.random.uuid(),
                 trace_id: trace_id.clone(),
                 event: event.clone(),
@@ -351,13 +362,13 @@ impl Reader {
                 Err(end) => (*end, None),
             };
             match (end, outcome) {
-                (AttemptEnd::Succeeded, Some(outcome)) => {
+                (AttemptOutcome::Succeeded, Some(outcome)) => {
                     let is_done = self.settle(found, messages, &outcome.payload).await;
                     return (end, is_done);
                 }
-                (AttemptEnd::Throttled | AttemptEnd::SystemError, _) => {
-                    let _refused = self.refused.add();
-                    run_slot.refused(end);
+                (AttemptOutcome::Throttled | AttemptOutcome::SystemError, _) => {
+                    let _rejected = self.refused.add();
+                    run_slot.release_rejected(end);
                     let hidden_for = match hidden {
                         Some(known) => known,
                         None => *hidden.insert(self.hidden_for(found).await),
@@ -365,7 +376,7 @@ impl Reader {
                     let timeout_s = latest.as_ref().unwrap_or(found).timeout_s();
                     let waited = Duration::from_millis(self.events.functions.now().since(since));
                     let left =
-                        QueueRules::latest_begin(hidden_for, timeout_s).saturating_sub(waited);
+                        QueueRules::latest_start(hidden_for, timeout_s).saturating_sub(waited);
                     let again = next_slot_of(run_slot, pause);
                     if left <= pause || tokio::time::timeout(left, again).await.is_err() {
                         return (end, false);
@@ -379,7 +390,7 @@ impl Reader {
 
     /// Returns the number of seconds for which a batch that starts with `messages` messages waits
     /// for more. The queue is asked only if the batch waits at all.
-    async fn window_s(&self, found: &Found, messages: usize) -> u64 {
+    async fn window_s(&self, found: &ResolvedReceiver, messages: usize) -> u64 {
         let missing = self.rules.missing(messages, 0, self.rules.window_s, 0);
         if missing.is_none() {
             return 0;
@@ -388,15 +399,20 @@ impl Reader {
         self.rules.window_within(hidden, found.timeout_s())
     }
 
-    async fn hidden_for(&self, found: &Found) -> Duration {
+    async fn hidden_for(&self, found: &ResolvedReceiver) -> Duration {
         let role = found.role();
-        let asked = self.receiver.sender(&self.events, role);
-        let timeout = self.events.services.queue_visibility(&asked, &self.arn);
+        let request = self.receiver.sender(&self.events, role);
+        let timeout = self.events.services.queue_visibility(&request, &self.arn);
         timeout.await.unwrap_or(VISIBILITY_DEFAULT)
     }
 
     /// Deletes the processed messages from the queue. Returns whether that covers all messages.
-    async fn settle(&self, found: &Found, messages: &[QueueMessage], response: &[u8]) -> bool {
+    async fn settle(
+        &self,
+        found: &ResolvedReceiver,
+        messages: &[QueueMessage],
+        response: &[u8],
+    ) -> bool {
         let ids: BTreeSet<&str> = messages.iter().map(|m| m.message_id.as_str()).collect();
         let failed = if self.rules.reports_failures {
             failed(response, &ids)
@@ -409,17 +425,17 @@ impl Reader {
         failed.is_empty()
     }
 
-    async fn delete(&self, found: &Found, messages: &[&QueueMessage]) {
+    async fn delete(&self, found: &ResolvedReceiver, messages: &[&QueueMessage]) {
         if messages.is_empty() {
             return;
         }
         let handles: Vec<&str> = messages.iter().map(|m| m.receipt_handle.as_str()).collect();
         let role = found.role();
-        let asked = self.receiver.sender(&self.events, role);
+        let request = self.receiver.sender(&self.events, role);
         let deleted = self
             .events
             .services
-            .delete_from_queue(&asked, &self.arn, &handles);
+            .delete_from_queue(&request, &self.arn, &handles);
         if let Err(error) = deleted.await {
             self.events.metrics.source_failures.inc();
             warn!(queue = self.arn, %error, "handled messages cannot be deleted from the queue and are delivered again");
@@ -432,14 +448,14 @@ impl Reader {
 /// dead-letter queue.
 async fn next_slot(
     run_slots: &Arc<RunSlots>,
-    refused: &Count,
+    rejected: &AsyncCounter,
     function: &FunctionKey,
     clock: &SharedClock,
 ) -> RunSlot {
     loop {
-        refused.below(1).await;
-        let run_slot = run_slots.begin(function, clock).await;
-        if refused.now() == 0 {
+        rejected.wait_below(1).await;
+        let run_slot = run_slots.acquire(function, clock).await;
+        if rejected.current() == 0 {
             return run_slot;
         }
     }
@@ -453,10 +469,10 @@ async fn next_slot_of(run_slot: &mut RunSlot, pause: Duration) {
 
 /// Returns the trace that a batch continues: the one in which the function has run most often. A
 /// trace that is too long for a header is ignored.
-fn trace(messages: &[QueueMessage], function: Mark) -> Option<&String> {
+fn trace(messages: &[QueueMessage], function: LineageId) -> Option<&String> {
     let traces = messages.iter().filter_map(|m| m.attributes.get(TRACE));
     let traces = traces.filter(|trace| trace.len() <= TRACE_ID_MAX_BYTES);
-    traces.max_by_key(|trace| lineage::runs(trace, function))
+    traces.max_by_key(|trace| lineage::invocation_count(trace, function))
 }
 
 #[cfg(test)]

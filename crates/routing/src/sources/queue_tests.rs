@@ -7,7 +7,7 @@ use super::*;
 /// The function accepts one batch at a time, and that one runs. Another batch was rejected, and a
 /// reader waits to receive a third.
 #[tokio::test]
-async fn nothing_is_received_before_what_was_refused_has_a_slot() {
+async fn nothing_is_received_before_what_was_rejected_has_a_slot() {
     let function = FunctionKey {
         account: "123456789012".parse().unwrap(),
         function: "f".parse().unwrap(),
@@ -15,21 +15,21 @@ async fn nothing_is_received_before_what_was_refused_has_a_slot() {
     let clock: SharedClock = Arc::new(ManualClock::new(0));
     let (run_slots, count) = (
         Arc::new(RunSlots::starting_with(2)),
-        Arc::new(Count::default()),
+        Arc::new(AsyncCounter::default()),
     );
     let runs = next_slot(&run_slots, &count, &function, &clock).await;
     let mut second = next_slot(&run_slots, &count, &function, &clock).await;
     let mut third = Box::pin(next_slot(&run_slots, &count, &function, &clock));
     assert!(futures::poll!(&mut third).is_pending(), "two at first");
-    let refused = count.add();
-    second.refused(AttemptEnd::Throttled);
+    let rejected = count.add();
+    second.release_rejected(AttemptOutcome::Throttled);
     assert!(futures::poll!(&mut third).is_pending());
-    runs.over(AttemptEnd::Succeeded);
+    runs.finish(AttemptOutcome::Succeeded);
     assert!(futures::poll!(&mut third).is_pending(), "it is not first");
     second.wait().await;
-    drop(refused);
+    drop(rejected);
     assert!(futures::poll!(&mut third).is_pending(), "one runs");
-    second.over(AttemptEnd::Succeeded);
+    second.finish(AttemptOutcome::Succeeded);
     third.await;
 }
 
@@ -39,7 +39,7 @@ fn a_batch_continues_the_chain_in_which_its_function_ran_most_often() {
         attributes: [(TRACE.to_owned(), trace)].into(),
         ..QueueMessage::default()
     };
-    let function = Mark::of("f");
+    let function = LineageId::from_arn("f");
     let mut often = "Root=1".to_owned();
     for _ in 0..3 {
         lineage::enter(&mut often, function, false).unwrap();

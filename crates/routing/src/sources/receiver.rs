@@ -5,17 +5,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hearth_aws_client::Sender;
 use hearth_core::events::FunctionKey;
-use hearth_core::events::retry::AttemptEnd;
+use hearth_core::events::retry::AttemptOutcome;
 use hearth_core::ids::{AccountId, Version};
-use hearth_core::lineage::Mark;
+use hearth_core::lineage::LineageId;
 use hearth_core::mapping::Pipe;
 use hearth_core::name::FunctionRef;
 
-use super::{Mirrored, MirroredPipe, Source};
-use crate::events::Events;
-use crate::events::run::{self, Run};
+use super::{EventSource, MirroredMapping, MirroredPipe};
+use crate::events::EventRunner;
+use crate::events::run::{self, RunParams};
 use crate::invoke::InvokeOutcome;
-use crate::support::{Passed, PipeBatch};
+use crate::support::{PipeBatch, PipeBatchOutcome};
 
 /// The service that the role of a pipe must trust.
 const PIPES_SERVICE: &str = "pipes.amazonaws.com";
@@ -24,7 +24,7 @@ const PIPE_TIMEOUT_S: u32 = 10;
 
 /// The receiver of a source's events.
 #[derive(Debug)]
-pub(super) struct Receiver {
+pub(super) struct EventReceiver {
     /// The account, and the name of the function. For a pipe, another name takes its place.
     pub(super) key: FunctionKey,
     function: FunctionRef,
@@ -33,22 +33,22 @@ pub(super) struct Receiver {
 
 /// A receiver in its current state.
 #[derive(Debug)]
-pub(super) enum Found {
+pub(super) enum ResolvedReceiver {
     /// A function.
-    Function(run::Found),
+    Function(run::ResolvedFunction),
     /// A pipe.
     Pipe(Arc<Pipe>),
 }
 
 /// One event for a receiver.
-pub(super) struct Sent {
+pub(super) struct OutgoingEvent {
     pub(super) request_id: String,
     pub(super) trace_id: String,
     pub(super) event: Bytes,
 }
 
-impl Receiver {
-    pub(super) fn new(account: AccountId, source: &Source) -> Self {
+impl EventReceiver {
+    pub(super) fn new(account: AccountId, source: &EventSource) -> Self {
         let mapping = &source.mapping;
         Self {
             key: FunctionKey {
@@ -65,28 +65,33 @@ impl Receiver {
     }
 
     /// Finds the current state. An alias is resolved each time.
-    pub(super) async fn find(&self, events: &Events) -> Result<Found, AttemptEnd> {
+    pub(super) async fn find(
+        &self,
+        events: &EventRunner,
+    ) -> Result<ResolvedReceiver, AttemptOutcome> {
         match &self.pipe {
-            Some(pipe) => Ok(Found::Pipe(Arc::clone(pipe))),
-            None => run::find(events, &self.function).await.map(Found::Function),
+            Some(pipe) => Ok(ResolvedReceiver::Pipe(Arc::clone(pipe))),
+            None => run::find(events, &self.function)
+                .await
+                .map(ResolvedReceiver::Function),
         }
     }
 
     /// Whether the mapping or the pipe still exists.
-    pub(super) fn exists(&self, events: &Events, id: &str) -> bool {
+    pub(super) fn exists(&self, events: &EventRunner, id: &str) -> bool {
         let account = &self.key.account;
         match &self.pipe {
             Some(pipe) => {
                 let found = events.mirror.get::<MirroredPipe>(account, pipe.name());
                 found.is_some_and(|found| found.mapping.id == id)
             }
-            None => events.mirror.get::<Mirrored>(account, id).is_some(),
+            None => events.mirror.get::<MirroredMapping>(account, id).is_some(),
         }
     }
 
     /// Returns the identity that reads the source. A pipe's role must trust Pipes, and has no identity
     /// token.
-    pub(super) fn sender<'a>(&'a self, events: &'a Events, role: &'a str) -> Sender<'a> {
+    pub(super) fn sender<'a>(&'a self, events: &'a EventRunner, role: &'a str) -> Sender<'a> {
         let Some(pipe) = &self.pipe else {
             return events.sender(&self.key, role, "");
         };
@@ -103,13 +108,13 @@ impl Receiver {
     /// Delivers one event and waits for it to complete.
     pub(super) async fn run(
         &self,
-        events: &Events,
-        sent: Sent,
-        found: &Found,
-    ) -> (AttemptEnd, Option<InvokeOutcome>) {
+        events: &EventRunner,
+        sent: OutgoingEvent,
+        found: &ResolvedReceiver,
+    ) -> (AttemptOutcome, Option<InvokeOutcome>) {
         let pipe = match found {
-            Found::Function(found) => {
-                let run = Run {
+            ResolvedReceiver::Function(found) => {
+                let run = RunParams {
                     request_id: sent.request_id,
                     qualifier: self.function.qualifier.clone(),
                     tenant: None,
@@ -118,10 +123,10 @@ impl Receiver {
                 };
                 return run::run(events, run, found).await;
             }
-            Found::Pipe(pipe) => pipe,
+            ResolvedReceiver::Pipe(pipe) => pipe,
         };
         let Some(support) = events.support.get() else {
-            return (AttemptEnd::SystemError, None);
+            return (AttemptOutcome::SystemError, None);
         };
         let batch = PipeBatch {
             account: &self.key.account,
@@ -136,17 +141,19 @@ impl Receiver {
             executed_version: Version::Latest,
         };
         match support.pass(batch).await {
-            Passed::Done(answer) => (AttemptEnd::Succeeded, Some(outcome(answer, ""))),
-            Passed::Failed => {
-                let failed = outcome(Bytes::new(), "Unhandled");
-                (AttemptEnd::FunctionError, Some(failed))
+            PipeBatchOutcome::Done(response) => {
+                (AttemptOutcome::Succeeded, Some(outcome(response, "")))
             }
-            Passed::Refused => (AttemptEnd::SystemError, None),
+            PipeBatchOutcome::Failed => {
+                let failed = outcome(Bytes::new(), "Unhandled");
+                (AttemptOutcome::FunctionError, Some(failed))
+            }
+            PipeBatchOutcome::Refused => (AttemptOutcome::SystemError, None),
         }
     }
 }
 
-impl Found {
+impl ResolvedReceiver {
     /// Returns the ARN of the role that reads the source.
     pub(super) fn role(&self) -> &str {
         match self {
@@ -164,7 +171,7 @@ impl Found {
     }
 
     /// Returns the ARN of the receiver.
-    pub(super) fn arn(&self, receiver: &Receiver) -> String {
+    pub(super) fn arn(&self, receiver: &EventReceiver) -> String {
         match (self, &receiver.function.qualifier) {
             (Self::Function(found), Some(qualifier)) => {
                 format!("{}:{qualifier}", found.version.arn)
@@ -177,7 +184,7 @@ impl Found {
     /// Whether the receiver can accept events now.
     pub(super) fn is_invocable(&self) -> bool {
         match self {
-            Self::Function(run::Found { version, .. }) => {
+            Self::Function(run::ResolvedFunction { version, .. }) => {
                 !version.terms.quota.is_stopped() && version.check_invocable().is_ok()
             }
             Self::Pipe(_) => true,
@@ -186,10 +193,10 @@ impl Found {
 
     /// Returns the short name of the receiver in a lineage, and whether it may run in a recursive
     /// loop. Functions behind a pipe are checked when the pipe invokes them.
-    pub(super) fn mark(&self) -> (Mark, bool) {
+    pub(super) fn mark(&self) -> (LineageId, bool) {
         match self {
             Self::Function(found) => (found.version.mark, found.version.may_loop),
-            Self::Pipe(pipe) => (Mark::of(&pipe.arn), true),
+            Self::Pipe(pipe) => (LineageId::from_arn(&pipe.arn), true),
         }
     }
 }

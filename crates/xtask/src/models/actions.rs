@@ -24,17 +24,17 @@ const ENCLAVES: &str = "kms:recipientattestation:";
 #[derive(Deserialize)]
 struct Namespace {
     privileges: BTreeMap<String, Privilege>,
-    resources: BTreeMap<String, Usage>,
+    resources: BTreeMap<String, ResourceTypeUsage>,
 }
 
 #[derive(Deserialize)]
 struct Privilege {
     /// The entry with an empty name has the keys of the action itself.
-    resource_types: BTreeMap<String, Usage>,
+    resource_types: BTreeMap<String, ResourceTypeUsage>,
 }
 
 #[derive(Deserialize)]
-struct Usage {
+struct ResourceTypeUsage {
     #[serde(default)]
     required: bool,
     condition_keys: Vec<String>,

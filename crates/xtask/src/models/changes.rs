@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use hearth_aws_protocol::model::source::{Shape, Source};
+use hearth_aws_protocol::model::source::{ModelFile, Shape};
 
 /// Prints a line for each operation that was added or removed, and for each shape that changed.
-pub(crate) fn print(service: &Path, old: &Source, new: &str) -> anyhow::Result<()> {
-    let new: Source = serde_json::from_str(new)?;
+pub(crate) fn print(service: &Path, old: &ModelFile, new: &str) -> anyhow::Result<()> {
+    let new: ModelFile = serde_json::from_str(new)?;
     let mut lines = Vec::new();
-    let names = |model: &Source| {
+    let names = |model: &ModelFile| {
         model
             .operations
             .keys()
@@ -52,8 +52,9 @@ fn changed(name: &str, old: &Shape, new: &Shape) -> anyhow::Result<Option<String
         .iter()
         .filter(|value| !old.values.contains(value));
     let added: Vec<&str> = added.chain(values.map(String::as_str)).collect();
-    Ok(Some(match added.is_empty() {
-        true => format!("{name} has other constraints"),
-        false => format!("{name} has {} too", added.join(", ")),
+    Ok(Some(if added.is_empty() {
+        format!("{name} has other constraints")
+    } else {
+        format!("{name} has {} too", added.join(", "))
     }))
 }

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use anyhow::ensure;
 use hearth_aws_protocol::codes::SHARED;
-use hearth_aws_protocol::model::source::{Shape, Source};
+use hearth_aws_protocol::model::source::{ModelFile, Shape};
 
 use super::names::{check_distinct, constant};
 
@@ -14,7 +14,7 @@ const RPC_CBOR: &str = "smithy-rpc-v2-cbor";
 const SENDER_FAULT: u16 = 400;
 const SERVICE_FAULT: u16 = 500;
 
-pub(crate) fn emit(model: &Source) -> anyhow::Result<String> {
+pub(crate) fn emit(model: &ModelFile) -> anyhow::Result<String> {
     let exceptions = model.shapes.iter().filter(|(_, shape)| shape.exception);
     let mut rows = BTreeMap::new();
     for (name, shape) in exceptions {
@@ -73,7 +73,10 @@ fn row(code: &str, shape: &Shape, protocol: &str) -> anyhow::Result<String> {
         } else {
             status
         };
-        write!(out, ".shared({in_body}, \"{older}\", {status})")?;
+        write!(
+            out,
+            ".with_protocol_overrides({in_body}, \"{older}\", {status})"
+        )?;
         return Ok(out);
     }
     let members = shape.members.0.iter().map(|(name, _)| name.as_str());

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::ensure;
-use hearth_aws_protocol::model::source::Source;
+use hearth_aws_protocol::model::source::ModelFile;
 
 /// The words with inner capitals that do not start a new word.
 const WORDS: [(&str, &str); 3] = [("GiB", "Gib"), ("VCpu", "Vcpu"), ("IPv", "Ipv")];
@@ -49,7 +49,7 @@ pub(crate) enum Case {
 
 impl Case {
     /// Returns the casing of most members of a model.
-    pub(crate) fn of_most(model: &Source) -> Self {
+    pub(crate) fn most_common(model: &ModelFile) -> Self {
         let members = model.shapes.values().flat_map(|shape| &shape.members.0);
         let capitals = members.map(|(name, _)| name.starts_with(|c: char| c.is_ascii_uppercase()));
         let (capitals, small): (Vec<bool>, Vec<bool>) =
@@ -70,7 +70,7 @@ impl Case {
     }
 
     /// Returns the name that serde gives a field.
-    pub(crate) fn of(self, field: &str) -> String {
+    pub(crate) fn apply(self, field: &str) -> String {
         let mut out = String::new();
         let mut capital = self == Self::Pascal;
         for c in field.chars() {
@@ -137,8 +137,8 @@ mod tests {
 
     #[test]
     fn a_field_s_name_is_spelled_as_serde_does() {
-        assert_eq!(Case::Pascal.of("s3_bucket"), "S3Bucket");
-        assert_eq!(Case::Camel.of("log_group_name"), "logGroupName");
-        assert_eq!(Case::Camel.of("arn"), "arn");
+        assert_eq!(Case::Pascal.apply("s3_bucket"), "S3Bucket");
+        assert_eq!(Case::Camel.apply("log_group_name"), "logGroupName");
+        assert_eq!(Case::Camel.apply("arn"), "arn");
     }
 }

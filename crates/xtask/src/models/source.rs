@@ -7,19 +7,19 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use flate2::read::GzDecoder;
-use hearth_aws_protocol::model::source::{Operation, Reference, Source};
+use hearth_aws_protocol::model::source::{ModelFile, Operation, ShapeReference};
 
 /// The names of the operations that Hearth implements.
-pub(crate) type Wanted = BTreeSet<String>;
+pub(crate) type OperationNames = BTreeSet<String>;
 
-pub(crate) fn load(path: &Path) -> anyhow::Result<Source> {
+pub(crate) fn load(path: &Path) -> anyhow::Result<ModelFile> {
     let file = File::open(path).with_context(|| format!("open {}", path.display()))?;
     serde_json::from_reader(std::io::BufReader::new(GzDecoder::new(file)))
         .with_context(|| format!("parse {}", path.display()))
 }
 
 /// Returns the operations that a model has with their members.
-pub(crate) fn wanted(model: &Source) -> Wanted {
+pub(crate) fn implemented_operations(model: &ModelFile) -> OperationNames {
     let all = model.operations.iter();
     let has_members =
         |operation: &Operation| operation.input.is_some() || operation.output.is_some();
@@ -29,7 +29,10 @@ pub(crate) fn wanted(model: &Source) -> Wanted {
 }
 
 /// Removes the members of all operations except the wanted ones, and the shapes that nothing uses.
-pub(crate) fn keep(model: &mut Source, wanted: &Wanted) -> anyhow::Result<()> {
+pub(crate) fn retain_operations(
+    model: &mut ModelFile,
+    wanted: &OperationNames,
+) -> anyhow::Result<()> {
     let unknown: Vec<_> = wanted
         .iter()
         .filter(|name| !model.operations.contains_key(*name))
@@ -55,16 +58,19 @@ pub(crate) fn keep(model: &mut Source, wanted: &Wanted) -> anyhow::Result<()> {
 }
 
 /// Returns the names of all shapes that are used in inputs or outputs.
-pub(crate) fn reachable(model: &Source, is_root: impl Fn(Root) -> bool) -> BTreeSet<String> {
+pub(crate) fn reachable(
+    model: &ModelFile,
+    is_root: impl Fn(ShapeDirection) -> bool,
+) -> BTreeSet<String> {
     let operations = model.operations.values();
     let roots = operations.flat_map(|operation| {
-        let of = |reference: &Option<Reference>, root| {
+        let of = |reference: &Option<ShapeReference>, root| {
             let reference = reference.as_ref().filter(|_| is_root(root));
             reference.map(|reference| reference.shape.clone())
         };
         [
-            of(&operation.input, Root::Input),
-            of(&operation.output, Root::Output),
+            of(&operation.input, ShapeDirection::Input),
+            of(&operation.output, ShapeDirection::Output),
         ]
     });
     let mut open: Vec<String> = roots.flatten().collect();
@@ -91,13 +97,13 @@ pub(crate) fn reachable(model: &Source, is_root: impl Fn(Root) -> bool) -> BTree
 
 /// The direction of a structure: input or output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Root {
+pub(crate) enum ShapeDirection {
     Input,
     Output,
 }
 
 /// Returns the text of a model's file: a line for each operation and each shape.
-pub(crate) fn text(mut model: Source) -> anyhow::Result<String> {
+pub(crate) fn text(mut model: ModelFile) -> anyhow::Result<String> {
     // Errors are in the generated code.
     model.shapes.retain(|_, shape| !shape.exception);
     let mut out = format!(

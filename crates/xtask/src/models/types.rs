@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use anyhow::{Context as _, bail};
-use hearth_aws_protocol::model::source::{Member, Operation, Reference, Shape, Source};
+use hearth_aws_protocol::model::source::{Member, ModelFile, Operation, Shape, ShapeReference};
 
 use super::names::{Case, field};
-use super::source::{Root, reachable};
+use super::source::{ShapeDirection, reachable};
 
 /// Structures whose required members stay optional, by service.
 const OPTIONAL: [(&str, &str); 5] = [
@@ -21,7 +21,7 @@ const OPTIONAL: [(&str, &str); 5] = [
     ("SQS", "SendMessageBatchRequestEntry"),
 ];
 
-pub(crate) fn emit(model: &Source) -> anyhow::Result<String> {
+pub(crate) fn emit(model: &ModelFile) -> anyhow::Result<String> {
     let mut body = structures(model)?;
     if has_output(&body) {
         body = body.replace("impl Output for", "impl model::Output for");
@@ -53,7 +53,7 @@ fn imports(body: &str) -> String {
         "Input, Output"
     };
     out += &format!("\nuse hearth_aws_protocol::model::{{{names}}};\n");
-    let scalars = ["Blob", "Shown", "Timestamp"].into_iter();
+    let scalars = ["Blob", "RedactedMember", "Timestamp"].into_iter();
     let scalars: Vec<&str> = scalars.filter(|name| body.contains(name)).collect();
     if !scalars.is_empty() {
         out += &format!(
@@ -66,22 +66,22 @@ fn imports(body: &str) -> String {
 
 /// The directions (input, output) in which a structure is used, and the casing of its members.
 #[derive(Clone, Copy)]
-struct Wire {
+struct WireUsage {
     case: Case,
     input: bool,
     output: bool,
 }
 
-fn structures(model: &Source) -> anyhow::Result<String> {
-    let case = Case::of_most(model);
-    let inputs = reachable(model, |root| root == Root::Input);
-    let outputs = reachable(model, |root| root == Root::Output);
+fn structures(model: &ModelFile) -> anyhow::Result<String> {
+    let case = Case::most_common(model);
+    let inputs = reachable(model, |root| root == ShapeDirection::Input);
+    let outputs = reachable(model, |root| root == ShapeDirection::Output);
     let mut out = String::new();
     for (name, shape) in &model.shapes {
         if shape.kind != "structure" || shape.exception || shape.eventstream {
             continue;
         }
-        let wire = Wire {
+        let wire = WireUsage {
             case,
             input: inputs.contains(name),
             output: outputs.contains(name),
@@ -90,7 +90,7 @@ fn structures(model: &Source) -> anyhow::Result<String> {
             emit_structure(&mut out, model, name, wire).with_context(|| name.clone())?;
         }
     }
-    let names = |direction: fn(&Operation) -> Option<&Reference>| {
+    let names = |direction: fn(&Operation) -> Option<&ShapeReference>| {
         let shapes = model.operations.values().filter_map(direction);
         shapes
             .map(|reference| reference.shape.clone())
@@ -106,7 +106,7 @@ fn structures(model: &Source) -> anyhow::Result<String> {
 }
 
 /// Returns the members that exist in Rust. Event streams are framed by hand, outside these types.
-fn members<'a>(model: &'a Source, shape: &'a Shape) -> Vec<(&'a str, &'a Member, &'a Shape)> {
+fn members<'a>(model: &'a ModelFile, shape: &'a Shape) -> Vec<(&'a str, &'a Member, &'a Shape)> {
     let members = shape.members.0.iter();
     members
         .filter_map(|(name, member)| {
@@ -117,21 +117,26 @@ fn members<'a>(model: &'a Source, shape: &'a Shape) -> Vec<(&'a str, &'a Member,
 }
 
 /// Returns the member that is the raw body, if the structure has one.
-fn blob_payload<'a>(model: &Source, shape: &'a Shape) -> Option<&'a str> {
+fn blob_payload<'a>(model: &ModelFile, shape: &'a Shape) -> Option<&'a str> {
     let payload = shape.payload.as_deref()?;
     let (_, member) = shape.members.0.iter().find(|(name, _)| name == payload)?;
     (model.shapes.get(&member.shape)?.kind == "blob").then_some(payload)
 }
 
 /// Returns the members of an input's structure that validation guarantees.
-fn required<'a>(model: &Source, name: &str, shape: &'a Shape) -> &'a [String] {
+fn required<'a>(model: &ModelFile, name: &str, shape: &'a Shape) -> &'a [String] {
     if OPTIONAL.contains(&(&model.metadata.service_id, name)) {
         return &[];
     }
     &shape.required
 }
 
-fn emit_structure(out: &mut String, model: &Source, name: &str, wire: Wire) -> anyhow::Result<()> {
+fn emit_structure(
+    out: &mut String,
+    model: &ModelFile,
+    name: &str,
+    wire: WireUsage,
+) -> anyhow::Result<()> {
     let shape = shape(model, name)?;
     let members = members(model, shape);
     let sensitive = members.iter().any(|(_, _, target)| target.sensitive);
@@ -170,7 +175,7 @@ fn emit_structure(out: &mut String, model: &Source, name: &str, wire: Wire) -> a
             attributes.push("skip".to_owned());
             rust = "Bytes".to_owned();
         } else {
-            if wire.case.of(&field) != *member_name {
+            if wire.case.apply(&field) != *member_name {
                 attributes.push(format!("rename = \"{member_name}\""));
             }
             if wire.output && is_required(member_name) {
@@ -231,9 +236,12 @@ fn emit_debug(
     for (member_name, _, target) in members {
         let field = field(member_name);
         if target.sensitive && is_required(member_name) {
-            write!(out, ".field(\"{field}\", &Shown(true))")?;
+            write!(out, ".field(\"{field}\", &RedactedMember(true))")?;
         } else if target.sensitive {
-            write!(out, ".field(\"{field}\", &Shown(self.{field}.is_some()))")?;
+            write!(
+                out,
+                ".field(\"{field}\", &RedactedMember(self.{field}.is_some()))"
+            )?;
         } else {
             write!(out, ".field(\"{field}\", &self.{field})")?;
         }
@@ -242,7 +250,7 @@ fn emit_debug(
     Ok(())
 }
 
-fn emit_input(out: &mut String, model: &Source, name: &str) -> anyhow::Result<()> {
+fn emit_input(out: &mut String, model: &ModelFile, name: &str) -> anyhow::Result<()> {
     write!(
         out,
         "impl Input for {name} {{ const SHAPE: &'static str = \"{name}\";"
@@ -263,7 +271,7 @@ fn emit_input(out: &mut String, model: &Source, name: &str) -> anyhow::Result<()
     Ok(())
 }
 
-fn emit_output(out: &mut String, model: &Source, name: &str) -> anyhow::Result<()> {
+fn emit_output(out: &mut String, model: &ModelFile, name: &str) -> anyhow::Result<()> {
     write!(
         out,
         "impl Output for {name} {{ const SHAPE: &'static str = \"{name}\";"
@@ -279,9 +287,9 @@ fn emit_output(out: &mut String, model: &Source, name: &str) -> anyhow::Result<(
     Ok(())
 }
 
-fn rust_type(model: &Source, name: &str) -> anyhow::Result<String> {
+fn rust_type(model: &ModelFile, name: &str) -> anyhow::Result<String> {
     let shape = shape(model, name)?;
-    let element = |reference: &Option<Reference>| {
+    let element = |reference: &Option<ShapeReference>| {
         let reference = reference.as_ref().context("a collection has an element")?;
         rust_type(model, &reference.shape)
     };
@@ -300,7 +308,7 @@ fn rust_type(model: &Source, name: &str) -> anyhow::Result<String> {
     })
 }
 
-fn shape<'a>(model: &'a Source, name: &str) -> anyhow::Result<&'a Shape> {
+fn shape<'a>(model: &'a ModelFile, name: &str) -> anyhow::Result<&'a Shape> {
     let shape = model.shapes.get(name);
     shape.with_context(|| format!("the model has no shape {name}"))
 }

@@ -12,9 +12,9 @@ use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt as _};
 use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::{ApiError, ErrorCode};
-use hearth_kit::{Asked, Context};
+use hearth_kit::{Context, RequestInfo};
 use hearth_lambda::errors::too_busy;
-use hearth_routing::Share;
+use hearth_routing::BudgetShare;
 use http::header::{ACCESS_CONTROL_REQUEST_METHOD, CONTENT_TYPE, ETAG, LOCATION, ORIGIN, VARY};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
@@ -25,7 +25,7 @@ use multer::{Field, Multipart};
 use super::AnonymousClient;
 use crate::app::App;
 use crate::buckets::{self, ObjectRequest};
-use crate::http::audit::Seen;
+use crate::http::audit::AuditRecord;
 use crate::http::service::Client;
 use crate::outside::form::FormFields;
 use crate::outside::s3::{encoded_key, invalid_argument};
@@ -61,7 +61,7 @@ pub(in crate::http) struct FormRequest<'a> {
     pub(in crate::http) client: Client<'a>,
     pub(in crate::http) head: &'a Parts,
     pub(in crate::http) bucket: &'a str,
-    pub(in crate::http) asked: Asked,
+    pub(in crate::http) asked: RequestInfo,
 }
 
 impl FormRequest<'_> {
@@ -70,7 +70,7 @@ impl FormRequest<'_> {
         &self,
         boundary: String,
         body: &mut Incoming,
-        seen: &mut Seen,
+        seen: &mut AuditRecord,
     ) -> Result<Response<Body>, ApiError> {
         let app = self.app;
         let unauthenticated = app.admission.unauthenticated.empty_share();
@@ -91,7 +91,7 @@ impl FormRequest<'_> {
         let cx = match app.auth.form_signer(&fields, app.unix_ms())? {
             Some(mut caller) => {
                 caller.source = Some(self.client.ip);
-                seen.by(&caller);
+                seen.set_caller(&caller);
                 platform::context(app, &caller, self.asked.clone())
             }
             None => {
@@ -271,7 +271,7 @@ struct FileReader<'a, 'b> {
     allowance: &'b AtomicUsize,
     /// The memory of the largest part so far and of its copy. It grows as bytes arrive, so an idle
     /// client holds none.
-    memory: Share,
+    memory: BudgetShare,
     /// The allowed sizes, and the bytes so far.
     sizes: RangeInclusive<u64>,
     bytes: u64,
@@ -336,7 +336,7 @@ impl Upload<'_> {
         if !created.status().is_success() {
             return Ok(created);
         }
-        let created = Element::parse(&buckets::whole(created.into_body()).await?)?;
+        let created = Element::parse(&buckets::read_document(created.into_body()).await?)?;
         let query = format!(
             "uploadId={}",
             encoded(created.member("UploadId")?.unwrap_or_default())
@@ -383,7 +383,7 @@ impl Upload<'_> {
             .send(self.app, self.cx, parts.document().into())
             .await?;
         let (mut head, body) = completed.into_parts();
-        let body = buckets::whole(body).await?;
+        let body = buckets::read_document(body).await?;
         // The server may report a failure after the status 200.
         match Element::parse(&body)?
             .member("ETag")?

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use hearth_aws_protocol::{ApiError, ErrorCode};
 use hearth_core::policy::{KNOWN, Request};
-use hearth_kit::authority::Facts;
-use hearth_kit::{Asked, Caller, Context, Judge, Permissions, Question};
+use hearth_kit::authority::ConditionContext;
+use hearth_kit::{AccessQuery, Caller, Context, PermissionEvaluator, Permissions, RequestInfo};
 use http::header::{AUTHORIZATION, REFERER, USER_AGENT};
 use http::request::Parts;
 
@@ -48,10 +48,14 @@ impl AnonymousClient<'_> {
     ///
     /// # Errors
     /// The bucket has no policy. So anonymous clients cause no request to the server for other buckets.
-    pub(super) async fn context(self, app: &Arc<App>, asked: Asked) -> Result<Context, ApiError> {
+    pub(super) async fn context(
+        self,
+        app: &Arc<App>,
+        request: RequestInfo,
+    ) -> Result<Context, ApiError> {
         let mut caller = Caller::anonymous(app.auth.root().clone());
         caller.source = Some(self.source);
-        let mut cx = platform::context(app, &caller, asked);
+        let mut cx = platform::context(app, &caller, request);
         hearth_s3events::policy_of(&cx, self.bucket)
             .await?
             .ok_or_else(denied)?;
@@ -63,7 +67,8 @@ impl AnonymousClient<'_> {
                 "Request specific response headers cannot be used for anonymous GET requests.";
             return Err(ApiError::new(ErrorCode::new("InvalidRequest", 400), text));
         }
-        let mut facts = Facts::of_anybody(caller.source, (&cx.region, app.unix_ms()));
+        let mut facts =
+            ConditionContext::for_any_request(caller.source, (&cx.region, app.unix_ms()));
         facts.add("aws:principaltype", "Anonymous");
         for key in ["aws:principalaccount", "aws:userid"] {
             facts.add(key, "anonymous");
@@ -80,7 +85,7 @@ impl AnonymousClient<'_> {
                 facts.add(key, String::from_utf8_lossy(value.as_bytes()));
             }
         }
-        cx.permissions = Permissions::decided_by(PublicPermissions(facts));
+        cx.permissions = Permissions::from_evaluator(PublicPermissions(facts));
         Ok(cx)
     }
 }
@@ -90,14 +95,14 @@ fn denied() -> ApiError {
 }
 
 /// The permissions granted to everyone, with one client's condition keys.
-struct PublicPermissions(Facts);
+struct PublicPermissions(ConditionContext);
 
-impl Judge for PublicPermissions {
-    fn check(&self, question: &Question<'_>) -> Result<(), ApiError> {
+impl PermissionEvaluator for PublicPermissions {
+    fn check(&self, question: &AccessQuery<'_>) -> Result<(), ApiError> {
         self.is_let(question).then_some(()).ok_or_else(denied)
     }
 
-    fn is_let(&self, question: &Question<'_>) -> bool {
+    fn is_let(&self, question: &AccessQuery<'_>) -> bool {
         let request = Request {
             callers: &["anonymous"],
             action: question.action,

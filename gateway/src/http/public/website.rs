@@ -14,7 +14,7 @@ use quick_xml::escape::escape;
 use crate::app::App;
 use crate::buckets::ObjectRequest;
 use crate::outside::lookup;
-use crate::outside::s3::{Address, encoded_key};
+use crate::outside::s3::{S3Target, encoded_key};
 use crate::outside::website::{PageRequest, Website};
 
 /// The client headers that are forwarded in the object request.
@@ -40,7 +40,7 @@ pub(in crate::http) async fn serve(
     app: &Arc<App>,
     cx: Result<Context, ApiError>,
     request: PageRequest<'_>,
-    address: &Address,
+    address: &S3Target,
     head: &Parts,
 ) -> Response<Body> {
     let page = async {
@@ -55,7 +55,7 @@ pub(in crate::http) async fn serve(
                 let text = "The specified bucket does not have a website configuration";
                 ApiError::new(ErrorCode::new("NoSuchWebsiteConfiguration", 404), text)
             })?;
-        let site = Site {
+        let site = WebsiteRequest {
             app,
             cx,
             website: Website(document),
@@ -67,7 +67,7 @@ pub(in crate::http) async fn serve(
     page.await.unwrap_or_else(|error| error_page(&error))
 }
 
-struct Site<'a> {
+struct WebsiteRequest<'a> {
     app: &'a Arc<App>,
     cx: Result<Context, ApiError>,
     website: Website,
@@ -75,7 +75,7 @@ struct Site<'a> {
     method: &'a Method,
 }
 
-impl Site<'_> {
+impl WebsiteRequest<'_> {
     async fn page(
         &self,
         request: PageRequest<'_>,

@@ -10,11 +10,11 @@ use hearth_proto::internal::v1 as pb;
 use pb::catalog_server::Catalog;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Frames, Shared};
+use super::{FrameStream, SharedController};
 
 #[tonic::async_trait]
-impl Catalog for Shared {
-    type FollowStream = Frames<pb::FollowUpdate>;
+impl Catalog for SharedController {
+    type FollowStream = FrameStream<pb::FollowUpdate>;
 
     async fn follow(
         &self,
@@ -44,7 +44,7 @@ impl Catalog for Shared {
         Err(Status::unimplemented("not scripted"))
     }
 
-    type WatchStream = Frames<pb::CatalogUpdate>;
+    type WatchStream = FrameStream<pb::CatalogUpdate>;
 
     async fn watch(
         &self,

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use super::render::Render;
+use super::render::Renderer;
 use super::syntax::{Expression, Operator, Reference, Step};
 use super::value::{Key, Value};
-use super::{Fault, methods};
+use super::{VtlError, methods};
 
-impl Render<'_> {
+impl Renderer<'_> {
     /// Returns the value of an expression. Only invalid arithmetic yields null.
-    pub(super) fn value(&mut self, expression: &Expression) -> Result<Value, Fault> {
+    pub(super) fn value(&mut self, expression: &Expression) -> Result<Value, VtlError> {
         self.heap.spend(1)?;
         self.deeper()?;
         let value = match expression {
@@ -21,7 +21,7 @@ impl Render<'_> {
             Expression::Bool(value) => Value::Bool(*value),
             Expression::Reference(reference) => self.reference(reference)?,
             Expression::List(items) => {
-                let items = self.settled(items)?;
+                let items = self.evaluate_all(items)?;
                 self.heap.new_list(items)?
             }
             Expression::Range(bounds) => {
@@ -38,7 +38,7 @@ impl Render<'_> {
 
     /// Whether a condition holds. Every value but `false` is true, even an empty string. Velocity
     /// never treats a literal or a sum as true.
-    pub(super) fn is_true(&mut self, condition: &Expression) -> Result<bool, Fault> {
+    pub(super) fn is_true(&mut self, condition: &Expression) -> Result<bool, VtlError> {
         self.heap.spend(1)?;
         Ok(match condition {
             Expression::Bool(value) => *value,
@@ -66,7 +66,7 @@ impl Render<'_> {
     /// Returns the value of a reference. AWS treats a missing value as the empty string: `$missing`
     /// prints nothing, is equal to `""`, and is true in `#if`.
     /// <https://github.com/dherault/serverless-offline/issues/50>
-    pub(super) fn reference(&mut self, reference: &Reference) -> Result<Value, Fault> {
+    pub(super) fn reference(&mut self, reference: &Reference) -> Result<Value, VtlError> {
         let value = self.walk(reference, &reference.steps)?;
         Ok(match value {
             Value::Null => Value::text(""),
@@ -75,7 +75,7 @@ impl Render<'_> {
     }
 
     /// Follows the steps of a reference, and stops at a missing value.
-    fn walk(&mut self, reference: &Reference, steps: &[Step]) -> Result<Value, Fault> {
+    fn walk(&mut self, reference: &Reference, steps: &[Step]) -> Result<Value, VtlError> {
         self.at = reference.at;
         let mut value = self.variable(&reference.name);
         for step in steps {
@@ -88,7 +88,7 @@ impl Render<'_> {
         Ok(value)
     }
 
-    fn step(&mut self, value: &Value, step: &Step) -> Result<Value, Fault> {
+    fn step(&mut self, value: &Value, step: &Step) -> Result<Value, VtlError> {
         self.heap.spend(1)?;
         match step {
             Step::Field(name) => match value {
@@ -105,14 +105,14 @@ impl Render<'_> {
                 methods::index(&self.heap, value, &index)
             }
             Step::Method(name, arguments) => {
-                let arguments = self.settled(arguments)?;
+                let arguments = self.evaluate_all(arguments)?;
                 self.call(value, name, &arguments)
             }
         }
     }
 
     /// Sets the value of a variable, or of an entry in a map or a list.
-    pub(super) fn assign(&mut self, target: &Reference, value: Value) -> Result<(), Fault> {
+    pub(super) fn assign(&mut self, target: &Reference, value: Value) -> Result<(), VtlError> {
         let Some((last, steps)) = target.steps.split_last() else {
             self.variables.insert(target.name.clone(), value);
             return Ok(());
@@ -132,7 +132,10 @@ impl Render<'_> {
     }
 
     /// Evaluates arguments and collection elements. Blocks are rendered to text.
-    pub(super) fn settled(&mut self, expressions: &[Expression]) -> Result<Vec<Value>, Fault> {
+    pub(super) fn evaluate_all(
+        &mut self,
+        expressions: &[Expression],
+    ) -> Result<Vec<Value>, VtlError> {
         self.heap
             .memory
             .check(self.depth * expressions.len() * size_of::<Value>())?;
@@ -144,7 +147,7 @@ impl Render<'_> {
         Ok(values)
     }
 
-    fn settle(&mut self, value: Value) -> Result<Value, Fault> {
+    fn settle(&mut self, value: Value) -> Result<Value, VtlError> {
         match value {
             Value::Block(block) => self.block_text(&block).map(Value::Text),
             value => Ok(value),
@@ -152,14 +155,14 @@ impl Render<'_> {
     }
 
     /// Returns the text that a value prints.
-    pub(super) fn text(&mut self, value: &Value) -> Result<Arc<str>, Fault> {
+    pub(super) fn text(&mut self, value: &Value) -> Result<Arc<str>, VtlError> {
         match value {
             Value::Block(block) => self.block_text(block),
             value => self.heap.print(value),
         }
     }
 
-    fn map(&mut self, entries: &[(Expression, Expression)]) -> Result<Value, Fault> {
+    fn map(&mut self, entries: &[(Expression, Expression)]) -> Result<Value, VtlError> {
         let map = self.heap.new_map(Default::default())?;
         for (key, value) in entries {
             let key = self.value(key)?;
@@ -172,7 +175,7 @@ impl Render<'_> {
     }
 
     /// Returns the integers between two bounds, ascending or descending.
-    fn range(&mut self, first: &Value, last: &Value) -> Result<Value, Fault> {
+    fn range(&mut self, first: &Value, last: &Value) -> Result<Value, VtlError> {
         let (Value::Int(first), Value::Int(last)) = (first, last) else {
             return Ok(Value::Null);
         };
@@ -193,7 +196,7 @@ impl Render<'_> {
         &mut self,
         first: &Expression,
         others: &[(Operator, Expression)],
-    ) -> Result<Value, Fault> {
+    ) -> Result<Value, VtlError> {
         self.heap.spend(others.len() / 4)?;
         let is_logic = others
             .iter()
@@ -216,7 +219,12 @@ impl Render<'_> {
         Ok(left)
     }
 
-    fn operate(&mut self, left: &Value, operator: Operator, right: &Value) -> Result<Value, Fault> {
+    fn operate(
+        &mut self,
+        left: &Value,
+        operator: Operator,
+        right: &Value,
+    ) -> Result<Value, VtlError> {
         let is_text = |value: &Value| matches!(value, Value::Text(_));
         let order = order(left, right);
         Ok(match operator {
@@ -236,7 +244,7 @@ impl Render<'_> {
     }
 
     /// Whether two values are the same for `==`. Values of different kinds are compared as text.
-    fn is_same(&mut self, left: &Value, right: &Value) -> Result<bool, Fault> {
+    fn is_same(&mut self, left: &Value, right: &Value) -> Result<bool, VtlError> {
         if let Some(order) = order(left, right) {
             return Ok(order.is_eq());
         }
@@ -267,7 +275,7 @@ fn order(left: &Value, right: &Value) -> Option<std::cmp::Ordering> {
 }
 
 /// Applies an arithmetic operator. Other values and a division by zero give null.
-fn calculate(left: &Value, operator: Operator, right: &Value) -> Result<Value, Fault> {
+fn calculate(left: &Value, operator: Operator, right: &Value) -> Result<Value, VtlError> {
     if let (Value::Int(left), Value::Int(right)) = (left, right) {
         let divides = matches!(operator, Operator::Divide | Operator::Remainder);
         if divides && *right == 0 {
@@ -280,7 +288,7 @@ fn calculate(left: &Value, operator: Operator, right: &Value) -> Result<Value, F
             Operator::Divide => left.checked_div(*right),
             _ => left.checked_rem(*right),
         };
-        let result = result.ok_or_else(|| Fault::new("A number is too large"))?;
+        let result = result.ok_or_else(|| VtlError::new("A number is too large"))?;
         return Ok(Value::Int(result));
     }
     let Some((left, right)) = floats(left, right) else {

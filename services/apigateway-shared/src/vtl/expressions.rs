@@ -3,12 +3,12 @@
 use super::cursor::Cursor;
 use super::parse::Parser;
 use super::syntax::{Expression, OPERATORS, Reference, Step};
-use super::{Fault, NAME_MAX, deeper};
+use super::{NAME_MAX, VtlError, deeper};
 
 impl Parser<'_, '_> {
     /// Parses `$name`, `$!name` or `${name}` with its steps. Other text at `$` is not a reference,
     /// and the cursor stays before it.
-    pub(super) fn reference(&mut self) -> Result<Option<Reference>, Fault> {
+    pub(super) fn reference(&mut self) -> Result<Option<Reference>, VtlError> {
         let at = self.at();
         let mut ahead = self.cursor.clone();
         if !ahead.eat("$") {
@@ -25,7 +25,7 @@ impl Parser<'_, '_> {
             steps.push(step);
         }
         if is_formal && !self.cursor.eat("}") {
-            return Err(self.fault("Expected '}'"));
+            return Err(self.error_at_cursor("Expected '}'"));
         }
         Ok(Some(Reference {
             name: name.into(),
@@ -34,7 +34,7 @@ impl Parser<'_, '_> {
         }))
     }
 
-    fn step(&mut self) -> Result<Option<Step>, Fault> {
+    fn step(&mut self) -> Result<Option<Step>, VtlError> {
         if self.cursor.eat("[") {
             let index = self.operand()?;
             self.expect("]")?;
@@ -55,7 +55,7 @@ impl Parser<'_, '_> {
     }
 
     /// Parses comma-separated values up to the end delimiter.
-    fn operands(&mut self, end: &str) -> Result<Vec<Expression>, Fault> {
+    fn operands(&mut self, end: &str) -> Result<Vec<Expression>, VtlError> {
         let mut operands = Vec::new();
         self.cursor.skip_spaces();
         while !self.cursor.eat(end) {
@@ -83,7 +83,7 @@ impl Parser<'_, '_> {
         Some(word)
     }
 
-    pub(super) fn expression(&mut self) -> Result<Expression, Fault> {
+    pub(super) fn expression(&mut self) -> Result<Expression, VtlError> {
         self.depth = deeper(self.depth).map_err(|fault| fault.at(self.at()))?;
         let expression = self.chain(0)?;
         self.depth -= 1;
@@ -91,7 +91,7 @@ impl Parser<'_, '_> {
     }
 
     /// Parses operators of one precedence level, and those that bind tighter.
-    fn chain(&mut self, rank: usize) -> Result<Expression, Fault> {
+    fn chain(&mut self, rank: usize) -> Result<Expression, VtlError> {
         let Some(operators) = OPERATORS.get(rank) else {
             return self.unary();
         };
@@ -115,7 +115,7 @@ impl Parser<'_, '_> {
         })
     }
 
-    fn unary(&mut self) -> Result<Expression, Fault> {
+    fn unary(&mut self) -> Result<Expression, VtlError> {
         let mut is_negated = None;
         loop {
             self.cursor.skip_spaces();
@@ -139,7 +139,7 @@ impl Parser<'_, '_> {
     }
 
     /// Parses a value without operators. Velocity allows no others as arguments and in lists.
-    pub(super) fn operand(&mut self) -> Result<Expression, Fault> {
+    pub(super) fn operand(&mut self) -> Result<Expression, VtlError> {
         self.cursor.skip_spaces();
         self.depth = deeper(self.depth).map_err(|fault| fault.at(self.at()))?;
         let operand = match self.cursor.peek() {
@@ -153,11 +153,11 @@ impl Parser<'_, '_> {
             _ => None,
         };
         self.depth -= 1;
-        operand.ok_or_else(|| self.fault("Expected a value"))
+        operand.ok_or_else(|| self.error_at_cursor("Expected a value"))
     }
 
     /// Reads `[1, 2]` or `[1..2]`.
-    fn list(&mut self) -> Result<Expression, Fault> {
+    fn list(&mut self) -> Result<Expression, VtlError> {
         self.cursor.eat("[");
         self.cursor.skip_spaces();
         if self.cursor.eat("]") {
@@ -178,7 +178,7 @@ impl Parser<'_, '_> {
         Ok(Expression::List(items))
     }
 
-    fn map(&mut self) -> Result<Expression, Fault> {
+    fn map(&mut self) -> Result<Expression, VtlError> {
         self.cursor.eat("{");
         let mut entries = Vec::new();
         self.cursor.skip_spaces();
@@ -215,14 +215,14 @@ impl Parser<'_, '_> {
     }
 
     /// Parses a quoted string. A doubled quote stands for one; a backslash escapes no quote.
-    fn quoted(&mut self, quote: char) -> Result<Expression, Fault> {
+    fn quoted(&mut self, quote: char) -> Result<Expression, VtlError> {
         let at = self.at();
         self.cursor.next();
         let mut text = String::new();
         loop {
             text.push_str(self.cursor.take(|c| c != quote));
             if self.cursor.next().is_none() {
-                return Err(Fault::new("Expected the end of the text in quotes").at(at));
+                return Err(VtlError::new("Expected the end of the text in quotes").at(at));
             }
             if self.cursor.peek() != Some(quote) {
                 break;

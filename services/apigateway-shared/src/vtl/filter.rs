@@ -3,7 +3,7 @@
 use super::cursor::Cursor;
 use super::path::Path;
 use super::value::{Heap, Value};
-use super::{Fault, deeper};
+use super::{VtlError, deeper};
 
 #[derive(Debug)]
 pub(super) enum Filter {
@@ -54,7 +54,7 @@ const COMPARISONS: [(&str, Comparison); 8] = [
 ];
 
 /// Reads a filter with its parentheses.
-pub(super) fn read(cursor: &mut Cursor<'_>, depth: usize) -> Result<Filter, Fault> {
+pub(super) fn read(cursor: &mut Cursor<'_>, depth: usize) -> Result<Filter, VtlError> {
     cursor.skip_spaces();
     if cursor.peek() != Some('(') {
         return Err(broken(cursor));
@@ -62,14 +62,14 @@ pub(super) fn read(cursor: &mut Cursor<'_>, depth: usize) -> Result<Filter, Faul
     either(cursor, depth)
 }
 
-fn broken(cursor: &Cursor<'_>) -> Fault {
+fn broken(cursor: &Cursor<'_>) -> VtlError {
     let rest: String = cursor.rest().chars().take(20).collect();
-    Fault::new(format!(
+    VtlError::new(format!(
         "The filter of a JSONPath is not supported at '{rest}'"
     ))
 }
 
-fn either(cursor: &mut Cursor<'_>, depth: usize) -> Result<Filter, Fault> {
+fn either(cursor: &mut Cursor<'_>, depth: usize) -> Result<Filter, VtlError> {
     let depth = deeper(depth)?;
     let mut filters = vec![both(cursor, depth)?];
     while eat(cursor, "||") {
@@ -78,7 +78,7 @@ fn either(cursor: &mut Cursor<'_>, depth: usize) -> Result<Filter, Fault> {
     Ok(Filter::Or(filters))
 }
 
-fn both(cursor: &mut Cursor<'_>, depth: usize) -> Result<Filter, Fault> {
+fn both(cursor: &mut Cursor<'_>, depth: usize) -> Result<Filter, VtlError> {
     let mut filters = vec![term(cursor, depth)?];
     while eat(cursor, "&&") {
         filters.push(term(cursor, depth)?);
@@ -91,7 +91,7 @@ fn eat(cursor: &mut Cursor<'_>, text: &str) -> bool {
     cursor.eat(text)
 }
 
-fn term(cursor: &mut Cursor<'_>, depth: usize) -> Result<Filter, Fault> {
+fn term(cursor: &mut Cursor<'_>, depth: usize) -> Result<Filter, VtlError> {
     let depth = deeper(depth)?;
     if eat(cursor, "!") {
         return Ok(Filter::Not(Box::new(term(cursor, depth)?)));
@@ -117,7 +117,7 @@ fn term(cursor: &mut Cursor<'_>, depth: usize) -> Result<Filter, Fault> {
 }
 
 /// Reads `/pattern/` or `/pattern/i`.
-fn pattern(cursor: &mut Cursor<'_>) -> Result<String, Fault> {
+fn pattern(cursor: &mut Cursor<'_>) -> Result<String, VtlError> {
     let text = if cursor.eat("/") {
         cursor.take_until("/")
     } else {
@@ -128,7 +128,7 @@ fn pattern(cursor: &mut Cursor<'_>) -> Result<String, Fault> {
     Ok(format!("{flags}^(?:{text})$"))
 }
 
-fn operand(cursor: &mut Cursor<'_>, depth: usize) -> Result<Operand, Fault> {
+fn operand(cursor: &mut Cursor<'_>, depth: usize) -> Result<Operand, VtlError> {
     let depth = deeper(depth)?;
     cursor.skip_spaces();
     if let Some(text) = quoted(cursor)? {
@@ -160,7 +160,7 @@ fn operand(cursor: &mut Cursor<'_>, depth: usize) -> Result<Operand, Fault> {
 }
 
 /// Parses a quoted string, if one is next.
-pub(super) fn quoted(cursor: &mut Cursor<'_>) -> Result<Option<String>, Fault> {
+pub(super) fn quoted(cursor: &mut Cursor<'_>) -> Result<Option<String>, VtlError> {
     let Some(quote @ ('\'' | '"')) = cursor.peek() else {
         return Ok(None);
     };
@@ -169,7 +169,7 @@ pub(super) fn quoted(cursor: &mut Cursor<'_>) -> Result<Option<String>, Fault> {
     loop {
         text.push_str(cursor.take(|c| c != quote && c != '\\'));
         match cursor.next() {
-            None => return Err(Fault::new("A JSONPath has a text without its end")),
+            None => return Err(VtlError::new("A JSONPath has a text without its end")),
             Some('\\') => text.extend(cursor.next()),
             Some(_) => return Ok(Some(text)),
         }
@@ -182,7 +182,7 @@ pub(super) fn holds(
     filter: &Filter,
     root: &Value,
     here: &Value,
-) -> Result<bool, Fault> {
+) -> Result<bool, VtlError> {
     heap.spend(1)?;
     match filter {
         Filter::Or(filters) => {
@@ -220,7 +220,7 @@ fn value(
     operand: &Operand,
     root: &Value,
     here: &Value,
-) -> Result<Option<Value>, Fault> {
+) -> Result<Option<Value>, VtlError> {
     Ok(Some(match operand {
         Operand::Here(path) => return path.find_from(heap, root, here),
         Operand::Root(path) => return path.find(heap, root),
@@ -247,7 +247,7 @@ fn compare(
     left: Option<&Value>,
     comparison: Comparison,
     right: Option<&Value>,
-) -> Result<bool, Fault> {
+) -> Result<bool, VtlError> {
     let (Some(left), Some(right)) = (left, right) else {
         return Ok(matches!(
             comparison,
@@ -267,7 +267,7 @@ fn compare(
     let is_in = || match right {
         Value::List(list) => heap[*list].items.iter().try_fold(false, |found, item| {
             let is_item = compare(heap, Some(left), Comparison::Equal, Some(item))?;
-            Ok::<_, Fault>(found || is_item)
+            Ok::<_, VtlError>(found || is_item)
         }),
         _ => Ok(false),
     };

@@ -9,7 +9,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 
 use super::path::Path;
 use super::value::{Heap, Value};
-use super::{Fault, json};
+use super::{VtlError, json};
 
 /// The bytes that Java's `URLEncoder` replaces. It writes a space as `+`.
 const URL: &AsciiSet = &NON_ALPHANUMERIC
@@ -51,7 +51,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    pub(super) fn body(&mut self, heap: &Heap) -> Result<Value, Fault> {
+    pub(super) fn body(&mut self, heap: &Heap) -> Result<Value, VtlError> {
         match &self.text {
             Some(text) => Ok(text.clone()),
             None => Ok(self.text.insert(heap.new_text(self.body)?).clone()),
@@ -60,7 +60,7 @@ impl<'a> Input<'a> {
 
     /// Whether the payload is a large JSON collection that the template has not parsed or changed.
     /// `$input.json('$')` then returns it as it is, because its parsed form may not fit in memory.
-    fn can_pass_through(&self, heap: &Heap) -> Result<bool, Fault> {
+    fn can_pass_through(&self, heap: &Heap) -> Result<bool, VtlError> {
         if self.document.is_some() || self.body.len() < PASS_THROUGH_MIN_BYTES {
             return Ok(false);
         }
@@ -74,7 +74,7 @@ impl<'a> Input<'a> {
         heap: &mut Heap,
         name: &str,
         arguments: &[Value],
-    ) -> Result<Value, Fault> {
+    ) -> Result<Value, VtlError> {
         Ok(match (name, arguments) {
             ("getBody", []) => self.body(heap)?,
             ("params", []) => self.parameters.clone(),
@@ -99,7 +99,7 @@ impl<'a> Input<'a> {
         })
     }
 
-    fn find(&mut self, heap: &mut Heap, path: &Value) -> Result<Option<Value>, Fault> {
+    fn find(&mut self, heap: &mut Heap, path: &Value) -> Result<Option<Value>, VtlError> {
         let document = match &self.document {
             Some(document) => document.clone(),
             None => self.document.insert(json::read(heap, self.body)?).clone(),
@@ -137,7 +137,7 @@ impl<'a> Input<'a> {
 }
 
 /// Calls a function of `$util`.
-pub(super) fn util(heap: &mut Heap, name: &str, arguments: &[Value]) -> Result<Value, Fault> {
+pub(super) fn util(heap: &mut Heap, name: &str, arguments: &[Value]) -> Result<Value, VtlError> {
     let [argument] = arguments else {
         return Ok(Value::Null);
     };
@@ -168,7 +168,7 @@ pub(super) fn util(heap: &mut Heap, name: &str, arguments: &[Value]) -> Result<V
 }
 
 /// Decodes base64 in either alphabet, with or without line breaks.
-fn decode(text: &str) -> Result<String, Fault> {
+fn decode(text: &str) -> Result<String, VtlError> {
     let standard: String = text
         .chars()
         .filter(|c| !c.is_ascii_whitespace())
@@ -179,7 +179,7 @@ fn decode(text: &str) -> Result<String, Fault> {
         })
         .collect();
     let bytes = UNPADDED.decode(standard);
-    let bytes = bytes.map_err(|_| Fault::new("The text is not in base64"))?;
+    let bytes = bytes.map_err(|_| VtlError::new("The text is not in base64"))?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 

@@ -8,10 +8,10 @@ use indexmap::IndexMap;
 
 use super::cursor::Cursor;
 use super::value::{Heap, Key, List, Value, float, write as write_number};
-use super::{Fault, deeper};
+use super::{VtlError, deeper};
 
 /// Reads a document.
-pub(super) fn read(heap: &mut Heap, text: &str) -> Result<Value, Fault> {
+pub(super) fn read(heap: &mut Heap, text: &str) -> Result<Value, VtlError> {
     heap.spend_text(text.len())?;
     let mut reader = Reader {
         heap,
@@ -26,17 +26,17 @@ struct Reader<'h, 't> {
 }
 
 impl Reader<'_, '_> {
-    fn fault(&self) -> Fault {
+    fn fault(&self) -> VtlError {
         let place = self.cursor.at();
         let text = match self.cursor.peek() {
             Some(c) => format!("The JSON has an unexpected character ({c}) at byte {place}"),
             None => "The JSON ends too early".to_owned(),
         };
-        Fault::new(text)
+        VtlError::new(text)
     }
 
     /// Parses a value. An unquoted string extends to one of the characters in `ends`.
-    fn value(&mut self, ends: &[char], depth: usize) -> Result<Value, Fault> {
+    fn value(&mut self, ends: &[char], depth: usize) -> Result<Value, VtlError> {
         let depth = deeper(depth)?;
         self.cursor.skip_spaces();
         match self.cursor.peek() {
@@ -51,7 +51,7 @@ impl Reader<'_, '_> {
         }
     }
 
-    fn list(&mut self, depth: usize) -> Result<Value, Fault> {
+    fn list(&mut self, depth: usize) -> Result<Value, VtlError> {
         self.cursor.next();
         let mut items = Vec::new();
         loop {
@@ -70,7 +70,7 @@ impl Reader<'_, '_> {
         self.heap.add_list(List { items, is_json })
     }
 
-    fn map(&mut self, depth: usize) -> Result<Value, Fault> {
+    fn map(&mut self, depth: usize) -> Result<Value, VtlError> {
         self.cursor.next();
         let mut entries = IndexMap::new();
         loop {
@@ -100,7 +100,7 @@ impl Reader<'_, '_> {
         self.cursor.take(|c| c == ',' || c.is_ascii_whitespace());
     }
 
-    fn quoted(&mut self) -> Result<String, Fault> {
+    fn quoted(&mut self) -> Result<String, VtlError> {
         let quote = self.cursor.next();
         let mut units = Vec::new();
         let mut text = String::new();
@@ -122,7 +122,7 @@ impl Reader<'_, '_> {
     }
 
     /// Parses the rest of an escape as a UTF-16 code unit. An unknown escape yields nothing.
-    fn escape(&mut self) -> Result<Option<u16>, Fault> {
+    fn escape(&mut self) -> Result<Option<u16>, VtlError> {
         let escaped = self.cursor.next().ok_or_else(|| self.fault())?;
         let code = match escaped {
             'b' => 8,
@@ -145,7 +145,7 @@ impl Reader<'_, '_> {
 }
 
 /// Returns the value of an unquoted token.
-fn plain(heap: &Heap, text: &str) -> Result<Value, Fault> {
+fn plain(heap: &Heap, text: &str) -> Result<Value, VtlError> {
     let text = text.trim();
     let digits = text.strip_prefix('-').unwrap_or(text);
     let is_number = digits.starts_with(|c: char| c.is_ascii_digit())
@@ -174,7 +174,7 @@ pub(super) fn write(
     out: &mut String,
     value: &Value,
     escapes_slashes: bool,
-) -> Result<(), Fault> {
+) -> Result<(), VtlError> {
     let writer = Writer {
         heap,
         escapes_slashes,
@@ -188,7 +188,7 @@ struct Writer<'h> {
 }
 
 impl Writer<'_> {
-    fn value(&self, out: &mut String, value: &Value, depth: usize) -> Result<(), Fault> {
+    fn value(&self, out: &mut String, value: &Value, depth: usize) -> Result<(), VtlError> {
         let depth = deeper(depth)?;
         self.heap.grow(out, 0)?;
         match value {
@@ -223,7 +223,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn text(&self, out: &mut String, text: &str) -> Result<(), Fault> {
+    fn text(&self, out: &mut String, text: &str) -> Result<(), VtlError> {
         self.heap.grow(out, text.len())?;
         out.push('"');
         for c in text.chars() {

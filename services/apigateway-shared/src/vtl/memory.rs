@@ -6,7 +6,7 @@
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
-use super::Fault;
+use super::VtlError;
 
 /// Shorter texts are not tracked. The charge for the entry that holds one covers it.
 const TRACKED_MIN_BYTES: usize = 48;
@@ -14,7 +14,7 @@ const TRACKED_MIN_BYTES: usize = 48;
 const TEXT_BYTES: usize = 64;
 
 #[derive(Debug)]
-pub(super) struct Memory {
+pub(super) struct MemoryTracker {
     limit: usize,
     used: Cell<usize>,
     texts: RefCell<Vec<Arc<str>>>,
@@ -22,7 +22,7 @@ pub(super) struct Memory {
     visited: Cell<usize>,
 }
 
-impl Memory {
+impl MemoryTracker {
     pub(super) fn new(limit: usize) -> Self {
         Self {
             limit,
@@ -33,7 +33,7 @@ impl Memory {
     }
 
     /// Fails unless a temporary buffer of this size fits. Unused texts are freed if needed.
-    pub(super) fn check(&self, bytes: usize) -> Result<(), Fault> {
+    pub(super) fn check(&self, bytes: usize) -> Result<(), VtlError> {
         let fits = || self.used.get().saturating_add(bytes) <= self.limit;
         // Near the limit each allocation would visit all texts.
         if !fits() && self.visited.get() < self.limit {
@@ -47,13 +47,14 @@ impl Memory {
                 is_used
             });
         }
-        match fits() {
-            true => Ok(()),
-            false => Err(Fault::new("The template needs too much memory")),
+        if fits() {
+            Ok(())
+        } else {
+            Err(VtlError::new("The template needs too much memory"))
         }
     }
 
-    pub(super) fn reserve(&self, bytes: usize) -> Result<(), Fault> {
+    pub(super) fn reserve(&self, bytes: usize) -> Result<(), VtlError> {
         self.check(bytes)?;
         self.used.set(self.used.get() + bytes);
         Ok(())
@@ -64,7 +65,7 @@ impl Memory {
     }
 
     /// Creates a text, which counts until its last user has dropped it.
-    pub(super) fn text(&self, text: &str) -> Result<Arc<str>, Fault> {
+    pub(super) fn text(&self, text: &str) -> Result<Arc<str>, VtlError> {
         if text.len() < TRACKED_MIN_BYTES {
             return Ok(text.into());
         }

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use super::value::{Heap, Key, ListId, MapId, Value};
-use super::{Fault, strings};
+use super::{VtlError, strings};
 
 /// Calls a method that needs no more than the heap.
 pub(super) fn call(
@@ -13,7 +13,7 @@ pub(super) fn call(
     on: &Value,
     name: &str,
     arguments: &[Value],
-) -> Result<Value, Fault> {
+) -> Result<Value, VtlError> {
     match (name, arguments) {
         ("toString", []) => return heap.print(on).map(Value::Text),
         ("equals", [other]) => return heap.is_equal(on, other).map(Value::Bool),
@@ -42,7 +42,7 @@ pub(super) fn call(
 }
 
 /// Returns a property, which is a map's entry or the result of `getName()` or `isName()`.
-pub(super) fn property(heap: &mut Heap, on: &Value, name: &Arc<str>) -> Result<Value, Fault> {
+pub(super) fn property(heap: &mut Heap, on: &Value, name: &Arc<str>) -> Result<Value, VtlError> {
     if let Value::Map(map) = on {
         let value = heap[*map].entries.get(&Key::Text(name.clone()));
         return Ok(value.cloned().unwrap_or(Value::Null));
@@ -58,11 +58,11 @@ pub(super) fn property(heap: &mut Heap, on: &Value, name: &Arc<str>) -> Result<V
 }
 
 /// Returns the value for `[index]`.
-pub(super) fn index(heap: &Heap, on: &Value, index: &Value) -> Result<Value, Fault> {
+pub(super) fn index(heap: &Heap, on: &Value, index: &Value) -> Result<Value, VtlError> {
     match (on, index) {
         (Value::List(list), Value::Int(position)) => {
             let items = &heap[*list].items;
-            let place = place(*position, items.len());
+            let place = resolve_index(*position, items.len());
             let item = place.and_then(|place| items.get(place));
             item.cloned().ok_or_else(|| outside(*position, items.len()))
         }
@@ -80,12 +80,12 @@ pub(super) fn set_index(
     on: &Value,
     index: &Value,
     value: Value,
-) -> Result<(), Fault> {
+) -> Result<(), VtlError> {
     match (on, index) {
         (Value::List(list), Value::Int(position)) => {
             let items = &mut heap[*list].items;
             let length = items.len();
-            let place = place(*position, length);
+            let place = resolve_index(*position, length);
             let item = place.and_then(|place| items.get_mut(place));
             *item.ok_or_else(|| outside(*position, length))? = value;
         }
@@ -99,14 +99,14 @@ pub(super) fn set_index(
 }
 
 /// Sets an entry and returns the old value.
-pub(super) fn put(heap: &mut Heap, map: MapId, key: Key, value: Value) -> Result<Value, Fault> {
+pub(super) fn put(heap: &mut Heap, map: MapId, key: Key, value: Value) -> Result<Value, VtlError> {
     let old = heap[map].entries.insert(key, value);
     heap.spend_entries(usize::from(old.is_none()))?;
     Ok(old.unwrap_or(Value::Null))
 }
 
 /// Converts a position to an index. Negative positions count from the end.
-fn place(position: i128, length: usize) -> Option<usize> {
+fn resolve_index(position: i128, length: usize) -> Option<usize> {
     let from_start = if position < 0 {
         position.saturating_add(length as i128)
     } else {
@@ -115,14 +115,14 @@ fn place(position: i128, length: usize) -> Option<usize> {
     usize::try_from(from_start).ok()
 }
 
-fn outside(position: i128, length: usize) -> Fault {
-    Fault::new(format!(
+fn outside(position: i128, length: usize) -> VtlError {
+    VtlError::new(format!(
         "Index {position} out of bounds for length {length}"
     ))
 }
 
 /// Returns the position of the first equal item.
-fn find(heap: &Heap, items: &[Value], wanted: &Value) -> Result<Option<usize>, Fault> {
+fn find(heap: &Heap, items: &[Value], wanted: &Value) -> Result<Option<usize>, VtlError> {
     for (i, item) in items.iter().enumerate() {
         if heap.is_equal(item, wanted)? {
             return Ok(Some(i));
@@ -136,7 +136,7 @@ fn ask_list(
     list: ListId,
     name: &str,
     arguments: &[Value],
-) -> Result<Option<Value>, Fault> {
+) -> Result<Option<Value>, VtlError> {
     let items = &heap[list].items;
     let position = |found: Option<usize>| found.map_or(Value::Int(-1), Value::size);
     Ok(Some(match (name, arguments) {
@@ -176,7 +176,7 @@ fn change_list(
     list: ListId,
     name: &str,
     arguments: &[Value],
-) -> Result<Value, Fault> {
+) -> Result<Value, VtlError> {
     let length = heap[list].items.len();
     let bounded = |position: &i128, length: usize| {
         let place = usize::try_from(*position).ok();
@@ -232,7 +232,7 @@ fn ask_map(
     map: MapId,
     name: &str,
     arguments: &[Value],
-) -> Result<Option<Value>, Fault> {
+) -> Result<Option<Value>, VtlError> {
     let entries = &heap[map].entries;
     let all: Vec<Value> = match (name, arguments) {
         ("size", []) => return Ok(Some(Value::size(entries.len()))),
@@ -271,7 +271,7 @@ fn change_map(
     map: MapId,
     name: &str,
     arguments: &[Value],
-) -> Result<Value, Fault> {
+) -> Result<Value, VtlError> {
     Ok(match (name, arguments) {
         ("put", [key, value]) => {
             let key = heap.key(key)?;
@@ -313,8 +313,8 @@ fn change_map(
     clippy::cast_precision_loss,
     reason = "Java's conversions round and saturate in the same way"
 )]
-fn convert(on: &Value, name: &str, arguments: &[Value]) -> Result<Value, Fault> {
-    let broken = |text: &str| Fault::new(format!("For input string: \"{text}\""));
+fn convert(on: &Value, name: &str, arguments: &[Value]) -> Result<Value, VtlError> {
+    let broken = |text: &str| VtlError::new(format!("For input string: \"{text}\""));
     Ok(match (on, name, arguments) {
         (Value::Int(value), "intValue" | "longValue", []) => Value::Int(*value),
         (Value::Int(value), "doubleValue" | "floatValue", []) => Value::Float(*value as f64),

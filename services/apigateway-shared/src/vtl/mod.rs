@@ -80,7 +80,7 @@ pub struct Request<'a> {
 
 /// The result of a template.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Rendered {
+pub struct RenderOutput {
     /// The new payload.
     pub text: String,
     /// The overrides that the template set in `$context`.
@@ -98,7 +98,7 @@ pub struct Overrides {
 
 /// An error from parsing or rendering a template.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Broken {
+pub struct TemplateError {
     /// The reason, without the position.
     pub message: String,
     /// The line in the template, 1-based.
@@ -107,7 +107,7 @@ pub struct Broken {
     pub column: usize,
 }
 
-impl fmt::Display for Broken {
+impl fmt::Display for TemplateError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             message,
@@ -118,11 +118,11 @@ impl fmt::Display for Broken {
     }
 }
 
-impl std::error::Error for Broken {}
+impl std::error::Error for TemplateError {}
 
 impl Template {
     /// Parses a template.
-    pub fn parse(text: &str) -> Result<Self, Broken> {
+    pub fn parse(text: &str) -> Result<Self, TemplateError> {
         let mut macros = BTreeMap::new();
         let nodes = parse::template(text, &mut macros, None);
         Ok(Self {
@@ -133,12 +133,16 @@ impl Template {
     }
 
     /// Applies the template to a request.
-    pub fn render(&self, request: &Request<'_>) -> Result<Rendered, Broken> {
+    pub fn render(&self, request: &Request<'_>) -> Result<RenderOutput, TemplateError> {
         let work = WORK_MAX.saturating_add(request.body.len());
         self.render_within(work, request)
     }
 
-    fn render_within(&self, work: usize, request: &Request<'_>) -> Result<Rendered, Broken> {
+    fn render_within(
+        &self,
+        work: usize,
+        request: &Request<'_>,
+    ) -> Result<RenderOutput, TemplateError> {
         let heap = Heap::new(work, memory_limit(request.body.len()));
         render::template(&self.nodes, &self.macros, request, heap)
             .map_err(|fault| fault.locate(&self.text))
@@ -174,18 +178,18 @@ impl Overrides {
 
 /// An internal error, with its byte offset in the template once that is known.
 #[derive(Debug)]
-struct Fault {
+struct VtlError {
     message: String,
     at: Option<usize>,
 }
 
-impl From<LimitExceeded> for Fault {
+impl From<LimitExceeded> for VtlError {
     fn from(_: LimitExceeded) -> Self {
         Self::new("The template takes too long")
     }
 }
 
-impl Fault {
+impl VtlError {
     fn new(message: impl Into<String>) -> Self {
         Self {
             message: message.into(),
@@ -199,10 +203,10 @@ impl Fault {
         self
     }
 
-    fn locate(self, text: &str) -> Broken {
+    fn locate(self, text: &str) -> TemplateError {
         let before = text.get(..self.at.unwrap_or(0)).unwrap_or(text);
         let line_start = before.rfind('\n').map_or(0, |end| end + 1);
-        Broken {
+        TemplateError {
             message: self.message,
             line: before.matches('\n').count() + 1,
             column: before[line_start..].chars().count() + 1,
@@ -211,9 +215,9 @@ impl Fault {
 }
 
 /// Returns the next nesting depth, or an error at the limit.
-fn deeper(depth: usize) -> Result<usize, Fault> {
+fn deeper(depth: usize) -> Result<usize, VtlError> {
     if depth >= DEPTH_MAX {
-        return Err(Fault::new(format!(
+        return Err(VtlError::new(format!(
             "More than {DEPTH_MAX} levels of nesting"
         )));
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::cursor::{Cursor, is_word_char};
 use super::syntax::{Block, Call, Expression, Macro, Node, Reference};
-use super::{Fault, MARKS_MAX, NAME_MAX, TEMPLATE_MAX, deeper};
+use super::{MARKS_MAX, NAME_MAX, TEMPLATE_MAX, VtlError, deeper};
 
 /// Names that `\#` escapes.
 const DIRECTIVES: [&str; 14] = [
@@ -25,12 +25,12 @@ pub(super) fn template(
     text: &str,
     macros: &mut BTreeMap<String, Macro>,
     origin: Option<usize>,
-) -> Result<Block, Fault> {
+) -> Result<Block, VtlError> {
     if text.len() > TEMPLATE_MAX {
-        return Err(Fault::new("The template is larger than 300 KB"));
+        return Err(VtlError::new("The template is larger than 300 KB"));
     }
     if text.matches(['$', '#']).count() > MARKS_MAX {
-        return Err(Fault::new(
+        return Err(VtlError::new(
             "The template has too many references and directives",
         ));
     }
@@ -52,9 +52,9 @@ pub(super) struct Parser<'t, 'm> {
     pub(super) origin: Option<usize>,
 }
 
-/// What terminates a block.
+/// The token that terminates a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ending {
+enum BlockTerminator {
     Text,
     End,
     Else,
@@ -63,19 +63,19 @@ enum Ending {
 
 impl Parser<'_, '_> {
     /// Reads to the end of the text.
-    pub(super) fn whole(&mut self) -> Result<Block, Fault> {
+    pub(super) fn whole(&mut self) -> Result<Block, VtlError> {
         let (nodes, ending) = self.block()?;
         match ending {
-            Ending::Text => Ok(nodes),
-            Ending::End | Ending::Else | Ending::ElseIf => {
-                Err(self.fault("A directive ends a block that was not begun"))
+            BlockTerminator::Text => Ok(nodes),
+            BlockTerminator::End | BlockTerminator::Else | BlockTerminator::ElseIf => {
+                Err(self.error_at_cursor("A directive ends a block that was not begun"))
             }
         }
     }
 
     /// Returns an error at the cursor.
-    pub(super) fn fault(&self, message: &str) -> Fault {
-        Fault::new(message).at(self.at())
+    pub(super) fn error_at_cursor(&self, message: &str) -> VtlError {
+        VtlError::new(message).at(self.at())
     }
 
     /// Returns the byte offset in the template.
@@ -83,15 +83,15 @@ impl Parser<'_, '_> {
         self.origin.unwrap_or_else(|| self.cursor.at())
     }
 
-    pub(super) fn expect(&mut self, text: &str) -> Result<(), Fault> {
+    pub(super) fn expect(&mut self, text: &str) -> Result<(), VtlError> {
         self.cursor.skip_spaces();
         if self.cursor.eat(text) {
             return Ok(());
         }
-        Err(self.fault(&format!("Expected '{text}'")))
+        Err(self.error_at_cursor(&format!("Expected '{text}'")))
     }
 
-    fn block(&mut self) -> Result<(Block, Ending), Fault> {
+    fn block(&mut self) -> Result<(Block, BlockTerminator), VtlError> {
         self.depth = deeper(self.depth).map_err(|fault| fault.at(self.at()))?;
         let mut nodes = Vec::new();
         let ending = loop {
@@ -100,7 +100,7 @@ impl Parser<'_, '_> {
                 continue;
             }
             match self.cursor.peek() {
-                None => break Ending::Text,
+                None => break BlockTerminator::Text,
                 Some('$') => self.dollar(&mut nodes)?,
                 Some('\\') => self.backslashes(&mut nodes)?,
                 Some('#') => {
@@ -116,10 +116,12 @@ impl Parser<'_, '_> {
     }
 
     /// Reads a block that must end with `#end`.
-    fn block_to_end(&mut self) -> Result<Block, Fault> {
+    fn block_to_end(&mut self) -> Result<Block, VtlError> {
         match self.block()? {
-            (nodes, Ending::End) => Ok(nodes),
-            (_, Ending::Text | Ending::Else | Ending::ElseIf) => Err(self.fault("Expected #end")),
+            (nodes, BlockTerminator::End) => Ok(nodes),
+            (_, BlockTerminator::Text | BlockTerminator::Else | BlockTerminator::ElseIf) => {
+                Err(self.error_at_cursor("Expected #end"))
+            }
         }
     }
 
@@ -136,10 +138,10 @@ impl Parser<'_, '_> {
         found
     }
 
-    fn set(&mut self) -> Result<Node, Fault> {
+    fn set(&mut self) -> Result<Node, VtlError> {
         self.cursor.skip_spaces();
         let Some(target) = self.reference()? else {
-            return Err(self.fault("Expected a reference"));
+            return Err(self.error_at_cursor("Expected a reference"));
         };
         self.expect("=")?;
         let value = self.expression()?;
@@ -148,13 +150,13 @@ impl Parser<'_, '_> {
     }
 
     /// Consumes a directive's closing parenthesis and the line ending.
-    fn close(&mut self) -> Result<(), Fault> {
+    fn close(&mut self) -> Result<(), VtlError> {
         self.expect(")")?;
         self.cursor.skip_line_end();
         Ok(())
     }
 
-    fn dollar(&mut self, nodes: &mut Vec<Node>) -> Result<(), Fault> {
+    fn dollar(&mut self, nodes: &mut Vec<Node>) -> Result<(), VtlError> {
         match self.reference()? {
             Some(reference) => nodes.push(Node::Print(reference)),
             None => {
@@ -171,7 +173,7 @@ impl Parser<'_, '_> {
     }
 
     /// Reads backslashes. They escape only what would be a reference or a directive.
-    fn backslashes(&mut self, nodes: &mut Vec<Node>) -> Result<(), Fault> {
+    fn backslashes(&mut self, nodes: &mut Vec<Node>) -> Result<(), VtlError> {
         let slashes = self.cursor.take(|c| c == '\\');
         let (half, is_escaped) = (&slashes[..slashes.len() / 2], slashes.len() % 2 == 1);
         let start = self.cursor.at();
@@ -203,7 +205,7 @@ impl Parser<'_, '_> {
 
     /// Parses a comment, a directive or plain text at `#`. Returns the block terminator, if the
     /// directive is one.
-    fn hash(&mut self, nodes: &mut Vec<Node>) -> Result<Option<Ending>, Fault> {
+    fn hash(&mut self, nodes: &mut Vec<Node>) -> Result<Option<BlockTerminator>, VtlError> {
         let start = self.cursor.at();
         if self.cursor.eat("##") {
             self.cursor.take(|c| !matches!(c, '\n' | '\r'));
@@ -212,7 +214,7 @@ impl Parser<'_, '_> {
         }
         if self.cursor.eat("#[[") {
             let text = self.cursor.take_until("]]#");
-            let text = text.ok_or_else(|| self.fault("Expected ']]#'"))?;
+            let text = text.ok_or_else(|| self.error_at_cursor("Expected ']]#'"))?;
             add(nodes, text);
             return Ok(None);
         }
@@ -228,9 +230,9 @@ impl Parser<'_, '_> {
             return Ok(None);
         };
         let ending = match name {
-            "end" => Ending::End,
-            "else" => Ending::Else,
-            "elseif" => return Ok(Some(Ending::ElseIf)),
+            "end" => BlockTerminator::End,
+            "else" => BlockTerminator::Else,
+            "elseif" => return Ok(Some(BlockTerminator::ElseIf)),
             _ => {
                 let node = self.directive(name, start)?;
                 nodes.extend(node);
@@ -241,13 +243,13 @@ impl Parser<'_, '_> {
         Ok(Some(ending))
     }
 
-    fn directive(&mut self, name: &str, start: usize) -> Result<Option<Node>, Fault> {
+    fn directive(&mut self, name: &str, start: usize) -> Result<Option<Node>, VtlError> {
         match name {
             "if" => return self.condition().map(Some),
             "stop" => return Ok(Some(Node::Stop)),
             "foreach" | "define" | "macro" | "evaluate" | "literal" => self.expect("(")?,
             "include" | "parse" => {
-                return Err(self.fault(&format!("#{name} has no files to read here")));
+                return Err(self.error_at_cursor(&format!("#{name} has no files to read here")));
             }
             _ => return self.call(name, start).map(Some),
         }
@@ -256,7 +258,7 @@ impl Parser<'_, '_> {
                 let item = self.parameter_name()?;
                 self.cursor.skip_spaces();
                 if !self.cursor.eat_word("in") {
-                    return Err(self.fault("Expected 'in'"));
+                    return Err(self.error_at_cursor("Expected 'in'"));
                 }
                 let list = self.operand()?;
                 self.close()?;
@@ -285,7 +287,7 @@ impl Parser<'_, '_> {
     }
 
     /// Reads `#literal() ... #end`, which prints its block as it was written.
-    fn literal(&mut self) -> Result<Node, Fault> {
+    fn literal(&mut self) -> Result<Node, VtlError> {
         let start = self.cursor.at();
         self.block_to_end()?;
         let text = self.cursor.since(start);
@@ -293,7 +295,7 @@ impl Parser<'_, '_> {
         Ok(Node::Text(text[..end].to_owned()))
     }
 
-    fn condition(&mut self) -> Result<Node, Fault> {
+    fn condition(&mut self) -> Result<Node, VtlError> {
         let mut branches = Vec::new();
         loop {
             self.expect("(")?;
@@ -302,27 +304,27 @@ impl Parser<'_, '_> {
             let (block, ending) = self.block()?;
             branches.push((condition, block));
             match ending {
-                Ending::ElseIf => {}
-                Ending::End => return Ok(Node::If(branches, None)),
-                Ending::Else => return Ok(Node::If(branches, Some(self.block_to_end()?))),
-                Ending::Text => return Err(self.fault("Expected #end")),
+                BlockTerminator::ElseIf => {}
+                BlockTerminator::End => return Ok(Node::If(branches, None)),
+                BlockTerminator::Else => return Ok(Node::If(branches, Some(self.block_to_end()?))),
+                BlockTerminator::Text => return Err(self.error_at_cursor("Expected #end")),
             }
         }
     }
 
     /// Reads `$name`.
-    fn parameter_name(&mut self) -> Result<Arc<str>, Fault> {
+    fn parameter_name(&mut self) -> Result<Arc<str>, VtlError> {
         self.cursor.skip_spaces();
         match self.reference()? {
             Some(Reference { name, steps, .. }) if steps.is_empty() => Ok(name),
-            _ => Err(self.fault("Expected a variable")),
+            _ => Err(self.error_at_cursor("Expected a variable")),
         }
     }
 
-    fn define_macro(&mut self) -> Result<(), Fault> {
+    fn define_macro(&mut self) -> Result<(), VtlError> {
         self.cursor.skip_spaces();
         let Some(name) = word(&mut self.cursor) else {
-            return Err(self.fault("Expected the name of the macro"));
+            return Err(self.error_at_cursor("Expected the name of the macro"));
         };
         let mut parameters = Vec::new();
         self.skip_separators();
@@ -344,7 +346,7 @@ impl Parser<'_, '_> {
     }
 
     /// Reads `#break`, a macro's call, or text that looks like one, for example `#fff`.
-    fn call(&mut self, name: &str, start: usize) -> Result<Node, Fault> {
+    fn call(&mut self, name: &str, start: usize) -> Result<Node, VtlError> {
         let mut ahead = self.cursor.clone();
         ahead.skip_spaces();
         let has_arguments = ahead.eat("(");
@@ -372,7 +374,7 @@ impl Parser<'_, '_> {
     }
 
     /// Reads an argument. Plain words are allowed, because a call may turn out to be text.
-    fn argument(&mut self) -> Result<Expression, Fault> {
+    fn argument(&mut self) -> Result<Expression, VtlError> {
         match self.cursor.peek() {
             Some(c) if c.is_ascii_alphabetic() => {
                 let word = self.cursor.take(is_word_char);

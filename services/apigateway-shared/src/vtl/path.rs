@@ -9,7 +9,7 @@ use indexmap::IndexMap;
 use super::cursor::Cursor;
 use super::filter::{self, Filter};
 use super::value::{Heap, Key, List, Value};
-use super::{Fault, deeper};
+use super::{VtlError, deeper};
 
 /// The maximum path length, in bytes. A path may come from the request.
 const PATH_MAX: usize = 8 << 10;
@@ -51,9 +51,9 @@ impl Token {
 
 impl Path {
     /// Reads a path.
-    pub(super) fn parse(text: &str) -> Result<Self, Fault> {
+    pub(super) fn parse(text: &str) -> Result<Self, VtlError> {
         if text.len() > PATH_MAX {
-            return Err(Fault::new("The JSONPath is too long"));
+            return Err(VtlError::new("The JSONPath is too long"));
         }
         let text = text.trim();
         let mut cursor = Cursor::new(text);
@@ -68,7 +68,7 @@ impl Path {
         path.check(&cursor, text)
     }
 
-    fn check(self, cursor: &Cursor<'_>, text: &str) -> Result<Self, Fault> {
+    fn check(self, cursor: &Cursor<'_>, text: &str) -> Result<Self, VtlError> {
         if cursor.rest().is_empty() {
             return Ok(self);
         }
@@ -76,11 +76,11 @@ impl Path {
             "The JSONPath {text} is broken at character {}",
             cursor.at() + 1
         );
-        Err(Fault::new(message))
+        Err(VtlError::new(message))
     }
 
     /// Parses as many path steps as follow `$` or `@`.
-    pub(super) fn read(cursor: &mut Cursor<'_>, depth: usize) -> Result<Self, Fault> {
+    pub(super) fn read(cursor: &mut Cursor<'_>, depth: usize) -> Result<Self, VtlError> {
         let depth = deeper(depth)?;
         let mut tokens = Vec::new();
         loop {
@@ -95,7 +95,7 @@ impl Path {
                 _ => name(&mut ahead),
             };
             let Some(token) = token else {
-                return Err(Fault::new("A JSONPath must not end with a dot"));
+                return Err(VtlError::new("A JSONPath must not end with a dot"));
             };
             tokens.push(token);
             *cursor = ahead;
@@ -103,7 +103,7 @@ impl Path {
     }
 
     /// Returns the value that the path finds, or a list if it can find several.
-    pub(super) fn find(&self, heap: &mut Heap, root: &Value) -> Result<Option<Value>, Fault> {
+    pub(super) fn find(&self, heap: &mut Heap, root: &Value) -> Result<Option<Value>, VtlError> {
         self.find_from(heap, root, root)
     }
 
@@ -113,7 +113,7 @@ impl Path {
         heap: &mut Heap,
         root: &Value,
         start: &Value,
-    ) -> Result<Option<Value>, Fault> {
+    ) -> Result<Option<Value>, VtlError> {
         let mut found = vec![start.clone()];
         let mut is_definite = true;
         for (i, token) in self.tokens.iter().enumerate() {
@@ -149,7 +149,7 @@ impl Path {
 }
 
 /// Returns the value of a name, or a map of the values of several names.
-fn select(heap: &mut Heap, value: &Value, token: &Token) -> Result<Option<Value>, Fault> {
+fn select(heap: &mut Heap, value: &Value, token: &Token) -> Result<Option<Value>, VtlError> {
     let (Value::Map(map), Token::Names(names)) = (value, token) else {
         return Ok(None);
     };
@@ -172,7 +172,7 @@ fn step(
     value: &Value,
     token: &Token,
     next: &mut Vec<Value>,
-) -> Result<(), Fault> {
+) -> Result<(), VtlError> {
     match (token, value) {
         (Token::Names(names), Value::Map(map)) => {
             heap.spend_copies(names.len())?;
@@ -225,7 +225,7 @@ fn index(position: i64, length: usize) -> Option<usize> {
     }
 }
 
-fn children(heap: &Heap, value: &Value) -> Result<Vec<Value>, Fault> {
+fn children(heap: &Heap, value: &Value) -> Result<Vec<Value>, VtlError> {
     let children: Vec<Value> = match value {
         Value::List(list) => heap[*list].items.clone(),
         Value::Map(map) => heap[*map].entries.values().cloned().collect(),
@@ -236,7 +236,7 @@ fn children(heap: &Heap, value: &Value) -> Result<Vec<Value>, Fault> {
 }
 
 /// Adds a value and all its descendants, in pre-order.
-fn descend(heap: &Heap, value: &Value, next: &mut Vec<Value>) -> Result<(), Fault> {
+fn descend(heap: &Heap, value: &Value, next: &mut Vec<Value>) -> Result<(), VtlError> {
     let mut waiting = vec![value.clone()];
     while let Some(value) = waiting.pop() {
         heap.spend_copies(1)?;
@@ -261,7 +261,7 @@ fn name(cursor: &mut Cursor<'_>) -> Option<Token> {
     (!name.is_empty()).then(|| Token::Names(vec![Key::text(name)]))
 }
 
-fn brackets(cursor: &mut Cursor<'_>, depth: usize) -> Result<Option<Token>, Fault> {
+fn brackets(cursor: &mut Cursor<'_>, depth: usize) -> Result<Option<Token>, VtlError> {
     cursor.eat("[");
     cursor.skip_spaces();
     let token = match cursor.peek() {
@@ -285,15 +285,15 @@ fn brackets(cursor: &mut Cursor<'_>, depth: usize) -> Result<Option<Token>, Faul
     };
     cursor.skip_spaces();
     if !cursor.eat("]") {
-        return Err(Fault::new("Expected ']' in a JSONPath"));
+        return Err(VtlError::new("Expected ']' in a JSONPath"));
     }
     Ok(Some(token))
 }
 
 /// Reads positions `0, 1` or a slice `1:3`.
-fn numbers(text: &str) -> Result<Token, Fault> {
+fn numbers(text: &str) -> Result<Token, VtlError> {
     let broken = || {
-        Fault::new(format!(
+        VtlError::new(format!(
             "A JSONPath has [{text}], which is no position or name"
         ))
     };

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use hearth_core::bounded::java::JavaRegex;
 
-use super::Fault;
-use super::memory::Memory;
+use super::VtlError;
+use super::memory::MemoryTracker;
 
 /// The base work for compiling a pattern, which may take a millisecond. Each pattern position adds
 /// more.
@@ -18,21 +18,21 @@ const POSITION_BYTES: usize = 2 << 10;
 
 /// The patterns that a rendering has used.
 #[derive(Debug, Default)]
-pub(super) struct Patterns(HashMap<String, Arc<JavaRegex>>);
+pub(super) struct RegexCache(HashMap<String, Arc<JavaRegex>>);
 
-impl Patterns {
+impl RegexCache {
     /// Returns the compiled pattern, and the work for matching it against a text of this length.
     pub(super) fn get(
         &mut self,
         java: &str,
         length: usize,
-        memory: &Memory,
-    ) -> Result<(Arc<JavaRegex>, usize), Fault> {
+        memory: &MemoryTracker,
+    ) -> Result<(Arc<JavaRegex>, usize), VtlError> {
         let work = |pattern: &JavaRegex| 1 + java.len() / 8 + pattern.work(length) / 8;
         if let Some(pattern) = self.0.get(java) {
             return Ok((Arc::clone(pattern), work(pattern)));
         }
-        let message = |_| Fault::new(format!("The pattern {java} is not supported"));
+        let message = |_| VtlError::new(format!("The pattern {java} is not supported"));
         let pattern = Arc::new(JavaRegex::new(java).map_err(message)?);
         let positions = pattern.work(0) + java.len() / 8;
         memory.reserve(PATTERN_BYTES + (positions * POSITION_BYTES).min(2 << 20))?;

@@ -8,7 +8,7 @@ use indexmap::IndexMap;
 use super::functions::{self, Input};
 use super::syntax::{Block, Call, Expression, Macro, Node};
 use super::value::{Heap, Key, MapId, Value};
-use super::{Fault, Overrides, Rendered, Request, deeper, json, methods, parse};
+use super::{Overrides, RenderOutput, Request, VtlError, deeper, json, methods, parse};
 
 /// The maximum iterations of a loop. AWS: "Number of iterations in a #foreach ... #end loop in
 /// mapping templates: 1000". The loop stops there without an error.
@@ -20,7 +20,7 @@ const OUTPUT_MAX: usize = 10 << 20;
 const PARSED_BYTES: usize = 64;
 
 /// The state of one rendering.
-pub(super) struct Render<'a> {
+pub(super) struct Renderer<'a> {
     pub(super) heap: Heap,
     pub(super) input: Input<'a>,
     pub(super) variables: HashMap<Arc<str>, Value>,
@@ -29,14 +29,14 @@ pub(super) struct Render<'a> {
     /// The byte offset of the last reference in the template. Errors are reported there.
     pub(super) at: usize,
     macros: &'a BTreeMap<String, Macro>,
-    loops: Vec<Round>,
+    loops: Vec<LoopIteration>,
     /// Whether `#stop` ended a block that was being printed.
     is_stopped: bool,
 }
 
 /// The current iteration of a loop.
 #[derive(Debug)]
-struct Round {
+struct LoopIteration {
     index: usize,
     /// The length of the list. At most 1,000 items are iterated.
     length: usize,
@@ -57,7 +57,7 @@ pub(super) fn template(
     macros: &BTreeMap<String, Macro>,
     request: &Request<'_>,
     mut heap: Heap,
-) -> Result<Rendered, Fault> {
+) -> Result<RenderOutput, VtlError> {
     let mut parameters = IndexMap::new();
     for (name, values) in [
         ("path", request.path),
@@ -76,7 +76,7 @@ pub(super) fn template(
         ("context", Value::Map(context)),
         ("stageVariables", stage_variables),
     ];
-    let mut render = Render {
+    let mut render = Renderer {
         heap,
         input: Input::new(request.body, parameters),
         variables: variables
@@ -96,11 +96,11 @@ pub(super) fn template(
         request: member(&render.heap, context, "requestOverride")?,
         response: member(&render.heap, context, "responseOverride")?,
     };
-    Ok(Rendered { text, overrides })
+    Ok(RenderOutput { text, overrides })
 }
 
 /// Builds `$context`, with the maps that a template sets overrides in.
-fn context(heap: &mut Heap, data: &serde_json::Value) -> Result<MapId, Fault> {
+fn context(heap: &mut Heap, data: &serde_json::Value) -> Result<MapId, VtlError> {
     let context = part(heap, None, data)?;
     let parts: [(&str, &[&str]); 2] = [
         ("requestOverride", &["path", "header", "querystring"]),
@@ -120,7 +120,7 @@ fn part(
     heap: &mut Heap,
     place: Option<(MapId, &str)>,
     data: &serde_json::Value,
-) -> Result<MapId, Fault> {
+) -> Result<MapId, VtlError> {
     if let Some(Value::Map(map)) = place.and_then(|(owner, name)| heap.find(owner, name)) {
         return Ok(map);
     }
@@ -137,28 +137,28 @@ fn member(
     heap: &Heap,
     context: MapId,
     name: &str,
-) -> Result<serde_json::Map<String, serde_json::Value>, Fault> {
+) -> Result<serde_json::Map<String, serde_json::Value>, VtlError> {
     let Some(value @ Value::Map(_)) = heap.find(context, name) else {
         return Ok(serde_json::Map::new());
     };
     let mut text = String::new();
     json::write(heap, &mut text, &value, false)?;
     hearth_core::json::from_str(&text)
-        .map_err(|_| Fault::new(format!("$context.{name} is no JSON")))
+        .map_err(|_| VtlError::new(format!("$context.{name} is no JSON")))
 }
 
-impl Render<'_> {
+impl Renderer<'_> {
     /// Increments the nesting depth. The caller decrements it, except after an error, which aborts
     /// the rendering.
-    pub(super) fn deeper(&mut self) -> Result<(), Fault> {
+    pub(super) fn deeper(&mut self) -> Result<(), VtlError> {
         self.depth = deeper(self.depth)?;
         Ok(())
     }
 
-    fn write(&self, out: &mut String, text: &str) -> Result<(), Fault> {
+    fn write(&self, out: &mut String, text: &str) -> Result<(), VtlError> {
         self.heap.spend_text(text.len())?;
         if out.len() + text.len() > OUTPUT_MAX {
-            return Err(Fault::new("The result is larger than 10 MB"));
+            return Err(VtlError::new("The result is larger than 10 MB"));
         }
         self.heap.memory.reserve(text.len())?;
         out.push_str(text);
@@ -166,14 +166,14 @@ impl Render<'_> {
     }
 
     /// Returns the text of a block.
-    pub(super) fn block_text(&mut self, block: &Block) -> Result<Arc<str>, Fault> {
+    pub(super) fn block_text(&mut self, block: &Block) -> Result<Arc<str>, VtlError> {
         let mut out = String::new();
         self.is_stopped |= self.block(block, &mut out)? == Flow::Stop;
         self.heap.memory.release(out.len());
         self.heap.memory.text(&out)
     }
 
-    fn block(&mut self, nodes: &[Node], out: &mut String) -> Result<Flow, Fault> {
+    fn block(&mut self, nodes: &[Node], out: &mut String) -> Result<Flow, VtlError> {
         self.deeper()?;
         for node in nodes {
             self.heap.spend(1)?;
@@ -190,7 +190,7 @@ impl Render<'_> {
         Ok(Flow::Next)
     }
 
-    fn node(&mut self, node: &Node, out: &mut String) -> Result<Flow, Fault> {
+    fn node(&mut self, node: &Node, out: &mut String) -> Result<Flow, VtlError> {
         match node {
             Node::Text(text) => self.write(out, text)?,
             Node::Print(reference) => {
@@ -233,7 +233,9 @@ impl Render<'_> {
             Node::Break(Some(target)) => {
                 return match self.value(target)? {
                     Value::Loop(depth) => Ok(Flow::Break(Some(depth))),
-                    _ => Err(Fault::new("#break needs a loop, such as $foreach.parent")),
+                    _ => Err(VtlError::new(
+                        "#break needs a loop, such as $foreach.parent",
+                    )),
                 };
             }
             Node::Stop => return Ok(Flow::Stop),
@@ -247,7 +249,7 @@ impl Render<'_> {
         list: &Expression,
         block: &Block,
         out: &mut String,
-    ) -> Result<Flow, Fault> {
+    ) -> Result<Flow, VtlError> {
         let (items, length): (Vec<Value>, _) = match self.value(list)? {
             Value::List(list) => {
                 let items = &self.heap[list].items;
@@ -265,7 +267,7 @@ impl Render<'_> {
         let depth = self.loops.len();
         let before = self.variables.get(name).cloned();
         let mut flow = Flow::Next;
-        self.loops.push(Round { index: 0, length });
+        self.loops.push(LoopIteration { index: 0, length });
         for (index, item) in items.into_iter().enumerate() {
             self.heap.spend(1)?;
             self.variables.insert(name.clone(), item);
@@ -291,7 +293,7 @@ impl Render<'_> {
         };
     }
 
-    fn call_macro(&mut self, call: &Call, out: &mut String) -> Result<Flow, Fault> {
+    fn call_macro(&mut self, call: &Call, out: &mut String) -> Result<Flow, VtlError> {
         let Some(found) = self.macros.get(&call.name) else {
             self.write(out, &call.source)?;
             return Ok(Flow::Next);
@@ -340,7 +342,7 @@ impl Render<'_> {
 
     /// Returns a property of `$foreach`.
     pub(super) fn loop_value(&self, depth: usize, name: &str) -> Value {
-        let Some(Round { index, length }) = self.loops.get(depth) else {
+        let Some(LoopIteration { index, length }) = self.loops.get(depth) else {
             return Value::Null;
         };
         match name {
@@ -361,7 +363,7 @@ impl Render<'_> {
         on: &Value,
         name: &str,
         arguments: &[Value],
-    ) -> Result<Value, Fault> {
+    ) -> Result<Value, VtlError> {
         match on {
             Value::Input => self.input.call(&mut self.heap, name, arguments),
             Value::Util => functions::util(&mut self.heap, name, arguments),

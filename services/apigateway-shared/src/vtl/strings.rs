@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use hearth_core::bounded::java::{Groups, JavaRegex, Search};
 
-use super::Fault;
+use super::VtlError;
 use super::value::{Heap, Value};
 
 /// Calls a method of a string. An unknown method returns null.
@@ -14,17 +14,17 @@ pub(super) fn call(
     text: &Arc<str>,
     name: &str,
     arguments: &[Value],
-) -> Result<Value, Fault> {
+) -> Result<Value, VtlError> {
     heap.spend_text(text.len())?;
     for argument in arguments {
         if let Value::Text(argument) = argument {
             heap.spend_text(argument.len())?;
         }
     }
-    if let Some(value) = ask(text, name, arguments)? {
+    if let Some(value) = query_method(text, name, arguments)? {
         return Ok(value);
     }
-    if let Some(new) = change(heap, text, name, arguments)? {
+    if let Some(new) = transform_method(heap, text, name, arguments)? {
         heap.spend_text(new.len())?;
         return heap.new_text(&new);
     }
@@ -44,7 +44,7 @@ pub(super) fn call(
 }
 
 /// Runs the string methods that only inspect the string.
-fn ask(text: &str, name: &str, arguments: &[Value]) -> Result<Option<Value>, Fault> {
+fn query_method(text: &str, name: &str, arguments: &[Value]) -> Result<Option<Value>, VtlError> {
     let place =
         |byte: Option<usize>| Value::Int(byte.map_or(-1, |byte| units(&text[..byte]) as i128));
     Ok(Some(match (name, arguments) {
@@ -63,12 +63,12 @@ fn ask(text: &str, name: &str, arguments: &[Value]) -> Result<Option<Value>, Fau
         }
         ("indexOf", [Value::Text(part)]) => place(text.find(&**part)),
         ("indexOf", [Value::Text(part), Value::Int(from)]) => {
-            let from = byte(text, (*from).max(0)).unwrap_or(text.len());
+            let from = byte_offset(text, (*from).max(0)).unwrap_or(text.len());
             place(text[from..].find(&**part).map(|found| from + found))
         }
         ("lastIndexOf", [Value::Text(part)]) => place(text.rfind(&**part)),
         ("charAt", [Value::Int(position)]) => {
-            let found = byte(text, *position).and_then(|byte| text[byte..].chars().next());
+            let found = byte_offset(text, *position).and_then(|byte| text[byte..].chars().next());
             let found = found.ok_or_else(|| outside(*position, text))?;
             Value::text(found.encode_utf8(&mut [0; 4]))
         }
@@ -77,24 +77,24 @@ fn ask(text: &str, name: &str, arguments: &[Value]) -> Result<Option<Value>, Fau
 }
 
 /// Runs the string methods that return a new string.
-fn change(
+fn transform_method(
     heap: &mut Heap,
     text: &str,
     name: &str,
     arguments: &[Value],
-) -> Result<Option<String>, Fault> {
+) -> Result<Option<String>, VtlError> {
     Ok(Some(match (name, arguments) {
         ("trim" | "strip", []) => text.trim_matches(|c| c <= ' ').to_owned(),
         ("toLowerCase", []) => text.to_lowercase(),
         ("toUpperCase", []) => text.to_uppercase(),
         ("concat", [Value::Text(other)]) => format!("{text}{other}"),
         ("substring" | "subSequence", [Value::Int(from)]) => {
-            let from = byte(text, *from).ok_or_else(|| outside(*from, text))?;
+            let from = byte_offset(text, *from).ok_or_else(|| outside(*from, text))?;
             text[from..].to_owned()
         }
         ("substring" | "subSequence", [Value::Int(from), Value::Int(to)]) => {
-            let start = byte(text, *from).ok_or_else(|| outside(*from, text))?;
-            let end = byte(text, *to).ok_or_else(|| outside(*to, text))?;
+            let start = byte_offset(text, *from).ok_or_else(|| outside(*from, text))?;
+            let end = byte_offset(text, *to).ok_or_else(|| outside(*to, text))?;
             let part = text.get(start..end).ok_or_else(|| outside(*from, text))?;
             part.to_owned()
         }
@@ -121,7 +121,7 @@ fn replace(
     pattern: &str,
     new: &str,
     matches_max: usize,
-) -> Result<String, Fault> {
+) -> Result<String, VtlError> {
     let pattern = heap.pattern(pattern, text)?;
     let mut out = String::new();
     let mut end = 0;
@@ -141,7 +141,7 @@ fn replace(
                     let group = characters.next().and_then(|c| c.to_digit(10));
                     let group = group.and_then(|group| usize::try_from(group).ok());
                     let group = group.and_then(|group| groups.get(group));
-                    let group = group.ok_or_else(|| Fault::new("Illegal group reference"))?;
+                    let group = group.ok_or_else(|| VtlError::new("Illegal group reference"))?;
                     let text = group.clone().map_or("", |range| &text[range]);
                     heap.grow(&out, text.len())?;
                     out.push_str(text);
@@ -155,7 +155,7 @@ fn replace(
 }
 
 /// Whether a text has a match of a pattern.
-pub(super) fn has_match(heap: &mut Heap, pattern: &str, text: &str) -> Result<bool, Fault> {
+pub(super) fn has_match(heap: &mut Heap, pattern: &str, text: &str) -> Result<bool, VtlError> {
     let pattern = heap.pattern(pattern, text)?;
     Ok(next_match(heap, &pattern, &mut pattern.search(text))?.is_some())
 }
@@ -165,7 +165,7 @@ fn next_match(
     heap: &Heap,
     pattern: &JavaRegex,
     search: &mut Search<'_>,
-) -> Result<Option<(Range<usize>, Groups)>, Fault> {
+) -> Result<Option<(Range<usize>, Groups)>, VtlError> {
     let before = search.steps();
     let found = search.next_match()?;
     let rescanned = if pattern.may_rescan() {
@@ -178,7 +178,7 @@ fn next_match(
 }
 
 /// Splits a text. Without a limit, empty parts at the end are left out.
-fn split(heap: &mut Heap, text: &str, pattern: &str, limit: i128) -> Result<Value, Fault> {
+fn split(heap: &mut Heap, text: &str, pattern: &str, limit: i128) -> Result<Value, VtlError> {
     let pattern = heap.pattern(pattern, text)?;
     let parts_max = usize::try_from(limit).ok().filter(|limit| *limit > 0);
     let mut parts = Vec::new();
@@ -203,7 +203,7 @@ fn split(heap: &mut Heap, text: &str, pattern: &str, limit: i128) -> Result<Valu
     heap.new_list(parts)
 }
 
-fn join(heap: &mut Heap, separator: &str, items: &[Value]) -> Result<Value, Fault> {
+fn join(heap: &mut Heap, separator: &str, items: &[Value]) -> Result<Value, VtlError> {
     let mut out = String::new();
     for (i, item) in items.iter().enumerate() {
         let text = heap.print(item)?;
@@ -222,7 +222,7 @@ fn units(text: &str) -> usize {
 }
 
 /// Converts a position to a byte offset, which may be the end of the text.
-fn byte(text: &str, position: i128) -> Option<usize> {
+fn byte_offset(text: &str, position: i128) -> Option<usize> {
     let position = usize::try_from(position).ok()?;
     if text.is_ascii() {
         return (position <= text.len()).then_some(position);
@@ -237,9 +237,9 @@ fn byte(text: &str, position: i128) -> Option<usize> {
     (before >= position).then_some(text.len())
 }
 
-fn outside(position: i128, text: &str) -> Fault {
+fn outside(position: i128, text: &str) -> VtlError {
     let length = units(text);
-    Fault::new(format!(
+    VtlError::new(format!(
         "Index {position} out of bounds for length {length}"
     ))
 }

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use proptest::prelude::*;
 use serde_json::{Map, Value, json};
 
-use super::{Broken, Overrides, Rendered, Request, Template};
+use super::{Overrides, RenderOutput, Request, Template, TemplateError};
 
 const BODY: &str = r#"{"a": 1, "b": "two", "c": [1, {"d": "x/y"}], "n": null, "t": true,
     "o": {"k": "v", "l": []}, "s": "it's \"q\""}"#;
@@ -17,7 +17,7 @@ static CONTEXT: LazyLock<Value> = LazyLock::new(|| {
     })
 });
 
-fn within(work: Option<usize>, template: &str, body: &str) -> Result<Rendered, Broken> {
+fn within(work: Option<usize>, template: &str, body: &str) -> Result<RenderOutput, TemplateError> {
     let map = |value: Value| value.as_object().cloned().unwrap_or_default();
     let request = Request {
         body,
@@ -368,7 +368,7 @@ fn overrides_are_returned_and_kept() {
         context: &context,
         stage_variables: &none,
     });
-    let Rendered { text, overrides } = rendered.unwrap();
+    let RenderOutput { text, overrides } = rendered.unwrap();
     assert_eq!((text.as_str(), overrides.status()), ("444 c 8", Some(444)));
     assert_eq!(overrides.response["header"], json!({"a": 1}));
 }

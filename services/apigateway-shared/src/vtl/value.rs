@@ -11,10 +11,10 @@ use std::sync::Arc;
 use hearth_core::bounded::java::JavaRegex;
 use indexmap::IndexMap;
 
-use super::memory::Memory;
-use super::patterns::Patterns;
+use super::memory::MemoryTracker;
+use super::patterns::RegexCache;
 use super::syntax::Block;
-use super::{Fault, deeper, json};
+use super::{VtlError, deeper, json};
 
 /// The work for one list or map entry, and its size in bytes with a short string.
 const ENTRY: usize = 8;
@@ -75,9 +75,9 @@ pub(super) struct Entries {
 pub(super) struct Heap {
     lists: Vec<List>,
     maps: Vec<Entries>,
-    patterns: Patterns,
+    patterns: RegexCache,
     work_left: Cell<usize>,
-    pub(super) memory: Memory,
+    pub(super) memory: MemoryTracker,
 }
 
 impl Value {
@@ -136,57 +136,57 @@ impl Heap {
         Self {
             lists: Vec::new(),
             maps: Vec::new(),
-            patterns: Patterns::default(),
+            patterns: RegexCache::default(),
             work_left: Cell::new(work),
-            memory: Memory::new(bytes),
+            memory: MemoryTracker::new(bytes),
         }
     }
 
     /// Charges work to the rendering's budget, and fails if that is exceeded.
-    pub(super) fn spend(&self, work: usize) -> Result<(), Fault> {
+    pub(super) fn spend(&self, work: usize) -> Result<(), VtlError> {
         let left = self.work_left.get().checked_sub(work);
         self.work_left.set(left.unwrap_or(0));
         match left {
             Some(_) => Ok(()),
-            None => Err(Fault::new("The template takes too long")),
+            None => Err(VtlError::new("The template takes too long")),
         }
     }
 
     /// Counts the work for reading or creating a text.
-    pub(super) fn spend_text(&self, bytes: usize) -> Result<(), Fault> {
+    pub(super) fn spend_text(&self, bytes: usize) -> Result<(), VtlError> {
         self.spend(1 + bytes / 8)
     }
 
     /// Counts the work for appending to a buffer, and checks that the result fits.
-    pub(super) fn grow(&self, buffer: &str, bytes: usize) -> Result<(), Fault> {
+    pub(super) fn grow(&self, buffer: &str, bytes: usize) -> Result<(), VtlError> {
         self.spend_text(bytes)?;
         self.memory.check(buffer.len().saturating_add(bytes))
     }
 
     /// Counts the work and the memory for entries of lists and maps.
-    pub(super) fn spend_entries(&self, entries: usize) -> Result<(), Fault> {
+    pub(super) fn spend_entries(&self, entries: usize) -> Result<(), VtlError> {
         self.spend(entries.saturating_mul(ENTRY).saturating_add(1))?;
         self.memory.reserve(entries * ENTRY_BYTES)
     }
 
     /// Counts the work for entries that are copied and dropped again.
-    pub(super) fn spend_copies(&self, entries: usize) -> Result<(), Fault> {
+    pub(super) fn spend_copies(&self, entries: usize) -> Result<(), VtlError> {
         self.spend(1 + entries * ENTRY)?;
         self.memory.check(entries * size_of::<Value>())
     }
 
-    pub(super) fn new_text(&self, text: &str) -> Result<Value, Fault> {
+    pub(super) fn new_text(&self, text: &str) -> Result<Value, VtlError> {
         self.memory.text(text).map(Value::Text)
     }
 
     /// Returns a regular expression for use on a text.
-    pub(super) fn pattern(&mut self, java: &str, text: &str) -> Result<Arc<JavaRegex>, Fault> {
+    pub(super) fn pattern(&mut self, java: &str, text: &str) -> Result<Arc<JavaRegex>, VtlError> {
         let (pattern, work) = self.patterns.get(java, text.len(), &self.memory)?;
         self.spend(work)?;
         Ok(pattern)
     }
 
-    pub(super) fn new_list(&mut self, items: Vec<Value>) -> Result<Value, Fault> {
+    pub(super) fn new_list(&mut self, items: Vec<Value>) -> Result<Value, VtlError> {
         self.spend_entries(items.len())?;
         let list = List {
             items,
@@ -195,13 +195,13 @@ impl Heap {
         self.add_list(list)
     }
 
-    pub(super) fn add_list(&mut self, list: List) -> Result<Value, Fault> {
+    pub(super) fn add_list(&mut self, list: List) -> Result<Value, VtlError> {
         self.memory.reserve(LIST_BYTES)?;
         self.lists.push(list);
         Ok(Value::List(ListId(self.lists.len() - 1)))
     }
 
-    pub(super) fn new_map(&mut self, entries: IndexMap<Key, Value>) -> Result<MapId, Fault> {
+    pub(super) fn new_map(&mut self, entries: IndexMap<Key, Value>) -> Result<MapId, VtlError> {
         self.spend_entries(entries.len())?;
         self.memory.reserve(MAP_BYTES)?;
         self.maps.push(Entries {
@@ -221,7 +221,7 @@ impl Heap {
         &mut self,
         data: &serde_json::Value,
         is_context: bool,
-    ) -> Result<Value, Fault> {
+    ) -> Result<Value, VtlError> {
         Ok(match data {
             serde_json::Value::Null => Value::Null,
             serde_json::Value::Bool(value) => Value::Bool(*value),
@@ -233,7 +233,7 @@ impl Heap {
             }
             serde_json::Value::String(text) => Value::text(text),
             serde_json::Value::Array(items) => {
-                let items: Result<_, Fault> = items
+                let items: Result<_, VtlError> = items
                     .iter()
                     .map(|item| self.load(item, is_context))
                     .collect();
@@ -247,7 +247,7 @@ impl Heap {
         &mut self,
         members: &serde_json::Map<String, serde_json::Value>,
         is_context: bool,
-    ) -> Result<MapId, Fault> {
+    ) -> Result<MapId, VtlError> {
         let mut entries = IndexMap::with_capacity(members.len());
         for (name, member) in members {
             entries.insert(Key::text(name), self.load(member, is_context)?);
@@ -258,7 +258,7 @@ impl Heap {
     }
 
     /// Returns the key for a value.
-    pub(super) fn key(&self, value: &Value) -> Result<Key, Fault> {
+    pub(super) fn key(&self, value: &Value) -> Result<Key, VtlError> {
         Ok(match value {
             Value::Bool(key) => Key::Bool(*key),
             Value::Int(key) => Key::Int(*key),
@@ -271,7 +271,7 @@ impl Heap {
     }
 
     /// Returns the text of a value, as Java's `toString()` formats it. Blocks have none here.
-    pub(super) fn print(&self, value: &Value) -> Result<Arc<str>, Fault> {
+    pub(super) fn print(&self, value: &Value) -> Result<Arc<str>, VtlError> {
         match value {
             Value::Text(text) => Ok(text.clone()),
             Value::Null => Ok("".into()),
@@ -283,7 +283,7 @@ impl Heap {
         }
     }
 
-    fn print_to(&self, out: &mut String, value: &Value, depth: usize) -> Result<(), Fault> {
+    fn print_to(&self, out: &mut String, value: &Value, depth: usize) -> Result<(), VtlError> {
         let depth = deeper(depth)?;
         self.grow(out, 0)?;
         match value {
@@ -323,8 +323,8 @@ impl Heap {
         out: &mut String,
         [open, close]: [char; 2],
         items: impl Iterator<Item = T>,
-        print: impl Fn(&mut String, T) -> Result<(), Fault>,
-    ) -> Result<(), Fault> {
+        print: impl Fn(&mut String, T) -> Result<(), VtlError>,
+    ) -> Result<(), VtlError> {
         out.push(open);
         for (i, item) in items.enumerate() {
             out.push_str(if i == 0 { "" } else { ", " });
@@ -340,18 +340,18 @@ impl Heap {
         key: &Key,
         value: &Value,
         depth: usize,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), VtlError> {
         self.print_to(out, &key.value(), depth)?;
         out.push('=');
         self.print_to(out, value, depth)
     }
 
     /// Whether two values are equal by Java's `equals()`.
-    pub(super) fn is_equal(&self, a: &Value, b: &Value) -> Result<bool, Fault> {
+    pub(super) fn is_equal(&self, a: &Value, b: &Value) -> Result<bool, VtlError> {
         self.is_equal_at(a, b, 0)
     }
 
-    fn is_equal_at(&self, a: &Value, b: &Value, depth: usize) -> Result<bool, Fault> {
+    fn is_equal_at(&self, a: &Value, b: &Value, depth: usize) -> Result<bool, VtlError> {
         let depth = deeper(depth)?;
         self.spend(1)?;
         Ok(match (a, b) {

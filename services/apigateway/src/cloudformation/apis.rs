@@ -1,7 +1,9 @@
 //! The CloudFormation resource types of REST APIs.
 
-use hearth_kit::Failure;
-use hearth_kit::cloudformation::{Job, Physical, Type, member, physical, text};
+use hearth_kit::CallError;
+use hearth_kit::cloudformation::{
+    PhysicalResource, ResourceHandlers, ResourceJob, member, physical, text,
+};
 use serde_json::{Map, Value, json};
 
 use super::patches;
@@ -21,7 +23,7 @@ const OF_IMPORTS: [&str; 6] = [
 
 /// A resource type that is created by a single operation, and the members that identify it.
 #[derive(Clone, Copy, Debug)]
-struct Part {
+struct SimpleResourceType {
     /// The noun in the operations: `Resource`.
     noun: &'static str,
     /// The response member that holds the id.
@@ -36,13 +38,13 @@ struct Part {
 /// whether it belongs to an API, and attributes.
 macro_rules! part {
     ($name:literal, $noun:literal, $answer:literal, $id:literal, $is_of_api:literal, $attributes:expr) => {{
-        const PART: Part = Part {
+        const PART: SimpleResourceType = SimpleResourceType {
             noun: $noun,
             answer: $answer,
             id: $id,
             is_of_api: $is_of_api,
         };
-        Type {
+        ResourceHandlers {
             name: $name,
             attributes: &$attributes,
             create: |job| Box::pin(create(job, PART)),
@@ -52,8 +54,8 @@ macro_rules! part {
     }};
 }
 
-pub(super) const TYPES: &[Type] = &[
-    Type {
+pub(super) const TYPES: &[ResourceHandlers] = &[
+    ResourceHandlers {
         name: "AWS::ApiGateway::RestApi",
         attributes: &["RootResourceId", "RestApiId"],
         create: |job| Box::pin(rest_api(job)),
@@ -65,35 +67,35 @@ pub(super) const TYPES: &[Type] = &[
             })
         },
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::ApiGateway::Method",
         attributes: &[],
         create: |job| Box::pin(method(job)),
         update: |job| Box::pin(method(job)),
         delete: |job| Box::pin(async move { of_handle(job, "DeleteMethod").await }),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::ApiGateway::Stage",
         attributes: &[],
         create: |job| Box::pin(stage(job)),
         update: |job| Box::pin(stage(job)),
         delete: |job| Box::pin(async move { of_handle(job, "DeleteStage").await }),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::ApiGateway::GatewayResponse",
         attributes: &["Id"],
         create: |job| Box::pin(gateway_response(job)),
         update: |job| Box::pin(gateway_response(job)),
         delete: |job| Box::pin(async move { of_handle(job, "DeleteGatewayResponse").await }),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::ApiGateway::Account",
         attributes: &["Id"],
         create: |job| Box::pin(account(job)),
         update: |job| Box::pin(account(job)),
         delete: |_| Box::pin(async { Ok(()) }),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::ApiGateway::BasePathMapping",
         attributes: &[],
         create: |job| Box::pin(base_path(job)),
@@ -108,7 +110,7 @@ pub(super) const TYPES: &[Type] = &[
         true,
         ["ResourceId"]
     ),
-    Type {
+    ResourceHandlers {
         name: "AWS::ApiGateway::Deployment",
         attributes: &["DeploymentId"],
         create: |job| Box::pin(create_deployment(job)),
@@ -180,7 +182,10 @@ pub(super) const TYPES: &[Type] = &[
 ];
 
 /// Creates a resource with a single operation.
-async fn create(job: &Job<'_>, part: Part) -> Result<Physical, Failure> {
+async fn create(
+    job: &ResourceJob<'_>,
+    part: SimpleResourceType,
+) -> Result<PhysicalResource, CallError> {
     let mut input = job.properties.clone();
     input.insert("Tags".to_owned(), job.tag_map());
     if ["ApiKey", "Model", "RequestValidator", "UsagePlan"].contains(&part.noun) {
@@ -204,14 +209,14 @@ async fn create(job: &Job<'_>, part: Part) -> Result<Physical, Failure> {
                 .map(|name| ("Name".to_owned(), name.clone())),
         );
     }
-    let answer = job
+    let response = job
         .call(
             SERVICE,
             &format!("Create{}", part.noun),
             Value::Object(input),
         )
         .await?;
-    let id = member(&answer, part.answer);
+    let id = member(&response, part.answer);
     let mut handle = json!({ part.id: id });
     if part.is_of_api {
         handle["RestApiId"] = job.text("RestApiId").into();
@@ -227,13 +232,13 @@ async fn create(job: &Job<'_>, part: Part) -> Result<Physical, Failure> {
         "RegionalHostedZoneId",
         "DomainNameArn",
     ] {
-        attributes[name] = member(&answer, name).into();
+        attributes[name] = member(&response, name).into();
     }
     Ok(physical(id, attributes, handle))
 }
 
 /// Patches the changed properties of a part.
-async fn update(job: &Job<'_>, noun: &str) -> Result<Physical, Failure> {
+async fn update(job: &ResourceJob<'_>, noun: &str) -> Result<PhysicalResource, CallError> {
     let part = job.unchanged().await?;
     let desired = patches::changed(job, &["StageKeys"]);
     patches::apply(job, noun, part.handle.clone().into(), &desired).await?;
@@ -241,7 +246,7 @@ async fn update(job: &Job<'_>, noun: &str) -> Result<Physical, Failure> {
 }
 
 /// Calls an operation with the resource's handle as its input.
-async fn of_handle(job: &Job<'_>, operation: &str) -> Result<(), Failure> {
+async fn of_handle(job: &ResourceJob<'_>, operation: &str) -> Result<(), CallError> {
     let handle = job
         .before
         .map(|before| before.handle.clone())
@@ -249,7 +254,7 @@ async fn of_handle(job: &Job<'_>, operation: &str) -> Result<(), Failure> {
     job.remove(SERVICE, operation, Value::Object(handle)).await
 }
 
-async fn rest_api(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn rest_api(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let body = job.body().await?;
     let title = || {
         let body: Option<Value> = body
@@ -261,7 +266,7 @@ async fn rest_api(job: &Job<'_>) -> Result<Physical, Failure> {
     let name = job.text("Name").or_else(title);
     let name = name.unwrap_or_else(|| job.name("Name", 128));
     let id = bare_api(job, &name).await?;
-    job.note(&physical(id.as_str(), Value::Null, Value::Null));
+    job.record_partial(&physical(id.as_str(), Value::Null, Value::Null));
     if let Some(body) = body {
         let input = json!({
             "RestApiId": id,
@@ -300,7 +305,7 @@ async fn rest_api(job: &Job<'_>) -> Result<Physical, Failure> {
 }
 
 /// Creates or updates an API without its document, and returns the id.
-async fn bare_api(job: &Job<'_>, name: &str) -> Result<String, Failure> {
+async fn bare_api(job: &ResourceJob<'_>, name: &str) -> Result<String, CallError> {
     match job.before {
         None => {
             let mut input = job.properties.clone();
@@ -312,7 +317,7 @@ async fn bare_api(job: &Job<'_>, name: &str) -> Result<String, Failure> {
             // Templates may have escaped media types.
             let media_types = job.items("BinaryMediaTypes").iter();
             let media_types = media_types.map(|one| text(one).replace("~1", "/"));
-            if job.is_due("BinaryMediaTypes") {
+            if job.needs_setting("BinaryMediaTypes") {
                 input.insert("BinaryMediaTypes".to_owned(), media_types.collect());
             }
             let mut tags = job.tags();
@@ -337,7 +342,7 @@ async fn bare_api(job: &Job<'_>, name: &str) -> Result<String, Failure> {
 }
 
 /// Creates a method with its integration and its responses.
-async fn method(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn method(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let place = json!({ "RestApiId": job.property("RestApiId"), "ResourceId": job.property("ResourceId"), "HttpMethod": job.property("HttpMethod") });
     let with_place = |value: &Value| {
         let mut input = value.clone();
@@ -356,7 +361,7 @@ async fn method(job: &Job<'_>) -> Result<Physical, Failure> {
     )
     .await?;
     let id = job.label(100);
-    job.note_handle(&id, place.clone());
+    job.record_handle(&id, place.clone());
     let list = |value: Option<&Value>| value.and_then(Value::as_array).cloned().unwrap_or_default();
     for response in list(job.property("MethodResponses")) {
         job.call(SERVICE, "PutMethodResponse", with_place(&response))
@@ -378,7 +383,7 @@ async fn method(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(physical(id, Value::Null, place))
 }
 
-async fn gateway_response(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn gateway_response(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let input = Value::Object(job.properties.clone());
     job.call(SERVICE, "PutGatewayResponse", input).await?;
     let handle = json!({ "RestApiId": job.property("RestApiId"), "ResponseType": job.property("ResponseType") });
@@ -386,7 +391,7 @@ async fn gateway_response(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(physical(id.as_str(), json!({ "Id": id }), handle))
 }
 
-async fn account(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn account(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let role = job.property("CloudWatchRoleArn").cloned();
     let desired = Vec::from_iter(role.map(|role| ("CloudWatchRoleArn", role)));
     patches::apply(job, "Account", json!({}), &desired).await?;
@@ -394,15 +399,15 @@ async fn account(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(physical(id.as_str(), json!({ "Id": id }), Value::Null))
 }
 
-async fn base_path(job: &Job<'_>) -> Result<Physical, Failure> {
-    let answer = job
+async fn base_path(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
+    let response = job
         .call(
             SERVICE,
             "CreateBasePathMapping",
             Value::Object(job.properties.clone()),
         )
         .await?;
-    let path = member(&answer, "basePath");
+    let path = member(&response, "basePath");
     let mut handle = Map::from_iter([("BasePath".to_owned(), Value::from(path.as_str()))]);
     handle.extend(
         job.property("DomainName")

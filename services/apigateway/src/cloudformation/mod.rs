@@ -5,17 +5,17 @@ mod patches;
 mod stages;
 
 use self::apis::SERVICE;
-use hearth_kit::Failure;
+use hearth_kit::CallError;
 use hearth_kit::cloudformation::{
-    Job, Physical, Provider, Reader, Reading, TagOperations, TagTarget, document, is_equivalent,
-    items, text,
+    PhysicalResource, Provider, ReadOperations, ReadPropertiesFn, ResourceJob, TagOperations,
+    TagTarget, document, is_equivalent, items, text,
 };
 use serde_json::{Value, json};
 
 /// Builds the state reader of a type whose operations have its noun in their names.
 macro_rules! rest {
     ($noun:literal) => {
-        Reading::new(
+        ReadOperations::new(
             concat!("AWS::ApiGateway::", $noun),
             "apigateway",
             concat!("Get", $noun),
@@ -33,39 +33,39 @@ pub(crate) static PROVIDER: Provider = Provider::new(
 .with_readers(READERS)
 .with_tags(tags);
 
-const READINGS: &[Reading] = &[
-    rest!("ApiKey").named(&[("APIKeyId", "ApiKey")], &[("APIKeyId", "id")]),
-    rest!("Authorizer").named(&[], &[("AuthorizerId", "id")]),
+const READINGS: &[ReadOperations] = &[
+    rest!("ApiKey").with_renames(&[("APIKeyId", "ApiKey")], &[("APIKeyId", "id")]),
+    rest!("Authorizer").with_renames(&[], &[("AuthorizerId", "id")]),
     rest!("BasePathMapping"),
-    rest!("Deployment").named(&[], &[("DeploymentId", "id")]),
+    rest!("Deployment").with_renames(&[], &[("DeploymentId", "id")]),
     rest!("DomainName"),
-    rest!("Model").named(&[("Name", "ModelName")], &[]),
-    rest!("RequestValidator").named(&[], &[("RequestValidatorId", "id")]),
-    rest!("Resource").named(&[], &[("ResourceId", "id")]),
-    rest!("RestApi").named(
+    rest!("Model").with_renames(&[("Name", "ModelName")], &[]),
+    rest!("RequestValidator").with_renames(&[], &[("RequestValidatorId", "id")]),
+    rest!("Resource").with_renames(&[], &[("ResourceId", "id")]),
+    rest!("RestApi").with_renames(
         &[],
         &[("RestApiId", "id"), ("ApiKeySourceType", "apiKeySource")],
     ),
     rest!("Stage"),
-    rest!("UsagePlan").named(&[("Id", "UsagePlanId")], &[("UsagePlanName", "name")]),
+    rest!("UsagePlan").with_renames(&[("Id", "UsagePlanId")], &[("UsagePlanName", "name")]),
 ];
 
-const READERS: &[(&str, Reader)] = &[
+const READERS: &[(&str, ReadPropertiesFn)] = &[
     ("AWS::ApiGateway::Account", |job| {
         Box::pin(job.fetch(SERVICE, "GetAccount", json!({}), ""))
     }),
     ("AWS::ApiGateway::GatewayResponse", |job| {
-        Box::pin(job.fetch(SERVICE, "GetGatewayResponse", job.place(), ""))
+        Box::pin(job.fetch(SERVICE, "GetGatewayResponse", job.handle_as_input(), ""))
     }),
     ("AWS::ApiGateway::Method", |job| Box::pin(read_method(job))),
     ("AWS::ApiGateway::RestApi", |job| Box::pin(read_api(job))),
     ("AWS::ApiGateway::Stage", |job| Box::pin(read_stage(job))),
     ("AWS::ApiGateway::UsagePlanKey", |job| {
-        Box::pin(job.fetch(SERVICE, "GetUsagePlanKey", job.place(), ""))
+        Box::pin(job.fetch(SERVICE, "GetUsagePlanKey", job.handle_as_input(), ""))
     }),
 ];
 
-fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
+fn tags(job: &ResourceJob<'_>, physical: &PhysicalResource) -> Option<TagTarget> {
     let parent = |name: &str| physical.handle.get(name).map(text).unwrap_or_default();
     let folder = match job.kind.rsplit("::").next()? {
         "ApiKey" => "apikeys".to_owned(),
@@ -79,7 +79,7 @@ fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
         "arn:aws:apigateway:{}::/{folder}/{}",
         job.cx.region, physical.id
     );
-    Some(TagOperations::listed_by("apigateway", "GetTags", "ResourceArn").of(&arn))
+    Some(TagOperations::listed_by("apigateway", "GetTags", "ResourceArn").for_resource(&arn))
 }
 
 /// Returns the values of a map as a list.
@@ -90,8 +90,10 @@ fn values(map: &Value) -> Value {
         .collect()
 }
 
-async fn read_method(job: &Job<'_>) -> Result<Value, Failure> {
-    let mut method = job.fetch(SERVICE, "GetMethod", job.place(), "").await?;
+async fn read_method(job: &ResourceJob<'_>) -> Result<Value, CallError> {
+    let mut method = job
+        .fetch(SERVICE, "GetMethod", job.handle_as_input(), "")
+        .await?;
     method["MethodResponses"] = values(&method["methodResponses"]);
     let mut integration = method["methodIntegration"].take();
     if integration.is_object() {
@@ -102,7 +104,7 @@ async fn read_method(job: &Job<'_>) -> Result<Value, Failure> {
     Ok(method)
 }
 
-async fn read_stage(job: &Job<'_>) -> Result<Value, Failure> {
+async fn read_stage(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let place = json!({ "RestApiId": job.property("RestApiId"), "StageName": job.id() });
     let stage = job.fetch(SERVICE, "GetStage", place, "").await?;
     let setting = |(key, settings): (&String, &Value)| {
@@ -130,7 +132,7 @@ async fn read_stage(job: &Job<'_>) -> Result<Value, Failure> {
     )
 }
 
-async fn read_api(job: &Job<'_>) -> Result<Value, Failure> {
+async fn read_api(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let api = job
         .fetch(SERVICE, "GetRestApi", json!({ "RestApiId": job.id() }), "")
         .await?;

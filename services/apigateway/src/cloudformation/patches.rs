@@ -1,8 +1,8 @@
 //! Updates of the parts of REST APIs. The service accepts them as patches, which turn the reported
 //! state into the desired one.
 
-use hearth_kit::Failure;
-use hearth_kit::cloudformation::{Job, text};
+use hearth_kit::CallError;
+use hearth_kit::cloudformation::{ResourceJob, text};
 use serde_json::{Value, json};
 
 use super::apis::SERVICE;
@@ -31,11 +31,11 @@ const METHOD_SETTINGS: [(&str, &str); 8] = [
 /// Reads the part that `place` names, and patches the properties that `desired` lists. Null is the
 /// value of a removed one.
 pub(super) async fn apply(
-    job: &Job<'_>,
+    job: &ResourceJob<'_>,
     noun: &str,
     mut place: Value,
     desired: &[(&str, Value)],
-) -> Result<(), Failure> {
+) -> Result<(), CallError> {
     if desired.is_empty() {
         return Ok(());
     }
@@ -56,7 +56,7 @@ pub(super) async fn apply(
 }
 
 /// Returns a job's changed properties with their values, omitting those in `except`.
-pub(super) fn changed<'j>(job: &'j Job<'_>, except: &[&str]) -> Vec<(&'j str, Value)> {
+pub(super) fn changed<'j>(job: &'j ResourceJob<'_>, except: &[&str]) -> Vec<(&'j str, Value)> {
     let names = job.changed.iter().map(String::as_str);
     let names = names.filter(|name| *name != "Tags" && !except.contains(name));
     let value = |name: &str| match job.property(name) {

@@ -1,7 +1,9 @@
 //! The stages and deployments of REST APIs.
 
-use hearth_kit::Failure;
-use hearth_kit::cloudformation::{Job, PREDECESSOR, Physical, member, physical, text};
+use hearth_kit::CallError;
+use hearth_kit::cloudformation::{
+    PREDECESSOR, PhysicalResource, ResourceJob, member, physical, text,
+};
 use serde_json::{Map, Value, json};
 
 use super::apis::SERVICE;
@@ -20,7 +22,7 @@ const OF_STAGES: [&str; 9] = [
     "Variables",
 ];
 
-pub(super) async fn stage(job: &Job<'_>) -> Result<Physical, Failure> {
+pub(super) async fn stage(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     // Names of stages have no hyphens.
     let name = match job.before {
         Some(before) => before.id.clone(),
@@ -38,7 +40,7 @@ pub(super) async fn stage(job: &Job<'_>) -> Result<Physical, Failure> {
         input.extend(canary.map(|canary| ("CanarySettings".to_owned(), canary)));
         input.insert("Tags".to_owned(), job.tag_map());
         job.call(SERVICE, "CreateStage", input.into()).await?;
-        job.note(&stage);
+        job.record_partial(&stage);
         for property in ["AccessLogSetting", "MethodSettings"] {
             desired.extend(
                 job.property(property)
@@ -51,12 +53,12 @@ pub(super) async fn stage(job: &Job<'_>) -> Result<Physical, Failure> {
 }
 
 /// Returns the id of a stage's deployment. Returns `None` if there is no such stage.
-async fn deployment_of(job: &Job<'_>, stage: &Value) -> Result<Option<String>, Failure> {
+async fn deployment_of(job: &ResourceJob<'_>, stage: &Value) -> Result<Option<String>, CallError> {
     if stage["StageName"].is_null() {
         return Ok(None);
     }
     match job.call(SERVICE, "GetStage", stage.clone()).await {
-        Err(failure) if failure.is_missing() => Ok(None),
+        Err(failure) if failure.is_not_found() => Ok(None),
         response => Ok(Some(member(&response?, "deploymentId"))),
     }
 }
@@ -66,7 +68,9 @@ fn stage_in(members: &Map<String, Value>) -> Value {
     json!({ "RestApiId": members.get("RestApiId"), "StageName": members.get("StageName") })
 }
 
-pub(super) async fn create_deployment(job: &Job<'_>) -> Result<Physical, Failure> {
+pub(super) async fn create_deployment(
+    job: &ResourceJob<'_>,
+) -> Result<PhysicalResource, CallError> {
     let mut handle = stage_in(&job.properties);
     let previous = deployment_of(job, &handle).await?;
     let mut input = job.properties.clone();
@@ -78,14 +82,14 @@ pub(super) async fn create_deployment(job: &Job<'_>) -> Result<Physical, Failure
     handle["DeploymentId"] = id.as_str().into();
     handle[PREDECESSOR] = previous.into();
     let deployment = physical(id.as_str(), json!({ "DeploymentId": id }), handle);
-    job.note(&deployment);
+    job.record_partial(&deployment);
     describe_stage(job).await?;
     Ok(deployment)
 }
 
 /// Applies the `StageDescription` of a deployment to its stage.
-async fn describe_stage(job: &Job<'_>) -> Result<(), Failure> {
-    let is_due = job.is_due("StageDescription") || job.changed.contains("StageName");
+async fn describe_stage(job: &ResourceJob<'_>) -> Result<(), CallError> {
+    let is_due = job.needs_setting("StageDescription") || job.changed.contains("StageName");
     if job.text("StageName").is_none() || !is_due {
         return Ok(());
     }
@@ -105,7 +109,9 @@ async fn describe_stage(job: &Job<'_>) -> Result<(), Failure> {
 }
 
 /// Updates a deployment. It keeps its snapshot of the API, and may move to another stage.
-pub(super) async fn update_deployment(job: &Job<'_>) -> Result<Physical, Failure> {
+pub(super) async fn update_deployment(
+    job: &ResourceJob<'_>,
+) -> Result<PhysicalResource, CallError> {
     let mut deployment = job.unchanged().await?;
     let desired = patches::changed(job, &["StageDescription", "StageName"]);
     let place = json!({ "RestApiId": job.property("RestApiId"), "DeploymentId": job.id() });
@@ -117,14 +123,14 @@ pub(super) async fn update_deployment(job: &Job<'_>) -> Result<Physical, Failure
         deployment
             .handle
             .insert("StageName".to_owned(), name.clone());
-        job.note(&deployment);
+        job.record_partial(&deployment);
         if previous.is_some() {
             patches::apply(job, "Stage", stage, &[("DeploymentId", job.id().into())]).await?;
         } else if !name.is_null() {
             stage["DeploymentId"] = job.id().into();
             job.call(SERVICE, "CreateStage", stage).await?;
         }
-        for handle in job.before.into_iter().flat_map(Physical::handles) {
+        for handle in job.before.into_iter().flat_map(PhysicalResource::handles) {
             if handle.get("StageName") != Some(&name) {
                 release_stage(job, stage_in(handle), &Value::Null).await?;
             }
@@ -135,7 +141,11 @@ pub(super) async fn update_deployment(job: &Job<'_>) -> Result<Physical, Failure
 }
 
 /// Deletes a stage that uses the job's deployment, or restores its deployment to `previous`.
-async fn release_stage(job: &Job<'_>, stage: Value, previous: &Value) -> Result<(), Failure> {
+async fn release_stage(
+    job: &ResourceJob<'_>,
+    stage: Value,
+    previous: &Value,
+) -> Result<(), CallError> {
     if deployment_of(job, &stage).await?.as_deref() != Some(job.id()) {
         return Ok(());
     }
@@ -146,7 +156,7 @@ async fn release_stage(job: &Job<'_>, stage: Value, previous: &Value) -> Result<
 }
 
 /// Deletes a deployment with its stage. A rollback leaves a stage that existed before.
-pub(super) async fn delete_deployment(job: &Job<'_>) -> Result<(), Failure> {
+pub(super) async fn delete_deployment(job: &ResourceJob<'_>) -> Result<(), CallError> {
     let handle = job.unchanged().await?.handle;
     let previous = handle.get(PREDECESSOR).filter(|_| job.stack.is_rollback);
     release_stage(job, stage_in(&handle), previous.unwrap_or(&Value::Null)).await?;

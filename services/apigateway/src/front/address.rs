@@ -16,7 +16,7 @@ const HOST_PART: &str = ".execute-api.";
 
 /// The API, stage and path that a request targets.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Address {
+pub(super) struct RequestTarget {
     /// The id of the API. Empty if no API is at this path of a custom domain.
     pub(super) api: String,
     /// The name of the stage.
@@ -37,7 +37,7 @@ fn host(head: &Parts) -> &str {
 }
 
 /// Extracts the API id from a host or a path. The host takes precedence.
-fn api_of<'a>(host: &'a str, path: &'a str) -> Option<(&'a str, &'a str)> {
+fn extract_api_id<'a>(host: &'a str, path: &'a str) -> Option<(&'a str, &'a str)> {
     if let Some((label, _)) = host.split_once(HOST_PART) {
         // The host name at a VPC endpoint is `{api}-vpce-{id}`.
         let api = label.split("-vpce-").next().unwrap_or(label);
@@ -63,18 +63,18 @@ fn domain(mirror: &Mirror, host: &str) -> Option<(AccountId, String)> {
 /// Returns the account that owns the request's URL, or `None` if the URL is not an API's.
 pub(super) fn owner(mirror: &Mirror, head: &Parts) -> Option<AccountId> {
     let host = host(head);
-    match api_of(host, head.uri.path()) {
+    match extract_api_id(host, head.uri.path()) {
         Some((api, _)) => mirror.by_id::<RestApi>(api).map(|(account, _)| account),
         None => domain(mirror, host).map(|(account, _)| account),
     }
 }
 
-impl Address {
+impl RequestTarget {
     /// Resolves the target of a request.
-    pub(super) fn of(mirror: &Mirror, head: &Parts) -> Option<Self> {
+    pub(super) fn from_request(mirror: &Mirror, head: &Parts) -> Option<Self> {
         let (host, path) = (host(head), head.uri.path());
-        if let Some((api, rest)) = api_of(host, path) {
-            let (stage, path) = first(rest);
+        if let Some((api, rest)) = extract_api_id(host, path) {
+            let (stage, path) = split_first_segment(rest);
             return Some(Self {
                 api: api.to_owned(),
                 stage: stage.to_owned(),
@@ -84,7 +84,7 @@ impl Address {
             });
         }
         let (account, domain) = domain(mirror, host)?;
-        let (base, behind) = first(path);
+        let (base, behind) = split_first_segment(path);
         let find = |base: &str| mirror.get::<BasePath>(&account, &format!("{domain}/{base}"));
         let with_base = find(base).filter(|_| !base.is_empty());
         let (mapping, rest) = match with_base {
@@ -99,7 +99,7 @@ impl Address {
         let (stage, path) = match text("stage") {
             Some(stage) => (stage, rest),
             None => {
-                let (stage, rest) = first(rest);
+                let (stage, rest) = split_first_segment(rest);
                 (stage.to_owned(), rest)
             }
         };
@@ -114,7 +114,7 @@ impl Address {
 }
 
 /// Splits a path after its first segment. The rest starts with a slash.
-fn first(path: &str) -> (&str, &str) {
+fn split_first_segment(path: &str) -> (&str, &str) {
     let path = path.trim_start_matches('/');
     path.find('/').map_or((path, "/"), |at| path.split_at(at))
 }
@@ -149,10 +149,10 @@ mod tests {
             ),
             ("localhost:9100", "/dev", None),
         ] {
-            assert_eq!(api_of(host, path), expected, "{host}{path}");
+            assert_eq!(extract_api_id(host, path), expected, "{host}{path}");
         }
-        assert_eq!(first("//dev//a"), ("dev", "//a"));
-        assert_eq!(first("/dev"), ("dev", "/"));
-        assert_eq!(first("/"), ("", "/"));
+        assert_eq!(split_first_segment("//dev//a"), ("dev", "//a"));
+        assert_eq!(split_first_segment("/dev"), ("dev", "/"));
+        assert_eq!(split_first_segment("/"), ("", "/"));
     }
 }

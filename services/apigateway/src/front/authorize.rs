@@ -5,19 +5,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_apigateway_shared::authorization::{INVOKE, verify_signature};
-use hearth_apigateway_shared::jwt::{self, Keys, Refused, Wanted};
+use hearth_apigateway_shared::jwt::{self, IssuerKeyCache, TokenRejection, TokenRequirements};
 use hearth_aws_protocol::codes as shared;
 use hearth_core::Arn;
 use hearth_core::bounded::java::JavaRegex;
-use hearth_core::policy::Said;
+use hearth_core::policy::PolicyResult;
 use hearth_kit::Error;
 use serde_json::{Map, Value, json};
 
-use super::decision::{Decision, Decisions};
+use super::decision::{AuthorizerCache, AuthorizerResult};
 use super::event;
 use super::exchange::Exchange;
 use super::integrate::invoke;
-use super::refusal::Refusal;
+use super::refusal::GatewayRejection;
 use super::routes::Route;
 use crate::entity::Entity;
 
@@ -25,35 +25,38 @@ use crate::entity::Entity;
 const TTL_S: u64 = 300;
 
 /// Checks that the client may send the request.
-pub(super) async fn check(exchange: &mut Exchange<'_>, route: &Route) -> Result<(), Refusal> {
+pub(super) async fn check(
+    exchange: &mut Exchange<'_>,
+    route: &Route,
+) -> Result<(), GatewayRejection> {
     let method = &route.method.shown;
     match method.text("authorizationType") {
-        Some("AWS_IAM") => signed(exchange),
+        Some("AWS_IAM") => authorize_iam(exchange),
         Some("CUSTOM") => {
             let id = method.text("authorizerId").unwrap_or_default();
             let authorizer = exchange.program.authorizers.get(id).cloned();
-            let authorizer = authorizer.ok_or_else(Refusal::broken_authorizer)?;
-            custom(exchange, route, &authorizer).await
+            let authorizer = authorizer.ok_or_else(GatewayRejection::authorizer_failure)?;
+            authorize_with_lambda(exchange, route, &authorizer).await
         }
         Some("COGNITO_USER_POOLS") => {
             let id = method.text("authorizerId").unwrap_or_default();
             let authorizer = exchange.program.authorizers.get(id).cloned();
-            let authorizer = authorizer.ok_or_else(Refusal::broken_authorizer)?;
+            let authorizer = authorizer.ok_or_else(GatewayRejection::authorizer_failure)?;
             let scopes = texts(method.get("authorizationScopes"));
-            let claims = token(exchange, (&authorizer, &scopes)).await?;
-            exchange.context["authorizer"] = json!({ "claims": jwt::of_rest(claims) });
-            anybody(exchange)
+            let claims = token(exchange, &authorizer, &scopes).await?;
+            exchange.context["authorizer"] = json!({ "claims": jwt::claims_for_rest_api(claims) });
+            authorize_anonymous(exchange)
         }
-        _ => anybody(exchange),
+        _ => authorize_anonymous(exchange),
     }
 }
 
 /// Checks that the API's policy allows anonymous clients.
-fn anybody(exchange: &Exchange<'_>) -> Result<(), Refusal> {
-    match own_policy(exchange) {
-        Said::Nothing => Err(anonymous(exchange, "")),
-        Said::Deny => Err(anonymous(exchange, " with an explicit deny")),
-        Said::ToAccount | Said::ToRole | Said::Allow => Ok(()),
+fn authorize_anonymous(exchange: &Exchange<'_>) -> Result<(), GatewayRejection> {
+    match evaluate_api_policy(exchange) {
+        PolicyResult::Nothing => Err(reject_anonymous(exchange, "")),
+        PolicyResult::Deny => Err(reject_anonymous(exchange, " with an explicit deny")),
+        PolicyResult::ToAccount | PolicyResult::ToRole | PolicyResult::Allow => Ok(()),
     }
 }
 
@@ -79,8 +82,9 @@ fn issuer(provider: &str) -> Option<String> {
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/apigateway-enable-cognito-user-pool.html>
 async fn token(
     exchange: &Exchange<'_>,
-    (authorizer, scopes): (&Entity, &[String]),
-) -> Result<Map<String, Value>, Refusal> {
+    authorizer: &Entity,
+    scopes: &[String],
+) -> Result<Map<String, Value>, GatewayRejection> {
     let sent = identity(exchange, authorizer)?;
     let sent = sent.first().map_or("", String::as_str).trim();
     let token = match sent.split_once(' ') {
@@ -91,17 +95,17 @@ async fn token(
     let providers = texts(authorizer.get("providerARNs"));
     let mut issuers = providers.iter().filter_map(|provider| issuer(provider));
     let issuer = issuers.find(|issuer| claimed.as_ref() == Some(issuer));
-    let issuer = issuer.ok_or_else(Refusal::unauthorized)?;
-    let wanted = Wanted {
+    let issuer = issuer.ok_or_else(GatewayRejection::unauthorized)?;
+    let wanted = TokenRequirements {
         issuer: &issuer,
         audience: &[],
         scopes,
     };
-    let keys = exchange.cx.part::<Keys>();
+    let keys = exchange.cx.part::<IssuerKeyCache>();
     let checked = jwt::check(exchange.cx, keys, token, wanted).await;
-    let claims = checked.map_err(|refused| match refused {
-        Refused::Expired => Refusal::expired(),
-        Refused::Invalid(_) | Refused::Scope => Refusal::unauthorized(),
+    let claims = checked.map_err(|rejected| match rejected {
+        TokenRejection::Expired => GatewayRejection::expired(),
+        TokenRejection::Invalid(_) | TokenRejection::Scope => GatewayRejection::unauthorized(),
     })?;
     let expected = if scopes.is_empty() { "id" } else { "access" };
     // Only the tokens of user pools have this claim.
@@ -110,9 +114,10 @@ async fn token(
     // expression."
     let audience = claims.get("aud").and_then(Value::as_str);
     let is_meant = matches(authorizer, audience.unwrap_or_default());
-    match is_expected && is_meant {
-        true => Ok(claims),
-        false => Err(Refusal::unauthorized()),
+    if is_expected && is_meant {
+        Ok(claims)
+    } else {
+        Err(GatewayRejection::unauthorized())
     }
 }
 
@@ -126,24 +131,24 @@ fn matches(authorizer: &Entity, text: &str) -> bool {
 }
 
 /// Evaluates the API's policy for an anonymous client. An API without a policy allows all clients.
-fn own_policy(exchange: &Exchange<'_>) -> Said {
+fn evaluate_api_policy(exchange: &Exchange<'_>) -> PolicyResult {
     match &exchange.program.policy {
-        None => Said::Allow,
+        None => PolicyResult::Allow,
         Some(policy) => exchange.invoke_request().evaluate(policy),
     }
 }
 
 /// Returns the rejection for an anonymous client.
-fn anonymous(exchange: &Exchange<'_>, reason: &str) -> Refusal {
+fn reject_anonymous(exchange: &Exchange<'_>, reason: &str) -> GatewayRejection {
     let text = format!(
         "User: anonymous is not authorized to perform: {INVOKE} on resource: {}{reason}",
         exchange.arn()
     );
-    Refusal::denied(&hidden(exchange, &text))
+    GatewayRejection::denied(&mask_account_id(exchange, &text))
 }
 
 /// Masks most of the account ID in a message, as AWS does.
-fn hidden(exchange: &Exchange<'_>, text: &str) -> String {
+fn mask_account_id(exchange: &Exchange<'_>, text: &str) -> String {
     let account = exchange.cx.account().as_str();
     let end = account.get(8..).unwrap_or_default();
     let arn = |account: &str| format!(":execute-api:{}:{account}:", exchange.cx.region);
@@ -151,12 +156,13 @@ fn hidden(exchange: &Exchange<'_>, text: &str) -> String {
 }
 
 /// Verifies an IAM signature and checks the signer's permissions.
-fn signed(exchange: &mut Exchange<'_>) -> Result<(), Refusal> {
+fn authorize_iam(exchange: &mut Exchange<'_>) -> Result<(), GatewayRejection> {
     let signer = verify_signature(exchange.cx, &exchange.head, &exchange.body);
-    let signer = signer.map_err(|error| unsigned(&error))?;
+    let signer = signer.map_err(|error| signature_rejection(&error))?;
     let policy = exchange.program.policy.as_ref();
     let allowed = exchange.invoke_request().authorize(&signer, policy);
-    allowed.map_err(|error| Refusal::denied(&hidden(exchange, error.message())))?;
+    allowed
+        .map_err(|error| GatewayRejection::denied(&mask_account_id(exchange, error.message())))?;
     let caller = &signer.caller;
     let identity = &mut exchange.context["identity"];
     for (member, value) in [
@@ -173,34 +179,34 @@ fn signed(exchange: &mut Exchange<'_>) -> Result<(), Refusal> {
 }
 
 /// Returns the rejection for a failed signature check.
-fn unsigned(error: &Error) -> Refusal {
+fn signature_rejection(error: &Error) -> GatewayRejection {
     let (code, text) = (error.code(), error.message());
     if code == shared::MISSING_AUTHENTICATION_TOKEN {
-        return Refusal::no_route();
+        return GatewayRejection::no_route();
     }
     if code == shared::EXPIRED_TOKEN {
-        return Refusal::unsigned("EXPIRED_TOKEN", code.name, text);
+        return GatewayRejection::unsigned("EXPIRED_TOKEN", code.name, text);
     }
-    Refusal::unsigned("INVALID_SIGNATURE", code.name, text)
+    GatewayRejection::unsigned("INVALID_SIGNATURE", code.name, text)
 }
 
 /// Calls a Lambda authorizer.
-async fn custom(
+async fn authorize_with_lambda(
     exchange: &mut Exchange<'_>,
     route: &Route,
     authorizer: &Entity,
-) -> Result<(), Refusal> {
-    let denied = || Refusal::denied("User is not authorized to access this resource");
+) -> Result<(), GatewayRejection> {
+    let denied = || GatewayRejection::denied("User is not authorized to access this resource");
     let explicitly = || {
         let text = "User is not authorized to access this resource with an explicit deny";
-        Refusal::denied(text)
+        GatewayRejection::denied(text)
     };
     let of_api = exchange
         .program
         .policy
         .as_ref()
         .map(|policy| exchange.invoke_request().evaluate(policy));
-    if of_api == Some(Said::Deny) {
+    if of_api == Some(PolicyResult::Deny) {
         return Err(explicitly());
     }
     let identity = identity(exchange, authorizer)?;
@@ -210,11 +216,13 @@ async fn custom(
         .invoke_request()
         .evaluate(&decision.policy_document);
     match said {
-        Said::Deny => return Err(explicitly()),
-        Said::Nothing if of_api.is_none_or(|said| said == Said::Nothing) => return Err(denied()),
+        PolicyResult::Deny => return Err(explicitly()),
+        PolicyResult::Nothing if of_api.is_none_or(|said| said == PolicyResult::Nothing) => {
+            return Err(denied());
+        }
         _ => {}
     }
-    let mut described = decision.described();
+    let mut described = decision.context_values();
     let took_ms = exchange.cx.platform.unix_ms().saturating_sub(started_ms);
     described.insert("integrationLatency".to_owned(), took_ms.into());
     exchange.context["authorizer"] = described.into();
@@ -226,7 +234,7 @@ async fn custom(
 
 /// Returns the values of the authorizer's identity sources. A request without them is rejected
 /// immediately.
-fn identity(exchange: &Exchange<'_>, authorizer: &Entity) -> Result<Vec<String>, Refusal> {
+fn identity(exchange: &Exchange<'_>, authorizer: &Entity) -> Result<Vec<String>, GatewayRejection> {
     let sources = authorizer
         .text("identitySource")
         .unwrap_or_default()
@@ -247,14 +255,16 @@ fn identity(exchange: &Exchange<'_>, authorizer: &Entity) -> Result<Vec<String>,
             }
         };
         let value = value.filter(|value| !value.is_empty());
-        value.map(str::to_owned).ok_or_else(Refusal::unauthorized)
+        value
+            .map(str::to_owned)
+            .ok_or_else(GatewayRejection::unauthorized)
     });
     let values: Vec<String> = values.collect::<Result<_, _>>()?;
     // "API Gateway performs initial validation of the input token against this expression".
     let is_pool = authorizer.text("type") == Some("COGNITO_USER_POOLS");
     let token = values.first().filter(|_| !is_pool);
     if token.is_some_and(|token| !matches(authorizer, token)) {
-        return Err(Refusal::unauthorized());
+        return Err(GatewayRejection::unauthorized());
     }
     Ok(values)
 }
@@ -264,7 +274,7 @@ async fn decision(
     exchange: &Exchange<'_>,
     route: &Route,
     (authorizer, identity): (&Entity, &[String]),
-) -> Result<Arc<Decision>, Refusal> {
+) -> Result<Arc<AuthorizerResult>, GatewayRejection> {
     let id = authorizer.text("id").unwrap_or_default();
     let ttl = authorizer
         .get("authorizerResultTtlInSeconds")
@@ -274,14 +284,14 @@ async fn decision(
     let revision = exchange.stage.get("revision");
     let key = json!([api, stage, revision, id, identity]).to_string();
     let now_ms = exchange.cx.platform.unix_ms();
-    let decisions = exchange.cx.part::<Decisions>();
+    let decisions = exchange.cx.part::<AuthorizerCache>();
     let is_kept = ttl_ms > 0 && !identity.is_empty();
     if let Some(known) = decisions.get(&key, now_ms).filter(|_| is_kept) {
         return Ok(known);
     }
     let event = match authorizer.text("type") {
         Some("REQUEST") => {
-            let mut event = event::described(exchange, route);
+            let mut event = event::common_event_members(exchange, route);
             event["type"] = "REQUEST".into();
             event
         }
@@ -296,19 +306,20 @@ async fn decision(
     let credentials = authorizer.text("authorizerCredentials");
     let payload = Bytes::from(event.to_string());
     let invoked = invoke(exchange, (uri, credentials), &source, None, payload).await;
-    let invoked = invoked.map_err(|_| Refusal::broken_authorizer())?;
+    let invoked = invoked.map_err(|_| GatewayRejection::authorizer_failure())?;
     if invoked.is_error {
         let error: Value = hearth_core::json::from_slice(&invoked.payload).unwrap_or_default();
         return Err(match error["errorMessage"].as_str() {
             // "If the token is 'unauthorized', the function returns a 401 error."
-            Some("Unauthorized") => Refusal::unauthorized(),
-            _ => Refusal::broken_authorizer(),
+            Some("Unauthorized") => GatewayRejection::unauthorized(),
+            _ => GatewayRejection::authorizer_failure(),
         });
     }
-    let decision = Decision::read(&invoked.payload).ok_or_else(Refusal::broken_authorizer)?;
+    let decision = AuthorizerResult::read(&invoked.payload)
+        .ok_or_else(GatewayRejection::authorizer_failure)?;
     let decision = Arc::new(decision);
     if is_kept {
-        decisions.put(key, (now_ms, now_ms + ttl_ms), Arc::clone(&decision));
+        decisions.put(key, now_ms, now_ms + ttl_ms, Arc::clone(&decision));
     }
     Ok(decision)
 }

@@ -5,9 +5,9 @@ use serde_json::Value;
 
 /// The binary media types of an API.
 #[derive(Clone, Debug, Default)]
-pub(super) struct MediaTypes(Vec<String>);
+pub(super) struct BinaryMediaTypes(Vec<String>);
 
-impl MediaTypes {
+impl BinaryMediaTypes {
     /// Parses the types from AWS's response format.
     pub(super) fn new(shown: Option<&Value>) -> Self {
         let types = shown.and_then(Value::as_array).into_iter().flatten();
@@ -21,13 +21,16 @@ impl MediaTypes {
 
     /// Whether a header names a binary type. Only its first type counts. `image/*` stands for all
     /// images, and `*/*` for everything.
-    pub(super) fn have(&self, header: Option<&str>) -> bool {
+    pub(super) fn is_binary_type(&self, header: Option<&str>) -> bool {
         if self.0.iter().any(|one| one == "*/*") {
             return true;
         }
         let first = header.and_then(|header| header.split([',', ';']).next());
-        let asked = first.map(|first| first.trim().to_ascii_lowercase());
-        let Some((kind, rest)) = asked.as_deref().and_then(|asked| asked.split_once('/')) else {
+        let request = first.map(|first| first.trim().to_ascii_lowercase());
+        let Some((kind, rest)) = request
+            .as_deref()
+            .and_then(|request| request.split_once('/'))
+        else {
             return false;
         };
         self.0
@@ -48,7 +51,7 @@ mod tests {
     /// Recorded on AWS by LocalStack's tests.
     #[test]
     fn only_the_first_accepted_type_counts() {
-        let types = MediaTypes::new(Some(&json!(["image/png", "*/test", "application/*"])));
+        let types = BinaryMediaTypes::new(Some(&json!(["image/png", "*/test", "application/*"])));
         for (accept, is_binary) in [
             (Some("image/png"), true),
             (Some("image/png,image/*,*/*;q=0.8"), true),
@@ -62,8 +65,8 @@ mod tests {
             (Some("application"), false),
             (None, false),
         ] {
-            assert_eq!(types.have(accept), is_binary, "{accept:?}");
+            assert_eq!(types.is_binary_type(accept), is_binary, "{accept:?}");
         }
-        assert!(MediaTypes::new(Some(&json!(["*/*"]))).have(None));
+        assert!(BinaryMediaTypes::new(Some(&json!(["*/*"]))).is_binary_type(None));
     }
 }

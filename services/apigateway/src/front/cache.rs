@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hearth_kit::Streamed;
+use hearth_kit::StreamedInvocation;
 use http::header::{ACCEPT, CACHE_CONTROL, HeaderValue, WARNING};
 use http::{Method, Response};
 use quick_cache::Weighter;
@@ -17,7 +17,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::exchange::Exchange;
 use super::integrate;
-use super::refusal::Refusal;
+use super::refusal::GatewayRejection;
 use super::routes::Route;
 use super::usage::settings;
 
@@ -28,7 +28,7 @@ const ENTRY_BYTES: usize = 1 << 10;
 /// The initial capacity of the cache, in responses.
 const ANSWERS: usize = 1_000;
 /// "The maximum size of a response that can be cached is 1048576 bytes."
-const ANSWER_MAX_BYTES: usize = 1_048_576;
+const RESPONSE_MAX_BYTES: usize = 1_048_576;
 /// "The default TTL value for API caching is 300 seconds. The maximum TTL value is 3600 seconds."
 const TTL_S: u64 = 300;
 const TTL_MAX_S: u64 = 3_600;
@@ -37,16 +37,16 @@ const ACTION: &str = "execute-api:InvalidateCache";
 const IGNORED: &str = "199 Cache-control headers were ignored because the caller was unauthorized.";
 
 /// A response and its expiry time.
-type Kept = Arc<(u64, Response<Bytes>)>;
+type CachedResponse = Arc<(u64, Response<Bytes>)>;
 
 /// A gateway's cached responses.
-pub(crate) struct Answers(quick_cache::sync::Cache<String, Kept, Bytewise>);
+pub(crate) struct ResponseCache(quick_cache::sync::Cache<String, CachedResponse, ByteWeighter>);
 
 #[derive(Clone)]
-struct Bytewise;
+struct ByteWeighter;
 
-impl Weighter<String, Kept> for Bytewise {
-    fn weight(&self, key: &String, kept: &Kept) -> u64 {
+impl Weighter<String, CachedResponse> for ByteWeighter {
+    fn weight(&self, key: &String, kept: &CachedResponse) -> u64 {
         let headers = kept.1.headers().iter();
         let headers: usize = headers
             .map(|(name, value)| name.as_str().len() + value.len())
@@ -56,47 +56,47 @@ impl Weighter<String, Kept> for Bytewise {
     }
 }
 
-impl Default for Answers {
+impl Default for ResponseCache {
     fn default() -> Self {
-        let cache = quick_cache::sync::Cache::with_weighter(ANSWERS, CACHE_BYTES, Bytewise);
+        let cache = quick_cache::sync::Cache::with_weighter(ANSWERS, CACHE_BYTES, ByteWeighter);
         Self(cache)
     }
 }
 
-impl fmt::Debug for Answers {
+impl fmt::Debug for ResponseCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Answers").finish_non_exhaustive()
+        f.debug_struct("ResponseCache").finish_non_exhaustive()
     }
 }
 
 /// Serves a request from the cache, or from its method's integration.
-pub(super) async fn answer(
+pub(super) async fn respond(
     exchange: &Exchange<'_>,
     route: &Route,
-) -> Result<Response<Bytes>, Refusal> {
+) -> Result<Response<Bytes>, GatewayRejection> {
     let Some((settings, ttl_ms)) = caching(exchange, route) else {
-        return integrate::answer(exchange, route).await;
+        return integrate::integration_response(exchange, route).await;
     };
     let wants_new = exchange
         .header(&CACHE_CONTROL)
         .is_some_and(|value| value.contains("max-age=0"));
-    let is_refused = wants_new && !may_renew(exchange, settings);
+    let is_refused = wants_new && !may_invalidate(exchange, settings);
     let strategy = settings["unauthorizedCacheControlHeaderStrategy"].as_str();
     if is_refused && strategy == Some("FAIL_WITH_403") {
-        return Err(Refusal::denied("Forbidden"));
+        return Err(GatewayRejection::denied("Forbidden"));
     }
-    let (answers, key) = (exchange.cx.part::<Answers>(), key(exchange, route));
+    let (responses, key) = (exchange.cx.part::<ResponseCache>(), key(exchange, route));
     let now_ms = exchange.cx.platform.unix_ms();
-    let known = answers.0.get(&key).filter(|kept| kept.0 > now_ms);
+    let known = responses.0.get(&key).filter(|kept| kept.0 > now_ms);
     let mut response = match known.filter(|_| !wants_new || is_refused) {
         Some(kept) => kept.1.clone(),
         None => {
-            let response = integrate::answer(exchange, route).await?;
-            let is_whole = response.extensions().get::<Streamed>().is_none();
-            let is_small = response.body().len() <= ANSWER_MAX_BYTES;
+            let response = integrate::integration_response(exchange, route).await?;
+            let is_whole = response.extensions().get::<StreamedInvocation>().is_none();
+            let is_small = response.body().len() <= RESPONSE_MAX_BYTES;
             if is_whole && is_small && !response.status().is_server_error() {
                 let until_ms = now_ms + ttl_ms;
-                answers
+                responses
                     .0
                     .insert(key, Arc::new((until_ms, response.clone())));
             }
@@ -125,7 +125,7 @@ fn caching<'a>(exchange: &'a Exchange<'_>, route: &Route) -> Option<(&'a Value, 
 }
 
 /// Whether the client may invalidate a cached response.
-fn may_renew(exchange: &Exchange<'_>, settings: &Value) -> bool {
+fn may_invalidate(exchange: &Exchange<'_>, settings: &Value) -> bool {
     if settings["requireAuthorizationForCacheControl"] == false {
         return true;
     }
@@ -139,11 +139,12 @@ fn key(exchange: &Exchange<'_>, route: &Route) -> String {
     let (address, stage) = (&exchange.address, &exchange.stage);
     let canary = stage.map("canarySettings");
     let is_shared = canary.is_some_and(|canary| canary.get("useStageCache") == Some(&true.into()));
-    let deployment = match is_shared {
-        true => stage.get("deploymentId"),
-        false => exchange.context.get("deploymentId"),
+    let deployment = if is_shared {
+        stage.get("deploymentId")
+    } else {
+        exchange.context.get("deploymentId")
     };
-    let given = exchange.given(&route.parameters, &exchange.context);
+    let given = exchange.mapping_input(&route.parameters, &exchange.context);
     let parameters = route.method.integration.cache_keys.iter();
     let parameters: Vec<_> = parameters
         .map(|mapping| mapping.values(&given).ok())

@@ -3,19 +3,19 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use hearth_kit::{Context, Invoked, Memory};
+use hearth_kit::{Context, InMemoryPlatform, InvocationOutput};
 use serde_json::json;
 
 use crate::front::tests::{FUNCTION, deploy, proxy, sam, send};
 use crate::tests::{call, merged, platform};
 
 /// Adds a function that returns its invocation count.
-fn counting(memory: &Memory) {
+fn counting(memory: &InMemoryPlatform) {
     let count = Arc::new(AtomicU32::new(0));
     memory.function(FUNCTION, move |_| {
         let number = count.fetch_add(1, Ordering::Relaxed);
         let payload = json!({ "statusCode": 200, "body": number.to_string() });
-        Invoked {
+        InvocationOutput {
             payload: payload.to_string().into(),
             is_error: false,
         }
@@ -32,7 +32,7 @@ fn patch(cx: &Context, api: &str, patches: &[(&str, &str)]) {
 }
 
 #[test]
-fn answers_are_kept_for_their_time_and_their_parameters() {
+fn responses_are_kept_for_their_time_and_their_parameters() {
     let (memory, cx) = platform();
     counting(&memory);
     let mut cached = proxy();
@@ -40,13 +40,13 @@ fn answers_are_kept_for_their_time_and_their_parameters() {
         json!(["method.request.querystring.a"]);
     let path = json!({ "get": cached, "post": proxy() });
     let api = deploy(&cx, &sam(json!({ "/pets/{id}": path })));
-    let asked = |method: &str, path: &str, headers: &[(&str, &str)]| {
+    let request = |method: &str, path: &str, headers: &[(&str, &str)]| {
         let response = send(&cx, &api, (method, path), headers, "");
         let warning = response.headers().contains_key("warning");
         let text = String::from_utf8(response.body().to_vec()).unwrap();
         (text.parse::<u32>().unwrap_or(u32::MAX), warning)
     };
-    let get = |path: &str| asked("GET", path, &[]).0;
+    let get = |path: &str| request("GET", path, &[]).0;
     assert_eq!((get("/dev/pets/1"), get("/dev/pets/1")), (0, 1), "no cache");
     let enabled = [
         ("/cacheClusterEnabled", "true"),
@@ -65,22 +65,26 @@ fn answers_are_kept_for_their_time_and_their_parameters() {
     ] {
         assert_eq!(get(path), number, "{path}");
     }
-    assert_eq!(asked("POST", "/dev/pets/1", &[]).0, 6, "only GET is usual");
-    assert_eq!(asked("POST", "/dev/pets/1", &[]).0, 7);
+    assert_eq!(
+        request("POST", "/dev/pets/1", &[]).0,
+        6,
+        "only GET is usual"
+    );
+    assert_eq!(request("POST", "/dev/pets/1", &[]).0, 7);
 
     // A client without the permission gets the cached response.
     let new = [("cache-control", "max-age=0")];
-    assert_eq!(asked("GET", "/dev/pets/1", &new), (2, true));
+    assert_eq!(request("GET", "/dev/pets/1", &new), (2, true));
     let stage = json!({ "restApiId": api, "stageName": "dev" });
     call(&cx, "FlushStageCache", stage.clone());
     assert_eq!((get("/dev/pets/1"), get("/dev/pets/1")), (8, 8));
-    let refused = "/*/*/caching/unauthorizedCacheControlHeaderStrategy";
-    patch(&cx, &api, &[(refused, "FAIL_WITH_403")]);
-    assert_eq!(asked("GET", "/dev/pets/1", &new).0, u32::MAX);
+    let rejected = "/*/*/caching/unauthorizedCacheControlHeaderStrategy";
+    patch(&cx, &api, &[(rejected, "FAIL_WITH_403")]);
+    assert_eq!(request("GET", "/dev/pets/1", &new).0, u32::MAX);
     let open = "/*/*/caching/requireAuthorizationForCacheControl";
     patch(&cx, &api, &[(open, "false")]);
     assert_eq!(get("/dev/pets/1"), 9);
-    assert_eq!(asked("GET", "/dev/pets/1", &new), (10, false));
+    assert_eq!(request("GET", "/dev/pets/1", &new), (10, false));
     assert_eq!(get("/dev/pets/1"), 10);
     memory.advance(60_000);
     assert_eq!(get("/dev/pets/1"), 11);

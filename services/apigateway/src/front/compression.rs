@@ -6,11 +6,11 @@ use std::io::Read;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::read::{GzEncoder, MultiGzDecoder, ZlibDecoder, ZlibEncoder};
-use hearth_kit::Front;
+use hearth_kit::HttpFrontend;
 use http::Response;
 use http::header::{CONTENT_ENCODING, HeaderMap, HeaderValue};
 
-use super::refusal::Refusal;
+use super::refusal::GatewayRejection;
 
 /// The content codings that clients can decode. API Gateway drops other values from a response.
 const KNOWN_CODINGS: [&str; 5] = ["br", "compress", "deflate", "gzip", "zstd"];
@@ -28,7 +28,10 @@ pub(super) fn is_compressed(value: &HeaderValue) -> bool {
 ///
 /// # Errors
 /// The status 415 for invalid data, and 413 if the result is larger than a body may be or grew too much.
-pub(super) fn decompress(headers: &HeaderMap, body: &[u8]) -> Result<Option<Bytes>, Refusal> {
+pub(super) fn decompress(
+    headers: &HeaderMap,
+    body: &[u8],
+) -> Result<Option<Bytes>, GatewayRejection> {
     let coding = headers.get(CONTENT_ENCODING).filter(|_| !body.is_empty());
     let decoder: Box<dyn Read> = match coding
         .map(|value| value.as_bytes().to_ascii_lowercase())
@@ -38,11 +41,11 @@ pub(super) fn decompress(headers: &HeaderMap, body: &[u8]) -> Result<Option<Byte
         Some(b"deflate") => Box::new(ZlibDecoder::new(body)),
         _ => return Ok(None),
     };
-    let max_bytes = Front::API_BODY_MAX_BYTES.min(body.len() + GROWTH_MAX_BYTES);
+    let max_bytes = HttpFrontend::API_BODY_MAX_BYTES.min(body.len() + GROWTH_MAX_BYTES);
     let mut plain = Vec::new();
     let read = decoder.take(max_bytes as u64 + 1).read_to_end(&mut plain);
-    if read.map_err(|_| Refusal::unsupported_type())? > max_bytes {
-        return Err(Refusal::too_large());
+    if read.map_err(|_| GatewayRejection::unsupported_type())? > max_bytes {
+        return Err(GatewayRejection::too_large());
     }
     Ok(Some(plain.into()))
 }

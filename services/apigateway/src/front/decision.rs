@@ -14,7 +14,7 @@ const DECISIONS_MAX: usize = 10_000;
 /// An authorizer's response.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Decision {
+pub(super) struct AuthorizerResult {
     /// The client, as the authorizer names it.
     pub(super) principal_id: String,
     /// The policy that allows or denies the request.
@@ -27,7 +27,7 @@ pub(super) struct Decision {
     pub(super) usage_identifier_key: Option<String>,
 }
 
-impl Decision {
+impl AuthorizerResult {
     /// Parses a function's response. Returns `None` if it is malformed.
     pub(super) fn read(payload: &[u8]) -> Option<Self> {
         let decision: Self = hearth_core::json::from_slice(payload).ok()?;
@@ -38,7 +38,7 @@ impl Decision {
     }
 
     /// Returns the values as strings, for events and templates.
-    pub(super) fn described(&self) -> Map<String, Value> {
+    pub(super) fn context_values(&self) -> Map<String, Value> {
         let context = self.context.iter().flatten();
         let texts = context.filter_map(|(name, value)| {
             let text = match value {
@@ -56,11 +56,11 @@ impl Decision {
 
 /// A gateway's cached authorizer results.
 #[derive(Debug, Default)]
-pub(crate) struct Decisions(Mutex<HashMap<String, (u64, Arc<Decision>)>>);
+pub(crate) struct AuthorizerCache(Mutex<HashMap<String, (u64, Arc<AuthorizerResult>)>>);
 
-impl Decisions {
+impl AuthorizerCache {
     /// Returns a cached result that has not expired.
-    pub(super) fn get(&self, key: &str, now_ms: u64) -> Option<Arc<Decision>> {
+    pub(super) fn get(&self, key: &str, now_ms: u64) -> Option<Arc<AuthorizerResult>> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (until_ms, decision) = all.get(key)?;
         (*until_ms > now_ms).then(|| Arc::clone(decision))
@@ -68,7 +68,13 @@ impl Decisions {
 
     /// Caches a result. If the cache is full, evicts expired entries, and then all entries if
     /// necessary.
-    pub(super) fn put(&self, key: String, (now_ms, until_ms): (u64, u64), decision: Arc<Decision>) {
+    pub(super) fn put(
+        &self,
+        key: String,
+        now_ms: u64,
+        until_ms: u64,
+        decision: Arc<AuthorizerResult>,
+    ) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() >= DECISIONS_MAX {
             all.retain(|_, (until_ms, _)| *until_ms > now_ms);
@@ -89,15 +95,15 @@ mod tests {
         let policy = r#"{"Version":"2012-10-17","Statement":[{"Action":"execute-api:Invoke","Effect":"Allow","Resource":"*"}]}"#;
         let read = |rest: &str| {
             let text = format!(r#"{{"principalId":"me","policyDocument":{policy}{rest}}}"#);
-            Decision::read(text.as_bytes())
+            AuthorizerResult::read(text.as_bytes())
         };
         let decision = read(r#","context":{"n":1,"b":true,"s":"t"}"#).unwrap();
         let described = serde_json::json!({ "n": "1", "b": "true", "s": "t", "principalId": "me" });
-        assert_eq!(Value::from(decision.described()), described);
+        assert_eq!(Value::from(decision.context_values()), described);
         assert!(read(r#","context":{"a":[1]}"#).is_none());
-        assert!(Decision::read(b"null").is_none());
-        let decisions = Decisions::default();
-        decisions.put("a/b".to_owned(), (1, 10), Arc::new(decision));
+        assert!(AuthorizerResult::read(b"null").is_none());
+        let decisions = AuthorizerCache::default();
+        decisions.put("a/b".to_owned(), 1, 10, Arc::new(decision));
         assert!(decisions.get("a/b", 9).is_some() && decisions.get("a/b", 10).is_none());
     }
 }

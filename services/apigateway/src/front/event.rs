@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hearth_kit::SentHead;
+use hearth_kit::RawRequestHead;
 use http::HeaderMap;
 use http::header::CONTENT_TYPE;
 use serde_json::{Map, Value, json};
@@ -26,7 +26,7 @@ const NAMES: [&str; 8] = [
 ];
 
 /// Returns the name of a header in events.
-fn name_of<'a>(name: &'a str, written: &[&'a str]) -> &'a str {
+fn event_header_name<'a>(name: &'a str, written: &[&'a str]) -> &'a str {
     let mut known = NAMES.iter().chain(written).copied();
     let known = known.find(|known| known.eq_ignore_ascii_case(name));
     known.unwrap_or(name)
@@ -34,8 +34,8 @@ fn name_of<'a>(name: &'a str, written: &[&'a str]) -> &'a str {
 
 /// Returns the [`headers`] of a client's request.
 pub(super) fn sent_headers(exchange: &Exchange<'_>) -> (Map<String, Value>, Map<String, Value>) {
-    let head = exchange.head.extensions.get::<SentHead>();
-    let written: Vec<&str> = head.into_iter().flat_map(SentHead::names).collect();
+    let head = exchange.head.extensions.get::<RawRequestHead>();
+    let written: Vec<&str> = head.into_iter().flat_map(RawRequestHead::names).collect();
     headers(&exchange.headers, &written)
 }
 
@@ -49,7 +49,7 @@ pub(super) fn headers(
         let values = headers.get_all(name).iter();
         let values = values.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
         let values: Vec<String> = values.collect();
-        let name = name_of(name.as_str(), written).to_owned();
+        let name = event_header_name(name.as_str(), written).to_owned();
         last.insert(name.clone(), json!(values.last()));
         all.insert(name, json!(values));
     }
@@ -70,10 +70,11 @@ pub(super) fn query(pairs: &[(String, String)]) -> (Map<String, Value>, Map<Stri
 }
 
 /// Returns null for an empty object, as AWS does.
-fn some(members: Map<String, Value>) -> Value {
-    match members.is_empty() {
-        true => Value::Null,
-        false => members.into(),
+fn null_if_empty(members: Map<String, Value>) -> Value {
+    if members.is_empty() {
+        Value::Null
+    } else {
+        members.into()
     }
 }
 
@@ -88,24 +89,25 @@ fn path(exchange: &Exchange<'_>) -> String {
 }
 
 /// Returns the members that describe a request to authorizers and functions alike.
-pub(super) fn described(exchange: &Exchange<'_>, route: &Route) -> Value {
+pub(super) fn common_event_members(exchange: &Exchange<'_>, route: &Route) -> Value {
     let (headers, all_headers) = sent_headers(exchange);
     let (query, all_query) = query(&exchange.query);
     json!({
         "resource": route.resource.path, "path": path(exchange),
         "httpMethod": exchange.method(), "headers": headers,
-        "multiValueHeaders": all_headers, "queryStringParameters": some(query),
-        "multiValueQueryStringParameters": some(all_query),
-        "pathParameters": some(route.parameters.clone()),
-        "stageVariables": some(exchange.variables.clone()), "requestContext": exchange.context,
+        "multiValueHeaders": all_headers, "queryStringParameters": null_if_empty(query),
+        "multiValueQueryStringParameters": null_if_empty(all_query),
+        "pathParameters": null_if_empty(route.parameters.clone()),
+        "stageVariables": null_if_empty(exchange.variables.clone()), "requestContext": exchange.context,
     })
 }
 
 /// Builds the event for a function.
 pub(super) fn event(exchange: &Exchange<'_>, route: &Route) -> Value {
-    let mut event = described(exchange, route);
+    let mut event = common_event_members(exchange, route);
     let content_type = exchange.header(&CONTENT_TYPE);
-    let is_binary = exchange.program.binary.have(content_type) && !exchange.body.is_empty();
+    let is_binary =
+        exchange.program.binary.is_binary_type(content_type) && !exchange.body.is_empty();
     event["body"] = match is_binary {
         _ if exchange.body.is_empty() => Value::Null,
         true => STANDARD.encode(&exchange.body).into(),

@@ -6,17 +6,17 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hearth_apigateway_shared::authorization::InvokeRequest;
-use hearth_apigateway_shared::mapping::Given;
+use hearth_apigateway_shared::mapping::MappingInput;
 use hearth_apigateway_shared::services::pairs;
-use hearth_aws_protocol::proxy::request::{protocol, written};
+use hearth_aws_protocol::proxy::request::{format_request_time, protocol};
 use hearth_kit::{Context, Signer};
 use http::header::{HeaderMap, HeaderName, HeaderValue, USER_AGENT};
 use http::request::Parts;
 use serde_json::{Map, Value, json};
 
-use super::address::Address;
-use super::notes::Notes;
-use super::program::Program;
+use super::address::RequestTarget;
+use super::notes::TestInvokeLog;
+use super::program::CompiledApi;
 use super::routes::Route;
 use crate::entity::Entity;
 
@@ -45,11 +45,11 @@ pub(super) struct Exchange<'a> {
     /// The headers, without connection-level ones.
     pub(super) headers: HeaderMap,
     pub(super) body: Bytes,
-    pub(super) address: Address,
+    pub(super) address: RequestTarget,
     /// The query parameters, in order.
     pub(super) query: Vec<(String, String)>,
     pub(super) stage: Arc<Entity>,
-    pub(super) program: Arc<Program>,
+    pub(super) program: Arc<CompiledApi>,
     /// The variables of the stage.
     pub(super) variables: Map<String, Value>,
     /// The object `$context`.
@@ -57,13 +57,13 @@ pub(super) struct Exchange<'a> {
     /// The client, if its method requires a signature.
     pub(super) signer: Option<Signer>,
     /// The log of a test invocation.
-    pub(super) notes: Option<Notes>,
+    pub(super) notes: Option<TestInvokeLog>,
 }
 
 /// The stage of a request, and the deployment that the request goes to.
-pub(super) struct Chosen {
+pub(super) struct SelectedDeployment {
     pub(super) stage: Arc<Entity>,
-    pub(super) program: Arc<Program>,
+    pub(super) program: Arc<CompiledApi>,
     pub(super) deployment: String,
     /// Whether the request goes to the canary. `None` if the stage has no canary.
     pub(super) is_canary: Option<bool>,
@@ -73,9 +73,10 @@ impl<'a> Exchange<'a> {
     /// Reads a request.
     pub(super) fn new(
         cx: &'a Context,
-        (head, body): (Parts, Bytes),
-        address: Address,
-        chosen: Chosen,
+        head: Parts,
+        body: Bytes,
+        address: RequestTarget,
+        chosen: SelectedDeployment,
     ) -> Self {
         let mut headers = head.headers.clone();
         for name in DROPPED {
@@ -84,7 +85,7 @@ impl<'a> Exchange<'a> {
         if let Ok(host) = HeaderValue::from_str(&address.host) {
             headers.insert(http::header::HOST, host);
         }
-        forwarded(cx, &address, &mut headers);
+        add_forwarded_headers(cx, &address, &mut headers);
         let stage = &chosen.stage;
         let mut variables = stage.map("variables").cloned().unwrap_or_default();
         if chosen.is_canary == Some(true) {
@@ -111,7 +112,7 @@ impl<'a> Exchange<'a> {
             notes: None,
             head,
         };
-        exchange.context = exchange.described(&chosen.deployment);
+        exchange.context = exchange.initial_context(&chosen.deployment);
         if let Some(is_canary) = chosen.is_canary {
             exchange.context["isCanaryRequest"] = is_canary.into();
         }
@@ -119,7 +120,7 @@ impl<'a> Exchange<'a> {
     }
 
     /// Builds `$context` as it is before routing.
-    fn described(&self, deployment: &str) -> Value {
+    fn initial_context(&self, deployment: &str) -> Value {
         let (cx, address) = (self.cx, &self.address);
         let mut drawn = [0; 11];
         cx.platform.fill_random(&mut drawn);
@@ -144,7 +145,7 @@ impl<'a> Exchange<'a> {
                 "userArn": null,
             },
             "path": path, "protocol": protocol(self.head.version),
-            "requestId": cx.asked.id, "requestTime": written(unix_ms), "requestTimeEpoch": unix_ms,
+            "requestId": cx.asked.id, "requestTime": format_request_time(unix_ms), "requestTimeEpoch": unix_ms,
             "stage": address.stage,
         })
     }
@@ -155,7 +156,7 @@ impl<'a> Exchange<'a> {
     }
 
     /// Adds the resource of the request to `$context`.
-    pub(super) fn found(&mut self, route: &Route) {
+    pub(super) fn set_route(&mut self, route: &Route) {
         self.context["resourceId"] = route.resource.id.as_str().into();
         self.context["resourcePath"] = route.resource.path.as_str().into();
     }
@@ -179,12 +180,12 @@ impl<'a> Exchange<'a> {
     }
 
     /// Returns the data that parameter mappings read.
-    pub(super) fn given<'g>(
+    pub(super) fn mapping_input<'g>(
         &'g self,
         path: &'g Map<String, Value>,
         context: &'g Value,
-    ) -> Given<'g> {
-        Given {
+    ) -> MappingInput<'g> {
+        MappingInput {
             path,
             query: &self.query,
             headers: &self.headers,
@@ -196,7 +197,7 @@ impl<'a> Exchange<'a> {
 
     /// Returns the request as policies see it.
     pub(super) fn invoke_request(&self) -> InvokeRequest<'_> {
-        let Address {
+        let RequestTarget {
             api, stage, path, ..
         } = &self.address;
         let prefix = format!("{api}/{stage}/{}", self.method());
@@ -217,7 +218,7 @@ impl<'a> Exchange<'a> {
 }
 
 /// Adds the forwarding headers with the client's IP address, as AWS's proxy does.
-fn forwarded(cx: &Context, address: &Address, headers: &mut HeaderMap) {
+fn add_forwarded_headers(cx: &Context, address: &RequestTarget, headers: &mut HeaderMap) {
     let source = cx
         .caller
         .source

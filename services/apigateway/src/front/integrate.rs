@@ -6,36 +6,36 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
-use hearth_apigateway_shared::functions::{FunctionTarget, TENANT_HEADER, function_of};
-use hearth_apigateway_shared::mapping::{Mapping, Place, with_variables};
+use hearth_apigateway_shared::functions::{FunctionTarget, TENANT_HEADER, function_arn_from_uri};
+use hearth_apigateway_shared::mapping::{Mapping, ParameterLocation, expand_stage_variables};
 use hearth_apigateway_shared::roles::{CALLER_CREDENTIALS, PRINCIPAL, assume_role};
 use hearth_kit::requests::Invoke;
-use hearth_kit::{Context, Failure, Invoked, Streamed};
+use hearth_kit::{CallError, Context, InvocationOutput, StreamedInvocation};
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
 
 use super::event;
 use super::exchange::Exchange;
 use super::program::Integration;
-use super::refusal::Refusal;
+use super::refusal::GatewayRejection;
 use super::routes::Route;
 use super::{mapped, reply};
 
 /// Handles a request with its method's integration.
-pub(super) async fn answer(
+pub(super) async fn integration_response(
     exchange: &Exchange<'_>,
     route: &Route,
-) -> Result<Response<Bytes>, Refusal> {
+) -> Result<Response<Bytes>, GatewayRejection> {
     let integration = &route.method.integration;
-    let answer = async {
+    let response = async {
         match integration.kind.as_str() {
             "AWS_PROXY" => function(exchange, route, integration).await,
-            _ => mapped::answer(exchange, route, integration).await,
+            _ => mapped::mapped_response(exchange, route, integration).await,
         }
     };
     let timeout = Duration::from_millis(integration.timeout_ms);
-    match select(pin!(answer), exchange.cx.platform.wait(timeout)).await {
+    match select(pin!(response), exchange.cx.platform.wait(timeout)).await {
         Either::Left((answered, _)) => answered,
-        Either::Right(_) => Err(Refusal::too_slow()),
+        Either::Right(_) => Err(GatewayRejection::integration_timeout()),
     }
 }
 
@@ -44,10 +44,10 @@ async fn function(
     exchange: &Exchange<'_>,
     route: &Route,
     integration: &Integration,
-) -> Result<Response<Bytes>, Refusal> {
+) -> Result<Response<Bytes>, GatewayRejection> {
     // "The integration request's HTTP method must be POST" for functions.
     if integration.method.as_deref() != Some("POST") {
-        return Err(Refusal::broken(500));
+        return Err(GatewayRejection::configuration_error(500));
     }
     // AWS does not apply parameter mappings to the events of functions.
     let event = event::event(exchange, route);
@@ -55,12 +55,13 @@ async fn function(
     // Only a mapping sets the tenant, so that a client cannot choose one with its own header.
     let mut mappings = integration.parameters.iter();
     let tenant = mappings.find(|mapping| {
-        mapping.place == Place::Header && mapping.name.eq_ignore_ascii_case(TENANT_HEADER)
+        mapping.place == ParameterLocation::Header
+            && mapping.name.eq_ignore_ascii_case(TENANT_HEADER)
     });
-    let given = exchange.given(&route.parameters, &exchange.context);
+    let given = exchange.mapping_input(&route.parameters, &exchange.context);
     let tenants = tenant.map(|mapping| mapping.values(&given)).transpose();
     let tenant_id = tenants
-        .map_err(|_| Refusal::broken(500))?
+        .map_err(|_| GatewayRejection::configuration_error(500))?
         .and_then(|mut values| values.pop());
     if integration.is_streamed {
         return streamed(
@@ -75,18 +76,22 @@ async fn function(
     let place = (&*integration.uri, integration.credentials.as_deref());
     let event = Bytes::from(event.to_string());
     if event.len() > hearth_core::limits::SYNC_REQUEST_MAX_BYTES {
-        return Err(Refusal::too_large());
+        return Err(GatewayRejection::too_large());
     }
-    exchange.note_sent(&integration.uri, &exchange.headers, &event);
+    exchange.log_request(&integration.uri, &exchange.headers, &event);
     let invoked = invoke(exchange, place, &source, tenant_id.as_deref(), event).await;
-    let invoked = invoked
-        .map_err(|failure| Refusal::broken(if failure.status == 403 { 500 } else { 502 }))?;
-    exchange.note_received(200, &HeaderMap::new(), &invoked.payload);
+    let invoked = invoked.map_err(|failure| {
+        GatewayRejection::configuration_error(if failure.status == 403 { 500 } else { 502 })
+    })?;
+    exchange.log_response(200, &HeaderMap::new(), &invoked.payload);
     if invoked.is_error {
-        return Err(Refusal::broken(502));
+        return Err(GatewayRejection::configuration_error(502));
     }
     let accept = exchange.header(&http::header::ACCEPT);
-    let mut response = reply::response(&invoked.payload, exchange.program.binary.have(accept))?;
+    let mut response = reply::response(
+        &invoked.payload,
+        exchange.program.binary.is_binary_type(accept),
+    )?;
     add_trace(exchange, response.headers_mut());
     Ok(response)
 }
@@ -106,10 +111,11 @@ async fn streamed(
     source_arn: String,
     tenant_id: Option<String>,
     payload: Bytes,
-) -> Result<Response<Bytes>, Refusal> {
-    let broken = |_: Failure| Refusal::broken(500);
+) -> Result<Response<Bytes>, GatewayRejection> {
+    let broken = |_: CallError| GatewayRejection::configuration_error(500);
     let uri = expand(exchange, &integration.uri).map_err(broken)?;
-    let function = function_of(&uri).ok_or_else(|| Refusal::broken(500))?;
+    let function =
+        function_arn_from_uri(&uri).ok_or_else(|| GatewayRejection::configuration_error(500))?;
     if let Some(role) = &integration.credentials {
         let role = with_role(exchange, role).map_err(broken)?;
         // Lambda authorizes a dry run as it does the invocation, with the function's policy and tags.
@@ -121,7 +127,7 @@ async fn streamed(
         .map_err(broken)?;
     }
     let mut response = Response::new(Bytes::new());
-    response.extensions_mut().insert(Streamed {
+    response.extensions_mut().insert(StreamedInvocation {
         service: PRINCIPAL,
         source_arn,
         function_arn: function.to_owned(),
@@ -160,7 +166,7 @@ pub(super) fn set(headers: &mut HeaderMap, mapping: &Mapping, values: Vec<String
 
 /// Returns a context with the permissions of a role that trusts API Gateway, or with those of the
 /// client.
-pub(super) fn with_role(exchange: &Exchange<'_>, role: &str) -> Result<Context, Failure> {
+pub(super) fn with_role(exchange: &Exchange<'_>, role: &str) -> Result<Context, CallError> {
     let cx = exchange.cx;
     if let (CALLER_CREDENTIALS, Some(signer)) = (role, &exchange.signer) {
         return Ok(Context {
@@ -173,9 +179,9 @@ pub(super) fn with_role(exchange: &Exchange<'_>, role: &str) -> Result<Context, 
 }
 
 /// Replaces the stage variables in a setting.
-fn expand(exchange: &Exchange<'_>, setting: &str) -> Result<String, Failure> {
-    let expanded = with_variables(setting, &exchange.variables);
-    expanded.map_err(|error| Failure::new("ConfigurationError", error.to_string(), 500))
+fn expand(exchange: &Exchange<'_>, setting: &str) -> Result<String, CallError> {
+    let expanded = expand_stage_variables(setting, &exchange.variables);
+    expanded.map_err(|error| CallError::new("ConfigurationError", error.to_string(), 500))
 }
 
 /// Invokes the function in an integration's URI. The function's policy or the integration's role
@@ -186,10 +192,10 @@ pub(super) async fn invoke(
     source_arn: &str,
     tenant_id: Option<&str>,
     payload: Bytes,
-) -> Result<Invoked, Failure> {
+) -> Result<InvocationOutput, CallError> {
     let uri = expand(exchange, uri)?;
-    let function = function_of(&uri);
-    let function = function.ok_or_else(|| Failure::new("NotFound", "no function", 404))?;
+    let function = function_arn_from_uri(&uri);
+    let function = function.ok_or_else(|| CallError::new("NotFound", "no function", 404))?;
     let role = role.map(|role| with_role(exchange, role)).transpose()?;
     let target = FunctionTarget {
         arn: function,

@@ -6,12 +6,12 @@ use std::borrow::Cow;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use hearth_apigateway_shared::endpoint::{Received, Sent};
-use hearth_apigateway_shared::functions::{FunctionTarget, function_of};
-use hearth_apigateway_shared::mapping::{Given, Place, with_variables};
+use hearth_apigateway_shared::endpoint::{EndpointRequest, EndpointResponse};
+use hearth_apigateway_shared::functions::{FunctionTarget, function_arn_from_uri};
+use hearth_apigateway_shared::mapping::{MappingInput, ParameterLocation, expand_stage_variables};
 use hearth_apigateway_shared::vtl::{self, Overrides, Template};
 use hearth_apigateway_shared::{services, web};
-use hearth_kit::Failure;
+use hearth_kit::CallError;
 use http::header::{
     ACCEPT, CONTENT_ENCODING, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue,
     TRANSFER_ENCODING, VIA,
@@ -21,8 +21,8 @@ use serde_json::Map;
 
 use super::exchange::Exchange;
 use super::integrate::{add_trace, set, with_role};
-use super::program::{Integration, Mapped};
-use super::refusal::Refusal;
+use super::program::{CompiledIntegrationResponse, Integration};
+use super::refusal::GatewayRejection;
 use super::routes::Route;
 use super::{compression, event, reply};
 
@@ -31,32 +31,33 @@ const JSON: &str = "application/json";
 const PROXY: &str = "HTTP_PROXY";
 
 /// Maps a request, sends it to the endpoint, and maps the response.
-pub(super) async fn answer(
+pub(super) async fn mapped_response(
     exchange: &Exchange<'_>,
     route: &Route,
     integration: &Integration,
-) -> Result<Response<Bytes>, Refusal> {
+) -> Result<Response<Bytes>, GatewayRejection> {
     let (sent, overrides) = request(exchange, route, integration)?;
     if integration.kind == "MOCK" {
-        let received = Received::mock(&sent.body).ok_or_else(|| Refusal::broken(500))?;
-        return respond(exchange, route, (integration, &overrides), &received);
+        let received = EndpointResponse::mock(&sent.body)
+            .ok_or_else(|| GatewayRejection::configuration_error(500))?;
+        return respond(exchange, route, integration, &overrides, &received);
     }
-    exchange.note_sent(&sent.uri, &sent.headers, &sent.body);
-    let is_function = function_of(&sent.uri).is_some();
+    exchange.log_request(&sent.uri, &sent.headers, &sent.body);
+    let is_function = function_arn_from_uri(&sent.uri).is_some();
     let mut received = match integration.kind.as_str() {
         "AWS" => service(exchange, route, integration, sent).await?,
         "HTTP" | PROXY => server(exchange, sent).await?,
-        _ => return Err(Refusal::broken(500)),
+        _ => return Err(GatewayRejection::configuration_error(500)),
     };
-    exchange.note_received(received.status, &received.headers, &received.body);
+    exchange.log_response(received.status, &received.headers, &received.body);
     if integration.kind == PROXY {
-        return passed(received);
+        return proxy_response(received);
     }
     let plain = compression::decompress(&received.headers, &received.body);
-    if let Some(body) = plain.map_err(|_| Refusal::broken(502))? {
+    if let Some(body) = plain.map_err(|_| GatewayRejection::configuration_error(502))? {
         received.body = body;
     }
-    let mut response = respond(exchange, route, (integration, &overrides), &received)?;
+    let mut response = respond(exchange, route, integration, &overrides, &received)?;
     if is_function {
         add_trace(exchange, response.headers_mut());
     }
@@ -68,15 +69,19 @@ async fn service(
     exchange: &Exchange<'_>,
     route: &Route,
     integration: &Integration,
-    sent: Sent,
-) -> Result<Received, Refusal> {
-    let broken = |_: Failure| Refusal::broken(500);
+    sent: EndpointRequest,
+) -> Result<EndpointResponse, GatewayRejection> {
+    let broken = |_: CallError| GatewayRejection::configuration_error(500);
     let role = integration.credentials.as_deref();
     let cx = role.map(|role| with_role(exchange, role)).transpose();
     let cx = cx.map_err(broken)?;
-    let Some(function) = function_of(&sent.uri) else {
-        let answered = services::ask(&cx.ok_or_else(|| Refusal::broken(500))?, &sent).await;
-        return answered.ok_or_else(|| Refusal::broken(500));
+    let Some(function) = function_arn_from_uri(&sent.uri) else {
+        let answered = services::call_service(
+            &cx.ok_or_else(|| GatewayRejection::configuration_error(500))?,
+            &sent,
+        )
+        .await;
+        return answered.ok_or_else(|| GatewayRejection::configuration_error(500));
     };
     let source = exchange.arn_of(exchange.method(), &route.resource.path);
     let target = FunctionTarget {
@@ -88,25 +93,29 @@ async fn service(
 }
 
 /// Sends a request to a web server.
-async fn server(exchange: &Exchange<'_>, sent: Sent) -> Result<Received, Refusal> {
+async fn server(
+    exchange: &Exchange<'_>,
+    sent: EndpointRequest,
+) -> Result<EndpointResponse, GatewayRejection> {
     let trace = exchange.headers.get("x-amzn-trace-id");
-    let asked = web::ask(exchange.cx, (&exchange.address.api, trace), sent).await;
-    asked.map_err(|failure| match failure.status {
+    let request = web::send_http_request(exchange.cx, &exchange.address.api, trace, sent).await;
+    request.map_err(|failure| match failure.status {
         // "Invalid endpoint address" is a configuration error.
-        500 => Refusal::broken(500),
-        _ => Refusal::unreachable(),
+        500 => GatewayRejection::configuration_error(500),
+        _ => GatewayRejection::unreachable(),
     })
 }
 
 /// Converts an endpoint's response to the client response of a proxy integration.
-fn passed(received: Received) -> Result<Response<Bytes>, Refusal> {
+fn proxy_response(received: EndpointResponse) -> Result<Response<Bytes>, GatewayRejection> {
     let mut response = Response::new(received.body);
-    let status = StatusCode::from_u16(received.status).map_err(|_| Refusal::broken(500))?;
+    let status = StatusCode::from_u16(received.status)
+        .map_err(|_| GatewayRejection::configuration_error(500))?;
     *response.status_mut() = status;
     for (name, value) in &received.headers {
         let is_dropped = [TRANSFER_ENCODING, VIA].contains(name)
             || name == CONTENT_ENCODING && !compression::is_compressed(value);
-        if let Some(name) = reply::name_of(name.as_str()).filter(|_| !is_dropped) {
+        if let Some(name) = reply::remapped_header_name(name.as_str()).filter(|_| !is_dropped) {
             response.headers_mut().append(name, value.clone());
         }
     }
@@ -117,9 +126,10 @@ fn passed(received: Received) -> Result<Response<Bytes>, Refusal> {
 fn render(
     exchange: &Exchange<'_>,
     route: &Route,
-    (template, body): (&Template, &str),
+    template: &Template,
+    body: &str,
     overrides: Option<&Overrides>,
-) -> Result<vtl::Rendered, Refusal> {
+) -> Result<vtl::RenderOutput, GatewayRejection> {
     let (headers, _) = event::sent_headers(exchange);
     let (query, _) = event::query(&exchange.query);
     let mut context = exchange.context.clone();
@@ -135,14 +145,14 @@ fn render(
         context: &context,
         stage_variables: &exchange.variables,
     });
-    rendered.map_err(|_| Refusal::broken(500))
+    rendered.map_err(|_| GatewayRejection::configuration_error(500))
 }
 
 /// Returns the template for a request, or `None` if the body is forwarded unchanged.
 fn template<'a>(
     exchange: &Exchange<'_>,
     integration: &'a Integration,
-) -> Result<Option<&'a Template>, Refusal> {
+) -> Result<Option<&'a Template>, GatewayRejection> {
     let templates = &integration.templates;
     let kind = exchange.header(&CONTENT_TYPE).unwrap_or(JSON);
     let essence = kind.split(';').next().unwrap_or_default().trim();
@@ -151,10 +161,12 @@ fn template<'a>(
         Some(template) => template
             .as_ref()
             .map(Some)
-            .ok_or_else(|| Refusal::broken(500)),
+            .ok_or_else(|| GatewayRejection::configuration_error(500)),
         None => match integration.passthrough.as_str() {
-            "NEVER" => Err(Refusal::unsupported_type()),
-            "WHEN_NO_TEMPLATES" if !templates.is_empty() => Err(Refusal::unsupported_type()),
+            "NEVER" => Err(GatewayRejection::unsupported_type()),
+            "WHEN_NO_TEMPLATES" if !templates.is_empty() => {
+                Err(GatewayRejection::unsupported_type())
+            }
             _ => Ok(None),
         },
     }
@@ -162,13 +174,17 @@ fn template<'a>(
 
 /// Converts the body as the integration's content handling requires.
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-payload-encodings-workflow.html>
-fn converted(body: &Bytes, is_binary: bool, handling: Option<&str>) -> Result<Bytes, Refusal> {
+fn convert_body(
+    body: &Bytes,
+    is_binary: bool,
+    handling: Option<&str>,
+) -> Result<Bytes, GatewayRejection> {
     Ok(match (is_binary, handling) {
         (true, Some("CONVERT_TO_TEXT")) => STANDARD.encode(body).into(),
         (true, _) => body.clone(),
         (false, Some("CONVERT_TO_BINARY")) => STANDARD
             .decode(body)
-            .map_err(|_| Refusal::broken(500))?
+            .map_err(|_| GatewayRejection::configuration_error(500))?
             .into(),
         (false, _) => text(body),
     })
@@ -187,19 +203,23 @@ fn body(
     exchange: &Exchange<'_>,
     route: &Route,
     integration: &Integration,
-) -> Result<(Bytes, Overrides), Refusal> {
+) -> Result<(Bytes, Overrides), GatewayRejection> {
     if integration.kind == PROXY {
         return Ok((exchange.body.clone(), Overrides::default()));
     }
     let template = template(exchange, integration)?;
-    let is_binary = exchange.program.binary.have(exchange.header(&CONTENT_TYPE));
+    let is_binary = exchange
+        .program
+        .binary
+        .is_binary_type(exchange.header(&CONTENT_TYPE));
     let handling = integration.content_handling.as_deref();
-    let body = converted(&exchange.body, is_binary, handling)?;
+    let body = convert_body(&exchange.body, is_binary, handling)?;
     let Some(template) = template else {
         return Ok((body, Overrides::default()));
     };
-    let text = std::str::from_utf8(&body).map_err(|_| Refusal::broken(500))?;
-    let rendered = render(exchange, route, (template, text), None)?;
+    let text =
+        std::str::from_utf8(&body).map_err(|_| GatewayRejection::configuration_error(500))?;
+    let rendered = render(exchange, route, template, text, None)?;
     Ok((rendered.text.into(), rendered.overrides))
 }
 
@@ -208,12 +228,13 @@ fn request(
     exchange: &Exchange<'_>,
     route: &Route,
     integration: &Integration,
-) -> Result<(Sent, Overrides), Refusal> {
+) -> Result<(EndpointRequest, Overrides), GatewayRejection> {
     let (body, overrides) = body(exchange, route, integration)?;
-    let given = exchange.given(&route.parameters, &exchange.context);
-    let (mut headers, mut query) = match integration.kind == PROXY {
-        true => (exchange.headers.clone(), exchange.query.clone()),
-        false => (HeaderMap::new(), Vec::new()),
+    let given = exchange.mapping_input(&route.parameters, &exchange.context);
+    let (mut headers, mut query) = if integration.kind == PROXY {
+        (exchange.headers.clone(), exchange.query.clone())
+    } else {
+        (HeaderMap::new(), Vec::new())
     };
     headers.remove(HOST);
     // A body in a coding that API Gateway does not decode is forwarded with its header.
@@ -225,14 +246,16 @@ fn request(
     );
     let mut path = Map::new();
     for mapping in &integration.parameters {
-        let values = mapping.values(&given).map_err(|_| Refusal::broken(500))?;
+        let values = mapping
+            .values(&given)
+            .map_err(|_| GatewayRejection::configuration_error(500))?;
         let named = values
             .iter()
             .map(|value| (mapping.name.clone(), value.clone()));
         match mapping.place {
-            Place::Query => query.extend(named),
-            Place::Path => path.extend(named.map(|(name, value)| (name, value.into()))),
-            Place::Header => set(&mut headers, mapping, values),
+            ParameterLocation::Query => query.extend(named),
+            ParameterLocation::Path => path.extend(named.map(|(name, value)| (name, value.into()))),
+            ParameterLocation::Header => set(&mut headers, mapping, values),
         }
     }
     let of = |part: &str| Overrides::values(overrides.request.get(part));
@@ -251,14 +274,14 @@ fn request(
     {
         headers.entry(CONTENT_TYPE).or_insert(kind.clone());
     }
-    let uri = with_variables(&integration.uri, &exchange.variables);
-    let mut uri = uri.map_err(|_| Refusal::broken(500))?;
+    let uri = expand_stage_variables(&integration.uri, &exchange.variables);
+    let mut uri = uri.map_err(|_| GatewayRejection::configuration_error(500))?;
     for (name, value) in &path {
         uri = uri.replace(&format!("{{{name}}}"), value.as_str().unwrap_or_default());
     }
     let method = integration.method.as_deref();
     let method = method.unwrap_or_else(|| exchange.method());
-    let sent = Sent {
+    let sent = EndpointRequest {
         method: method.to_owned(),
         uri,
         query,
@@ -270,7 +293,7 @@ fn request(
 
 fn override_headers(headers: &mut HeaderMap, values: Vec<(String, Vec<String>)>) {
     for (name, values) in values {
-        let Some(name) = reply::name_of(&name) else {
+        let Some(name) = reply::remapped_header_name(&name) else {
             continue;
         };
         headers.remove(&name);
@@ -285,7 +308,10 @@ fn override_headers(headers: &mut HeaderMap, values: Vec<(String, Vec<String>)>)
 
 /// Selects the integration response for an endpoint's response: the first with a pattern that
 /// matches, or the one without a pattern. `None` also if the text is too long for a pattern.
-fn choose<'a>(responses: &'a [Mapped], received: &Received) -> Option<&'a Mapped> {
+fn choose<'a>(
+    responses: &'a [CompiledIntegrationResponse],
+    received: &EndpointResponse,
+) -> Option<&'a CompiledIntegrationResponse> {
     let status = received.status.to_string();
     let text = received.selected_by.as_deref().unwrap_or(&status);
     for response in responses {
@@ -303,26 +329,28 @@ fn choose<'a>(responses: &'a [Mapped], received: &Received) -> Option<&'a Mapped
 fn respond(
     exchange: &Exchange<'_>,
     route: &Route,
-    (integration, overrides): (&Integration, &Overrides),
-    received: &Received,
-) -> Result<Response<Bytes>, Refusal> {
-    let mapped = choose(&integration.responses, received).ok_or_else(|| Refusal::broken(500))?;
+    integration: &Integration,
+    overrides: &Overrides,
+    received: &EndpointResponse,
+) -> Result<Response<Bytes>, GatewayRejection> {
+    let mapped = choose(&integration.responses, received)
+        .ok_or_else(|| GatewayRejection::configuration_error(500))?;
     let accept = exchange.header(&ACCEPT);
     let types = &exchange.program.binary;
     let of_endpoint = received
         .headers
         .get(CONTENT_TYPE)
         .and_then(|value| value.to_str().ok());
-    let is_binary = types.have(of_endpoint);
+    let is_binary = types.is_binary_type(of_endpoint);
     let handling = mapped.content_handling.as_deref();
     // Binary data is converted to text for clients that do not accept binary. Text is sent
     // unchanged.
     let handling = match handling {
-        None if is_binary && !types.have(accept) => Some("CONVERT_TO_TEXT"),
-        None if !is_binary && types.have(accept) => Some("CONVERT_TO_BINARY"),
+        None if is_binary && !types.is_binary_type(accept) => Some("CONVERT_TO_TEXT"),
+        None if !is_binary && types.is_binary_type(accept) => Some("CONVERT_TO_BINARY"),
         other => other,
     };
-    let mut body = converted(&received.body, is_binary, handling)?;
+    let mut body = convert_body(&received.body, is_binary, handling)?;
     let mut overrides = Cow::Borrowed(overrides);
     let templates = &mapped.templates;
     let by_accept = accept.and_then(|accept| templates.get_key_value(accept));
@@ -332,16 +360,19 @@ fn respond(
     let mut headers = HeaderMap::new();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
     if let Some((kind, template)) = found {
-        let template = template.as_ref().ok_or_else(|| Refusal::broken(500))?;
-        let text = std::str::from_utf8(&body).map_err(|_| Refusal::broken(500))?;
-        let rendered = render(exchange, route, (template, text), Some(&overrides))?;
+        let template = template
+            .as_ref()
+            .ok_or_else(|| GatewayRejection::configuration_error(500))?;
+        let text =
+            std::str::from_utf8(&body).map_err(|_| GatewayRejection::configuration_error(500))?;
+        let rendered = render(exchange, route, template, text, Some(&overrides))?;
         body = rendered.text.into();
         overrides = Cow::Owned(rendered.overrides);
         if let Ok(kind) = HeaderValue::from_str(kind) {
             headers.insert(CONTENT_TYPE, kind);
         }
     }
-    let given = Given {
+    let given = MappingInput {
         path: &route.parameters,
         query: &[],
         headers: &received.headers,
@@ -352,9 +383,11 @@ fn respond(
     for mapping in mapped
         .parameters
         .iter()
-        .filter(|mapping| mapping.place == Place::Header)
+        .filter(|mapping| mapping.place == ParameterLocation::Header)
     {
-        let values = mapping.values(&given).map_err(|_| Refusal::broken(500))?;
+        let values = mapping
+            .values(&given)
+            .map_err(|_| GatewayRejection::configuration_error(500))?;
         if !values.is_empty() {
             set(&mut headers, mapping, values);
         }
@@ -369,7 +402,8 @@ fn respond(
         .status()
         .filter(|status| (200..600).contains(status));
     let status = status.unwrap_or(mapped.status);
-    *response.status_mut() = StatusCode::from_u16(status).map_err(|_| Refusal::broken(500))?;
+    *response.status_mut() =
+        StatusCode::from_u16(status).map_err(|_| GatewayRejection::configuration_error(500))?;
     *response.headers_mut() = headers;
     Ok(response)
 }

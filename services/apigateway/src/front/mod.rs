@@ -36,39 +36,39 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use hearth_apigateway_shared::access_log::{self, AccessLogs};
 use hearth_apigateway_shared::authorization::has_dot_segment;
-use hearth_apigateway_shared::metrics::Ended;
+use hearth_apigateway_shared::metrics::CompletedRequest;
 use hearth_core::usage::items::REST_REQUESTS;
-use hearth_kit::{Context, Front, Served};
+use hearth_kit::{Context, FrontendFuture, HttpFrontend};
 use http::{HeaderValue, Request, Response, StatusCode};
 use serde_json::{Value, json};
 
-use self::address::Address;
-use self::exchange::{Chosen, Exchange};
-use self::program::Program;
-use self::refusal::Refusal;
+use self::address::RequestTarget;
+use self::exchange::{Exchange, SelectedDeployment};
+use self::program::CompiledApi;
+use self::refusal::GatewayRejection;
 use crate::account::log_role;
 use crate::documents::{RestApi, Stage};
 use crate::entity::Entity;
-use crate::packed::{Part, unpack};
+use crate::packed::{ValueChunk, unpack};
 use crate::snapshot::Snapshot;
 
-pub(crate) use cache::Answers;
-pub(crate) use decision::Decisions;
+pub(crate) use cache::ResponseCache;
+pub(crate) use decision::AuthorizerCache;
 pub(crate) use program::check_patterns;
 pub(crate) use trial::test_invoke_method;
-pub(crate) use usage::Meters;
+pub(crate) use usage::RateLimiters;
 
 /// A gateway's view of one chunk of a large value. The first chunk of a deployment's snapshot
 /// caches the program compiled from all chunks.
 #[derive(Debug)]
-pub(crate) struct View {
-    part: Part,
-    program: OnceLock<Option<Arc<Program>>>,
+pub(crate) struct ChunkView {
+    part: ValueChunk,
+    program: OnceLock<Option<Arc<CompiledApi>>>,
 }
 
-impl View {
+impl ChunkView {
     /// Creates the view of a chunk.
-    pub(crate) fn new(part: Part) -> Self {
+    pub(crate) fn new(part: ValueChunk) -> Self {
         Self {
             part,
             program: OnceLock::new(),
@@ -77,19 +77,19 @@ impl View {
 }
 
 /// Returns the HTTP frontend of deployed APIs.
-pub(crate) fn front() -> Front {
-    Front {
+pub(crate) fn front() -> HttpFrontend {
+    HttpFrontend {
         name: "ExecuteApi",
-        body_max_bytes: Front::API_BODY_MAX_BYTES,
+        body_max_bytes: HttpFrontend::API_BODY_MAX_BYTES,
         owner: address::owner,
-        serve: |cx, request| Box::pin(serve(cx, request)) as Served<'_>,
+        serve: |cx, request| Box::pin(serve(cx, request)) as FrontendFuture<'_>,
     }
 }
 
 /// Handles a request.
 async fn serve(cx: &Context, request: Request<Bytes>) -> Response<Bytes> {
     let (head, body) = request.into_parts();
-    let Some(address) = Address::of(cx.platform.mirror(), &head) else {
+    let Some(address) = RequestTarget::from_request(cx.platform.mirror(), &head) else {
         return forbidden();
     };
     let Some(stage) = cx.watched::<Stage>(&format!("{}/{}", address.api, address.stage)) else {
@@ -115,12 +115,12 @@ async fn serve(cx: &Context, request: Request<Bytes>) -> Response<Bytes> {
     if address.of_domain.is_none() && chosen.program.api.is("disableExecuteApiEndpoint") {
         return forbidden();
     }
-    let mut exchange = Exchange::new(cx, (head, body), address, chosen);
+    let mut exchange = Exchange::new(cx, head, body, address, chosen);
     let answered = answer(&mut exchange).await;
-    let refused = answered.as_ref().err().cloned();
-    let mut response = answered.unwrap_or_else(|refusal| refusal.response(&exchange));
-    log(&exchange, refused.as_ref(), &response);
-    count(&exchange, refused.as_ref(), response.status());
+    let rejected = answered.as_ref().err().cloned();
+    let mut response = answered.unwrap_or_else(|rejection| rejection.response(&exchange));
+    log(&exchange, rejected.as_ref(), &response);
+    count(&exchange, rejected.as_ref(), response.status());
     let headers = response.headers_mut();
     for (name, value) in [
         ("x-amzn-requestid", &exchange.context["requestId"]),
@@ -134,9 +134,9 @@ async fn serve(cx: &Context, request: Request<Bytes>) -> Response<Bytes> {
 }
 
 /// Counts a request for CloudWatch and for the bill.
-fn count(exchange: &Exchange<'_>, refused: Option<&Refusal>, status: StatusCode) {
+fn count(exchange: &Exchange<'_>, rejected: Option<&GatewayRejection>, status: StatusCode) {
     let name = exchange.program.api.text("name").unwrap_or_default();
-    let ended = Ended {
+    let ended = CompletedRequest {
         api: ("ApiName", name),
         stage: &exchange.address.stage,
         status,
@@ -145,22 +145,22 @@ fn count(exchange: &Exchange<'_>, refused: Option<&Refusal>, status: StatusCode)
             .unwrap_or_default(),
     };
     ended.count(exchange.cx);
-    let is_free = refused.is_some_and(Refusal::is_free);
+    let is_free = rejected.is_some_and(GatewayRejection::is_free);
     if !is_free {
         let (cx, api) = (exchange.cx, format!("execute-api:{}", exchange.address.api));
-        cx.used(cx.account(), REST_REQUESTS, &api, 1);
+        cx.record_usage(cx.account(), REST_REQUESTS, &api, 1);
     }
 }
 
 /// Writes a line to the access log of the stage, if it has one.
-fn log(exchange: &Exchange<'_>, refused: Option<&Refusal>, response: &Response<Bytes>) {
+fn log(exchange: &Exchange<'_>, rejected: Option<&GatewayRejection>, response: &Response<Bytes>) {
     let settings = exchange.stage.map("accessLogSettings");
     let text = |name: &str| settings?.get(name)?.as_str();
     let (Some(destination), Some(format)) = (text("destinationArn"), text("format")) else {
         return;
     };
-    let mut context = match refused {
-        Some(refusal) => refusal.context(exchange),
+    let mut context = match rejected {
+        Some(rejection) => rejection.context(exchange),
         None => exchange.context.clone(),
     };
     let started_ms = context["requestTimeEpoch"].as_u64().unwrap_or_default();
@@ -180,11 +180,11 @@ fn log(exchange: &Exchange<'_>, refused: Option<&Refusal>, response: &Response<B
     );
 }
 
-async fn answer(exchange: &mut Exchange<'_>) -> Result<Response<Bytes>, Refusal> {
+async fn answer(exchange: &mut Exchange<'_>) -> Result<Response<Bytes>, GatewayRejection> {
     let path = &exchange.address.path;
     let route = exchange.program.routes.find(exchange.method(), path);
-    let route = route.ok_or_else(Refusal::no_route)?;
-    exchange.found(&route);
+    let route = route.ok_or_else(GatewayRejection::no_route)?;
+    exchange.set_route(&route);
     authorize::check(exchange, &route).await?;
     usage::check(exchange, &route)?;
     // The signature covers the compressed body.
@@ -192,7 +192,7 @@ async fn answer(exchange: &mut Exchange<'_>) -> Result<Response<Bytes>, Refusal>
         exchange.body = body;
     }
     validate::check(exchange, &route)?;
-    let mut response = cache::answer(exchange, &route).await?;
+    let mut response = cache::respond(exchange, &route).await?;
     let min_bytes = exchange.program.api.get("minimumCompressionSize");
     if let (Some(min_bytes), Some(accepted)) = (
         min_bytes.and_then(Value::as_u64),
@@ -204,7 +204,7 @@ async fn answer(exchange: &mut Exchange<'_>) -> Result<Response<Bytes>, Refusal>
 }
 
 /// Selects the deployment for a request. A canary gets its share of the traffic.
-fn choose(cx: &Context, api: &str, stage: Arc<Entity>) -> Option<Chosen> {
+fn choose(cx: &Context, api: &str, stage: Arc<Entity>) -> Option<SelectedDeployment> {
     let canary = stage.map("canarySettings");
     let is_canary = canary.map(|canary| {
         let share = canary.get("percentTraffic").and_then(Value::as_f64);
@@ -218,7 +218,7 @@ fn choose(cx: &Context, api: &str, stage: Arc<Entity>) -> Option<Chosen> {
         _ => stage.text("deploymentId"),
     };
     let deployment = deployment?.to_owned();
-    Some(Chosen {
+    Some(SelectedDeployment {
         program: program(cx, api, &deployment)?,
         deployment,
         is_canary,
@@ -227,20 +227,23 @@ fn choose(cx: &Context, api: &str, stage: Arc<Entity>) -> Option<Chosen> {
 }
 
 /// Returns a deployment's program, or `None` if some chunks have not arrived or cannot be read.
-fn program(cx: &Context, api: &str, deployment: &str) -> Option<Arc<Program>> {
+fn program(cx: &Context, api: &str, deployment: &str) -> Option<Arc<CompiledApi>> {
     let prefix = format!("{api}/{deployment}/");
-    let first = cx.watched::<Part>(&format!("{prefix}000"))?;
+    let first = cx.watched::<ValueChunk>(&format!("{prefix}000"))?;
     if let Some(program) = first.program.get() {
         return program.clone();
     }
-    let parts = cx.platform.mirror().all::<Part>(cx.account(), &prefix);
+    let parts = cx
+        .platform
+        .mirror()
+        .all::<ValueChunk>(cx.account(), &prefix);
     if parts.len() != first.part.of {
         return None;
     }
     let make = || {
         let texts = parts.iter().map(|(_, view)| view.part.text.as_str());
         let snapshot = unpack::<Snapshot>(texts).ok()?;
-        Some(Arc::new(Program::new(snapshot)))
+        Some(Arc::new(CompiledApi::new(snapshot)))
     };
     first.program.get_or_init(make).clone()
 }

@@ -14,9 +14,9 @@ const LINE_MAX_CHARS: usize = 998;
 
 /// The lines logged so far.
 #[derive(Debug, Default)]
-pub(super) struct Notes(Mutex<(Vec<String>, u64)>);
+pub(super) struct TestInvokeLog(Mutex<(Vec<String>, u64)>);
 
-impl Notes {
+impl TestInvokeLog {
     /// Removes and returns the lines.
     pub(super) fn take(&self) -> Vec<String> {
         let mut noted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -26,14 +26,14 @@ impl Notes {
 
 impl Exchange<'_> {
     /// Logs a request to the endpoint.
-    pub(super) fn note_sent(&self, uri: &str, headers: &HeaderMap, body: &Bytes) {
-        let Some(Notes(noted)) = &self.notes else {
+    pub(super) fn log_request(&self, uri: &str, headers: &HeaderMap, body: &Bytes) {
+        let Some(TestInvokeLog(noted)) = &self.notes else {
             return;
         };
         let uri = address(uri);
         let lines = [
             format!("Endpoint request URI: {uri}"),
-            format!("Endpoint request headers: {}", of_headers(headers)),
+            format!("Endpoint request headers: {}", format_headers(headers)),
             format!(
                 "Endpoint request body after transformations: {}",
                 String::from_utf8_lossy(body)
@@ -46,15 +46,15 @@ impl Exchange<'_> {
     }
 
     /// Logs the endpoint's response.
-    pub(super) fn note_received(&self, status: u16, headers: &HeaderMap, body: &Bytes) {
-        let Some(Notes(noted)) = &self.notes else {
+    pub(super) fn log_response(&self, status: u16, headers: &HeaderMap, body: &Bytes) {
+        let Some(TestInvokeLog(noted)) = &self.notes else {
             return;
         };
         let mut noted = noted.lock().unwrap_or_else(PoisonError::into_inner);
         let latency = self.cx.platform.unix_ms().saturating_sub(noted.1);
         noted.0.extend([
             format!("Received response. Status: {status}, Integration latency: {latency} ms"),
-            format!("Endpoint response headers: {}", of_headers(headers)),
+            format!("Endpoint response headers: {}", format_headers(headers)),
             format!(
                 "Endpoint response body before transformations: {}",
                 String::from_utf8_lossy(body)
@@ -77,7 +77,7 @@ fn address(uri: &str) -> String {
 }
 
 /// Formats headers for the log, with the trace header first.
-fn of_headers(headers: &HeaderMap) -> String {
+fn format_headers(headers: &HeaderMap) -> String {
     let (mut named, _) = event::headers(headers, &[]);
     let trace = named.remove_entry("X-Amzn-Trace-Id");
     listed(
@@ -89,7 +89,7 @@ fn of_headers(headers: &HeaderMap) -> String {
 }
 
 /// Returns values as Java prints a map: `{a=1, b=2}`.
-pub(super) fn of_map(values: &Map<String, Value>) -> String {
+pub(super) fn format_map(values: &Map<String, Value>) -> String {
     listed(values.iter())
 }
 

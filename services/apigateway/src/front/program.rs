@@ -10,8 +10,8 @@ use hearth_core::bounded::regex;
 use hearth_core::policy::Policy;
 use serde_json::{Map, Value};
 
-use super::binary::MediaTypes;
-use super::routes::Routes;
+use super::binary::BinaryMediaTypes;
+use super::routes::RouteTree;
 use super::schema::Schemas;
 use crate::definition::Definition;
 use crate::entity::Entity;
@@ -23,14 +23,14 @@ const DENY_ALL: &str =
 
 /// A deployed API.
 #[derive(Debug)]
-pub(crate) struct Program {
+pub(crate) struct CompiledApi {
     /// The settings of the API.
     pub(super) api: Entity,
     /// The policy that allows or denies requests.
     pub(super) policy: Option<Policy>,
     /// The binary media types.
-    pub(super) binary: MediaTypes,
-    pub(super) routes: Routes,
+    pub(super) binary: BinaryMediaTypes,
+    pub(super) routes: RouteTree,
     /// The authorizers by id.
     pub(super) authorizers: BTreeMap<String, Entity>,
     /// The gateway responses by type.
@@ -77,12 +77,12 @@ pub(super) struct Integration {
     pub(super) timeout_ms: u64,
     /// Whether the function's response is streamed to clients.
     pub(super) is_streamed: bool,
-    pub(super) responses: Vec<Mapped>,
+    pub(super) responses: Vec<CompiledIntegrationResponse>,
 }
 
 /// An integration response.
 #[derive(Debug, Default)]
-pub(super) struct Mapped {
+pub(super) struct CompiledIntegrationResponse {
     pub(super) status: u16,
     /// The pattern of the endpoint's status or error. The default response has none.
     pub(super) pattern: Option<JavaRegex>,
@@ -94,11 +94,11 @@ pub(super) struct Mapped {
 /// Mapping templates by content type. `None`: the template cannot be parsed, and its requests fail.
 pub(super) type Templates = BTreeMap<String, Option<Template>>;
 
-impl Program {
+impl CompiledApi {
     /// Compiles a deployment's snapshot.
     pub(super) fn new(snapshot: Snapshot) -> Self {
         let Snapshot { api, definition } = snapshot;
-        let mut routes = Routes::default();
+        let mut routes = RouteTree::default();
         for (id, resource) in &definition.resources {
             let methods = resource.methods.iter().map(|(name, shown)| {
                 let validator = shown.text("requestValidatorId");
@@ -130,7 +130,7 @@ impl Program {
         });
         Self {
             policy,
-            binary: MediaTypes::new(api.get("binaryMediaTypes")),
+            binary: BinaryMediaTypes::new(api.get("binaryMediaTypes")),
             routes,
             authorizers: definition.authorizers,
             responses: definition.responses,
@@ -147,7 +147,8 @@ impl Integration {
             .map("integrationResponses")
             .into_iter()
             .flat_map(Map::values);
-        let responses = responses.map(|response| Mapped::new(&response.clone().into()));
+        let responses =
+            responses.map(|response| CompiledIntegrationResponse::new(&response.clone().into()));
         let timeout = shown.get("timeoutInMillis").and_then(Value::as_i64);
         let timeout = timeout.unwrap_or(TIMEOUT_MAX_MS).clamp(1, STREAM_MAX_MS);
         Self {
@@ -167,7 +168,7 @@ impl Integration {
     }
 }
 
-impl Mapped {
+impl CompiledIntegrationResponse {
     fn new(shown: &Entity) -> Self {
         let pattern = shown
             .text("selectionPattern")

@@ -4,18 +4,18 @@
 
 use bytes::Bytes;
 use hearth_apigateway_shared::mapping::EXPANDED_MAX_BYTES;
-use hearth_apigateway_shared::mapping::{Mapping, Place};
+use hearth_apigateway_shared::mapping::{Mapping, ParameterLocation};
 use http::{HeaderName, HeaderValue, Response, StatusCode};
 use serde_json::{Map, Value, json};
 
 use super::exchange::Exchange;
-use crate::responses::{general, status};
+use crate::responses::{fallback_type, status};
 
 const JSON: &str = "application/json";
 
 /// A rejected request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Refusal {
+pub(super) struct GatewayRejection {
     /// The type of the gateway response.
     kind: &'static str,
     /// The value of `x-amzn-ErrorType`.
@@ -25,7 +25,7 @@ pub(super) struct Refusal {
     status: Option<u16>,
 }
 
-impl Refusal {
+impl GatewayRejection {
     const fn new(kind: &'static str, error: &'static str) -> Self {
         Self {
             kind,
@@ -42,11 +42,11 @@ impl Refusal {
 
     /// No resource matches the path and the method.
     pub(super) fn no_route() -> Self {
-        let refusal = Self::new(
+        let rejection = Self::new(
             "MISSING_AUTHENTICATION_TOKEN",
             "MissingAuthenticationTokenException",
         );
-        refusal.saying("Missing Authentication Token")
+        rejection.saying("Missing Authentication Token")
     }
 
     /// The request signature is missing or invalid. The message comes from the signature check.
@@ -70,7 +70,7 @@ impl Refusal {
     }
 
     /// The authorizer returned no valid response. AWS's message is null.
-    pub(super) fn broken_authorizer() -> Self {
+    pub(super) fn authorizer_failure() -> Self {
         Self::new(
             "AUTHORIZER_CONFIGURATION_ERROR",
             "AuthorizerConfigurationException",
@@ -93,7 +93,7 @@ impl Refusal {
     }
 
     /// The client has used up its quota.
-    pub(super) fn used_up() -> Self {
+    pub(super) fn quota_exceeded() -> Self {
         Self::new("QUOTA_EXCEEDED", "LimitExceededException").saying("Limit Exceeded")
     }
 
@@ -114,22 +114,22 @@ impl Refusal {
     }
 
     /// The API's configuration or its function's response is invalid.
-    pub(super) fn broken(status: u16) -> Self {
-        let mut refusal = Self::new("DEFAULT_5XX", "InternalServerErrorException");
-        refusal.status = Some(status);
-        refusal.saying("Internal server error")
+    pub(super) fn configuration_error(status: u16) -> Self {
+        let mut rejection = Self::new("DEFAULT_5XX", "InternalServerErrorException");
+        rejection.status = Some(status);
+        rejection.saying("Internal server error")
     }
 
     /// The endpoint did not respond in time.
-    pub(super) fn too_slow() -> Self {
-        let refusal = Self::new("INTEGRATION_TIMEOUT", "InternalServerErrorException");
-        refusal.saying("Endpoint request timed out")
+    pub(super) fn integration_timeout() -> Self {
+        let rejection = Self::new("INTEGRATION_TIMEOUT", "InternalServerErrorException");
+        rejection.saying("Endpoint request timed out")
     }
 
     /// The endpoint cannot be reached.
     pub(super) fn unreachable() -> Self {
-        let refusal = Self::new("INTEGRATION_FAILURE", "InternalServerErrorException");
-        refusal.saying("Network error communicating with endpoint")
+        let rejection = Self::new("INTEGRATION_FAILURE", "InternalServerErrorException");
+        rejection.saying("Network error communicating with endpoint")
     }
 
     /// Whether the owner of the API does not pay for the request. AWS does not charge for failed
@@ -143,15 +143,17 @@ impl Refusal {
         let responses = &exchange.program.responses;
         let own = responses
             .get(self.kind)
-            .or_else(|| responses.get(general(self.kind)));
+            .or_else(|| responses.get(fallback_type(self.kind)));
         let number = |text: &str| text.parse::<u16>().ok();
-        let asked = own.and_then(|own| own.text("statusCode")).and_then(number);
-        let code = asked.or(self.status).or_else(|| number(status(self.kind)?));
+        let request = own.and_then(|own| own.text("statusCode")).and_then(number);
+        let code = request
+            .or(self.status)
+            .or_else(|| number(status(self.kind)?));
         let context = self.context(exchange);
         let templates = own.and_then(|own| own.map("responseTemplates"));
         let (code, (content_type, body)) = match self.body(templates, &context) {
             Some(body) => (code, body),
-            None => (None, Self::broken(500).default_body()),
+            None => (None, Self::configuration_error(500).default_body()),
         };
         let mut response = Response::new(Bytes::from(body));
         *response.status_mut() = code
@@ -166,10 +168,10 @@ impl Refusal {
         let none = Map::new();
         for mapping in mappings
             .iter()
-            .filter(|mapping| mapping.place == Place::Header)
+            .filter(|mapping| mapping.place == ParameterLocation::Header)
         {
             let name = HeaderName::try_from(mapping.name.as_str());
-            let values = mapping.values(&exchange.given(&none, &context));
+            let values = mapping.values(&exchange.mapping_input(&none, &context));
             let Ok(values) = values else {
                 *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
                 break;
@@ -209,7 +211,7 @@ impl Refusal {
         };
         let kind = kind.map_or(JSON, String::as_str).to_owned();
         match text {
-            Some(text) => Some((kind, substituted(text, context)?)),
+            Some(text) => Some((kind, substitute_variables(text, context)?)),
             None => Some(self.default_body()),
         }
     }
@@ -227,7 +229,7 @@ impl Refusal {
 
 /// Replaces `$context.a.b` and `$stageVariables.a` in a template. Gateway responses have no other
 /// expressions. `None` if the result exceeds [`EXPANDED_MAX_BYTES`].
-fn substituted(template: &str, context: &Value) -> Option<String> {
+fn substitute_variables(template: &str, context: &Value) -> Option<String> {
     let (mut done, mut rest) = (String::new(), template);
     while let Some(at) = rest.find('$') {
         done.push_str(&rest[..at]);
@@ -270,27 +272,27 @@ mod tests {
             ("$other $ $context.none", "$other $ "),
             ("5 $", "5 $"),
         ] {
-            assert_eq!(substituted(template, &context).unwrap(), text);
+            assert_eq!(substitute_variables(template, &context).unwrap(), text);
         }
         let long = "$context.error".repeat(20_000);
-        assert_eq!(substituted(&long, &context), None);
+        assert_eq!(substitute_variables(&long, &context), None);
     }
 
     #[test]
     fn owners_do_not_pay_for_clients_without_permission() {
         let free = [
-            Refusal::denied(""),
-            Refusal::no_key(),
-            Refusal::no_route(),
-            Refusal::throttled(),
-            Refusal::unauthorized(),
+            GatewayRejection::denied(""),
+            GatewayRejection::no_key(),
+            GatewayRejection::no_route(),
+            GatewayRejection::throttled(),
+            GatewayRejection::unauthorized(),
         ];
-        assert!(free.iter().all(Refusal::is_free));
+        assert!(free.iter().all(GatewayRejection::is_free));
         let paid = [
-            Refusal::bad_body(),
-            Refusal::too_slow(),
-            Refusal::broken(502),
+            GatewayRejection::bad_body(),
+            GatewayRejection::integration_timeout(),
+            GatewayRejection::configuration_error(502),
         ];
-        assert!(!paid.iter().any(Refusal::is_free));
+        assert!(!paid.iter().any(GatewayRejection::is_free));
     }
 }

@@ -13,12 +13,12 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::refusal::Refusal;
+use super::refusal::GatewayRejection;
 
 /// A function's output.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-struct Answer {
+struct LambdaProxyOutput {
     status_code: Option<Value>,
     headers: Option<BTreeMap<String, Value>>,
     multi_value_headers: Option<BTreeMap<String, Vec<Value>>>,
@@ -31,39 +31,45 @@ const REMAPPED: [&str; 4] = ["connection", "content-length", "date", "server"];
 
 /// Returns the response. `takes_binary`: the client accepts a type that the API declares as binary.
 /// Otherwise AWS sends the text in base64 as it is.
-pub(super) fn response(payload: &[u8], takes_binary: bool) -> Result<Response<Bytes>, Refusal> {
-    let malformed = |()| Refusal::broken(502);
-    let answer: Answer = hearth_core::json::from_slice(payload).map_err(|_| malformed(()))?;
+pub(super) fn response(
+    payload: &[u8],
+    takes_binary: bool,
+) -> Result<Response<Bytes>, GatewayRejection> {
+    let malformed = |()| GatewayRejection::configuration_error(502);
+    let reply: LambdaProxyOutput =
+        hearth_core::json::from_slice(payload).map_err(|_| malformed(()))?;
     let mut response = Response::new(Bytes::new());
-    *response.status_mut() = status(answer.status_code.as_ref())
+    *response.status_mut() = status(reply.status_code.as_ref())
         .ok_or(())
         .map_err(malformed)?;
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    let many = answer.multi_value_headers.unwrap_or_default();
+    let many = reply.multi_value_headers.unwrap_or_default();
     for (name, values) in &many {
         add(headers, name, values).ok_or(()).map_err(malformed)?;
     }
-    for (name, value) in answer.headers.unwrap_or_default() {
+    for (name, value) in reply.headers.unwrap_or_default() {
         let is_known = many.keys().any(|known| known.eq_ignore_ascii_case(&name));
-        match is_known {
-            true => append(headers, &name, &value)
+        if is_known {
+            append(headers, &name, &value)
                 .ok_or(())
-                .map_err(malformed)?,
-            false => add(headers, &name, &[value]).ok_or(()).map_err(malformed)?,
+                .map_err(malformed)?
+        } else {
+            add(headers, &name, &[value]).ok_or(()).map_err(malformed)?
         }
     }
-    let body = match answer.body {
+    let body = match reply.body {
         None | Some(Value::Null) => String::new(),
         Some(Value::String(text)) => text,
-        Some(_) => return Err(Refusal::broken(502)),
+        Some(_) => return Err(GatewayRejection::configuration_error(502)),
     };
-    *response.body_mut() = match takes_binary && answer.is_base64_encoded == Some(true) {
-        true => STANDARD
+    *response.body_mut() = if takes_binary && reply.is_base64_encoded == Some(true) {
+        STANDARD
             .decode(body)
-            .map_err(|_| Refusal::broken(500))?
-            .into(),
-        false => body.into(),
+            .map_err(|_| GatewayRejection::configuration_error(500))?
+            .into()
+    } else {
+        body.into()
     };
     Ok(response)
 }
@@ -97,22 +103,23 @@ fn add(headers: &mut HeaderMap, name: &str, values: &[Value]) -> Option<()> {
         [] => return Some(()),
         [first, rest @ ..] => (first, rest),
     };
-    headers.insert(name_of(name)?, value_of(first)?);
+    headers.insert(remapped_header_name(name)?, value_of(first)?);
     rest.iter()
         .try_for_each(|value| append(headers, name, value))
 }
 
 fn append(headers: &mut HeaderMap, name: &str, value: &Value) -> Option<()> {
-    headers.append(name_of(name)?, value_of(value)?);
+    headers.append(remapped_header_name(name)?, value_of(value)?);
     Some(())
 }
 
 /// Returns the name under which a header of an integration is sent.
-pub(super) fn name_of(name: &str) -> Option<HeaderName> {
+pub(super) fn remapped_header_name(name: &str) -> Option<HeaderName> {
     let lower = name.to_ascii_lowercase();
-    match REMAPPED.contains(&lower.as_str()) {
-        true => HeaderName::try_from(format!("x-amzn-remapped-{lower}")).ok(),
-        false => HeaderName::try_from(lower).ok(),
+    if REMAPPED.contains(&lower.as_str()) {
+        HeaderName::try_from(format!("x-amzn-remapped-{lower}")).ok()
+    } else {
+        HeaderName::try_from(lower).ok()
     }
 }
 
@@ -122,7 +129,7 @@ mod tests {
 
     /// Recorded on AWS by LocalStack's tests.
     #[test]
-    fn only_an_answer_in_the_right_form_is_a_response() {
+    fn only_a_response_in_the_right_form_is_a_response() {
         for (payload, takes_binary, expected) in [
             (r#"{"statusCode":200,"body":"a"}"#, false, Ok((200, "a"))),
             (r#"{"statusCode":"201"}"#, false, Ok((201, ""))),
@@ -148,7 +155,7 @@ mod tests {
             ("", false, Err(502)),
         ] {
             let response = response(payload.as_bytes(), takes_binary);
-            let expected = expected.map_err(Refusal::broken);
+            let expected = expected.map_err(GatewayRejection::configuration_error);
             let shown = response.map(|response| {
                 let text = String::from_utf8(response.body().to_vec()).unwrap();
                 (response.status().as_u16(), text)

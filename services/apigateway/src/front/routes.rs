@@ -12,7 +12,7 @@ use super::program::{Method, Resource};
 
 /// The resources below a path segment.
 #[derive(Debug, Default)]
-pub(super) struct Routes {
+pub(super) struct RouteTree {
     resource: Option<Arc<Resource>>,
     names: BTreeMap<String, Self>,
     /// The resource `{variable}`.
@@ -29,7 +29,7 @@ pub(super) struct Route {
     pub(super) parameters: Map<String, Value>,
 }
 
-impl Routes {
+impl RouteTree {
     /// Adds a resource by its path.
     pub(super) fn add(&mut self, resource: Arc<Resource>) {
         let path = resource.path.clone();
@@ -54,7 +54,7 @@ impl Routes {
     }
 
     /// Finds a method by resource id instead of by path.
-    pub(super) fn of_resource(&self, id: &str, method: &str) -> Option<Route> {
+    pub(super) fn find_by_resource_id(&self, id: &str, method: &str) -> Option<Route> {
         let rest = self.rest.as_ref().map(|(_, resource)| resource);
         let mut own = self.resource.iter().chain(rest);
         if let Some(resource) = own.find(|resource| resource.id == id) {
@@ -62,7 +62,7 @@ impl Routes {
         }
         let variable = self.variable.iter().map(|(_, next)| &**next);
         let mut below = self.names.values().chain(variable);
-        below.find_map(|next| next.of_resource(id, method))
+        below.find_map(|next| next.find_by_resource_id(id, method))
     }
 
     /// Finds the method of a request.
@@ -70,11 +70,11 @@ impl Routes {
         // Leading and trailing slashes are ignored.
         let path = path.trim_start_matches('/');
         let path = path.strip_suffix('/').unwrap_or(path);
-        self.below(method, Some(path).filter(|path| !path.is_empty()))
+        self.find_in_subtree(method, Some(path).filter(|path| !path.is_empty()))
     }
 
     /// Finds the method below this segment. `path` is the rest of the path.
-    fn below(&self, method: &str, path: Option<&str>) -> Option<Route> {
+    fn find_in_subtree(&self, method: &str, path: Option<&str>) -> Option<Route> {
         let Some(path) = path else {
             return found(self.resource.as_ref()?, method);
         };
@@ -85,11 +85,11 @@ impl Routes {
         // An encoded name must not fall through to a variable, which may have another authorizer.
         let decoded = || self.names.get(&percent_decoded(part.as_bytes()));
         let by_name = self.names.get(part).or_else(decoded);
-        if let Some(route) = by_name.and_then(|next| next.below(method, rest)) {
+        if let Some(route) = by_name.and_then(|next| next.find_in_subtree(method, rest)) {
             return Some(route);
         }
         if let Some((name, next)) = self.variable.as_ref().filter(|_| !part.is_empty())
-            && let Some(mut route) = next.below(method, rest)
+            && let Some(mut route) = next.find_in_subtree(method, rest)
         {
             route.parameters.insert(name.clone(), part.into());
             return Some(route);
@@ -121,8 +121,8 @@ mod tests {
 
     use super::*;
 
-    fn routes(resources: &[(&str, &str)]) -> Routes {
-        let mut routes = Routes::default();
+    fn routes(resources: &[(&str, &str)]) -> RouteTree {
+        let mut routes = RouteTree::default();
         for (path, method) in resources {
             let methods = [((*method).to_owned(), Arc::default())].into();
             routes.add(Arc::new(Resource {
@@ -137,7 +137,7 @@ mod tests {
     /// The cases with a proxy next to exact resources are those of LocalStack's tests, which ran on
     /// AWS.
     #[test]
-    fn the_most_exact_resource_with_the_method_answers() {
+    fn the_most_exact_resource_with_the_method_responds() {
         let routes = routes(&[
             ("/", "GET"),
             ("/test", "POST"),

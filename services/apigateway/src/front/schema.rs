@@ -23,7 +23,7 @@ impl Schemas {
     pub(super) fn new(models: &BTreeMap<String, Entity>) -> Self {
         let read = models.iter().filter_map(|(name, model)| {
             let mut schema: Value = hearth_core::json::from_str(model.text("schema")?).ok()?;
-            refer(name, &mut schema);
+            rewrite_refs(name, &mut schema);
             Some((name.clone(), schema))
         });
         let definitions: Map<String, Value> = read.collect();
@@ -119,7 +119,7 @@ impl<'i> Keyword<'i> for PatternKeyword {
 }
 
 /// Rewrites the references of a model for the document that has all models under `definitions`.
-fn refer(model: &str, schema: &mut Value) {
+fn rewrite_refs(model: &str, schema: &mut Value) {
     match schema {
         Value::Object(members) => {
             // An id would change the base of the references below it.
@@ -134,11 +134,11 @@ fn refer(model: &str, schema: &mut Value) {
                             *to = format!("#/definitions/{model}{pointer}");
                         }
                     }
-                    other => refer(model, other),
+                    other => rewrite_refs(model, other),
                 }
             }
         }
-        Value::Array(all) => all.iter_mut().for_each(|item| refer(model, item)),
+        Value::Array(all) => all.iter_mut().for_each(|item| rewrite_refs(model, item)),
         _ => {}
     }
 }

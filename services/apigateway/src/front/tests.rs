@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use hearth_kit::{Context, Invoked, Memory, run};
+use hearth_kit::{Context, InMemoryPlatform, InvocationOutput, run};
 use http::{Request, Response};
 use serde_json::{Value, json};
 
@@ -65,11 +65,11 @@ fn json_of(response: &Response<Bytes>) -> Value {
 }
 
 /// Adds a function that returns its event as the body.
-fn echo(memory: &Memory) {
+fn echo(memory: &InMemoryPlatform) {
     memory.function(FUNCTION, |event| {
         let event = String::from_utf8(event.to_vec()).unwrap();
         let payload = json!({ "statusCode": 201, "headers": { "X-A": "b" }, "body": event });
-        Invoked {
+        InvocationOutput {
             payload: payload.to_string().into(),
             is_error: false,
         }
@@ -191,8 +191,8 @@ fn a_lambda_authorizer_decides_once_for_a_token() {
     let (memory, cx) = platform();
     echo(&memory);
     let authorizer = format!("{FUNCTION}-auth");
-    let asked = Arc::new(Mutex::new(Vec::new()));
-    let log = Arc::clone(&asked);
+    let request = Arc::new(Mutex::new(Vec::new()));
+    let log = Arc::clone(&request);
     memory.function(&authorizer, move |event| {
         let event: Value = serde_json::from_slice(event).unwrap();
         let token = event["authorizationToken"].as_str().unwrap().to_owned();
@@ -200,7 +200,7 @@ fn a_lambda_authorizer_decides_once_for_a_token() {
         let effect = if token == "good" { "Allow" } else { "Deny" };
         let statement =
             json!({ "Action": "execute-api:Invoke", "Effect": effect, "Resource": "*" });
-        let answer = match &*token {
+        let reply = match &*token {
             "unknown" => json!({ "errorMessage": "Unauthorized" }),
             "broken" => json!("?"),
             _ => json!({
@@ -208,8 +208,8 @@ fn a_lambda_authorizer_decides_once_for_a_token() {
                 "policyDocument": { "Version": "2012-10-17", "Statement": [statement] },
             }),
         };
-        Invoked {
-            payload: answer.to_string().into(),
+        InvocationOutput {
+            payload: reply.to_string().into(),
             is_error: token == "unknown",
         }
     });
@@ -248,14 +248,14 @@ fn a_lambda_authorizer_decides_once_for_a_token() {
             "{token}"
         );
     }
-    asked.lock().unwrap().clear();
+    request.lock().unwrap().clear();
     for _ in 0..2 {
         let event = json_of(&get("good"));
         let described = json!({ "principalId": "me", "n": "5", "integrationLatency": 0 });
         assert_eq!(event["requestContext"]["authorizer"], described);
     }
     let arn = format!("arn:aws:execute-api:us-east-1:123456789012:{api}/dev/GET/a");
-    assert_eq!(*asked.lock().unwrap(), [arn]);
+    assert_eq!(*request.lock().unwrap(), [arn]);
 }
 
 #[test]
@@ -301,14 +301,14 @@ fn a_method_may_ask_for_a_key_of_a_usage_plan() {
 }
 
 /// Adds a function that doubles its input.
-fn double(memory: &Memory) {
+fn double(memory: &InMemoryPlatform) {
     memory.function(FUNCTION, |event| {
         let event: Value = serde_json::from_slice(event).unwrap();
         let payload = match event["n"].as_i64() {
             Some(n) => json!({ "twice": n * 2 }),
             None => json!({ "errorMessage": "no number" }),
         };
-        Invoked {
+        InvocationOutput {
             payload: payload.to_string().into(),
             is_error: event["n"].is_null(),
         }
@@ -428,7 +428,7 @@ fn a_custom_domain_has_apis_at_its_paths() {
 }
 
 #[test]
-fn services_and_web_servers_answer_too() {
+fn services_and_web_servers_respond_too() {
     let (_, cx) = platform();
     let role = "arn:aws:iam::123456789012:role/api";
     let service = json!({ "get": { "x-amazon-apigateway-integration": {

@@ -13,14 +13,14 @@ use serde_json::{Map, Value, json};
 use time::OffsetDateTime;
 use time::macros::format_description;
 
-use super::address::Address;
-use super::exchange::{Chosen, Exchange};
-use super::notes::{Notes, of_map};
-use super::program::Program;
+use super::address::RequestTarget;
+use super::exchange::{Exchange, SelectedDeployment};
+use super::notes::{TestInvokeLog, format_map};
+use super::program::CompiledApi;
 use super::routes::Route;
 use super::{event, integrate, validate};
-use crate::definition::Api;
-use crate::errors::{bad, missing, no_resource};
+use crate::definition::LoadedApi;
+use crate::errors::{bad_request, missing, no_resource};
 use crate::model::{TestInvokeMethodRequest, TestInvokeMethodResponse};
 use crate::snapshot::Snapshot;
 use crate::stages::authorize_variables;
@@ -34,8 +34,8 @@ pub(crate) async fn test_invoke_method(
     cx: &Context,
     input: TestInvokeMethodRequest,
 ) -> Result<TestInvokeMethodResponse, Error> {
-    let given = named(&input);
-    let api = Api::open(cx, &input.rest_api_id, no_resource).await?;
+    let given = headers_as_written(&input);
+    let api = LoadedApi::open(cx, &input.rest_api_id, no_resource).await?;
     let stage = json!({ "variables": input.stage_variables }).into();
     authorize_variables(cx, &api.definition, &stage)?;
     let id = input.resource_id;
@@ -46,51 +46,53 @@ pub(crate) async fn test_invoke_method(
     let name = input.http_method;
     let path = input.path_with_query_string.filter(|path| !path.is_empty());
     let path = path.unwrap_or_else(|| template.clone());
-    let program = Program::new(Snapshot {
+    let program = CompiledApi::new(Snapshot {
         api: api.found.value.api.clone(),
         definition: api.definition.clone(),
     });
-    let mut route = program.routes.of_resource(&id, &name);
+    let mut route = program.routes.find_by_resource_id(&id, &name);
     let route = route
         .as_mut()
         .ok_or_else(|| missing("Invalid Method identifier specified"))?;
     if route.method.integration.is_streamed {
-        return Err(bad(
+        return Err(bad_request(
             "Hearth has no trial of a streamed method. Send a request to a stage.",
         ));
     }
     let bare = path.split('?').next().unwrap_or_default();
     route.parameters = parameters(&template, bare);
-    let request = Request::builder().method(name.as_str()).uri(percent(&path));
+    let request = Request::builder()
+        .method(name.as_str())
+        .uri(percent_encode_path(&path));
     let request = request.body(()).ok().filter(|_| !has_dot_segment(bare));
-    let mut request = request.ok_or_else(|| bad("Invalid path specified"))?;
+    let mut request = request.ok_or_else(|| bad_request("Invalid path specified"))?;
     *request.headers_mut() = headers(cx, input.headers, input.multi_value_headers);
     let (head, ()) = request.into_parts();
-    let address = Address {
+    let address = RequestTarget {
         api: api.id().to_owned(),
         stage: STAGE.to_owned(),
         path: bare.to_owned(),
         of_domain: None,
         host: format!("{}.execute-api.{}.amazonaws.com", api.id(), cx.region),
     };
-    let chosen = Chosen {
+    let chosen = SelectedDeployment {
         stage: Arc::new(stage),
         program: Arc::new(program),
         deployment: String::new(),
         is_canary: None,
     };
     let body = Bytes::from(input.body.unwrap_or_default());
-    let mut exchange = Exchange::new(cx, (head, body), address, chosen);
-    exchange.notes = Some(Notes::default());
-    exchange.found(route);
+    let mut exchange = Exchange::new(cx, head, body, address, chosen);
+    exchange.notes = Some(TestInvokeLog::default());
+    exchange.set_route(route);
     let started_ms = cx.platform.unix_ms();
     let answered = match validate::check(&exchange, route) {
-        Ok(()) => integrate::answer(&exchange, route).await,
-        Err(refusal) => Err(refusal),
+        Ok(()) => integrate::integration_response(&exchange, route).await,
+        Err(rejection) => Err(rejection),
     };
     let is_done = answered.is_ok();
-    let response = answered.unwrap_or_else(|refusal| refusal.response(&exchange));
-    let log = log(&exchange, route, &given, (&response, is_done));
+    let response = answered.unwrap_or_else(|rejection| rejection.response(&exchange));
+    let log = log(&exchange, route, &given, &response, is_done);
     let latency = cx.platform.unix_ms().saturating_sub(started_ms);
     Ok(output(&response, log, latency))
 }
@@ -116,14 +118,14 @@ fn trace(cx: &Context) -> String {
 }
 
 /// Percent-encodes the characters that a URL cannot contain, such as the braces of `{id}`.
-fn percent(path: &str) -> String {
+fn percent_encode_path(path: &str) -> String {
     path.replace('{', "%7B")
         .replace('}', "%7D")
         .replace(' ', "%20")
 }
 
 /// Returns the last value of each header, with the names as the client wrote them.
-fn named(input: &TestInvokeMethodRequest) -> Map<String, Value> {
+fn headers_as_written(input: &TestInvokeMethodRequest) -> Map<String, Value> {
     let many = input.multi_value_headers.iter().flatten();
     let many = many.filter_map(|(name, values)| Some((name, values.last()?)));
     let one = input.headers.iter().flatten().chain(many);
@@ -181,9 +183,10 @@ fn parameters(template: &str, path: &str) -> Map<String, Value> {
         }
         rest = behind;
     }
-    match rest.is_empty() {
-        true => parameters,
-        false => Map::new(),
+    if rest.is_empty() {
+        parameters
+    } else {
+        Map::new()
     }
 }
 
@@ -192,7 +195,8 @@ fn log(
     exchange: &Exchange<'_>,
     route: &Route,
     given: &Map<String, Value>,
-    (response, is_done): (&Response<Bytes>, bool),
+    response: &Response<Bytes>,
+    is_done: bool,
 ) -> String {
     let format = format_description!(
         "[weekday repr:short] [month repr:short] [day] [hour]:[minute]:[second] UTC [year]"
@@ -212,17 +216,17 @@ fn log(
             exchange.method(),
             exchange.address.path
         ),
-        format!("Method request path: {}", of_map(&route.parameters)),
-        format!("Method request query string: {}", of_map(&query)),
-        format!("Method request headers: {}", of_map(given)),
+        format!("Method request path: {}", format_map(&route.parameters)),
+        format!("Method request query string: {}", format_map(&query)),
+        format!("Method request headers: {}", format_map(given)),
         format!(
             "Method request body before transformations: {}",
             text(&exchange.body)
         ),
     ];
-    lines.extend(exchange.notes.iter().flat_map(Notes::take));
+    lines.extend(exchange.notes.iter().flat_map(TestInvokeLog::take));
     if is_done {
-        let headers = of_map(&event::headers(response.headers(), &RESPONSE_NAMES).0);
+        let headers = format_map(&event::headers(response.headers(), &RESPONSE_NAMES).0);
         lines.extend([
             format!(
                 "Method response body after transformations: {}",

@@ -8,26 +8,26 @@ use std::sync::{Mutex, PoisonError};
 use serde_json::Value;
 
 use super::exchange::Exchange;
-use super::refusal::Refusal;
+use super::refusal::GatewayRejection;
 use super::routes::Route;
 use crate::documents::{ApiKey, KeyValue, PlanKey, UsagePlan};
 use crate::entity::Entity;
 use crate::keys::digest;
 use crate::plans::stages;
-use crate::usage::is_within;
+use crate::usage::try_consume_quota;
 
 /// The maximum number of meters of each kind. The limit is Hearth's own.
 const METERS_MAX: usize = 20_000;
 
 /// The token buckets of a gateway.
 #[derive(Debug, Default)]
-pub(crate) struct Meters {
-    buckets: Mutex<HashMap<String, Bucket>>,
+pub(crate) struct RateLimiters {
+    buckets: Mutex<HashMap<String, TokenBucket>>,
 }
 
 /// A token bucket.
 #[derive(Clone, Copy, Debug)]
-struct Bucket {
+struct TokenBucket {
     tokens: f64,
     at_ms: u64,
 }
@@ -48,7 +48,7 @@ impl Rate {
     }
 }
 
-impl Bucket {
+impl TokenBucket {
     /// Takes a token, if there is one.
     fn take(&mut self, rate: Rate, now_ms: u64) -> bool {
         let passed_ms = u32::try_from(now_ms.saturating_sub(self.at_ms)).unwrap_or(u32::MAX);
@@ -62,7 +62,7 @@ impl Bucket {
     }
 }
 
-impl Meters {
+impl RateLimiters {
     fn is_slow_enough(&self, key: String, rate: Rate, now_ms: u64) -> bool {
         let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
         if buckets.len() >= METERS_MAX {
@@ -72,7 +72,7 @@ impl Meters {
         if buckets.len() >= METERS_MAX {
             buckets.clear();
         }
-        let full = Bucket {
+        let full = TokenBucket {
             tokens: rate.burst,
             at_ms: now_ms,
         };
@@ -81,7 +81,7 @@ impl Meters {
 }
 
 /// Returns the name of a method in the settings of a stage: `pets/{id}/GET`.
-fn place(exchange: &Exchange<'_>, route: &Route) -> String {
+fn method_settings_key(exchange: &Exchange<'_>, route: &Route) -> String {
     let path = route.resource.path.trim_start_matches('/');
     format!("{path}/{}", exchange.method())
 }
@@ -89,31 +89,31 @@ fn place(exchange: &Exchange<'_>, route: &Route) -> String {
 /// Returns the settings that a stage has for a method, and whether they are for this method alone.
 pub(super) fn settings<'a>(exchange: &'a Exchange<'_>, route: &Route) -> Option<(&'a Value, bool)> {
     let settings = exchange.stage.map("methodSettings")?;
-    let own = settings.get(&place(exchange, route));
+    let own = settings.get(&method_settings_key(exchange, route));
     let own = own.map(|own| (own, true));
     own.or_else(|| Some((settings.get("*/*")?, false)))
 }
 
 /// Checks the API key of a request, and all rates and quotas.
-pub(super) fn check(exchange: &mut Exchange<'_>, route: &Route) -> Result<(), Refusal> {
+pub(super) fn check(exchange: &mut Exchange<'_>, route: &Route) -> Result<(), GatewayRejection> {
     let now_ms = exchange.cx.platform.unix_ms();
     let (path, method) = (&route.resource.path, exchange.method().to_owned());
-    let place = place(exchange, route);
+    let place = method_settings_key(exchange, route);
     let of_method = settings(exchange, route).map(|(settings, _)| settings);
     let of_stage = Rate::new(of_method, ("throttlingRateLimit", "throttlingBurstLimit"));
     let (api, stage) = (&exchange.address.api, &exchange.address.stage);
-    let meters = exchange.cx.part::<Meters>();
+    let meters = exchange.cx.part::<RateLimiters>();
     if let Some(rate) = of_stage
         && !meters.is_slow_enough(format!("{api}/{stage}/{place}"), rate, now_ms)
     {
-        return Err(Refusal::throttled());
+        return Err(GatewayRejection::throttled());
     }
     if !route.method.shown.is("apiKeyRequired") {
         return Ok(());
     }
-    let (value, key, plan) = key(exchange).ok_or_else(Refusal::no_key)?;
+    let (value, key, plan) = key(exchange).ok_or_else(GatewayRejection::no_key)?;
     let plan_id = plan.text("id").unwrap_or_default().to_owned();
-    let mut served = stages(&plan).filter(|one| is_of(one, exchange));
+    let mut served = stages(&plan).filter(|one| is_request_stage(one, exchange));
     let throttle = served.next().and_then(|one| one.get("throttle"));
     let of_method = throttle.and_then(|throttle| throttle.get(format!("{path}/{method}")));
     let names = ("rateLimit", "burstLimit");
@@ -125,10 +125,10 @@ pub(super) fn check(exchange: &mut Exchange<'_>, route: &Route) -> Result<(), Re
         ),
     };
     if rate.is_some_and(|rate| !meters.is_slow_enough(meter, rate, now_ms)) {
-        return Err(Refusal::throttled());
+        return Err(GatewayRejection::throttled());
     }
-    if !is_within(exchange.cx, (&key, &plan_id), plan.map("quota")) {
-        return Err(Refusal::used_up());
+    if !try_consume_quota(exchange.cx, &key, &plan_id, plan.map("quota")) {
+        return Err(GatewayRejection::quota_exceeded());
     }
     let identity = &mut exchange.context["identity"];
     identity["apiKey"] = value.into();
@@ -137,7 +137,7 @@ pub(super) fn check(exchange: &mut Exchange<'_>, route: &Route) -> Result<(), Re
 }
 
 /// Whether a plan's stage is the request's stage.
-fn is_of(stage: &Value, exchange: &Exchange<'_>) -> bool {
+fn is_request_stage(stage: &Value, exchange: &Exchange<'_>) -> bool {
     let address = &exchange.address;
     stage["apiId"] == *address.api && stage["stage"] == *address.stage
 }
@@ -147,9 +147,10 @@ fn is_of(stage: &Value, exchange: &Exchange<'_>) -> bool {
 fn key(exchange: &Exchange<'_>) -> Option<(String, String, Entity)> {
     let cx = exchange.cx;
     let of_authorizer = exchange.program.api.text("apiKeySource") == Some("AUTHORIZER");
-    let value = match of_authorizer {
-        true => exchange.context["identity"]["apiKey"].as_str(),
-        false => exchange.named_header("x-api-key"),
+    let value = if of_authorizer {
+        exchange.context["identity"]["apiKey"].as_str()
+    } else {
+        exchange.named_header("x-api-key")
     }?;
     let id = cx
         .watched::<KeyValue>(&digest(value))?
@@ -164,7 +165,7 @@ fn key(exchange: &Exchange<'_>) -> Option<(String, String, Entity)> {
     let mut plans = links
         .iter()
         .filter_map(|(_, link)| cx.watched::<UsagePlan>(link.text("plan")?));
-    let plan = plans.find(|plan| stages(plan).any(|stage| is_of(stage, exchange)))?;
+    let plan = plans.find(|plan| stages(plan).any(|stage| is_request_stage(stage, exchange)))?;
     Some((value.to_owned(), id, Entity::clone(&plan)))
 }
 
@@ -175,7 +176,7 @@ mod tests {
     #[test]
     fn a_bucket_refills_at_its_rate() {
         let (meters, rate) = (
-            Meters::default(),
+            RateLimiters::default(),
             Rate {
                 per_s: 2.0,
                 burst: 3.0,

@@ -5,11 +5,11 @@ use http::header::CONTENT_TYPE;
 use serde_json::Value;
 
 use super::exchange::Exchange;
-use super::refusal::Refusal;
+use super::refusal::GatewayRejection;
 use super::routes::Route;
 
 /// Validates a request according to its method's validator.
-pub(super) fn check(exchange: &Exchange<'_>, route: &Route) -> Result<(), Refusal> {
+pub(super) fn check(exchange: &Exchange<'_>, route: &Route) -> Result<(), GatewayRejection> {
     let (validator, method) = (&route.method.validator, &route.method.shown);
     if validator.is("validateRequestParameters") {
         let parameters = method.map("requestParameters").into_iter().flatten();
@@ -28,11 +28,11 @@ pub(super) fn check(exchange: &Exchange<'_>, route: &Route) -> Result<(), Refusa
         });
         let missing: Vec<&str> = missing.collect();
         if !missing.is_empty() {
-            return Err(Refusal::missing_parameters(&missing));
+            return Err(GatewayRejection::missing_parameters(&missing));
         }
     }
     if validator.is("validateRequestBody") && !is_allowed(exchange, route) {
-        return Err(Refusal::bad_body());
+        return Err(GatewayRejection::bad_body());
     }
     Ok(())
 }
@@ -50,9 +50,10 @@ fn is_allowed(exchange: &Exchange<'_>, route: &Route) -> bool {
         return true;
     };
     // An empty body is an empty object.
-    let body = match exchange.body.is_empty() {
-        true => Ok(Value::Object(serde_json::Map::new())),
-        false => hearth_core::json::from_slice(&exchange.body),
+    let body = if exchange.body.is_empty() {
+        Ok(Value::Object(serde_json::Map::new()))
+    } else {
+        hearth_core::json::from_slice(&exchange.body)
     };
     body.is_ok_and(|body| exchange.program.schemas.allow(model, &body))
 }

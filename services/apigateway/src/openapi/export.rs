@@ -9,13 +9,13 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::documents::{Deployment, Stage};
 use crate::entity::Entity;
-use crate::errors::{bad, missing};
+use crate::errors::{bad_request, missing};
 use crate::model::{ExportResponse, GetExportRequest, codes};
 use crate::snapshot::Snapshot;
 
 /// The OpenAPI version of a document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Version {
+enum OpenApiVersion {
     Swagger,
     OpenApi3,
 }
@@ -25,9 +25,9 @@ pub(crate) async fn get_export(
     input: GetExportRequest,
 ) -> Result<ExportResponse, Error> {
     let (version, kind) = match input.export_type.as_str() {
-        "swagger" => (Version::Swagger, "swagger"),
-        "oas30" => (Version::OpenApi3, "oas30"),
-        _ => return Err(bad("No API exporter for type")),
+        "swagger" => (OpenApiVersion::Swagger, "swagger"),
+        "oas30" => (OpenApiVersion::OpenApi3, "oas30"),
+        _ => return Err(bad_request("No API exporter for type")),
     };
     let (api, stage) = (input.rest_api_id, input.stage_name);
     let no_stage = || missing("Invalid stage identifier specified");
@@ -40,11 +40,11 @@ pub(crate) async fn get_export(
     let snapshot = deployment.ok_or_else(no_stage)?.value.snapshot;
     let snapshot: Snapshot = snapshot.read(cx).await?.ok_or_else(no_stage)?;
     let parameters = input.parameters.unwrap_or_default();
-    let exporting = Exporting {
+    let exporting = OpenApiExporter {
         version,
         has_extensions: parameters
             .get("extensions")
-            .is_some_and(|asked| asked != "none"),
+            .is_some_and(|request| request != "none"),
         snapshot: &snapshot,
     };
     let host = format!("{api}.execute-api.{}.amazonaws.com", cx.region);
@@ -52,14 +52,12 @@ pub(crate) async fn get_export(
     let is_yaml = input
         .accepts
         .is_some_and(|accepts| accepts.ends_with("yaml"));
-    let (end, text) = match is_yaml {
-        true => {
-            let text = serde_saphyr::to_string(&document);
-            let text =
-                text.map_err(|error| Error::new(codes::INTERNAL_FAILURE, error.to_string()))?;
-            ("yaml", text)
-        }
-        false => ("json", format!("{document:#}")),
+    let (end, text) = if is_yaml {
+        let text = serde_saphyr::to_string(&document);
+        let text = text.map_err(|error| Error::new(codes::INTERNAL_FAILURE, error.to_string()))?;
+        ("yaml", text)
+    } else {
+        ("json", format!("{document:#}"))
     };
     let name = document["info"]["version"].as_str().unwrap_or_default();
     Ok(ExportResponse {
@@ -70,13 +68,13 @@ pub(crate) async fn get_export(
 }
 
 /// The export of one deployment.
-struct Exporting<'a> {
-    version: Version,
+struct OpenApiExporter<'a> {
+    version: OpenApiVersion,
     has_extensions: bool,
     snapshot: &'a Snapshot,
 }
 
-impl Exporting<'_> {
+impl OpenApiExporter<'_> {
     fn document(&self, host: &str, stage: &str) -> Value {
         let Snapshot { api, definition } = self.snapshot;
         let mut paths = Map::new();
@@ -100,7 +98,7 @@ impl Exporting<'_> {
         }));
         let schemas = definition.models.iter().filter_map(|(name, model)| {
             let mut schema: Value = hearth_core::json::from_str(model.text("schema")?).ok()?;
-            self.refer(&mut schema);
+            self.rewrite_refs(&mut schema);
             // The default models of every API are not exported.
             (model.text("description") != Some("This is a default error schema model")
                 && model.text("description") != Some("This is a default empty schema model"))
@@ -109,12 +107,12 @@ impl Exporting<'_> {
         let schemas: Map<String, Value> = schemas.collect();
         let security = self.security();
         let mut document = match self.version {
-            Version::Swagger => json!({
+            OpenApiVersion::Swagger => json!({
                 "swagger": "2.0", "info": info, "host": host,
                 "basePath": format!("/{stage}"), "schemes": ["https"], "paths": paths,
                 "definitions": schemas, "securityDefinitions": security,
             }),
-            Version::OpenApi3 => {
+            OpenApiVersion::OpenApi3 => {
                 let mut components =
                     Entity::from(json!({ "schemas": schemas, "securitySchemes": security }));
                 components.drop_empty("schemas");
@@ -221,34 +219,34 @@ impl Exporting<'_> {
     }
 
     /// Returns the location of the schemas in the document.
-    fn place(&self) -> &'static str {
+    fn schemas_location(&self) -> &'static str {
         match self.version {
-            Version::Swagger => "#/definitions/",
-            Version::OpenApi3 => "#/components/schemas/",
+            OpenApiVersion::Swagger => "#/definitions/",
+            OpenApiVersion::OpenApi3 => "#/components/schemas/",
         }
     }
 
     /// Rewrites model references as references within the document.
-    fn refer(&self, schema: &mut Value) {
+    fn rewrite_refs(&self, schema: &mut Value) {
         match schema {
             Value::Object(members) => {
                 for (name, value) in members {
                     match value {
                         Value::String(to) if name == "$ref" => {
                             let model = to.rsplit('/').next().unwrap_or_default();
-                            *to = format!("{}{model}", self.place());
+                            *to = format!("{}{model}", self.schemas_location());
                         }
-                        other => self.refer(other),
+                        other => self.rewrite_refs(other),
                     }
                 }
             }
-            Value::Array(all) => all.iter_mut().for_each(|one| self.refer(one)),
+            Value::Array(all) => all.iter_mut().for_each(|one| self.rewrite_refs(one)),
             _ => {}
         }
     }
 
     fn schema(&self, model: &Value) -> Value {
-        json!({ "$ref": format!("{}{}", self.place(), model.as_str().unwrap_or_default()) })
+        json!({ "$ref": format!("{}{}", self.schemas_location(), model.as_str().unwrap_or_default()) })
     }
 
     /// Returns models by content type, as OpenAPI 3 has them.
@@ -260,7 +258,7 @@ impl Exporting<'_> {
     }
 
     fn operation(&self, method: &Entity) -> Value {
-        let is_swagger = self.version == Version::Swagger;
+        let is_swagger = self.version == OpenApiVersion::Swagger;
         let mut operation = Entity::from(json!({ "operationId": method.text("operationName") }));
         let mut parameters = Vec::new();
         for (parameter, is_required) in in_order(method.map("requestParameters")) {
@@ -274,16 +272,13 @@ impl Exporting<'_> {
                 place
             };
             let mut shown = json!({ "name": name, "in": place });
-            match is_swagger {
-                true => {
-                    shown["type"] = "string".into();
-                    shown["required"] = is_required.clone();
-                }
-                false => {
-                    shown["schema"] = json!({ "type": "string" });
-                    if *is_required == true {
-                        shown["required"] = true.into();
-                    }
+            if is_swagger {
+                shown["type"] = "string".into();
+                shown["required"] = is_required.clone();
+            } else {
+                shown["schema"] = json!({ "type": "string" });
+                if *is_required == true {
+                    shown["required"] = true.into();
                 }
             }
             parameters.push(shown);
@@ -302,19 +297,22 @@ impl Exporting<'_> {
             operation.set("parameters", parameters);
         }
         self.responses(method, &mut operation);
-        self.secure(method, &mut operation);
+        self.add_security(method, &mut operation);
         if let Some(integration) = method
             .map("methodIntegration")
             .filter(|_| self.has_extensions)
         {
             let integration = Value::from(integration.clone()).into();
-            operation.set("x-amazon-apigateway-integration", exported(&integration));
+            operation.set(
+                "x-amazon-apigateway-integration",
+                export_integration(&integration),
+            );
         }
         operation.into()
     }
 
     fn responses(&self, method: &Entity, operation: &mut Entity) {
-        let is_swagger = self.version == Version::Swagger;
+        let is_swagger = self.version == OpenApiVersion::Swagger;
         let (mut responses, mut types) = (Map::new(), Vec::new());
         for (status, response) in method.map("methodResponses").into_iter().flatten() {
             let mut shown = Entity::from(json!({ "description": format!("{status} response") }));
@@ -356,7 +354,7 @@ impl Exporting<'_> {
     }
 
     /// Adds the security schemes of a method.
-    fn secure(&self, method: &Entity, operation: &mut Entity) {
+    fn add_security(&self, method: &Entity, operation: &mut Entity) {
         let authorizers = &self.snapshot.definition.authorizers;
         let authorizer = method
             .text("authorizerId")
@@ -381,7 +379,7 @@ impl Exporting<'_> {
 }
 
 /// Returns an integration in OpenAPI form.
-fn exported(integration: &Entity) -> Value {
+fn export_integration(integration: &Entity) -> Value {
     let lower = |member: &str| integration.text(member).map(str::to_ascii_lowercase);
     let mut shown = integration.only(&[
         "connectionId",

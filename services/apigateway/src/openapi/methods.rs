@@ -3,16 +3,16 @@
 use hearth_kit::Error;
 use serde_json::{Map, Value, json};
 
-use super::{Importing, Known};
+use super::{ImportState, OpenApiImporter};
 use crate::definition::Definition;
 use crate::entity::Entity;
-use crate::errors::bad;
+use crate::errors::bad_request;
 use crate::integrations;
 
 const JSON: &str = "application/json";
 
 /// Returns the name of a method by its key in a path item. Other keys are not operations.
-fn name_of(key: &str) -> Option<String> {
+fn method_name(key: &str) -> Option<String> {
     match key {
         "x-amazon-apigateway-any-method" => Some("ANY".to_owned()),
         "get" | "put" | "post" | "delete" | "options" | "head" | "patch" => {
@@ -22,21 +22,24 @@ fn name_of(key: &str) -> Option<String> {
     }
 }
 
-impl Importing<'_> {
+impl OpenApiImporter<'_> {
     /// Creates the methods of a path.
     pub(super) fn path_methods(
         &self,
-        (api, resource): (&str, &str),
+        api: &str,
+        resource: &str,
         item: &Value,
         definition: &mut Definition,
-        known: &mut Known,
+        known: &mut ImportState,
     ) -> Result<(), Error> {
         for (key, operation) in item.as_object().into_iter().flatten() {
-            let Some(name) = name_of(key) else { continue };
+            let Some(name) = method_name(key) else {
+                continue;
+            };
             let mut method = Entity::from(json!({
                 "httpMethod": name, "operationName": operation["operationId"],
             }));
-            self.authorize((operation, &mut method), definition, known);
+            self.authorize(operation, &mut method, definition, known);
             self.request((api, resource), (item, operation), &mut method, definition);
             let validator = operation.get("x-amazon-apigateway-request-validator");
             let validator = validator
@@ -47,12 +50,12 @@ impl Importing<'_> {
                 method.set("requestValidatorId", id.map(String::as_str));
             }
             self.method_responses(api, operation, &mut method, definition);
-            if let Some(asked) = operation.get("x-amazon-apigateway-integration") {
+            if let Some(request) = operation.get("x-amazon-apigateway-integration") {
                 let place = format!("'{}' and method '{name}'", definition.path(resource));
-                let integration = integration(asked, (&name, resource), (&place, known));
+                let integration = integration(request, &name, resource, &place, known);
                 integrations::check(&integration).map_err(|error| {
                     let text = error.message();
-                    bad(format!("Errors found during import:\n\tUnable to put integration on '{name}' for resource at path '{}': {text}", definition.path(resource)))
+                    bad_request(format!("Errors found during import:\n\tUnable to put integration on '{name}' for resource at path '{}': {text}", definition.path(resource)))
                 })?;
                 method.set("methodIntegration", integration);
             }
@@ -74,7 +77,7 @@ impl Importing<'_> {
         let mut models = Map::new();
         let of = |value: &Value| value["parameters"].as_array().cloned().unwrap_or_default();
         for parameter in of(item).iter().chain(&of(operation)) {
-            let parameter = self.resolved(parameter);
+            let parameter = self.resolve_ref(parameter);
             let name = parameter["name"].as_str().unwrap_or_default();
             let place = match parameter["in"].as_str() {
                 Some("query") => "querystring",
@@ -93,7 +96,7 @@ impl Importing<'_> {
             let is_required = parameter["required"] == true;
             parameters.insert(format!("method.request.{place}.{name}"), is_required.into());
         }
-        let body = self.resolved(&operation["requestBody"]);
+        let body = self.resolve_ref(&operation["requestBody"]);
         for (kind, content) in body["content"].as_object().into_iter().flatten() {
             let model = self.model_of(api, definition, &content["schema"]);
             models.extend(model.map(|model| (kind.clone(), model.into())));
@@ -136,7 +139,7 @@ impl Importing<'_> {
             if status.parse::<u16>().is_err() {
                 continue;
             }
-            let response = self.resolved(response);
+            let response = self.resolve_ref(response);
             let mut models = Map::new();
             if let Some(schema) = response.get("schema")
                 && let Some(model) = self.model_of(api, definition, schema)
@@ -168,18 +171,20 @@ impl Importing<'_> {
 
 /// Returns the integration that an operation specifies.
 fn integration(
-    asked: &Value,
-    (method, resource): (&str, &str),
-    (place, known): (&str, &mut Known),
+    request: &Value,
+    method: &str,
+    resource: &str,
+    place: &str,
+    known: &mut ImportState,
 ) -> Entity {
-    let upper = |member: &str| asked[member].as_str().map(str::to_ascii_uppercase);
+    let upper = |member: &str| request[member].as_str().map(str::to_ascii_uppercase);
     let kind = upper("type").unwrap_or_default();
     let http_method = match kind.as_str() {
         "MOCK" => None,
         "AWS_PROXY" => Some("POST".to_owned()),
         _ => upper("httpMethod").or_else(|| Some(method.to_owned())),
     };
-    let mut parameters = asked["requestParameters"].clone();
+    let mut parameters = request["requestParameters"].clone();
     if let Value::Object(parameters) = &mut parameters {
         parameters.retain(|name, value| {
             if !value.is_string() {
@@ -191,17 +196,17 @@ fn integration(
         });
     }
     let mut integration = Entity::from(json!({
-        "type": kind, "httpMethod": http_method, "uri": asked["uri"],
-        "credentials": asked["credentials"], "requestParameters": parameters,
-        "requestTemplates": asked["requestTemplates"],
+        "type": kind, "httpMethod": http_method, "uri": request["uri"],
+        "credentials": request["credentials"], "requestParameters": parameters,
+        "requestTemplates": request["requestTemplates"],
         "passthroughBehavior": upper("passthroughBehavior"),
         "contentHandling": upper("contentHandling"), "connectionType": upper("connectionType"),
-        "connectionId": asked["connectionId"], "tlsConfig": asked["tlsConfig"],
-        "timeoutInMillis": asked["timeoutInMillis"], "cacheNamespace": asked["cacheNamespace"],
-        "cacheKeyParameters": asked["cacheKeyParameters"],
+        "connectionId": request["connectionId"], "tlsConfig": request["tlsConfig"],
+        "timeoutInMillis": request["timeoutInMillis"], "cacheNamespace": request["cacheNamespace"],
+        "cacheKeyParameters": request["cacheKeyParameters"],
         "responseTransferMode": upper("responseTransferMode"),
     }));
-    let responses = asked["responses"].as_object().into_iter().flatten();
+    let responses = request["responses"].as_object().into_iter().flatten();
     let responses = responses.map(|(pattern, response)| {
         let status = match &response["statusCode"] {
             Value::String(status) => status.clone(),
@@ -218,6 +223,6 @@ fn integration(
     });
     integration.set("integrationResponses", responses.collect::<Map<_, _>>());
     integration.drop_empty("integrationResponses");
-    integrations::complete(&mut integration, resource);
+    integrations::apply_defaults(&mut integration, resource);
     integration
 }

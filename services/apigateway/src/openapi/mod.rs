@@ -19,17 +19,17 @@ use hearth_core::bounded::yaml::{self, Dialect};
 use hearth_kit::{Context, Error};
 use serde_json::{Map, Value, json};
 
-use crate::apis::{self, checked_policy, endpoint_of, fresh, shown};
+use crate::apis::{self, checked_policy, new_api, requested_endpoint_config, to_response_entity};
 use crate::definition::{Definition, Resource, change};
 use crate::documentation;
 use crate::entity::{Entity, new_id};
-use crate::errors::{bad, no_api, too_many};
+use crate::errors::{bad_request, no_api, too_many};
 use crate::model::{ImportRestApiRequest, PutRestApiRequest};
 use crate::resources::RESOURCES_MAX;
 
 /// Reads a document, which is JSON or YAML.
 pub(crate) fn read(body: &[u8]) -> Result<Value, Error> {
-    let invalid = || bad("Invalid OpenAPI input.");
+    let invalid = || bad_request("Invalid OpenAPI input.");
     let text = std::str::from_utf8(body).map_err(|_| invalid())?;
     let read = yaml::parse(text, Dialect::OpenApi)
         .ok()
@@ -42,7 +42,7 @@ fn document(body: &[u8]) -> Result<Value, Error> {
     let document = read(body)?;
     match document.get("openapi").or_else(|| document.get("swagger")) {
         Some(_) => Ok(document),
-        None => Err(bad("Invalid OpenAPI input.")),
+        None => Err(bad_request("Invalid OpenAPI input.")),
     }
 }
 
@@ -56,15 +56,15 @@ pub(crate) async fn import_rest_api(
     let document = document(&input.body)?;
     let parameters = input.parameters.unwrap_or_default();
     let id = new_id(cx, 10);
-    let (mut api, mut definition) = fresh(cx, &id);
+    let (mut api, mut definition) = new_api(cx, &id);
     definition.models.clear();
-    let importing = Importing {
+    let importing = OpenApiImporter {
         cx,
         document: &document,
         parameters: &parameters,
     };
-    let warnings = importing.all((&id, &mut api), &mut definition)?;
-    refuse(&warnings, input.fail_on_warnings)?;
+    let warnings = importing.import_all(&id, &mut api, &mut definition)?;
+    reject(&warnings, input.fail_on_warnings)?;
     let mut created = apis::create(cx, api, definition, &BTreeMap::new()).await?;
     created.set("warnings", some(warnings));
     Ok(created)
@@ -74,7 +74,7 @@ pub(crate) async fn put_rest_api(cx: &Context, input: PutRestApiRequest) -> Resu
     let document = document(&input.body)?;
     let parameters = input.parameters.unwrap_or_default();
     let is_whole = input.mode.as_deref() == Some("overwrite");
-    let importing = Importing {
+    let importing = OpenApiImporter {
         cx,
         document: &document,
         parameters: &parameters,
@@ -99,9 +99,9 @@ pub(crate) async fn put_rest_api(cx: &Context, input: PutRestApiRequest) -> Resu
                 settings.remove(member);
             }
         }
-        let warnings = importing.all((&id, settings), definition)?;
-        refuse(&warnings, input.fail_on_warnings)?;
-        let mut shown = shown(settings).with_tags(&api.found.tags, true);
+        let warnings = importing.import_all(&id, settings, definition)?;
+        reject(&warnings, input.fail_on_warnings)?;
+        let mut shown = to_response_entity(settings).with_tags(&api.found.tags, true);
         shown.set("warnings", some(warnings));
         Ok(shown)
     })
@@ -109,24 +109,24 @@ pub(crate) async fn put_rest_api(cx: &Context, input: PutRestApiRequest) -> Resu
 }
 
 fn some(warnings: Vec<String>) -> Value {
-    match warnings.is_empty() {
-        true => Value::Null,
-        false => json!(warnings),
+    if warnings.is_empty() {
+        Value::Null
+    } else {
+        json!(warnings)
     }
 }
 
-fn refuse(warnings: &[String], fails: Option<bool>) -> Result<(), Error> {
-    match warnings.is_empty() || fails != Some(true) {
-        true => Ok(()),
-        false => {
-            let text = "Warnings found during import:";
-            Err(bad(format!("{text}\n\t{}", warnings.join("\n\t"))))
-        }
+fn reject(warnings: &[String], fails: Option<bool>) -> Result<(), Error> {
+    if warnings.is_empty() || fails != Some(true) {
+        Ok(())
+    } else {
+        let text = "Warnings found during import:";
+        Err(bad_request(format!("{text}\n\t{}", warnings.join("\n\t"))))
     }
 }
 
 /// An import of one document.
-pub(crate) struct Importing<'a> {
+pub(crate) struct OpenApiImporter<'a> {
     pub(crate) cx: &'a Context,
     pub(crate) document: &'a Value,
     parameters: &'a Parameters,
@@ -134,7 +134,7 @@ pub(crate) struct Importing<'a> {
 
 /// Maps the names that a document's operations refer to, to the ids of the imported entities.
 #[derive(Debug, Default)]
-pub(crate) struct Known {
+pub(crate) struct ImportState {
     /// The request validators.
     pub(crate) validators: BTreeMap<String, String>,
     /// The authorizers.
@@ -143,15 +143,16 @@ pub(crate) struct Known {
     pub(crate) warnings: Vec<String>,
 }
 
-impl Importing<'_> {
+impl OpenApiImporter<'_> {
     /// Adds everything in the document to an API, and returns the warnings.
-    fn all(
+    fn import_all(
         &self,
-        (id, api): (&str, &mut Entity),
+        id: &str,
+        api: &mut Entity,
         definition: &mut Definition,
     ) -> Result<Vec<String>, Error> {
         self.settings(id, api)?;
-        let mut known = Known::default();
+        let mut known = ImportState::default();
         self.models(id, definition);
         self.validators(definition, &mut known);
         self.authorizers(definition, &mut known);
@@ -160,15 +161,15 @@ impl Importing<'_> {
         let base = self.base_path();
         let paths = self.document["paths"].as_object();
         for (path, item) in paths.into_iter().flatten() {
-            let item = self.resolved(item);
+            let item = self.resolve_ref(item);
             let resource = self.resource(definition, &format!("{base}{path}"))?;
-            self.path_methods((id, &resource), item, definition, &mut known)?;
+            self.path_methods(id, &resource, item, definition, &mut known)?;
         }
         Ok(known.warnings)
     }
 
     /// Returns the part of the document that a value refers to by `$ref`, or the value itself.
-    pub(crate) fn resolved<'a>(&'a self, value: &'a Value) -> &'a Value {
+    pub(crate) fn resolve_ref<'a>(&'a self, value: &'a Value) -> &'a Value {
         let path = value.get("$ref").and_then(Value::as_str);
         let path = path.and_then(|path| path.strip_prefix('#'));
         let found = path.and_then(|path| self.document.pointer(path));
@@ -226,8 +227,8 @@ impl Importing<'_> {
         if let Some(is_disabled) = disables_default_endpoint(self.document) {
             api.set("disableExecuteApiEndpoint", is_disabled);
         }
-        let asked = endpoint_configuration(self.document);
-        if let Some(ids) = asked.and_then(|asked| asked.get("vpcEndpointIds")) {
+        let request = endpoint_configuration(self.document);
+        if let Some(ids) = request.and_then(|request| request.get("vpcEndpointIds")) {
             endpoint.insert("vpcEndpointIds".to_owned(), ids.clone());
             endpoint.insert("types".to_owned(), json!(["PRIVATE"]));
         }
@@ -235,18 +236,21 @@ impl Importing<'_> {
             endpoint.insert("types".to_owned(), json!([kind]));
         }
         if !endpoint.is_empty() {
-            api.set("endpointConfiguration", endpoint_of(Some(&endpoint))?);
+            api.set(
+                "endpointConfiguration",
+                requested_endpoint_config(Some(&endpoint))?,
+            );
         }
         Ok(())
     }
 
-    fn validators(&self, definition: &mut Definition, known: &mut Known) {
+    fn validators(&self, definition: &mut Definition, known: &mut ImportState) {
         let all = &self.document["x-amazon-apigateway-request-validators"];
-        for (name, asked) in all.as_object().into_iter().flatten() {
+        for (name, request) in all.as_object().into_iter().flatten() {
             let mut old = definition.validators.iter();
             let old = old.find(|(_, validator)| validator.text("name") == Some(name));
             let id = old.map_or_else(|| new_id(self.cx, 6), |(id, _)| id.clone());
-            let is = |member: &str| asked[member] == true;
+            let is = |member: &str| request[member] == true;
             let validator = json!({
                 "id": id, "name": name, "validateRequestBody": is("validateRequestBody"),
                 "validateRequestParameters": is("validateRequestParameters"),
@@ -258,12 +262,12 @@ impl Importing<'_> {
 
     fn responses(&self, definition: &mut Definition) {
         let all = &self.document["x-amazon-apigateway-gateway-responses"];
-        for (kind, asked) in all.as_object().into_iter().flatten() {
-            let status = match &asked["statusCode"] {
+        for (kind, request) in all.as_object().into_iter().flatten() {
+            let status = match &request["statusCode"] {
                 Value::Number(number) => number.to_string().into(),
                 other => other.clone(),
             };
-            let of = |member: &str| match &asked[member] {
+            let of = |member: &str| match &request[member] {
                 Value::Null => json!({}),
                 given => given.clone(),
             };
@@ -299,9 +303,10 @@ impl Importing<'_> {
             "split" => base.split_once('/').map_or("", |(_, rest)| rest),
             _ => "",
         };
-        match base.is_empty() {
-            true => String::new(),
-            false => format!("/{base}"),
+        if base.is_empty() {
+            String::new()
+        } else {
+            format!("/{base}")
         }
     }
 

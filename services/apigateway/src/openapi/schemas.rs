@@ -2,14 +2,14 @@
 
 use serde_json::{Value, json};
 
-use super::Importing;
+use super::OpenApiImporter;
 use crate::definition::Definition;
 use crate::entity::new_id;
 
 /// The prefix of the URLs by which models refer to each other.
 const MODELS: &str = "https://apigateway.amazonaws.com/restapis";
 
-impl Importing<'_> {
+impl OpenApiImporter<'_> {
     /// Creates a model for each schema.
     pub(super) fn models(&self, api: &str, definition: &mut Definition) {
         let document = self.document;
@@ -17,18 +17,18 @@ impl Importing<'_> {
         let schemas = schemas.or_else(|| document.get("components")?.get("schemas"));
         let schemas = schemas.and_then(Value::as_object);
         for (name, schema) in schemas.into_iter().flatten() {
-            self.model(api, definition, (name, schema));
+            self.model(api, definition, name, schema);
         }
     }
 
-    fn model(&self, api: &str, definition: &mut Definition, (name, schema): (&str, &Value)) {
+    fn model(&self, api: &str, definition: &mut Definition, name: &str, schema: &Value) {
         let old = definition
             .models
             .get(name)
             .and_then(|model| model.text("id"));
         let id = old.map_or_else(|| new_id(self.cx, 6), str::to_owned);
         let mut schema = schema.clone();
-        refer(&mut schema, api);
+        rewrite_refs(&mut schema, api);
         let model = json!({
             "id": id, "name": name, "contentType": "application/json",
             "description": schema["description"], "schema": schema.to_string(),
@@ -50,7 +50,7 @@ impl Importing<'_> {
                 .is_some_and(|members| !members.is_empty()) =>
             {
                 let name = format!("MODEL{}", new_id(self.cx, 6));
-                self.model(api, definition, (&name, schema));
+                self.model(api, definition, &name, schema);
                 Some(name)
             }
             None => None,
@@ -59,7 +59,7 @@ impl Importing<'_> {
 }
 
 /// Replaces references within the document by the URLs of models.
-fn refer(schema: &mut Value, api: &str) {
+fn rewrite_refs(schema: &mut Value, api: &str) {
     match schema {
         Value::Object(members) => {
             for (name, value) in members {
@@ -68,11 +68,11 @@ fn refer(schema: &mut Value, api: &str) {
                         let model = to.rsplit('/').next().unwrap_or_default();
                         *to = format!("{MODELS}/{api}/models/{model}");
                     }
-                    other => refer(other, api),
+                    other => rewrite_refs(other, api),
                 }
             }
         }
-        Value::Array(all) => all.iter_mut().for_each(|one| refer(one, api)),
+        Value::Array(all) => all.iter_mut().for_each(|one| rewrite_refs(one, api)),
         _ => {}
     }
 }

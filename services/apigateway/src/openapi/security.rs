@@ -2,14 +2,14 @@
 
 use serde_json::{Value, json};
 
-use super::{Importing, Known};
+use super::{ImportState, OpenApiImporter};
 use crate::definition::Definition;
 use crate::entity::{Entity, new_id};
 
 const AUTHORIZER: &str = "x-amazon-apigateway-authorizer";
 const AUTH_TYPE: &str = "x-amazon-apigateway-authtype";
 
-impl Importing<'_> {
+impl OpenApiImporter<'_> {
     fn schemes(&self) -> &Value {
         let document = self.document;
         match document.get("securityDefinitions") {
@@ -19,30 +19,30 @@ impl Importing<'_> {
     }
 
     /// Creates the authorizers.
-    pub(super) fn authorizers(&self, definition: &mut Definition, known: &mut Known) {
+    pub(super) fn authorizers(&self, definition: &mut Definition, known: &mut ImportState) {
         for (name, scheme) in self.schemes().as_object().into_iter().flatten() {
-            let Some(asked) = scheme.get(AUTHORIZER) else {
+            let Some(request) = scheme.get(AUTHORIZER) else {
                 continue;
             };
             let mut old = definition.authorizers.iter();
             let old = old.find(|(_, authorizer)| authorizer.text("name") == Some(name));
             let id = old.map_or_else(|| new_id(self.cx, 6), |(id, _)| id.clone());
-            let kind = asked["type"]
+            let kind = request["type"]
                 .as_str()
                 .unwrap_or("token")
                 .to_ascii_uppercase();
             let header = scheme["name"].as_str().unwrap_or("Authorization");
             let source = match kind.as_str() {
-                "REQUEST" => asked["identitySource"].clone(),
+                "REQUEST" => request["identitySource"].clone(),
                 _ => format!("method.request.header.{header}").into(),
             };
             let authorizer = Entity::from(json!({
                 "id": id, "name": name, "type": kind, "identitySource": source,
-                "authType": scheme[AUTH_TYPE], "providerARNs": asked["providerARNs"],
-                "authorizerUri": asked["authorizerUri"],
-                "authorizerCredentials": asked["authorizerCredentials"],
-                "authorizerResultTtlInSeconds": asked["authorizerResultTtlInSeconds"],
-                "identityValidationExpression": asked["identityValidationExpression"],
+                "authType": scheme[AUTH_TYPE], "providerARNs": request["providerARNs"],
+                "authorizerUri": request["authorizerUri"],
+                "authorizerCredentials": request["authorizerCredentials"],
+                "authorizerResultTtlInSeconds": request["authorizerResultTtlInSeconds"],
+                "identityValidationExpression": request["identityValidationExpression"],
             }));
             definition.authorizers.insert(id.clone(), authorizer);
             known.authorizers.insert(name.clone(), id);
@@ -53,9 +53,10 @@ impl Importing<'_> {
     /// document.
     pub(super) fn authorize(
         &self,
-        (operation, method): (&Value, &mut Entity),
+        operation: &Value,
+        method: &mut Entity,
         definition: &Definition,
-        known: &Known,
+        known: &ImportState,
     ) {
         method.set("authorizationType", "NONE");
         method.set("apiKeyRequired", false);

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use hearth_core::ids::AccountId;
-use hearth_kit::{Mirror, Stored as _};
+use hearth_kit::{DocumentType as _, Mirror};
 use http::header::HOST;
 use http::request::Parts;
 
 use crate::documents::{Api, Domain, Stage};
-use crate::settings::{Settings, Staged};
+use crate::settings::{Settings, StageView};
 use crate::sockets::connections;
 
 /// The path prefix that reaches APIs on any host.
@@ -19,11 +19,11 @@ const DEFAULT: &str = "$default";
 
 /// The API and stage that a request targets.
 #[derive(Clone, Debug)]
-pub(crate) struct Address {
+pub(crate) struct RequestTarget {
     pub(crate) account: AccountId,
     pub(crate) api: Arc<Settings>,
     /// The stage. `None`: the API has no such stage.
-    pub(crate) stage: Option<Arc<Staged>>,
+    pub(crate) stage: Option<Arc<StageView>>,
     /// The path as the client sent it, with the stage.
     pub(crate) path: String,
     /// The path without the stage, by which routes are selected.
@@ -60,7 +60,7 @@ pub(crate) fn owner(mirror: &Mirror, parts: &Parts) -> Option<AccountId> {
 }
 
 /// Returns the API of a request, if there is one.
-pub(crate) fn find(mirror: &Mirror, parts: &Parts) -> Option<Address> {
+pub(crate) fn find(mirror: &Mirror, parts: &Parts) -> Option<RequestTarget> {
     let path = parts.uri.path();
     let (domain, port) = host(parts);
     if let Some(rest) = path.strip_prefix(PREFIX) {
@@ -68,16 +68,16 @@ pub(crate) fn find(mirror: &Mirror, parts: &Parts) -> Option<Address> {
             Some(slash) => rest.split_at(slash),
             None => (rest, "/"),
         };
-        return of_api(mirror, id, rest, (domain, port));
+        return resolve_stage(mirror, id, rest, domain, port);
     }
     // SDKs without a custom endpoint for this operation send it to the cluster's endpoint.
     if !domain.contains(LABEL)
-        && let Some(id) = connections::id_of(path)
+        && let Some(id) = connections::connection_id_from_path(path)
     {
-        let (api, stage) = connections::place_of(&id)?;
-        let address = of_api(mirror, &api, &format!("/{stage}{path}"), (domain, port))?;
+        let (api, stage) = connections::parse_api_and_stage(&id)?;
+        let address = resolve_stage(mirror, &api, &format!("/{stage}{path}"), domain, port)?;
         // The host may be a custom domain. These requests are signed, and reach no route.
-        return address.api.is_websocket.then_some(Address {
+        return address.api.is_websocket.then_some(RequestTarget {
             is_default_endpoint: false,
             ..address
         });
@@ -86,7 +86,7 @@ pub(crate) fn find(mirror: &Mirror, parts: &Parts) -> Option<Address> {
         && rest.starts_with(LABEL)
     {
         let id = id.to_owned();
-        return of_api(mirror, &id, path, (domain, port));
+        return resolve_stage(mirror, &id, path, domain, port);
     }
     let (account, domains) = mirror.by_id::<Domain>(&domain).or_else(|| {
         let (_, parent) = domain.split_once('.')?;
@@ -95,7 +95,7 @@ pub(crate) fn find(mirror: &Mirror, parts: &Parts) -> Option<Address> {
     let (mapping, rest) = domains.find(path)?;
     let api = mirror.get::<Api>(&account, &mapping.api)?;
     let stage = mirror.get::<Stage>(&account, &format!("{}/{}", mapping.api, mapping.stage));
-    Some(Address {
+    Some(RequestTarget {
         account,
         api,
         stage,
@@ -108,12 +108,13 @@ pub(crate) fn find(mirror: &Mirror, parts: &Parts) -> Option<Address> {
 }
 
 /// Finds the stage, which is the first path segment, unless the stage is `$default`.
-fn of_api(
+fn resolve_stage(
     mirror: &Mirror,
     id: &str,
     path: &str,
-    (domain, port): (String, Option<u16>),
-) -> Option<Address> {
+    domain: String,
+    port: Option<u16>,
+) -> Option<RequestTarget> {
     let (account, api) = mirror.by_id::<Api>(id)?;
     let stage = |name: &str| mirror.get::<Stage>(&account, &format!("{id}/{name}"));
     let inner = path.strip_prefix('/').unwrap_or(path);
@@ -128,7 +129,7 @@ fn of_api(
         _ => (stage(DEFAULT), path, path),
     };
     let (path, rest) = (path.to_owned(), rest.to_owned());
-    Some(Address {
+    Some(RequestTarget {
         account,
         api,
         stage,

@@ -10,25 +10,25 @@ use http::header::USER_AGENT;
 use http::request::Parts;
 use serde_json::{Map, Value};
 
-use super::address::Address;
-use crate::settings::Staged;
+use super::address::RequestTarget;
+use crate::settings::StageView;
 
 /// A request that has been matched to a route.
 #[derive(Debug)]
-pub(crate) struct Asked<'a> {
+pub(crate) struct RoutedRequest<'a> {
     pub(crate) cx: &'a Context,
     pub(crate) parts: Parts,
     pub(crate) body: Bytes,
-    pub(crate) address: Address,
-    pub(crate) stage: &'a Staged,
+    pub(crate) address: RequestTarget,
+    pub(crate) stage: &'a StageView,
     pub(crate) route_key: &'a str,
     pub(crate) path_parameters: BTreeMap<String, String>,
-    pub(crate) client: Client,
+    pub(crate) client: ClientIdentity,
 }
 
-/// What an authorizer established about the client.
+/// An authorizer's findings about the client.
 #[derive(Clone, Debug, Default)]
-pub(crate) enum Client {
+pub(crate) enum ClientIdentity {
     #[default]
     Unknown,
     /// The signer of the request.
@@ -45,13 +45,14 @@ pub(crate) enum Client {
     },
 }
 
-impl Asked<'_> {
+impl RoutedRequest<'_> {
     /// Returns the request as the policies of callers and authorizers see it, with its real path.
     pub(crate) fn invoke_request(&self) -> InvokeRequest<'_> {
         let api = &self.address.api;
-        let (method, path) = match api.is_websocket {
-            true => (self.route_key, None),
-            false => (self.parts.method.as_str(), Some(self.address.rest.as_str())),
+        let (method, path) = if api.is_websocket {
+            (self.route_key, None)
+        } else {
+            (self.parts.method.as_str(), Some(self.address.rest.as_str()))
         };
         let prefix = format!("{}/{}/{method}", api.id, self.stage.name);
         InvokeRequest::new(self.cx, &self.parts.headers, &prefix, path)
@@ -94,15 +95,19 @@ impl Asked<'_> {
         };
         if let Some(name) = name.strip_prefix("authorizer.") {
             return match &self.client {
-                Client::Jwt { claims, .. } => claims.get(name.strip_prefix("claims.")?).map(text),
-                Client::Function { principal, .. } if name == "principalId" => principal.clone(),
-                Client::Function { context, .. } => context.get(name).map(text),
-                Client::Signer(_) | Client::Unknown => None,
+                ClientIdentity::Jwt { claims, .. } => {
+                    claims.get(name.strip_prefix("claims.")?).map(text)
+                }
+                ClientIdentity::Function { principal, .. } if name == "principalId" => {
+                    principal.clone()
+                }
+                ClientIdentity::Function { context, .. } => context.get(name).map(text),
+                ClientIdentity::Signer(_) | ClientIdentity::Unknown => None,
             };
         }
         if let Some(name) = name.strip_prefix("identity.") {
             let signer = match &self.client {
-                Client::Signer(signer) => Some(signer),
+                ClientIdentity::Signer(signer) => Some(signer),
                 _ => None,
             };
             return match name {
@@ -123,7 +128,7 @@ impl Asked<'_> {
             "path" => self.path(),
             "protocol" => request::protocol(self.parts.version).to_owned(),
             "requestId" | "extendedRequestId" => self.cx.asked.id.clone(),
-            "requestTime" => request::written(now),
+            "requestTime" => request::format_request_time(now),
             "requestTimeEpoch" => now.to_string(),
             "routeKey" => self.route_key.to_owned(),
             "stage" => self.stage.name.clone(),

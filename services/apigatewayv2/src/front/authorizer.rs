@@ -4,82 +4,86 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_apigateway_shared::authorization::{InvokeRequest, verify_signature};
-use hearth_apigateway_shared::jwt::{self, Refused, Wanted};
-use hearth_core::policy::{Policy, Said};
+use hearth_apigateway_shared::jwt::{self, TokenRejection, TokenRequirements};
+use hearth_core::policy::{Policy, PolicyResult};
 use http::header::{HeaderValue, WWW_AUTHENTICATE};
 use http::{Response, StatusCode};
 use serde_json::{Map, Value, json};
 
-use super::asked::{Asked, Client};
+use super::asked::{ClientIdentity, RoutedRequest};
 use super::integration::call_function;
 use super::mapping::expand;
-use super::{event, refusal};
-use crate::program::{Access, Authorizer, Check, Route};
+use super::{error_response, event};
+use crate::program::{Authorizer, AuthorizerKind, Route, RouteAuthorization};
 
 /// Authorizes the client of a request. The error is the response to send.
-pub(crate) async fn check(asked: &Asked<'_>, route: &Route) -> Result<Client, Refusal> {
-    check_with(asked, route, None).await
+pub(crate) async fn check(
+    request: &RoutedRequest<'_>,
+    route: &Route,
+) -> Result<ClientIdentity, RejectionResponse> {
+    check_with(request, route, None).await
 }
 
 /// Does the same as [`check`]. A function gets `event`, if there is one, instead of the event of an
 /// HTTP API.
 pub(crate) async fn check_with(
-    asked: &Asked<'_>,
+    request: &RoutedRequest<'_>,
     route: &Route,
     event: Option<Value>,
-) -> Result<Client, Refusal> {
+) -> Result<ClientIdentity, RejectionResponse> {
     let authorizer = match &route.access {
-        Access::Open => return Ok(Client::Unknown),
-        Access::Closed => return Err(forbidden()),
-        Access::Iam => return signer(asked),
-        Access::Authorizer(authorizer) => authorizer,
+        RouteAuthorization::Open => return Ok(ClientIdentity::Unknown),
+        RouteAuthorization::Closed => return Err(forbidden()),
+        RouteAuthorization::Iam => return signer(request),
+        RouteAuthorization::Authorizer(authorizer) => authorizer,
     };
     match &authorizer.kind {
-        Check::Jwt { issuer, audience } => {
-            let wanted = Wanted {
+        AuthorizerKind::Jwt { issuer, audience } => {
+            let wanted = TokenRequirements {
                 issuer,
                 audience,
                 scopes: &route.scopes,
             };
-            token(asked, authorizer, wanted).await
+            token(request, authorizer, wanted).await
         }
-        Check::Function { .. } => function(asked, authorizer, event).await,
+        AuthorizerKind::Function { .. } => function(request, authorizer, event).await,
     }
 }
 
 /// The response to a client that may not call a route.
-type Refusal = Box<Response<Bytes>>;
+type RejectionResponse = Box<Response<Bytes>>;
 
-fn forbidden() -> Refusal {
-    refusal(StatusCode::FORBIDDEN, "Forbidden").into()
+fn forbidden() -> RejectionResponse {
+    error_response(StatusCode::FORBIDDEN, "Forbidden").into()
 }
 
-fn failed() -> Refusal {
-    refusal(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error").into()
+fn failed() -> RejectionResponse {
+    error_response(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error").into()
 }
 
-fn unauthorized() -> Refusal {
-    refusal(StatusCode::UNAUTHORIZED, "Unauthorized").into()
+fn unauthorized() -> RejectionResponse {
+    error_response(StatusCode::UNAUTHORIZED, "Unauthorized").into()
 }
 
 /// Checks the signature, and the signer's permission to invoke the API. HTTP APIs have no policies
 /// of their own, so the signer must belong to the same account.
-fn signer(asked: &Asked<'_>) -> Result<Client, Refusal> {
-    let signer = verify_signature(asked.cx, &asked.parts, &asked.body);
+fn signer(request: &RoutedRequest<'_>) -> Result<ClientIdentity, RejectionResponse> {
+    let signer = verify_signature(request.cx, &request.parts, &request.body);
     let signer = signer.map_err(|_| forbidden())?;
-    let is_own = signer.caller.account == asked.address.account;
-    let allowed = asked.invoke_request().authorize(&signer, None);
-    match is_own && allowed.is_ok() {
-        true => Ok(Client::Signer(Box::new(signer))),
-        false => Err(forbidden()),
+    let is_own = signer.caller.account == request.address.account;
+    let allowed = request.invoke_request().authorize(&signer, None);
+    if is_own && allowed.is_ok() {
+        Ok(ClientIdentity::Signer(Box::new(signer)))
+    } else {
+        Err(forbidden())
     }
 }
 
 async fn token(
-    asked: &Asked<'_>,
+    request: &RoutedRequest<'_>,
     authorizer: &Authorizer,
-    wanted: Wanted<'_>,
-) -> Result<Client, Refusal> {
+    wanted: TokenRequirements<'_>,
+) -> Result<ClientIdentity, RejectionResponse> {
     let challenge = |details: &str| {
         let mut response = unauthorized();
         if let Ok(value) = HeaderValue::try_from(format!("Bearer{details}")) {
@@ -88,7 +92,7 @@ async fn token(
         response
     };
     let source = authorizer.sources.first().map_or("", String::as_str);
-    let sent = expand(source, |name| asked.variable(name)).ok_or_else(failed)?;
+    let sent = expand(source, |name| request.variable(name)).ok_or_else(failed)?;
     let token = match sent.split_once(' ') {
         Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => token.trim(),
         _ => sent.trim(),
@@ -96,16 +100,16 @@ async fn token(
     if token.is_empty() {
         return Err(challenge(""));
     }
-    let reason = match jwt::check(asked.cx, &asked.stage.kept.keys, token, wanted).await {
+    let reason = match jwt::check(request.cx, &request.stage.kept.keys, token, wanted).await {
         Ok(claims) => {
-            return Ok(Client::Jwt {
-                claims: jwt::of_http(claims),
+            return Ok(ClientIdentity::Jwt {
+                claims: jwt::claims_for_http_api(claims),
                 scopes: wanted.scopes.to_vec(),
             });
         }
-        Err(Refused::Scope) => return Err(forbidden()),
-        Err(Refused::Expired) => "the token has expired",
-        Err(Refused::Invalid(reason)) => reason,
+        Err(TokenRejection::Scope) => return Err(forbidden()),
+        Err(TokenRejection::Expired) => "the token has expired",
+        Err(TokenRejection::Invalid(reason)) => reason,
     };
     Err(challenge(&format!(
         " scope=\"{}\" error=\"invalid_token\" error_description=\"{reason}\"",
@@ -115,11 +119,11 @@ async fn token(
 
 /// Calls a Lambda authorizer, or uses its cached response for the same identity.
 async fn function(
-    asked: &Asked<'_>,
+    request: &RoutedRequest<'_>,
     authorizer: &Authorizer,
     event: Option<Value>,
-) -> Result<Client, Refusal> {
-    let Check::Function {
+) -> Result<ClientIdentity, RejectionResponse> {
+    let AuthorizerKind::Function {
         is_simple, ttl_s, ..
     } = &authorizer.kind
     else {
@@ -129,8 +133,8 @@ async fn function(
     let values: Option<Vec<String>> = values
         .map(|source| match source.strip_prefix("route.") {
             // WebSocket APIs have another form: `route.request.header.Auth`.
-            Some(name) => Some(asked.variable(name).unwrap_or_default()),
-            None => expand(source, |name| asked.variable(name)),
+            Some(name) => Some(request.variable(name).unwrap_or_default()),
+            None => expand(source, |name| request.variable(name)),
         })
         .collect();
     let values = values.ok_or_else(failed)?;
@@ -138,30 +142,33 @@ async fn function(
     if values.iter().any(String::is_empty) {
         return Err(unauthorized());
     }
-    let now_ms = asked.cx.platform.unix_ms();
+    let now_ms = request.cx.platform.unix_ms();
     let identity = json!([authorizer.id, values]).to_string();
-    let (kept, is_kept) = (&asked.stage.kept, *ttl_s > 0 && !values.is_empty());
-    let known = kept.answer(&identity, now_ms).filter(|_| is_kept);
-    let answer = match known {
-        Some(answer) => answer,
+    let (kept, is_kept) = (&request.stage.kept, *ttl_s > 0 && !values.is_empty());
+    let known = kept
+        .cached_authorizer_response(&identity, now_ms)
+        .filter(|_| is_kept);
+    let response = match known {
+        Some(response) => response,
         None => {
-            let answer = Arc::new(invoked(asked, authorizer, (&values, event)).await?);
+            let response = Arc::new(invoked(request, authorizer, &values, event).await?);
             if is_kept {
                 let ends_ms = now_ms + ttl_s.saturating_mul(1_000);
-                kept.keep_answer(identity, (now_ms, ends_ms), Arc::clone(&answer));
+                kept.cache_authorizer_response(identity, now_ms, ends_ms, Arc::clone(&response));
             }
-            answer
+            response
         }
     };
-    decided(&answer, *is_simple, &asked.invoke_request())
+    evaluate_authorizer_response(&response, *is_simple, &request.invoke_request())
 }
 
 async fn invoked(
-    asked: &Asked<'_>,
+    request: &RoutedRequest<'_>,
     authorizer: &Authorizer,
-    (values, event): (&[String], Option<Value>),
-) -> Result<Map<String, Value>, Refusal> {
-    let Check::Function {
+    values: &[String],
+    event: Option<Value>,
+) -> Result<Map<String, Value>, RejectionResponse> {
+    let AuthorizerKind::Function {
         uri,
         credentials,
         is_new,
@@ -172,50 +179,50 @@ async fn invoked(
     };
     let mut event = match event {
         Some(event) => event,
-        None if *is_new => event::new(asked),
-        None => event::old(asked),
+        None if *is_new => event::payload_v2(request),
+        None => event::payload_v1(request),
     };
     event["type"] = "REQUEST".into();
     if *is_new {
-        event["routeArn"] = asked.invoke_request().arn().into();
+        event["routeArn"] = request.invoke_request().arn().into();
         event["identitySource"] = json!(values);
         event::without_nulls(&mut event);
     } else {
-        event["methodArn"] = asked.invoke_request().arn().into();
+        event["methodArn"] = request.invoke_request().arn().into();
         event["identitySource"] = values.join(",").into();
         event["authorizationToken"] = values.join(",").into();
     }
-    let resource = format!("{}/authorizers/{}", asked.address.api.id, authorizer.id);
-    let uri = expand(uri, |name| asked.variable(name)).ok_or_else(failed)?;
-    let source = asked.cx.arn("execute-api", &resource);
+    let resource = format!("{}/authorizers/{}", request.address.api.id, authorizer.id);
+    let uri = expand(uri, |name| request.variable(name)).ok_or_else(failed)?;
+    let source = request.cx.arn("execute-api", &resource);
     let function = (uri.as_str(), credentials.as_deref());
-    let payload = call_function(asked.cx, function, &source, event.to_string().into());
+    let payload = call_function(request.cx, function, &source, event.to_string().into());
     let payload = payload.await.ok_or_else(failed)?;
     hearth_core::json::from_slice(&payload).map_err(|_| failed())
 }
 
 /// Returns the client if the function's response allows the request. Source:
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/http-api-lambda-authorizer.html>
-pub(super) fn decided(
-    answer: &Map<String, Value>,
+pub(super) fn evaluate_authorizer_response(
+    response: &Map<String, Value>,
     is_simple: bool,
     request: &InvokeRequest<'_>,
-) -> Result<Client, Refusal> {
+) -> Result<ClientIdentity, RejectionResponse> {
     let is_allowed = if is_simple {
-        answer.get("isAuthorized") == Some(&Value::Bool(true))
+        response.get("isAuthorized") == Some(&Value::Bool(true))
     } else {
-        let Some(document) = answer.get("policyDocument") else {
+        let Some(document) = response.get("policyDocument") else {
             return Err(failed());
         };
-        let policy = Policy::of_identity(&document.to_string());
-        policy.is_ok_and(|policy| request.evaluate(&policy) == Said::Allow)
+        let policy = Policy::parse_identity(&document.to_string());
+        policy.is_ok_and(|policy| request.evaluate(&policy) == PolicyResult::Allow)
     };
     if !is_allowed {
         return Err(forbidden());
     }
-    let context = answer.get("context").and_then(Value::as_object);
-    let principal = answer.get("principalId").and_then(Value::as_str);
-    Ok(Client::Function {
+    let context = response.get("context").and_then(Value::as_object);
+    let principal = response.get("principalId").and_then(Value::as_str);
+    Ok(ClientIdentity::Function {
         principal: principal.map(str::to_owned),
         context: context.cloned().unwrap_or_default(),
     })

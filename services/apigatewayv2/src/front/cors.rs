@@ -22,18 +22,23 @@ const OWN: [HeaderName; 6] = [
 ];
 
 /// Whether a request is a CORS preflight.
-pub(crate) fn is_preflight(method: &Method, asked: &HeaderMap) -> bool {
+pub(crate) fn is_preflight(method: &Method, request: &HeaderMap) -> bool {
     method == Method::OPTIONS
-        && asked.contains_key(ORIGIN)
-        && asked.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
+        && request.contains_key(ORIGIN)
+        && request.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
 }
 
 /// Sets the CORS headers of a response.
-pub(crate) fn apply(cors: &Cors, asked: &HeaderMap, answer: &mut HeaderMap, is_preflight: bool) {
+pub(crate) fn apply(
+    cors: &Cors,
+    request: &HeaderMap,
+    response: &mut HeaderMap,
+    is_preflight: bool,
+) {
     for name in &OWN {
-        answer.remove(name);
+        response.remove(name);
     }
-    let Some(origin) = asked.get(ORIGIN) else {
+    let Some(origin) = request.get(ORIGIN) else {
         return;
     };
     let is_any = cors.origins.iter().any(|one| one == "*");
@@ -42,25 +47,25 @@ pub(crate) fn apply(cors: &Cors, asked: &HeaderMap, answer: &mut HeaderMap, is_p
         return;
     }
     if is_any && !cors.has_credentials {
-        answer.insert(ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
+        response.insert(ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
     } else {
-        answer.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
-        answer.append(VARY, HeaderValue::from_static("origin"));
+        response.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
+        response.append(VARY, HeaderValue::from_static("origin"));
     }
     if cors.has_credentials {
-        answer.insert(
+        response.insert(
             ACCESS_CONTROL_ALLOW_CREDENTIALS,
             HeaderValue::from_static("true"),
         );
     }
     if !is_preflight {
-        put(answer, ACCESS_CONTROL_EXPOSE_HEADERS, &cors.exposed);
+        put(response, ACCESS_CONTROL_EXPOSE_HEADERS, &cors.exposed);
         return;
     }
-    put(answer, ACCESS_CONTROL_ALLOW_METHODS, &cors.methods);
-    put(answer, ACCESS_CONTROL_ALLOW_HEADERS, &cors.headers);
+    put(response, ACCESS_CONTROL_ALLOW_METHODS, &cors.methods);
+    put(response, ACCESS_CONTROL_ALLOW_HEADERS, &cors.headers);
     if let Some(age) = cors.max_age_s {
-        answer.insert(ACCESS_CONTROL_MAX_AGE, age.into());
+        response.insert(ACCESS_CONTROL_MAX_AGE, age.into());
     }
 }
 
@@ -76,11 +81,11 @@ fn allows(configured: &str, origin: &HeaderValue) -> bool {
 }
 
 /// Sets a header to a list. A list that is not a valid header value is omitted.
-fn put(answer: &mut HeaderMap, name: HeaderName, list: &[String]) {
+fn put(response: &mut HeaderMap, name: HeaderName, list: &[String]) {
     if !list.is_empty()
         && let Ok(value) = HeaderValue::try_from(list.join(","))
     {
-        answer.insert(name, value);
+        response.insert(name, value);
     }
 }
 
@@ -89,13 +94,13 @@ mod tests {
     use super::*;
 
     fn headers(cors: &Cors, origin: &str, is_preflight: bool) -> Vec<String> {
-        let asked = [(ORIGIN, origin.parse().unwrap())].into_iter().collect();
+        let request = [(ORIGIN, origin.parse().unwrap())].into_iter().collect();
         let own = (
             ACCESS_CONTROL_ALLOW_ORIGIN,
             HeaderValue::from_static("from-the-function"),
         );
         let mut headers: HeaderMap = [own].into_iter().collect();
-        apply(cors, &asked, &mut headers, is_preflight);
+        apply(cors, &request, &mut headers, is_preflight);
         let mut lines: Vec<_> = headers
             .iter()
             .map(|(name, value)| format!("{name}: {}", value.to_str().unwrap()))

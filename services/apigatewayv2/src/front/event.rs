@@ -9,14 +9,15 @@ use http::header::COOKIE;
 use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value, json};
 
-use super::asked::{Asked, Client};
+use super::asked::{ClientIdentity, RoutedRequest};
 
 /// Builds the event in the given payload format.
-pub(crate) fn document(asked: &Asked<'_>, is_new: bool) -> Value {
+pub(crate) fn document(asked: &RoutedRequest<'_>, is_new: bool) -> Value {
     let (body, is_base64) = request::body(&asked.parts.headers, &asked.body);
-    let mut event = match is_new {
-        true => new(asked),
-        false => old(asked),
+    let mut event = if is_new {
+        payload_v2(asked)
+    } else {
+        payload_v1(asked)
     };
     event["body"] = json!(body);
     event["isBase64Encoded"] = is_base64.into();
@@ -34,14 +35,18 @@ pub(crate) fn without_nulls(event: &mut Value) {
 }
 
 /// Returns a map, or null instead of an empty one.
-fn filled(map: &BTreeMap<String, String>) -> Value {
-    match map.is_empty() {
-        true => Value::Null,
-        false => json!(map),
+fn null_if_empty(map: &BTreeMap<String, String>) -> Value {
+    if map.is_empty() {
+        Value::Null
+    } else {
+        json!(map)
     }
 }
 
-fn headers<'a>(asked: &'a Asked<'_>, hidden: &[http::HeaderName]) -> BTreeMap<&'a str, String> {
+fn headers<'a>(
+    asked: &'a RoutedRequest<'_>,
+    hidden: &[http::HeaderName],
+) -> BTreeMap<&'a str, String> {
     let connection = Connection {
         domain: &asked.address.domain,
         port: asked.address.port,
@@ -51,7 +56,7 @@ fn headers<'a>(asked: &'a Asked<'_>, hidden: &[http::HeaderName]) -> BTreeMap<&'
 }
 
 /// Returns the members of format 2.0 that authorizer events share.
-pub(crate) fn new(asked: &Asked<'_>) -> Value {
+pub(crate) fn payload_v2(asked: &RoutedRequest<'_>) -> Value {
     let query = asked.parts.uri.query().unwrap_or_default();
     let cookies = request::cookies(&asked.parts.headers);
     let now = asked.cx.platform.unix_ms();
@@ -71,7 +76,7 @@ pub(crate) fn new(asked: &Asked<'_>) -> Value {
         "requestId": asked.cx.asked.id,
         "routeKey": asked.route_key,
         "stage": asked.stage.name,
-        "time": request::written(now),
+        "time": request::format_request_time(now),
         "timeEpoch": now,
     });
     without_nulls(&mut context);
@@ -82,22 +87,22 @@ pub(crate) fn new(asked: &Asked<'_>) -> Value {
         "rawQueryString": query,
         "cookies": (!cookies.is_empty()).then_some(cookies),
         "headers": headers(asked, &[COOKIE]),
-        "queryStringParameters": filled(&request::parameters(query)),
+        "queryStringParameters": null_if_empty(&request::parameters(query)),
         "requestContext": context,
-        "pathParameters": filled(&asked.path_parameters),
-        "stageVariables": filled(&asked.stage.variables),
+        "pathParameters": null_if_empty(&asked.path_parameters),
+        "stageVariables": null_if_empty(&asked.stage.variables),
     })
 }
 
-fn authorizer(client: &Client) -> Value {
+fn authorizer(client: &ClientIdentity) -> Value {
     match client {
-        Client::Unknown => Value::Null,
-        Client::Jwt { claims, scopes } => {
+        ClientIdentity::Unknown => Value::Null,
+        ClientIdentity::Jwt { claims, scopes } => {
             let scopes = (!scopes.is_empty()).then_some(scopes);
             json!({"jwt": {"claims": claims, "scopes": scopes}})
         }
-        Client::Function { context, .. } => json!({"lambda": context}),
-        Client::Signer(signer) => json!({"iam": iam(signer)}),
+        ClientIdentity::Function { context, .. } => json!({"lambda": context}),
+        ClientIdentity::Signer(signer) => json!({"iam": iam(signer)}),
     }
 }
 
@@ -129,7 +134,7 @@ fn queries(query: &str) -> BTreeMap<String, Vec<String>> {
 }
 
 /// Returns the last value of each list, and the lists. Both are null if there are none.
-fn both(lists: BTreeMap<String, Vec<String>>) -> (Value, Value) {
+fn single_and_multi_values(lists: BTreeMap<String, Vec<String>>) -> (Value, Value) {
     if lists.is_empty() {
         return (Value::Null, Value::Null);
     }
@@ -140,9 +145,9 @@ fn both(lists: BTreeMap<String, Vec<String>>) -> (Value, Value) {
 }
 
 /// Returns the members of format 1.0.
-pub(crate) fn old(asked: &Asked<'_>) -> Value {
-    let sent = &asked.parts.headers;
-    let all = headers(asked, &[]);
+pub(crate) fn payload_v1(request: &RoutedRequest<'_>) -> Value {
+    let sent = &request.parts.headers;
+    let all = headers(request, &[]);
     let lists = all.into_iter().map(|(name, joined)| {
         let values = sent.get_all(name).into_iter();
         let values: Vec<_> = values
@@ -155,43 +160,44 @@ pub(crate) fn old(asked: &Asked<'_>) -> Value {
             if is_added { vec![joined] } else { values },
         )
     });
-    let (single, multiple) = both(lists.collect());
-    let (query, queries) = both(queries(asked.parts.uri.query().unwrap_or_default()));
-    let resource = asked
+    let (single, multiple) = single_and_multi_values(lists.collect());
+    let (query, queries) =
+        single_and_multi_values(queries(request.parts.uri.query().unwrap_or_default()));
+    let resource = request
         .route_key
         .split_once(' ')
-        .map_or(asked.route_key, |(_, path)| path);
+        .map_or(request.route_key, |(_, path)| path);
     json!({
         "version": "1.0",
         "resource": resource,
-        "path": asked.path(),
-        "httpMethod": asked.parts.method.as_str(),
+        "path": request.path(),
+        "httpMethod": request.parts.method.as_str(),
         "headers": single,
         "multiValueHeaders": multiple,
         "queryStringParameters": query,
         "multiValueQueryStringParameters": queries,
-        "requestContext": old_context(asked, resource),
-        "pathParameters": filled(&asked.path_parameters),
-        "stageVariables": filled(&asked.stage.variables),
+        "requestContext": old_context(request, resource),
+        "pathParameters": null_if_empty(&request.path_parameters),
+        "stageVariables": null_if_empty(&request.stage.variables),
     })
 }
 
-fn old_context(asked: &Asked<'_>, resource: &str) -> Value {
+fn old_context(asked: &RoutedRequest<'_>, resource: &str) -> Value {
     let now = asked.cx.platform.unix_ms();
     let signer = match &asked.client {
-        Client::Signer(signer) => Some(signer),
+        ClientIdentity::Signer(signer) => Some(signer),
         _ => None,
     };
     let authorizer = match &asked.client {
-        Client::Jwt { claims, scopes } => json!({"claims": claims, "scopes": scopes}),
-        Client::Function { principal, context } => {
+        ClientIdentity::Jwt { claims, scopes } => json!({"claims": claims, "scopes": scopes}),
+        ClientIdentity::Function { principal, context } => {
             let mut context = context.clone();
             if let Some(principal) = principal {
                 context.insert("principalId".to_owned(), principal.clone().into());
             }
             context.into()
         }
-        Client::Signer(_) | Client::Unknown => json!({}),
+        ClientIdentity::Signer(_) | ClientIdentity::Unknown => json!({}),
     };
     json!({
         "accountId": asked.address.account,
@@ -219,7 +225,7 @@ fn old_context(asked: &Asked<'_>, resource: &str) -> Value {
         "path": asked.path(),
         "protocol": request::protocol(asked.parts.version),
         "requestId": asked.cx.asked.id,
-        "requestTime": request::written(now),
+        "requestTime": request::format_request_time(now),
         "requestTimeEpoch": now,
         "resourceId": asked.route_key,
         "resourcePath": resource,

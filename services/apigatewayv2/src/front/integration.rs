@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::future::{Either, select};
 use hearth_apigateway_shared::functions::FunctionTarget;
 use hearth_apigateway_shared::roles::assume_role;
-use hearth_aws_protocol::proxy::reply::Reply;
+use hearth_aws_protocol::proxy::reply::ProxyResponse;
 use hearth_kit::Context;
 use http::header::{
     CONNECTION, CONTENT_LENGTH, HOST, HeaderName, HeaderValue, TRANSFER_ENCODING, UPGRADE,
@@ -16,9 +16,9 @@ use http::{Request, Response, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::{Map, Value, json};
 
-use super::asked::Asked;
+use super::asked::RoutedRequest;
 use super::mapping::expand;
-use super::{event, refusal};
+use super::{error_response, event};
 use crate::program::{Integration, function_arn};
 
 /// The content type of a response that specifies none. AWS's own test tool copies it from the
@@ -68,56 +68,60 @@ const NUMBERS: [&str; 4] = [
 ];
 
 fn failed() -> Response<Bytes> {
-    refusal(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error")
+    error_response(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error")
 }
 
 /// Runs the integration of a route, with its timeout.
-pub(crate) async fn run(mut asked: Asked<'_>, integration: &Integration) -> Response<Bytes> {
-    let platform = &asked.cx.platform;
+pub(crate) async fn run(
+    mut request: RoutedRequest<'_>,
+    integration: &Integration,
+) -> Response<Bytes> {
+    let platform = &request.cx.platform;
     let time = Duration::from_millis(integration.timeout_ms);
     let is_action = integration.subtype.is_some();
-    if !is_action && asked.change(&integration.parameters).is_none() {
+    if !is_action && request.change(&integration.parameters).is_none() {
         return failed();
     }
     let work = async {
         match (integration.kind.as_str(), &integration.subtype) {
-            (_, Some(action)) => act(&asked, integration, action).await,
-            ("HTTP_PROXY", None) => fetch(&asked, integration).await,
-            _ => invoke(&asked, integration).await,
+            (_, Some(action)) => call_service_action(&request, integration, action).await,
+            ("HTTP_PROXY", None) => fetch(&request, integration).await,
+            _ => invoke(&request, integration).await,
         }
     };
-    let late = || refusal(StatusCode::SERVICE_UNAVAILABLE, "Service Unavailable");
-    let mut answer = match select(pin!(work), pin!(platform.wait(time))).await {
-        Either::Left((answer, _)) => answer,
+    let late = || error_response(StatusCode::SERVICE_UNAVAILABLE, "Service Unavailable");
+    let mut response = match select(pin!(work), pin!(platform.wait(time))).await {
+        Either::Left((response, _)) => response,
         Either::Right(_) => late(),
     };
-    if let Some(changes) = integration.responses.get(answer.status().as_str())
-        && asked.change_answer(&mut answer, changes).is_none()
+    if let Some(changes) = integration.responses.get(response.status().as_str())
+        && request.map_response(&mut response, changes).is_none()
     {
         return failed();
     }
-    answer
+    response
 }
 
-async fn invoke(asked: &Asked<'_>, integration: &Integration) -> Response<Bytes> {
-    let event = event::document(asked, integration.is_new).to_string();
+async fn invoke(request: &RoutedRequest<'_>, integration: &Integration) -> Response<Bytes> {
+    let event = event::document(request, integration.is_new).to_string();
     if event.len() > hearth_core::limits::SYNC_REQUEST_MAX_BYTES {
-        return refusal(StatusCode::PAYLOAD_TOO_LARGE, "Request Entity Too Large");
+        return error_response(StatusCode::PAYLOAD_TOO_LARGE, "Request Entity Too Large");
     }
-    let Some(uri) = expand(&integration.uri, |name| asked.variable(name)) else {
+    let Some(uri) = expand(&integration.uri, |name| request.variable(name)) else {
         return failed();
     };
     let function = (uri.as_str(), integration.credentials.as_deref());
-    let source = asked.source_arn();
-    let payload = call_function(asked.cx, function, &source, event.into());
+    let source = request.source_arn();
+    let payload = call_function(request.cx, function, &source, event.into());
     let Some(payload) = payload.await else {
         return failed();
     };
-    let reply = match integration.is_new {
-        true => Reply::typed(payload, UNNAMED),
-        false => Reply::of_format_1(&payload, UNNAMED),
+    let reply = if integration.is_new {
+        ProxyResponse::from_payload_with_default_type(payload, UNNAMED)
+    } else {
+        ProxyResponse::from_payload_v1(&payload, UNNAMED)
     };
-    let Ok(Reply { head, body }) = reply else {
+    let Ok(ProxyResponse { head, body }) = reply else {
         return failed();
     };
     let mut response = Response::new(body);
@@ -150,7 +154,7 @@ pub(crate) async fn call_function(
 
 /// Forwards the request to a web server. `{proxy}` in the server's URL is the parameter of the
 /// route's path.
-async fn fetch(asked: &Asked<'_>, integration: &Integration) -> Response<Bytes> {
+async fn fetch(asked: &RoutedRequest<'_>, integration: &Integration) -> Response<Bytes> {
     const OF_THE_CONNECTION: [HeaderName; 5] =
         [CONNECTION, CONTENT_LENGTH, HOST, TRANSFER_ENCODING, UPGRADE];
     let Some(mut uri) = expand(&integration.uri, |name| asked.variable(name)) else {
@@ -197,11 +201,11 @@ async fn fetch(asked: &Asked<'_>, integration: &Integration) -> Response<Bytes> 
     }
     *request.headers_mut() = headers;
     match asked.cx.platform.fetch(request).await {
-        Ok(mut answer) => {
+        Ok(mut response) => {
             for name in &OF_THE_CONNECTION {
-                answer.headers_mut().remove(name);
+                response.headers_mut().remove(name);
             }
-            answer
+            response
         }
         Err(_) => failed(),
     }
@@ -216,20 +220,24 @@ fn with_path(url: &str, path: impl FnOnce(&str) -> String) -> String {
 }
 
 /// Calls an action of a service as the integration's role.
-async fn act(asked: &Asked<'_>, integration: &Integration, action: &str) -> Response<Bytes> {
+async fn call_service_action(
+    request: &RoutedRequest<'_>,
+    integration: &Integration,
+    action: &str,
+) -> Response<Bytes> {
     let mut actions = ACTIONS.iter();
     let Some((_, service, operation)) = actions.find(|(name, ..)| *name == action) else {
         return failed();
     };
     let role = integration.credentials.as_deref().unwrap_or_default();
-    let Ok(cx) = assume_role(asked.cx, role) else {
+    let Ok(cx) = assume_role(request.cx, role) else {
         return failed();
     };
     let parameters = integration.parameters.iter();
     let parameters = parameters.filter(|(name, _)| *name != "Region");
     let members: Option<Map<String, Value>> = parameters
         .map(|(name, expression)| {
-            let value = expand(expression, |name| asked.variable(name))?;
+            let value = expand(expression, |name| request.variable(name))?;
             Some((name.clone(), member(name, value)))
         })
         .collect();

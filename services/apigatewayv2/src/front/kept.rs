@@ -4,54 +4,59 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use hearth_apigateway_shared::jwt::Keys;
+use hearth_apigateway_shared::jwt::IssuerKeyCache;
 use serde_json::{Map, Value};
 
 use crate::settings::Throttle;
 
 /// The maximum number of cached authorizer responses per stage. The limit is Hearth's own.
-const ANSWERS_MAX: usize = 10_000;
+const RESPONSES_MAX: usize = 10_000;
 
 /// Values by name, each with a time in milliseconds since 1970.
-type Timed<T> = Mutex<HashMap<String, (u64, T)>>;
+type TimestampedMap<T> = Mutex<HashMap<String, (u64, T)>>;
 
 /// The cached state of one stage.
 #[derive(Debug, Default)]
-pub(crate) struct Kept {
-    pub(crate) keys: Keys,
+pub(crate) struct StageCache {
+    pub(crate) keys: IssuerKeyCache,
     /// Authorizer responses and their expiry times.
-    answers: Timed<Arc<Map<String, Value>>>,
+    answers: TimestampedMap<Arc<Map<String, Value>>>,
     /// The tokens left for each route, and when that count was updated.
-    tokens: Timed<f64>,
+    tokens: TimestampedMap<f64>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Kept {
+impl StageCache {
     /// Returns a cached authorizer response.
-    pub(crate) fn answer(&self, identity: &str, now_ms: u64) -> Option<Arc<Map<String, Value>>> {
-        let answers = lock(&self.answers);
-        let (ends_ms, answer) = answers.get(identity)?;
-        (now_ms < *ends_ms).then(|| Arc::clone(answer))
+    pub(crate) fn cached_authorizer_response(
+        &self,
+        identity: &str,
+        now_ms: u64,
+    ) -> Option<Arc<Map<String, Value>>> {
+        let responses = lock(&self.answers);
+        let (ends_ms, response) = responses.get(identity)?;
+        (now_ms < *ends_ms).then(|| Arc::clone(response))
     }
 
     /// Caches an authorizer response, evicting the oldest ones if needed.
-    pub(crate) fn keep_answer(
+    pub(crate) fn cache_authorizer_response(
         &self,
         identity: String,
-        (now_ms, ends_ms): (u64, u64),
-        answer: Arc<Map<String, Value>>,
+        now_ms: u64,
+        ends_ms: u64,
+        response: Arc<Map<String, Value>>,
     ) {
-        let mut answers = lock(&self.answers);
-        if answers.len() >= ANSWERS_MAX {
-            answers.retain(|_, (ends_ms, _)| *ends_ms > now_ms);
+        let mut responses = lock(&self.answers);
+        if responses.len() >= RESPONSES_MAX {
+            responses.retain(|_, (ends_ms, _)| *ends_ms > now_ms);
         }
-        if answers.len() >= ANSWERS_MAX {
-            answers.clear();
+        if responses.len() >= RESPONSES_MAX {
+            responses.clear();
         }
-        answers.insert(identity, (ends_ms, answer));
+        responses.insert(identity, (ends_ms, response));
     }
 
     /// Whether a request may start now. The rule is a token bucket, as on AWS.
@@ -74,7 +79,7 @@ mod tests {
 
     #[test]
     fn a_burst_is_admitted_and_then_the_rate() {
-        let kept = Kept::default();
+        let kept = StageCache::default();
         let throttle = Throttle {
             rate: 2.0,
             burst: 3.0,
@@ -96,9 +101,12 @@ mod tests {
     }
 
     #[test]
-    fn answers_end_in_time() {
-        let kept = Kept::default();
-        kept.keep_answer("a".to_owned(), (0, 10), Arc::default());
-        assert!(kept.answer("a", 9).is_some() && kept.answer("a", 10).is_none());
+    fn responses_end_in_time() {
+        let kept = StageCache::default();
+        kept.cache_authorizer_response("a".to_owned(), 0, 10, Arc::default());
+        assert!(
+            kept.cached_authorizer_response("a", 9).is_some()
+                && kept.cached_authorizer_response("a", 10).is_none()
+        );
     }
 }

@@ -10,7 +10,7 @@ use http::{Response, StatusCode, Uri};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
-use super::asked::Asked;
+use super::asked::RoutedRequest;
 
 /// The characters left unescaped in query names and values.
 const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC
@@ -59,7 +59,7 @@ pub(crate) fn part_of_body(body: &[u8], path: &str) -> Option<String> {
     })
 }
 
-impl Asked<'_> {
+impl RoutedRequest<'_> {
     /// Returns the value of a variable in an expression.
     pub(crate) fn variable(&self, name: &str) -> Option<String> {
         if let Some(name) = name.strip_prefix("context.") {
@@ -101,9 +101,9 @@ impl Asked<'_> {
                 continue;
             };
             if let Some(name) = place.strip_prefix("header.") {
-                change_header(&mut self.parts.headers, (action, name), &value);
+                change_header(&mut self.parts.headers, action, name, &value);
             } else if let Some(name) = place.strip_prefix("querystring.") {
-                self.change_query((action, name), &value);
+                self.change_query(action, name, &value);
             } else if (action, place) == ("overwrite", "path") {
                 let path = format!("/{}", value.trim_start_matches('/'));
                 self.address.path.clone_from(&path);
@@ -113,7 +113,7 @@ impl Asked<'_> {
         Some(())
     }
 
-    fn change_query(&mut self, (action, name): (&str, &str), value: &str) {
+    fn change_query(&mut self, action: &str, name: &str, value: &str) {
         let query = self.parts.uri.query().unwrap_or_default();
         let of = |pair: &str| {
             let name = pair.split('=').next().unwrap_or_default();
@@ -136,12 +136,12 @@ impl Asked<'_> {
     }
 
     /// Applies an integration's response mappings. `None` if a value is too long.
-    pub(crate) fn change_answer(
+    pub(crate) fn map_response(
         &self,
-        answer: &mut Response<Bytes>,
+        response: &mut Response<Bytes>,
         changes: &BTreeMap<String, String>,
     ) -> Option<()> {
-        let (sent, body) = (answer.headers().clone(), answer.body().clone());
+        let (sent, body) = (response.headers().clone(), response.body().clone());
         let variable = |name: &str| {
             let Some(name) = name.strip_prefix("response.") else {
                 return self.variable(name);
@@ -163,12 +163,12 @@ impl Asked<'_> {
                 continue;
             };
             if let Some(name) = place.strip_prefix("header.") {
-                change_header(answer.headers_mut(), (action, name), &value);
+                change_header(response.headers_mut(), action, name, &value);
             } else if (action, place) == ("overwrite", "statuscode") {
                 let status = value.parse().ok().filter(|status| *status >= 200);
                 let status = status.and_then(|status: u16| StatusCode::from_u16(status).ok());
                 if let Some(status) = status {
-                    *answer.status_mut() = status;
+                    *response.status_mut() = status;
                 }
             }
         }
@@ -176,7 +176,7 @@ impl Asked<'_> {
     }
 }
 
-fn change_header(headers: &mut HeaderMap, (action, name): (&str, &str), value: &str) {
+fn change_header(headers: &mut HeaderMap, action: &str, name: &str, value: &str) {
     let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value)) else {
         return;
     };

@@ -22,34 +22,34 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hearth_apigateway_shared::access_log::{self, AccessLogs};
 use hearth_apigateway_shared::authorization::has_dot_segment;
-use hearth_apigateway_shared::metrics::Ended;
+use hearth_apigateway_shared::metrics::CompletedRequest;
 use hearth_core::usage::items::HTTP_REQUESTS;
-use hearth_kit::{Context, Front, Served};
+use hearth_kit::{Context, FrontendFuture, HttpFrontend};
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
 use http::{Request, Response, StatusCode};
 use serde_json::json;
 
-use self::address::Address;
 pub(crate) use self::address::PREFIX;
-use self::asked::{Asked, Client};
+use self::address::RequestTarget;
+use self::asked::{ClientIdentity, RoutedRequest};
 use crate::documents::Deployment;
-use crate::program::Program;
-use crate::settings::Staged;
+use crate::program::CompiledDeployment;
+use crate::settings::StageView;
 use crate::sockets;
 
 /// Returns the HTTP frontend for the URLs that the service serves itself.
-pub(crate) fn front() -> Front {
-    Front {
+pub(crate) fn front() -> HttpFrontend {
+    HttpFrontend {
         name: "HttpApi",
-        body_max_bytes: Front::API_BODY_MAX_BYTES,
+        body_max_bytes: HttpFrontend::API_BODY_MAX_BYTES,
         owner: address::owner,
         serve,
     }
 }
 
 /// Returns the gateway's own error response: `{"message":"Not Found"}`.
-pub(crate) fn refusal(status: StatusCode, message: &str) -> Response<Bytes> {
+pub(crate) fn error_response(status: StatusCode, message: &str) -> Response<Bytes> {
     let mut response = Response::new(Bytes::from(json!({"message": message}).to_string()));
     *response.status_mut() = status;
     let json = HeaderValue::from_static("application/json");
@@ -58,10 +58,10 @@ pub(crate) fn refusal(status: StatusCode, message: &str) -> Response<Bytes> {
 }
 
 fn not_found() -> Response<Bytes> {
-    refusal(StatusCode::NOT_FOUND, "Not Found")
+    error_response(StatusCode::NOT_FOUND, "Not Found")
 }
 
-fn serve(cx: &Context, request: Request<Bytes>) -> Served<'_> {
+fn serve(cx: &Context, request: Request<Bytes>) -> FrontendFuture<'_> {
     Box::pin(async move {
         let (parts, body) = request.into_parts();
         let Some(address) = address::find(cx.platform.mirror(), &parts) else {
@@ -79,10 +79,10 @@ fn serve(cx: &Context, request: Request<Bytes>) -> Served<'_> {
                 *response.status_mut() = StatusCode::NO_CONTENT;
                 response
             }
-            _ => answer(cx, address, (parts, body)).await,
+            _ => answer(cx, address, parts, body).await,
         };
         if let Some(stage) = staged.filter(|_| !api.is_websocket) {
-            let ended = Ended {
+            let ended = CompletedRequest {
                 api: ("ApiId", &api.id),
                 stage: &stage.name,
                 status: response.status(),
@@ -90,7 +90,7 @@ fn serve(cx: &Context, request: Request<Bytes>) -> Served<'_> {
             };
             ended.count(cx);
             let resource = format!("execute-api:{}", api.id);
-            cx.used(cx.account(), HTTP_REQUESTS, &resource, 1);
+            cx.record_usage(cx.account(), HTTP_REQUESTS, &resource, 1);
         }
         if let Some((cors, headers, is_preflight)) = cors {
             cors::apply(cors, &headers, response.headers_mut(), is_preflight);
@@ -104,9 +104,12 @@ fn serve(cx: &Context, request: Request<Bytes>) -> Served<'_> {
 
 /// Returns the routes of a stage. An automatic deployment replaces the one before, so that a stage
 /// may be a moment older than its routes.
-pub(crate) fn program_of(cx: &Context, address: &Address) -> Option<(Arc<Staged>, Arc<Program>)> {
+pub(crate) fn program_of(
+    cx: &Context,
+    address: &RequestTarget,
+) -> Option<(Arc<StageView>, Arc<CompiledDeployment>)> {
     let stage = Arc::clone(address.stage.as_ref()?);
-    let of = |stage: &Staged| {
+    let of = |stage: &StageView| {
         let name = format!("{}/{}", address.api.id, stage.deployment);
         cx.watched::<Deployment>(&name)
     };
@@ -119,15 +122,20 @@ pub(crate) fn program_of(cx: &Context, address: &Address) -> Option<(Arc<Staged>
     Some((stage, program))
 }
 
-async fn answer(cx: &Context, address: Address, (parts, body): (Parts, Bytes)) -> Response<Bytes> {
+async fn answer(
+    cx: &Context,
+    address: RequestTarget,
+    parts: Parts,
+    body: Bytes,
+) -> Response<Bytes> {
     if address.api.needs_domain && address.is_default_endpoint {
         return not_found();
     }
     if has_dot_segment(&address.rest) {
-        return refusal(StatusCode::FORBIDDEN, "Forbidden");
+        return error_response(StatusCode::FORBIDDEN, "Forbidden");
     }
     if address.api.is_websocket {
-        return sockets::serve(cx, address, (parts, body)).await;
+        return sockets::serve(cx, address, parts, body).await;
     }
     let Some((stage, program)) = program_of(cx, &address) else {
         return not_found();
@@ -137,9 +145,9 @@ async fn answer(cx: &Context, address: Address, (parts, body): (Parts, Bytes)) -
         return not_found();
     };
     if !stage.admits(&route.key, cx.platform.unix_ms()) {
-        return refusal(StatusCode::TOO_MANY_REQUESTS, "Too Many Requests");
+        return error_response(StatusCode::TOO_MANY_REQUESTS, "Too Many Requests");
     }
-    let mut asked = Asked {
+    let mut request = RoutedRequest {
         cx,
         parts,
         body,
@@ -147,40 +155,40 @@ async fn answer(cx: &Context, address: Address, (parts, body): (Parts, Bytes)) -
         stage: &stage,
         route_key: &route.key,
         path_parameters,
-        client: Client::Unknown,
+        client: ClientIdentity::Unknown,
     };
-    let api = Arc::clone(&asked.address.api);
+    let api = Arc::clone(&request.address.api);
     let log = stage.access_log.as_ref().map(|(_, format)| format);
-    let checked = authorizer::check(&asked, route).await;
+    let checked = authorizer::check(&request, route).await;
     let response = match (checked, &route.integration) {
-        (Err(refused), _) => *refused,
+        (Err(rejected), _) => *rejected,
         (Ok(client), Some(integration)) => {
-            asked.client = client;
-            let line = log.map(|format| line(&asked, format));
-            let response = integration::run(asked, integration).await;
+            request.client = client;
+            let line = log.map(|format| line(&request, format));
+            let response = integration::run(request, integration).await;
             if let Some(line) = line {
-                write(cx, (&api.id, &stage), &line, &response);
+                write(cx, &api.id, &stage, &line, &response);
             }
             return response;
         }
-        (Ok(_), None) => refusal(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error"),
+        (Ok(_), None) => error_response(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error"),
     };
     if let Some(format) = log {
-        write(cx, (&api.id, &stage), &line(&asked, format), &response);
+        write(cx, &api.id, &stage, &line(&request, format), &response);
     }
     response
 }
 
 /// Returns an access log line. The response variables are not yet substituted.
-fn line(asked: &Asked<'_>, format: &str) -> String {
+fn line(request: &RoutedRequest<'_>, format: &str) -> String {
     access_log::line(format, |name| match name {
         "status" | "responseLength" | "responseLatency" => Some(format!("$context.{name}")),
-        name => asked.context(name),
+        name => request.context(name),
     })
 }
 
 /// Writes a line to the access log of the stage.
-fn write(cx: &Context, (api, stage): (&str, &Staged), line: &str, response: &Response<Bytes>) {
+fn write(cx: &Context, api: &str, stage: &StageView, line: &str, response: &Response<Bytes>) {
     let Some((destination, _)) = &stage.access_log else {
         return;
     };

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use hearth_apigateway_shared::authorization::InvokeRequest;
-use hearth_kit::{Invoked, run};
+use hearth_kit::{InvocationOutput, run};
 use http::{Request, Response};
 use serde_json::{Value, json};
 
@@ -14,22 +14,22 @@ use crate::tests::Cluster;
 const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function:f";
 
 /// An API with one function behind it.
-struct Site {
+struct TestApi {
     cluster: Cluster,
     api: String,
     /// The last event of the function.
     event: Arc<Mutex<Value>>,
 }
 
-impl Site {
-    fn new(cluster: Cluster, answer: &'static str) -> Self {
+impl TestApi {
+    fn new(cluster: Cluster, response: &'static str) -> Self {
         let event = Arc::new(Mutex::new(Value::Null));
         let seen = Arc::clone(&event);
         cluster.memory.function(FUNCTION, move |payload| {
             *seen.lock().unwrap() = serde_json::from_slice(payload).unwrap();
-            Invoked {
-                payload: Bytes::from_static(answer.as_bytes()),
-                is_error: answer.contains("errorMessage"),
+            InvocationOutput {
+                payload: Bytes::from_static(response.as_bytes()),
+                is_error: response.contains("errorMessage"),
             }
         });
         let api = cluster.api();
@@ -100,7 +100,7 @@ fn shown(response: &Response<Bytes>) -> (u16, &str) {
 
 #[test]
 fn a_function_gets_the_documented_event() {
-    let site = Site::new(Cluster::new(), r#"{"statusCode": 201, "body": "hi"}"#);
+    let site = TestApi::new(Cluster::new(), r#"{"statusCode": 201, "body": "hi"}"#);
     site.route("POST /pets/{id}", json!({}), json!({}));
     site.stage("dev");
     let request = Request::post("/dev/pets/a%20b?x=1&x=2&y=%2F")
@@ -151,7 +151,7 @@ fn a_function_gets_the_documented_event() {
 
 #[test]
 fn the_first_format_has_lists() {
-    let site = Site::new(Cluster::new(), r#"{"body": "hi"}"#);
+    let site = TestApi::new(Cluster::new(), r#"{"body": "hi"}"#);
     site.route(
         "$default",
         json!({"PayloadFormatVersion": "1.0"}),
@@ -190,7 +190,7 @@ fn the_first_format_has_lists() {
 
 #[test]
 fn addresses_lead_to_stages() {
-    let site = Site::new(Cluster::new(), r#""hi""#);
+    let site = TestApi::new(Cluster::new(), r#""hi""#);
     site.route("GET /a", json!({}), json!({}));
     let missing = site.send(Request::get("/a"), "");
     assert_eq!(
@@ -226,8 +226,8 @@ fn addresses_lead_to_stages() {
             "{host} {path}"
         );
     }
-    let answer = site.send(Request::get("/dev/b"), "");
-    assert_eq!(answer.status(), 404);
+    let reply = site.send(Request::get("/dev/b"), "");
+    assert_eq!(reply.status(), 404);
     let (parts, ()) = Request::get("/a")
         .header("host", "x.example")
         .body(())
@@ -239,7 +239,7 @@ fn addresses_lead_to_stages() {
 
 #[test]
 fn browsers_are_answered_by_the_configuration() {
-    let site = Site::new(Cluster::new(), r#""hi""#);
+    let site = TestApi::new(Cluster::new(), r#""hi""#);
     site.route("$default", json!({}), json!({}));
     site.stage("$default");
     let cors = json!({"AllowOrigins": ["https://a.example"], "AllowMethods": ["GET"]});
@@ -261,7 +261,7 @@ fn browsers_are_answered_by_the_configuration() {
 
 #[test]
 fn requests_and_answers_are_changed_by_parameters() {
-    let site = Site::new(
+    let site = TestApi::new(
         Cluster::new(),
         r#"{"statusCode": 404, "body": "{\"id\": 7}"}"#,
     );
@@ -292,8 +292,8 @@ fn requests_and_answers_are_changed_by_parameters() {
 }
 
 #[test]
-fn a_function_decides_and_its_answer_is_kept() {
-    let site = Site::new(Cluster::new(), r#""hi""#);
+fn a_function_decides_and_its_response_is_kept() {
+    let site = TestApi::new(Cluster::new(), r#""hi""#);
     let authorizer = "arn:aws:lambda:us-east-1:123456789012:function:auth";
     let asked = Arc::new(Mutex::new(Vec::<Value>::new()));
     let seen = Arc::clone(&asked);
@@ -301,9 +301,9 @@ fn a_function_decides_and_its_answer_is_kept() {
         let event: Value = serde_json::from_slice(payload).unwrap();
         let is_authorized = event["identitySource"] == json!(["good"]);
         seen.lock().unwrap().push(event);
-        let answer = json!({"isAuthorized": is_authorized, "context": {"n": 1}});
-        Invoked {
-            payload: answer.to_string().into(),
+        let response = json!({"isAuthorized": is_authorized, "context": {"n": 1}});
+        InvocationOutput {
+            payload: response.to_string().into(),
             is_error: false,
         }
     });
@@ -361,10 +361,15 @@ fn a_policy_decides_about_the_route() {
             "Effect": effect, "Action": "execute-api:Invoke", "Resource": resource,
         }]);
         let document = json!({"Version": "2012-10-17", "Statement": statement});
-        let answer = json!({"principalId": "p", "policyDocument": document});
+        let response = json!({"principalId": "p", "policyDocument": document});
         let (cx, headers) = (Cluster::new().cx, http::HeaderMap::new());
         let request = InvokeRequest::new(&cx, &headers, "api/dev/GET", Some("/a"));
-        super::authorizer::decided(answer.as_object().unwrap(), false, &request).is_ok()
+        super::authorizer::evaluate_authorizer_response(
+            response.as_object().unwrap(),
+            false,
+            &request,
+        )
+        .is_ok()
     };
     assert!(policy("Allow", "arn:aws:execute-api:*:*:api/*/GET/*"));
     assert!(!policy("Allow", "arn:aws:execute-api:*:*:api/*/POST/*"));
@@ -378,7 +383,7 @@ fn a_web_server_answers_behind_an_api() {
         let (method, uri) = (request.method(), request.uri());
         Response::new(Bytes::from(format!("{method} {uri}")))
     });
-    let site = Site::new(cluster, "null");
+    let site = TestApi::new(cluster, "null");
     let web = json!({
         "IntegrationType": "HTTP_PROXY", "IntegrationMethod": "ANY", "PayloadFormatVersion": "1.0",
         "IntegrationUri": "https://web.example/x/{proxy}",

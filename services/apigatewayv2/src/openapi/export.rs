@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use super::{AUTHORIZER, CORS, INTEGRATION};
-use crate::documents::{Definition, Kind, Object, text};
+use crate::documents::{Definition, MemberMap, PartKind, text};
 
 /// Returns members under the names of OpenAPI's extensions.
-fn renamed(from: &Object, names: &[(&str, &str)]) -> Map<String, Value> {
+fn renamed(from: &MemberMap, names: &[(&str, &str)]) -> Map<String, Value> {
     let members = names.iter().filter_map(|(theirs, ours)| {
         let value = from.get(*ours)?;
         Some(((*theirs).to_owned(), value.clone()))
@@ -17,7 +17,7 @@ fn renamed(from: &Object, names: &[(&str, &str)]) -> Map<String, Value> {
 }
 
 /// Returns the document of an API. `is_whole`: with AWS's extensions.
-pub(super) fn document(api: &Object, definition: &Definition, is_whole: bool) -> Value {
+pub(super) fn document(api: &MemberMap, definition: &Definition, is_whole: bool) -> Value {
     let names = [
         ("title", "Name"),
         ("version", "Version"),
@@ -27,7 +27,7 @@ pub(super) fn document(api: &Object, definition: &Definition, is_whole: bool) ->
     info.entry("version").or_insert_with(|| "1.0".into());
     let mut document = json!({"openapi": "3.0.1", "info": info, "paths": {}});
     let mut paths: BTreeMap<String, Map<String, Value>> = BTreeMap::new();
-    for (_, route) in definition.all(Kind::Route) {
+    for (_, route) in definition.all(PartKind::Route) {
         let key = text(route, "RouteKey").unwrap_or_default();
         let (method, path) = key.split_once(' ').unwrap_or(("ANY", "/$default"));
         let method = match method {
@@ -41,7 +41,7 @@ pub(super) fn document(api: &Object, definition: &Definition, is_whole: bool) ->
             .insert(method, operation);
     }
     document["paths"] = json!(paths);
-    let schemes: Map<_, _> = definition.all(Kind::Authorizer).map(scheme).collect();
+    let schemes: Map<_, _> = definition.all(PartKind::Authorizer).map(scheme).collect();
     if !schemes.is_empty() && is_whole {
         document["components"] = json!({"securitySchemes": schemes});
     }
@@ -65,7 +65,7 @@ pub(super) fn document(api: &Object, definition: &Definition, is_whole: bool) ->
     document
 }
 
-fn operation(route: &Object, definition: &Definition, is_whole: bool) -> Value {
+fn operation(route: &MemberMap, definition: &Definition, is_whole: bool) -> Value {
     let key = text(route, "RouteKey").unwrap_or_default();
     let responses = json!({"default": {"description": format!("Default response for {key}")}});
     let mut operation = renamed(route, &[("operationId", "OperationName")]);
@@ -79,7 +79,7 @@ fn operation(route: &Object, definition: &Definition, is_whole: bool) -> Value {
         operation.insert("parameters".to_owned(), parameters.into());
     }
     let authorizer = text(route, "AuthorizerId").unwrap_or_default();
-    let authorizer = definition.part(Kind::Authorizer, authorizer);
+    let authorizer = definition.part(PartKind::Authorizer, authorizer);
     if let Some(name) = authorizer.and_then(|authorizer| text(authorizer, "Name")) {
         let scopes = route
             .get("AuthorizationScopes")
@@ -99,7 +99,7 @@ fn operation(route: &Object, definition: &Definition, is_whole: bool) -> Value {
     }
     let target = text(route, "Target").unwrap_or_default();
     let target = target.strip_prefix("integrations/").unwrap_or_default();
-    if let Some(integration) = definition.part(Kind::Integration, target) {
+    if let Some(integration) = definition.part(PartKind::Integration, target) {
         let mut integration = renamed(integration, &INTEGRATION);
         if let Some(Value::String(kind)) = integration.get_mut("type") {
             kind.make_ascii_lowercase();
@@ -110,7 +110,7 @@ fn operation(route: &Object, definition: &Definition, is_whole: bool) -> Value {
     operation.into()
 }
 
-fn scheme((_, authorizer): (&String, &Object)) -> (String, Value) {
+fn scheme((_, authorizer): (&String, &MemberMap)) -> (String, Value) {
     let name = text(authorizer, "Name").unwrap_or_default().to_owned();
     let mut extension = renamed(authorizer, &AUTHORIZER);
     if let Some(Value::Array(sources)) = extension.get("identitySource") {

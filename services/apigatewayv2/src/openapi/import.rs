@@ -8,26 +8,26 @@ use serde_json::{Map, Value, json};
 
 use super::{AUTHORIZER, CORS, INTEGRATION};
 use crate::answers::bad_request;
-use crate::documents::{Definition, Kind, Object, text};
+use crate::documents::{Definition, MemberMap, PartKind, text};
 use crate::rules;
 
 /// An API parsed from a document.
 #[derive(Debug)]
-pub(super) struct Imported {
-    pub(super) api: Object,
+pub(super) struct ImportedApi {
+    pub(super) api: MemberMap,
     pub(super) definition: Definition,
     pub(super) warnings: Vec<String>,
 }
 
 /// The security schemes of a document: the type of authorization, and the ID of the authorizer.
-type Schemes = BTreeMap<String, (&'static str, Option<String>)>;
+type SecuritySchemes = BTreeMap<String, (&'static str, Option<String>)>;
 
 /// Reads a document. `base` says how to treat the server's base path: `ignore` or `prepend`.
 pub(super) fn read(
     document: &Value,
     base: &str,
     mut id: impl FnMut() -> String,
-) -> Result<Imported, Error> {
+) -> Result<ImportedApi, Error> {
     if !document["openapi"]
         .as_str()
         .is_some_and(|version| version.starts_with('3'))
@@ -36,7 +36,7 @@ pub(super) fn read(
             "Only OpenAPI 3 definitions are supported for HTTP APIs.",
         ));
     }
-    let mut imported = Imported {
+    let mut imported = ImportedApi {
         api: api(document),
         definition: Definition::default(),
         warnings: Vec::new(),
@@ -59,7 +59,7 @@ pub(super) fn read(
 }
 
 /// Returns members under AWS's names.
-fn renamed(from: &Value, names: &[(&str, &str)]) -> Object {
+fn renamed(from: &Value, names: &[(&str, &str)]) -> MemberMap {
     let members = names.iter().filter_map(|(theirs, ours)| {
         let value = from.get(theirs).filter(|value| !value.is_null())?;
         // YAML reads an unquoted version such as `2.0` as a number.
@@ -72,7 +72,7 @@ fn renamed(from: &Value, names: &[(&str, &str)]) -> Object {
     members.collect()
 }
 
-fn api(document: &Value) -> Object {
+fn api(document: &Value) -> MemberMap {
     let info = &document["info"];
     let names = [
         ("title", "Name"),
@@ -145,10 +145,10 @@ fn key(prefix: &str, path: &str, method: &str, operation: &Value) -> Option<Stri
 /// Reads the security schemes, and adds their authorizers.
 fn authorizers(
     document: &Value,
-    imported: &mut Imported,
+    imported: &mut ImportedApi,
     id: &mut impl FnMut() -> String,
-) -> Result<Schemes, Error> {
-    let mut schemes = Schemes::new();
+) -> Result<SecuritySchemes, Error> {
+    let mut schemes = SecuritySchemes::new();
     let all = document["components"]["securitySchemes"].as_object();
     for (name, scheme) in all.into_iter().flatten() {
         if scheme["x-amazon-apigateway-authtype"].as_str() == Some("awsSigv4") {
@@ -174,7 +174,7 @@ fn authorizers(
         }
         let kind = if is_jwt { "JWT" } else { "REQUEST" };
         part.insert("AuthorizerType".to_owned(), kind.into());
-        let made = add(imported, Kind::Authorizer, part, id())?;
+        let made = add(imported, PartKind::Authorizer, part, id())?;
         schemes.insert(
             name.clone(),
             (if is_jwt { "JWT" } else { "CUSTOM" }, Some(made)),
@@ -184,9 +184,14 @@ fn authorizers(
 }
 
 /// Adds a part with its ID, after the usual checks.
-fn add(imported: &mut Imported, kind: Kind, mut part: Object, id: String) -> Result<String, Error> {
+fn add(
+    imported: &mut ImportedApi,
+    kind: PartKind,
+    mut part: MemberMap,
+    id: String,
+) -> Result<String, Error> {
     part.insert(format!("{kind:?}Id"), id.clone().into());
-    rules::complete(kind, &mut part, false);
+    rules::apply_defaults(kind, &mut part, false);
     rules::check(kind, &part, &imported.definition, false)?;
     imported.definition.parts(kind).insert(id.clone(), part);
     Ok(id)
@@ -194,9 +199,9 @@ fn add(imported: &mut Imported, kind: Kind, mut part: Object, id: String) -> Res
 
 fn route(
     document: &Value,
-    schemes: &Schemes,
+    schemes: &SecuritySchemes,
     (key, operation): (String, &Value),
-    imported: &mut Imported,
+    imported: &mut ImportedApi,
     id: &mut impl FnMut() -> String,
 ) -> Result<(), Error> {
     let mut part = renamed(operation, &[("operationId", "OperationName")]);
@@ -227,7 +232,7 @@ fn route(
             part.insert("AuthorizationScopes".to_owned(), scopes.clone());
         }
     }
-    add(imported, Kind::Route, part, id())?;
+    add(imported, PartKind::Route, part, id())?;
     Ok(())
 }
 
@@ -235,7 +240,7 @@ fn route(
 fn integration(
     document: &Value,
     operation: &Value,
-    imported: &mut Imported,
+    imported: &mut ImportedApi,
     id: &mut impl FnMut() -> String,
 ) -> Result<Option<String>, Error> {
     let Some(mut integration) = operation.get("x-amazon-apigateway-integration") else {
@@ -254,9 +259,9 @@ fn integration(
             value.make_ascii_uppercase();
         }
     }
-    rules::complete(Kind::Integration, &mut part, false);
-    let mut others = imported.definition.all(Kind::Integration);
-    let is_same = |other: &Object| {
+    rules::apply_defaults(PartKind::Integration, &mut part, false);
+    let mut others = imported.definition.all(PartKind::Integration);
+    let is_same = |other: &MemberMap| {
         let own = other.iter().filter(|(name, _)| *name != "IntegrationId");
         own.eq(part.iter())
     };
@@ -264,5 +269,5 @@ fn integration(
         return Ok(Some(known.clone()));
     }
     drop(others);
-    add(imported, Kind::Integration, part, id()).map(Some)
+    add(imported, PartKind::Integration, part, id()).map(Some)
 }

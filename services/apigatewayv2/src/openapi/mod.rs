@@ -4,15 +4,15 @@
 mod export;
 mod import;
 
-use hearth_aws_protocol::wire::{Answer, Members};
+use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
 use hearth_core::bounded::yaml::{self, Dialect};
-use hearth_kit::{Context, Error, Found, Running, too_many_writers};
+use hearth_kit::{Context, Error, HandlerFuture, StoredDocument, too_many_writers};
 use serde_json::{Value, json};
 
-use crate::answers::{answer, bad_request, not_found};
+use crate::answers::{bad_request, build_response, not_found};
 use crate::apis;
-use crate::change::{Changing, id};
-use crate::documents::{Api, Definition, Deployment, Object, Stage, text};
+use crate::change::{ApiUpdate, id};
+use crate::documents::{Api, Definition, Deployment, MemberMap, Stage, text};
 
 /// The members of extensions, from their names in OpenAPI to those of AWS's API.
 const AUTHORIZER: [(&str, &str); 7] = [
@@ -58,7 +58,7 @@ const INTEGRATION: [(&str, &str); 13] = [
 ];
 
 /// Returns the document in the body of a request, which is JSON or YAML.
-fn document(members: &Object) -> Result<Value, Error> {
+fn document(members: &MemberMap) -> Result<Value, Error> {
     let body = text(members, "Body").unwrap_or_default();
     match yaml::parse(body, Dialect::OpenApi).map(|tree| tree.root) {
         Ok(document @ Value::Object(_)) => Ok(document),
@@ -69,20 +69,21 @@ fn document(members: &Object) -> Result<Value, Error> {
 }
 
 /// Parses the API in a request's document.
-fn imported(cx: &Context, members: &Object) -> Result<import::Imported, Error> {
+fn imported(cx: &Context, members: &MemberMap) -> Result<import::ImportedApi, Error> {
     let base = text(members, "Basepath").unwrap_or("ignore");
     let imported = import::read(&document(members)?, base, || id(cx, 7))?;
     let fails = members.get("FailOnWarnings") == Some(&Value::Bool(true));
-    match imported.warnings.is_empty() || !fails {
-        true => Ok(imported),
-        false => Err(bad_request(format!(
+    if imported.warnings.is_empty() || !fails {
+        Ok(imported)
+    } else {
+        Err(bad_request(format!(
             "Warnings found during import: {}",
             imported.warnings.join("; ")
-        ))),
+        )))
     }
 }
 
-fn with_warnings(mut shown: Object, warnings: Vec<String>) -> Object {
+fn with_warnings(mut shown: MemberMap, warnings: Vec<String>) -> MemberMap {
     if !warnings.is_empty() {
         shown.insert("Warnings".to_owned(), warnings.into());
     }
@@ -92,14 +93,14 @@ fn with_warnings(mut shown: Object, warnings: Vec<String>) -> Object {
 pub(crate) fn import<'a>(
     cx: &'a Context,
     operation: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let imported = imported(cx, &members.named)?;
-        let found = apis::make(cx, imported.api, imported.definition).await?;
-        answer(
+        let found = apis::store_new_api(cx, imported.api, imported.definition).await?;
+        build_response(
             operation,
-            with_warnings(apis::shown(cx, found), imported.warnings),
+            with_warnings(apis::response_members(cx, found), imported.warnings),
         )
     })
 }
@@ -108,13 +109,13 @@ pub(crate) fn import<'a>(
 pub(crate) fn reimport<'a>(
     cx: &'a Context,
     operation: &'static str,
-    members: Members,
-) -> Running<'a> {
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let imported = imported(cx, &members.named)?;
         let id = text(&members.named, "ApiId").unwrap_or_default();
         for mut plan in cx.attempts() {
-            let mut changing = Changing::read(cx, id).await?;
+            let mut changing = ApiUpdate::read(cx, id).await?;
             if changing.is_websocket() {
                 return Err(bad_request("Import is supported only for HTTP APIs"));
             }
@@ -133,8 +134,8 @@ pub(crate) fn reimport<'a>(
             changing.write(cx, &mut plan)?;
             plan.replace(&changing.api)?;
             if cx.commit(plan).await? {
-                let shown = apis::shown(cx, changing.api);
-                return answer(operation, with_warnings(shown, imported.warnings));
+                let shown = apis::response_members(cx, changing.api);
+                return build_response(operation, with_warnings(shown, imported.warnings));
             }
         }
         Err(too_many_writers())
@@ -142,7 +143,11 @@ pub(crate) fn reimport<'a>(
 }
 
 /// Exports the API as a document, either its current state or as deployed to a stage.
-pub(crate) fn export<'a>(cx: &'a Context, _: &'static str, members: Members) -> Running<'a> {
+pub(crate) fn export<'a>(
+    cx: &'a Context,
+    _: &'static str,
+    members: InputMembers,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
         let members = members.named;
         let id = text(&members, "ApiId").unwrap_or_default();
@@ -170,14 +175,14 @@ pub(crate) fn export<'a>(cx: &'a Context, _: &'static str, members: Members) -> 
             Some("JSON") => document.to_string(),
             _ => return Err(bad_request("Invalid output type specified")),
         };
-        Ok(Answer {
+        Ok(SerializedOutput {
             json: json!({}).to_string().into(),
             payload: Some(written.into()),
         })
     })
 }
 
-fn exported(found: Found<Api>) -> Object {
+fn exported(found: StoredDocument<Api>) -> MemberMap {
     let mut api = found.value.0;
     api.insert("Tags".to_owned(), json!(found.tags));
     api

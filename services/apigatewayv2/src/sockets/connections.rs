@@ -14,17 +14,17 @@ use futures::channel::mpsc::Sender;
 use hearth_apigateway_shared::authorization::verify_signature;
 use hearth_aws_protocol::proxy::request::{joined, percent_decoded};
 use hearth_core::store::TRANSACTION_MAX;
-use hearth_kit::{Context, Kept, Message, New, Stored};
+use hearth_kit::{Context, DocumentType, Message, NewDocument, PeriodicTaskFuture};
 use http::header::{HeaderName, HeaderValue, USER_AGENT};
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::answers::written;
+use crate::answers::format_timestamp;
 use crate::change::id;
-use crate::front::address::Address;
-use crate::front::refusal;
+use crate::front::address::RequestTarget;
+use crate::front::error_response;
 use crate::settings::Settings;
 
 /// The path prefix of connections, after the stage.
@@ -53,7 +53,7 @@ pub(crate) struct Connection {
 impl Connection {
     /// Creates a connection with a new ID. The ID contains the API and the stage, so a function's
     /// request needs nothing else to locate it.
-    pub(super) fn new(cx: &Context, address: &Address, stage: &str, parts: &Parts) -> Self {
+    pub(super) fn new(cx: &Context, address: &RequestTarget, stage: &str, parts: &Parts) -> Self {
         let place = format!("{}/{stage}/{}", address.api.id, id(cx, 10));
         let port = address.port.map(|port| format!(":{port}"));
         let source = cx
@@ -78,33 +78,33 @@ impl Connection {
 }
 
 /// Returns the API and the stage in the ID of a connection.
-pub(crate) fn place_of(id: &str) -> Option<(String, String)> {
+pub(crate) fn parse_api_and_stage(id: &str) -> Option<(String, String)> {
     let place = String::from_utf8(URL_SAFE_NO_PAD.decode(id).ok()?).ok()?;
     let mut place = place.split('/').map(str::to_owned);
     Some((place.next()?, place.next()?))
 }
 
 /// Returns the ID in the path of a request, if the path is a connection path.
-pub(crate) fn id_of(path: &str) -> Option<String> {
+pub(crate) fn connection_id_from_path(path: &str) -> Option<String> {
     let id = path.strip_prefix(PREFIX)?;
     Some(percent_decoded(id.as_bytes()))
 }
 
 /// The gateway that holds a connection. The name of the document is `API/CONNECTION`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Place {
+struct ConnectionLocation {
     gateway: String,
     /// The time at which the client connected, in milliseconds since 1970.
     connected_ms: u64,
 }
 
-impl Stored for Place {
+impl DocumentType for ConnectionLocation {
     const KIND: &'static str = "apigatewayv2/connection";
 }
 
 /// An open connection of this gateway.
 #[derive(Clone, Debug)]
-struct Open {
+struct OpenConnection {
     client: Sender<Message>,
     connected_ms: u64,
     active_ms: u64,
@@ -114,10 +114,10 @@ struct Open {
 
 /// The open connections of this gateway, by ID. The gateway limits their number.
 #[derive(Debug, Default)]
-pub(crate) struct Connections(Mutex<HashMap<String, Open>>);
+pub(crate) struct Connections(Mutex<HashMap<String, OpenConnection>>);
 
 impl Connections {
-    fn all(&self) -> MutexGuard<'_, HashMap<String, Open>> {
+    fn all(&self) -> MutexGuard<'_, HashMap<String, OpenConnection>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -131,7 +131,7 @@ impl Connections {
 
 /// Registers a connection with all gateways. Returns `false` if it must be closed.
 pub(super) async fn open(cx: &Context, connection: &Connection, client: Sender<Message>) -> bool {
-    let open = Open {
+    let open = OpenConnection {
         client,
         connected_ms: connection.connected_ms,
         active_ms: connection.connected_ms,
@@ -140,14 +140,14 @@ pub(super) async fn open(cx: &Context, connection: &Connection, client: Sender<M
     };
     let connections = cx.part::<Connections>();
     connections.all().insert(connection.id.clone(), open);
-    let place = Place {
+    let place = ConnectionLocation {
         gateway: cx.platform.address(),
         connected_ms: connection.connected_ms,
     };
     let Some(mut plan) = cx.attempts().next() else {
         return false;
     };
-    let written = plan.write(New {
+    let written = plan.write(NewDocument {
         name: &connection.document(),
         value: &place,
         tags: &BTreeMap::new(),
@@ -168,18 +168,18 @@ pub(super) async fn close(cx: &Context, connection: &Connection) {
 
 async fn forget(cx: &Context, document: &str) {
     if let Some(mut plan) = cx.attempts().next() {
-        plan.remove::<Place>(document);
+        plan.remove::<ConnectionLocation>(document);
         // A leftover document is removed when the next request finds no connection.
         let _ = cx.commit(plan).await;
     }
 }
 
 /// Removes the connections of gateways that exited without deregistering them.
-pub(crate) fn keep_up(cx: &Context) -> Kept<'_> {
+pub(crate) fn remove_stale_connections(cx: &Context) -> PeriodicTaskFuture<'_> {
     Box::pin(async move {
         let now_ms = cx.platform.unix_ms();
         let mut old = Vec::new();
-        cx.each::<Place>("", |found| {
+        cx.each::<ConnectionLocation>("", |found| {
             let age_ms = now_ms.saturating_sub(found.value.connected_ms);
             if age_ms > PLACE_MAX_MS && old.len() < TRANSACTION_MAX {
                 old.push(found.name);
@@ -187,7 +187,8 @@ pub(crate) fn keep_up(cx: &Context) -> Kept<'_> {
         })
         .await?;
         if let Some(mut plan) = cx.attempts().next().filter(|_| !old.is_empty()) {
-            old.iter().for_each(|name| plan.remove::<Place>(name));
+            old.iter()
+                .for_each(|name| plan.remove::<ConnectionLocation>(name));
             cx.commit(plan).await?;
         }
         Ok(())
@@ -195,7 +196,7 @@ pub(crate) fn keep_up(cx: &Context) -> Kept<'_> {
 }
 
 fn failed(status: StatusCode, code: &'static str, message: &str) -> Response<Bytes> {
-    let mut response = refusal(status, message);
+    let mut response = error_response(status, message);
     response
         .headers_mut()
         .insert(ERROR_TYPE, HeaderValue::from_static(code));
@@ -209,9 +210,10 @@ fn connection_closed() -> Response<Bytes> {
 /// Handles a function's request about a connection.
 pub(super) async fn serve(
     cx: &Context,
-    address: &Address,
+    address: &RequestTarget,
     id: &str,
-    (parts, body): (Parts, Bytes),
+    parts: Parts,
+    body: Bytes,
 ) -> Response<Bytes> {
     let forbidden = |text: &str| failed(StatusCode::FORBIDDEN, "ForbiddenException", text);
     let signer = match verify_signature(cx, &parts, &body) {
@@ -219,7 +221,8 @@ pub(super) async fn serve(
         Ok(_) => return forbidden("Forbidden"),
         Err(error) => return forbidden(error.message()),
     };
-    let Some((api, stage)) = place_of(id).filter(|(api, _)| *api == address.api.id) else {
+    let Some((api, stage)) = parse_api_and_stage(id).filter(|(api, _)| *api == address.api.id)
+    else {
         return connection_closed();
     };
     let resource = format!("{api}/{stage}/{}/@connections/{id}", parts.method);
@@ -233,31 +236,32 @@ pub(super) async fn serve(
     let found = cx.part::<Connections>().all().get(id).cloned();
     match found {
         Some(open) => {
-            let response = here(cx, (id, open), &parts.method, body).await;
+            let response = serve_local(cx, id, open, &parts.method, body).await;
             if parts.method == Method::POST && response.status().is_success() {
                 super::count(cx, &api);
             }
             response
         }
-        None => elsewhere(cx, &format!("{api}/{id}"), (parts, body)).await,
+        None => forward_to_owner(cx, &format!("{api}/{id}"), parts, body).await,
     }
 }
 
 /// Handles a request for a connection on this gateway.
-async fn here(
+async fn serve_local(
     cx: &Context,
-    (id, mut open): (&str, Open),
+    id: &str,
+    mut open: OpenConnection,
     method: &Method,
     body: Bytes,
 ) -> Response<Bytes> {
     let sent = match *method {
         Method::GET => {
             let details = json!({
-                "connectedAt": written(open.connected_ms),
+                "connectedAt": format_timestamp(open.connected_ms),
                 "identity": {"sourceIp": open.source, "userAgent": open.user_agent},
-                "lastActiveAt": written(open.active_ms),
+                "lastActiveAt": format_timestamp(open.active_ms),
             });
-            let mut response = refusal(StatusCode::OK, "");
+            let mut response = error_response(StatusCode::OK, "");
             *response.body_mut() = details.to_string().into();
             return response;
         }
@@ -271,7 +275,7 @@ async fn here(
             let message = text.map_or_else(|_| Message::Binary(body), Message::Text);
             open.client.send(message).await
         }
-        _ => return refusal(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed"),
+        _ => return error_response(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed"),
     };
     if sent.is_err() {
         return connection_closed();
@@ -285,37 +289,41 @@ async fn here(
 }
 
 /// Forwards a request to the gateway that holds the connection.
-async fn elsewhere(
+async fn forward_to_owner(
     cx: &Context,
     document: &str,
-    (mut parts, body): (Parts, Bytes),
+    mut parts: Parts,
+    body: Bytes,
 ) -> Response<Bytes> {
     if parts.headers.contains_key(&RELAYED) {
         return connection_closed();
     }
-    let place = match cx.get::<Place>(document).await {
+    let place = match cx.get::<ConnectionLocation>(document).await {
         Ok(Some(place)) => place.value,
         Ok(None) => return connection_closed(),
         Err(_) => {
-            return refusal(StatusCode::SERVICE_UNAVAILABLE, "Service Unavailable");
+            return error_response(StatusCode::SERVICE_UNAVAILABLE, "Service Unavailable");
         }
     };
     parts.headers.insert(RELAYED, HeaderValue::from_static("1"));
     let is_lost = place.gateway == cx.platform.address();
     let request = Request::from_parts(parts, body);
-    let answer = match is_lost {
-        true => return lost(cx, document).await,
-        false => cx.platform.relay(&place.gateway, request).await,
+    let response = if is_lost {
+        return remove_lost_connection(cx, document).await;
+    } else {
+        cx.platform.relay(&place.gateway, request).await
     };
-    match answer {
-        Ok(answer) if answer.status() == StatusCode::GONE => lost(cx, document).await,
-        Ok(answer) => answer,
+    match response {
+        Ok(response) if response.status() == StatusCode::GONE => {
+            remove_lost_connection(cx, document).await
+        }
+        Ok(response) => response,
         Err(_) => connection_closed(),
     }
 }
 
 /// Deregisters a connection whose gateway has exited or does not know it.
-async fn lost(cx: &Context, document: &str) -> Response<Bytes> {
+async fn remove_lost_connection(cx: &Context, document: &str) -> Response<Bytes> {
     forget(cx, document).await;
     connection_closed()
 }

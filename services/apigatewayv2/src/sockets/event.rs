@@ -8,7 +8,7 @@ use hearth_kit::Context;
 use serde_json::{Map, Value, json};
 
 use super::connections::Connection;
-use crate::front::asked::{Asked, Client};
+use crate::front::asked::{ClientIdentity, RoutedRequest};
 use crate::front::event;
 
 /// Returns the members of the context that all events have.
@@ -25,7 +25,7 @@ fn context(
         "authorizer": connection.authorizer,
         "eventType": kind,
         "extendedRequestId": request_id,
-        "requestTime": request::written(now),
+        "requestTime": request::format_request_time(now),
         "messageDirection": "IN",
         "stage": connection.stage,
         "connectedAt": connection.connected_ms,
@@ -41,10 +41,10 @@ fn context(
 }
 
 /// Returns the event of `$connect`, with the headers and the query of the request.
-pub(super) fn connect(asked: &Asked<'_>, connection: &Connection) -> Value {
-    let mut event = event::old(asked);
-    let id = &asked.cx.asked.id;
-    event["requestContext"] = context(asked.cx, connection, "$connect", "CONNECT", id);
+pub(super) fn connect(request: &RoutedRequest<'_>, connection: &Connection) -> Value {
+    let mut event = event::payload_v1(request);
+    let id = &request.cx.asked.id;
+    event["requestContext"] = context(request.cx, connection, "$connect", "CONNECT", id);
     event["isBase64Encoded"] = false.into();
     if let Value::Object(members) = &mut event {
         for name in [
@@ -65,14 +65,17 @@ pub(super) fn connect(asked: &Asked<'_>, connection: &Connection) -> Value {
 pub(super) fn message(
     cx: &Context,
     connection: &Connection,
-    (key, request_id): (&str, &str),
-    (body, is_binary): (&[u8], bool),
+    key: &str,
+    request_id: &str,
+    body: &[u8],
+    is_binary: bool,
 ) -> Value {
     let mut context = context(cx, connection, key, "MESSAGE", request_id);
     context["messageId"] = request_id.into();
-    let body = match is_binary {
-        true => STANDARD.encode(body),
-        false => String::from_utf8_lossy(body).into_owned(),
+    let body = if is_binary {
+        STANDARD.encode(body)
+    } else {
+        String::from_utf8_lossy(body).into_owned()
     };
     json!({"requestContext": context, "body": body, "isBase64Encoded": is_binary})
 }
@@ -91,8 +94,8 @@ pub(super) fn disconnect(cx: &Context, connection: &Connection) -> Value {
 }
 
 /// Returns the authorizer data included in all events of a connection.
-pub(super) fn authorizer(client: &Client) -> Option<Map<String, Value>> {
-    let Client::Function { principal, context } = client else {
+pub(super) fn authorizer(client: &ClientIdentity) -> Option<Map<String, Value>> {
+    let ClientIdentity::Function { principal, context } = client else {
         return None;
     };
     let mut context = context.clone();

@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use hearth_apigateway_shared::endpoint::{Received, Sent};
-use hearth_apigateway_shared::functions::{FunctionTarget, function_of};
-use hearth_apigateway_shared::mapping::{Given, Mapping, Place};
+use hearth_apigateway_shared::endpoint::{EndpointRequest, EndpointResponse};
+use hearth_apigateway_shared::functions::{FunctionTarget, function_arn_from_uri};
+use hearth_apigateway_shared::mapping::{Mapping, MappingInput, ParameterLocation};
 use hearth_apigateway_shared::roles::assume_role;
 use hearth_apigateway_shared::vtl::{self, Template};
 use hearth_apigateway_shared::{services, web};
-use hearth_aws_protocol::proxy::reply::Reply;
+use hearth_aws_protocol::proxy::reply::ProxyResponse;
 use hearth_core::bounded::java::JavaRegex;
 use hearth_core::bounded::{LimitExceeded, regex};
 use hearth_kit::Context;
@@ -18,7 +18,7 @@ use http::StatusCode;
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use serde_json::{Map, Value};
 
-use crate::documents::{Object, text};
+use crate::documents::{MemberMap, text};
 use crate::front::mapping::{expand, part_of_body};
 use crate::program::Integration;
 
@@ -27,14 +27,14 @@ const DEFAULT: &str = "$default";
 
 /// The mappings of an integration.
 #[derive(Debug)]
-pub(crate) struct Mapped {
+pub(crate) struct IntegrationMappings {
     parameters: Vec<Mapping>,
     templates: Templates,
     /// The rule for messages without a template: `WHEN_NO_MATCH`, `WHEN_NO_TEMPLATES` or `NEVER`.
     passthrough: String,
     /// The expression that selects a response.
     selection: String,
-    responses: Vec<Answer>,
+    responses: Vec<ResponseMapping>,
 }
 
 /// Templates by key, and the expression that selects one of them.
@@ -47,14 +47,14 @@ struct Templates {
 
 /// An integration response.
 #[derive(Debug)]
-struct Answer {
+struct ResponseMapping {
     /// The selection pattern. `None` for the default response.
     pattern: Option<JavaRegex>,
     templates: Templates,
 }
 
 impl Templates {
-    fn new(part: &Object, name: &str) -> Self {
+    fn new(part: &MemberMap, name: &str) -> Self {
         let templates = part.get(name).and_then(Value::as_object);
         let templates = templates.into_iter().flatten();
         let templates = templates.filter_map(|(key, text)| Some((key.clone(), text.as_str()?)));
@@ -69,27 +69,30 @@ impl Templates {
     /// Returns the selected template. `None`: there is none. As for an invalid template, the
     /// inner value is `None` if the key is too long.
     fn select(&self, variable: impl Fn(&str) -> Option<String>) -> Option<&Option<Template>> {
-        let Some(key) = selected(&self.selection, variable) else {
+        let Some(key) = evaluate_selection(&self.selection, variable) else {
             return Some(&None);
         };
         self.all.get(&key).or_else(|| self.all.get(DEFAULT))
     }
 }
 
-fn string(part: &Object, name: &str) -> String {
+fn string(part: &MemberMap, name: &str) -> String {
     text(part, name).unwrap_or_default().to_owned()
 }
 
 /// Returns the key that an expression selects. A literal key has a backslash: `\$default`.
-fn selected(expression: &str, variable: impl Fn(&str) -> Option<String>) -> Option<String> {
+fn evaluate_selection(
+    expression: &str,
+    variable: impl Fn(&str) -> Option<String>,
+) -> Option<String> {
     match expression.strip_prefix('\\') {
         Some(literal) => Some(literal.to_owned()),
         None => expand(expression, variable),
     }
 }
 
-impl Answer {
-    fn new(part: &Object) -> Option<Self> {
+impl ResponseMapping {
+    fn new(part: &MemberMap) -> Option<Self> {
         let key = text(part, "IntegrationResponseKey")?;
         // "/4\d\d/" is a regular expression, and other keys are literal.
         let inner = key.strip_prefix('/').and_then(|key| key.strip_suffix('/'));
@@ -105,11 +108,11 @@ impl Answer {
     }
 }
 
-impl Mapped {
+impl IntegrationMappings {
     /// Reads an integration and its responses. `None`: the integration is a proxy.
     pub(crate) fn new<'p>(
-        part: &Object,
-        responses: impl Iterator<Item = &'p Object>,
+        part: &MemberMap,
+        responses: impl Iterator<Item = &'p MemberMap>,
     ) -> Option<Box<Self>> {
         if !matches!(text(part, "IntegrationType"), Some("AWS" | "HTTP" | "MOCK")) {
             return None;
@@ -119,13 +122,13 @@ impl Mapped {
             templates: Templates::new(part, "RequestTemplates"),
             passthrough: string(part, "PassthroughBehavior"),
             selection: string(part, "IntegrationResponseSelectionExpression"),
-            responses: responses.filter_map(Answer::new).collect(),
+            responses: responses.filter_map(ResponseMapping::new).collect(),
         }))
     }
 
     /// Returns the response for a selection value, or an error if the text is too long for a
     /// pattern.
-    fn response(&self, text: &str) -> Result<Option<&Answer>, LimitExceeded> {
+    fn response(&self, text: &str) -> Result<Option<&ResponseMapping>, LimitExceeded> {
         for response in &self.responses {
             if let Some(pattern) = &response.pattern
                 && pattern.is_match(text)?
@@ -192,12 +195,13 @@ impl Message<'_> {
 
     /// Calls an integration's endpoint. Returns `None` if the configuration is invalid or the
     /// endpoint is unreachable.
-    pub(super) async fn answer(
+    pub(super) async fn call_endpoint(
         &self,
-        (integration, uri): (&Integration, String),
-        mapped: &Mapped,
-    ) -> Option<Reply> {
-        let received = self.ask((integration, uri), mapped).await?;
+        integration: &Integration,
+        uri: String,
+        mapped: &IntegrationMappings,
+    ) -> Option<ProxyResponse> {
+        let received = self.ask(integration, uri, mapped).await?;
         let status = received.status.to_string();
         let variable = |name: &str| {
             let name = name.strip_prefix("integration.response.")?;
@@ -212,7 +216,7 @@ impl Message<'_> {
             }
         };
         let response = mapped
-            .response(&selected(&mapped.selection, variable)?)
+            .response(&evaluate_selection(&mapped.selection, variable)?)
             .ok()?;
         let template = response.and_then(|response| response.templates.select(variable));
         let body = match template {
@@ -222,16 +226,17 @@ impl Message<'_> {
             }
             None => received.body,
         };
-        let mut reply = Reply::plain(body);
+        let mut reply = ProxyResponse::plain(body);
         reply.head.status = StatusCode::from_u16(received.status).ok()?;
         Some(reply)
     }
 
     async fn ask(
         &self,
-        (integration, uri): (&Integration, String),
-        mapped: &Mapped,
-    ) -> Option<Received> {
+        integration: &Integration,
+        uri: String,
+        mapped: &IntegrationMappings,
+    ) -> Option<EndpointResponse> {
         let templates = &mapped.templates;
         let template = templates.select(|name| self.variable(name));
         let body = match (template, mapped.passthrough.as_str()) {
@@ -242,18 +247,20 @@ impl Message<'_> {
             (None, _) => self.body().to_owned().into(),
         };
         if integration.kind == "MOCK" {
-            return Received::mock(&body);
+            return EndpointResponse::mock(&body);
         }
-        let sent = self.sent((integration, uri), &mapped.parameters, body)?;
+        let sent = self.build_endpoint_request(integration, uri, &mapped.parameters, body)?;
         if integration.kind == "HTTP" {
-            return web::ask(self.cx, (self.api, None), sent).await.ok();
+            return web::send_http_request(self.cx, self.api, None, sent)
+                .await
+                .ok();
         }
         let role = integration.credentials.as_deref();
         let role = role
             .map(|role| assume_role(self.cx, role))
             .transpose()
             .ok()?;
-        match function_of(&sent.uri) {
+        match function_arn_from_uri(&sent.uri) {
             Some(function) => {
                 let target = FunctionTarget {
                     arn: function,
@@ -262,17 +269,18 @@ impl Message<'_> {
                 };
                 target.send(self.cx, &sent).await.ok()
             }
-            None => services::ask(&role?, &sent).await,
+            None => services::call_service(&role?, &sent).await,
         }
     }
 
     /// Builds the request to an endpoint. `None` if the body is too large for the mappings.
-    fn sent(
+    fn build_endpoint_request(
         &self,
-        (integration, mut uri): (&Integration, String),
+        integration: &Integration,
+        mut uri: String,
         parameters: &[Mapping],
         body: Bytes,
-    ) -> Option<Sent> {
+    ) -> Option<EndpointRequest> {
         let texts = |name: &str| {
             let members = self.members(name).into_iter();
             members.filter_map(|(name, value)| Some((name, value.as_str()?.to_owned())))
@@ -285,7 +293,7 @@ impl Message<'_> {
         });
         let of_client: HeaderMap = of_client.collect();
         let query_of_client: Vec<_> = texts("queryStringParameters").collect();
-        let given = Given {
+        let given = MappingInput {
             path: &Map::new(),
             query: &query_of_client,
             headers: &of_client,
@@ -299,9 +307,9 @@ impl Message<'_> {
             for value in mapping.values(&given).ok()? {
                 let name = mapping.name.as_str();
                 match mapping.place {
-                    Place::Query => query.push((name.to_owned(), value)),
-                    Place::Path => uri = uri.replace(&format!("{{{name}}}"), &value),
-                    Place::Header => {
+                    ParameterLocation::Query => query.push((name.to_owned(), value)),
+                    ParameterLocation::Path => uri = uri.replace(&format!("{{{name}}}"), &value),
+                    ParameterLocation::Header => {
                         let header = (HeaderName::try_from(name), HeaderValue::try_from(value));
                         if let (Ok(name), Ok(value)) = header {
                             headers.insert(name, value);
@@ -314,7 +322,7 @@ impl Message<'_> {
             "" | "ANY" => "POST",
             method => method,
         };
-        Some(Sent {
+        Some(EndpointRequest {
             method: method.to_owned(),
             uri,
             query,

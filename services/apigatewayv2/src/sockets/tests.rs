@@ -7,7 +7,7 @@ use futures::channel::mpsc;
 use futures::executor::block_on;
 use futures::future::join;
 use futures::{SinkExt as _, StreamExt as _};
-use hearth_kit::{Accept, Invoked, Message, Socket};
+use hearth_kit::{InvocationOutput, Message, Socket, WebSocketUpgrade};
 use http::{Method, Request, Response};
 use serde_json::{Value, json};
 
@@ -23,7 +23,7 @@ fn api(cluster: &Cluster) -> (String, Arc<Mutex<Vec<Value>>>) {
         let event: Value = serde_json::from_slice(payload).unwrap();
         let body = event["body"].as_str().unwrap_or_default().to_owned();
         seen.lock().unwrap().push(event);
-        Invoked {
+        InvocationOutput {
             payload: json!({"statusCode": 200, "body": body}).to_string().into(),
             is_error: false,
         }
@@ -88,7 +88,10 @@ fn a_client_and_functions_talk_in_both_directions() {
     let path = format!("/_aws/execute-api/{id}/prod?token=1");
     let mut response = block_on(send(&cluster, Method::GET, &path, ""));
     assert_eq!(response.status(), 101);
-    let accept = response.extensions_mut().remove::<Accept>().unwrap();
+    let accept = response
+        .extensions_mut()
+        .remove::<WebSocketUpgrade>()
+        .unwrap();
     let connected = events.lock().unwrap()[0].clone();
     assert_eq!(connected["queryStringParameters"], json!({"token": "1"}));
     let context = &connected["requestContext"];
@@ -109,10 +112,10 @@ fn a_client_and_functions_talk_in_both_directions() {
         assert_eq!(received.next().await, Some(text(echo)));
         client.send(text(r#"{"action":"quiet"}"#)).await.unwrap();
         client.send(text("no JSON")).await.unwrap();
-        let Some(Message::Text(refused)) = received.next().await else {
+        let Some(Message::Text(rejected)) = received.next().await else {
             panic!("a message without a route is refused");
         };
-        assert!(refused.contains(r#""message":"Forbidden""#), "{refused}");
+        assert!(rejected.contains(r#""message":"Forbidden""#), "{rejected}");
         let near = format!("/_aws/execute-api/{id}/prod/@connections/{connection}");
         let posted = send(&cluster, Method::POST, &near, "hello").await;
         assert_eq!(posted.status(), 200);
@@ -208,18 +211,21 @@ fn messages_and_answers_are_mapped() {
     let cluster = Cluster::new();
     cluster.memory.function(FUNCTION, |payload| {
         let event: Value = serde_json::from_slice(payload).unwrap();
-        let answer = match event["n"].as_i64() {
+        let reply = match event["n"].as_i64() {
             Some(n) => json!({"twice": 2 * n}),
             None => json!({"errorMessage": "no number"}),
         };
-        Invoked {
-            payload: answer.to_string().into(),
+        InvocationOutput {
+            payload: reply.to_string().into(),
             is_error: false,
         }
     });
     let path = mapped(&cluster);
     let mut response = block_on(send(&cluster, Method::GET, &path, ""));
-    let accept = response.extensions_mut().remove::<Accept>().unwrap();
+    let accept = response
+        .extensions_mut()
+        .remove::<WebSocketUpgrade>()
+        .unwrap();
     let (mut client, incoming) = mpsc::channel(4);
     let (outgoing, mut received) = mpsc::channel(4);
     let talking = accept.begin(cluster.cx, Socket { incoming, outgoing });
@@ -233,8 +239,8 @@ fn messages_and_answers_are_mapped() {
             (r#"{"action": "mock"}"#, "pong"),
         ] {
             client.send(Message::Text(sent.to_owned())).await.unwrap();
-            let answer = received.next().await;
-            assert_eq!(answer, Some(Message::Text(expected.to_owned())), "{sent}");
+            let reply = received.next().await;
+            assert_eq!(reply, Some(Message::Text(expected.to_owned())), "{sent}");
         }
         drop(client);
     };

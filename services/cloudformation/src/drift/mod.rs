@@ -8,20 +8,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 use futures::{FutureExt as _, StreamExt as _};
-use hearth_kit::cloudformation::{Difference, Job, StackFacts, compare, text};
-use hearth_kit::{Context, Error, Failure, Found, page, timestamp};
+use hearth_kit::cloudformation::{Difference, ResourceJob, StackInfo, compare, text};
+use hearth_kit::{CallError, Context, Error, StoredDocument, page, timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use self::secrets::Secrets;
-use crate::documents::{Physical, Resource, Stack};
+use self::secrets::SecretPointers;
+use crate::documents::{PhysicalResource, Resource, Stack};
 use crate::model::{
     DescribeStackDriftDetectionStatusInput, DescribeStackDriftDetectionStatusOutput,
     DescribeStackResourceDriftsInput, DescribeStackResourceDriftsOutput, DetectStackDriftInput,
     DetectStackDriftOutput, DetectStackResourceDriftInput, DetectStackResourceDriftOutput,
     PropertyDifference, StackResourceDrift,
 };
-use crate::record::cut;
+use crate::record::truncate_reason;
 use crate::run::{CONCURRENT_MAX, reason};
 use crate::scope::Scope;
 use crate::stacks::live;
@@ -46,7 +46,7 @@ const SHARED: [(&str, &str); 5] = [
 
 /// The result of `DetectStackDrift`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Detection {
+pub(crate) struct DriftDetection {
     id: String,
     time_ms: u64,
     drifted_count: usize,
@@ -54,7 +54,7 @@ pub(crate) struct Detection {
     unknown_count: usize,
 }
 
-impl Detection {
+impl DriftDetection {
     fn status(&self) -> &'static str {
         match (self.drifted_count, self.unknown_count) {
             (0, 0) => "IN_SYNC",
@@ -80,7 +80,7 @@ impl Stack {
     /// Returns the drift status, and the time of the last detection in milliseconds since 1970.
     pub(crate) fn drift_status(&self) -> (String, Option<u64>) {
         let last = self.detections.last();
-        let status = last.map_or(NOT_CHECKED, Detection::status);
+        let status = last.map_or(NOT_CHECKED, DriftDetection::status);
         (status.to_owned(), last.map(|one| one.time_ms))
     }
 }
@@ -109,21 +109,21 @@ fn remove_shared(expected: &Value, actual: &mut Value, owners: &BTreeSet<String>
 }
 
 /// Checks a stack's resources for drift.
-struct Check {
+struct DriftChecker {
     /// The context of the stack's role, or of the caller.
     cx: Context,
-    facts: StackFacts,
+    facts: StackInfo,
     /// The names of the entries that resources add to shared lists.
     owners: BTreeSet<String>,
 }
 
-impl Check {
+impl DriftChecker {
     fn new(
         cx: &Context,
         stack: &Stack,
-        physical: &BTreeMap<String, Physical>,
+        physical: &BTreeMap<String, PhysicalResource>,
     ) -> Result<Self, Error> {
-        let entries = |one: &Physical| {
+        let entries = |one: &PhysicalResource| {
             [
                 one.id.clone(),
                 one.attribute("PolicyName"),
@@ -131,12 +131,12 @@ impl Check {
             ]
         };
         Ok(Self {
-            cx: requests::acting(cx, stack.settings.role_arn.as_ref())?,
-            facts: StackFacts {
+            cx: requests::role_or_caller_context(cx, stack.settings.role_arn.as_ref())?,
+            facts: StackInfo {
                 id: stack.id.clone(),
                 name: stack.name.clone(),
                 tags: stack.current.tags.clone(),
-                ..StackFacts::default()
+                ..StackInfo::default()
             },
             owners: physical.values().flat_map(entries).collect(),
         })
@@ -148,7 +148,7 @@ impl Check {
         name: &str,
         resource: &Resource,
         properties: Result<Map<String, Value>, String>,
-        secrets: &Secrets,
+        secrets: &SecretPointers,
     ) -> Option<Drift> {
         let kind = self.cx.platform.resource_types().get(&resource.kind);
         let (kind, physical) = (
@@ -157,9 +157,9 @@ impl Check {
         );
         let read = async {
             let mut properties =
-                properties.map_err(|text| Failure::new("ValidationError", text, 400))?;
+                properties.map_err(|text| CallError::new("ValidationError", text, 400))?;
             kind.validate(&mut properties, |_| false)?;
-            let job = Job {
+            let job = ResourceJob {
                 cx: &self.cx,
                 stack: &self.facts,
                 logical_id: name,
@@ -172,7 +172,7 @@ impl Check {
                 may_exist: false,
                 begun: Mutex::default(),
             };
-            Ok::<_, Failure>((kind.expected_state(&job), kind.actual_state(&job).await?))
+            Ok::<_, CallError>((kind.expected_state(&job), kind.actual_state(&job).await?))
         };
         let mut drift = Drift {
             time_ms: self.cx.platform.unix_ms(),
@@ -180,7 +180,7 @@ impl Check {
         };
         let status = match read.await {
             Err(failure) => {
-                drift.reason = Some(cut(failure.to_string()));
+                drift.reason = Some(truncate_reason(failure.to_string()));
                 "UNKNOWN"
             }
             Ok((mut expected, None)) => {
@@ -238,13 +238,13 @@ async fn detect(
         )));
     }
     let (template, exports) = (
-        Template::of(cx, stack, &stack.current).await?,
+        Template::from_definition(cx, stack, &stack.current).await?,
         exports::all(cx).await?,
     );
     let physical = resources
         .iter()
         .filter_map(|(name, one)| Some((name.clone(), one.physical.clone()?)));
-    let physical: BTreeMap<String, Physical> = physical.collect();
+    let physical: BTreeMap<String, PhysicalResource> = physical.collect();
     let masked_definition = crate::preview::without_secrets(&stack.current);
     let masked_physical = secrets::without_data(&resources);
     let mut selected = Vec::new();
@@ -266,11 +266,11 @@ async fn detect(
                 is_preview: false,
                 ..Scope::without_resources(cx, stack, &template, &masked_definition)
             };
-            let secrets = Secrets::of(declared.properties(), [&scope, &masked]);
+            let secrets = SecretPointers::from_properties(declared.properties(), [&scope, &masked]);
             selected.push((name, resource, properties, secrets));
         }
     }
-    let check = &Check::new(cx, stack, &physical)?;
+    let check = &DriftChecker::new(cx, stack, &physical)?;
     let mut checks = Vec::new();
     for (name, mut resource, properties, secrets) in selected {
         checks.push(
@@ -344,7 +344,7 @@ pub(crate) async fn detect_stack_drift(
         all.filter(|(_, one)| statuses.contains(&&*one.drift_status().0))
             .count()
     };
-    let detection = Detection {
+    let detection = DriftDetection {
         id: cx.uuid(),
         time_ms: cx.platform.unix_ms(),
         drifted_count: count(&["DELETED", "MODIFIED"]),
@@ -386,7 +386,7 @@ pub(crate) async fn describe_stack_drift_detection_status(
     input: DescribeStackDriftDetectionStatusInput,
 ) -> Result<DescribeStackDriftDetectionStatusOutput, Error> {
     let (id, mut result) = (input.stack_drift_detection_id, None);
-    cx.each("", |found: Found<Stack>| {
+    cx.each("", |found: StoredDocument<Stack>| {
         if let Some(detection) = found.value.detections.into_iter().find(|one| one.id == id) {
             result = Some((found.value.id, detection));
         }
@@ -427,7 +427,7 @@ pub(crate) async fn describe_stack_resource_drifts(
         .max_results
         .and_then(|count| usize::try_from(count).ok());
     let prefix = format!("{}/", stack.unique());
-    let take = |found: Found<Resource>| {
+    let take = |found: StoredDocument<Resource>| {
         let is_wanted = statuses.is_empty() || statuses.contains(&found.value.drift_status().0);
         describe(&stack, found.name[prefix.len()..].to_owned(), found.value).filter(|_| is_wanted)
     };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::Drift;
-use crate::documents::{Physical, Resource};
+use crate::documents::{PhysicalResource, Resource};
 use crate::dynamic::has_reference;
 use crate::functions::{function, resolve};
 use crate::scope::Scope;
@@ -37,7 +37,9 @@ pub(super) fn remove_references(expected: &mut Value, actual: &mut Value) {
 }
 
 /// Returns the physical resources with their data attributes masked. Identifiers are not masked.
-pub(super) fn without_data(resources: &BTreeMap<String, Resource>) -> BTreeMap<String, Physical> {
+pub(super) fn without_data(
+    resources: &BTreeMap<String, Resource>,
+) -> BTreeMap<String, PhysicalResource> {
     let masked = |(name, resource): (&String, &Resource)| {
         let mut physical = resource.physical.clone()?;
         let is_custom = !resource.kind.starts_with("AWS::")
@@ -71,12 +73,12 @@ fn evaluate(value: &Value, scope: &Scope<'_>) -> Value {
 
 /// The JSON pointers of the properties of a resource that are derived from secrets.
 #[derive(Debug, Default)]
-pub(super) struct Secrets(Vec<String>);
+pub(super) struct SecretPointers(Vec<String>);
 
-impl Secrets {
+impl SecretPointers {
     /// Evaluates properties with the real values and with masks. What differs is derived from a
     /// secret, whichever functions it has passed through.
-    pub(super) fn of(declared: &Value, scopes: [&Scope<'_>; 2]) -> Self {
+    pub(super) fn from_properties(declared: &Value, scopes: [&Scope<'_>; 2]) -> Self {
         let [real, masked] = scopes.map(|scope| evaluate(declared, scope));
         let mut secrets = Self::default();
         secrets.add(String::new(), &real, &masked);
@@ -144,7 +146,7 @@ mod tests {
 
     #[test]
     fn the_difference_of_a_secret_has_no_values() {
-        let mut secrets = Secrets::default();
+        let mut secrets = SecretPointers::default();
         let real = json!({ "Map": { "A": "pw", "B": "b" }, "Tags": { "a": "pw" } });
         secrets.add(
             String::new(),

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use hearth_kit::Failure;
-use hearth_kit::cloudformation::{Job, Physical, Type, physical, text};
+use hearth_kit::CallError;
+use hearth_kit::cloudformation::{PhysicalResource, ResourceHandlers, ResourceJob, physical, text};
 use serde_json::{Value, json};
 
 /// Defines the resource type of an inline policy: name, noun of the identity.
 macro_rules! inline_policy {
     ($name:literal, $noun:literal) => {
-        Type {
+        ResourceHandlers {
             name: $name,
             attributes: &[],
             create: |job| Box::pin(put(job, $noun)),
@@ -26,11 +26,11 @@ macro_rules! inline_policy {
     };
 }
 
-pub(super) const TYPES: &[Type] = &[
+pub(super) const TYPES: &[ResourceHandlers] = &[
     inline_policy!("AWS::IAM::GroupPolicy", "Group"),
     inline_policy!("AWS::IAM::RolePolicy", "Role"),
     inline_policy!("AWS::IAM::UserPolicy", "User"),
-    Type {
+    ResourceHandlers {
         name: "AWS::IAM::UserToGroupAddition",
         attributes: &["Id"],
         create: |job| Box::pin(members(job)),
@@ -39,7 +39,7 @@ pub(super) const TYPES: &[Type] = &[
     },
 ];
 
-async fn put(job: &Job<'_>, noun: &str) -> Result<Physical, Failure> {
+async fn put(job: &ResourceJob<'_>, noun: &str) -> Result<PhysicalResource, CallError> {
     let (identity, policy) = (format!("{noun}Name"), job.text("PolicyName"));
     let handle = json!({ &identity: job.text(&identity), "PolicyName": policy });
     let mut input = handle.clone();
@@ -50,7 +50,7 @@ async fn put(job: &Job<'_>, noun: &str) -> Result<Physical, Failure> {
 }
 
 /// Adds the users to the group, and removes those that are no longer in the template.
-async fn members(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn members(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let group = job.text("GroupName");
     let users = job.property("Users").and_then(Value::as_array);
     let users: BTreeSet<String> = users.into_iter().flatten().map(text).collect();
@@ -59,7 +59,7 @@ async fn members(job: &Job<'_>) -> Result<Physical, Failure> {
         let input = json!({ "GroupName": group, "UserName": user });
         job.call("iam", "AddUserToGroup", input).await?;
         done.push(user);
-        job.note_handle(&id, json!({ "GroupName": group, "Users": done }));
+        job.record_handle(&id, json!({ "GroupName": group, "Users": done }));
     }
     leave(job, &users).await?;
     let handle = json!({ "GroupName": group, "Users": users });
@@ -67,8 +67,8 @@ async fn members(job: &Job<'_>) -> Result<Physical, Failure> {
 }
 
 /// Removes the users that the resource had added, except those `kept` in its current group.
-async fn leave(job: &Job<'_>, kept: &BTreeSet<String>) -> Result<(), Failure> {
-    for handle in job.before.into_iter().flat_map(Physical::handles) {
+async fn leave(job: &ResourceJob<'_>, kept: &BTreeSet<String>) -> Result<(), CallError> {
+    for handle in job.before.into_iter().flat_map(PhysicalResource::handles) {
         let group = handle.get("GroupName").map(text);
         let users = handle.get("Users").and_then(Value::as_array);
         for user in users.into_iter().flatten() {

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use hearth_kit::Failure;
-use hearth_kit::cloudformation::{Job, Physical, Type, member, physical, text};
+use hearth_kit::CallError;
+use hearth_kit::cloudformation::{
+    PhysicalResource, ResourceHandlers, ResourceJob, member, physical, text,
+};
 use serde_json::{Map, Value, json};
 
 const SERVICE: &str = "iam";
@@ -11,36 +13,36 @@ const SERVICE: &str = "iam";
 /// The kinds of identities with policies: the noun in operations, and the property with the names.
 const IDENTITIES: [(&str, &str); 3] = [("Role", "Roles"), ("User", "Users"), ("Group", "Groups")];
 
-pub(super) const TYPES: &[Type] = &[
-    Type {
+pub(super) const TYPES: &[ResourceHandlers] = &[
+    ResourceHandlers {
         name: "AWS::IAM::Role",
         attributes: &["Arn", "RoleId"],
         create: |job| Box::pin(create(job, "Role")),
         update: |job| Box::pin(update(job, "Role")),
         delete: |job| Box::pin(delete(job, "Role")),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::IAM::User",
         attributes: &["Arn"],
         create: |job| Box::pin(create(job, "User")),
         update: |job| Box::pin(update(job, "User")),
         delete: |job| Box::pin(delete(job, "User")),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::IAM::Group",
         attributes: &["Arn"],
         create: |job| Box::pin(create(job, "Group")),
         update: |job| Box::pin(update(job, "Group")),
         delete: |job| Box::pin(delete(job, "Group")),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::IAM::Policy",
         attributes: &["Id"],
         create: |job| Box::pin(put_policy(job)),
         update: |job| Box::pin(put_policy(job)),
-        delete: |job| Box::pin(async move { take_back(job, &BTreeSet::new()).await }),
+        delete: |job| Box::pin(async move { remove_inline_policies(job, &BTreeSet::new()).await }),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::IAM::ManagedPolicy",
         attributes: &[
             "PolicyArn",
@@ -57,7 +59,7 @@ pub(super) const TYPES: &[Type] = &[
         update: |job| Box::pin(new_version(job)),
         delete: |job| Box::pin(delete_managed(job)),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::IAM::ServiceLinkedRole",
         attributes: &["RoleName"],
         create: |job| Box::pin(linked_role(job)),
@@ -75,7 +77,7 @@ pub(super) const TYPES: &[Type] = &[
             })
         },
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::IAM::AccessKey",
         attributes: &["SecretAccessKey"],
         create: |job| Box::pin(access_key(job)),
@@ -100,7 +102,7 @@ fn name_of(noun: &str) -> String {
     format!("{noun}Name")
 }
 
-async fn create(job: &Job<'_>, noun: &str) -> Result<Physical, Failure> {
+async fn create(job: &ResourceJob<'_>, noun: &str) -> Result<PhysicalResource, CallError> {
     let member_name = name_of(noun);
     let name = job.name(&member_name, 64);
     let mut input = job.properties.clone();
@@ -110,7 +112,7 @@ async fn create(job: &Job<'_>, noun: &str) -> Result<Physical, Failure> {
         .call(SERVICE, &format!("Create{noun}"), Value::Object(input))
         .await;
     let found = match found {
-        Err(failure) if failure.is_taken() && job.text(&member_name).is_none() => {
+        Err(failure) if failure.is_already_exists() && job.text(&member_name).is_none() => {
             job.call(SERVICE, &format!("Get{noun}"), json!({ member_name: name }))
                 .await?
         }
@@ -123,12 +125,12 @@ async fn create(job: &Job<'_>, noun: &str) -> Result<Physical, Failure> {
         .unwrap_or_default();
     let attributes = json!({ "Arn": member(&found, "Arn"), "RoleId": member(&found, "RoleId") });
     let made = physical(name, attributes, Value::Null);
-    job.note(&made);
+    job.record_partial(&made);
     grant(job, noun, &made.id).await?;
     Ok(made)
 }
 
-async fn update(job: &Job<'_>, noun: &str) -> Result<Physical, Failure> {
+async fn update(job: &ResourceJob<'_>, noun: &str) -> Result<PhysicalResource, CallError> {
     let named = |mut input: Value| {
         input[name_of(noun)] = job.id().into();
         input
@@ -169,7 +171,7 @@ async fn update(job: &Job<'_>, noun: &str) -> Result<Physical, Failure> {
 
 /// Gives an identity the policies and groups of the template, and removes those that the template
 /// no longer has. Those of other resources, such as `AWS::IAM::Policy`, stay.
-async fn grant(job: &Job<'_>, noun: &str, id: &str) -> Result<(), Failure> {
+async fn grant(job: &ResourceJob<'_>, noun: &str, id: &str) -> Result<(), CallError> {
     let name = name_of(noun);
     // The old ones are removed first, because their number is limited.
     if job.before.is_some() {
@@ -198,10 +200,10 @@ async fn grant(job: &Job<'_>, noun: &str, id: &str) -> Result<(), Failure> {
 
 /// Removes the policies and groups of an identity that `is_stale` selects by property and name.
 async fn strip(
-    job: &Job<'_>,
+    job: &ResourceJob<'_>,
     noun: &str,
     is_stale: impl Fn(&str, &str) -> bool,
-) -> Result<(), Failure> {
+) -> Result<(), CallError> {
     let identity = json!({ name_of(noun): job.id() });
     // The property, the operations that list and remove, and the member that names an entry.
     let lists = [
@@ -227,7 +229,7 @@ async fn strip(
             .call(SERVICE, &list.replace("{}", noun), identity.clone())
             .await
         {
-            Err(failure) if failure.is_missing() => return Ok(()),
+            Err(failure) if failure.is_not_found() => return Ok(()),
             response => response?,
         };
         for item in response.values().filter_map(Value::as_array).flatten() {
@@ -243,14 +245,14 @@ async fn strip(
     Ok(())
 }
 
-async fn delete(job: &Job<'_>, noun: &str) -> Result<(), Failure> {
+async fn delete(job: &ResourceJob<'_>, noun: &str) -> Result<(), CallError> {
     strip(job, noun, |_, _| true).await?;
     let input = json!({ name_of(noun): job.id() });
     job.remove(SERVICE, &format!("Delete{noun}"), input).await
 }
 
 /// Returns the identities that the properties name.
-fn identities(job: &Job<'_>) -> BTreeSet<(String, String)> {
+fn identities(job: &ResourceJob<'_>) -> BTreeSet<(String, String)> {
     let mut found = BTreeSet::new();
     for (noun, property) in IDENTITIES {
         if let Some(Value::Array(names)) = job.property(property) {
@@ -260,7 +262,7 @@ fn identities(job: &Job<'_>) -> BTreeSet<(String, String)> {
     found
 }
 
-async fn put_policy(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn put_policy(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.text("PolicyName").unwrap_or_default();
     let (id, identities) = (job.label(100), identities(job));
     let mut done = Vec::new();
@@ -269,9 +271,9 @@ async fn put_policy(job: &Job<'_>) -> Result<Physical, Failure> {
         job.call(SERVICE, &format!("Put{noun}Policy"), input)
             .await?;
         done.push(identity);
-        job.note_handle(&id, json!({ "PolicyName": name, "Identities": done }));
+        job.record_handle(&id, json!({ "PolicyName": name, "Identities": done }));
     }
-    take_back(job, &identities).await?;
+    remove_inline_policies(job, &identities).await?;
     let handle = json!({ "PolicyName": name, "Identities": identities });
     Ok(physical(id.as_str(), json!({ "Id": id }), handle))
 }
@@ -285,8 +287,11 @@ fn holders(handle: &Map<String, Value>) -> Vec<(String, String)> {
 
 /// Deletes the inline policies that the resource had, except those with its current name on the
 /// identities `kept`.
-async fn take_back(job: &Job<'_>, kept: &BTreeSet<(String, String)>) -> Result<(), Failure> {
-    for handle in job.before.into_iter().flat_map(Physical::handles) {
+async fn remove_inline_policies(
+    job: &ResourceJob<'_>,
+    kept: &BTreeSet<(String, String)>,
+) -> Result<(), CallError> {
+    for handle in job.before.into_iter().flat_map(PhysicalResource::handles) {
         let name = handle.get("PolicyName").map(text);
         for identity @ (noun, id) in &holders(handle) {
             if name != job.text("PolicyName") || !kept.contains(identity) {
@@ -299,7 +304,7 @@ async fn take_back(job: &Job<'_>, kept: &BTreeSet<(String, String)>) -> Result<(
     Ok(())
 }
 
-async fn managed_policy(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn managed_policy(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.name("ManagedPolicyName", 128);
     let mut input = job.properties.clone();
     input.insert("PolicyName".to_owned(), name.into());
@@ -323,24 +328,24 @@ async fn managed_policy(job: &Job<'_>) -> Result<Physical, Failure> {
 }
 
 async fn attach(
-    job: &Job<'_>,
+    job: &ResourceJob<'_>,
     arn: &str,
     identities: &BTreeSet<(String, String)>,
-) -> Result<(), Failure> {
+) -> Result<(), CallError> {
     let mut done = Vec::new();
-    job.note_handle(arn, Value::Null);
+    job.record_handle(arn, Value::Null);
     for identity @ (noun, id) in identities {
         let input = json!({ name_of(noun): id, "PolicyArn": arn });
         job.call(SERVICE, &format!("Attach{noun}Policy"), input)
             .await?;
         done.push(identity);
-        job.note_handle(arn, json!({ "Identities": done }));
+        job.record_handle(arn, json!({ "Identities": done }));
     }
     Ok(())
 }
 
-async fn detach(job: &Job<'_>, kept: &BTreeSet<(String, String)>) -> Result<(), Failure> {
-    let handles = job.before.into_iter().flat_map(Physical::handles);
+async fn detach(job: &ResourceJob<'_>, kept: &BTreeSet<(String, String)>) -> Result<(), CallError> {
+    let handles = job.before.into_iter().flat_map(PhysicalResource::handles);
     let had: BTreeSet<(String, String)> = handles.flat_map(holders).collect();
     for (noun, id) in had.difference(kept) {
         let input = json!({ name_of(noun): id, "PolicyArn": job.id() });
@@ -351,7 +356,7 @@ async fn detach(job: &Job<'_>, kept: &BTreeSet<(String, String)>) -> Result<(), 
 }
 
 /// Returns the versions of a managed policy that are not the default one.
-async fn old_versions(job: &Job<'_>) -> Result<Vec<Value>, Failure> {
+async fn old_versions(job: &ResourceJob<'_>) -> Result<Vec<Value>, CallError> {
     let found = job
         .call(
             SERVICE,
@@ -360,7 +365,7 @@ async fn old_versions(job: &Job<'_>) -> Result<Vec<Value>, Failure> {
         )
         .await;
     let found = match found {
-        Err(failure) if failure.is_missing() => return Ok(Vec::new()),
+        Err(failure) if failure.is_not_found() => return Ok(Vec::new()),
         found => found?,
     };
     let versions = found
@@ -373,7 +378,7 @@ async fn old_versions(job: &Job<'_>) -> Result<Vec<Value>, Failure> {
     Ok(versions.into_iter().filter(is_old).collect())
 }
 
-async fn new_version(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn new_version(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     if job.changed.contains("PolicyDocument") {
         // A policy has at most five versions.
         for version in old_versions(job).await? {
@@ -392,7 +397,7 @@ async fn new_version(job: &Job<'_>) -> Result<Physical, Failure> {
     Ok(made)
 }
 
-async fn delete_managed(job: &Job<'_>) -> Result<(), Failure> {
+async fn delete_managed(job: &ResourceJob<'_>) -> Result<(), CallError> {
     detach(job, &BTreeSet::new()).await?;
     for version in old_versions(job).await? {
         let input = json!({ "PolicyArn": job.id(), "VersionId": version.get("VersionId") });
@@ -402,10 +407,10 @@ async fn delete_managed(job: &Job<'_>) -> Result<(), Failure> {
         .await
 }
 
-async fn linked_role(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn linked_role(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let input = Value::Object(job.properties.clone());
-    let answer = job.call(SERVICE, "CreateServiceLinkedRole", input).await?;
-    let role = answer.get("Role").and_then(Value::as_object).cloned();
+    let response = job.call(SERVICE, "CreateServiceLinkedRole", input).await?;
+    let role = response.get("Role").and_then(Value::as_object).cloned();
     let name = member(&role.unwrap_or_default(), "RoleName");
     Ok(physical(
         name.clone(),
@@ -414,7 +419,7 @@ async fn linked_role(job: &Job<'_>) -> Result<Physical, Failure> {
     ))
 }
 
-async fn access_key(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn access_key(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let user = job.text("UserName");
     let found = job
         .call(SERVICE, "CreateAccessKey", json!({ "UserName": user }))
@@ -430,7 +435,7 @@ async fn access_key(job: &Job<'_>) -> Result<Physical, Failure> {
         json!({ "UserName": user }),
     );
     if job.text("Status").as_deref() == Some("Inactive") {
-        job.note(&made);
+        job.record_partial(&made);
         let input = json!({ "UserName": user, "AccessKeyId": made.id, "Status": "Inactive" });
         job.call(SERVICE, "UpdateAccessKey", input).await?;
     }

@@ -3,11 +3,11 @@
 mod grants;
 mod identities;
 
+use hearth_kit::CallError;
 use hearth_kit::Context;
-use hearth_kit::Failure;
 use hearth_kit::cloudformation::{
-    Job, Physical, Provider, Reader, Reading, ResourceFuture, TagOperations, TagTarget, call,
-    document, items, text,
+    PhysicalResource, Provider, ReadOperations, ReadPropertiesFn, ResourceFuture, ResourceJob,
+    TagOperations, TagTarget, call, document, items, text,
 };
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
@@ -21,31 +21,31 @@ pub(crate) static PROVIDER: Provider = Provider::new(
 .with_readers(READERS)
 .with_tags(tags);
 
-const READINGS: &[Reading] = &[
-    Reading::new("AWS::IAM::Group", "iam", "GetGroup", "ListGroups")
+const READINGS: &[ReadOperations] = &[
+    ReadOperations::new("AWS::IAM::Group", "iam", "GetGroup", "ListGroups")
         .inside(&["Group"])
-        .completed(|cx, properties| policies(cx, "Group", properties)),
-    Reading::new(
+        .with_extra_properties(|cx, properties| policies(cx, "Group", properties)),
+    ReadOperations::new(
         "AWS::IAM::ManagedPolicy",
         "iam",
         "GetPolicy",
         "ListPolicies",
     )
     .inside(&["Policy"])
-    .named(
+    .with_renames(
         &[],
         &[("PolicyArn", "Arn"), ("ManagedPolicyName", "PolicyName")],
     )
-    .completed(|cx, properties| Box::pin(policy_document(cx, properties))),
-    Reading::new("AWS::IAM::Role", "iam", "GetRole", "ListRoles")
+    .with_extra_properties(|cx, properties| Box::pin(policy_document(cx, properties))),
+    ReadOperations::new("AWS::IAM::Role", "iam", "GetRole", "ListRoles")
         .inside(&["Role"])
-        .completed(|cx, properties| policies(cx, "Role", properties)),
-    Reading::new("AWS::IAM::User", "iam", "GetUser", "ListUsers")
+        .with_extra_properties(|cx, properties| policies(cx, "Role", properties)),
+    ReadOperations::new("AWS::IAM::User", "iam", "GetUser", "ListUsers")
         .inside(&["User"])
-        .completed(|cx, properties| policies(cx, "User", properties)),
+        .with_extra_properties(|cx, properties| policies(cx, "User", properties)),
 ];
 
-const READERS: &[(&str, Reader)] = &[
+const READERS: &[(&str, ReadPropertiesFn)] = &[
     ("AWS::IAM::GroupPolicy", |job| {
         Box::pin(read_inline(job, "Group"))
     }),
@@ -62,7 +62,7 @@ const READERS: &[(&str, Reader)] = &[
     }),
 ];
 
-fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
+fn tags(job: &ResourceJob<'_>, physical: &PhysicalResource) -> Option<TagTarget> {
     let operations = match job.kind {
         "AWS::IAM::Role" => {
             TagOperations::named("iam", ["ListRoleTags", "TagRole", "UntagRole"], "RoleName")
@@ -72,7 +72,7 @@ fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
         }
         _ => return None,
     };
-    Some(operations.of(&physical.id))
+    Some(operations.for_resource(&physical.id))
 }
 
 /// Adds the policies of a role, a user or a group.
@@ -84,14 +84,14 @@ fn policies<'a>(
     Box::pin(async move {
         let name = format!("{noun}Name");
         let of = json!({ &name: properties.get(&name) });
-        let answer = call(
+        let response = call(
             cx,
             "iam",
             &format!("ListAttached{noun}Policies"),
             of.clone(),
         )
         .await?;
-        let attached = answer.get("AttachedPolicies").and_then(Value::as_array);
+        let attached = response.get("AttachedPolicies").and_then(Value::as_array);
         let attached = attached.into_iter().flatten();
         let arns: BTreeSet<String> = attached
             .filter_map(|policy| policy.get("PolicyArn").map(text))
@@ -99,9 +99,9 @@ fn policies<'a>(
         if !arns.is_empty() {
             properties.insert("ManagedPolicyArns".to_owned(), json!(arns));
         }
-        let answer = call(cx, "iam", &format!("List{noun}Policies"), of.clone()).await?;
+        let response = call(cx, "iam", &format!("List{noun}Policies"), of.clone()).await?;
         let mut own = Vec::new();
-        for policy in answer
+        for policy in response
             .get("PolicyNames")
             .and_then(Value::as_array)
             .into_iter()
@@ -122,7 +122,10 @@ fn policies<'a>(
 }
 
 /// Adds the document of a managed policy.
-async fn policy_document(cx: &Context, properties: &mut Map<String, Value>) -> Result<(), Failure> {
+async fn policy_document(
+    cx: &Context,
+    properties: &mut Map<String, Value>,
+) -> Result<(), CallError> {
     let input = json!({ "PolicyArn": properties.get("PolicyArn"), "VersionId": properties.get("DefaultVersionId") });
     let found = call(cx, "iam", "GetPolicyVersion", input).await?;
     let version = found
@@ -133,7 +136,7 @@ async fn policy_document(cx: &Context, properties: &mut Map<String, Value>) -> R
     Ok(())
 }
 
-async fn read_identity(job: &Job<'_>, noun: &str) -> Result<Value, Failure> {
+async fn read_identity(job: &ResourceJob<'_>, noun: &str) -> Result<Value, CallError> {
     let named = json!({ format!("{noun}Name"): job.id() });
     let found = job
         .fetch(
@@ -156,7 +159,7 @@ async fn read_identity(job: &Job<'_>, noun: &str) -> Result<Value, Failure> {
     Ok(properties)
 }
 
-async fn read_inline(job: &Job<'_>, noun: &str) -> Result<Value, Failure> {
+async fn read_inline(job: &ResourceJob<'_>, noun: &str) -> Result<Value, CallError> {
     job.fetch(
         "iam",
         &format!("Get{noun}Policy"),
@@ -167,7 +170,7 @@ async fn read_inline(job: &Job<'_>, noun: &str) -> Result<Value, Failure> {
 }
 
 /// Reads which of the template's identities have a managed policy. Others may attach it too.
-async fn read_attachments(job: &Job<'_>) -> Result<Value, Failure> {
+async fn read_attachments(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let mut found = json!({});
     for noun in ["Group", "Role", "User"] {
         let mut attached = Vec::new();

@@ -39,10 +39,10 @@ fn policies_and_grants_decide_about_users() {
         ("DescribeKey", json!({"KeyId": id})),
         ("CreateKey", json!({})),
     ] {
-        let refused = client.refused(operation, input);
+        let rejected = client.refused(operation, input);
         assert!(
-            refused.starts_with("AccessDeniedException: "),
-            "{operation}: {refused}"
+            rejected.starts_with("AccessDeniedException: "),
+            "{operation}: {rejected}"
         );
     }
     client.ok("RetireGrant", json!({"GrantToken": made["GrantToken"]}));
@@ -68,8 +68,11 @@ fn another_account_needs_the_policy_of_the_key() {
     let policy = json!({"Version": "2012-10-17", "Statement": statements}).to_string();
 
     client.become_caller(Caller::root(account("2")));
-    let refused = client.refused("Encrypt", encrypt.clone());
-    assert!(refused.starts_with("AccessDeniedException: "), "{refused}");
+    let rejected = client.refused("Encrypt", encrypt.clone());
+    assert!(
+        rejected.starts_with("AccessDeniedException: "),
+        "{rejected}"
+    );
     let other = std::mem::replace(&mut client.cx, owner);
     client.ok("PutKeyPolicy", json!({"KeyId": id, "Policy": policy}));
     client.cx = other;
@@ -93,8 +96,11 @@ fn a_grantee_grants_only_operations_of_its_own_grant() {
     client.ok("CreateGrant", grant("alice", "Decrypt"));
     client.become_user(&account("1"), "alice");
     client.ok("CreateGrant", grant("bob", "Decrypt"));
-    let refused = client.refused("CreateGrant", grant("alice", "Encrypt"));
-    assert!(refused.starts_with("AccessDeniedException: "), "{refused}");
+    let rejected = client.refused("CreateGrant", grant("alice", "Encrypt"));
+    assert!(
+        rejected.starts_with("AccessDeniedException: "),
+        "{rejected}"
+    );
 }
 
 #[test]
@@ -103,8 +109,8 @@ fn another_account_makes_no_keys_of_services() {
     let owner = client.cx.clone();
     client.become_caller(Caller::root(account("2")));
     let alias = "arn:aws:kms:us-east-1:111111111111:alias/aws/ssm";
-    let refused = client.refused("DescribeKey", json!({"KeyId": alias}));
-    assert!(refused.starts_with("NotFoundException: "), "{refused}");
+    let rejected = client.refused("DescribeKey", json!({"KeyId": alias}));
+    assert!(rejected.starts_with("NotFoundException: "), "{rejected}");
     client.cx = owner;
     assert_eq!(client.ok("ListKeys", json!({}))["Keys"], json!([]));
 }

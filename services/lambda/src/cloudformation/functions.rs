@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hearth_kit::Failure;
-use hearth_kit::cloudformation::{Job, Physical, Row, Type, member, physical, text};
+use hearth_kit::CallError;
+use hearth_kit::cloudformation::{
+    CrudResource, PhysicalResource, ResourceHandlers, ResourceJob, member, physical, text,
+};
 use hearth_kit::row_type;
 use serde_json::{Map, Value, json};
 use zip::ZipWriter;
@@ -29,8 +31,8 @@ const APART: [&str; 6] = [
     "CodeSigningConfigArn",
 ];
 
-pub(super) const TYPES: &[Type] = &[
-    Type {
+pub(super) const TYPES: &[ResourceHandlers] = &[
+    ResourceHandlers {
         name: "AWS::Lambda::Function",
         attributes: &[
             "Arn",
@@ -51,7 +53,7 @@ pub(super) const TYPES: &[Type] = &[
             })
         },
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::Lambda::Version",
         attributes: &["Version", "FunctionArn"],
         create: |job| Box::pin(publish_version(job)),
@@ -63,7 +65,7 @@ pub(super) const TYPES: &[Type] = &[
             })
         },
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::Lambda::Alias",
         attributes: &["AliasArn"],
         create: |job| Box::pin(alias(job, "CreateAlias")),
@@ -75,7 +77,7 @@ pub(super) const TYPES: &[Type] = &[
             })
         },
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::Lambda::Permission",
         attributes: &["Id"],
         create: |job| Box::pin(add_permission(job)),
@@ -88,23 +90,23 @@ pub(super) const TYPES: &[Type] = &[
             })
         },
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::Lambda::Url",
         attributes: &["FunctionArn", "FunctionUrl"],
         create: |job| Box::pin(url(job, "CreateFunctionUrlConfig")),
         update: |job| Box::pin(url(job, "UpdateFunctionUrlConfig")),
-        delete: |job| Box::pin(of_function(job, "DeleteFunctionUrlConfig")),
+        delete: |job| Box::pin(call_with_function(job, "DeleteFunctionUrlConfig")),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::Lambda::EventInvokeConfig",
         attributes: &[],
         create: |job| Box::pin(event_invoke_config(job)),
         update: |job| Box::pin(event_invoke_config(job)),
-        delete: |job| Box::pin(of_function(job, "DeleteFunctionEventInvokeConfig")),
+        delete: |job| Box::pin(call_with_function(job, "DeleteFunctionEventInvokeConfig")),
     },
     row_type!(
         "AWS::Lambda::CodeSigningConfig",
-        Row {
+        CrudResource {
             service: "lambda",
             noun: "CodeSigningConfig",
             id: "CodeSigningConfigArn",
@@ -116,7 +118,7 @@ pub(super) const TYPES: &[Type] = &[
 ];
 
 /// Returns the code of a function in the operations' format. Inline code becomes an archive.
-fn code(job: &Job<'_>) -> Result<Value, Failure> {
+fn code(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let mut code = job.property("Code").cloned().unwrap_or_default();
     let inline = code
         .get("ZipFile")
@@ -125,7 +127,7 @@ fn code(job: &Job<'_>) -> Result<Value, Failure> {
     if let (Some(inline), Value::Object(members)) = (inline, &mut code) {
         let runtime = job.text("Runtime").unwrap_or_default();
         let archive = archive(&runtime, &inline).map_err(|error| {
-            Failure::new(
+            CallError::new(
                 "InternalFailure",
                 format!("The code cannot be packed: {error}"),
                 500,
@@ -139,15 +141,16 @@ fn code(job: &Job<'_>) -> Result<Value, Failure> {
 /// Returns an archive with the code of a template, and the module that custom resources use to
 /// respond.
 fn archive(runtime: &str, inline: &str) -> Result<Vec<u8>, zip::result::ZipError> {
-    let files = match runtime.starts_with("nodejs") {
-        true => [
+    let files = if runtime.starts_with("nodejs") {
+        [
             ("index.js", inline),
             ("node_modules/cfn-response/index.js", cfnresponse::NODE),
-        ],
-        false => [
+        ]
+    } else {
+        [
             ("index.py", inline),
             ("cfnresponse.py", cfnresponse::PYTHON),
-        ],
+        ]
     };
     let mut archive = ZipWriter::new(Cursor::new(Vec::new()));
     for (name, content) in files {
@@ -158,7 +161,7 @@ fn archive(runtime: &str, inline: &str) -> Result<Vec<u8>, zip::result::ZipError
 }
 
 /// Returns the properties that belong to the configuration.
-fn configuration(job: &Job<'_>) -> Map<String, Value> {
+fn configuration(job: &ResourceJob<'_>) -> Map<String, Value> {
     let members = job
         .properties
         .iter()
@@ -168,7 +171,7 @@ fn configuration(job: &Job<'_>) -> Map<String, Value> {
         .collect()
 }
 
-async fn create_function(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn create_function(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.name("FunctionName", 64);
     let mut input = configuration(job);
     input.insert("FunctionName".to_owned(), name.as_str().into());
@@ -182,16 +185,16 @@ async fn create_function(job: &Job<'_>) -> Result<Physical, Failure> {
         .await
     {
         // The step already ran, and its gateway died afterwards.
-        Err(failure) if failure.is_taken() && job.is_own("FunctionName") => {}
+        Err(failure) if failure.is_already_exists() && job.is_own("FunctionName") => {}
         made => drop(made?),
     }
-    job.note(&physical(name.as_str(), Value::Null, Value::Null));
-    let arn = settled(job, &name).await?;
+    job.record_partial(&physical(name.as_str(), Value::Null, Value::Null));
+    let arn = wait_until_ready(job, &name).await?;
     settings(job, &name).await?;
     Ok(physical(name, json!({ "Arn": arn }), Value::Null))
 }
 
-async fn update_function(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn update_function(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.id();
     if job.changed.contains("CodeSigningConfigArn") {
         let config = job.property("CodeSigningConfigArn");
@@ -218,7 +221,7 @@ async fn update_function(job: &Job<'_>) -> Result<Physical, Failure> {
         }
         job.update(SERVICE, "UpdateFunctionConfiguration", input)
             .await?;
-        settled(job, name).await?;
+        wait_until_ready(job, name).await?;
     }
     // The names of the files of inline code depend on the runtime.
     let is_inline = job
@@ -232,7 +235,7 @@ async fn update_function(job: &Job<'_>) -> Result<Physical, Failure> {
             members.extend(architectures.map(|value| ("Architectures".to_owned(), value.clone())));
         }
         job.call(SERVICE, "UpdateFunctionCode", input).await?;
-        settled(job, name).await?;
+        wait_until_ready(job, name).await?;
     }
     settings(job, name).await?;
     job.unchanged().await
@@ -251,7 +254,7 @@ fn complete_logging(logging: &mut Map<String, Value>, function: &str, is_durable
 }
 
 /// Waits until a function is ready, and returns its ARN.
-async fn settled(job: &Job<'_>, name: &str) -> Result<String, Failure> {
+async fn wait_until_ready(job: &ResourceJob<'_>, name: &str) -> Result<String, CallError> {
     let input = json!({ "FunctionName": name });
     for _ in 0..LOOKS_MAX {
         let found = job
@@ -263,14 +266,14 @@ async fn settled(job: &Job<'_>, name: &str) -> Result<String, Failure> {
                 "Failed" => member(&found, "StateReason"),
                 _ => member(&found, "LastUpdateStatusReason"),
             };
-            return Err(Failure::new("NotStabilized", reason, 400));
+            return Err(CallError::new("NotStabilized", reason, 400));
         }
         if state != "Pending" && update != "InProgress" {
             return Ok(member(&found, "FunctionArn"));
         }
         job.cx.platform.wait(LOOK_EVERY).await;
     }
-    Err(Failure::new(
+    Err(CallError::new(
         "NotStabilized",
         format!("The function {name} is not ready in time."),
         400,
@@ -278,19 +281,19 @@ async fn settled(job: &Job<'_>, name: &str) -> Result<String, Failure> {
 }
 
 /// Sets the properties that have operations of their own.
-async fn settings(job: &Job<'_>, name: &str) -> Result<(), Failure> {
-    if job.is_due("ReservedConcurrentExecutions") {
+async fn settings(job: &ResourceJob<'_>, name: &str) -> Result<(), CallError> {
+    if job.needs_setting("ReservedConcurrentExecutions") {
         let count = job.property("ReservedConcurrentExecutions");
         let operation = count.map_or("DeleteFunctionConcurrency", |_| "PutFunctionConcurrency");
         let input = json!({ "FunctionName": name, "ReservedConcurrentExecutions": count });
         job.call(SERVICE, operation, input).await?;
     }
-    if job.is_due("RecursiveLoop") {
+    if job.needs_setting("RecursiveLoop") {
         let input = json!({ "FunctionName": name, "RecursiveLoop": job.property("RecursiveLoop") });
         job.call(SERVICE, "PutFunctionRecursionConfig", input)
             .await?;
     }
-    if job.is_due("RuntimeManagementConfig") {
+    if job.needs_setting("RuntimeManagementConfig") {
         let mut input = json!({ "FunctionName": name });
         for member in ["UpdateRuntimeOn", "RuntimeVersionArn"] {
             input[member] = job.properties["RuntimeManagementConfig"][member].clone();
@@ -301,7 +304,7 @@ async fn settings(job: &Job<'_>, name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn publish_version(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn publish_version(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let input = Value::Object(job.properties.clone());
     let found = job.call(SERVICE, "PublishVersion", input).await?;
     let (arn, version) = (member(&found, "FunctionArn"), member(&found, "Version"));
@@ -309,14 +312,14 @@ async fn publish_version(job: &Job<'_>) -> Result<Physical, Failure> {
     let attributes = json!({ "Version": version, "FunctionArn": arn });
     let handle = json!({ "FunctionName": name, "Qualifier": version });
     let published = physical(arn, attributes, handle);
-    job.note(&published);
+    job.record_partial(&published);
     provision(job, &name, &version).await?;
     Ok(published)
 }
 
 /// Sets or deletes the provisioned concurrency of a version or an alias.
-async fn provision(job: &Job<'_>, name: &str, qualifier: &str) -> Result<(), Failure> {
-    if !job.is_due("ProvisionedConcurrencyConfig") {
+async fn provision(job: &ResourceJob<'_>, name: &str, qualifier: &str) -> Result<(), CallError> {
+    if !job.needs_setting("ProvisionedConcurrencyConfig") {
         return Ok(());
     }
     let mut input = json!({ "FunctionName": name, "Qualifier": qualifier });
@@ -335,7 +338,7 @@ async fn provision(job: &Job<'_>, name: &str, qualifier: &str) -> Result<(), Fai
         match member(&found, "Status").as_str() {
             "IN_PROGRESS" => job.cx.platform.wait(LOOK_EVERY).await,
             "FAILED" => {
-                return Err(Failure::new(
+                return Err(CallError::new(
                     "NotStabilized",
                     member(&found, "StatusReason"),
                     400,
@@ -344,14 +347,14 @@ async fn provision(job: &Job<'_>, name: &str, qualifier: &str) -> Result<(), Fai
             _ => return Ok(()),
         }
     }
-    Err(Failure::new(
+    Err(CallError::new(
         "NotStabilized",
         "The provisioned concurrency is not ready in time.",
         400,
     ))
 }
 
-async fn alias(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
+async fn alias(job: &ResourceJob<'_>, operation: &str) -> Result<PhysicalResource, CallError> {
     let mut input = job.properties.clone();
     // The list of weights in a template is a map in the operation.
     let weights = input
@@ -374,12 +377,12 @@ async fn alias(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
     let (name, arn) = (member(&found, "Name"), member(&found, "AliasArn"));
     let handle = json!({ "FunctionName": function, "Name": name });
     let alias = physical(arn.as_str(), json!({ "AliasArn": arn }), handle);
-    job.note(&alias);
+    job.record_partial(&alias);
     provision(job, &function, &name).await?;
     Ok(alias)
 }
 
-async fn add_permission(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn add_permission(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let id = job.name("StatementId", 100);
     let mut input = job.properties.clone();
     input.insert("StatementId".to_owned(), id.as_str().into());
@@ -388,7 +391,7 @@ async fn add_permission(job: &Job<'_>) -> Result<Physical, Failure> {
         .await
     {
         // The id is random, so the existing statement must be from this step.
-        Err(failure) if failure.is_taken() => {}
+        Err(failure) if failure.is_already_exists() => {}
         made => drop(made?),
     }
     let handle = json!({ "FunctionName": job.text("FunctionName") });
@@ -396,7 +399,7 @@ async fn add_permission(job: &Job<'_>) -> Result<Physical, Failure> {
 }
 
 /// Runs an operation that takes a function and a qualifier.
-async fn of_function(job: &Job<'_>, operation: &str) -> Result<(), Failure> {
+async fn call_with_function(job: &ResourceJob<'_>, operation: &str) -> Result<(), CallError> {
     let mut input = json!({ "FunctionName": job.handle("FunctionName") });
     let qualifier = job.handle("Qualifier");
     if !qualifier.is_null() {
@@ -405,7 +408,7 @@ async fn of_function(job: &Job<'_>, operation: &str) -> Result<(), Failure> {
     job.remove(SERVICE, operation, input).await
 }
 
-async fn url(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
+async fn url(job: &ResourceJob<'_>, operation: &str) -> Result<PhysicalResource, CallError> {
     let mut input = job.properties.clone();
     let function = job.text("TargetFunctionArn").unwrap_or_default();
     input.insert("FunctionName".to_owned(), function.as_str().into());
@@ -416,7 +419,7 @@ async fn url(job: &Job<'_>, operation: &str) -> Result<Physical, Failure> {
     Ok(physical(arn, attributes, handle))
 }
 
-async fn event_invoke_config(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn event_invoke_config(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let (function, qualifier) = (job.text("FunctionName"), job.text("Qualifier"));
     let (function, qualifier) = (function.unwrap_or_default(), qualifier.unwrap_or_default());
     let mut input = job.properties.clone();

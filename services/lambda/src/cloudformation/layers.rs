@@ -1,20 +1,22 @@
 //! The resource types of Lambda layers.
 
-use hearth_kit::Failure;
-use hearth_kit::cloudformation::{Job, Physical, Type, member, physical};
+use hearth_kit::CallError;
+use hearth_kit::cloudformation::{
+    PhysicalResource, ResourceHandlers, ResourceJob, member, physical,
+};
 use serde_json::{Value, json};
 
 const SERVICE: &str = "lambda";
 
-pub(super) const TYPES: &[Type] = &[
-    Type {
+pub(super) const TYPES: &[ResourceHandlers] = &[
+    ResourceHandlers {
         name: "AWS::Lambda::LayerVersion",
         attributes: &["LayerVersionArn"],
         create: |job| Box::pin(publish_layer(job)),
         update: |job| Box::pin(job.unchanged()),
         delete: |job| Box::pin(layer_version(job, "DeleteLayerVersion")),
     },
-    Type {
+    ResourceHandlers {
         name: "AWS::Lambda::LayerVersionPermission",
         attributes: &["Id"],
         create: |job| Box::pin(layer_permission(job)),
@@ -23,7 +25,7 @@ pub(super) const TYPES: &[Type] = &[
     },
 ];
 
-async fn publish_layer(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn publish_layer(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.name("LayerName", 64);
     let mut input = job.properties.clone();
     input.insert("LayerName".to_owned(), name.as_str().into());
@@ -41,13 +43,13 @@ async fn publish_layer(job: &Job<'_>) -> Result<Physical, Failure> {
 }
 
 /// Returns the name and the number in the ARN of a layer version.
-fn layer_of(arn: &str) -> (String, Option<u64>) {
+fn parse_layer_arn(arn: &str) -> (String, Option<u64>) {
     let (layer, number) = arn.rsplit_once(':').unwrap_or((arn, ""));
     (layer.to_owned(), number.parse().ok())
 }
 
-async fn layer_permission(job: &Job<'_>) -> Result<Physical, Failure> {
-    let (layer, number) = layer_of(&job.text("LayerVersionArn").unwrap_or_default());
+async fn layer_permission(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
+    let (layer, number) = parse_layer_arn(&job.text("LayerVersionArn").unwrap_or_default());
     let id = job.name("StatementId", 100);
     let mut input = job.properties.clone();
     let handle = json!({ "LayerName": layer, "VersionNumber": number, "StatementId": id });
@@ -58,7 +60,7 @@ async fn layer_permission(job: &Job<'_>) -> Result<Physical, Failure> {
 }
 
 /// Calls an operation with the resource's handle as its input.
-async fn layer_version(job: &Job<'_>, operation: &str) -> Result<(), Failure> {
+async fn layer_version(job: &ResourceJob<'_>, operation: &str) -> Result<(), CallError> {
     let handle = job
         .before
         .map(|before| before.handle.clone())

@@ -4,11 +4,13 @@
 use std::time::Duration;
 
 use hearth_core::Arn;
-use hearth_kit::Failure;
-use hearth_kit::cloudformation::{Job, Physical, Row, Type, member};
+use hearth_kit::CallError;
+use hearth_kit::cloudformation::{
+    CrudResource, PhysicalResource, ResourceHandlers, ResourceJob, member,
+};
 use serde_json::json;
 
-const ROW: Row = Row {
+const ROW: CrudResource = CrudResource {
     service: "lambda",
     noun: "EventSourceMapping",
     id: "UUID",
@@ -20,7 +22,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// The maximum number of polls: ten seconds. A transition takes a quarter of a second.
 const LOOKS_MAX: u32 = 200;
 
-pub(super) const TYPES: &[Type] = &[Type {
+pub(super) const TYPES: &[ResourceHandlers] = &[ResourceHandlers {
     name: "AWS::Lambda::EventSourceMapping",
     attributes: &["Id", "EventSourceMappingArn"],
     create: |job| Box::pin(create(job)),
@@ -28,15 +30,15 @@ pub(super) const TYPES: &[Type] = &[Type {
     delete: |job| Box::pin(ROW.delete(job)),
 }];
 
-async fn create(job: &Job<'_>) -> Result<Physical, Failure> {
+async fn create(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let mut mapping = ROW.create(job).await?;
     let id = mapping.id.as_str().into();
     mapping.attributes.insert("Id".to_owned(), id);
-    Ok(settled(job, mapping).await)
+    Ok(wait_until_stable(job, mapping).await)
 }
 
-async fn update(job: &Job<'_>) -> Result<Physical, Failure> {
-    let mapping = settled(job, job.unchanged().await?).await;
+async fn update(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
+    let mapping = wait_until_stable(job, job.unchanged().await?).await;
     let mut input = job.properties.clone();
     input.insert(ROW.id.to_owned(), job.id().into());
     if job.is_removed("BatchSize") {
@@ -49,12 +51,12 @@ async fn update(job: &Job<'_>) -> Result<Physical, Failure> {
     }
     job.update(ROW.service, "UpdateEventSourceMapping", input)
         .await?;
-    Ok(settled(job, mapping).await)
+    Ok(wait_until_stable(job, mapping).await)
 }
 
 /// Waits for a state transition to complete. The mapping exists, so the stack keeps it even if
 /// every poll fails.
-async fn settled(job: &Job<'_>, mapping: Physical) -> Physical {
+async fn wait_until_stable(job: &ResourceJob<'_>, mapping: PhysicalResource) -> PhysicalResource {
     for _ in 0..LOOKS_MAX {
         let input = json!({ "UUID": mapping.id });
         match job.call(ROW.service, "GetEventSourceMapping", input).await {

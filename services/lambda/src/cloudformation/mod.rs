@@ -5,9 +5,10 @@ mod functions;
 mod layers;
 mod mappings;
 
-use hearth_kit::Failure;
+use hearth_kit::CallError;
 use hearth_kit::cloudformation::{
-    Job, Physical, Provider, Reader, Reading, TagOperations, TagTarget, document, items, text,
+    PhysicalResource, Provider, ReadOperations, ReadPropertiesFn, ResourceJob, TagOperations,
+    TagTarget, document, items, text,
 };
 use serde_json::{Map, Value, json};
 
@@ -22,68 +23,68 @@ pub(crate) static PROVIDER: Provider = Provider::new(
 .with_readers(READERS)
 .with_tags(tags);
 
-const READINGS: &[Reading] = &[
-    Reading::new("AWS::Lambda::Alias", "lambda", "GetAlias", "ListAliases")
-        .named(&[("AliasArn", "FunctionName:Name")], &[])
-        .completed(|_, properties| Box::pin(function_of_alias(properties))),
-    Reading::new(
+const READINGS: &[ReadOperations] = &[
+    ReadOperations::new("AWS::Lambda::Alias", "lambda", "GetAlias", "ListAliases")
+        .with_renames(&[("AliasArn", "FunctionName:Name")], &[])
+        .with_extra_properties(|_, properties| Box::pin(function_of_alias(properties))),
+    ReadOperations::new(
         "AWS::Lambda::CodeSigningConfig",
         "lambda",
         "GetCodeSigningConfig",
         "ListCodeSigningConfigs",
     )
     .inside(&["CodeSigningConfig"]),
-    Reading::new(
+    ReadOperations::new(
         "AWS::Lambda::EventInvokeConfig",
         "lambda",
         "GetFunctionEventInvokeConfig",
         "ListFunctionEventInvokeConfigs",
     ),
-    Reading::new(
+    ReadOperations::new(
         "AWS::Lambda::EventSourceMapping",
         "lambda",
         "GetEventSourceMapping",
         "ListEventSourceMappings",
     )
-    .named(
+    .with_renames(
         &[("Id", "UUID")],
         &[("Id", "UUID"), ("FunctionName", "FunctionArn")],
     ),
-    Reading::new(
+    ReadOperations::new(
         "AWS::Lambda::Function",
         "lambda",
         "GetFunction",
         "ListFunctions",
     )
     .inside(&["Configuration", "Concurrency"])
-    .named(&[], &[("Arn", "FunctionArn")]),
-    Reading::new(
+    .with_renames(&[], &[("Arn", "FunctionArn")]),
+    ReadOperations::new(
         "AWS::Lambda::LayerVersion",
         "lambda",
         "GetLayerVersionByArn",
         "ListLayerVersions",
     )
-    .named(&[("LayerVersionArn", "Arn")], &[]),
-    Reading::new(
+    .with_renames(&[("LayerVersionArn", "Arn")], &[]),
+    ReadOperations::new(
         "AWS::Lambda::Url",
         "lambda",
         "GetFunctionUrlConfig",
         "ListFunctionUrlConfigs",
     )
-    .named(
+    .with_renames(
         &[("FunctionArn", "FunctionName")],
         &[("TargetFunctionArn", "FunctionArn")],
     ),
-    Reading::new(
+    ReadOperations::new(
         "AWS::Lambda::Version",
         "lambda",
         "GetFunctionConfiguration",
         "ListVersionsByFunction",
     )
-    .named(&[("FunctionArn", "FunctionName")], &[]),
+    .with_renames(&[("FunctionArn", "FunctionName")], &[]),
 ];
 
-const READERS: &[(&str, Reader)] = &[
+const READERS: &[(&str, ReadPropertiesFn)] = &[
     ("AWS::Lambda::Alias", |job| Box::pin(read_alias(job))),
     ("AWS::Lambda::EventSourceMapping", |job| {
         Box::pin(read_mapping(job))
@@ -94,7 +95,7 @@ const READERS: &[(&str, Reader)] = &[
     }),
 ];
 
-fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
+fn tags(job: &ResourceJob<'_>, physical: &PhysicalResource) -> Option<TagTarget> {
     let arn = match job.kind.rsplit("::").next()? {
         "CodeSigningConfig" => physical.id.clone(),
         "EventSourceMapping" => job
@@ -103,10 +104,10 @@ fn tags(job: &Job<'_>, physical: &Physical) -> Option<TagTarget> {
         "Function" => job.cx.arn(SERVICE, &format!("function:{}", physical.id)),
         _ => return None,
     };
-    Some(TagOperations::listed_by(SERVICE, "ListTags", "Resource").of(&arn))
+    Some(TagOperations::listed_by(SERVICE, "ListTags", "Resource").for_resource(&arn))
 }
 
-async fn function_of_alias(properties: &mut Map<String, Value>) -> Result<(), Failure> {
+async fn function_of_alias(properties: &mut Map<String, Value>) -> Result<(), CallError> {
     let arn = properties.get("AliasArn").map(text).unwrap_or_default();
     let function = arn
         .rsplit_once(':')
@@ -115,7 +116,7 @@ async fn function_of_alias(properties: &mut Map<String, Value>) -> Result<(), Fa
     Ok(())
 }
 
-async fn read_function(job: &Job<'_>) -> Result<Value, Failure> {
+async fn read_function(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let named = json!({ "FunctionName": job.id() });
     let function = job
         .fetch(SERVICE, "GetFunctionConfiguration", named.clone(), "")
@@ -147,10 +148,10 @@ async fn read_function(job: &Job<'_>) -> Result<Value, Failure> {
     Ok(found)
 }
 
-async fn read_alias(job: &Job<'_>) -> Result<Value, Failure> {
+async fn read_alias(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let pointer = "/RoutingConfig/AdditionalVersionWeights";
     let weights = job
-        .fetch_optional(SERVICE, "GetAlias", job.place(), pointer)
+        .fetch_optional(SERVICE, "GetAlias", job.handle_as_input(), pointer)
         .await?;
     let weights = weights.as_object().into_iter().flatten();
     let weights: Value = weights
@@ -168,7 +169,7 @@ async fn read_alias(job: &Job<'_>) -> Result<Value, Failure> {
     }))
 }
 
-async fn read_mapping(job: &Job<'_>) -> Result<Value, Failure> {
+async fn read_mapping(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let state = job
         .fetch(
             SERVICE,
@@ -180,9 +181,9 @@ async fn read_mapping(job: &Job<'_>) -> Result<Value, Failure> {
     Ok(json!({ "Enabled": !text(&state).starts_with("Disabl") }))
 }
 
-async fn read_permission(job: &Job<'_>) -> Result<Value, Failure> {
+async fn read_permission(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let policy = document(&text(
-        &job.fetch(SERVICE, "GetPolicy", job.place(), "/Policy")
+        &job.fetch(SERVICE, "GetPolicy", job.handle_as_input(), "/Policy")
             .await?,
     ));
     job.found(items(&policy["Statement"]).find(|one| one["Sid"] == job.id()))

@@ -17,7 +17,7 @@ fn create() -> CreateFunctionRequest {
 fn refusal(change: impl FnOnce(&mut CreateFunctionRequest)) -> String {
     let mut input = create();
     change(&mut input);
-    of_create(input).unwrap_err().message().to_owned()
+    from_create_request(input).unwrap_err().message().to_owned()
 }
 
 #[test]
@@ -31,7 +31,7 @@ fn members_without_effect_are_kept() {
         security_group_ids: Some(vec!["g".into()]),
         ..VpcConfig::default()
     });
-    let config = of_create(input).unwrap();
+    let config = from_create_request(input).unwrap();
     assert_eq!(config.kept["TracingConfig"], r#"{"Mode":"Active"}"#);
     assert!(config.kept["VpcConfig"].contains(r#""SubnetIds":["s"]"#));
     assert_eq!(
@@ -49,7 +49,7 @@ fn an_update_names_of_the_network_what_was_sent() {
         }),
         ..Default::default()
     };
-    let kept = of_update(input).unwrap().kept;
+    let kept = from_update_request(input).unwrap().kept;
     let sent: VpcConfig = serde_json::from_str(&kept[VPC]).unwrap();
     assert_eq!(
         (sent.subnet_ids, sent.security_group_ids),
@@ -138,7 +138,10 @@ fn only_standard_queues_and_topics_are_dead_letter_targets() {
             dead_letter_config,
             ..Default::default()
         };
-        let taken = (of_create(made).is_ok(), of_update(updated).is_ok());
+        let taken = (
+            from_create_request(made).is_ok(),
+            from_update_request(updated).is_ok(),
+        );
         assert_eq!(taken, (is_taken, is_taken), "{arn}");
     }
 }
@@ -150,13 +153,17 @@ fn a_function_isolates_tenants_from_its_beginning_and_has_no_snapshots_then() {
     input.tenancy_config = Some(TenancyConfig {
         tenant_isolation_mode: "PER_TENANT".into(),
     });
-    assert!(of_create(input.clone()).unwrap().isolates_tenants());
-    assert!(!of_create(create()).unwrap().isolates_tenants());
+    assert!(
+        from_create_request(input.clone())
+            .unwrap()
+            .isolates_tenants()
+    );
+    assert!(!from_create_request(create()).unwrap().isolates_tenants());
     input.snap_start = Some(SnapStart {
         apply_on: Some("PublishedVersions".into()),
     });
     assert_eq!(
-        of_create(input).unwrap_err().message(),
+        from_create_request(input).unwrap_err().message(),
         "SnapStart is not supported for functions enabled with tenancy configuration."
     );
 }
@@ -165,7 +172,10 @@ fn a_function_isolates_tenants_from_its_beginning_and_has_no_snapshots_then() {
 fn an_empty_environment_is_not_an_absent_one() {
     let mut input = create();
     input.environment = Some(Environment::default());
-    assert_eq!(of_create(input).unwrap().environment, Some(BTreeMap::new()));
+    assert_eq!(
+        from_create_request(input).unwrap().environment,
+        Some(BTreeMap::new())
+    );
 }
 
 #[test]
@@ -176,7 +186,7 @@ fn an_update_without_variables_changes_none_and_one_with_an_empty_map_takes_all(
             environment,
             ..Default::default()
         };
-        of_update(input).unwrap()
+        from_update_request(input).unwrap()
     };
     assert_eq!(patch(None), ConfigPatch::default());
     let emptied = patch(Some(BTreeMap::new()));

@@ -4,19 +4,19 @@
 use hearth_aws_protocol::ApiError;
 use hearth_core::iam::LAMBDA_SERVICE;
 use hearth_core::policy::KNOWN;
-use hearth_kit::{Context, Question};
+use hearth_kit::{AccessQuery, Context};
 use sha2::Digest as _;
 
-use super::drive::of_function;
-use super::execution::{Draft, Head, Receiver};
-use super::jobs::{Job, Turn, wake_for};
+use super::drive::parse_function_error;
+use super::execution::{ExecutionDraft, ExecutionRecord, ResultReceiver};
+use super::jobs::{Job, TurnOutcome, wake_for};
 use super::names::{arn, token};
-use super::start::{Begin, begin};
-use super::state::{ChainedTarget, Change, Entry, Operation, State, Status, error};
+use super::start::{StartParams, begin};
+use super::state::{ChainedTarget, Entry, EntryEvent, Operation, State, Status, error};
 use super::store;
 use super::updates::CHAINED_MAX;
 use crate::ErrorObject;
-use crate::invoke::{Invocation, Trace, enter, prepare, run};
+use crate::invoke::{Invocation, Trace, add_to_request_chain, prepare, run};
 use crate::names::resolve;
 use crate::part::lambda;
 
@@ -57,48 +57,51 @@ pub(super) fn job(token: &str, id: &str) -> String {
 }
 
 /// Runs the chained invocation of an operation.
-pub(super) async fn carry_out(cx: &Context, job: &Job, id: &str) -> Result<Turn, ApiError> {
+pub(super) async fn run_chained_invocation(
+    cx: &Context,
+    job: &Job,
+    id: &str,
+) -> Result<TurnOutcome, ApiError> {
     let head = store::head(cx, &job.key).await?;
     let head = head.ok_or_else(store::not_found)?.value;
     let state = store::state(cx, &head).await?;
     let own = job.id.rsplit('/').next();
     let Some(operation) = state.find(id) else {
         let next = token(&head).map(|token| self::job(&token, id));
-        return Ok(match head.ended.is_none() && next.as_deref() == own {
-            true => {
-                let pause = LOOK_MS.saturating_mul(u64::from(job.turns.max(1)));
-                Turn::Again(cx.platform.unix_ms().saturating_add(pause))
-            }
+        return Ok(if head.ended.is_none() && next.as_deref() == own {
+            let pause = LOOK_MS.saturating_mul(u64::from(job.turns.max(1)));
+            TurnOutcome::Again(cx.platform.unix_ms().saturating_add(pause))
+        } else {
             // The checkpoint was rejected, and its token is no longer valid.
-            false => Turn::Done,
+            TurnOutcome::Done
         });
     };
     if operation.about.job.as_deref() != own {
         // A later checkpoint started the operation, and has a job of its own.
-        return Ok(Turn::Done);
+        return Ok(TurnOutcome::Done);
     }
     if operation.status != Status::Started {
         // The gateway that completed the operation may have been lost before it woke the execution.
         wake_for(cx, &head, state.entries).await?;
-        return Ok(Turn::Done);
+        return Ok(TurnOutcome::Done);
     }
     let end = match invoke(cx, &head, operation, job).await {
         Ok(Some(end)) => end,
         // The operation is completed when the other execution finishes.
-        Ok(None) => return Ok(Turn::Done),
-        Err(refused) if refused.status().is_client_error() && refused.status() != 429 => {
-            let error = error(refused.code().name, refused.message());
+        Ok(None) => return Ok(TurnOutcome::Done),
+        Err(rejected) if rejected.status().is_client_error() && rejected.status() != 429 => {
+            let error = error(rejected.code().name, rejected.message());
             ChainedOutcome::new(Err(error), None)
         }
         Err(other) => return Err(other),
     };
     settle(cx, &job.key, id, end).await?;
-    Ok(Turn::Done)
+    Ok(TurnOutcome::Done)
 }
 
 /// Returns the context of a function's role. As in sandboxes, a role that does not exist or does
 /// not trust Lambda gives no permissions.
-async fn as_role(cx: &Context, head: &Head) -> Result<Context, ApiError> {
+async fn as_role(cx: &Context, head: &ExecutionRecord) -> Result<Context, ApiError> {
     let lambda = lambda(cx);
     let (account, region) = (cx.account(), &cx.region);
     let function = resolve(
@@ -112,16 +115,19 @@ async fn as_role(cx: &Context, head: &Head) -> Result<Context, ApiError> {
     let entry = record.find(function.qualifier.as_ref(), 0);
     let source = function.arn(region);
     let role = entry.and_then(|entry| cx.assume_role(&entry.role, LAMBDA_SERVICE, &source).ok());
-    role.ok_or_else(|| match cx.platform.mirror().is_complete() {
-        true => ApiError::access_denied("The function's role cannot be assumed by Lambda."),
-        false => ApiError::service_unavailable("The function's role is not known here yet."),
+    role.ok_or_else(|| {
+        if cx.platform.mirror().is_complete() {
+            ApiError::access_denied("The function's role cannot be assumed by Lambda.")
+        } else {
+            ApiError::service_unavailable("The function's role is not known here yet.")
+        }
     })
 }
 
 /// Invokes the function. Returns `None` if the invocation is an execution of its own.
 async fn invoke(
     cx: &Context,
-    head: &Head,
+    head: &ExecutionRecord,
     operation: &Operation,
     job: &Job,
 ) -> Result<Option<ChainedOutcome>, ApiError> {
@@ -129,9 +135,9 @@ async fn invoke(
     let target = resolve(cx.account(), &cx.region, name, None)?;
     let role = as_role(cx, head).await?;
     let resource = target.arn(&cx.region);
-    role.authorize(&Question {
+    role.authorize(&AccessQuery {
         context: &[(KNOWN, "lambda:")],
-        ..Question::new("lambda:InvokeFunction", &resource)
+        ..AccessQuery::new("lambda:InvokeFunction", &resource)
     })
     .await?;
     let request_id = cx.uuid();
@@ -151,15 +157,15 @@ async fn invoke(
     };
     let mut call = prepare(lambda(cx), invocation).await?;
     if call.entry.durable.is_some() {
-        enter(&mut call)?;
-        let receiver = Receiver::Operation {
+        add_to_request_chain(&mut call)?;
+        let receiver = ResultReceiver::Operation {
             execution: job.key.clone(),
             id: operation.id.clone(),
         };
         // The name is derived from the job id, so a second run of the job does not start a second
         // execution.
         let name = job.id.replace('/', "-");
-        let start = Begin {
+        let start = StartParams {
             name: Some(&name),
             receiver,
         };
@@ -168,7 +174,7 @@ async fn invoke(
     }
     let outcome = run(lambda(cx), call).await?;
     let result = match String::from_utf8(outcome.payload.to_vec()) {
-        _ if !outcome.function_error.is_empty() => Err(of_function(&outcome.payload)),
+        _ if !outcome.function_error.is_empty() => Err(parse_function_error(&outcome.payload)),
         Ok(text) if text.len() <= CHAINED_MAX => Ok(text),
         Ok(_) => {
             let text = format!(
@@ -189,7 +195,7 @@ async fn invoke(
 }
 
 /// Returns the outcome of an execution for the operation that waits for it.
-pub(super) fn end(cx: &Context, head: &Head, state: &State) -> ChainedOutcome {
+pub(super) fn end(cx: &Context, head: &ExecutionRecord, state: &State) -> ChainedOutcome {
     let (payload, error) = match head.status {
         Status::TimedOut => {
             let seconds = head.facts.timeout_s;
@@ -218,7 +224,7 @@ pub(super) async fn settle(
     id: &str,
     outcome: ChainedOutcome,
 ) -> Result<(), ApiError> {
-    let settle = |draft: &mut Draft, now| {
+    let settle = |draft: &mut ExecutionDraft, now| {
         let operation = draft.state.find(id);
         let is_open = operation.is_some_and(|one| one.status == Status::Started);
         if is_open && draft.head.ended.is_none() {
@@ -226,7 +232,7 @@ pub(super) async fn settle(
                 payload: outcome.payload.clone(),
                 error: outcome.error.clone(),
                 target: outcome.target.clone(),
-                ..Entry::new(now, id, Change::To(outcome.status))
+                ..Entry::new(now, id, EntryEvent::To(outcome.status))
             });
         }
         Ok(())

@@ -16,8 +16,10 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::chained;
-use super::execution::{Draft, Head, Next, Output, Receiver};
-use super::jobs::{Job, Turn, Work};
+use super::execution::{
+    DurableInvocationResult, ExecutionDraft, ExecutionRecord, NextStep, ResultReceiver,
+};
+use super::jobs::{Job, JobKind, TurnOutcome};
 use super::names::{arn, token};
 use super::state::{Operation, State, Status, error};
 use super::status_events::send_status;
@@ -25,7 +27,7 @@ use super::{shown, store};
 use crate::ErrorObject;
 use crate::errors::api_error;
 use crate::invoke::{Invocation, Trace, prepare};
-use crate::part::{Lambda, lambda};
+use crate::part::{LambdaComponents, lambda};
 
 /// The maximum size of the operations in an invocation's event, in bytes. Each byte may take two in
 /// the event, which is limited to 6 MB. The function requests the rest.
@@ -34,30 +36,30 @@ const EVENT_MAX: usize = 2_900_000;
 const PAUSE_MS: u64 = 1_000;
 
 /// Runs one turn of a job.
-pub(super) async fn carry_out(cx: &Context, job: &Job) -> Turn {
+pub(super) async fn run_turn(cx: &Context, job: &Job) -> TurnOutcome {
     let done = match &job.work {
-        Work::Drive => drive(cx, job).await,
-        Work::Chain(operation) => chained::carry_out(cx, job, operation).await,
+        JobKind::Drive => drive(cx, job).await,
+        JobKind::Chain(operation) => chained::run_chained_invocation(cx, job, operation).await,
     };
     done.unwrap_or_else(|error| match error.status().as_u16() {
-        404 => Turn::Done,
-        _ => Turn::Again(cx.platform.unix_ms().saturating_add(PAUSE_MS)),
+        404 => TurnOutcome::Done,
+        _ => TurnOutcome::Again(cx.platform.unix_ms().saturating_add(PAUSE_MS)),
     })
 }
 
-async fn drive(cx: &Context, job: &Job) -> Result<Turn, ApiError> {
+async fn drive(cx: &Context, job: &Job) -> Result<TurnOutcome, ApiError> {
     loop {
         let run = cx.uuid();
-        let claim = |draft: &mut Draft, now| Ok(draft.claim(&job.id, run.clone(), now));
+        let claim = |draft: &mut ExecutionDraft, now| Ok(draft.claim(&job.id, run.clone(), now));
         let (draft, next) = store::change(cx, &job.key, claim).await?;
         match next {
-            Next::Leave => return Ok(Turn::Done),
-            Next::Wait(until) => return Ok(Turn::Again(until)),
-            Next::Finish => {
+            NextStep::Leave => return Ok(TurnOutcome::Done),
+            NextStep::Wait(until) => return Ok(TurnOutcome::Again(until)),
+            NextStep::Finish => {
                 finish(cx, job, &draft).await?;
-                return Ok(Turn::Done);
+                return Ok(TurnOutcome::Done);
             }
-            Next::Invoke { run, changed } => {
+            NextStep::Invoke { run, changed } => {
                 let is_first = draft.head.pages == 1;
                 let begun = async {
                     if is_first {
@@ -65,7 +67,7 @@ async fn drive(cx: &Context, job: &Job) -> Result<Turn, ApiError> {
                     }
                 };
                 let (output, ()) = join(invoke(cx, &draft, &run, changed), begun).await;
-                let release = |draft: &mut Draft, now| {
+                let release = |draft: &mut ExecutionDraft, now| {
                     draft.release((&job.id, &run), output.clone(), now);
                     Ok(())
                 };
@@ -78,7 +80,7 @@ async fn drive(cx: &Context, job: &Job) -> Result<Turn, ApiError> {
 /// The event that the function gets.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Invoked {
+struct DurableInvocationEvent {
     durable_execution_arn: String,
     checkpoint_token: Option<String>,
     initial_execution_state: Value,
@@ -124,13 +126,13 @@ fn in_milliseconds(value: &mut Value) {
     }
 }
 
-fn event(cx: &Context, draft: &Draft, changed: Vec<String>) -> Option<Bytes> {
+fn event(cx: &Context, draft: &ExecutionDraft, changed: Vec<String>) -> Option<Bytes> {
     let arn = arn(cx, &draft.head.facts);
     let (operations, next) = page(&arn, &draft.state, 0, (usize::MAX, EVENT_MAX));
     let mut operations = serde_json::to_value(operations).ok()?;
     in_milliseconds(&mut operations);
     let next = next.map_or_else(String::new, |next| next.to_string());
-    let event = Invoked {
+    let event = DurableInvocationEvent {
         durable_execution_arn: arn,
         checkpoint_token: token(&draft.head),
         initial_execution_state: json!({ "Operations": operations, "NextMarker": next }),
@@ -140,21 +142,34 @@ fn event(cx: &Context, draft: &Draft, changed: Vec<String>) -> Option<Bytes> {
 }
 
 /// Invokes the function once, at most until the time limit of the execution.
-async fn invoke(cx: &Context, draft: &Draft, run: &str, changed: Vec<String>) -> Output {
+async fn invoke(
+    cx: &Context,
+    draft: &ExecutionDraft,
+    run: &str,
+    changed: Vec<String>,
+) -> DurableInvocationResult {
     let Some(event) = event(cx, draft, changed) else {
-        return Output::Failed(error("", "The state of the execution cannot be written."));
+        return DurableInvocationResult::Failed(error(
+            "",
+            "The state of the execution cannot be written.",
+        ));
     };
     let left = draft.limit().saturating_sub(cx.platform.unix_ms());
     let running = pin!(run_once(cx, &draft.head, run, event));
     let limit = pin!(cx.platform.wait(Duration::from_millis(left)));
     match select(running, limit).await {
         Either::Left((output, _)) => output,
-        Either::Right(_) => Output::Pending,
+        Either::Right(_) => DurableInvocationResult::Pending,
     }
 }
 
-async fn run_once(cx: &Context, head: &Head, run: &str, event: Bytes) -> Output {
-    let lambda: &Lambda = lambda(cx);
+async fn run_once(
+    cx: &Context,
+    head: &ExecutionRecord,
+    run: &str,
+    event: Bytes,
+) -> DurableInvocationResult {
+    let lambda: &LambdaComponents = lambda(cx);
     let facts = &head.facts;
     let invocation = Invocation {
         caller: cx,
@@ -172,19 +187,21 @@ async fn run_once(cx: &Context, head: &Head, run: &str, event: Bytes) -> Output 
     };
     let call = match prepare(lambda, invocation).await {
         Ok(call) => call,
-        Err(refused) if is_final(refused.status().as_u16()) => {
-            let kind = refused.code().name.to_owned();
-            return Output::Failed(error(&kind, refused.message()));
+        Err(rejected) if is_final(rejected.status().as_u16()) => {
+            let kind = rejected.code().name.to_owned();
+            return DurableInvocationResult::Failed(error(&kind, rejected.message()));
         }
-        Err(_) => return Output::Busy,
+        Err(_) => return DurableInvocationResult::Busy,
     };
     match lambda.functions.invoker.invoke_once(call).await {
-        Ok(outcome) if outcome.function_error.is_empty() => Output::read(&outcome.payload),
-        Ok(outcome) => Output::Broken(of_function(&outcome.payload)),
-        Err(lost @ (InvokeError::Lost | InvokeError::NoAnswer)) => {
-            Output::Broken(error("", &lost.to_string()))
+        Ok(outcome) if outcome.function_error.is_empty() => {
+            DurableInvocationResult::read(&outcome.payload)
         }
-        Err(_) => Output::Busy,
+        Ok(outcome) => DurableInvocationResult::Broken(parse_function_error(&outcome.payload)),
+        Err(lost @ (InvokeError::Lost | InvokeError::NoResponse)) => {
+            DurableInvocationResult::Broken(error("", &lost.to_string()))
+        }
+        Err(_) => DurableInvocationResult::Busy,
     }
 }
 
@@ -195,7 +212,7 @@ fn is_final(status: u16) -> bool {
 }
 
 /// Reads the error of a function that crashed.
-pub(super) fn of_function(payload: &[u8]) -> ErrorObject {
+pub(super) fn parse_function_error(payload: &[u8]) -> ErrorObject {
     let document: Value = hearth_core::json::from_slice(payload).unwrap_or_default();
     let text = |name: &str| {
         document
@@ -213,7 +230,7 @@ pub(super) fn of_function(payload: &[u8]) -> ErrorObject {
 }
 
 /// Returns the response for a client that waits for a completed execution.
-pub(super) fn outcome(head: &Head, state: &State) -> InvokeOutcome {
+pub(super) fn outcome(head: &ExecutionRecord, state: &State) -> InvokeOutcome {
     let execution = state.execution();
     let failure = execution.and_then(|one| one.error.as_ref());
     let result = state.result.clone();
@@ -230,11 +247,12 @@ pub(super) fn outcome(head: &Head, state: &State) -> InvokeOutcome {
         document.to_string()
     };
     let is_failure = failure.is_some() || head.status != Status::Succeeded;
-    let payload = match is_failure {
-        true => document(&failure.cloned().unwrap_or_default()),
-        false => result
+    let payload = if is_failure {
+        document(&failure.cloned().unwrap_or_default())
+    } else {
+        result
             .filter(|text| !text.is_empty())
-            .unwrap_or_else(|| "null".to_owned()),
+            .unwrap_or_else(|| "null".to_owned())
     };
     InvokeOutcome {
         payload: payload.into(),
@@ -253,24 +271,24 @@ pub(super) fn outcome(head: &Head, state: &State) -> InvokeOutcome {
 }
 
 /// Delivers a completed execution's result to its receiver, and records that.
-async fn finish(cx: &Context, job: &Job, draft: &Draft) -> Result<(), ApiError> {
+async fn finish(cx: &Context, job: &Job, draft: &ExecutionDraft) -> Result<(), ApiError> {
     match &draft.head.facts.receiver {
-        Receiver::Nobody => {
+        ResultReceiver::Nobody => {
             send_status(cx, &draft.head).await;
             return Ok(());
         }
-        Receiver::Operation { execution, id } => {
+        ResultReceiver::Operation { execution, id } => {
             let end = chained::end(cx, &draft.head, &draft.state);
             chained::settle(cx, execution, id, end).await?;
         }
-        Receiver::Destinations => to_destinations(cx, draft).await?,
+        ResultReceiver::Destinations => to_destinations(cx, draft).await?,
     }
     // If the result was not delivered, the job runs again, and must not send this event twice.
     send_status(cx, &draft.head).await;
-    store::note_handed_over(cx, &job.key, &draft.head.facts.id).await
+    store::mark_result_delivered(cx, &job.key, &draft.head.facts.id).await
 }
 
-async fn to_destinations(cx: &Context, draft: &Draft) -> Result<(), ApiError> {
+async fn to_destinations(cx: &Context, draft: &ExecutionDraft) -> Result<(), ApiError> {
     let facts = &draft.head.facts;
     let input = draft.state.execution().and_then(|one| one.payload.clone());
     let Ok(function) = facts.function.parse::<FunctionName>() else {
@@ -295,6 +313,6 @@ async fn to_destinations(cx: &Context, draft: &Draft) -> Result<(), ApiError> {
     };
     let outcome = outcome(&draft.head, &draft.state);
     let events = &lambda(cx).events;
-    let ended = events.ended(event, UnixMs(facts.started), outcome);
+    let ended = events.notify_execution_completed(event, UnixMs(facts.started), outcome);
     ended.await.map_err(api_error)
 }

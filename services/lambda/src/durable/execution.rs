@@ -14,11 +14,11 @@
 
 use std::collections::BTreeMap;
 
-use hearth_core::store::Stored;
+use hearth_core::store::DocumentType;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::state::{About, Change, Entry, Kind, State, Status, error};
+use super::state::{Entry, EntryEvent, OperationInfo, OperationKind, State, Status, error};
 use crate::ErrorObject;
 
 /// The maximum number of consecutive failed invocations.
@@ -37,7 +37,7 @@ const INVALID: &str = "InvalidParameterValueException";
 
 /// The immutable properties of an execution.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Facts {
+pub(super) struct ExecutionInfo {
     /// The last part of the ARN.
     pub(super) id: String,
     pub(super) name: String,
@@ -54,12 +54,12 @@ pub(super) struct Facts {
     pub(super) timeout_s: u32,
     pub(super) retention_days: u32,
     /// The receiver of the result.
-    pub(super) receiver: Receiver,
+    pub(super) receiver: ResultReceiver,
 }
 
 /// The receiver of an execution's result, besides the clients that request it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) enum Receiver {
+pub(super) enum ResultReceiver {
     Nobody,
     /// The function's destinations.
     Destinations,
@@ -72,7 +72,7 @@ pub(super) enum Receiver {
 
 /// An invocation in progress.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Run {
+pub(super) struct ActiveInvocation {
     pub(super) id: String,
     since: u64,
     /// The number of its checkpoints so far. It is a part of the token.
@@ -92,8 +92,8 @@ pub(super) struct Pause {
 
 /// An execution without its operations, as it is stored.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Head {
-    pub(super) facts: Facts,
+pub(super) struct ExecutionRecord {
+    pub(super) facts: ExecutionInfo,
     pub(super) status: Status,
     pub(super) ended: Option<u64>,
     /// The number of stored pages of the journal.
@@ -101,7 +101,7 @@ pub(super) struct Head {
     /// The log message that drives the execution. Empty if there was none yet, or if the receiver
     /// has the result.
     pub(super) job: String,
-    pub(super) run: Option<Run>,
+    pub(super) run: Option<ActiveInvocation>,
     /// The number of the last entry that the function has seen.
     pub(super) seen: u32,
     /// When the function must be invoked even if nothing changes.
@@ -110,12 +110,12 @@ pub(super) struct Head {
     /// The last checkpoint: its token for clients, and the first entry of its response.
     pub(super) last: Option<(String, u32)>,
     pub(super) pause: Option<Pause>,
-    pub(super) times: Times,
+    pub(super) times: ExecutionTimes,
 }
 
 /// The timestamps of an execution, in milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Times {
+pub(super) struct ExecutionTimes {
     /// The time at which a job must resume the execution.
     pub(super) due: u64,
     /// How much pauses have extended the time limit.
@@ -124,11 +124,11 @@ pub(super) struct Times {
     pub(super) heartbeats: BTreeMap<usize, u64>,
 }
 
-impl Stored for Head {
+impl DocumentType for ExecutionRecord {
     const KIND: &'static str = "lambda/durable-execution";
 }
 
-impl Head {
+impl ExecutionRecord {
     /// Returns the status in AWS's form.
     pub(super) fn status_name(&self) -> Option<String> {
         let name = match self.status {
@@ -142,8 +142,8 @@ impl Head {
 
     /// Whether the job of the execution has been missing for some time. A gateway may be lost
     /// between a change and the job for it.
-    pub(super) fn is_forgotten(&self, now: u64) -> bool {
-        let is_owed = !self.job.is_empty() && self.facts.receiver != Receiver::Nobody;
+    pub(super) fn is_orphaned(&self, now: u64) -> bool {
+        let is_owed = !self.job.is_empty() && self.facts.receiver != ResultReceiver::Nobody;
         let since = match self.ended {
             Some(ended) => is_owed.then_some(ended),
             None => self.run.is_none().then_some(self.times.due),
@@ -154,15 +154,15 @@ impl Head {
 
 /// An execution being modified, with the new entries of its journal.
 #[derive(Clone, Debug)]
-pub(super) struct Draft {
-    pub(super) head: Head,
+pub(super) struct ExecutionDraft {
+    pub(super) head: ExecutionRecord,
     pub(super) state: State,
     pub(super) new: Vec<Entry>,
 }
 
 /// The next step of a job.
 #[derive(Debug, PartialEq)]
-pub(super) enum Next {
+pub(super) enum NextStep {
     /// The function must be invoked. The operations with these ids have changed since its last
     /// invocation.
     Invoke { run: String, changed: Vec<String> },
@@ -176,7 +176,7 @@ pub(super) enum Next {
 
 /// The result of an invocation.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Output {
+pub(super) enum DurableInvocationResult {
     Succeeded(Option<String>),
     Failed(ErrorObject),
     Pending,
@@ -186,14 +186,14 @@ pub(super) enum Output {
     Busy,
 }
 
-impl Output {
+impl DurableInvocationResult {
     /// Parses a function's response.
     pub(super) fn read(payload: &[u8]) -> Self {
         let invalid = |text: &str| Self::Failed(error(INVALID, text));
-        let Ok(Value::Object(answer)) = hearth_core::json::from_slice(payload) else {
+        let Ok(Value::Object(response)) = hearth_core::json::from_slice(payload) else {
             return invalid("Invalid invocation output.");
         };
-        let sent = |name: &str| answer.get(name).filter(|value| !value.is_null());
+        let sent = |name: &str| response.get(name).filter(|value| !value.is_null());
         let (result, failure) = (sent("Result"), sent("Error"));
         match sent("Status").and_then(Value::as_str) {
             Some("SUCCEEDED") if failure.is_some() => {
@@ -217,12 +217,12 @@ impl Output {
     }
 }
 
-impl Draft {
+impl ExecutionDraft {
     /// Starts an execution.
-    pub(super) fn begin(facts: Facts, input: String) -> Self {
+    pub(super) fn begin(facts: ExecutionInfo, input: String) -> Self {
         let first = Entry {
-            about: Some(About {
-                kind: Kind::Execution,
+            about: Some(OperationInfo {
+                kind: OperationKind::Execution,
                 parent: None,
                 name: Some(facts.name.clone()),
                 sub_type: None,
@@ -233,9 +233,9 @@ impl Draft {
                 job: None,
             }),
             payload: Some(input),
-            ..Entry::new(facts.started, &facts.id, Change::To(Status::Started))
+            ..Entry::new(facts.started, &facts.id, EntryEvent::To(Status::Started))
         };
-        let head = Head {
+        let head = ExecutionRecord {
             status: Status::Started,
             ended: None,
             pages: 0,
@@ -246,7 +246,7 @@ impl Draft {
             failures: 0,
             last: None,
             pause: None,
-            times: Times::default(),
+            times: ExecutionTimes::default(),
             facts,
         };
         let mut draft = Self {
@@ -265,7 +265,7 @@ impl Draft {
     }
 
     /// Records the time-driven changes that are due by now.
-    pub(super) fn pass(&mut self, now: u64) {
+    pub(super) fn advance_to(&mut self, now: u64) {
         if self.head.ended.is_none() {
             for entry in self.state.due(now) {
                 self.push(entry);
@@ -277,19 +277,20 @@ impl Draft {
     pub(super) fn limit(&self) -> u64 {
         let facts = &self.head.facts;
         let pause = self.head.pause.as_ref();
-        let limit_ms = match pause.is_some_and(|pause| pause.holds_time) {
-            true => PAUSED_MAX_MS,
-            false => u64::from(facts.timeout_s) * 1_000 + self.head.times.held,
+        let limit_ms = if pause.is_some_and(|pause| pause.holds_time) {
+            PAUSED_MAX_MS
+        } else {
+            u64::from(facts.timeout_s) * 1_000 + self.head.times.held
         };
         facts.started.saturating_add(limit_ms.min(PAUSED_MAX_MS))
     }
 
     /// Records a callback's heartbeat, if it has a heartbeat timeout.
-    pub(super) fn hear(&mut self, id: &str, now: u64) {
-        let Some(place) = self.state.place(id) else {
+    pub(super) fn record_heartbeat(&mut self, id: &str, now: u64) {
+        let Some(place) = self.state.index_of(id) else {
             return;
         };
-        if self.state.hear(place, now) {
+        if self.state.record_heartbeat(place, now) {
             let heartbeats = &mut self.head.times.heartbeats;
             let all = &self.state.operations;
             let is_open = |place: usize| all.get(place).is_some_and(|one| one.silent.is_some());
@@ -300,9 +301,10 @@ impl Draft {
 
     /// Returns the time at which a job must resume the execution.
     pub(super) fn due(&self, now: u64) -> u64 {
-        match self.has_news() && self.head.pause.is_none() {
-            true => now,
-            false => self.next_due(),
+        if self.has_updates() && self.head.pause.is_none() {
+            now
+        } else {
+            self.next_due()
         }
     }
 
@@ -314,7 +316,7 @@ impl Draft {
     }
 
     /// Whether there are updates that the function has not seen.
-    fn has_news(&self) -> bool {
+    fn has_updates(&self) -> bool {
         self.state.changed(self.head.seen).next().is_some()
     }
 
@@ -329,7 +331,7 @@ impl Draft {
     pub(super) fn take(&mut self, entries: Vec<Entry>) {
         let own = &self.head.facts.id;
         let last = entries.iter().rfind(|entry| entry.id == *own);
-        if let Some((at, Change::To(status))) = last.map(|last| (last.at, last.change)) {
+        if let Some((at, EntryEvent::To(status))) = last.map(|last| (last.at, last.change)) {
             self.head.status = status;
             self.head.ended = Some(at);
         }
@@ -337,8 +339,8 @@ impl Draft {
     }
 
     /// Builds the execution's final journal entry.
-    pub(super) fn ending(&self, status: Status, now: u64) -> Entry {
-        Entry::new(now, &self.head.facts.id, Change::To(status))
+    pub(super) fn final_entry(&self, status: Status, now: u64) -> Entry {
+        Entry::new(now, &self.head.facts.id, EntryEvent::To(status))
     }
 
     /// Ends a pause. `job` drives the execution from then on, unless the function still runs.
@@ -359,41 +361,44 @@ impl Draft {
 
     /// Claims the execution for a job, and decides the next step. `run` is the id of the next
     /// invocation.
-    pub(super) fn claim(&mut self, job: &str, run: String, now: u64) -> Next {
+    pub(super) fn claim(&mut self, job: &str, run: String, now: u64) -> NextStep {
         if self.head.ended.is_some() {
-            return match self.head.job == job {
-                true => Next::Finish,
-                false => Next::Leave,
+            return if self.head.job == job {
+                NextStep::Finish
+            } else {
+                NextStep::Leave
             };
         }
         let is_own = self.head.job == job || self.head.job.is_empty();
         if self.head.run.is_some() && !is_own {
-            return Next::Leave;
+            return NextStep::Leave;
         }
         if now >= self.limit() {
             let text = "The durable execution exceeded its execution timeout.";
             let entry = Entry {
                 error: Some(error("Execution.Timeout", text)),
-                ..self.ending(Status::TimedOut, now)
+                ..self.final_entry(Status::TimedOut, now)
             };
             self.end(entry, job);
-            return Next::Finish;
+            return NextStep::Finish;
         }
         if self.head.pause.is_some() {
             if self.head.run.take().is_some() {
                 self.head.next = Some(now);
             }
-            return match is_own {
-                true => Next::Wait(self.next_due()),
-                false => Next::Leave,
+            return if is_own {
+                NextStep::Wait(self.next_due())
+            } else {
+                NextStep::Leave
             };
         }
         // This job's own invocation was lost with its gateway.
         let is_due = self.head.run.is_some() || self.head.next.is_some_and(|at| at <= now);
-        if !is_due && !self.has_news() {
-            return match is_own {
-                true => Next::Wait(self.next_due()),
-                false => Next::Leave,
+        if !is_due && !self.has_updates() {
+            return if is_own {
+                NextStep::Wait(self.next_due())
+            } else {
+                NextStep::Leave
             };
         }
         let changed = self.state.changed(self.head.seen);
@@ -405,16 +410,21 @@ impl Draft {
         head.seen = self.state.entries;
         head.next = None;
         job.clone_into(&mut head.job);
-        head.run = Some(Run {
+        head.run = Some(ActiveInvocation {
             id: run.clone(),
             since: now,
             checkpoints: 0,
         });
-        Next::Invoke { run, changed }
+        NextStep::Invoke { run, changed }
     }
 
     /// Records the result of an invocation, unless another one has replaced it.
-    pub(super) fn release(&mut self, (job, run): (&str, &str), output: Output, now: u64) {
+    pub(super) fn release(
+        &mut self,
+        (job, run): (&str, &str),
+        output: DurableInvocationResult,
+        now: u64,
+    ) {
         if self.head.ended.is_some() {
             return;
         }
@@ -424,33 +434,33 @@ impl Draft {
         self.push(Entry {
             time: Some(ended.since),
             error: match &output {
-                Output::Broken(error) => Some(error.clone()),
+                DurableInvocationResult::Broken(error) => Some(error.clone()),
                 _ => None,
             },
-            ..Entry::new(now, run, Change::Invoked)
+            ..Entry::new(now, run, EntryEvent::Invoked)
         });
         let (most, error, pause) = match output {
-            Output::Succeeded(payload) => {
+            DurableInvocationResult::Succeeded(payload) => {
                 let entry = Entry {
                     payload,
-                    ..self.ending(Status::Succeeded, now)
+                    ..self.final_entry(Status::Succeeded, now)
                 };
                 return self.end(entry, job);
             }
-            Output::Failed(error) => (0, error, 0),
+            DurableInvocationResult::Failed(error) => (0, error, 0),
             // An invocation that a pause interrupted is repeated.
-            Output::Pending
-                if self.state.is_waiting() || self.has_news() || self.head.next.is_some() =>
+            DurableInvocationResult::Pending
+                if self.state.is_waiting() || self.has_updates() || self.head.next.is_some() =>
             {
                 self.head.failures = 0;
                 return;
             }
-            Output::Pending => {
+            DurableInvocationResult::Pending => {
                 let text = "Cannot return PENDING status with no pending operations.";
                 (IDLE_MAX, error(INVALID, text), PAUSE_MS)
             }
-            Output::Broken(error) => (FAILURES_MAX, error, PAUSE_MS),
-            Output::Busy => {
+            DurableInvocationResult::Broken(error) => (FAILURES_MAX, error, PAUSE_MS),
+            DurableInvocationResult::Busy => {
                 self.head.next = Some(now.saturating_add(BUSY_PAUSE_MS));
                 return;
             }
@@ -462,7 +472,7 @@ impl Draft {
         }
         let entry = Entry {
             error: Some(error),
-            ..self.ending(Status::Failed, now)
+            ..self.final_entry(Status::Failed, now)
         };
         self.end(entry, job);
     }

@@ -1,20 +1,20 @@
 //! The operations on executions: checkpoints from functions, and queries and changes from clients.
 
 use hearth_aws_protocol::ApiError;
-use hearth_core::name::Scope;
+use hearth_core::name::NameScope;
 use hearth_core::usage::items::DURABLE_OPERATIONS;
-use hearth_kit::page::Sorted;
-use hearth_kit::{Context, Found, timestamp};
+use hearth_kit::page::SortedPage;
+use hearth_kit::{Context, StoredDocument, timestamp};
 use serde_json::Value;
 
 use super::drive::page;
-use super::execution::{Draft, Head};
-use super::jobs::{Work, send, wake, wake_for};
-use super::names::{Named, arn, callback, function_arn, invalid_callback, token};
-use super::shown::{self, History};
-use super::state::{Change, Entry, Kind, Status, error};
+use super::execution::{ExecutionDraft, ExecutionRecord};
+use super::jobs::{JobKind, send, wake, wake_for};
+use super::names::{ExecutionRef, arn, callback, function_arn, invalid_callback, token};
+use super::shown::{self, HistoryBuilder};
+use super::state::{Entry, EntryEvent, OperationKind, Status, error};
 use super::{chained, pause, store, updates};
-use crate::errors::of_kit;
+use crate::errors::from_kit_error;
 use crate::names::function_named;
 use crate::{
     CheckpointDurableExecutionRequest, CheckpointDurableExecutionResponse,
@@ -53,7 +53,7 @@ fn invalid_token() -> ApiError {
 }
 
 /// Returns the index encoded in a marker.
-fn place(marker: Option<&str>) -> Result<usize, ApiError> {
+fn parse_marker(marker: Option<&str>) -> Result<usize, ApiError> {
     let marker = marker.filter(|marker| !marker.is_empty());
     let place = marker.map(str::parse).transpose();
     Ok(place.map_err(|_| invalid("Invalid marker"))?.unwrap_or(0))
@@ -70,12 +70,12 @@ fn is_billed(update: &OperationUpdate) -> bool {
 }
 
 /// Counts the operations of a checkpoint for the bill.
-fn count(cx: &Context, head: &Head, updates: &[OperationUpdate]) {
+fn count(cx: &Context, head: &ExecutionRecord, updates: &[OperationUpdate]) {
     let operations = updates.iter().filter(|update| is_billed(update)).count();
     let operations = u32::try_from(operations).unwrap_or(u32::MAX);
     if operations > 0 {
         let function = format!("lambda:function:{}", head.facts.function);
-        cx.used(cx.account(), DURABLE_OPERATIONS, &function, operations);
+        cx.record_usage(cx.account(), DURABLE_OPERATIONS, &function, operations);
     }
 }
 
@@ -83,7 +83,7 @@ pub(crate) async fn checkpoint(
     cx: &Context,
     input: CheckpointDurableExecutionRequest,
 ) -> Result<CheckpointDurableExecutionResponse, ApiError> {
-    let named = Named::read(cx, &input.durable_execution_arn)?;
+    let named = ExecutionRef::read(cx, &input.durable_execution_arn)?;
     let sent = input.checkpoint_token;
     let updates = input.updates.unwrap_or_default();
     // The job comes first, since a lost gateway could not send it later.
@@ -92,16 +92,16 @@ pub(crate) async fn checkpoint(
             let id = update.id.clone();
             let job = format!("{}/{}", named.id, chained::job(&sent, &id));
             let payload = update.payload.clone().unwrap_or_else(|| "{}".to_owned());
-            send(cx, job, &named.key, &Work::Chain(id), payload.into()).await?;
+            send(cx, job, &named.key, &JobKind::Chain(id), payload.into()).await?;
         }
     }
     let repeated = input.client_token.map(|token| format!("{token}/{sent}"));
-    let scope = Scope {
+    let scope = NameScope {
         region: cx.region.to_string(),
         account: cx.account().clone(),
     };
     let mut is_repeated = false;
-    let checkpoint = |draft: &mut Draft, now| {
+    let checkpoint = |draft: &mut ExecutionDraft, now| {
         named.check(&draft.head)?;
         let last = draft
             .head
@@ -115,7 +115,7 @@ pub(crate) async fn checkpoint(
         if draft.head.ended.is_some() || token(&draft.head).as_ref() != Some(&sent) {
             return Err(invalid_token());
         }
-        let applied = updates::apply(&mut draft.state, updates.clone(), (&scope, &sent, now));
+        let applied = updates::apply(&mut draft.state, updates.clone(), &scope, &sent, now);
         draft.take(applied.map_err(invalid)?);
         let before = draft.head.seen;
         draft.head.seen = draft.state.entries;
@@ -150,12 +150,12 @@ pub(crate) async fn state(
     cx: &Context,
     input: GetDurableExecutionStateRequest,
 ) -> Result<GetDurableExecutionStateResponse, ApiError> {
-    let named = Named::read(cx, &input.durable_execution_arn)?;
+    let named = ExecutionRef::read(cx, &input.durable_execution_arn)?;
     let head = find(cx, &named).await?.value;
     if head.ended.is_some() || token(&head) != Some(input.checkpoint_token) {
         return Err(invalid_token());
     }
-    let from = place(input.marker.as_deref())?;
+    let from = parse_marker(input.marker.as_deref())?;
     let state = store::state(cx, &head).await?;
     let arn = arn(cx, &head.facts);
     let size = (page_size(input.max_items), STATE_MAX);
@@ -166,7 +166,10 @@ pub(crate) async fn state(
     })
 }
 
-async fn find(cx: &Context, named: &Named) -> Result<Found<Head>, ApiError> {
+async fn find(
+    cx: &Context,
+    named: &ExecutionRef,
+) -> Result<StoredDocument<ExecutionRecord>, ApiError> {
     let head = store::head(cx, &named.key).await?;
     let head = head.ok_or_else(store::not_found)?;
     named.check(&head.value)?;
@@ -177,12 +180,13 @@ pub(crate) async fn get(
     cx: &Context,
     input: GetDurableExecutionRequest,
 ) -> Result<GetDurableExecutionResponse, ApiError> {
-    let named = Named::read(cx, &input.durable_execution_arn)?;
+    let named = ExecutionRef::read(cx, &input.durable_execution_arn)?;
     let head = find(cx, &named).await?.value;
     let has_data = input.include_execution_data != Some(false);
-    let state = match has_data {
-        true => store::state(cx, &head).await?,
-        false => Default::default(),
+    let state = if has_data {
+        store::state(cx, &head).await?
+    } else {
+        Default::default()
     };
     let execution = state.execution();
     let facts = &head.facts;
@@ -216,10 +220,10 @@ pub(crate) async fn history(
     cx: &Context,
     input: GetDurableExecutionHistoryRequest,
 ) -> Result<GetDurableExecutionHistoryResponse, ApiError> {
-    let named = Named::read(cx, &input.durable_execution_arn)?;
+    let named = ExecutionRef::read(cx, &input.durable_execution_arn)?;
     let head = find(cx, &named).await?.value;
-    let from = place(input.marker.as_deref())?;
-    let history = History {
+    let from = parse_marker(input.marker.as_deref())?;
+    let history = HistoryBuilder {
         arn: &arn(cx, &head.facts),
         has_data: input.include_execution_data != Some(false),
     };
@@ -248,14 +252,14 @@ pub(crate) async fn list(
     // "Set to true to return results in chronological order (oldest first)."
     let is_descending = input.reverse_order != Some(true);
     let marker = input.marker.as_deref().filter(|marker| !marker.is_empty());
-    let page = Sorted::new(marker, is_descending, page_size(input.max_items));
+    let page = SortedPage::new(marker, is_descending, page_size(input.max_items));
     let mut page = page.ok_or_else(|| invalid("Invalid marker"))?;
     let qualifier = function.qualifier.as_ref().map(ToString::to_string);
     let millis = |at: Option<hearth_aws_protocol::Timestamp>| {
         at.and_then(|at| u64::try_from(at.0.unix_timestamp_nanos() / 1_000_000).ok())
     };
     let (after, before) = (millis(input.started_after), millis(input.started_before));
-    let is_wanted = |head: &Head| {
+    let is_wanted = |head: &ExecutionRecord| {
         let facts = &head.facts;
         let is_version =
             |wanted: &String| *wanted == facts.version || facts.qualifier.as_ref() == Some(wanted);
@@ -268,14 +272,14 @@ pub(crate) async fn list(
             && before.is_none_or(|before| facts.started < before)
     };
     let prefix = store::key(function.name.as_str(), "");
-    let visit = |found: Found<Head>| {
+    let visit = |found: StoredDocument<ExecutionRecord>| {
         let head = found.value;
         if is_wanted(&head) {
             let key = format!("{:020}/{}", head.facts.started, head.facts.name);
             page.push(key, summary(cx, &head));
         }
     };
-    cx.each(&prefix, visit).await.map_err(of_kit)?;
+    cx.each(&prefix, visit).await.map_err(from_kit_error)?;
     let (executions, next_marker) = page.finish();
     Ok(ListDurableExecutionsByFunctionResponse {
         durable_executions: Some(executions),
@@ -283,7 +287,7 @@ pub(crate) async fn list(
     })
 }
 
-fn summary(cx: &Context, head: &Head) -> Execution {
+fn summary(cx: &Context, head: &ExecutionRecord) -> Execution {
     Execution {
         durable_execution_arn: Some(arn(cx, &head.facts)),
         durable_execution_name: Some(head.facts.name.clone()),
@@ -299,16 +303,16 @@ pub(crate) async fn stop(
     cx: &Context,
     input: StopDurableExecutionRequest,
 ) -> Result<StopDurableExecutionResponse, ApiError> {
-    let named = Named::read(cx, &input.durable_execution_arn)?;
+    let named = ExecutionRef::read(cx, &input.durable_execution_arn)?;
     let why = input.error;
     let why = why.unwrap_or_else(|| error("", "Execution stopped by user request"));
     let job = format!("{}/stop", named.id);
-    let stop = |draft: &mut Draft, now| {
+    let stop = |draft: &mut ExecutionDraft, now| {
         named.check(&draft.head)?;
         if draft.head.ended.is_none() {
             let entry = Entry {
                 error: Some(why.clone()),
-                ..draft.ending(Status::Stopped, now)
+                ..draft.final_entry(Status::Stopped, now)
             };
             draft.end(entry, &job);
         }
@@ -325,7 +329,7 @@ pub(crate) async fn delete(
     cx: &Context,
     input: DeleteDurableExecutionRequest,
 ) -> Result<DeleteDurableExecutionResponse, ApiError> {
-    let named = Named::read(cx, &input.durable_execution_arn)?;
+    let named = ExecutionRef::read(cx, &input.durable_execution_arn)?;
     let head = find(cx, &named).await?;
     if head.value.ended.is_none() {
         let text = "The durable execution has not ended yet.";
@@ -337,30 +341,31 @@ pub(crate) async fn delete(
 
 /// Completes the callback with this id and wakes its execution. `None` means that the callback only
 /// sends a heartbeat.
-async fn answer(
+async fn update_callback(
     cx: &Context,
     id: String,
     end: Option<(Status, Option<String>, Option<ErrorObject>)>,
 ) -> Result<(), ApiError> {
     let (arn, operation) = callback(&id).ok_or_else(invalid_callback)?;
-    let named = Named::read(cx, &arn)?;
-    let answer = |draft: &mut Draft, now| {
+    let named = ExecutionRef::read(cx, &arn)?;
+    let response = |draft: &mut ExecutionDraft, now| {
         named.check(&draft.head)?;
         let known = draft.state.find(&operation).ok_or_else(store::not_found)?;
-        let is_open = known.about.kind == Kind::Callback && known.status == Status::Started;
+        let is_open =
+            known.about.kind == OperationKind::Callback && known.status == Status::Started;
         let is_open = is_open && draft.head.ended.is_none();
         match &end {
             _ if !is_open => {}
-            None => draft.hear(&operation, now),
+            None => draft.record_heartbeat(&operation, now),
             Some((status, payload, error)) => draft.push(Entry {
                 payload: payload.clone(),
                 error: error.clone(),
-                ..Entry::new(now, &operation, Change::To(*status))
+                ..Entry::new(now, &operation, EntryEvent::To(*status))
             }),
         }
         Ok(is_open)
     };
-    let (draft, is_open) = store::change(cx, &named.key, answer).await?;
+    let (draft, is_open) = store::change(cx, &named.key, response).await?;
     if is_open && end.is_none() {
         return Ok(());
     }
@@ -381,7 +386,7 @@ pub(crate) async fn succeed(
     let result = input.result.filter(|result| !result.is_empty());
     let result = result.map(|result| String::from_utf8_lossy(&result).into_owned());
     let end = (Status::Succeeded, result, None);
-    answer(cx, input.callback_id, Some(end)).await?;
+    update_callback(cx, input.callback_id, Some(end)).await?;
     Ok(SendDurableExecutionCallbackSuccessResponse::default())
 }
 
@@ -391,7 +396,7 @@ pub(crate) async fn fail(
 ) -> Result<SendDurableExecutionCallbackFailureResponse, ApiError> {
     let error = input.error.unwrap_or_default();
     let end = (Status::Failed, None, Some(error));
-    answer(cx, input.callback_id, Some(end)).await?;
+    update_callback(cx, input.callback_id, Some(end)).await?;
     Ok(SendDurableExecutionCallbackFailureResponse::default())
 }
 
@@ -399,7 +404,7 @@ pub(crate) async fn heartbeat(
     cx: &Context,
     input: SendDurableExecutionCallbackHeartbeatRequest,
 ) -> Result<SendDurableExecutionCallbackHeartbeatResponse, ApiError> {
-    answer(cx, input.callback_id, None).await?;
+    update_callback(cx, input.callback_id, None).await?;
     Ok(SendDurableExecutionCallbackHeartbeatResponse::default())
 }
 

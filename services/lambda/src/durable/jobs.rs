@@ -11,13 +11,16 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use futures::{FutureExt as _, select};
 use hearth_aws_protocol::ApiError;
 use hearth_core::ids::UnixMs;
-use hearth_core::store::{Body, Key};
+use hearth_core::store::{JsonBody, Key};
 use hearth_kit::Context;
-use hearth_kit::messages::{Change, End, From, Leased, Outgoing, Phase, Step, Target, Wanted};
+use hearth_kit::messages::{
+    LeaseRequest, LeaseSource, MessageChange, MessageOutcome, MessagePhase, MessageStep,
+    OutgoingMessage, QueueLease, Target,
+};
 use serde::{Deserialize, Serialize};
 
-use super::drive::carry_out;
-use super::execution::Head;
+use super::drive::run_turn;
+use super::execution::ExecutionRecord;
 use super::store::key;
 use crate::codes;
 use crate::errors::api_error;
@@ -33,9 +36,9 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// The maximum number of concurrent jobs for each group of the log.
 const JOBS: usize = 256;
 
-/// What a job does.
+/// The action of a job.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) enum Work {
+pub(super) enum JobKind {
     /// Invokes the execution's function as long as there are updates for it.
     Drive,
     /// Runs the chained invocation that an operation represents.
@@ -44,7 +47,7 @@ pub(super) enum Work {
 
 /// The outcome of one turn of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Turn {
+pub(super) enum TurnOutcome {
     Done,
     /// The job must run again at this time.
     Again(u64),
@@ -56,20 +59,24 @@ pub(super) struct Job {
     pub(super) id: String,
     /// The name of the execution's document.
     pub(super) key: String,
-    pub(super) work: Work,
+    pub(super) work: JobKind,
     pub(super) payload: Bytes,
     /// The number of turns so far.
     pub(super) turns: u32,
 }
 
 /// Wakes an execution. Jobs are deduplicated by id.
-pub(super) async fn wake(cx: &Context, head: &Head, id: String) -> Result<(), ApiError> {
+pub(super) async fn wake(cx: &Context, head: &ExecutionRecord, id: String) -> Result<(), ApiError> {
     let key = key(&head.facts.function, &head.facts.name);
-    send(cx, id, &key, &Work::Drive, Bytes::new()).await
+    send(cx, id, &key, &JobKind::Drive, Bytes::new()).await
 }
 
 /// Wakes an execution for the last entry of its journal, which has this number.
-pub(super) async fn wake_for(cx: &Context, head: &Head, entry: u32) -> Result<(), ApiError> {
+pub(super) async fn wake_for(
+    cx: &Context,
+    head: &ExecutionRecord,
+    entry: u32,
+) -> Result<(), ApiError> {
     wake(cx, head, format!("{}/{entry}", head.facts.id)).await
 }
 
@@ -78,12 +85,12 @@ pub(super) async fn send(
     cx: &Context,
     id: String,
     key: &str,
-    work: &Work,
+    work: &JobKind,
     payload: Bytes,
 ) -> Result<(), ApiError> {
-    let details = Body::of(work);
+    let details = JsonBody::from_value(work);
     let details = details.map_err(|error| ApiError::new(codes::SERVICE, error.to_string()))?;
-    let message = Outgoing {
+    let message = OutgoingMessage {
         id,
         target: Target {
             account: cx.account().clone(),
@@ -125,13 +132,13 @@ async fn serve(cx: &Context, group: u32) {
 }
 
 /// Leases the next jobs. There may be none.
-async fn next(cx: &Context, group: u32, room: usize) -> Vec<Leased> {
+async fn next(cx: &Context, group: u32, room: usize) -> Vec<QueueLease> {
     if room == 0 {
         cx.platform.wait(PAUSE).await;
         return Vec::new();
     }
-    let wanted = Wanted {
-        from: From::Group {
+    let wanted = LeaseRequest {
+        from: LeaseSource::Group {
             number: group,
             kind: KIND.to_owned(),
             skip: Default::default(),
@@ -150,7 +157,7 @@ async fn next(cx: &Context, group: u32, room: usize) -> Vec<Leased> {
 }
 
 /// Runs one turn of a job and reports the outcome to the log.
-async fn turn(cx: &Context, leased: Leased) {
+async fn turn(cx: &Context, leased: QueueLease) {
     let message = &leased.message;
     let own = cx.in_account(&message.target.account);
     let Ok(work) = message.details.read() else {
@@ -164,15 +171,15 @@ async fn turn(cx: &Context, leased: Leased) {
         payload: leased.payload.clone(),
         turns: message.progress.attempts,
     };
-    let held = pin!(hold(cx, &leased));
-    let turn = match select(pin!(carry_out(&own, &job)), held).await {
+    let held = pin!(renew_lease(cx, &leased));
+    let turn = match select(pin!(run_turn(&own, &job)), held).await {
         Either::Left((turn, _)) => turn,
         // Another gateway has the job.
         Either::Right(_) => return,
     };
     let step = match turn {
-        Turn::Done => ended(),
-        Turn::Again(at) => Step::Return {
+        TurnOutcome::Done => ended(),
+        TurnOutcome::Again(at) => MessageStep::Return {
             due: UnixMs(at),
             counts: true,
             reason: None,
@@ -182,9 +189,9 @@ async fn turn(cx: &Context, leased: Leased) {
     let _ = change(cx, &leased, step).await;
 }
 
-fn ended() -> Step {
-    Step::End {
-        end: End::Dropped,
+fn ended() -> MessageStep {
+    MessageStep::End {
+        end: MessageOutcome::Dropped,
         failed: false,
         counts: true,
     }
@@ -192,16 +199,16 @@ fn ended() -> Step {
 
 /// Changes a leased job. Returns whether this gateway still held the lease, or `None` if the log
 /// does not respond.
-async fn change(cx: &Context, leased: &Leased, step: Step) -> Option<bool> {
+async fn change(cx: &Context, leased: &QueueLease, step: MessageStep) -> Option<bool> {
     let lease = leased.message.lease_id();
-    let changes = [Change { lease, step }];
+    let changes = [MessageChange { lease, step }];
     let changed = cx.platform.messages().change(leased.group, &changes).await;
     changed.ok()?.first().copied()
 }
 
 /// Renews a lease. Returns when another gateway may have the job.
-async fn hold(cx: &Context, leased: &Leased) {
-    let Phase::Leased { until, .. } = leased.message.phase else {
+async fn renew_lease(cx: &Context, leased: &QueueLease) {
+    let MessagePhase::Leased { until, .. } = leased.message.phase else {
         return;
     };
     // The log's clock governs the lease. It may differ from the clock of this gateway.
@@ -212,7 +219,7 @@ async fn hold(cx: &Context, leased: &Leased) {
         cx.platform.wait(RENEW_EVERY).await;
         let now = cx.platform.unix_ms();
         let until = UnixMs(until.0.saturating_add(now.saturating_sub(since)));
-        match change(cx, leased, Step::Hold { until }).await {
+        match change(cx, leased, MessageStep::Hold { until }).await {
             Some(true) => held_until = now.saturating_add(lease_ms),
             Some(false) => return,
             None if cx.platform.unix_ms() >= held_until => return,

@@ -29,54 +29,56 @@ mod updates;
 use std::sync::Arc;
 
 use hearth_aws_protocol::ApiError;
-use hearth_kit::{Context, Found, Working};
+use hearth_kit::{BackgroundTaskFuture, Context, StoredDocument};
 use hearth_routing::Invoker;
 
-use crate::errors::of_kit;
+use crate::errors::from_kit_error;
 use crate::part::lambda;
-use execution::Head;
+use execution::ExecutionRecord;
 use start::Executions;
 pub use start::invoke;
 pub(crate) use start::{accept, check_unnamed};
-pub(crate) use store::Lately;
+pub(crate) use store::ExecutionCache;
 
 const DAY_MS: u64 = 86_400_000;
 
 /// A guard that removes the service from the invoke path when the gateway shuts down.
-struct Served(Arc<Invoker>);
+struct InvokerRegistration(Arc<Invoker>);
 
-impl Drop for Served {
+impl Drop for InvokerRegistration {
     fn drop(&mut self) {
         self.0.set_durable(None);
     }
 }
 
 /// Runs executions until the gateway exits.
-pub(crate) fn work(cx: Context) -> Working {
+pub(crate) fn work(cx: Context) -> BackgroundTaskFuture {
     Box::pin(async move {
         let invoker = Arc::clone(&lambda(&cx).functions.invoker);
         invoker.set_durable(Some(Arc::new(Executions(cx.clone()))));
-        let _served = Served(invoker);
+        let _served = InvokerRegistration(invoker);
         jobs::work(&cx).await;
     })
 }
 
 /// Deletes the executions that are older than their retention period, and wakes those whose
 /// gateway was lost before it could do so.
-pub(crate) async fn keep_up(cx: &Context) -> Result<(), ApiError> {
+pub(crate) async fn run_maintenance(cx: &Context) -> Result<(), ApiError> {
     let now = cx.platform.unix_ms();
     let mut due = Vec::new();
-    let visit = |found: Found<Head>| {
+    let visit = |found: StoredDocument<ExecutionRecord>| {
         let head = &found.value;
         let kept_ms = u64::from(head.facts.retention_days) * DAY_MS;
         let is_old = head
             .ended
             .is_some_and(|at| at.saturating_add(kept_ms) <= now);
-        if is_old || head.is_forgotten(now) {
+        if is_old || head.is_orphaned(now) {
             due.push((found, is_old));
         }
     };
-    cx.each::<Head>("", visit).await.map_err(of_kit)?;
+    cx.each::<ExecutionRecord>("", visit)
+        .await
+        .map_err(from_kit_error)?;
     for (found, is_old) in due {
         let head = &found.value;
         if is_old {

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use hearth_aws_protocol::ApiError;
 use hearth_kit::Context;
 
-use super::execution::{Facts, Head};
+use super::execution::{ExecutionInfo, ExecutionRecord};
 use super::store::{key, not_found};
 use crate::codes;
 
@@ -13,13 +13,13 @@ const PART: &str = "durable-execution";
 
 /// An execution that a request names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Named {
+pub(super) struct ExecutionRef {
     /// The name of its document.
     pub(super) key: String,
     pub(super) id: String,
 }
 
-impl Named {
+impl ExecutionRef {
     /// Reads an ARN. An execution of another account or region counts as missing.
     pub(super) fn read(cx: &Context, arn: &str) -> Result<Self, ApiError> {
         Self::of(cx, arn).ok_or_else(not_found)
@@ -37,17 +37,18 @@ impl Named {
     }
 
     /// Checks that the document is that of the named execution, and not of a later one.
-    pub(super) fn check(&self, head: &Head) -> Result<(), ApiError> {
-        match head.facts.id == self.id {
-            true => Ok(()),
-            false => Err(not_found()),
+    pub(super) fn check(&self, head: &ExecutionRecord) -> Result<(), ApiError> {
+        if head.facts.id == self.id {
+            Ok(())
+        } else {
+            Err(not_found())
         }
     }
 }
 
 /// Returns the ARN of an execution.
-pub(super) fn arn(cx: &Context, facts: &Facts) -> String {
-    let Facts {
+pub(super) fn arn(cx: &Context, facts: &ExecutionInfo) -> String {
+    let ExecutionInfo {
         function,
         version,
         name,
@@ -59,13 +60,13 @@ pub(super) fn arn(cx: &Context, facts: &Facts) -> String {
 }
 
 /// Returns the ARN of the version that an execution runs.
-pub(super) fn function_arn(cx: &Context, head: &Head) -> String {
+pub(super) fn function_arn(cx: &Context, head: &ExecutionRecord) -> String {
     let (function, version) = (&head.facts.function, &head.facts.version);
     cx.arn("lambda", &format!("function:{function}:{version}"))
 }
 
 /// Returns the token of the next checkpoint.
-pub(super) fn token(head: &Head) -> Option<String> {
+pub(super) fn token(head: &ExecutionRecord) -> Option<String> {
     let run = head.run.as_ref()?;
     Some(STANDARD.encode(format!("{}/{}", run.id, run.checkpoints)))
 }

@@ -5,10 +5,10 @@
 use hearth_aws_protocol::ApiError;
 use hearth_kit::{Context, timestamp};
 
-use super::execution::{Draft, Head, Pause};
+use super::execution::{ExecutionDraft, ExecutionRecord, Pause};
 use super::jobs::wake;
-use super::names::Named;
-use super::state::{Change, Entry};
+use super::names::ExecutionRef;
+use super::state::{Entry, EntryEvent};
 use super::store;
 use crate::{
     PauseDetails, PauseDurableExecutionRequest, PauseDurableExecutionResponse,
@@ -23,9 +23,9 @@ pub(crate) async fn pause(
     cx: &Context,
     input: PauseDurableExecutionRequest,
 ) -> Result<PauseDurableExecutionResponse, ApiError> {
-    let named = Named::read(cx, &input.durable_execution_arn)?;
+    let named = ExecutionRef::read(cx, &input.durable_execution_arn)?;
     let holds_time = input.execution_timeout_paused != Some(false);
-    let pause = |draft: &mut Draft, now| {
+    let pause = |draft: &mut ExecutionDraft, now| {
         named.check(&draft.head)?;
         let token = input.client_token.clone();
         match &draft.head.pause {
@@ -45,7 +45,7 @@ pub(crate) async fn pause(
         draft.push(Entry {
             payload: input.reason.clone(),
             replays: holds_time,
-            ..Entry::new(now, &named.id, Change::Paused)
+            ..Entry::new(now, &named.id, EntryEvent::Paused)
         });
         Ok(())
     };
@@ -57,17 +57,18 @@ pub(crate) async fn resume(
     cx: &Context,
     input: ResumeDurableExecutionRequest,
 ) -> Result<ResumeDurableExecutionResponse, ApiError> {
-    let named = Named::read(cx, &input.durable_execution_arn)?;
-    let resume = |draft: &mut Draft, now| {
+    let named = ExecutionRef::read(cx, &input.durable_execution_arn)?;
+    let resume = |draft: &mut ExecutionDraft, now| {
         named.check(&draft.head)?;
         let entry = Entry {
             payload: input.reason.clone(),
-            ..Entry::new(now, &named.id, Change::Resumed)
+            ..Entry::new(now, &named.id, EntryEvent::Resumed)
         };
         let job = format!("{}/{}", named.id, draft.state.entries + 1);
-        match draft.resume(entry, &job) {
-            true => Ok(job),
-            false => Err(conflict("The durable execution is not paused.")),
+        if draft.resume(entry, &job) {
+            Ok(job)
+        } else {
+            Err(conflict("The durable execution is not paused."))
         }
     };
     let (draft, job) = store::change(cx, &named.key, resume).await?;
@@ -76,7 +77,7 @@ pub(crate) async fn resume(
 }
 
 /// Returns the pause of an execution as AWS returns it.
-pub(super) fn details(head: &Head) -> Option<PauseDetails> {
+pub(super) fn details(head: &ExecutionRecord) -> Option<PauseDetails> {
     let pause = head.pause.as_ref().filter(|_| head.ended.is_none())?;
     Some(PauseDetails {
         pause_request_timestamp: Some(timestamp(pause.at)),

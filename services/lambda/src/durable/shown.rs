@@ -3,7 +3,7 @@
 use hearth_kit::timestamp;
 
 use super::names::callback_id;
-use super::state::{About, Change, Entry, Kind, Operation, State, Status};
+use super::state::{Entry, EntryEvent, Operation, OperationInfo, OperationKind, State, Status};
 use crate::{
     CallbackDetails, CallbackFailedDetails, CallbackStartedDetails, CallbackSucceededDetails,
     CallbackTimedOutDetails, ChainedInvokeDetails, ChainedInvokeFailedDetails,
@@ -45,19 +45,19 @@ pub(super) fn operation(arn: &str, one: &Operation) -> crate::Operation {
         ..crate::Operation::default()
     };
     match one.about.kind {
-        Kind::Execution => {
+        OperationKind::Execution => {
             shown.execution_details = Some(ExecutionDetails {
                 input_payload: payload,
             });
         }
-        Kind::Context => {
+        OperationKind::Context => {
             shown.context_details = Some(ContextDetails {
                 replay_children: Some(one.replays),
                 result: payload,
                 error,
             });
         }
-        Kind::Step => {
+        OperationKind::Step => {
             shown.step_details = Some(StepDetails {
                 attempt: Some(one.attempts),
                 next_attempt_timestamp: one.due.map(timestamp),
@@ -65,20 +65,20 @@ pub(super) fn operation(arn: &str, one: &Operation) -> crate::Operation {
                 error,
             });
         }
-        Kind::Wait => {
+        OperationKind::Wait => {
             let end = u64::from(one.about.seconds) * 1_000;
             shown.wait_details = Some(WaitDetails {
                 scheduled_end_timestamp: Some(timestamp(one.started.saturating_add(end))),
             });
         }
-        Kind::Callback => {
+        OperationKind::Callback => {
             shown.callback_details = Some(CallbackDetails {
                 callback_id: Some(callback_id(arn, &one.id)),
                 result: payload,
                 error,
             });
         }
-        Kind::ChainedInvoke => {
+        OperationKind::ChainedInvoke => {
             shown.chained_invoke_details = Some(ChainedInvokeDetails {
                 result: payload,
                 error,
@@ -90,7 +90,7 @@ pub(super) fn operation(arn: &str, one: &Operation) -> crate::Operation {
 
 /// Builds an execution's history.
 #[derive(Debug)]
-pub(super) struct History<'a> {
+pub(super) struct HistoryBuilder<'a> {
     pub(super) arn: &'a str,
     /// Whether the events have inputs, results and errors.
     pub(super) has_data: bool,
@@ -98,12 +98,12 @@ pub(super) struct History<'a> {
 
 /// The members of one event: the operation, and the entry.
 struct EventParts<'a> {
-    about: &'a About,
+    about: &'a OperationInfo,
     attempts: i32,
     entry: Entry,
 }
 
-impl History<'_> {
+impl HistoryBuilder<'_> {
     /// Returns the events of a journal.
     pub(super) fn events(&self, journal: Vec<Entry>) -> Vec<Event> {
         let mut state = State::default();
@@ -130,10 +130,10 @@ impl History<'_> {
     fn event(&self, state: &State, entry: Entry) -> Option<Event> {
         let at = entry.at;
         let status = match entry.change {
-            Change::To(Status::Ready) => return None,
-            Change::Invoked => return Some(self.invoked(entry)),
-            Change::Paused | Change::Resumed => return Some(self.paused(entry)),
-            Change::To(status) => status,
+            EntryEvent::To(Status::Ready) => return None,
+            EntryEvent::Invoked => return Some(self.invoked(entry)),
+            EntryEvent::Paused | EntryEvent::Resumed => return Some(self.paused(entry)),
+            EntryEvent::To(status) => status,
         };
         let operation = state.find(&entry.id)?;
         let about = &operation.about;
@@ -151,12 +151,12 @@ impl History<'_> {
             ..Event::default()
         };
         let kind = match about.kind {
-            Kind::Execution => self.execution(&mut event, status, parts),
-            Kind::Context => self.context(&mut event, status, parts),
-            Kind::Step => self.step(&mut event, status, parts),
-            Kind::Wait => self.wait(&mut event, status, parts),
-            Kind::Callback => self.callback(&mut event, status, parts),
-            Kind::ChainedInvoke => self.chained(&mut event, status, parts),
+            OperationKind::Execution => self.execution(&mut event, status, parts),
+            OperationKind::Context => self.context(&mut event, status, parts),
+            OperationKind::Step => self.step(&mut event, status, parts),
+            OperationKind::Wait => self.wait(&mut event, status, parts),
+            OperationKind::Callback => self.callback(&mut event, status, parts),
+            OperationKind::ChainedInvoke => self.chained(&mut event, status, parts),
         };
         event.event_type = Some(kind.to_owned());
         Some(event)
@@ -206,7 +206,7 @@ impl History<'_> {
             event_timestamp: at,
             ..Event::default()
         };
-        if entry.change == Change::Paused {
+        if entry.change == EntryEvent::Paused {
             return Event {
                 event_type: Some("ExecutionPaused".to_owned()),
                 execution_paused_details: Some(ExecutionPausedDetails {

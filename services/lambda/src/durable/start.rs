@@ -9,18 +9,18 @@ use hearth_aws_protocol::ApiError;
 use hearth_core::Arn;
 use hearth_core::error::{Error, ErrorCode, Result as CoreResult};
 use hearth_kit::Context;
-use hearth_routing::durable::{DurableExecutions, Start};
+use hearth_routing::durable::{DurableExecutions, ExecutionStart};
 use hearth_routing::{InvokeCall, InvokeError, InvokeOutcome};
 use sha2::Digest as _;
 
 use super::drive::outcome;
-use super::execution::{Draft, Facts, Receiver};
+use super::execution::{ExecutionDraft, ExecutionInfo, ResultReceiver};
 use super::jobs::wake;
-use super::names::{Named, arn};
+use super::names::{ExecutionRef, arn};
 use super::store::{create, head, key, state};
 use crate::codes;
 use crate::errors::{api_error, invoke_error};
-use crate::part::Lambda;
+use crate::part::LambdaComponents;
 
 /// The longest wait for an execution: "Synchronous invocations are limited to 15 minutes".
 const SYNC_MAX_S: u32 = 900;
@@ -33,7 +33,7 @@ const LOOK_MAX: Duration = Duration::from_millis(500);
 /// # Errors
 /// The operation's AWS errors.
 pub async fn invoke(
-    lambda: &Lambda,
+    lambda: &LambdaComponents,
     mut call: InvokeCall,
     name: Option<&str>,
 ) -> Result<(InvokeOutcome, Option<String>), ApiError> {
@@ -41,10 +41,12 @@ pub async fn invoke(
         check_unnamed(name)?;
         return Ok((crate::invoke::run(lambda, call).await?, None));
     }
-    crate::invoke::enter(&mut call)?;
+    crate::invoke::add_to_request_chain(&mut call)?;
     let executions = lambda.functions.invoker.durable().map_err(api_error)?;
     let is_event = false;
-    let started = executions.start(&call, Start { name, is_event }).await;
+    let started = executions
+        .start(&call, ExecutionStart { name, is_event })
+        .await;
     let arn = started.map_err(of_start)?;
     let ended = executions.end(&arn).await;
     let outcome = ended.map_err(|error| invoke_error(error, &call.invoked_arn))?;
@@ -53,14 +55,16 @@ pub async fn invoke(
 
 /// Starts an execution for an event, and returns its ARN.
 pub(crate) async fn accept(
-    lambda: &Lambda,
+    lambda: &LambdaComponents,
     mut call: InvokeCall,
     name: Option<&str>,
 ) -> Result<String, ApiError> {
-    crate::invoke::enter(&mut call)?;
+    crate::invoke::add_to_request_chain(&mut call)?;
     let executions = lambda.functions.invoker.durable().map_err(api_error)?;
     let is_event = true;
-    let started = executions.start(&call, Start { name, is_event }).await;
+    let started = executions
+        .start(&call, ExecutionStart { name, is_event })
+        .await;
     started.map_err(of_start)
 }
 
@@ -86,9 +90,9 @@ fn of_start(error: Error) -> ApiError {
 
 /// The parameters for starting an execution.
 #[derive(Clone, Debug)]
-pub(super) struct Begin<'a> {
+pub(super) struct StartParams<'a> {
     pub(super) name: Option<&'a str>,
-    pub(super) receiver: Receiver,
+    pub(super) receiver: ResultReceiver,
 }
 
 /// Starts an execution and returns its ARN. The same name with the same input is the same
@@ -96,14 +100,14 @@ pub(super) struct Begin<'a> {
 pub(super) async fn begin(
     cx: &Context,
     call: &InvokeCall,
-    begin: Begin<'_>,
+    begin: StartParams<'_>,
 ) -> Result<String, ApiError> {
     let terms = call.entry.durable.unwrap_or_default();
     let input = String::from_utf8_lossy(&call.payload).into_owned();
     let id = cx.uuid();
     let qualifier = call.invoked_arn.strip_prefix(&call.entry.arn);
     let qualifier = qualifier.and_then(|rest| rest.strip_prefix(':'));
-    let facts = Facts {
+    let facts = ExecutionInfo {
         name: begin.name.map_or_else(|| id.clone(), str::to_owned),
         id,
         function: call.entry.key.function.to_string(),
@@ -117,11 +121,12 @@ pub(super) async fn begin(
         retention_days: terms.retention_days,
         receiver: begin.receiver,
     };
-    let mut draft = Draft::begin(facts, input);
+    let mut draft = ExecutionDraft::begin(facts, input);
     let is_new = create(cx, &mut draft).await?;
-    let head = match is_new {
-        true => draft.head,
-        false => existing(cx, &draft.head.facts).await?,
+    let head = if is_new {
+        draft.head
+    } else {
+        existing(cx, &draft.head.facts).await?
     };
     // The job is sent again for an execution whose starter was lost.
     if head.ended.is_none() {
@@ -132,7 +137,10 @@ pub(super) async fn begin(
 }
 
 /// Returns the execution that has the name already, if its input is the same.
-async fn existing(cx: &Context, new: &Facts) -> Result<super::execution::Head, ApiError> {
+async fn existing(
+    cx: &Context,
+    new: &ExecutionInfo,
+) -> Result<super::execution::ExecutionRecord, ApiError> {
     let found = head(cx, &key(&new.function, &new.name)).await?;
     let found = found.ok_or_else(super::store::not_found)?.value;
     if found.facts.input == new.input && found.facts.version == new.version {
@@ -158,14 +166,15 @@ impl Executions {
 
 #[async_trait]
 impl DurableExecutions for Executions {
-    async fn start(&self, call: &InvokeCall, start: Start<'_>) -> CoreResult<String> {
+    async fn start(&self, call: &InvokeCall, start: ExecutionStart<'_>) -> CoreResult<String> {
         let cx = self.0.in_account(&call.entry.key.account);
-        let receiver = match start.is_event {
-            true => Receiver::Destinations,
-            false => Receiver::Nobody,
+        let receiver = if start.is_event {
+            ResultReceiver::Destinations
+        } else {
+            ResultReceiver::Nobody
         };
         let name = start.name;
-        let begun = begin(&cx, call, Begin { name, receiver }).await;
+        let begun = begin(&cx, call, StartParams { name, receiver }).await;
         begun.map_err(|error| {
             let code = match error.code() {
                 code if code == codes::DURABLE_EXECUTION_ALREADY_STARTED => {
@@ -179,7 +188,7 @@ impl DurableExecutions for Executions {
 
     async fn end(&self, arn: &str) -> Result<InvokeOutcome, InvokeError> {
         let cx = self.of(arn).ok_or(InvokeError::Deleted)?;
-        let named = Named::read(&cx, arn).map_err(|_| InvokeError::Deleted)?;
+        let named = ExecutionRef::read(&cx, arn).map_err(|_| InvokeError::Deleted)?;
         let until = cx.platform.unix_ms() + u64::from(SYNC_MAX_S) * 1_000;
         let mut pause = LOOK_FIRST;
         while cx.platform.unix_ms() < until {
@@ -197,6 +206,6 @@ impl DurableExecutions for Executions {
                 return Ok(outcome(&head, &state));
             }
         }
-        Err(InvokeError::NoAnswer)
+        Err(InvokeError::NoResponse)
     }
 }

@@ -10,7 +10,7 @@ use crate::ErrorObject;
 /// The types of operations, as AWS names them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub(super) enum Kind {
+pub(super) enum OperationKind {
     /// The execution itself: the first operation.
     Execution,
     Context,
@@ -45,7 +45,7 @@ impl Status {
 
 /// The event that a journal entry records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Change {
+pub(super) enum EntryEvent {
     /// The operation reached a status, or a step started another attempt.
     To(Status),
     /// An invocation of the function completed. The entry's id is that of the invocation.
@@ -57,8 +57,8 @@ pub(super) enum Change {
 
 /// The members of an operation that never change.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct About {
-    pub(super) kind: Kind,
+pub(super) struct OperationInfo {
+    pub(super) kind: OperationKind,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) parent: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -88,10 +88,10 @@ pub(super) struct Entry {
     pub(super) at: u64,
     /// The operation's id.
     pub(super) id: String,
-    pub(super) change: Change,
+    pub(super) change: EntryEvent,
     /// The operation's immutable members. Only its first entry has them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) about: Option<About>,
+    pub(super) about: Option<OperationInfo>,
     /// The input or the result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) payload: Option<String>,
@@ -116,7 +116,7 @@ pub(super) struct ChainedTarget {
 }
 
 impl Entry {
-    pub(super) fn new(at: u64, id: &str, change: Change) -> Self {
+    pub(super) fn new(at: u64, id: &str, change: EntryEvent) -> Self {
         Self {
             at,
             id: id.to_owned(),
@@ -135,7 +135,7 @@ impl Entry {
 #[derive(Clone, Debug)]
 pub(super) struct Operation {
     pub(super) id: String,
-    pub(super) about: About,
+    pub(super) about: OperationInfo,
     pub(super) status: Status,
     pub(super) started: u64,
     pub(super) ended: Option<u64>,
@@ -181,8 +181,8 @@ impl State {
         self.entries += 1;
         self.bytes += entry.id.len() + entry.payload.as_ref().map_or(0, String::len);
         let status = match entry.change {
-            Change::To(status) => status,
-            Change::Invoked | Change::Paused | Change::Resumed => return,
+            EntryEvent::To(status) => status,
+            EntryEvent::Invoked | EntryEvent::Paused | EntryEvent::Resumed => return,
         };
         let touched = self.entries;
         if let Some(about) = entry.about.clone()
@@ -194,7 +194,7 @@ impl State {
         let Some(operation) = self.get(&entry.id) else {
             return;
         };
-        let is_step = operation.about.kind == Kind::Step;
+        let is_step = operation.about.kind == OperationKind::Step;
         let is_attempt = is_step && (status.is_end() || status == Status::Pending);
         operation.attempts += i32::from(is_attempt);
         operation.touched = touched;
@@ -213,19 +213,19 @@ impl State {
         operation.replays = entry.replays;
         match operation.about.kind {
             // The operation keeps the input.
-            Kind::Execution => self.result = entry.payload,
+            OperationKind::Execution => self.result = entry.payload,
             _ => operation.payload = entry.payload,
         }
     }
 
     /// Returns the index of an operation.
-    pub(super) fn place(&self, id: &str) -> Option<usize> {
+    pub(super) fn index_of(&self, id: &str) -> Option<usize> {
         self.places.get(id).copied()
     }
 
     /// Records a heartbeat of the callback at an index. Returns whether the callback is open and
     /// has a heartbeat timeout.
-    pub(super) fn hear(&mut self, place: usize, at: u64) -> bool {
+    pub(super) fn record_heartbeat(&mut self, place: usize, at: u64) -> bool {
         let operation = self.operations.get_mut(place);
         let Some(operation) = operation.filter(|one| one.silent.is_some()) else {
             return false;
@@ -243,7 +243,7 @@ impl State {
         let mut entries: Vec<_> = self
             .operations
             .iter()
-            .filter_map(|operation| of_clock(operation, now))
+            .filter_map(|operation| timer_entry(operation, now))
             .collect();
         entries.sort_by_key(|entry| entry.at);
         entries
@@ -258,9 +258,11 @@ impl State {
     /// Whether the execution waits for an operation that makes progress without the function.
     pub(super) fn is_waiting(&self) -> bool {
         self.operations.iter().any(|one| match one.about.kind {
-            Kind::Step => one.status == Status::Pending,
-            Kind::Wait | Kind::Callback | Kind::ChainedInvoke => one.status == Status::Started,
-            Kind::Execution | Kind::Context => false,
+            OperationKind::Step => one.status == Status::Pending,
+            OperationKind::Wait | OperationKind::Callback | OperationKind::ChainedInvoke => {
+                one.status == Status::Started
+            }
+            OperationKind::Execution | OperationKind::Context => false,
         })
     }
 
@@ -278,7 +280,7 @@ impl State {
         for operation in &self.operations {
             let parent = operation.about.parent.as_deref();
             let is_hidden = parent.is_some_and(|parent| closed.contains(parent));
-            let is_context = operation.about.kind == Kind::Context;
+            let is_context = operation.about.kind == OperationKind::Context;
             if is_hidden || is_context && operation.status.is_end() && !operation.replays {
                 closed.insert(&operation.id);
             }
@@ -295,12 +297,12 @@ fn after(at: u64, seconds: u32) -> Option<u64> {
     (seconds > 0).then(|| at.saturating_add(u64::from(seconds) * 1_000))
 }
 
-fn started(entry: &Entry, about: About) -> Operation {
+fn started(entry: &Entry, about: OperationInfo) -> Operation {
     let due = match about.kind {
-        Kind::Wait | Kind::Callback => after(entry.at, about.seconds),
+        OperationKind::Wait | OperationKind::Callback => after(entry.at, about.seconds),
         _ => None,
     };
-    let keeps = about.kind == Kind::Execution;
+    let keeps = about.kind == OperationKind::Execution;
     Operation {
         id: entry.id.clone(),
         status: Status::Started,
@@ -318,17 +320,18 @@ fn started(entry: &Entry, about: About) -> Operation {
 }
 
 /// Returns the entry for a time-driven change of an operation.
-fn of_clock(operation: &Operation, now: u64) -> Option<Entry> {
+fn timer_entry(operation: &Operation, now: u64) -> Option<Entry> {
     let silent = operation.silent.filter(|at| *at <= now);
     let due = operation.due.filter(|at| *at <= now);
     let at = due.into_iter().chain(silent).min()?;
-    let entry = |status| Entry::new(at, &operation.id, Change::To(status));
+    let entry = |status| Entry::new(at, &operation.id, EntryEvent::To(status));
     Some(match operation.about.kind {
-        Kind::Step => entry(Status::Ready),
-        Kind::Callback => {
-            let (kind, text) = match due == Some(at) {
-                true => ("Callback.Timeout", "Callback timed out"),
-                false => ("Callback.Heartbeat", "Callback timed out on heartbeat"),
+        OperationKind::Step => entry(Status::Ready),
+        OperationKind::Callback => {
+            let (kind, text) = if due == Some(at) {
+                ("Callback.Timeout", "Callback timed out")
+            } else {
+                ("Callback.Heartbeat", "Callback timed out on heartbeat")
             };
             Entry {
                 error: Some(error(kind, text)),

@@ -6,12 +6,12 @@ use hearth_kit::{Context, timestamp};
 use serde_json::{Map, Value};
 use time::format_description::well_known::Rfc3339;
 
-use super::execution::Head;
+use super::execution::ExecutionRecord;
 use super::names::{arn, function_arn};
 
 /// Publishes the current status to the event bus. An event that the bus does not accept is lost, as
 /// on AWS: "best effort".
-pub(super) async fn send_status(cx: &Context, head: &Head) {
+pub(super) async fn send_status(cx: &Context, head: &ExecutionRecord) {
     let arn = arn(cx, &head.facts);
     let detail = detail(cx, head, &arn);
     let event = BusEvent {
@@ -21,13 +21,13 @@ pub(super) async fn send_status(cx: &Context, head: &Head) {
         resources: vec![arn.clone()],
         ..BusEvent::default()
     };
-    let service = cx.of_service("lambda.amazonaws.com", &arn);
+    let service = cx.as_service_principal("lambda.amazonaws.com", &arn);
     if let Err(error) = service.put_event(event).await {
         tracing::debug!(?error, arn, "an execution's status is not on the event bus");
     }
 }
 
-fn detail(cx: &Context, head: &Head, arn: &str) -> Map<String, Value> {
+fn detail(cx: &Context, head: &ExecutionRecord, arn: &str) -> Map<String, Value> {
     let time = |at: u64| timestamp(at).0.format(&Rfc3339).ok();
     let members = [
         ("durableExecutionArn", Some(arn.to_owned())),

@@ -7,18 +7,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use hearth_aws_protocol::ApiError;
 use hearth_core::ids::Digest;
-use hearth_core::store::{Blob, Stored};
-use hearth_kit::{Context, Found, New, Plan, too_many_writers};
+use hearth_core::store::{Blob, DocumentType};
+use hearth_kit::{Context, NewDocument, StoredDocument, TransactionBuilder, too_many_writers};
 use hearth_node::config::Secret;
 use hearth_node::credentials::Vault;
 use hearth_routing::Budget;
 use serde::{Deserialize, Serialize};
 use sha2::Digest as _;
 
-use super::execution::{Draft, Head};
+use super::execution::{ExecutionDraft, ExecutionRecord};
 use super::state::{Entry, State};
 use crate::codes;
-use crate::errors::{api_error, of_kit};
+use crate::errors::{api_error, from_kit_error};
 use crate::part::lambda;
 
 /// The maximum size of a page that is stored inline in its document, in bytes.
@@ -48,7 +48,7 @@ enum Page {
     },
 }
 
-impl Stored for Page {
+impl DocumentType for Page {
     const KIND: &'static str = "lambda/durable-journal";
 
     fn blobs(&self) -> Vec<Blob> {
@@ -61,26 +61,26 @@ impl Stored for Page {
 
 /// An execution as it was last read or written.
 #[derive(Clone, Debug)]
-struct Known {
+struct CachedExecution {
     account: String,
-    head: Found<Head>,
+    head: StoredDocument<ExecutionRecord>,
     state: State,
 }
 
 /// A cache of the executions that this gateway changed recently. It saves a read per checkpoint.
 /// The revision shows whether an entry is still current.
 #[derive(Debug, Default)]
-pub(crate) struct Lately(Mutex<Vec<Arc<Known>>>);
+pub(crate) struct ExecutionCache(Mutex<Vec<Arc<CachedExecution>>>);
 
-impl Lately {
-    fn take(&self, account: &str, key: &str) -> Option<Arc<Known>> {
+impl ExecutionCache {
+    fn take(&self, account: &str, key: &str) -> Option<Arc<CachedExecution>> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_it = |one: &Arc<Known>| one.account == account && one.head.name == key;
+        let is_it = |one: &Arc<CachedExecution>| one.account == account && one.head.name == key;
         let place = known.iter().position(is_it)?;
         Some(known.remove(place))
     }
 
-    fn put(&self, one: Known) {
+    fn put(&self, one: CachedExecution) {
         if one.state.bytes > KNOWN_BYTES_MAX || one.head.value.ended.is_some() {
             return;
         }
@@ -98,16 +98,21 @@ pub(super) fn key(function: &str, name: &str) -> String {
 }
 
 /// Reads an execution without its operations.
-pub(super) async fn head(cx: &Context, key: &str) -> Result<Option<Found<Head>>, ApiError> {
-    cx.get(key).await.map_err(of_kit)
+pub(super) async fn head(
+    cx: &Context,
+    key: &str,
+) -> Result<Option<StoredDocument<ExecutionRecord>>, ApiError> {
+    cx.get(key).await.map_err(from_kit_error)
 }
 
 /// Reads the whole journal of an execution.
-pub(super) async fn journal(cx: &Context, head: &Head) -> Result<Vec<Entry>, ApiError> {
+pub(super) async fn journal(cx: &Context, head: &ExecutionRecord) -> Result<Vec<Entry>, ApiError> {
     let mut pages = Vec::new();
     let prefix = format!("{}/", head.facts.id);
-    let visit = |page: Found<Page>| pages.push(page.value);
-    cx.each::<Page>(&prefix, visit).await.map_err(of_kit)?;
+    let visit = |page: StoredDocument<Page>| pages.push(page.value);
+    cx.each::<Page>(&prefix, visit)
+        .await
+        .map_err(from_kit_error)?;
     let memory = Budget::new(READ_MAX);
     let mut entries = Vec::new();
     for page in pages {
@@ -140,18 +145,18 @@ fn unreadable(error: serde_json::Error) -> ApiError {
 }
 
 /// Reads the operations of an execution.
-pub(super) async fn state(cx: &Context, head: &Head) -> Result<State, ApiError> {
+pub(super) async fn state(cx: &Context, head: &ExecutionRecord) -> Result<State, ApiError> {
     let mut state = State::default();
     for entry in journal(cx, head).await? {
         state.apply(entry);
     }
     for (place, at) in &head.times.heartbeats {
-        state.hear(*place, *at);
+        state.record_heartbeat(*place, *at);
     }
     Ok(state)
 }
 
-async fn read(cx: &Context, key: &str) -> Result<Known, ApiError> {
+async fn read(cx: &Context, key: &str) -> Result<CachedExecution, ApiError> {
     for _ in 0..ATTEMPTS {
         let head = head(cx, key).await?.ok_or_else(not_found)?;
         let state = state(cx, &head.value).await?;
@@ -159,14 +164,14 @@ async fn read(cx: &Context, key: &str) -> Result<Known, ApiError> {
         let again = self::head(cx, key).await?.ok_or_else(not_found)?;
         if again.revision == head.revision {
             let account = cx.account().as_str().to_owned();
-            return Ok(Known {
+            return Ok(CachedExecution {
                 account,
                 head,
                 state,
             });
         }
     }
-    Err(of_kit(too_many_writers()))
+    Err(from_kit_error(too_many_writers()))
 }
 
 pub(super) fn not_found() -> ApiError {
@@ -181,9 +186,9 @@ pub(super) fn not_found() -> ApiError {
 pub(super) async fn change<T>(
     cx: &Context,
     key: &str,
-    mut decide: impl FnMut(&mut Draft, u64) -> Result<T, ApiError> + Send,
-) -> Result<(Draft, T), ApiError> {
-    let lately: &Lately = cx.part();
+    mut decide: impl FnMut(&mut ExecutionDraft, u64) -> Result<T, ApiError> + Send,
+) -> Result<(ExecutionDraft, T), ApiError> {
+    let lately: &ExecutionCache = cx.part();
     for _ in 0..ATTEMPTS {
         let remembered = lately.take(cx.account().as_str(), key);
         let is_remembered = remembered.is_some();
@@ -193,12 +198,12 @@ pub(super) async fn change<T>(
         };
         let now = cx.platform.unix_ms();
         let before = known.head;
-        let mut draft = Draft {
+        let mut draft = ExecutionDraft {
             head: before.value.clone(),
             state: known.state,
             new: Vec::new(),
         };
-        draft.pass(now);
+        draft.advance_to(now);
         let decided = match decide(&mut draft, now) {
             Ok(decided) => decided,
             Err(_) if is_remembered => continue,
@@ -211,9 +216,9 @@ pub(super) async fn change<T>(
             false => write(cx, Some(&before), &mut draft, key).await?,
         };
         if let Some(revision) = revision {
-            lately.put(Known {
+            lately.put(CachedExecution {
                 account: cx.account().as_str().to_owned(),
-                head: Found {
+                head: StoredDocument {
                     revision,
                     value: draft.head.clone(),
                     ..before
@@ -223,11 +228,11 @@ pub(super) async fn change<T>(
             return Ok((draft, decided));
         }
     }
-    Err(of_kit(too_many_writers()))
+    Err(from_kit_error(too_many_writers()))
 }
 
 /// Stores a new execution. Returns `false` if there is one with its name.
-pub(super) async fn create(cx: &Context, draft: &mut Draft) -> Result<bool, ApiError> {
+pub(super) async fn create(cx: &Context, draft: &mut ExecutionDraft) -> Result<bool, ApiError> {
     let key = key(&draft.head.facts.function, &draft.head.facts.name);
     Ok(write(cx, None, draft, &key).await?.is_some())
 }
@@ -236,8 +241,8 @@ pub(super) async fn create(cx: &Context, draft: &mut Draft) -> Result<bool, ApiE
 /// writer was faster.
 async fn write(
     cx: &Context,
-    before: Option<&Found<Head>>,
-    draft: &mut Draft,
+    before: Option<&StoredDocument<ExecutionRecord>>,
+    draft: &mut ExecutionDraft,
     key: &str,
 ) -> Result<Option<u64>, ApiError> {
     let mut plan = cx.plan();
@@ -247,7 +252,7 @@ async fn write(
         draft.head.pages += 1;
     }
     draft.head.times.due = draft.due(cx.platform.unix_ms());
-    let head = New {
+    let head = NewDocument {
         name: key,
         value: &draft.head,
         tags: &Default::default(),
@@ -256,29 +261,34 @@ async fn write(
     match before {
         Some(before) => {
             plan.unchanged(before);
-            plan.write(head).map_err(of_kit)?;
+            plan.write(head).map_err(from_kit_error)?;
         }
-        None => plan.create(head).map_err(of_kit)?,
+        None => plan.create(head).map_err(from_kit_error)?,
     }
     let transacted = cx.platform.transact(plan.into_transaction()).await;
     Ok(transacted.map_err(api_error)?.ok())
 }
 
 /// Records that the receiver of a completed execution has the result.
-pub(super) async fn note_handed_over(cx: &Context, key: &str, id: &str) -> Result<(), ApiError> {
-    let note = |head: &mut Found<Head>| match head.value.facts.id == id {
-        true => {
+pub(super) async fn mark_result_delivered(
+    cx: &Context,
+    key: &str,
+    id: &str,
+) -> Result<(), ApiError> {
+    let note = |head: &mut StoredDocument<ExecutionRecord>| {
+        if head.value.facts.id == id {
             head.value.job.clear();
             Ok(())
+        } else {
+            Err(not_found())
         }
-        false => Err(not_found()),
     };
-    cx.update(key, note).await.map(drop).map_err(of_kit)
+    cx.update(key, note).await.map(drop).map_err(from_kit_error)
 }
 
 async fn put_page(
     cx: &Context,
-    plan: &mut Plan,
+    plan: &mut TransactionBuilder,
     name: &str,
     entries: &[Entry],
 ) -> Result<(), ApiError> {
@@ -288,7 +298,7 @@ async fn put_page(
     } else {
         let random = &lambda(cx).seams.random;
         let key = Secret(hex::encode(random.bytes(KEY_BYTES)));
-        let content = Vault::new([&*key.0], "").seal(Page::KIND, &content, random);
+        let content = Vault::new([&*key.0], "").encrypt(Page::KIND, &content, random);
         let content = content.ok_or_else(|| ApiError::new(codes::SERVICE, UNREADABLE))?;
         let digest = Digest(sha2::Sha256::digest(&content).into());
         let size_bytes = u64::try_from(content.len()).unwrap_or(u64::MAX);
@@ -297,28 +307,34 @@ async fn put_page(
         let blob = Blob { digest, size_bytes };
         Page::Encrypted { blob, key }
     };
-    let new = New {
+    let new = NewDocument {
         name,
         value: &page,
         tags: &Default::default(),
         secret: None,
     };
-    plan.write(new).map_err(of_kit)
+    plan.write(new).map_err(from_kit_error)
 }
 
 /// Deletes an execution with its journal.
-pub(super) async fn delete(cx: &Context, head: &Found<Head>) -> Result<(), ApiError> {
+pub(super) async fn delete(
+    cx: &Context,
+    head: &StoredDocument<ExecutionRecord>,
+) -> Result<(), ApiError> {
     let prefix = format!("{}/", head.value.facts.id);
     loop {
-        let (pages, more) = cx.scan::<Page>(&prefix, None, 50).await.map_err(of_kit)?;
+        let (pages, more) = cx
+            .scan::<Page>(&prefix, None, 50)
+            .await
+            .map_err(from_kit_error)?;
         let mut plan = cx.plan();
         for page in &pages {
             plan.remove::<Page>(&page.name);
         }
         if !more {
-            plan.remove::<Head>(&head.name);
+            plan.remove::<ExecutionRecord>(&head.name);
         }
-        cx.commit(plan).await.map_err(of_kit)?;
+        cx.commit(plan).await.map_err(from_kit_error)?;
         if !more {
             return Ok(());
         }

@@ -1,28 +1,30 @@
 //! The rules of executions, as a function and the clock drive them.
 
-use hearth_core::name::Scope;
+use hearth_core::name::NameScope;
 use serde_json::{Value, json};
 
-use super::execution::{Draft, Facts, Next, Output, Pause, Receiver};
+use super::execution::{
+    DurableInvocationResult, ExecutionDraft, ExecutionInfo, NextStep, Pause, ResultReceiver,
+};
 use super::names::{callback, callback_id};
-use super::shown::History;
-use super::state::{Change, Entry, Status, error};
+use super::shown::HistoryBuilder;
+use super::state::{Entry, EntryEvent, Status, error};
 use super::updates;
 use crate::OperationUpdate;
 
 const START: u64 = 1_000_000;
 
 /// An execution whose time stands still until a test moves it.
-struct Bench {
-    draft: Draft,
+struct TestExecution {
+    draft: ExecutionDraft,
     now: u64,
     runs: u32,
 }
 
-impl Bench {
+impl TestExecution {
     fn new() -> Self {
         let text = str::to_owned;
-        let facts = Facts {
+        let facts = ExecutionInfo {
             id: text("id"),
             name: text("name"),
             function: text("f"),
@@ -34,25 +36,25 @@ impl Bench {
             started: START,
             timeout_s: 600,
             retention_days: 1,
-            receiver: Receiver::Nobody,
+            receiver: ResultReceiver::Nobody,
         };
         Self {
-            draft: Draft::begin(facts, text("{}")),
+            draft: ExecutionDraft::begin(facts, text("{}")),
             now: START,
             runs: 0,
         }
     }
 
-    fn claim(&mut self, job: &str) -> Next {
+    fn claim(&mut self, job: &str) -> NextStep {
         self.runs += 1;
-        self.draft.pass(self.now);
+        self.draft.advance_to(self.now);
         let run = format!("run{}", self.runs);
         self.draft.claim(job, run, self.now)
     }
 
     /// Invokes the function, which sends updates and then responds.
-    fn invoke(&mut self, updates: Value, output: Output) -> Vec<String> {
-        let Next::Invoke { run, changed } = self.claim("job") else {
+    fn invoke(&mut self, updates: Value, output: DurableInvocationResult) -> Vec<String> {
+        let NextStep::Invoke { run, changed } = self.claim("job") else {
             panic!("nothing to do");
         };
         self.checkpoint(updates).unwrap();
@@ -62,12 +64,12 @@ impl Bench {
 
     fn checkpoint(&mut self, updates: Value) -> Result<(), String> {
         let updates: Vec<OperationUpdate> = serde_json::from_value(updates).unwrap();
-        let scope = Scope {
+        let scope = NameScope {
             region: "us-east-1".to_owned(),
             account: "000000000000".parse().unwrap(),
         };
-        self.draft.pass(self.now);
-        let entries = updates::apply(&mut self.draft.state, updates, (&scope, "token", self.now))?;
+        self.draft.advance_to(self.now);
+        let entries = updates::apply(&mut self.draft.state, updates, &scope, "token", self.now)?;
         self.draft.take(entries);
         self.draft.head.seen = self.draft.state.entries;
         Ok(())
@@ -79,7 +81,7 @@ impl Bench {
 
     /// Returns the types of the events so far.
     fn history(&self) -> Vec<String> {
-        let history = History {
+        let history = HistoryBuilder {
             arn: "arn",
             has_data: true,
         };
@@ -97,7 +99,7 @@ fn update(kind: &str, id: &str, action: &str, rest: Value) -> Value {
 
 #[test]
 fn an_execution_waits_without_its_function_and_goes_on() {
-    let mut bench = Bench::new();
+    let mut bench = TestExecution::new();
     let first = json!([
         update("STEP", "s", "START", json!({})),
         update("STEP", "s", "SUCCEED", json!({ "Payload": "1" })),
@@ -108,15 +110,21 @@ fn an_execution_waits_without_its_function_and_goes_on() {
             json!({ "WaitOptions": { "WaitSeconds": 5 } })
         ),
     ]);
-    assert_eq!(bench.invoke(first, Output::Pending), [""; 0]);
-    assert_eq!(bench.claim("job"), Next::Wait(START + 5_000));
+    assert_eq!(
+        bench.invoke(first, DurableInvocationResult::Pending),
+        [""; 0]
+    );
+    assert_eq!(bench.claim("job"), NextStep::Wait(START + 5_000));
     bench.now += 5_000;
-    let changed = bench.invoke(json!([]), Output::Succeeded(Some("2".to_owned())));
+    let changed = bench.invoke(
+        json!([]),
+        DurableInvocationResult::Succeeded(Some("2".to_owned())),
+    );
     assert_eq!(changed, ["w"]);
     assert_eq!(bench.draft.head.status, Status::Succeeded);
     assert_eq!(bench.draft.state.result.as_deref(), Some("2"));
-    assert_eq!(bench.claim("other"), Next::Leave);
-    assert_eq!(bench.claim("job"), Next::Finish);
+    assert_eq!(bench.claim("other"), NextStep::Leave);
+    assert_eq!(bench.claim("job"), NextStep::Finish);
     let expected = [
         "ExecutionStarted",
         "StepStarted",
@@ -132,7 +140,7 @@ fn an_execution_waits_without_its_function_and_goes_on() {
 
 #[test]
 fn a_step_is_tried_again_at_its_time() {
-    let mut bench = Bench::new();
+    let mut bench = TestExecution::new();
     let retry = json!({
         "Error": { "ErrorMessage": "no" }, "StepOptions": { "NextAttemptDelaySeconds": 3 },
     });
@@ -140,85 +148,92 @@ fn a_step_is_tried_again_at_its_time() {
         update("STEP", "s", "START", json!({})),
         update("STEP", "s", "RETRY", retry),
     ]);
-    bench.invoke(failed, Output::Pending);
+    bench.invoke(failed, DurableInvocationResult::Pending);
     assert_eq!(bench.status("s"), Status::Pending);
-    assert_eq!(bench.claim("job"), Next::Wait(START + 3_000));
+    assert_eq!(bench.claim("job"), NextStep::Wait(START + 3_000));
     bench.now += 3_000;
     let done = json!([
         update("STEP", "s", "START", json!({})),
         update("STEP", "s", "SUCCEED", json!({})),
     ]);
-    assert_eq!(bench.invoke(done, Output::Succeeded(None)), ["s"]);
+    assert_eq!(
+        bench.invoke(done, DurableInvocationResult::Succeeded(None)),
+        ["s"]
+    );
     assert_eq!(bench.draft.state.find("s").unwrap().attempts, 2);
 }
 
 #[test]
 fn a_callback_wakes_the_execution_by_another_job() {
-    let mut bench = Bench::new();
+    let mut bench = TestExecution::new();
     let options =
         json!({ "CallbackOptions": { "TimeoutSeconds": 60, "HeartbeatTimeoutSeconds": 10 } });
     let start = json!([update("CALLBACK", "c", "START", options)]);
-    bench.invoke(start, Output::Pending);
-    assert_eq!(bench.claim("job"), Next::Wait(START + 10_000));
+    bench.invoke(start, DurableInvocationResult::Pending);
+    assert_eq!(bench.claim("job"), NextStep::Wait(START + 10_000));
     bench.now += 8_000;
     bench.draft.new.clear();
-    bench.draft.hear("c", bench.now);
+    bench.draft.record_heartbeat("c", bench.now);
     assert_eq!(
         bench.draft.new,
         [],
         "heartbeats are no entries of the journal"
     );
     assert_eq!(bench.draft.head.times.heartbeats.len(), 1);
-    assert_eq!(bench.claim("job"), Next::Wait(START + 18_000));
-    assert_eq!(bench.claim("wake"), Next::Leave, "there is nothing new");
+    assert_eq!(bench.claim("job"), NextStep::Wait(START + 18_000));
+    assert_eq!(bench.claim("wake"), NextStep::Leave, "there is nothing new");
     bench.draft.push(Entry {
         payload: Some("yes".to_owned()),
-        ..Entry::new(bench.now, "c", Change::To(Status::Succeeded))
+        ..Entry::new(bench.now, "c", EntryEvent::To(Status::Succeeded))
     });
-    assert!(matches!(bench.claim("wake"), Next::Invoke { changed, .. } if changed == ["c"]));
+    assert!(matches!(bench.claim("wake"), NextStep::Invoke { changed, .. } if changed == ["c"]));
     assert_eq!(
         bench.claim("job"),
-        Next::Leave,
+        NextStep::Leave,
         "the newer job drives the execution"
     );
 
-    let mut silent = Bench::new();
+    let mut silent = TestExecution::new();
     let options = json!({ "CallbackOptions": { "HeartbeatTimeoutSeconds": 10 } });
     let start = json!([update("CALLBACK", "c", "START", options)]);
-    silent.invoke(start, Output::Pending);
+    silent.invoke(start, DurableInvocationResult::Pending);
     silent.now += 10_000;
-    silent.invoke(json!([]), Output::Succeeded(None));
+    silent.invoke(json!([]), DurableInvocationResult::Succeeded(None));
     assert_eq!(silent.status("c"), Status::TimedOut);
 }
 
 #[test]
 fn a_lost_invocation_is_replaced_and_can_say_nothing_more() {
-    let mut bench = Bench::new();
-    let Next::Invoke { run: lost, .. } = bench.claim("job") else {
+    let mut bench = TestExecution::new();
+    let NextStep::Invoke { run: lost, .. } = bench.claim("job") else {
         panic!("the function must run");
     };
-    assert_eq!(bench.claim("other"), Next::Leave);
+    assert_eq!(bench.claim("other"), NextStep::Leave);
     let token = super::names::token(&bench.draft.head);
-    let Next::Invoke { run, .. } = bench.claim("job") else {
+    let NextStep::Invoke { run, .. } = bench.claim("job") else {
         panic!("the function must run again");
     };
     assert_ne!(super::names::token(&bench.draft.head), token);
-    bench
-        .draft
-        .release(("job", &lost), Output::Succeeded(None), bench.now);
+    bench.draft.release(
+        ("job", &lost),
+        DurableInvocationResult::Succeeded(None),
+        bench.now,
+    );
     assert_eq!(bench.draft.head.ended, None);
-    bench
-        .draft
-        .release(("job", &run), Output::Succeeded(None), bench.now);
+    bench.draft.release(
+        ("job", &run),
+        DurableInvocationResult::Succeeded(None),
+        bench.now,
+    );
     assert_eq!(bench.draft.head.ended, Some(START));
 }
 
 #[test]
 fn an_execution_ends_after_its_failures_or_its_time() {
-    let broken = || Output::Broken(error("E", "broken"));
-    let idle = || Output::Pending;
-    for (output, most) in [(broken as fn() -> Output, 5), (idle, 3)] {
-        let mut bench = Bench::new();
+    let broken = || DurableInvocationResult::Broken(error("E", "broken"));
+    let idle = || DurableInvocationResult::Pending;
+    for (output, most) in [(broken as fn() -> DurableInvocationResult, 5), (idle, 3)] {
+        let mut bench = TestExecution::new();
         for _ in 0..most {
             assert_eq!(bench.draft.head.ended, None);
             bench.invoke(json!([]), output());
@@ -226,78 +241,83 @@ fn an_execution_ends_after_its_failures_or_its_time() {
         }
         assert_eq!(bench.draft.head.status, Status::Failed);
     }
-    let mut bench = Bench::new();
+    let mut bench = TestExecution::new();
     bench.invoke(
         json!([update("CALLBACK", "c", "START", json!({}))]),
-        Output::Pending,
+        DurableInvocationResult::Pending,
     );
-    assert_eq!(bench.claim("job"), Next::Wait(START + 600_000));
+    assert_eq!(bench.claim("job"), NextStep::Wait(START + 600_000));
     bench.now += 600_000;
-    assert_eq!(bench.claim("job"), Next::Finish);
+    assert_eq!(bench.claim("job"), NextStep::Finish);
     assert_eq!(bench.draft.head.status, Status::TimedOut);
 }
 
 #[test]
 fn an_execution_without_its_job_is_forgotten_after_a_minute() {
-    let forgotten_at = |bench: &mut Bench| {
+    let forgotten_at = |bench: &mut TestExecution| {
         bench.draft.head.times.due = bench.draft.due(bench.now);
-        let is_forgotten = |s: &u64| bench.draft.head.is_forgotten(START + s * 1_000);
+        let is_forgotten = |s: &u64| bench.draft.head.is_orphaned(START + s * 1_000);
         (0..=700).find(is_forgotten)
     };
     let options = json!({ "CallbackOptions": { "HeartbeatTimeoutSeconds": 200 } });
     let start = json!([update("CALLBACK", "c", "START", options)]);
-    let mut bench = Bench::new();
+    let mut bench = TestExecution::new();
     assert_eq!(forgotten_at(&mut bench), Some(60), "it was not invoked");
-    let Next::Invoke { run, .. } = bench.claim("job") else {
+    let NextStep::Invoke { run, .. } = bench.claim("job") else {
         panic!("the function must run");
     };
     assert_eq!(forgotten_at(&mut bench), None, "the log has its job");
     bench.checkpoint(start).unwrap();
     let job = ("job", run.as_str());
-    bench.draft.release(job, Output::Pending, bench.now);
+    bench
+        .draft
+        .release(job, DurableInvocationResult::Pending, bench.now);
     assert_eq!(forgotten_at(&mut bench), Some(260), "it waits");
     bench.now += 10_000;
-    let closed = Entry::new(bench.now, "c", Change::To(Status::Succeeded));
+    let closed = Entry::new(bench.now, "c", EntryEvent::To(Status::Succeeded));
     bench.draft.push(closed);
     assert_eq!(forgotten_at(&mut bench), Some(70), "it has news");
-    let stopped = bench.draft.ending(Status::Stopped, bench.now);
+    let stopped = bench.draft.final_entry(Status::Stopped, bench.now);
     bench.draft.end(stopped, "stop");
     assert_eq!(forgotten_at(&mut bench), None, "nobody wants the result");
-    bench.draft.head.facts.receiver = Receiver::Destinations;
+    bench.draft.head.facts.receiver = ResultReceiver::Destinations;
     assert_eq!(forgotten_at(&mut bench), Some(70), "the result is owed");
-    assert_eq!(bench.claim("stop"), Next::Finish);
+    assert_eq!(bench.claim("stop"), NextStep::Finish);
     bench.draft.head.job.clear();
     assert_eq!(forgotten_at(&mut bench), None);
-    assert_eq!(bench.claim("stop"), Next::Leave);
+    assert_eq!(bench.claim("stop"), NextStep::Leave);
 }
 
 #[test]
 fn a_paused_execution_goes_on_where_it_was() {
-    let mut bench = Bench::new();
+    let mut bench = TestExecution::new();
     let wait = json!({ "WaitOptions": { "WaitSeconds": 5 } });
-    bench.invoke(json!([update("WAIT", "w", "START", wait)]), Output::Pending);
+    bench.invoke(
+        json!([update("WAIT", "w", "START", wait)]),
+        DurableInvocationResult::Pending,
+    );
     bench.draft.head.pause = Some(Pause {
         at: bench.now,
         holds_time: true,
         reason: None,
         token: None,
     });
-    assert_eq!(bench.claim("job"), Next::Wait(START + 5_000));
+    assert_eq!(bench.claim("job"), NextStep::Wait(START + 5_000));
     bench.now += 700_000;
     let later = bench.claim("job");
     assert!(
-        matches!(later, Next::Wait(at) if at > START + 700_000),
+        matches!(later, NextStep::Wait(at) if at > START + 700_000),
         "{later:?}"
     );
     assert_eq!(bench.draft.head.status_name().as_deref(), Some("PAUSED"));
-    let resumed = Entry::new(bench.now, "id", Change::Resumed);
+    let resumed = Entry::new(bench.now, "id", EntryEvent::Resumed);
     assert!(bench.draft.resume(resumed, "wake"));
-    assert!(matches!(bench.claim("wake"), Next::Invoke { changed, .. } if changed == ["w"]));
+    assert!(matches!(bench.claim("wake"), NextStep::Invoke { changed, .. } if changed == ["w"]));
     assert_eq!(bench.draft.limit(), START + 600_000 + 700_000);
 }
 
 #[test]
-fn updates_are_refused_with_the_texts_of_aws() {
+fn updates_are_rejected_with_the_texts_of_aws() {
     let step = |action, rest| json!([update("STEP", "s", action, rest)]);
     let table = [
         (
@@ -344,7 +364,7 @@ fn updates_are_refused_with_the_texts_of_aws() {
         ),
     ];
     for (updates, expected) in table {
-        let mut bench = Bench::new();
+        let mut bench = TestExecution::new();
         let known = json!([update("CONTEXT", "known", "START", json!({}))]);
         bench.checkpoint(known).unwrap();
         assert_eq!(bench.checkpoint(updates).unwrap_err(), expected);
@@ -354,7 +374,7 @@ fn updates_are_refused_with_the_texts_of_aws() {
 #[test]
 fn the_steps_of_an_ended_context_are_replayed_if_the_function_asks() {
     for (replays, expected) in [(false, vec!["id", "c"]), (true, vec!["id", "c", "s"])] {
-        let mut bench = Bench::new();
+        let mut bench = TestExecution::new();
         let end = json!({ "ContextOptions": { "ReplayChildren": replays } });
         let updates = json!([
             update("CONTEXT", "c", "START", json!({})),
@@ -372,10 +392,13 @@ fn the_steps_of_an_ended_context_are_replayed_if_the_function_asks() {
 }
 
 #[test]
-fn answers_of_functions_are_read_strictly() {
-    let read = |text: &str| Output::read(text.as_bytes());
-    assert_eq!(read(r#"{"Status":"PENDING"}"#), Output::Pending);
-    let result = Output::Succeeded(Some("[1]".to_owned()));
+fn responses_of_functions_are_read_strictly() {
+    let read = |text: &str| DurableInvocationResult::read(text.as_bytes());
+    assert_eq!(
+        read(r#"{"Status":"PENDING"}"#),
+        DurableInvocationResult::Pending
+    );
+    let result = DurableInvocationResult::Succeeded(Some("[1]".to_owned()));
     assert_eq!(read(r#"{"Status":"SUCCEEDED","Result":"[1]"}"#), result);
     let bad = [
         "1",
@@ -386,7 +409,7 @@ fn answers_of_functions_are_read_strictly() {
     ];
     for bad in bad {
         assert!(
-            matches!(read(bad), Output::Failed(error) if error.error_type.is_some()),
+            matches!(read(bad), DurableInvocationResult::Failed(error) if error.error_type.is_some()),
             "{bad}"
         );
     }

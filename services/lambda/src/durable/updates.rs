@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use hearth_core::name::{FunctionRef, Scope};
+use hearth_core::name::{FunctionRef, NameScope};
 use hearth_core::tenant::TenantId;
 
 use super::chained;
-use super::state::{About, Change, Entry, Kind, Operation, State, Status};
+use super::state::{Entry, EntryEvent, Operation, OperationInfo, OperationKind, State, Status};
 use crate::{ErrorObject, OperationUpdate};
 
 /// The maximum size of an operation's error, in bytes.
@@ -26,7 +26,9 @@ const BYTES_MAX: usize = 100 << 20;
 pub(super) fn apply(
     state: &mut State,
     updates: Vec<OperationUpdate>,
-    (scope, token, now): (&Scope, &str, u64),
+    scope: &NameScope,
+    token: &str,
+    now: u64,
 ) -> Result<Vec<Entry>, String> {
     check_order(&updates)?;
     let mut last: BTreeMap<String, (String, String)> = BTreeMap::new();
@@ -41,7 +43,7 @@ pub(super) fn apply(
             }
         }
         last.insert(id, (kind.to_owned(), action.to_owned()));
-        let entry = entry(state, &update, (scope, token, now))?;
+        let entry = entry(state, &update, scope, token, now)?;
         state.apply(entry.clone());
         entries.push(entry);
     }
@@ -63,24 +65,26 @@ fn check_order(updates: &[OperationUpdate]) -> Result<(), String> {
     Ok(())
 }
 
-fn kind(name: &str) -> Result<Kind, String> {
+fn kind(name: &str) -> Result<OperationKind, String> {
     serde_json::from_value(name.into()).map_err(|_| "Unknown operation type.".to_owned())
 }
 
 fn entry(
     state: &State,
     update: &OperationUpdate,
-    (scope, token, now): (&Scope, &str, u64),
+    scope: &NameScope,
+    token: &str,
+    now: u64,
 ) -> Result<Entry, String> {
     let (id, kind) = (update.id.as_str(), kind(&update.type_)?);
     let known = match kind {
         // The update has an id of its own.
-        Kind::Execution => state.execution(),
+        OperationKind::Execution => state.execution(),
         _ => state.find(id),
     };
     if let Some(parent) = &update.parent_id {
         let parent = state.find(parent);
-        if parent.is_none_or(|parent| parent.about.kind != Kind::Context) {
+        if parent.is_none_or(|parent| parent.about.kind != OperationKind::Context) {
             return Err("Invalid parent operation id.".to_owned());
         }
     }
@@ -89,7 +93,7 @@ fn entry(
     let status = status(kind, &update.action, known, update)?;
     let about = match known {
         Some(_) => None,
-        None => Some(about(kind, update, (scope, token))?),
+        None => Some(operation_info(kind, update, scope, token)?),
     };
     let delay = update.step_options.as_ref();
     let delay = delay.and_then(|options| options.next_attempt_delay_seconds);
@@ -104,7 +108,7 @@ fn entry(
         ..Entry::new(
             now,
             known.map_or(id, |known| known.id.as_str()),
-            Change::To(status),
+            EntryEvent::To(status),
         )
     })
 }
@@ -116,10 +120,10 @@ fn seconds(sent: Option<i32>) -> u32 {
 /// Checks that an update describes the operation as its first update did.
 fn check_same(
     known: Option<&Operation>,
-    kind: Kind,
+    kind: OperationKind,
     update: &OperationUpdate,
 ) -> Result<(), String> {
-    let Some(known) = known.filter(|_| kind != Kind::Execution) else {
+    let Some(known) = known.filter(|_| kind != OperationKind::Execution) else {
         return Ok(());
     };
     let differs = |sent: &Option<String>, own: &Option<String>| sent.is_some() && sent != own;
@@ -134,7 +138,7 @@ fn check_same(
     Err(format!("Inconsistent operation {what}."))
 }
 
-fn check_sizes(kind: Kind, update: &OperationUpdate) -> Result<(), String> {
+fn check_sizes(kind: OperationKind, update: &OperationUpdate) -> Result<(), String> {
     let size = |error: &ErrorObject| serde_json::to_string(error).map_or(0, |text| text.len());
     if update.error.as_ref().map_or(0, size) > ERROR_MAX {
         return Err(format!(
@@ -142,7 +146,7 @@ fn check_sizes(kind: Kind, update: &OperationUpdate) -> Result<(), String> {
         ));
     }
     let payload = update.payload.as_ref().map_or(0, String::len);
-    if kind == Kind::ChainedInvoke && payload > CHAINED_MAX {
+    if kind == OperationKind::ChainedInvoke && payload > CHAINED_MAX {
         return Err(format!(
             "CHAINED_INVOKE input payload size must be less than or equal to {CHAINED_MAX} bytes."
         ));
@@ -152,67 +156,84 @@ fn check_sizes(kind: Kind, update: &OperationUpdate) -> Result<(), String> {
 
 /// Returns the status that an action leads to.
 fn status(
-    kind: Kind,
+    kind: OperationKind,
     action: &str,
     known: Option<&Operation>,
     update: &OperationUpdate,
 ) -> Result<Status, String> {
     let now = known.map(|known| known.status);
-    let refuse = |text: &str| Err(text.to_owned());
+    let reject = |text: &str| Err(text.to_owned());
     let status = match (kind, action) {
-        (Kind::Step, "START") => match now {
+        (OperationKind::Step, "START") => match now {
             None | Some(Status::Ready) => return Ok(Status::Started),
-            Some(_) => return refuse("Invalid current STEP state to start."),
+            Some(_) => return reject("Invalid current STEP state to start."),
         },
-        (Kind::Context | Kind::Wait | Kind::Callback | Kind::ChainedInvoke, "START") => {
+        (
+            OperationKind::Context
+            | OperationKind::Wait
+            | OperationKind::Callback
+            | OperationKind::ChainedInvoke,
+            "START",
+        ) => {
             return match (now, kind) {
                 (None, _) => Ok(Status::Started),
-                (_, Kind::Context) => refuse("Cannot start a CONTEXT that already exist."),
-                (_, Kind::Wait) => refuse("Cannot start a WAIT that already exist."),
-                (_, Kind::Callback) => refuse("Cannot start a CALLBACK that already exist."),
-                _ => refuse("Cannot start a CHAINED_INVOKE operation that already exists."),
+                (_, OperationKind::Context) => reject("Cannot start a CONTEXT that already exist."),
+                (_, OperationKind::Wait) => reject("Cannot start a WAIT that already exist."),
+                (_, OperationKind::Callback) => {
+                    reject("Cannot start a CALLBACK that already exist.")
+                }
+                _ => reject("Cannot start a CHAINED_INVOKE operation that already exists."),
             };
         }
-        (Kind::Wait, "CANCEL") if now == Some(Status::Started) => return Ok(Status::Cancelled),
-        (Kind::Wait, "CANCEL") => {
-            return refuse("Cannot cancel a WAIT that does not exist or has already completed.");
+        (OperationKind::Wait, "CANCEL") if now == Some(Status::Started) => {
+            return Ok(Status::Cancelled);
         }
-        (Kind::Step, "RETRY") if update.step_options.is_none() => {
-            return refuse("Invalid StepOptions for the given action.");
+        (OperationKind::Wait, "CANCEL") => {
+            return reject("Cannot cancel a WAIT that does not exist or has already completed.");
         }
-        (Kind::Step, "RETRY") if update.error.is_some() && update.payload.is_some() => {
-            return refuse("Cannot provide both error and payload to RETRY a STEP.");
+        (OperationKind::Step, "RETRY") if update.step_options.is_none() => {
+            return reject("Invalid StepOptions for the given action.");
         }
-        (Kind::Step, "RETRY") => Status::Pending,
-        (Kind::Step | Kind::Context | Kind::Execution, "SUCCEED") => Status::Succeeded,
-        (Kind::Step | Kind::Context | Kind::Execution, "FAIL") => Status::Failed,
-        _ => return refuse("Invalid action for the given operation type."),
+        (OperationKind::Step, "RETRY") if update.error.is_some() && update.payload.is_some() => {
+            return reject("Cannot provide both error and payload to RETRY a STEP.");
+        }
+        (OperationKind::Step, "RETRY") => Status::Pending,
+        (OperationKind::Step | OperationKind::Context | OperationKind::Execution, "SUCCEED") => {
+            Status::Succeeded
+        }
+        (OperationKind::Step | OperationKind::Context | OperationKind::Execution, "FAIL") => {
+            Status::Failed
+        }
+        _ => return reject("Invalid action for the given operation type."),
     };
     let is_open = match kind {
-        Kind::Step => matches!(now, None | Some(Status::Started | Status::Ready)),
+        OperationKind::Step => matches!(now, None | Some(Status::Started | Status::Ready)),
         _ => matches!(now, None | Some(Status::Started)),
     };
     match status {
-        Status::Pending if !is_open => refuse("Invalid current STEP state to re-attempt."),
-        _ if !is_open && kind == Kind::Step => refuse("Invalid current STEP state to close."),
-        _ if !is_open => refuse("Invalid current CONTEXT state to close."),
+        Status::Pending if !is_open => reject("Invalid current STEP state to re-attempt."),
+        _ if !is_open && kind == OperationKind::Step => {
+            reject("Invalid current STEP state to close.")
+        }
+        _ if !is_open => reject("Invalid current CONTEXT state to close."),
         Status::Failed if update.payload.is_some() => {
-            refuse("Cannot provide a Payload for FAIL action.")
+            reject("Cannot provide a Payload for FAIL action.")
         }
         Status::Succeeded if update.error.is_some() => {
-            refuse("Cannot provide an Error for SUCCEED action.")
+            reject("Cannot provide an Error for SUCCEED action.")
         }
         status => Ok(status),
     }
 }
 
 /// Returns the immutable members of a new operation.
-fn about(
-    kind: Kind,
+fn operation_info(
+    kind: OperationKind,
     update: &OperationUpdate,
-    (scope, token): (&Scope, &str),
-) -> Result<About, String> {
-    let mut about = About {
+    scope: &NameScope,
+    token: &str,
+) -> Result<OperationInfo, String> {
+    let mut about = OperationInfo {
         kind,
         parent: update.parent_id.clone(),
         name: update.name.clone(),
@@ -224,17 +245,17 @@ fn about(
         job: None,
     };
     match kind {
-        Kind::Wait => {
+        OperationKind::Wait => {
             let options = update.wait_options.as_ref();
             about.seconds = seconds(options.and_then(|options| options.wait_seconds)).max(1);
         }
-        Kind::Callback => {
+        OperationKind::Callback => {
             if let Some(options) = &update.callback_options {
                 about.seconds = seconds(options.timeout_seconds);
                 about.silence_s = seconds(options.heartbeat_timeout_seconds);
             }
         }
-        Kind::ChainedInvoke => {
+        OperationKind::ChainedInvoke => {
             let options = update.chained_invoke_options.as_ref();
             let options = options
                 .ok_or("Update for CHAINED_INVOKE operation requires ChainedInvokeOptions.")?;
@@ -253,7 +274,7 @@ fn about(
             about.tenant = options.tenant_id.clone();
             about.job = Some(chained::job(token, &update.id));
         }
-        Kind::Execution | Kind::Context | Kind::Step => {}
+        OperationKind::Execution | OperationKind::Context | OperationKind::Step => {}
     }
     Ok(about)
 }

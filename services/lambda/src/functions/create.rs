@@ -11,9 +11,9 @@ use hearth_aws_protocol::ApiError;
 use hearth_core::control::ControlRequest;
 use hearth_core::function::{CodeRef, FunctionConfig, PackageType};
 use hearth_core::ids::Version;
-use hearth_kit::{Context, Plan};
+use hearth_kit::{Context, TransactionBuilder};
 
-use super::super::code_source::{self, Archive, ArchiveMembers};
+use super::super::code_source::{self, ArchiveMembers, ArchiveSource};
 use super::super::errors::unsupported;
 use super::super::resources::with_documents;
 use super::super::{configuration, documents, image, signing};
@@ -38,7 +38,7 @@ pub(crate) async fn handle(
     let tags = TAGS.create(input.tags.take())?;
     let code_signing = input.code_signing_config_arn.take();
     configuration::check_timeout(input.timeout, lambda(cx).timeout_max_s)?;
-    let mut config = configuration::of_create(input)?;
+    let mut config = configuration::from_create_request(input)?;
     roles::check_role(cx, &function, &config.role)?;
     roles::check_dead_letter(cx, &function, &config.role, config.dead_letter().as_deref())?;
     keys::check_write(cx, &function, &config).await?;
@@ -46,11 +46,11 @@ pub(crate) async fn handle(
         return Err(signing::not_for_images());
     }
     let mut code = match source {
-        Source::Zip(archive) => archive.take(cx, true).await?,
-        Source::Image(uri) => image::resolve(cx, &uri, &config.architectures).await?,
+        CodeSource::Zip(archive) => archive.take(cx, true).await?,
+        CodeSource::Image(uri) => image::resolve(cx, &uri, &config.architectures).await?,
     };
     code.kms_key = kms_key;
-    let plan = name_documents(cx, &mut config, &code, code_signing.as_deref()).await?;
+    let plan = resolve_references(cx, &mut config, &code, code_signing.as_deref()).await?;
     let (account, name) = owned(&function);
     let request = ControlRequest::CreateFunction {
         account,
@@ -74,18 +74,22 @@ pub(crate) async fn handle(
         number => Version::Number(number),
     };
     let region = &cx.region;
-    keys::redact(cx, documents::named(&made, version, region, None)).await
+    keys::redact(
+        cx,
+        documents::qualified_document(&made, version, region, None),
+    )
+    .await
 }
 
 /// Looks up what the configuration names: a VPC, layers, a capacity provider, and the code signing
 /// configuration that the code must satisfy. The transaction requires that the last two do not
 /// change.
-async fn name_documents(
+async fn resolve_references(
     cx: &Context,
     config: &mut FunctionConfig,
     code: &CodeRef,
     code_signing: Option<&str>,
-) -> Result<Plan, ApiError> {
+) -> Result<TransactionBuilder, ApiError> {
     let mut plan = cx.plan();
     let signing = match code_signing {
         Some(arn) => Some(signing::require(cx, arn, &mut plan).await?),
@@ -104,15 +108,15 @@ async fn name_documents(
 }
 
 /// The source of the code.
-enum Source {
-    Zip(Archive),
+enum CodeSource {
+    Zip(ArchiveSource),
     /// The image's reference.
     Image(String),
 }
 
 /// Takes the source of the code out of `code`. The other members of `code` belong to the
 /// configuration.
-fn source_of(package_type: Option<&str>, code: &mut FunctionCode) -> Result<Source, ApiError> {
+fn source_of(package_type: Option<&str>, code: &mut FunctionCode) -> Result<CodeSource, ApiError> {
     code_source::check_storage(code.s3_object_storage_mode.as_deref())?;
     let missing = "Please provide a source for function code.";
     let archive = ArchiveMembers {
@@ -128,8 +132,8 @@ fn source_of(package_type: Option<&str>, code: &mut FunctionCode) -> Result<Sour
                 "Please do not provide other FunctionCode parameters when an ImageUri is provided.",
             ));
         }
-        let image = code.image_uri.take().map(Source::Image);
+        let image = code.image_uri.take().map(CodeSource::Image);
         return image.ok_or_else(|| ApiError::new(codes::INVALID_PARAMETER_VALUE, missing));
     }
-    archive.place(missing).map(Source::Zip)
+    archive.into_source(missing).map(CodeSource::Zip)
 }

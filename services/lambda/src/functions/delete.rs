@@ -68,6 +68,6 @@ async fn delete(cx: &Context, function: &FunctionRef) -> Result<(), ApiError> {
     lambda(cx)
         .functions
         .catalog
-        .deleted_here(&key, before.as_ref());
+        .mark_deleted(&key, before.as_ref());
     Ok(())
 }

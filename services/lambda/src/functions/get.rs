@@ -33,7 +33,7 @@ pub(crate) async fn function(
                 lambda(cx)
                     .code
                     .links
-                    .make(&cx.asked.origin, &digest, cx.platform.unix_ms());
+                    .sign_url(&cx.asked.origin, &digest, cx.platform.unix_ms());
             FunctionCodeLocation {
                 repository_type: Some("S3".to_owned()),
                 location: Some(location),
@@ -44,14 +44,15 @@ pub(crate) async fn function(
     };
     let concurrency = concurrency(&function, name.qualifier.as_ref());
     let region = &cx.region;
-    let configuration = documents::named(&function, version, region, name.qualifier.as_ref());
-    let refusal = authority::check_tags(cx, &name).err();
-    let tags = Some(function.tags).filter(|tags| !tags.is_empty() && refusal.is_none());
+    let configuration =
+        documents::qualified_document(&function, version, region, name.qualifier.as_ref());
+    let rejection = authority::check_tags(cx, &name).err();
+    let tags = Some(function.tags).filter(|tags| !tags.is_empty() && rejection.is_none());
     Ok(GetFunctionResponse {
         configuration: Some(keys::redact(cx, configuration).await?),
         code: Some(location),
         tags,
-        tags_error: refusal.map(|error| TagsError {
+        tags_error: rejection.map(|error| TagsError {
             error_code: Some(error.code().name.to_owned()),
             message: Some(error.message().to_owned()),
         }),
@@ -76,7 +77,8 @@ pub(crate) async fn configuration(
 ) -> Result<FunctionConfiguration, ApiError> {
     let name = function_named(cx, &input.function_name, input.qualifier.as_deref())?;
     let (function, version) = qualified(cx, &name).await?;
-    let document = documents::named(&function, version, &cx.region, name.qualifier.as_ref());
+    let document =
+        documents::qualified_document(&function, version, &cx.region, name.qualifier.as_ref());
     keys::redact(cx, document).await
 }
 

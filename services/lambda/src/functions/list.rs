@@ -45,10 +45,10 @@ pub(crate) async fn handle(
         let last = versions.last().filter(|_| more);
         let last = last.map(|&(function, version)| page::marker(&key(function, version)));
         let documents = versions.into_iter().map(|(function, version)| {
-            let document = documents::version(function, version, region);
-            (key(function, version), documents::listed(document))
+            let document = documents::version_document(function, version, region);
+            (key(function, version), documents::to_list_item(document))
         });
-        let (functions, next_marker) = page::cut(documents, size);
+        let (functions, next_marker) = page::paginate(documents, size);
         let next_marker = next_marker.or(last);
         return Ok(ListFunctionsResponse {
             next_marker,
@@ -58,7 +58,8 @@ pub(crate) async fn handle(
     let after = after.map(|(name, _)| name);
     let (functions, more) = page_after(cx, after, size).await?;
     let last = functions.last().filter(|_| more);
-    let listed = |function| documents::listed(documents::configuration(function, region, None));
+    let listed =
+        |function| documents::to_list_item(documents::configuration(function, region, None));
     let listed = functions.iter().map(listed).collect();
     Ok(ListFunctionsResponse {
         next_marker: last.map(|function| page::marker(function.name.as_str())),
@@ -157,7 +158,7 @@ mod tests {
     use crate::testing::function;
 
     #[test]
-    fn markers_are_read_back_and_made_up_ones_refused() {
+    fn markers_are_read_back_and_made_up_ones_rejected() {
         for (key, name, version) in [
             ("f-1", "f-1", Version::Latest),
             ("f:$LATEST", "f", Version::Latest),

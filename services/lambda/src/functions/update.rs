@@ -11,7 +11,7 @@ use hearth_core::function::{CodeRef, ConfigPatch, PackageType};
 use hearth_core::ids::Version;
 use hearth_core::image::{IMAGE_FOR_ZIP, ZIP_FOR_IMAGE};
 use hearth_core::name::{FunctionRef, Qualifier};
-use hearth_kit::{Context, Plan};
+use hearth_kit::{Context, TransactionBuilder};
 
 use super::super::attached::check_shared;
 use super::super::code_source::{self, ArchiveMembers};
@@ -52,7 +52,7 @@ pub(crate) async fn code(
     let region = &cx.region;
     if publish {
         let newest = Version::Number(updated.last_version);
-        return keys::redact(cx, documents::version(&updated, newest, region)).await;
+        return keys::redact(cx, documents::version_document(&updated, newest, region)).await;
     }
     keys::redact(cx, documents::configuration(&updated, region, None)).await
 }
@@ -77,7 +77,7 @@ async fn new_code(
 ) -> Result<CodeRef, ApiError> {
     if let Some(uri) = input.image_uri.take() {
         let config = read(cx, function).await?.latest.config;
-        let refused = match config.package_type {
+        let rejected = match config.package_type {
             PackageType::Zip => IMAGE_FOR_ZIP,
             PackageType::Image if input.zip_file.is_some() => ZIP_FOR_IMAGE,
             PackageType::Image => {
@@ -88,7 +88,7 @@ async fn new_code(
                 return image::resolve(cx, &uri, architectures).await;
             }
         };
-        return Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, refused));
+        return Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, rejected));
     }
     let archive = ArchiveMembers {
         zip: input.zip_file.take().map(|zip| zip.0),
@@ -96,7 +96,7 @@ async fn new_code(
         key: input.s3_key.take(),
         version: input.s3_object_version.take(),
     };
-    let archive = archive.place("Please provide a source for function code.")?;
+    let archive = archive.into_source("Please provide a source for function code.")?;
     let is_stored = !input.dry_run.unwrap_or_default();
     archive.take(cx, is_stored).await
 }
@@ -132,11 +132,11 @@ async fn check_dead_letter(
 /// Looks up what an update names: a VPC, layers, which the function's code signing configuration
 /// has to allow, and a capacity provider. The transaction requires that the provider does not
 /// change.
-async fn name_documents(
+async fn resolve_references(
     cx: &Context,
     function: &FunctionRef,
     patch: &mut ConfigPatch,
-) -> Result<Plan, ApiError> {
+) -> Result<TransactionBuilder, ApiError> {
     let owner = cx.in_account(&function.account);
     let mut plan = owner.plan();
     vpc::resolve(cx, &mut patch.kept).await?;
@@ -165,8 +165,8 @@ pub(crate) async fn configuration(
         check_shared(cx, &function, "SnapStart").await?;
     }
     configurations::check_timeout(input.timeout, lambda(cx).timeout_max_s)?;
-    let mut patch = configurations::of_update(input)?;
-    if together::is_concerned(&patch) {
+    let mut patch = configurations::from_update_request(input)?;
+    if together::needs_cross_check(&patch) {
         let config = read(cx, &function).await?.latest.config;
         together::check_update(&config, &mut patch)?;
     }
@@ -175,7 +175,7 @@ pub(crate) async fn configuration(
     }
     check_dead_letter(cx, &function, &patch).await?;
     keys::check_update(cx, &function, &patch).await?;
-    let plan = name_documents(cx, &function, &mut patch).await?;
+    let plan = resolve_references(cx, &function, &mut patch).await?;
     let (account, name) = owned(&function);
     let request = ControlRequest::UpdateFunctionConfiguration {
         account,
@@ -193,7 +193,7 @@ mod tests {
 
     #[test]
     fn a_dry_run_publishes_nothing() {
-        let refused = |publish, dry_run| {
+        let rejected = |publish, dry_run| {
             let input = UpdateFunctionCodeRequest {
                 publish: Some(publish),
                 dry_run: Some(dry_run),
@@ -201,7 +201,7 @@ mod tests {
             };
             check_source(&input).is_err()
         };
-        assert!(refused(true, true));
-        assert!(!refused(true, false) && !refused(false, true));
+        assert!(rejected(true, true));
+        assert!(!rejected(true, false) && !rejected(false, true));
     }
 }

@@ -31,12 +31,12 @@ pub(super) struct Section(BTreeMap<String, String>);
 
 /// The digest that a file or manifest must have.
 #[derive(Debug)]
-pub(super) struct Expected {
+pub(super) struct ExpectedDigest {
     pub(super) algorithm: &'static Algorithm,
     bytes: Vec<u8>,
 }
 
-impl Expected {
+impl ExpectedDigest {
     pub(super) fn is(&self, digest: &Digest) -> bool {
         digest.as_ref() == self.bytes
     }
@@ -49,14 +49,14 @@ impl Expected {
 impl Section {
     /// Returns the strongest digest of this kind. `digest` is that of a file, and `digest-manifest`
     /// is that of a whole manifest.
-    pub(super) fn expected(&self, kind: &str) -> Option<Expected> {
+    pub(super) fn expected(&self, kind: &str) -> Option<ExpectedDigest> {
         let mut found = ALGORITHMS.iter().filter_map(|(name, algorithm)| {
             let text = self.0.get(&format!("{name}-{kind}"))?;
             Some((*algorithm, text))
         });
         let (algorithm, text) = found.next()?;
         let bytes = STANDARD.decode(text).ok()?;
-        Some(Expected { algorithm, bytes })
+        Some(ExpectedDigest { algorithm, bytes })
     }
 
     /// Returns the first section of a text, which describes the whole archive.

@@ -32,12 +32,12 @@ const CERTIFICATES_MAX: usize = 10;
 
 /// A signature and its claimed signer.
 #[derive(Debug)]
-pub(super) struct Message {
+pub(super) struct CmsMessage {
     pub(super) signer: Signer,
     info: SignerInfo,
 }
 
-impl Message {
+impl CmsMessage {
     /// Reads a signature. Returns `None` if it cannot be read.
     pub(super) fn read(signature: &[u8]) -> Option<Self> {
         let message = ContentInfo::from_der(signature).ok()?;
@@ -67,7 +67,7 @@ impl Message {
     }
 
     /// Whether the signer signed this text.
-    pub(super) fn is_of(&self, text: &[u8]) -> bool {
+    pub(super) fn verifies(&self, text: &[u8]) -> bool {
         is_signed(&self.info, &self.signer.certificate, text).unwrap_or(false)
     }
 }

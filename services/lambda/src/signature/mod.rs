@@ -26,8 +26,8 @@ use hearth_core::signing::Signature;
 use rustls::pki_types::UnixTime;
 use zip::ZipArchive;
 
-use self::manifest::{Expected, Manifest, Section};
-use self::message::Message;
+use self::manifest::{ExpectedDigest, Manifest, Section};
+use self::message::CmsMessage;
 pub(crate) use self::profiles::Profiles;
 pub use self::profiles::ProfilesError;
 
@@ -79,11 +79,12 @@ pub(crate) fn examine(
         return Some(Signature::Unknown);
     };
     let arns: BTreeSet<String> = signers.iter().flat_map(|s| s.arns.clone()).collect();
-    let worth = match arns.is_empty() {
-        true => Signature::Expired,
-        false => Signature::By(arns.into_iter().collect()),
+    let worth = if arns.is_empty() {
+        Signature::Expired
+    } else {
+        Signature::By(arns.into_iter().collect())
     };
-    Some(match is_whole(archive, &signers) {
+    Some(match has_only_signed_files(archive, &signers) {
         Some(true) => worth,
         Some(false) => Signature::Unknown,
         None => Signature::Broken,
@@ -91,7 +92,7 @@ pub(crate) fn examine(
 }
 
 /// One signature of a known signer.
-struct Signed {
+struct KnownSignature {
     /// The name, such as `META-INF/TEAM.RSA`.
     name: String,
     /// The name `META-INF/TEAM.SF` and its text. The text is `None` if it is not the signed one.
@@ -107,17 +108,17 @@ fn find_signer(
     name: &str,
     profiles: &Profiles,
     at: UnixTime,
-) -> Option<Signed> {
-    let message = Message::read(&read(archive, name, SIGNATURE_MAX_BYTES)?)?;
-    let arns = match profiles.judge(&message.signer, at) {
+) -> Option<KnownSignature> {
+    let message = CmsMessage::read(&read(archive, name, SIGNATURE_MAX_BYTES)?)?;
+    let arns = match profiles.evaluate(&message.signer, at) {
         Signature::By(arns) => arns,
         Signature::Expired => Vec::new(),
         Signature::Unknown | Signature::Broken => return None,
     };
     let summary = format!("{}.SF", name.rsplit_once('.')?.0);
     let text = read(archive, &summary, MANIFEST_MAX_BYTES);
-    let text = text.filter(|text| message.is_of(text));
-    Some(Signed {
+    let text = text.filter(|text| message.verifies(text));
+    Some(KnownSignature {
         name: name.to_owned(),
         summary: (summary, text),
         arns,
@@ -127,7 +128,7 @@ fn find_signer(
 /// Whether the archive has exactly the files that were signed. `None`: a file was changed since.
 /// `jarsigner` itself creates archives for which this is false: it keeps the manifest's entries of
 /// removed files, and gives no digests to parts of other signatures.
-fn is_whole(archive: &mut Archive<'_>, signers: &[Signed]) -> Option<bool> {
+fn has_only_signed_files(archive: &mut Archive<'_>, signers: &[KnownSignature]) -> Option<bool> {
     let manifest = read(archive, MANIFEST, MANIFEST_MAX_BYTES)?;
     for signed in signers {
         let summary = Section::first(signed.summary.1.as_ref()?)?;
@@ -140,7 +141,7 @@ fn is_whole(archive: &mut Archive<'_>, signers: &[Signed]) -> Option<bool> {
     let signing: BTreeSet<&str> = signing.chain([MANIFEST]).collect();
     let mut is_whole = true;
     for index in 0..archive.len() {
-        is_whole &= is_as_signed(archive, index, &signing, &mut manifest)?;
+        is_whole &= matches_manifest(archive, index, &signing, &mut manifest)?;
     }
     let mut missing = manifest.files.values();
     Some(is_whole && !missing.any(|file| file.expected("digest").is_some()))
@@ -149,7 +150,7 @@ fn is_whole(archive: &mut Archive<'_>, signers: &[Signed]) -> Option<bool> {
 /// Whether a file matches its entry in the manifest. The entry is removed. The result is false for
 /// a part of another signature without an entry, and `None` for any other file that does not match.
 /// `signing` are the files that signing added.
-fn is_as_signed(
+fn matches_manifest(
     archive: &mut Archive<'_>,
     index: usize,
     signing: &BTreeSet<&str>,
@@ -164,11 +165,11 @@ fn is_as_signed(
     }
     match section.and_then(|section| section.expected("digest")) {
         Some(expected) => digest(&mut file, &expected).filter(|is_same| *is_same),
-        None => is_part(&name).then_some(false),
+        None => is_signature_related(&name).then_some(false),
     }
 }
 
-fn digest(file: &mut impl Read, expected: &Expected) -> Option<bool> {
+fn digest(file: &mut impl Read, expected: &ExpectedDigest) -> Option<bool> {
     let mut context = Context::new(expected.algorithm);
     let mut part = vec![0; 64 * 1024];
     loop {
@@ -188,7 +189,7 @@ fn read(archive: &mut Archive<'_>, name: &str, most: u64) -> Option<Vec<u8>> {
 }
 
 /// Whether `jarsigner` treats a file as part of a signature, by its name alone.
-fn is_part(name: &str) -> bool {
+fn is_signature_related(name: &str) -> bool {
     let name = name.to_ascii_uppercase();
     name.strip_prefix(FOLDER).is_some_and(|rest| {
         let is_named_so = rest.starts_with(PART) || PARTS.iter().any(|end| rest.ends_with(end));

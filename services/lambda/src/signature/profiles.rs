@@ -67,7 +67,7 @@ impl Profiles {
     }
 
     /// Returns the result for a signature of this signer.
-    pub(super) fn judge(&self, signer: &Signer, at: UnixTime) -> Signature {
+    pub(super) fn evaluate(&self, signer: &Signer, at: UnixTime) -> Signature {
         let judged = self.0.iter().map(|profile| profile.judge(signer, at));
         let judged: Vec<_> = judged.collect();
         let by = judged.iter().filter_map(Signature::profile);
@@ -94,9 +94,10 @@ impl Profile {
         if !self.certificates.contains(&signer.certificate) && !self.is_issuer_of(signer, good_at) {
             return Signature::Unknown;
         }
-        match is_good {
-            true => Signature::By(vec![self.arn.clone()]),
-            false => Signature::Expired,
+        if is_good {
+            Signature::By(vec![self.arn.clone()])
+        } else {
+            Signature::Expired
         }
     }
 

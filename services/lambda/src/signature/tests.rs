@@ -197,13 +197,13 @@ fn signatures_of_unknown_signers_make_it_unknown_whatever_they_are_worth() {
 }
 
 #[test]
-fn a_file_without_certificates_is_refused_by_name() {
+fn a_file_without_certificates_is_rejected_by_name() {
     for file in ["make", "nowhere.pem"] {
         let options = [("arn".to_owned(), PathBuf::from(file))].into();
-        let refused = Profiles::load(&options).unwrap_err().to_string();
+        let rejected = Profiles::load(&options).unwrap_err().to_string();
         assert!(
-            refused.contains("arn") && refused.contains(file),
-            "{refused}"
+            rejected.contains("arn") && rejected.contains(file),
+            "{rejected}"
         );
     }
 }

@@ -35,7 +35,7 @@ fn raw_payload_s_presence_and_length_are_checked() {
 
 /// Checks members without a raw payload, or with one of the given length.
 fn checked(operation: &str, named: &Value, payload_bytes: Option<usize>) -> Result<(), ApiError> {
-    let members = Members {
+    let members = InputMembers {
         named: named.as_object().unwrap().clone(),
         payload: payload_bytes.map(|bytes| vec![0; bytes].into()),
     };

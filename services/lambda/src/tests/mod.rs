@@ -8,7 +8,7 @@ use hearth_aws_protocol::protocol::rest_json;
 use serde_json::Value;
 
 use hearth_aws_protocol::model::{Input, Output};
-use hearth_aws_protocol::wire::Answer;
+use hearth_aws_protocol::wire::SerializedOutput;
 use http::Response;
 
 use super::*;
@@ -21,11 +21,15 @@ fn decode<T: Input>(route: &Route, parts: &Parts, body: &Bytes) -> Result<T, Api
 }
 
 fn encode_output<T: Output>(operation: &AwsOperation, output: &T, id: &str) -> Response<Bytes> {
-    MODEL.success(operation, &Answer::of(output).unwrap(), id)
+    MODEL.success(
+        operation,
+        &SerializedOutput::from_output(output).unwrap(),
+        id,
+    )
 }
 
 fn encode_empty(operation: &AwsOperation, id: &str) -> Response<Bytes> {
-    MODEL.success(operation, &Answer::default(), id)
+    MODEL.success(operation, &SerializedOutput::default(), id)
 }
 
 /// The status, casing and `Type` of these errors were recorded from AWS.

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use super::*;
 
 #[derive(Deserialize)]
-struct Recorded {
+struct BotocoreRequest {
     requests: Vec<RecordedRequest>,
 }
 
@@ -23,7 +23,7 @@ struct RecordedRequest {
     members: Value,
 }
 
-fn recorded() -> Recorded {
+fn recorded() -> BotocoreRequest {
     serde_json::from_str(include_str!(
         "../../../../crates/aws-protocol/vectors/requests.json"
     ))

@@ -184,7 +184,7 @@ fn absent_null_and_empty_members_are_kept_apart() {
 /// Code is a single string of any length. A document with many values takes far more memory than it
 /// has bytes.
 #[test]
-fn documents_of_very_many_values_are_refused() {
+fn documents_of_very_many_values_are_rejected() {
     let code = "A".repeat(1 << 20);
     let body = format!(
         r#"{{"FunctionName":"f","Role":"arn:aws:iam::123456789012:role/r","Code":{{"ZipFile":"{code}"}}}}"#
@@ -201,7 +201,7 @@ fn documents_of_very_many_values_are_refused() {
 }
 
 #[test]
-fn invoke_takes_its_payload_raw_and_answers_with_bound_headers() {
+fn invoke_takes_its_payload_raw_and_responds_with_bound_headers() {
     let (parts, ()) = Request::post("/2015-03-31/functions/f/invocations?Qualifier=PROD")
         .header("x-amz-invocation-type", "RequestResponse")
         .body(())
@@ -261,7 +261,7 @@ fn output_skips_absent_members_and_has_the_operation_s_status() {
 
 /// Sends a body to every operation, with a string in each label of the path. Only a panic is an
 /// error.
-fn throw(text: &str, body: &Bytes) {
+fn send_to_all_operations(text: &str, body: &Bytes) {
     for operation in MODEL.operations {
         let mut uri = operation.uri.to_owned();
         for (from, _) in operation.uri.match_indices('{') {
@@ -310,8 +310,8 @@ proptest! {
     #[test]
     fn decoding_never_panics(body in prop::collection::vec(any::<u8>(), 0..64), value in any_json()) {
         let text = value.as_str().unwrap_or("x").to_owned();
-        throw(&text, &body.into());
-        throw(&text, &value.to_string().into());
+        send_to_all_operations(&text, &body.into());
+        send_to_all_operations(&text, &value.to_string().into());
     }
 
     #[test]

@@ -3,12 +3,12 @@
 
 use std::collections::HashSet;
 
-use super::event::Row;
+use super::event::QueryRow;
 use super::read::Expression;
 use super::value::Value;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum AggregateKind {
     Count,
     CountDistinct,
     Sum,
@@ -24,24 +24,24 @@ pub(super) enum Kind {
 }
 
 /// The aggregates by name, with their minimum and maximum argument counts.
-const KINDS: &[(&str, Kind, (usize, usize))] = &[
-    ("count", Kind::Count, (0, 1)),
-    ("count_distinct", Kind::CountDistinct, (1, 1)),
-    ("sum", Kind::Sum, (1, 1)),
-    ("avg", Kind::Average, (1, 1)),
-    ("stddev", Kind::Deviation, (1, 1)),
-    ("min", Kind::Least, (1, 1)),
-    ("max", Kind::Greatest, (1, 1)),
-    ("pct", Kind::Percentile, (2, 2)),
-    ("percentile", Kind::Percentile, (2, 2)),
-    ("earliest", Kind::Earliest, (1, 1)),
-    ("latest", Kind::Latest, (1, 1)),
-    ("sortsfirst", Kind::SortsFirst, (1, 1)),
-    ("sortslast", Kind::SortsLast, (1, 1)),
+const KINDS: &[(&str, AggregateKind, (usize, usize))] = &[
+    ("count", AggregateKind::Count, (0, 1)),
+    ("count_distinct", AggregateKind::CountDistinct, (1, 1)),
+    ("sum", AggregateKind::Sum, (1, 1)),
+    ("avg", AggregateKind::Average, (1, 1)),
+    ("stddev", AggregateKind::Deviation, (1, 1)),
+    ("min", AggregateKind::Least, (1, 1)),
+    ("max", AggregateKind::Greatest, (1, 1)),
+    ("pct", AggregateKind::Percentile, (2, 2)),
+    ("percentile", AggregateKind::Percentile, (2, 2)),
+    ("earliest", AggregateKind::Earliest, (1, 1)),
+    ("latest", AggregateKind::Latest, (1, 1)),
+    ("sortsfirst", AggregateKind::SortsFirst, (1, 1)),
+    ("sortslast", AggregateKind::SortsLast, (1, 1)),
 ];
 
 /// Returns an aggregate by its name, ignoring case, and its argument counts.
-pub(super) fn find(name: &str) -> Option<(Kind, (usize, usize))> {
+pub(super) fn find(name: &str) -> Option<(AggregateKind, (usize, usize))> {
     let mut kinds = KINDS.iter();
     let found = kinds.find(|(own, ..)| own.eq_ignore_ascii_case(name));
     found.map(|(_, kind, count)| (*kind, *count))
@@ -56,19 +56,19 @@ pub(super) fn field(index: usize) -> String {
 /// An aggregate of a query.
 #[derive(Clone, Debug)]
 pub(super) struct Aggregate {
-    kind: Kind,
+    kind: AggregateKind,
     arguments: Vec<Expression>,
 }
 
 impl Aggregate {
-    pub(super) fn new(kind: Kind, arguments: Vec<Expression>) -> Self {
+    pub(super) fn new(kind: AggregateKind, arguments: Vec<Expression>) -> Self {
         Self { kind, arguments }
     }
 }
 
 /// The result of an aggregate so far.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Tally {
+pub(super) struct Accumulator {
     count: f64,
     sum: f64,
     squares: f64,
@@ -81,9 +81,9 @@ pub(super) struct Tally {
     values: Vec<f64>,
 }
 
-impl Tally {
+impl Accumulator {
     /// Adds a row. Returns the estimated bytes of memory that it needs.
-    pub(super) fn add(&mut self, aggregate: &Aggregate, row: &Row, now_ms: u64) -> usize {
+    pub(super) fn add(&mut self, aggregate: &Aggregate, row: &QueryRow, now_ms: u64) -> usize {
         let Some(argument) = aggregate.arguments.first() else {
             self.count += 1.0;
             return 0;
@@ -94,20 +94,20 @@ impl Tally {
         }
         let at = row.field("@timestamp").number().unwrap_or_default();
         match aggregate.kind {
-            Kind::Count => self.count += 1.0,
-            Kind::CountDistinct => {
-                let text = value.shown().into_owned();
+            AggregateKind::Count => self.count += 1.0,
+            AggregateKind::CountDistinct => {
+                let text = value.formatted().into_owned();
                 let bytes = text.len() + 50;
                 return if self.distinct.insert(text) { bytes } else { 0 };
             }
-            Kind::Sum | Kind::Average | Kind::Deviation => {
+            AggregateKind::Sum | AggregateKind::Average | AggregateKind::Deviation => {
                 if let Some(number) = value.number() {
                     self.count += 1.0;
                     self.sum += number;
                     self.squares += number * number;
                 }
             }
-            Kind::Percentile => {
+            AggregateKind::Percentile => {
                 self.values.extend(value.number());
                 return size_of::<f64>();
             }
@@ -118,14 +118,14 @@ impl Tally {
 
     /// Keeps a value if it is better than the current one. Returns the additional bytes that it
     /// needs.
-    fn choose(&mut self, kind: Kind, at: f64, value: Value<'_>) -> usize {
+    fn choose(&mut self, kind: AggregateKind, at: f64, value: Value<'_>) -> usize {
         let best = self.best.as_ref();
         let is_better = best.is_none_or(|(known_at, known)| match kind {
-            Kind::Earliest => at < *known_at,
-            Kind::Latest => at > *known_at,
-            Kind::SortsFirst => value.order(known).is_lt(),
-            Kind::SortsLast => value.order(known).is_gt(),
-            _ => is_numeric_first(&value, known, kind == Kind::Least),
+            AggregateKind::Earliest => at < *known_at,
+            AggregateKind::Latest => at > *known_at,
+            AggregateKind::SortsFirst => value.order(known).is_lt(),
+            AggregateKind::SortsLast => value.order(known).is_gt(),
+            _ => is_numeric_first(&value, known, kind == AggregateKind::Least),
         });
         if !is_better {
             return 0;
@@ -142,22 +142,25 @@ impl Tally {
 
     /// Returns the result.
     pub(super) fn result(mut self, aggregate: &Aggregate) -> Value<'static> {
-        let of_some = |number: f64| match self.count > 0.0 {
-            true => Value::Number(number),
-            false => Value::Missing,
+        let of_some = |number: f64| {
+            if self.count > 0.0 {
+                Value::Number(number)
+            } else {
+                Value::Missing
+            }
         };
         match aggregate.kind {
-            Kind::Count => Value::Number(self.count),
-            Kind::CountDistinct => Value::Number(self.distinct.len() as f64),
-            Kind::Sum => of_some(self.sum),
-            Kind::Average => of_some(self.sum / self.count),
-            Kind::Deviation => {
+            AggregateKind::Count => Value::Number(self.count),
+            AggregateKind::CountDistinct => Value::Number(self.distinct.len() as f64),
+            AggregateKind::Sum => of_some(self.sum),
+            AggregateKind::Average => of_some(self.sum / self.count),
+            AggregateKind::Deviation => {
                 let mean = self.sum / self.count;
                 of_some((self.squares / self.count - mean * mean).max(0.0).sqrt())
             }
-            Kind::Percentile => {
+            AggregateKind::Percentile => {
                 let percent = aggregate.arguments.get(1);
-                let percent = percent.and_then(|one| one.value(&Row::default(), 0).number());
+                let percent = percent.and_then(|one| one.value(&QueryRow::default(), 0).number());
                 self.values.sort_unstable_by(f64::total_cmp);
                 let rank = self.values.len() as f64 * percent.unwrap_or(50.0) / 100.0;
                 #[expect(
@@ -169,12 +172,12 @@ impl Tally {
                 let value = self.values.get(rank.saturating_sub(1).min(last));
                 value.map_or(Value::Missing, |value| Value::Number(*value))
             }
-            Kind::Least
-            | Kind::Greatest
-            | Kind::Earliest
-            | Kind::Latest
-            | Kind::SortsFirst
-            | Kind::SortsLast => self.best.map_or(Value::Missing, |(_, value)| value),
+            AggregateKind::Least
+            | AggregateKind::Greatest
+            | AggregateKind::Earliest
+            | AggregateKind::Latest
+            | AggregateKind::SortsFirst
+            | AggregateKind::SortsLast => self.best.map_or(Value::Missing, |(_, value)| value),
         }
     }
 }

@@ -14,24 +14,24 @@ const MANY: usize = 50;
 /// build a string that no machine can hold.
 const TEXT_MAX: usize = 256 << 10;
 
-type Run = for<'a> fn(&[Value<'a>]) -> Value<'a>;
+type FunctionImpl = for<'a> fn(&[Value<'a>]) -> Value<'a>;
 
 /// A scalar function.
-pub(super) struct Function {
+pub(super) struct QueryFunction {
     pub(super) name: &'static str,
     /// The minimum and maximum number of arguments.
     pub(super) arguments: (usize, usize),
-    pub(super) run: Run,
+    pub(super) run: FunctionImpl,
 }
 
-impl std::fmt::Debug for Function {
+impl std::fmt::Debug for QueryFunction {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(self.name)
     }
 }
 
-const fn row(name: &'static str, arguments: (usize, usize), run: Run) -> Function {
-    Function {
+const fn row(name: &'static str, arguments: (usize, usize), run: FunctionImpl) -> QueryFunction {
+    QueryFunction {
         name,
         arguments,
         run,
@@ -39,7 +39,7 @@ const fn row(name: &'static str, arguments: (usize, usize), run: Run) -> Functio
 }
 
 /// The functions by name. Time functions are in `eval`, since they need units or the clock.
-static FUNCTIONS: &[Function] = &[
+static FUNCTIONS: &[QueryFunction] = &[
     row("abs", (1, 1), |given| numeric(given, f64::abs)),
     row("ceil", (1, 1), |given| numeric(given, f64::ceil)),
     row("floor", (1, 1), |given| numeric(given, f64::floor)),
@@ -52,20 +52,20 @@ static FUNCTIONS: &[Function] = &[
         of_all(given, |one, other| one.min(other))
     }),
     row("ispresent", (1, 1), |given| {
-        Value::of_flag(!given[0].is_missing())
+        Value::from_flag(!given[0].is_missing())
     }),
     row("coalesce", (1, MANY), |given| {
         let mut present = given.iter().filter(|value| !value.is_missing());
         present.next().cloned().unwrap_or(Value::Missing)
     }),
     row("isempty", (1, 1), |given| {
-        Value::of_flag(given[0].shown().is_empty())
+        Value::from_flag(given[0].formatted().is_empty())
     }),
     row("isblank", (1, 1), |given| {
-        Value::of_flag(given[0].shown().trim().is_empty())
+        Value::from_flag(given[0].formatted().trim().is_empty())
     }),
     row("concat", (1, MANY), |given| {
-        let texts = || given.iter().map(|value| value.shown());
+        let texts = || given.iter().map(|value| value.formatted());
         let length: usize = texts().map(|text| text.len()).sum();
         limited(length, || texts().collect())
     }),
@@ -80,46 +80,52 @@ static FUNCTIONS: &[Function] = &[
     }),
     row("strlen", (1, 1), |given| match &given[0] {
         Value::Missing => Value::Missing,
-        value => Value::Number(value.shown().chars().count() as f64),
+        value => Value::Number(value.formatted().chars().count() as f64),
     }),
     row("toupper", (1, 1), |given| {
-        textual(given, |text| text.to_uppercase())
+        map_text(given, |text| text.to_uppercase())
     }),
     row("tolower", (1, 1), |given| {
-        textual(given, |text| text.to_lowercase())
+        map_text(given, |text| text.to_lowercase())
     }),
     row("substr", (2, 3), |given| {
-        let count = |at: usize| given.get(at).and_then(Value::number).map(whole);
+        let count = |at: usize| given.get(at).and_then(Value::number).map(char_count);
         let (from, length) = (count(1).unwrap_or(0), count(2).unwrap_or(usize::MAX));
-        textual(given, |text| text.chars().skip(from).take(length).collect())
+        map_text(given, |text| text.chars().skip(from).take(length).collect())
     }),
     row("replace", (3, 3), |given| {
         if given[0].is_missing() {
             return Value::Missing;
         }
-        let (text, wanted, by) = (given[0].shown(), given[1].shown(), given[2].shown());
+        let (text, wanted, by) = (
+            given[0].formatted(),
+            given[1].formatted(),
+            given[2].formatted(),
+        );
         let more = text.matches(&*wanted).count().saturating_mul(by.len());
         let length = text.len().saturating_add(more);
         limited(length, || text.replace(&*wanted, &by))
     }),
     row("strcontains", (2, 2), |given| {
-        Value::of_flag(given[0].shown().contains(&*given[1].shown()))
+        Value::from_flag(given[0].formatted().contains(&*given[1].formatted()))
     }),
     row("isvalidip", (1, 1), |given| {
-        Value::of_flag(address(&given[0]).is_some())
+        Value::from_flag(address(&given[0]).is_some())
     }),
     row("isvalidipv4", (1, 1), |given| {
-        Value::of_flag(address(&given[0]).is_some_and(|ip| ip.is_ipv4()))
+        Value::from_flag(address(&given[0]).is_some_and(|ip| ip.is_ipv4()))
     }),
     row("isvalidipv6", (1, 1), |given| {
-        Value::of_flag(address(&given[0]).is_some_and(|ip| ip.is_ipv6()))
+        Value::from_flag(address(&given[0]).is_some_and(|ip| ip.is_ipv6()))
     }),
-    row("isipinsubnet", (2, 2), |given| within(given, |_| true)),
+    row("isipinsubnet", (2, 2), |given| {
+        is_in_subnet(given, |_| true)
+    }),
     row("isipv4insubnet", (2, 2), |given| {
-        within(given, IpAddr::is_ipv4)
+        is_in_subnet(given, IpAddr::is_ipv4)
     }),
     row("isipv6insubnet", (2, 2), |given| {
-        within(given, IpAddr::is_ipv6)
+        is_in_subnet(given, IpAddr::is_ipv6)
     }),
     row("frommillis", (1, 1), |given| {
         given[0].number().map_or(Value::Missing, Value::Time)
@@ -130,13 +136,13 @@ static FUNCTIONS: &[Function] = &[
     row(
         "jsonparse",
         (1, 1),
-        |given| match hearth_core::json::from_str::<Json>(&given[0].shown()) {
-            Ok(json) => Value::of_json(&json).into_owned(),
+        |given| match hearth_core::json::from_str::<Json>(&given[0].formatted()) {
+            Ok(json) => Value::from_json(&json).into_owned(),
             Err(_) => Value::Missing,
         },
     ),
     row("jsonstringify", (1, 1), |given| {
-        textual(given, str::to_owned)
+        map_text(given, str::to_owned)
     }),
     row("bin", (1, 1), |_| Value::Missing),
     row("datefloor", (2, 2), |_| Value::Missing),
@@ -145,7 +151,7 @@ static FUNCTIONS: &[Function] = &[
 ];
 
 /// Returns a function by its name, ignoring case.
-pub(super) fn find(name: &str) -> Option<&'static Function> {
+pub(super) fn find(name: &str) -> Option<&'static QueryFunction> {
     let mut all = FUNCTIONS.iter();
     all.find(|function| function.name.eq_ignore_ascii_case(name))
 }
@@ -163,17 +169,18 @@ fn of_all<'a>(given: &[Value<'a>], choose: fn(f64, f64) -> f64) -> Value<'a> {
 
 /// Builds a string of at most the given length, or returns nothing if it may be too long.
 fn limited<'a>(length: usize, make: impl FnOnce() -> String) -> Value<'a> {
-    match length <= TEXT_MAX {
-        true => Value::text(make()),
-        false => Value::Missing,
+    if length <= TEXT_MAX {
+        Value::text(make())
+    } else {
+        Value::Missing
     }
 }
 
 /// Maps the first argument as a string.
-fn textual<'a>(given: &[Value<'a>], change: impl Fn(&str) -> String) -> Value<'a> {
+fn map_text<'a>(given: &[Value<'a>], change: impl Fn(&str) -> String) -> Value<'a> {
     match &given[0] {
         Value::Missing => Value::Missing,
-        value => Value::text(change(&value.shown())),
+        value => Value::text(change(&value.formatted())),
     }
 }
 
@@ -183,17 +190,17 @@ fn trimmed<'a>(
     given: &[Value<'a>],
     cut: for<'t> fn(&'t str, &dyn Fn(char) -> bool) -> &'t str,
 ) -> Value<'a> {
-    let characters = given.get(1).map(Value::shown);
+    let characters = given.get(1).map(Value::formatted);
     let characters: Option<BTreeSet<char>> = characters.map(|all| all.chars().collect());
     let is_cut = |c: char| match &characters {
         Some(characters) => characters.contains(&c),
         None => c.is_whitespace(),
     };
-    textual(given, |text| cut(text, &is_cut).to_owned())
+    map_text(given, |text| cut(text, &is_cut).to_owned())
 }
 
 /// Converts a number to a character count.
-fn whole(number: f64) -> usize {
+fn char_count(number: f64) -> usize {
     #[expect(
         clippy::cast_possible_truncation,
         reason = "the cast saturates, as numbers of characters may"
@@ -203,14 +210,14 @@ fn whole(number: f64) -> usize {
 }
 
 fn address(value: &Value<'_>) -> Option<IpAddr> {
-    value.shown().parse().ok()
+    value.formatted().parse().ok()
 }
 
 /// Whether an address is in a subnet such as `10.0.0.0/8`.
-fn within<'a>(given: &[Value<'a>], is_kind: fn(&IpAddr) -> bool) -> Value<'a> {
+fn is_in_subnet<'a>(given: &[Value<'a>], is_kind: fn(&IpAddr) -> bool) -> Value<'a> {
     let is_within = || {
         let address = address(&given[0])?;
-        let subnet = given[1].shown();
+        let subnet = given[1].formatted();
         let (network, length) = subnet.split_once('/')?;
         let (network, length) = (network.parse::<IpAddr>().ok()?, length.parse::<u32>().ok()?);
         let (one, other, bits) = match (address, network) {
@@ -225,5 +232,5 @@ fn within<'a>(given: &[Value<'a>], is_kind: fn(&IpAddr) -> bool) -> Value<'a> {
         let differ = (one ^ other).checked_shr(bits.checked_sub(length)?);
         Some(is_kind(&address) && differ.unwrap_or(0) == 0)
     };
-    Value::of_flag(is_within().unwrap_or(false))
+    Value::from_flag(is_within().unwrap_or(false))
 }

@@ -4,7 +4,7 @@
 use hearth_core::bounded::regex::{self, Regex};
 
 use super::aggregate::Aggregate;
-use super::read::{Expression, Malformed, Reader};
+use super::read::{Expression, QueryReader, QuerySyntaxError};
 
 /// The maximum number of result rows, which is also the default without `limit`.
 pub(crate) const RESULTS_MAX: usize = 10_000;
@@ -12,19 +12,19 @@ pub(crate) const RESULTS_MAX: usize = 10_000;
 const DEFAULT: [&str; 2] = ["@timestamp", "@message"];
 
 /// A field with its name.
-pub(super) type Named = (String, Expression);
+pub(super) type NamedExpression = (String, Expression);
 
 /// The groups of `stats` and their results.
 #[derive(Clone, Debug)]
-pub(super) struct Stats {
+pub(super) struct StatsCommand {
     pub(super) aggregates: Vec<Aggregate>,
-    pub(super) results: Vec<Named>,
-    pub(super) by: Vec<Named>,
+    pub(super) results: Vec<NamedExpression>,
+    pub(super) by: Vec<NamedExpression>,
 }
 
 /// The fields that `parse` extracts from another field.
 #[derive(Clone, Debug)]
-pub(super) struct Parse {
+pub(super) struct ParseCommand {
     pub(super) field: Expression,
     pub(super) pattern: Regex,
     /// The names of the expression's capture groups, starting with the first.
@@ -33,10 +33,10 @@ pub(super) struct Parse {
 
 #[derive(Clone, Debug)]
 pub(super) enum Command {
-    Fields(Vec<Named>),
+    Fields(Vec<NamedExpression>),
     Filter(Expression),
-    Parse(Parse),
-    Stats(Stats),
+    Parse(ParseCommand),
+    Stats(StatsCommand),
     /// The sort keys, each with whether it is descending.
     Sort(Vec<(Expression, bool)>),
     Limit(usize),
@@ -59,8 +59,8 @@ impl Query {
     ///
     /// # Errors
     /// The query is not valid, or has a command that Hearth lacks.
-    pub(crate) fn parse(text: &str, is_ordered: bool) -> Result<Self, Malformed> {
-        let mut reader = Reader::new(text);
+    pub(crate) fn parse(text: &str, is_ordered: bool) -> Result<Self, QuerySyntaxError> {
+        let mut reader = QueryReader::new(text);
         let (mut commands, mut columns) = (Vec::new(), Vec::new());
         let mut is_shown = false;
         if !reader.rest().is_empty() {
@@ -135,10 +135,10 @@ fn add<'n>(columns: &mut Vec<String>, is_shown: bool, names: impl Iterator<Item 
 
 /// Parses a command. `columns` are the fields of the results so far. Those of `display` are kept.
 fn command(
-    reader: &mut Reader<'_>,
+    reader: &mut QueryReader<'_>,
     columns: &mut Vec<String>,
     is_shown: &mut bool,
-) -> Result<Command, Malformed> {
+) -> Result<Command, QuerySyntaxError> {
     if reader.word("fields") {
         let named = list(reader, named)?;
         add(columns, *is_shown, named.iter().map(|(name, _)| name));
@@ -185,9 +185,9 @@ fn command(
 
 /// Parses a comma-separated list.
 fn list<T>(
-    reader: &mut Reader<'_>,
-    item: impl Fn(&mut Reader<'_>) -> Result<T, Malformed>,
-) -> Result<Vec<T>, Malformed> {
+    reader: &mut QueryReader<'_>,
+    item: impl Fn(&mut QueryReader<'_>) -> Result<T, QuerySyntaxError>,
+) -> Result<Vec<T>, QuerySyntaxError> {
     let mut items = vec![item(reader)?];
     while reader.eat(",") {
         items.push(item(reader)?);
@@ -196,26 +196,26 @@ fn list<T>(
 }
 
 /// Parses an expression with its name. Without `as`, the name is the text of the expression.
-fn named(reader: &mut Reader<'_>) -> Result<Named, Malformed> {
-    let place = reader.place();
+fn named(reader: &mut QueryReader<'_>) -> Result<NamedExpression, QuerySyntaxError> {
+    let place = reader.offset();
     let expression = reader.expression()?;
     let text = reader.since(place).trim_matches('`').to_owned();
-    let name = match reader.word("as") {
-        true => reader.name()?,
-        false => text,
+    let name = if reader.word("as") {
+        reader.name()?
+    } else {
+        text
     };
     Ok((name, expression))
 }
 
 /// Leaves out the fields that events have already.
-fn computed(named: Vec<Named>) -> Vec<Named> {
-    let is_own =
-        |(name, expression): &Named| matches!(expression, Expression::Field(own) if own == name);
+fn computed(named: Vec<NamedExpression>) -> Vec<NamedExpression> {
+    let is_own = |(name, expression): &NamedExpression| matches!(expression, Expression::Field(own) if own == name);
     named.into_iter().filter(|one| !is_own(one)).collect()
 }
 
 /// Parses a sort key.
-fn key(reader: &mut Reader<'_>) -> Result<(Expression, bool), Malformed> {
+fn key(reader: &mut QueryReader<'_>) -> Result<(Expression, bool), QuerySyntaxError> {
     let key = reader.expression()?;
     let is_descending = reader.word("desc");
     if !is_descending {
@@ -224,19 +224,20 @@ fn key(reader: &mut Reader<'_>) -> Result<(Expression, bool), Malformed> {
     Ok((key, is_descending))
 }
 
-fn stats(reader: &mut Reader<'_>) -> Result<Stats, Malformed> {
+fn stats(reader: &mut QueryReader<'_>) -> Result<StatsCommand, QuerySyntaxError> {
     reader.aggregates = Some(Vec::new());
     let results = list(reader, named);
     let aggregates = reader.aggregates.take().unwrap_or_default();
     let results = results?;
-    let by = match reader.word("by") {
-        true => list(reader, named)?,
-        false => Vec::new(),
+    let by = if reader.word("by") {
+        list(reader, named)?
+    } else {
+        Vec::new()
     };
     if aggregates.is_empty() {
         return reader.fault("stats needs a function such as count(*)");
     }
-    Ok(Stats {
+    Ok(StatsCommand {
         aggregates,
         results,
         by,
@@ -244,11 +245,12 @@ fn stats(reader: &mut Reader<'_>) -> Result<Stats, Malformed> {
 }
 
 /// Parses the rest of `parse`. Returns the names of the new fields, too.
-fn parse(reader: &mut Reader<'_>) -> Result<(Parse, Vec<String>), Malformed> {
+fn parse(reader: &mut QueryReader<'_>) -> Result<(ParseCommand, Vec<String>), QuerySyntaxError> {
     let is_pattern = reader.rest().starts_with(['"', '\'', '/']);
-    let field = match is_pattern {
-        true => "@message".to_owned(),
-        false => reader.name()?,
+    let field = if is_pattern {
+        "@message".to_owned()
+    } else {
+        reader.name()?
     };
     let field = Expression::Field(field);
     if let Some(pattern) = reader.regex()? {
@@ -258,7 +260,7 @@ fn parse(reader: &mut Reader<'_>) -> Result<(Parse, Vec<String>), Malformed> {
         if new.is_empty() {
             return reader.fault("the regular expression needs groups with names");
         }
-        let parse = Parse {
+        let parse = ParseCommand {
             field,
             pattern,
             names,
@@ -275,8 +277,8 @@ fn parse(reader: &mut Reader<'_>) -> Result<(Parse, Vec<String>), Malformed> {
     if new.len() != glob.matches('*').count() {
         return reader.fault("each asterisk needs a name");
     }
-    let pattern = reader.compile(&of_glob(&glob))?;
-    let parse = Parse {
+    let pattern = reader.compile(&glob_to_regex(&glob))?;
+    let parse = ParseCommand {
         field,
         pattern,
         names: new.iter().cloned().map(Some).collect(),
@@ -286,7 +288,7 @@ fn parse(reader: &mut Reader<'_>) -> Result<(Parse, Vec<String>), Malformed> {
 
 /// Converts a glob to a regular expression. Each asterisk matches the shortest text, and the last
 /// one may extend to the end of the value.
-fn of_glob(glob: &str) -> String {
+fn glob_to_regex(glob: &str) -> String {
     let parts: Vec<String> = glob.split('*').map(regex::escape).collect();
     let end = if glob.ends_with('*') { r"\n?$" } else { "" };
     format!("(?s){}{end}", parts.join("(.*?)"))

@@ -2,7 +2,7 @@
 
 use time::{Date, Month, OffsetDateTime, Time};
 
-use super::event::Row;
+use super::event::QueryRow;
 use super::read::{Expression, Operator};
 use super::value::{Value, date};
 
@@ -12,13 +12,13 @@ const MONDAY_MS: f64 = 4.0 * 86_400_000.0;
 
 /// A span of time.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Span {
+enum TimeSpan {
     /// Milliseconds, and a time at which some span starts.
     Fixed(f64, f64),
     Months(u32),
 }
 
-impl Span {
+impl TimeSpan {
     fn new(count: u32, unit: &str) -> Option<Self> {
         let fixed = |ms: u32| Some(Self::Fixed(f64::from(count) * f64::from(ms), 0.0));
         let months = |months: u32| count.checked_mul(months).map(Self::Months);
@@ -65,27 +65,27 @@ impl Span {
 
 impl Expression {
     /// Returns the value of the expression for a row.
-    pub(super) fn value<'e>(&'e self, row: &'e Row, now_ms: u64) -> Value<'e> {
+    pub(super) fn value<'e>(&'e self, row: &'e QueryRow, now_ms: u64) -> Value<'e> {
         let is_true = |part: &Self| part.value(row, now_ms).is_true();
         match self {
             Self::Field(name) => row.field(name),
             Self::Constant(value) => value.clone(),
             Self::Span(..) => Value::Missing,
-            Self::Not(inner) => Value::of_flag(!is_true(inner)),
-            Self::All(parts) => Value::of_flag(parts.iter().all(is_true)),
-            Self::Any(parts) => Value::of_flag(parts.iter().any(is_true)),
+            Self::Not(inner) => Value::from_flag(!is_true(inner)),
+            Self::All(parts) => Value::from_flag(parts.iter().all(is_true)),
+            Self::Any(parts) => Value::from_flag(parts.iter().any(is_true)),
             Self::Pair(operator, pair) => {
                 let (left, right) = (pair.0.value(row, now_ms), pair.1.value(row, now_ms));
                 operator.apply(&left, &right)
             }
             Self::Like(inner, pattern) => {
                 let value = inner.value(row, now_ms);
-                Value::of_flag(!value.is_missing() && pattern.is_match(&value.shown()))
+                Value::from_flag(!value.is_missing() && pattern.is_match(&value.formatted()))
             }
             Self::In(inner, items) => {
                 let value = inner.value(row, now_ms);
                 let is_equal = |item: &Self| item.value(row, now_ms).is_equal(&value);
-                Value::of_flag(!value.is_missing() && items.iter().any(is_equal))
+                Value::from_flag(!value.is_missing() && items.iter().any(is_equal))
             }
             Self::Call(function, arguments) => {
                 let values = arguments.iter().map(|one| one.value(row, now_ms));
@@ -107,12 +107,13 @@ fn begin(at: &Value<'_>, span: &Expression, later: u32) -> Value<'static> {
         let Expression::Span(count, unit) = span else {
             return None;
         };
-        let (span, ms) = (Span::new(*count, unit)?, at.number()?);
+        let (span, ms) = (TimeSpan::new(*count, unit)?, at.number()?);
         // A time at the start of a span is its own ceiling.
         let floor = span.begin(ms, 0)?;
-        match later > 0 && floor < ms {
-            true => span.begin(ms, later),
-            false => Some(floor),
+        if later > 0 && floor < ms {
+            span.begin(ms, later)
+        } else {
+            Some(floor)
         }
     };
     begin().map_or(Value::Missing, Value::Time)
@@ -130,11 +131,11 @@ impl Operator {
             let is_known = !left.is_missing() && !right.is_missing();
             // A number is neither less nor greater than a string.
             let is_alike = left.number().is_some() == right.number().is_some();
-            Value::of_flag(is_known && is_alike && is(left.order(right)))
+            Value::from_flag(is_known && is_alike && is(left.order(right)))
         };
         match self {
-            Self::Equal => Value::of_flag(left.is_equal(right)),
-            Self::NotEqual => Value::of_flag(!left.is_equal(right)),
+            Self::Equal => Value::from_flag(left.is_equal(right)),
+            Self::NotEqual => Value::from_flag(!left.is_equal(right)),
             Self::Less => order(std::cmp::Ordering::is_lt),
             Self::LessOrEqual => order(std::cmp::Ordering::is_le),
             Self::Greater => order(std::cmp::Ordering::is_gt),

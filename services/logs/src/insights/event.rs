@@ -23,7 +23,7 @@ pub(crate) struct Event {
 
 /// An event, or a group of events, while a query works on it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Row {
+pub(super) struct QueryRow {
     /// The event. A group has none.
     pub(super) event: Option<Event>,
     /// The fields that commands have added.
@@ -36,7 +36,7 @@ pub(super) struct Row {
 /// Hearth's own.
 const ROW_MAX_BYTES: usize = 4 << 20;
 
-impl Row {
+impl QueryRow {
     /// Sets a field. A string that would make the row too large is stored as missing instead.
     pub(super) fn set(&mut self, name: &str, value: Value<'static>) {
         let value = match value {
@@ -77,9 +77,10 @@ impl Row {
             return value.clone();
         }
         if let Some(event) = &self.event {
-            let value = match name.starts_with('@') {
-                true => of_event(event, name),
-                false => self.json().and_then(|json| member(json, name)),
+            let value = if name.starts_with('@') {
+                system_field(event, name)
+            } else {
+                self.json().and_then(|json| member(json, name))
             };
             if let Some(value) = value {
                 return value;
@@ -121,10 +122,10 @@ impl Row {
 
 /// Returns all fields of an event with their values.
 pub(crate) fn fields(event: Event) -> Vec<(String, String)> {
-    let row = Row::of_event(event);
+    let row = QueryRow::of_event(event);
     let names = row.names().into_iter();
     let fields = names.map(|name| {
-        let value = row.field(&name).shown().into_owned();
+        let value = row.field(&name).formatted().into_owned();
         (name, value)
     });
     fields.collect()
@@ -184,7 +185,7 @@ fn member<'a>(json: &'a Json, path: &str) -> Option<Value<'a>> {
         };
         // A name may have dots itself.
         if let Some(found) = step(path) {
-            return Some(Value::of_json(found));
+            return Some(Value::from_json(found));
         }
         let (first, rest) = path.split_once('.')?;
         json = step(first)?;
@@ -193,7 +194,7 @@ fn member<'a>(json: &'a Json, path: &str) -> Option<Value<'a>> {
 }
 
 /// Returns a field that the service itself adds to events.
-fn of_event<'a>(event: &'a Event, name: &str) -> Option<Value<'a>> {
+fn system_field<'a>(event: &'a Event, name: &str) -> Option<Value<'a>> {
     let text = |text: &'a str| Some(Value::Text(text.into()));
     let message = event.message.as_str();
     match name {
@@ -235,9 +236,12 @@ fn request_id(message: &str) -> Option<&str> {
         let is_dash = |index: usize| matches!(index, 8 | 13 | 18 | 23);
         let mut bytes = text.bytes().enumerate();
         text.len() == 36
-            && bytes.all(|(index, byte)| match is_dash(index) {
-                true => byte == b'-',
-                false => byte.is_ascii_hexdigit(),
+            && bytes.all(|(index, byte)| {
+                if is_dash(index) {
+                    byte == b'-'
+                } else {
+                    byte.is_ascii_hexdigit()
+                }
             })
     };
     message.split('\t').take(4).find(is_uuid)
@@ -264,11 +268,11 @@ mod tests {
     use super::*;
 
     fn shown(message: &str, name: &str) -> String {
-        let row = Row::of_event(Event {
+        let row = QueryRow::of_event(Event {
             message: message.to_owned(),
             ..Event::default()
         });
-        row.field(name).shown().into_owned()
+        row.field(name).formatted().into_owned()
     }
 
     #[test]
@@ -306,7 +310,7 @@ mod tests {
 
     #[test]
     fn all_fields_of_an_event_have_names() {
-        let row = Row::of_event(Event {
+        let row = QueryRow::of_event(Event {
             message: r#"{"a":{"b":[1,null]},"c":"d"}"#.to_owned(),
             ..Event::default()
         });

@@ -19,5 +19,5 @@ mod value;
 
 pub(crate) use commands::{Query, RESULTS_MAX};
 pub(crate) use event::{Event, fields};
-pub(crate) use read::Malformed;
-pub(crate) use run::{Run, Shown};
+pub(crate) use read::QuerySyntaxError;
+pub(crate) use run::{QueryRun, ResultRow};

@@ -4,7 +4,7 @@
 use hearth_core::bounded::regex::{self, Regex};
 
 use super::aggregate::{self, Aggregate};
-use super::call::{self, Function};
+use super::call::{self, QueryFunction};
 use super::value::Value;
 
 /// The maximum number of nodes in all expressions of a query, and the maximum nesting depth. The
@@ -16,7 +16,7 @@ const REGEXES_MAX: usize = 20;
 
 /// The reason why a query is not valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Malformed {
+pub(crate) struct QuerySyntaxError {
     /// The byte offset of the error.
     pub(crate) at: usize,
     pub(crate) text: String,
@@ -69,12 +69,12 @@ pub(super) enum Expression {
     /// `like` and `=~`.
     Like(Box<Self>, Regex),
     In(Box<Self>, Vec<Self>),
-    Call(&'static Function, Vec<Self>),
+    Call(&'static QueryFunction, Vec<Self>),
 }
 
 /// The unread rest of a query.
 #[derive(Debug)]
-pub(super) struct Reader<'a> {
+pub(super) struct QueryReader<'a> {
     text: &'a str,
     at: usize,
     parts: usize,
@@ -90,7 +90,7 @@ fn is_of_name(c: char) -> bool {
     c.is_alphanumeric() || matches!(c, '_' | '@' | '.' | '$')
 }
 
-impl<'a> Reader<'a> {
+impl<'a> QueryReader<'a> {
     pub(super) fn new(text: &'a str) -> Self {
         Self {
             text,
@@ -116,13 +116,13 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns the offset of the next token.
-    pub(super) fn place(&self) -> usize {
+    pub(super) fn offset(&self) -> usize {
         self.text.len() - self.rest().len()
     }
 
     /// Consumes some bytes of the remaining input.
     fn take(&mut self, bytes: usize) {
-        self.at = self.place() + bytes;
+        self.at = self.offset() + bytes;
     }
 
     /// Returns the trimmed text between an offset and the current position.
@@ -130,9 +130,9 @@ impl<'a> Reader<'a> {
         self.text[place..self.at].trim()
     }
 
-    pub(super) fn fault<T>(&self, text: impl Into<String>) -> Result<T, Malformed> {
-        Err(Malformed {
-            at: self.place(),
+    pub(super) fn fault<T>(&self, text: impl Into<String>) -> Result<T, QuerySyntaxError> {
+        Err(QuerySyntaxError {
+            at: self.offset(),
             text: text.into(),
         })
     }
@@ -146,10 +146,11 @@ impl<'a> Reader<'a> {
         is_next
     }
 
-    pub(super) fn need(&mut self, mark: &str) -> Result<(), Malformed> {
-        match self.eat(mark) {
-            true => Ok(()),
-            false => self.fault(format!("expected '{mark}'")),
+    pub(super) fn need(&mut self, mark: &str) -> Result<(), QuerySyntaxError> {
+        if self.eat(mark) {
+            Ok(())
+        } else {
+            self.fault(format!("expected '{mark}'"))
         }
     }
 
@@ -171,7 +172,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the name of a field, which may be in backticks.
-    pub(super) fn name(&mut self) -> Result<String, Malformed> {
+    pub(super) fn name(&mut self) -> Result<String, QuerySyntaxError> {
         if let Some(rest) = self.rest().strip_prefix('`') {
             let Some((name, _)) = rest.split_once('`') else {
                 return self.fault("expected a closing backtick");
@@ -189,7 +190,7 @@ impl<'a> Reader<'a> {
 
     /// Reads a string in double or single quotes, if one is next. A backslash escapes the quote and
     /// itself.
-    pub(super) fn quoted(&mut self) -> Result<Option<String>, Malformed> {
+    pub(super) fn quoted(&mut self) -> Result<Option<String>, QuerySyntaxError> {
         let rest = self.rest();
         let Some(mark) = rest.chars().next().filter(|c| matches!(c, '"' | '\'')) else {
             return Ok(None);
@@ -214,7 +215,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a regular expression between slashes, if one is next.
-    pub(super) fn regex(&mut self) -> Result<Option<Regex>, Malformed> {
+    pub(super) fn regex(&mut self) -> Result<Option<Regex>, QuerySyntaxError> {
         let Some(rest) = self.rest().strip_prefix('/') else {
             return Ok(None);
         };
@@ -237,7 +238,7 @@ impl<'a> Reader<'a> {
         Ok(Some(found))
     }
 
-    pub(super) fn compile(&self, text: &str) -> Result<Regex, Malformed> {
+    pub(super) fn compile(&self, text: &str) -> Result<Regex, QuerySyntaxError> {
         Regex::new(text).or_else(|error| {
             let text = error.to_string();
             let reason = text.lines().last().unwrap_or_default();
@@ -246,7 +247,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads an integer.
-    pub(super) fn count(&mut self) -> Result<usize, Malformed> {
+    pub(super) fn count(&mut self) -> Result<usize, QuerySyntaxError> {
         let word = self.peek();
         match word.parse() {
             Ok(count) => {
@@ -257,7 +258,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub(super) fn expression(&mut self) -> Result<Expression, Malformed> {
+    pub(super) fn expression(&mut self) -> Result<Expression, QuerySyntaxError> {
         let mut parts = vec![self.conjunction()?];
         while self.word("or") {
             parts.push(self.conjunction()?);
@@ -265,7 +266,7 @@ impl<'a> Reader<'a> {
         Ok(joined(parts, Expression::Any))
     }
 
-    fn conjunction(&mut self) -> Result<Expression, Malformed> {
+    fn conjunction(&mut self) -> Result<Expression, QuerySyntaxError> {
         let mut parts = vec![self.negation()?];
         while self.word("and") {
             parts.push(self.negation()?);
@@ -273,19 +274,20 @@ impl<'a> Reader<'a> {
         Ok(joined(parts, Expression::All))
     }
 
-    fn negation(&mut self) -> Result<Expression, Malformed> {
+    fn negation(&mut self) -> Result<Expression, QuerySyntaxError> {
         let mut is_negated = false;
         while self.word("not") {
             is_negated = !is_negated;
         }
         let inner = self.comparison()?;
-        Ok(match is_negated {
-            true => Expression::Not(Box::new(inner)),
-            false => inner,
+        Ok(if is_negated {
+            Expression::Not(Box::new(inner))
+        } else {
+            inner
         })
     }
 
-    fn comparison(&mut self) -> Result<Expression, Malformed> {
+    fn comparison(&mut self) -> Result<Expression, QuerySyntaxError> {
         let left = self.sum()?;
         let is_negated = self.word("not");
         let inner = if self.word("like") || self.eat("=~") {
@@ -313,14 +315,15 @@ impl<'a> Reader<'a> {
                 None => Ok(left),
             };
         };
-        Ok(match is_negated {
-            true => Expression::Not(Box::new(inner)),
-            false => inner,
+        Ok(if is_negated {
+            Expression::Not(Box::new(inner))
+        } else {
+            inner
         })
     }
 
     /// Reads the right side of `like`: a regular expression, or a substring of the value.
-    fn pattern(&mut self) -> Result<Regex, Malformed> {
+    fn pattern(&mut self) -> Result<Regex, QuerySyntaxError> {
         if let Some(found) = self.regex()? {
             return Ok(found);
         }
@@ -330,23 +333,23 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn sum(&mut self) -> Result<Expression, Malformed> {
+    fn sum(&mut self) -> Result<Expression, QuerySyntaxError> {
         self.chain(SUMS, Self::product)
     }
 
-    fn product(&mut self) -> Result<Expression, Malformed> {
+    fn product(&mut self) -> Result<Expression, QuerySyntaxError> {
         self.chain(PRODUCTS, Self::power)
     }
 
-    fn power(&mut self) -> Result<Expression, Malformed> {
+    fn power(&mut self) -> Result<Expression, QuerySyntaxError> {
         self.chain(POWERS, Self::unit)
     }
 
     fn chain(
         &mut self,
         operators: &[(&str, Operator)],
-        next: fn(&mut Self) -> Result<Expression, Malformed>,
-    ) -> Result<Expression, Malformed> {
+        next: fn(&mut Self) -> Result<Expression, QuerySyntaxError>,
+    ) -> Result<Expression, QuerySyntaxError> {
         let mut left = next(self)?;
         while let Some((_, operator)) = operators.iter().find(|(mark, _)| self.eat(mark)) {
             let pair = (left, next(self)?);
@@ -358,8 +361,8 @@ impl<'a> Reader<'a> {
     /// Reads a part that is in parentheses.
     fn nested(
         &mut self,
-        read: fn(&mut Self) -> Result<Expression, Malformed>,
-    ) -> Result<Expression, Malformed> {
+        read: fn(&mut Self) -> Result<Expression, QuerySyntaxError>,
+    ) -> Result<Expression, QuerySyntaxError> {
         if self.depth == DEPTH_MAX {
             return self.fault("the parentheses are too deep");
         }
@@ -369,7 +372,7 @@ impl<'a> Reader<'a> {
         read
     }
 
-    fn unit(&mut self) -> Result<Expression, Malformed> {
+    fn unit(&mut self) -> Result<Expression, QuerySyntaxError> {
         self.parts += 1;
         if self.parts > PARTS_MAX {
             return self.fault(format!("the query has more than {PARTS_MAX} parts"));
@@ -391,21 +394,21 @@ impl<'a> Reader<'a> {
         if word.starts_with(|c: char| c.is_ascii_digit()) {
             return self.number(word);
         }
-        let place = self.place();
+        let place = self.offset();
         let name = self.name()?;
         if self.rest().starts_with('(') {
             return self.call(place, &name);
         }
         Ok(match name.to_ascii_lowercase().as_str() {
-            "true" => Expression::Constant(Value::of_flag(true)),
-            "false" => Expression::Constant(Value::of_flag(false)),
+            "true" => Expression::Constant(Value::from_flag(true)),
+            "false" => Expression::Constant(Value::from_flag(false)),
             "null" => Expression::Constant(Value::Missing),
             _ => Expression::Field(name),
         })
     }
 
     /// Reads a number, or a span of time such as `5m`.
-    fn number(&mut self, word: &str) -> Result<Expression, Malformed> {
+    fn number(&mut self, word: &str) -> Result<Expression, QuerySyntaxError> {
         let end = word.find(|c: char| c.is_alphabetic()).unwrap_or(word.len());
         let (digits, unit) = word.split_at(end);
         let found = match unit {
@@ -422,7 +425,7 @@ impl<'a> Reader<'a> {
         Ok(found)
     }
 
-    fn call(&mut self, place: usize, name: &str) -> Result<Expression, Malformed> {
+    fn call(&mut self, place: usize, name: &str) -> Result<Expression, QuerySyntaxError> {
         let arguments = self.arguments()?;
         let text = self.since(place);
         // A later `stats` may aggregate again, but the arguments of its functions are columns.
@@ -444,7 +447,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads arguments in parentheses. An asterisk means no arguments.
-    pub(super) fn arguments(&mut self) -> Result<Vec<Expression>, Malformed> {
+    pub(super) fn arguments(&mut self) -> Result<Vec<Expression>, QuerySyntaxError> {
         self.need("(")?;
         let mut arguments = Vec::new();
         self.eat("*");

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use super::aggregate::{Tally, field};
-use super::commands::{Command, Parse, Query, RESULTS_MAX, Stats};
-use super::event::{Event, Row};
+use super::aggregate::{Accumulator, field};
+use super::commands::{Command, ParseCommand, Query, RESULTS_MAX, StatsCommand};
+use super::event::{Event, QueryRow};
 use super::read::Expression;
 use super::value::Value;
 
@@ -13,21 +13,21 @@ use super::value::Value;
 const MEMORY_MAX: usize = 64 << 20;
 
 /// The fields and values of a result.
-pub(crate) type Shown = Vec<(String, String)>;
+pub(crate) type ResultRow = Vec<(String, String)>;
 
 /// A group of events: the values of its keys, and its accumulators.
 #[derive(Debug, Default)]
 struct Group {
     keys: Vec<Value<'static>>,
-    tallies: Vec<Tally>,
+    tallies: Vec<Accumulator>,
 }
 
 /// The state of a command.
 #[derive(Debug)]
-enum State {
+enum CommandState {
     None,
     Groups(HashMap<String, Group>),
-    Rows(Vec<Row>),
+    Rows(Vec<QueryRow>),
     /// The number of rows that may still pass.
     Left(usize),
     Seen(HashSet<String>),
@@ -35,25 +35,25 @@ enum State {
 
 /// A run of a query.
 #[derive(Debug)]
-pub(crate) struct Run {
+pub(crate) struct QueryRun {
     query: Query,
-    states: Vec<State>,
-    results: Vec<Shown>,
+    states: Vec<CommandState>,
+    results: Vec<ResultRow>,
     most: usize,
     now_ms: u64,
     memory: usize,
     matched: usize,
 }
 
-impl Run {
+impl QueryRun {
     /// Starts a run with at most `most` results.
     pub(crate) fn new(query: Query, most: usize, now_ms: u64) -> Self {
         let state = |command: &Command| match command {
-            Command::Fields(_) | Command::Filter(_) | Command::Parse(_) => State::None,
-            Command::Stats(_) => State::Groups(HashMap::new()),
-            Command::Sort(_) => State::Rows(Vec::new()),
-            Command::Limit(count) => State::Left(*count),
-            Command::Dedup(_) => State::Seen(HashSet::new()),
+            Command::Fields(_) | Command::Filter(_) | Command::Parse(_) => CommandState::None,
+            Command::Stats(_) => CommandState::Groups(HashMap::new()),
+            Command::Sort(_) => CommandState::Rows(Vec::new()),
+            Command::Limit(count) => CommandState::Left(*count),
+            Command::Dedup(_) => CommandState::Seen(HashSet::new()),
         };
         Self {
             states: query.commands.iter().map(state).collect(),
@@ -68,7 +68,7 @@ impl Run {
 
     /// Processes an event. Events arrive in the order that the query requires.
     pub(crate) fn push(&mut self, event: Event) {
-        let is_match = self.pass(Row::of_event(event), 0);
+        let is_match = self.pass(QueryRow::of_event(event), 0);
         self.matched += usize::from(is_match);
     }
 
@@ -79,9 +79,9 @@ impl Run {
         }
         for state in &self.states {
             match state {
-                State::Groups(_) | State::Rows(_) => return false,
-                State::Left(0) => return true,
-                State::None | State::Left(_) | State::Seen(_) => {}
+                CommandState::Groups(_) | CommandState::Rows(_) => return false,
+                CommandState::Left(0) => return true,
+                CommandState::None | CommandState::Left(_) | CommandState::Seen(_) => {}
             }
         }
         false
@@ -98,19 +98,19 @@ impl Run {
     }
 
     /// Returns the results so far. Groups and sort orders are only known at the end.
-    pub(crate) fn results(&self) -> &[Shown] {
+    pub(crate) fn results(&self) -> &[ResultRow] {
         &self.results
     }
 
     /// Completes the run and returns the results.
-    pub(crate) fn finish(mut self) -> Vec<Shown> {
+    pub(crate) fn finish(mut self) -> Vec<ResultRow> {
         for index in 0..self.states.len() {
-            let state = std::mem::replace(&mut self.states[index], State::None);
+            let state = std::mem::replace(&mut self.states[index], CommandState::None);
             let rows = match (state, &self.query.commands[index]) {
-                (State::Groups(groups), Command::Stats(stats)) => {
+                (CommandState::Groups(groups), Command::Stats(stats)) => {
                     let now_ms = self.now_ms;
                     let groups = groups.into_values();
-                    let mut rows: Vec<Row> =
+                    let mut rows: Vec<QueryRow> =
                         groups.map(|group| grouped(group, stats, now_ms)).collect();
                     // Groups have a fixed order, so that results are the same each time.
                     let keys: Vec<_> = stats.by.iter().map(|(name, _)| name.clone()).collect();
@@ -124,7 +124,7 @@ impl Run {
                     });
                     rows
                 }
-                (State::Rows(mut rows), Command::Sort(keys)) => {
+                (CommandState::Rows(mut rows), Command::Sort(keys)) => {
                     sort(&mut rows, keys, self.now_ms);
                     rows
                 }
@@ -142,7 +142,7 @@ impl Run {
 
     /// Passes a row through the commands, starting at an index. Returns whether it passed all
     /// filters.
-    fn pass(&mut self, mut row: Row, from: usize) -> bool {
+    fn pass(&mut self, mut row: QueryRow, from: usize) -> bool {
         let now_ms = self.now_ms;
         let commands = self.query.commands.iter().zip(&mut self.states);
         for (command, state) in commands.skip(from) {
@@ -158,11 +158,11 @@ impl Run {
                 }
                 (Command::Filter(_), _) => {}
                 (Command::Parse(parse), _) => parse.add_to(&mut row, now_ms),
-                (Command::Stats(stats), State::Groups(groups)) => {
+                (Command::Stats(stats), CommandState::Groups(groups)) => {
                     self.memory += count(stats, groups, &row, now_ms);
                     return true;
                 }
-                (Command::Sort(keys), State::Rows(rows)) => {
+                (Command::Sort(keys), CommandState::Rows(rows)) => {
                     self.memory += row.bytes();
                     row.shrink();
                     rows.push(row);
@@ -179,11 +179,11 @@ impl Run {
                     }
                     return true;
                 }
-                (Command::Limit(_), State::Left(left)) => match left.checked_sub(1) {
+                (Command::Limit(_), CommandState::Left(left)) => match left.checked_sub(1) {
                     Some(less) => *left = less,
                     None => return true,
                 },
-                (Command::Dedup(keys), State::Seen(seen)) => {
+                (Command::Dedup(keys), CommandState::Seen(seen)) => {
                     let values: Vec<_> = keys.iter().map(|key| key.value(&row, now_ms)).collect();
                     // "Null values are not considered duplicates for evaluation."
                     if !values.iter().any(Value::is_missing) {
@@ -224,20 +224,20 @@ impl Query {
     }
 
     /// Returns the fields of a result. Fields without a value are left out.
-    fn show(&self, row: &Row) -> Shown {
+    fn show(&self, row: &QueryRow) -> ResultRow {
         let pointer = self.has_events().then(|| "@ptr".to_owned());
         let shown = self.columns.iter().chain(&pointer).filter_map(|name| {
             let value = row.field(name);
-            (!value.is_missing()).then(|| (name.clone(), value.shown().into_owned()))
+            (!value.is_missing()).then(|| (name.clone(), value.formatted().into_owned()))
         });
         shown.collect()
     }
 }
 
-impl Parse {
-    fn add_to(&self, row: &mut Row, now_ms: u64) {
+impl ParseCommand {
+    fn add_to(&self, row: &mut QueryRow, now_ms: u64) {
         let value = self.field.value(row, now_ms).into_owned();
-        let text = value.shown();
+        let text = value.formatted();
         let Some(found) = self.pattern.captures(&text) else {
             return;
         };
@@ -254,13 +254,18 @@ impl Parse {
 fn joined(values: &[Value<'_>]) -> String {
     let texts = values.iter().map(|value| match value {
         Value::Missing => "\0".to_owned(),
-        value => format!("{}\0\0", value.shown()),
+        value => format!("{}\0\0", value.formatted()),
     });
     texts.collect()
 }
 
 /// Adds a row to its group. Returns the estimated bytes of memory that it needs.
-fn count(stats: &Stats, groups: &mut HashMap<String, Group>, row: &Row, now_ms: u64) -> usize {
+fn count(
+    stats: &StatsCommand,
+    groups: &mut HashMap<String, Group>,
+    row: &QueryRow,
+    now_ms: u64,
+) -> usize {
     let keys = stats.by.iter().map(|(_, key)| key.value(row, now_ms));
     let keys: Vec<Value<'_>> = keys.collect();
     let text = joined(&keys);
@@ -269,7 +274,7 @@ fn count(stats: &Stats, groups: &mut HashMap<String, Group>, row: &Row, now_ms: 
         bytes += 2 * text.len() + 200 * (1 + stats.aggregates.len());
         Group {
             keys: keys.into_iter().map(Value::into_owned).collect(),
-            tallies: vec![Tally::default(); stats.aggregates.len()],
+            tallies: vec![Accumulator::default(); stats.aggregates.len()],
         }
     });
     for (tally, aggregate) in group.tallies.iter_mut().zip(&stats.aggregates) {
@@ -279,8 +284,8 @@ fn count(stats: &Stats, groups: &mut HashMap<String, Group>, row: &Row, now_ms: 
 }
 
 /// Returns the row of a group.
-fn grouped(group: Group, stats: &Stats, now_ms: u64) -> Row {
-    let mut row = Row::default();
+fn grouped(group: Group, stats: &StatsCommand, now_ms: u64) -> QueryRow {
+    let mut row = QueryRow::default();
     let tallies = group.tallies.into_iter().zip(&stats.aggregates);
     for (index, (tally, aggregate)) in tallies.enumerate() {
         row.fields.insert(field(index), tally.result(aggregate));
@@ -297,7 +302,7 @@ fn grouped(group: Group, stats: &Stats, now_ms: u64) -> Row {
 }
 
 /// Sorts rows. Those with equal keys keep their order.
-fn sort(rows: &mut Vec<Row>, keys: &[(Expression, bool)], now_ms: u64) {
+fn sort(rows: &mut Vec<QueryRow>, keys: &[(Expression, bool)], now_ms: u64) {
     let keyed = rows.drain(..).map(|mut row| {
         let values = keys
             .iter()
@@ -306,14 +311,15 @@ fn sort(rows: &mut Vec<Row>, keys: &[(Expression, bool)], now_ms: u64) {
         row.shrink();
         (values, row)
     });
-    let mut keyed: Vec<(Vec<Value<'static>>, Row)> = keyed.collect();
+    let mut keyed: Vec<(Vec<Value<'static>>, QueryRow)> = keyed.collect();
     keyed.sort_by(|(one, _), (other, _)| {
         let pairs = one.iter().zip(other).zip(keys);
         let mut orders = pairs.map(|((one, other), (_, is_descending))| {
             // Missing values sort last in both directions.
-            match *is_descending && !one.is_missing() && !other.is_missing() {
-                true => other.order(one),
-                false => one.order(other),
+            if *is_descending && !one.is_missing() && !other.is_missing() {
+                other.order(one)
+            } else {
+                one.order(other)
             }
         });
         let order = orders.find(|order| order.is_ne());

@@ -34,7 +34,7 @@ fn run(query: &str) -> Vec<String> {
     if !parsed.is_ascending {
         events.reverse();
     }
-    let mut run = Run::new(parsed, RESULTS_MAX, NOW_MS);
+    let mut run = QueryRun::new(parsed, RESULTS_MAX, NOW_MS);
     for event in events {
         if !run.is_done() {
             run.push(event);
@@ -182,7 +182,7 @@ fn functions_have_the_values_of_the_guide() {
 }
 
 #[test]
-fn faulty_queries_are_refused_with_their_place() {
+fn faulty_queries_are_rejected_with_their_place() {
     for (query, at, text) in [
         ("fields", 6, "expected a field"),
         ("fields a | nonsense", 11, "unknown command 'nonsense'"),
@@ -219,7 +219,7 @@ fn no_query_makes_a_text_without_limit() {
 #[test]
 fn the_messages_that_a_query_keeps_count_as_memory() {
     for query in ["stats latest(@message) by @logStream", "sort @logStream"] {
-        let mut run = Run::new(Query::parse(query, true).unwrap(), RESULTS_MAX, NOW_MS);
+        let mut run = QueryRun::new(Query::parse(query, true).unwrap(), RESULTS_MAX, NOW_MS);
         for number in 0..65 {
             run.push(Event {
                 stream: number.to_string(),
@@ -241,7 +241,7 @@ fn events_of_several_groups_are_sorted() {
         ),
     ] {
         let query = Query::parse(query, false).unwrap();
-        let mut run = Run::new(query, RESULTS_MAX, NOW_MS);
+        let mut run = QueryRun::new(query, RESULTS_MAX, NOW_MS);
         let (mut first, second) = (events(), events().split_off(3));
         first.truncate(3);
         first

@@ -20,10 +20,10 @@ pub(super) enum Value<'a> {
 
 impl<'a> Value<'a> {
     /// Returns the value of a JSON document's member. Lists and objects are strings.
-    pub(super) fn of_json(json: &'a Json) -> Self {
+    pub(super) fn from_json(json: &'a Json) -> Self {
         match json {
             Json::Null => Self::Missing,
-            Json::Bool(is_true) => Self::of_flag(*is_true),
+            Json::Bool(is_true) => Self::from_flag(*is_true),
             Json::String(text) => Self::Text(text.as_str().into()),
             Json::Number(_) | Json::Array(_) | Json::Object(_) => {
                 Self::Text(json.to_string().into())
@@ -32,7 +32,7 @@ impl<'a> Value<'a> {
     }
 
     /// Returns a truth value, which is 1 or 0.
-    pub(super) fn of_flag(is_true: bool) -> Self {
+    pub(super) fn from_flag(is_true: bool) -> Self {
         Self::Number(if is_true { 1.0 } else { 0.0 })
     }
 
@@ -68,10 +68,10 @@ impl<'a> Value<'a> {
     }
 
     /// Formats the value for results. A missing value is an empty string.
-    pub(super) fn shown(&self) -> Cow<'_, str> {
+    pub(super) fn formatted(&self) -> Cow<'_, str> {
         match self {
             Self::Missing => Cow::Borrowed(""),
-            Self::Number(number) => shown_number(*number).into(),
+            Self::Number(number) => format_number(*number).into(),
             Self::Time(ms) => shown_time(*ms).into(),
             Self::Text(text) => Cow::Borrowed(text),
         }
@@ -91,7 +91,7 @@ impl<'a> Value<'a> {
     pub(super) fn is_equal(&self, other: &Value<'_>) -> bool {
         match (self.number(), other.number()) {
             (Some(one), Some(other)) => one.total_cmp(&other).is_eq(),
-            _ => self.shown() == other.shown(),
+            _ => self.formatted() == other.formatted(),
         }
     }
 
@@ -106,7 +106,7 @@ impl<'a> Value<'a> {
             (Some(one), Some(other)) => one.total_cmp(&other),
             (Some(_), None) => Ordering::Greater,
             (None, Some(_)) => Ordering::Less,
-            (None, None) => natural(&self.shown(), &other.shown()),
+            (None, None) => natural(&self.formatted(), &other.formatted()),
         }
     }
 }
@@ -137,7 +137,7 @@ fn natural(one: &str, other: &str) -> Ordering {
 }
 
 /// Formats a number with at most four decimals.
-fn shown_number(number: f64) -> String {
+fn format_number(number: f64) -> String {
     let text = format!("{number:.4}");
     let text = text.trim_end_matches('0').trim_end_matches('.');
     match text {
@@ -158,7 +158,7 @@ pub(super) fn date(ms: f64) -> Option<OffsetDateTime> {
 
 fn shown_time(ms: f64) -> String {
     let Some(at) = date(ms) else {
-        return shown_number(ms);
+        return format_number(ms);
     };
     format!(
         "{:04}-{:02}-{:02} {:02}:{:02}:{:02}.{:03}",
@@ -217,7 +217,7 @@ mod tests {
             (Value::Time(1_700_000_000_123.0), "2023-11-14 22:13:20.123"),
             (Value::Missing, ""),
         ] {
-            assert_eq!(value.shown(), shown);
+            assert_eq!(value.formatted(), shown);
         }
     }
 

@@ -38,7 +38,7 @@ const INDEXES: &str = "
     CREATE INDEX IF NOT EXISTS hearth_stream_by_age ON _stream_records (created_at);";
 
 /// Creates the indexes of a database.
-pub(super) fn index(file: &Path) -> rusqlite::Result<()> {
+pub(super) fn create_indexes(file: &Path) -> rusqlite::Result<()> {
     Connection::open(file)?.execute_batch(INDEXES)
 }
 
@@ -83,7 +83,7 @@ impl Stream {
     }
 
     /// Returns the stream of an ARN.
-    fn named(database: &Database, arn: &str) -> Result<Self> {
+    fn from_arn(database: &Database, arn: &str) -> Result<Self> {
         let table = arn.split('/').nth(1).unwrap_or_default();
         let stream = Self::of(database, table)?;
         let stream = stream.filter(|stream| stream_arn(table, &stream.label) == arn);
@@ -106,7 +106,7 @@ fn read_label(label: &str) -> Option<(String, i64)> {
 }
 
 /// Returns a label or the ARN of a stream as clients see it. Other strings are unchanged.
-pub(super) fn shown(text: &str) -> Option<String> {
+pub(super) fn client_form(text: &str) -> Option<String> {
     match text.rsplit_once("/stream/") {
         Some((table, label)) => Some(format!("{table}/stream/{}", read_label(label)?.0)),
         None => Some(read_label(text)?.0),
@@ -147,7 +147,7 @@ pub(super) struct DescribeStream {
 
 /// Describes a stream with its only shard.
 pub(super) fn describe(database: &Database, input: DescribeStream) -> Result<Value> {
-    let stream = Stream::named(database, &input.stream_arn)?;
+    let stream = Stream::from_arn(database, &input.stream_arn)?;
     let table = &stream.table;
     let mut range = json!({ "StartingSequenceNumber": number(stream.begin + 1) });
     if !table.stream_enabled {
@@ -179,7 +179,7 @@ pub(super) fn describe(database: &Database, input: DescribeStream) -> Result<Val
 
 /// Returns an iterator: dynoxide's, prefixed with the label of the stream.
 pub(super) fn iterator(database: &Database, mut input: GetShardIteratorRequest) -> Result<Value> {
-    let stream = Stream::named(database, &input.stream_arn)?;
+    let stream = Stream::from_arn(database, &input.stream_arn)?;
     if input.shard_id != SHARD {
         let text = "Requested resource not found: Shard does not exist";
         return Err(DynoxideError::ResourceNotFoundException(text.to_owned()));
@@ -187,9 +187,9 @@ pub(super) fn iterator(database: &Database, mut input: GetShardIteratorRequest) 
     let table = &stream.table.table_name;
     input.shard_id = shard_id(table);
     let at = |position| encode_shard_iterator(table, &shard_id(table), position);
-    let asked: Option<i128> = input.sequence_number.as_ref().and_then(|n| n.parse().ok());
-    let asked = asked.and_then(|number| i64::try_from(number - OFFSET).ok());
-    let theirs = match (input.shard_iterator_type.as_str(), asked) {
+    let request: Option<i128> = input.sequence_number.as_ref().and_then(|n| n.parse().ok());
+    let request = request.and_then(|number| i64::try_from(number - OFFSET).ok());
+    let theirs = match (input.shard_iterator_type.as_str(), request) {
         ("TRIM_HORIZON", None) => at(stream.begin),
         _ if stream.table.stream_enabled => {
             let theirs = database.get_shard_iterator(input)?.shard_iterator;
@@ -248,9 +248,9 @@ pub(super) fn update_table(database: &Database, input: UpdateTableRequest) -> Re
         let text = format!("{problem}: TableName: {}", input.table_name);
         return Err(DynoxideError::ValidationException(text));
     }
-    let mut answer = written(&database.update_table(input)?)?;
-    complete(&mut answer["TableDescription"]);
-    Ok(answer)
+    let mut response = written(&database.update_table(input)?)?;
+    complete(&mut response["TableDescription"]);
+    Ok(response)
 }
 
 #[cfg(test)]

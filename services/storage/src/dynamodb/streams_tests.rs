@@ -4,8 +4,8 @@ use super::*;
 
 /// The response of an operation, or the error.
 fn ask(database: &Database, operation: &str, input: Value) -> std::result::Result<Value, String> {
-    let answer = super::super::call(database, operation, &input.to_string()).unwrap();
-    answer.map_or_else(
+    let response = super::super::call(database, operation, &input.to_string()).unwrap();
+    response.map_or_else(
         |error| Err(error.to_json()),
         |text| Ok(serde_json::from_str(&text).unwrap()),
     )
@@ -17,9 +17,9 @@ fn stream(database: &Database, is_enabled: bool) -> std::result::Result<String, 
         specification["StreamViewType"] = json!("NEW_IMAGE");
     }
     let input = json!({ "TableName": "tab", "StreamSpecification": specification });
-    let answer = ask(database, "UpdateTable", input)?;
-    let arn = &answer["TableDescription"]["LatestStreamArn"];
-    Ok(arn.as_str().and_then(shown).unwrap_or_default())
+    let response = ask(database, "UpdateTable", input)?;
+    let arn = &response["TableDescription"]["LatestStreamArn"];
+    Ok(arn.as_str().and_then(client_form).unwrap_or_default())
 }
 
 fn put(database: &Database, id: &str) {
@@ -106,7 +106,7 @@ fn old_records_are_deleted() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("tables.sqlite");
     drop(Database::new(&file.to_string_lossy()).unwrap());
-    index(&file).unwrap();
+    create_indexes(&file).unwrap();
     let connection = Connection::open(&file).unwrap();
     let insert = "INSERT INTO _stream_records (table_name, event_name, keys_json, sequence_number, shard_id, created_at)
         VALUES ('t', 'INSERT', '{}', '1', 's', ?1)";

@@ -13,25 +13,25 @@ const WARM: (u64, u64) = (12_000, 4_000);
 
 /// Creates a table.
 pub(super) fn create(database: &Database, input: CreateTableRequest) -> Result<Value> {
-    let mut answer = written(&database.create_table(input)?)?;
-    let is_protected = &mut answer["TableDescription"]["DeletionProtectionEnabled"];
+    let mut response = written(&database.create_table(input)?)?;
+    let is_protected = &mut response["TableDescription"]["DeletionProtectionEnabled"];
     if is_protected.is_null() {
         *is_protected = false.into();
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// A request for a setting of a table.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Asked {
+pub(super) struct TableSettingInput {
     table_name: String,
     index_name: Option<String>,
 }
 
-impl Asked {
+impl TableSettingInput {
     /// Returns the setting if the table exists.
-    fn answer(&self, database: &Database, setting: Value) -> Result<Value> {
+    fn respond(&self, database: &Database, setting: Value) -> Result<Value> {
         let table = database.get_table_metadata(&self.table_name)?;
         table.map(|_| setting).ok_or_else(|| {
             let name = &self.table_name;
@@ -43,16 +43,16 @@ impl Asked {
 
 /// "Continuous backups are `ENABLED` on all tables at table creation", and without point-in-time
 /// recovery there is nothing to restore.
-pub(super) fn backups(database: &Database, input: Asked) -> Result<Value> {
+pub(super) fn backups(database: &Database, input: TableSettingInput) -> Result<Value> {
     let point_in_time = json!({ "PointInTimeRecoveryStatus": "DISABLED" });
     let setting = json!({ "ContinuousBackupsDescription": {
         "ContinuousBackupsStatus": "ENABLED",
         "PointInTimeRecoveryDescription": point_in_time,
     }});
-    input.answer(database, setting)
+    input.respond(database, setting)
 }
 
-pub(super) fn insights(database: &Database, input: Asked) -> Result<Value> {
+pub(super) fn insights(database: &Database, input: TableSettingInput) -> Result<Value> {
     let mut setting = json!({
         "TableName": input.table_name,
         "ContributorInsightsStatus": "DISABLED",
@@ -60,26 +60,26 @@ pub(super) fn insights(database: &Database, input: Asked) -> Result<Value> {
     if let Some(index) = &input.index_name {
         setting["IndexName"] = index.as_str().into();
     }
-    input.answer(database, setting)
+    input.respond(database, setting)
 }
 
-pub(super) fn destinations(database: &Database, input: Asked) -> Result<Value> {
+pub(super) fn destinations(database: &Database, input: TableSettingInput) -> Result<Value> {
     let setting = json!({
         "TableName": input.table_name,
         "KinesisDataStreamDestinations": [],
     });
-    input.answer(database, setting)
+    input.respond(database, setting)
 }
 
 /// Describes a table.
 pub(super) fn describe(database: &Database, input: DescribeTableRequest) -> Result<Value> {
-    let mut answer = written(&database.describe_table(input)?)?;
-    complete(&mut answer["Table"]);
-    Ok(answer)
+    let mut response = written(&database.describe_table(input)?)?;
+    complete(&mut response["Table"]);
+    Ok(response)
 }
 
-pub(super) fn written(answer: &impl Serialize) -> Result<Value> {
-    let written = serde_json::to_value(answer);
+pub(super) fn written(response: &impl Serialize) -> Result<Value> {
+    let written = serde_json::to_value(response);
     written.map_err(|error| DynoxideError::InternalServerError(error.to_string()))
 }
 

@@ -40,7 +40,7 @@ fn trigger(table: &str) -> String {
 }
 
 /// Creates the triggers for all tables that have none.
-pub(super) fn watch(file: &Path) -> rusqlite::Result<()> {
+pub(super) fn create_triggers(file: &Path) -> rusqlite::Result<()> {
     let mut connection = Connection::open(file)?;
     let tx = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     tx.execute_batch(UNCHANGED)?;
@@ -67,8 +67,8 @@ mod tests {
         let file = directory.path().join("tables.sqlite");
         let database = Database::new(&file.to_string_lossy()).unwrap();
         let ask = |operation: &str, input: Value| {
-            let answer = super::super::call(&database, operation, &input.to_string()).unwrap();
-            serde_json::from_str::<Value>(&answer.unwrap()).unwrap()
+            let response = super::super::call(&database, operation, &input.to_string()).unwrap();
+            serde_json::from_str::<Value>(&response.unwrap()).unwrap()
         };
         let table = json!({
             "TableName": "a-b.c", "BillingMode": "PAY_PER_REQUEST",
@@ -82,8 +82,8 @@ mod tests {
             "INSERT INTO _tables (table_name, key_schema, attribute_definitions, created_at)
             VALUES ('half', '[]', '[]', 0)";
         connection.execute(half_made, []).unwrap();
-        watch(&file).unwrap();
-        watch(&file).unwrap();
+        create_triggers(&file).unwrap();
+        create_triggers(&file).unwrap();
         for value in ["1", "1", "2", "2", "3"] {
             let map = json!({ "x": { "N": value }, "y": { "M": {} }, "z": { "L": [{ "S": "" }] } });
             let item = json!({ "id": { "S": "a" }, "map": { "M": map } });

@@ -9,15 +9,15 @@ use super::Backend;
 
 /// The format of the documents in a request and its response.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Form {
+pub(super) struct WireFormat {
     pub(super) content_type: &'static str,
     /// The name of the members with bytes, if the format is CBOR.
     blob: Option<&'static str>,
 }
 
-impl Form {
+impl WireFormat {
     pub(super) fn of<B: Backend>(headers: &HeaderMap) -> Self {
-        let blob = B::BLOB.filter(|_| cbor::is_sent(headers));
+        let blob = B::BLOB.filter(|_| cbor::is_cbor_request(headers));
         let content_type = blob.map_or(B::CONTENT_TYPE, |_| cbor::CONTENT_TYPE);
         Self { content_type, blob }
     }

@@ -16,36 +16,37 @@ use hyper::body::Frame;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::form::Form;
-use super::{Asked, Backend, Inner, WAIT_MAX};
+use super::form::WireFormat;
+use super::{Backend, Inner, VerifiedRequest, WAIT_MAX};
 
 pub(super) const OPERATION: &str = "SubscribeToShard";
 /// The longest time that a subscription lasts.
 const LASTS: Duration = Duration::from_mins(5);
 
 /// The body of a streamed response.
-pub(super) type Events = StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>;
+pub(super) type EventStreamBody = StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>;
 
 /// Returns the response to a request whose first event is known.
 pub(super) async fn begin<B: Backend>(
     inner: Arc<Inner<B>>,
-    form: Form,
-    (asked, first): (Asked, String),
-) -> Response<Either<Full<Bytes>, Events>> {
+    form: WireFormat,
+    request: VerifiedRequest,
+    first: String,
+) -> Response<Either<Full<Bytes>, EventStreamBody>> {
     let head = message(form, "initial-response", "{}".to_owned()).await;
-    let events = stream::unfold(Some((asked, Some(first))), move |state| {
+    let events = stream::unfold(Some((request, Some(first))), move |state| {
         let inner = Arc::clone(&inner);
         async move {
-            let (asked, known) = state?;
+            let (request, known) = state?;
             let event = match known {
                 Some(first) => first,
                 None => {
-                    let (status, text) = inner.answer(&asked).await;
+                    let (status, text) = inner.respond(&request).await;
                     // The client learns the reason when it subscribes again.
                     status.is_success().then_some(text)?
                 }
             };
-            let next = following(&asked, &event).map(|asked| (asked, None));
+            let next = next_request(&request, &event).map(|request| (request, None));
             Some((message(form, "SubscribeToShardEvent", event).await, next))
         }
     });
@@ -58,7 +59,7 @@ pub(super) async fn begin<B: Backend>(
     response
 }
 
-async fn message(form: Form, event_type: &str, document: String) -> Bytes {
+async fn message(form: WireFormat, event_type: &str, document: String) -> Bytes {
     let payload = form.write(document).await;
     event_stream::event(event_type, form.content_type, &payload)
 }
@@ -71,13 +72,13 @@ struct Position {
 }
 
 /// Returns the request for the event after this one. `None` if the shard has ended.
-fn following(asked: &Asked, event: &str) -> Option<Asked> {
+fn next_request(request: &VerifiedRequest, event: &str) -> Option<VerifiedRequest> {
     let position: Position = serde_json::from_str(event).ok()?;
     let number = position.continuation_sequence_number;
-    let mut input: Map<String, Value> = serde_json::from_slice(&asked.body).ok()?;
+    let mut input: Map<String, Value> = serde_json::from_slice(&request.body).ok()?;
     let position = json!({ "Type": "AFTER_SEQUENCE_NUMBER", "SequenceNumber": number });
     input.insert("StartingPosition".to_owned(), position);
-    Some(Asked {
+    Some(VerifiedRequest {
         operation: OPERATION.to_owned(),
         body: Value::Object(input).to_string().into(),
         wait: WAIT_MAX,

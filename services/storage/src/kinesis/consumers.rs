@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::records::time;
-use super::{Failure, Outcome, Request, Stream, missing};
+use super::{KinesisError, OperationResult, Request, Stream, missing};
 
 /// "You can register up to 20 consumers per data stream."
 const CONSUMERS_MAX: usize = 20;
@@ -13,7 +13,7 @@ fn arn(stream: &Stream, name: &str, registered: i64) -> String {
 }
 
 /// Returns a consumer as clients see it.
-fn shown(stream: &Stream, name: &str, registered: i64) -> Value {
+fn describe_consumer(stream: &Stream, name: &str, registered: i64) -> Value {
     json!({
         "ConsumerName": name,
         "ConsumerARN": arn(stream, name, registered),
@@ -24,7 +24,10 @@ fn shown(stream: &Stream, name: &str, registered: i64) -> Value {
 
 /// Returns the name and the time of the consumer that a request names. The ARN of a deleted consumer
 /// is not that of a new one with its name.
-pub(super) fn named(request: &Request<'_>, stream: &Stream) -> Result<(String, i64), Failure> {
+pub(super) fn find_consumer(
+    request: &Request<'_>,
+    stream: &Stream,
+) -> Result<(String, i64), KinesisError> {
     let asked = request.text("ConsumerARN");
     let name = request.text("ConsumerName");
     let mut consumers = stream.consumers.iter();
@@ -39,42 +42,43 @@ pub(super) fn named(request: &Request<'_>, stream: &Stream) -> Result<(String, i
     Ok((name.clone(), *registered))
 }
 
-pub(super) fn register(request: &Request<'_>) -> Outcome {
+pub(super) fn register(request: &Request<'_>) -> OperationResult {
     let (id, mut stream) = request.stream()?;
     let name = request.new_name("ConsumerName")?;
     if stream.consumers.contains_key(name) {
         let (arn, account) = (&stream.arn, request.account);
         let text =
             format!("Consumer {name} under stream {arn} already exists for account {account}.");
-        return Err(Failure::Refused("ResourceInUseException", text));
+        return Err(KinesisError::Refused("ResourceInUseException", text));
     }
     if stream.consumers.len() >= CONSUMERS_MAX {
         let text = format!("A stream has at most {CONSUMERS_MAX} consumers.");
-        return Err(Failure::Refused("LimitExceededException", text));
+        return Err(KinesisError::Refused("LimitExceededException", text));
     }
     stream.consumers.insert(name.to_owned(), request.now);
     request.save(id, &stream)?;
-    Ok(json!({ "Consumer": shown(&stream, name, request.now) }))
+    Ok(json!({ "Consumer": describe_consumer(&stream, name, request.now) }))
 }
 
-pub(super) fn deregister(request: &Request<'_>) -> Outcome {
+pub(super) fn deregister(request: &Request<'_>) -> OperationResult {
     let (id, mut stream) = request.stream()?;
-    let (name, _) = named(request, &stream)?;
+    let (name, _) = find_consumer(request, &stream)?;
     stream.consumers.remove(&name);
     request.save(id, &stream)
 }
 
-pub(super) fn describe(request: &Request<'_>) -> Outcome {
+pub(super) fn describe(request: &Request<'_>) -> OperationResult {
     let (_, stream) = request.stream()?;
-    let (name, registered) = named(request, &stream)?;
-    let mut consumer = shown(&stream, &name, registered);
+    let (name, registered) = find_consumer(request, &stream)?;
+    let mut consumer = describe_consumer(&stream, &name, registered);
     consumer["StreamARN"] = stream.arn.into();
     Ok(json!({ "ConsumerDescription": consumer }))
 }
 
-pub(super) fn list(request: &Request<'_>) -> Outcome {
+pub(super) fn list(request: &Request<'_>) -> OperationResult {
     let (_, stream) = request.stream()?;
     let consumers = stream.consumers.iter();
-    let consumers = consumers.map(|(name, registered)| shown(&stream, name, *registered));
+    let consumers =
+        consumers.map(|(name, registered)| describe_consumer(&stream, name, *registered));
     Ok(json!({ "Consumers": consumers.collect::<Vec<_>>() }))
 }

@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use rusqlite::{OptionalExtension as _, params};
 use serde_json::{Map, Value, json};
 
-use super::shards::{Shard, id, of_key};
-use super::{Failure, Outcome, Request, Stream, consumers, invalid, missing};
+use super::shards::{Shard, find_by_hash_key, id};
+use super::{KinesisError, OperationResult, Request, Stream, consumers, invalid, missing};
 
 /// The prefix of sequence numbers. AWS's numbers have 56 digits, too.
 const FIRST_DIGITS: &str = "49";
@@ -44,9 +44,10 @@ pub(super) fn time(unix_ms: i64) -> Value {
 /// Writes a record, and returns its shard and its sequence number.
 fn write(
     request: &Request<'_>,
-    (id, stream): (i64, &Stream),
+    id: i64,
+    stream: &Stream,
     record: &Map<String, Value>,
-) -> Result<Value, Failure> {
+) -> Result<Value, KinesisError> {
     let text = |member: &str| record.get(member).and_then(Value::as_str);
     let key = text("PartitionKey").unwrap_or_default();
     if key.is_empty() || key.chars().count() > KEY_MAX_CHARS {
@@ -65,7 +66,7 @@ fn write(
             ))
         })?,
     };
-    let shard = of_key(&stream.shards, hash).map_or(0, |shard| shard.number);
+    let shard = find_by_hash_key(&stream.shards, hash).map_or(0, |shard| shard.number);
     let mut insert = request.tx.prepare_cached(
         "INSERT INTO records (stream, shard, arrived, key, data) VALUES (?1, ?2, ?3, ?4, ?5)",
     )?;
@@ -76,20 +77,20 @@ fn write(
     }))
 }
 
-fn encrypted(mut answer: Value, stream: &Stream) -> Value {
+fn encrypted(mut response: Value, stream: &Stream) -> Value {
     if stream.encryption_key.is_some() {
-        answer["EncryptionType"] = "KMS".into();
+        response["EncryptionType"] = "KMS".into();
     }
-    answer
+    response
 }
 
-pub(super) fn put(request: &Request<'_>) -> Outcome {
+pub(super) fn put(request: &Request<'_>) -> OperationResult {
     let (id, stream) = request.stream()?;
-    let written = write(request, (id, &stream), &request.input)?;
+    let written = write(request, id, &stream, &request.input)?;
     Ok(encrypted(written, &stream))
 }
 
-pub(super) fn put_all(request: &Request<'_>) -> Outcome {
+pub(super) fn put_all(request: &Request<'_>) -> OperationResult {
     let (id, stream) = request.stream()?;
     let records = request.input.get("Records").and_then(Value::as_array);
     let records = records.map(Vec::as_slice).unwrap_or_default();
@@ -98,16 +99,16 @@ pub(super) fn put_all(request: &Request<'_>) -> Outcome {
     }
     let mut written = Vec::with_capacity(records.len());
     for record in records.iter().filter_map(Value::as_object) {
-        written.push(write(request, (id, &stream), record)?);
+        written.push(write(request, id, &stream, record)?);
     }
-    let answer = json!({ "FailedRecordCount": 0, "Records": written });
-    Ok(encrypted(answer, &stream))
+    let response = json!({ "FailedRecordCount": 0, "Records": written });
+    Ok(encrypted(response, &stream))
 }
 
 /// Returns an iterator for the records after a number.
-pub(super) fn iterator(request: &Request<'_>) -> Outcome {
+pub(super) fn iterator(request: &Request<'_>) -> OperationResult {
     let (stream_id, stream) = request.stream()?;
-    let wanted = request.wanted("ShardId")?;
+    let wanted = request.required("ShardId")?;
     let shard = stream.shards.iter().find(|shard| shard.id() == wanted);
     let shard = shard.ok_or_else(|| {
         let (name, account) = (&stream.name, request.account);
@@ -115,7 +116,7 @@ pub(super) fn iterator(request: &Request<'_>) -> Outcome {
             "Shard {wanted} in stream {name} under account {account} does not exist"
         ))
     })?;
-    let after = match request.wanted("ShardIteratorType")? {
+    let after = match request.required("ShardIteratorType")? {
         "TRIM_HORIZON" => shard.after,
         "LATEST" => request.last_record()?,
         "AT_TIMESTAMP" => {
@@ -123,7 +124,7 @@ pub(super) fn iterator(request: &Request<'_>) -> Outcome {
             let at = at.ok_or_else(|| {
                 invalid("Must specify timestamp parameter for iterator of type AT_TIMESTAMP.")
             })?;
-            before(request, (stream_id, shard), at)?
+            before(request, stream_id, shard, at)?
         }
         kind @ ("AT_SEQUENCE_NUMBER" | "AFTER_SEQUENCE_NUMBER") => {
             let asked = request.text("StartingSequenceNumber").unwrap_or_default();
@@ -144,9 +145,10 @@ pub(super) fn iterator(request: &Request<'_>) -> Outcome {
 /// Returns the number of the last record that came before a time in seconds.
 fn before(
     request: &Request<'_>,
-    (stream, shard): (i64, &Shard),
+    stream: i64,
+    shard: &Shard,
     seconds: f64,
-) -> Result<i64, Failure> {
+) -> Result<i64, KinesisError> {
     let statement = "SELECT max(id) FROM records
         WHERE stream = ?1 AND shard = ?2 AND arrived < ?3 * 1000.0";
     let values = params![stream, shard.number, seconds];
@@ -167,19 +169,19 @@ fn read(iterator: &str) -> Option<[i64; 4]> {
     parts?.try_into().ok()
 }
 
-pub(super) fn get(request: &Request<'_>) -> Outcome {
+pub(super) fn get(request: &Request<'_>) -> OperationResult {
     page(request, GET_MAX_BYTES)
 }
 
 /// Returns records and the next iterator. A closed shard ends with its last record.
-fn page(request: &Request<'_>, most_bytes: usize) -> Outcome {
-    let iterator = request.wanted("ShardIterator")?;
+fn page(request: &Request<'_>, most_bytes: usize) -> OperationResult {
+    let iterator = request.required("ShardIterator")?;
     let Some([stream_id, number, mut after, made]) = read(iterator) else {
         return Err(invalid("Invalid ShardIterator."));
     };
     if request.now.saturating_sub(made) > ITERATOR_MS {
         let text = "Iterator expired. An iterator lives for 300000 milliseconds.";
-        return Err(Failure::Refused(
+        return Err(KinesisError::Refused(
             "ExpiredIteratorException",
             text.to_owned(),
         ));
@@ -217,20 +219,20 @@ fn page(request: &Request<'_>, most_bytes: usize) -> Outcome {
         });
         records.push(encrypted(record, &stream));
     }
-    let mut answer = json!({ "Records": records, "MillisBehindLatest": behind });
+    let mut response = json!({ "Records": records, "MillisBehindLatest": behind });
     let shard = stream.shards.iter().find(|shard| shard.number == number);
     if is_all && shard.is_none_or(|shard| shard.closed.is_some()) {
-        answer["ChildShards"] = children(&stream, number);
+        response["ChildShards"] = children(&stream, number);
     } else {
-        answer["NextShardIterator"] = written((stream_id, number, after), request.now).into();
+        response["NextShardIterator"] = written((stream_id, number, after), request.now).into();
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Returns the next event of a subscription: records, and the position after them.
-pub(super) fn subscribe(request: &Request<'_>) -> Outcome {
+pub(super) fn subscribe(request: &Request<'_>) -> OperationResult {
     let (_, stream) = request.stream()?;
-    consumers::named(request, &stream)?;
+    consumers::find_consumer(request, &stream)?;
     let name = Value::from(stream.name);
     let position = request.input.get("StartingPosition");
     let position = |member: &str| position.and_then(|position| position.get(member));

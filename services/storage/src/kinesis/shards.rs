@@ -15,12 +15,12 @@ pub(super) struct Shard {
     pub(super) keys: (u128, u128),
     /// The number before that of the first record that the shard can have.
     pub(super) after: i64,
-    pub(super) closed: Option<Closed>,
+    pub(super) closed: Option<ShardEnd>,
 }
 
 /// The end of a shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Closed {
+pub(super) struct ShardEnd {
     /// The number of the last record that the shard can have.
     pub(super) last: i64,
     pub(super) at: i64,
@@ -58,7 +58,7 @@ impl Shard {
 
 /// The moment of a change: the time, and the number of the last record before it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Moment {
+pub(super) struct ReshardPoint {
     pub(super) at: i64,
     pub(super) last: i64,
 }
@@ -94,16 +94,21 @@ pub(super) fn first(count: usize, after: i64) -> Vec<Shard> {
 }
 
 /// Returns the open shard that has a hash key.
-pub(super) fn of_key(shards: &[Shard], key: u128) -> Option<&Shard> {
+pub(super) fn find_by_hash_key(shards: &[Shard], key: u128) -> Option<&Shard> {
     let mut open = shards.iter().filter(|shard| shard.closed.is_none());
     open.find(|shard| (shard.keys.0..=shard.keys.1).contains(&key))
 }
 
 /// Closes the parents and opens a shard for each range.
-fn replace(shards: &mut Vec<Shard>, parents: &[i64], ranges: &[(u128, u128)], moment: Moment) {
+fn replace(
+    shards: &mut Vec<Shard>,
+    parents: &[i64],
+    ranges: &[(u128, u128)],
+    moment: ReshardPoint,
+) {
     for shard in shards.iter_mut() {
         if parents.contains(&shard.number) {
-            shard.closed = Some(Closed {
+            shard.closed = Some(ShardEnd {
                 last: moment.last,
                 at: moment.at,
             });
@@ -121,8 +126,8 @@ fn replace(shards: &mut Vec<Shard>, parents: &[i64], ranges: &[(u128, u128)], mo
 }
 
 /// Splits the shard that has a key, so that one of its children starts at the key.
-pub(super) fn split(shards: &mut Vec<Shard>, key: u128, moment: Moment) {
-    let Some(parent) = of_key(shards, key).filter(|shard| shard.keys.0 < key) else {
+pub(super) fn split(shards: &mut Vec<Shard>, key: u128, moment: ReshardPoint) {
+    let Some(parent) = find_by_hash_key(shards, key).filter(|shard| shard.keys.0 < key) else {
         return;
     };
     let (number, (from, to)) = (parent.number, parent.keys);
@@ -130,7 +135,11 @@ pub(super) fn split(shards: &mut Vec<Shard>, key: u128, moment: Moment) {
 }
 
 /// Merges two shards. Returns whether they are open and adjacent.
-pub(super) fn merge(shards: &mut Vec<Shard>, (one, other): (i64, i64), moment: Moment) -> bool {
+pub(super) fn merge(
+    shards: &mut Vec<Shard>,
+    (one, other): (i64, i64),
+    moment: ReshardPoint,
+) -> bool {
     let open = |number| {
         let mut open = shards.iter().filter(|shard| shard.closed.is_none());
         open.find(|shard| shard.number == number)
@@ -148,16 +157,16 @@ pub(super) fn merge(shards: &mut Vec<Shard>, (one, other): (i64, i64), moment: M
 }
 
 /// Splits and merges shards until there is one for each of `count` equal ranges.
-pub(super) fn scale(shards: &mut Vec<Shard>, count: usize, moment: Moment) {
+pub(super) fn scale(shards: &mut Vec<Shard>, count: usize, moment: ReshardPoint) {
     let starts: Vec<u128> = starts(count).collect();
     for start in &starts {
         split(shards, *start, moment);
     }
     for (place, start) in starts.iter().enumerate() {
         let end = starts.get(place + 1).map_or(u128::MAX, |next| next - 1);
-        while let Some(left) = of_key(shards, *start)
+        while let Some(left) = find_by_hash_key(shards, *start)
             && left.keys.1 < end
-            && let Some(right) = of_key(shards, left.keys.1 + 1)
+            && let Some(right) = find_by_hash_key(shards, left.keys.1 + 1)
         {
             let pair = (left.number, right.number);
             merge(shards, pair, moment);

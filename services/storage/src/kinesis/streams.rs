@@ -8,8 +8,8 @@ use rusqlite::params;
 use serde_json::{Value, json};
 
 use super::records::time;
-use super::shards::{self, Moment, Shard, of_key};
-use super::{Failure, HOUR_MS, Outcome, Request, Stream, invalid, missing};
+use super::shards::{self, ReshardPoint, Shard, find_by_hash_key};
+use super::{HOUR_MS, KinesisError, OperationResult, Request, Stream, invalid, missing};
 
 /// The maximum number of open shards of a stream. AWS's default quotas are higher in some regions.
 const SHARDS_MAX: usize = 1_000;
@@ -31,8 +31,8 @@ const METRICS: [&str; 7] = [
     "WriteProvisionedThroughputExceeded",
 ];
 
-fn exceeded(text: String) -> Failure {
-    Failure::Refused("LimitExceededException", text)
+fn exceeded(text: String) -> KinesisError {
+    KinesisError::Refused("LimitExceededException", text)
 }
 
 fn open_shards(stream: &Stream) -> usize {
@@ -41,7 +41,7 @@ fn open_shards(stream: &Stream) -> usize {
 }
 
 /// Returns a number of shards that a stream may have.
-fn shard_count(request: &Request<'_>, member: &str) -> Result<Option<usize>, Failure> {
+fn shard_count(request: &Request<'_>, member: &str) -> Result<Option<usize>, KinesisError> {
     let Some(count) = request.number(member) else {
         return Ok(None);
     };
@@ -58,11 +58,11 @@ fn is_on_demand(request: &Request<'_>) -> bool {
     mode.is_some_and(|mode| mode["StreamMode"] == "ON_DEMAND")
 }
 
-pub(super) fn create(request: &Request<'_>) -> Outcome {
+pub(super) fn create(request: &Request<'_>) -> OperationResult {
     let (name, account) = (request.new_name("StreamName")?, request.account);
     if request.named(name)?.is_some() {
         let text = format!("Stream {name} under account {account} already exists.");
-        return Err(Failure::Refused("ResourceInUseException", text));
+        return Err(KinesisError::Refused("ResourceInUseException", text));
     }
     let is_on_demand = is_on_demand(request);
     let count = match shard_count(request, "ShardCount")? {
@@ -87,7 +87,7 @@ pub(super) fn create(request: &Request<'_>) -> Outcome {
 }
 
 /// Deletes a stream. Its records may be very many, so [`expire`] deletes them later.
-pub(super) fn delete(request: &Request<'_>) -> Outcome {
+pub(super) fn delete(request: &Request<'_>) -> OperationResult {
     let (id, stream) = request.stream()?;
     let with_consumers = request.input.get("EnforceConsumerDeletion");
     if !stream.consumers.is_empty() && with_consumers != Some(&Value::Bool(true)) {
@@ -95,7 +95,7 @@ pub(super) fn delete(request: &Request<'_>) -> Outcome {
         let text = format!(
             "Stream {name} under account {account} has registered consumers. Deregister them, or set EnforceConsumerDeletion."
         );
-        return Err(Failure::Refused("ResourceInUseException", text));
+        return Err(KinesisError::Refused("ResourceInUseException", text));
     }
     request
         .tx
@@ -104,10 +104,11 @@ pub(super) fn delete(request: &Request<'_>) -> Outcome {
 }
 
 /// Returns the members that all descriptions of a stream have.
-fn shown(stream: &Stream) -> Value {
-    let mode = match stream.is_on_demand {
-        true => "ON_DEMAND",
-        false => "PROVISIONED",
+fn common_description(stream: &Stream) -> Value {
+    let mode = if stream.is_on_demand {
+        "ON_DEMAND"
+    } else {
+        "PROVISIONED"
     };
     json!({
         "StreamName": stream.name,
@@ -119,7 +120,7 @@ fn shown(stream: &Stream) -> Value {
 }
 
 fn described(stream: &Stream) -> Value {
-    let mut shown = shown(stream);
+    let mut shown = common_description(stream);
     shown["RetentionPeriodHours"] = stream.retention_hours.into();
     shown["EnhancedMonitoring"] = json!([{ "ShardLevelMetrics": stream.metrics }]);
     match &stream.encryption_key {
@@ -132,7 +133,7 @@ fn described(stream: &Stream) -> Value {
     shown
 }
 
-pub(super) fn summary(request: &Request<'_>) -> Outcome {
+pub(super) fn summary(request: &Request<'_>) -> OperationResult {
     let (_, stream) = request.stream()?;
     let mut shown = described(&stream);
     shown["OpenShardCount"] = open_shards(&stream).into();
@@ -152,7 +153,7 @@ fn page<'s>(
     (page, rest.next().is_some())
 }
 
-pub(super) fn describe(request: &Request<'_>) -> Outcome {
+pub(super) fn describe(request: &Request<'_>) -> OperationResult {
     let (_, stream) = request.stream()?;
     let after = request.text("ExclusiveStartShardId");
     let (shards, has_more) = page(stream.shards.iter(), after, request.limit("Limit", 100));
@@ -162,7 +163,7 @@ pub(super) fn describe(request: &Request<'_>) -> Outcome {
     Ok(json!({ "StreamDescription": shown }))
 }
 
-pub(super) fn list_shards(request: &Request<'_>) -> Outcome {
+pub(super) fn list_shards(request: &Request<'_>) -> OperationResult {
     let token = request.text("NextToken");
     // A token has the name of the stream and the last shard of the previous page.
     let read = token.and_then(|token| String::from_utf8(STANDARD.decode(token).ok()?).ok());
@@ -188,14 +189,14 @@ pub(super) fn list_shards(request: &Request<'_>) -> Outcome {
     let shards = shards.filter(|shard| !is_latest || shard.closed.is_none());
     let (shards, has_more) = page(shards, after, request.limit("MaxResults", 1_000));
     let last = shards.last().map(|shard| shard.id()).unwrap_or_default();
-    let mut answer = json!({ "Shards": shards.into_iter().map(Shard::shown).collect::<Value>() });
+    let mut response = json!({ "Shards": shards.into_iter().map(Shard::shown).collect::<Value>() });
     if has_more {
-        answer["NextToken"] = STANDARD.encode(format!("{}/{last}", stream.name)).into();
+        response["NextToken"] = STANDARD.encode(format!("{}/{last}", stream.name)).into();
     }
-    Ok(answer)
+    Ok(response)
 }
 
-pub(super) fn list(request: &Request<'_>) -> Outcome {
+pub(super) fn list(request: &Request<'_>) -> OperationResult {
     let after = request.text("NextToken");
     let after = after.or_else(|| request.text("ExclusiveStartStreamName"));
     let limit = request.limit("Limit", 100);
@@ -212,18 +213,18 @@ pub(super) fn list(request: &Request<'_>) -> Outcome {
     let has_more = streams.len() > limit;
     streams.truncate(limit);
     let names: Vec<&str> = streams.iter().map(|stream| stream.name.as_str()).collect();
-    let mut answer = json!({
+    let mut response = json!({
         "StreamNames": names,
-        "StreamSummaries": streams.iter().map(shown).collect::<Value>(),
+        "StreamSummaries": streams.iter().map(common_description).collect::<Value>(),
         "HasMoreStreams": has_more,
     });
     if let Some(last) = names.last().filter(|_| has_more) {
-        answer["NextToken"] = (*last).into();
+        response["NextToken"] = (*last).into();
     }
-    Ok(answer)
+    Ok(response)
 }
 
-pub(super) fn limits(request: &Request<'_>) -> Outcome {
+pub(super) fn limits(request: &Request<'_>) -> OperationResult {
     let (mut open, mut on_demand) = (0, 0);
     for (_, stream) in request.all()? {
         open += open_shards(&stream);
@@ -238,7 +239,10 @@ pub(super) fn limits(request: &Request<'_>) -> Outcome {
 }
 
 /// Changes the stream of a request.
-fn change(request: &Request<'_>, work: impl FnOnce(&mut Stream) -> Result<(), Failure>) -> Outcome {
+fn change(
+    request: &Request<'_>,
+    work: impl FnOnce(&mut Stream) -> Result<(), KinesisError>,
+) -> OperationResult {
     let (id, mut stream) = request.stream()?;
     work(&mut stream)?;
     request.save(id, &stream)
@@ -247,10 +251,10 @@ fn change(request: &Request<'_>, work: impl FnOnce(&mut Stream) -> Result<(), Fa
 /// Changes the shards of the stream of a request, and returns the stream.
 fn reshard(
     request: &Request<'_>,
-    work: impl FnOnce(&mut Stream, Moment) -> Result<(), Failure>,
-) -> Result<Stream, Failure> {
+    work: impl FnOnce(&mut Stream, ReshardPoint) -> Result<(), KinesisError>,
+) -> Result<Stream, KinesisError> {
     let (id, mut stream) = request.stream()?;
-    let moment = Moment {
+    let moment = ReshardPoint {
         at: request.now,
         last: request.last_record()?,
     };
@@ -265,7 +269,7 @@ fn reshard(
     Ok(stream)
 }
 
-pub(super) fn scale(request: &Request<'_>) -> Outcome {
+pub(super) fn scale(request: &Request<'_>) -> OperationResult {
     let count = shard_count(request, "TargetShardCount")?;
     let count = count.ok_or_else(|| invalid("TargetShardCount is required."))?;
     let mut before = 0;
@@ -283,8 +287,8 @@ pub(super) fn scale(request: &Request<'_>) -> Outcome {
 }
 
 /// Returns the number of the open shard that a member names.
-fn shard(request: &Request<'_>, stream: &Stream, member: &str) -> Result<i64, Failure> {
-    let id = request.wanted(member)?;
+fn shard(request: &Request<'_>, stream: &Stream, member: &str) -> Result<i64, KinesisError> {
+    let id = request.required(member)?;
     let found = stream.shards.iter().find(|shard| shard.id() == id);
     let found = found.ok_or_else(|| {
         let (name, account) = (&stream.name, request.account);
@@ -295,12 +299,12 @@ fn shard(request: &Request<'_>, stream: &Stream, member: &str) -> Result<i64, Fa
     Ok(found.number)
 }
 
-pub(super) fn split(request: &Request<'_>) -> Outcome {
+pub(super) fn split(request: &Request<'_>) -> OperationResult {
     reshard(request, |stream, moment| {
         let number = shard(request, stream, "ShardToSplit")?;
-        let key = request.wanted("NewStartingHashKey")?;
+        let key = request.required("NewStartingHashKey")?;
         let key = key.parse().ok().filter(|key| {
-            let parent = of_key(&stream.shards, *key);
+            let parent = find_by_hash_key(&stream.shards, *key);
             parent.is_some_and(|parent| parent.number == number && parent.keys.0 < *key)
         });
         let text = "NewStartingHashKey must be in the range of an open shard, and not its start.";
@@ -311,7 +315,7 @@ pub(super) fn split(request: &Request<'_>) -> Outcome {
     Ok(Value::Null)
 }
 
-pub(super) fn merge(request: &Request<'_>) -> Outcome {
+pub(super) fn merge(request: &Request<'_>) -> OperationResult {
     reshard(request, |stream, moment| {
         let one = shard(request, stream, "ShardToMerge")?;
         let other = shard(request, stream, "AdjacentShardToMerge")?;
@@ -327,7 +331,7 @@ pub(super) fn merge(request: &Request<'_>) -> Outcome {
     Ok(Value::Null)
 }
 
-pub(super) fn set_mode(request: &Request<'_>) -> Outcome {
+pub(super) fn set_mode(request: &Request<'_>) -> OperationResult {
     change(request, |stream| {
         stream.is_on_demand = is_on_demand(request);
         Ok(())
@@ -336,12 +340,13 @@ pub(super) fn set_mode(request: &Request<'_>) -> Outcome {
 
 /// Changes the retention period. The new number of hours must differ from the current one in the
 /// requested direction.
-fn retain(request: &Request<'_>, is_longer: bool) -> Outcome {
+fn change_retention(request: &Request<'_>, is_longer: bool) -> OperationResult {
     change(request, |stream| {
         let hours = request.number("RetentionPeriodHours").unwrap_or_default();
-        let (least, most) = match is_longer {
-            true => (stream.retention_hours, RETENTION.1),
-            false => (RETENTION.0, stream.retention_hours),
+        let (least, most) = if is_longer {
+            (stream.retention_hours, RETENTION.1)
+        } else {
+            (RETENTION.0, stream.retention_hours)
         };
         if hours < least || hours > most {
             return Err(invalid(format!(
@@ -353,22 +358,22 @@ fn retain(request: &Request<'_>, is_longer: bool) -> Outcome {
     })
 }
 
-pub(super) fn retain_longer(request: &Request<'_>) -> Outcome {
-    retain(request, true)
+pub(super) fn retain_longer(request: &Request<'_>) -> OperationResult {
+    change_retention(request, true)
 }
 
-pub(super) fn retain_shorter(request: &Request<'_>) -> Outcome {
-    retain(request, false)
+pub(super) fn retain_shorter(request: &Request<'_>) -> OperationResult {
+    change_retention(request, false)
 }
 
-pub(super) fn encrypt(request: &Request<'_>) -> Outcome {
+pub(super) fn encrypt(request: &Request<'_>) -> OperationResult {
     change(request, |stream| {
-        stream.encryption_key = Some(request.wanted("KeyId")?.to_owned());
+        stream.encryption_key = Some(request.required("KeyId")?.to_owned());
         Ok(())
     })
 }
 
-pub(super) fn decrypt(request: &Request<'_>) -> Outcome {
+pub(super) fn decrypt(request: &Request<'_>) -> OperationResult {
     change(request, |stream| {
         stream.encryption_key = None;
         Ok(())
@@ -379,7 +384,7 @@ pub(super) fn decrypt(request: &Request<'_>) -> Outcome {
 fn set_metrics(
     request: &Request<'_>,
     work: impl FnOnce(&mut BTreeSet<String>, BTreeSet<String>),
-) -> Outcome {
+) -> OperationResult {
     let (id, mut stream) = request.stream()?;
     let asked = request.input.get("ShardLevelMetrics");
     let asked = asked.and_then(Value::as_array).into_iter().flatten();
@@ -400,33 +405,34 @@ fn set_metrics(
     }))
 }
 
-pub(super) fn monitor(request: &Request<'_>) -> Outcome {
+pub(super) fn monitor(request: &Request<'_>) -> OperationResult {
     set_metrics(request, |metrics, asked| metrics.extend(asked))
 }
 
-pub(super) fn unmonitor(request: &Request<'_>) -> Outcome {
+pub(super) fn unmonitor(request: &Request<'_>) -> OperationResult {
     set_metrics(request, |metrics, asked| {
         metrics.retain(|metric| !asked.contains(metric));
     })
 }
 
-fn add_tags(request: &Request<'_>, stream: &mut Stream) -> Result<(), Failure> {
+fn add_tags(request: &Request<'_>, stream: &mut Stream) -> Result<(), KinesisError> {
     let tags = request.input.get("Tags").and_then(Value::as_object);
     for (key, value) in tags.into_iter().flatten() {
         let value = value.as_str().unwrap_or_default();
         stream.tags.insert(key.clone(), value.to_owned());
     }
-    match stream.tags.len() > TAGS_MAX {
-        true => Err(exceeded(format!("A stream has at most {TAGS_MAX} tags."))),
-        false => Ok(()),
+    if stream.tags.len() > TAGS_MAX {
+        Err(exceeded(format!("A stream has at most {TAGS_MAX} tags.")))
+    } else {
+        Ok(())
     }
 }
 
-pub(super) fn tag(request: &Request<'_>) -> Outcome {
+pub(super) fn tag(request: &Request<'_>) -> OperationResult {
     change(request, |stream| add_tags(request, stream))
 }
 
-pub(super) fn untag(request: &Request<'_>) -> Outcome {
+pub(super) fn untag(request: &Request<'_>) -> OperationResult {
     change(request, |stream| {
         let keys = request.input.get("TagKeys").and_then(Value::as_array);
         for key in keys.into_iter().flatten().filter_map(Value::as_str) {
@@ -436,7 +442,7 @@ pub(super) fn untag(request: &Request<'_>) -> Outcome {
     })
 }
 
-pub(super) fn tags(request: &Request<'_>) -> Outcome {
+pub(super) fn tags(request: &Request<'_>) -> OperationResult {
     let (_, stream) = request.stream()?;
     let tags = stream.tags.iter();
     let tags: Value = tags
@@ -457,7 +463,7 @@ const FORGET: &str = "DELETE FROM records WHERE id IN (
 
 /// Deletes closed shards, old records and those of deleted streams. Returns the number of records.
 /// There may be more when it is `most`.
-pub(super) fn expire(request: &Request<'_>, most: usize) -> Result<usize, Failure> {
+pub(super) fn expire(request: &Request<'_>, most: usize) -> Result<usize, KinesisError> {
     let mut deleted = request.tx.execute(FORGET, [i64::try_from(most)?])?;
     for (id, mut stream) in request.all()? {
         let before = request.now - stream.retention_hours * HOUR_MS;

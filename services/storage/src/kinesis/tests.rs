@@ -24,13 +24,14 @@ impl Server {
     /// Returns the response, or the kind of the error.
     fn ask(&self, operation: &str, input: Value) -> Result<Value, String> {
         let (status, text) = self.streams.answer(operation, input.to_string().as_bytes());
-        let answer: Value = match text.as_str() {
+        let response: Value = match text.as_str() {
             "" => Value::Null,
             text => serde_json::from_str(text).unwrap(),
         };
-        match status.is_success() {
-            true => Ok(answer),
-            false => Err(answer["__type"].as_str().unwrap().to_owned()),
+        if status.is_success() {
+            Ok(response)
+        } else {
+            Err(response["__type"].as_str().unwrap().to_owned())
         }
     }
 
@@ -44,17 +45,17 @@ impl Server {
         for (name, value) in more.as_object().unwrap() {
             input[name] = value.clone();
         }
-        let answer = self.ask("GetShardIterator", input).unwrap();
-        answer["ShardIterator"].as_str().unwrap().to_owned()
+        let response = self.ask("GetShardIterator", input).unwrap();
+        response["ShardIterator"].as_str().unwrap().to_owned()
     }
 
     /// Returns the data of the records after an iterator, and the next iterator.
     fn read(&self, iterator: &str) -> (Vec<String>, Option<String>) {
-        let answer = self.ask("GetRecords", json!({ "ShardIterator": iterator }));
-        let answer = answer.unwrap();
-        let records = answer["Records"].as_array().unwrap().iter();
+        let response = self.ask("GetRecords", json!({ "ShardIterator": iterator }));
+        let response = response.unwrap();
+        let records = response["Records"].as_array().unwrap().iter();
         let data = records.map(|one| one["Data"].as_str().unwrap().to_owned());
-        let next = answer["NextShardIterator"].as_str().map(str::to_owned);
+        let next = response["NextShardIterator"].as_str().map(str::to_owned);
         (data.collect(), next)
     }
 }
@@ -140,9 +141,9 @@ fn a_closed_shard_ends_with_its_last_record_and_names_its_children() {
     let oldest = json!({"ShardIteratorType": "TRIM_HORIZON"});
     let iterator = server.iterator(0, oldest.clone());
     assert_eq!(server.read(&iterator), (vec!["YQ==".to_owned()], None));
-    let answer = server.ask("GetRecords", json!({ "ShardIterator": iterator }));
+    let response = server.ask("GetRecords", json!({ "ShardIterator": iterator }));
     assert_eq!(
-        answer.unwrap()["ChildShards"].as_array().map(Vec::len),
+        response.unwrap()["ChildShards"].as_array().map(Vec::len),
         Some(2)
     );
     assert_eq!(server.read(&server.iterator(1, oldest)).0, ["Yg=="]);
@@ -157,7 +158,7 @@ fn a_closed_shard_ends_with_its_last_record_and_names_its_children() {
 }
 
 /// The expected error of each request: name, operation and input.
-const REFUSED: &str = r#"
+const REJECTED: &str = r#"
 ResourceInUseException CreateStream {"StreamName": "s"}
 ValidationException CreateStream {"StreamName": "a/b"}
 LimitExceededException CreateStream {"StreamName": "t", "ShardCount": 0}
@@ -174,7 +175,7 @@ UnknownOperationException PutResourcePolicy {}
 "#;
 
 #[test]
-fn requests_are_refused_as_by_aws() {
+fn requests_are_rejected_as_by_aws() {
     let server = Server::new();
     let make = json!({"StreamName": "s", "Tags": {"a": "b"}});
     server.ask("CreateStream", make).unwrap();
@@ -187,7 +188,7 @@ fn requests_are_refused_as_by_aws() {
         "c"
     );
     let large = "A".repeat((1 << 20) * 4 / 3 + 8);
-    let refused = REFUSED.trim().lines().map(|line| {
+    let rejected = REJECTED.trim().lines().map(|line| {
         let mut words = line.splitn(3, ' ');
         let mut word = || words.next().unwrap();
         (word(), word(), serde_json::from_str(word()).unwrap())
@@ -197,7 +198,7 @@ fn requests_are_refused_as_by_aws() {
         ("InvalidArgumentException", "PutRecord", large),
         ("ResourceInUseException", "RegisterStreamConsumer", consumer),
     ];
-    for (wanted, operation, input) in refused.chain(more) {
+    for (wanted, operation, input) in rejected.chain(more) {
         assert_eq!(
             server.ask(operation, input).unwrap_err(),
             wanted,

@@ -94,14 +94,14 @@ impl Footprint {
 
 /// An object whose members are being added.
 #[derive(Debug, Default)]
-pub(super) struct Object {
+pub(super) struct ObjectFootprint {
     sum: Footprint,
     is_attribute: bool,
     uses: BTreeMap<String, usize>,
     sizes: BTreeMap<String, usize>,
 }
 
-impl Object {
+impl ObjectFootprint {
     pub(super) fn add(&mut self, name: String, member: Footprint) {
         self.sum.add(MEMBER_BYTES + name.len(), &member);
         match &*name {

@@ -295,7 +295,7 @@ impl<'de> Visitor<'de> for Walker<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut input: A) -> Result<Footprint, A::Error> {
-        let mut object = memory::Object::default();
+        let mut object = memory::ObjectFootprint::default();
         while let Some(name) = input.next_key::<String>()? {
             let member = input.next_value_seed(self.child(&name))?;
             object.add(name, member);

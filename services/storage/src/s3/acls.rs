@@ -37,20 +37,20 @@ const PERMISSIONS: [&str; 5] = ["FULL_CONTROL", "READ", "READ_ACP", "WRITE", "WR
 
 /// A grant to a group, by its URI, or to the owner, by its id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Granted {
+pub(super) struct AclGrant {
     to: String,
     permission: String,
 }
 
 /// Returns an invalid-argument error.
-fn wrong(text: &'static str, (name, value): (&str, &str)) -> S3Error {
+fn invalid_argument(text: &'static str, name: &str, value: &str) -> S3Error {
     error::with(
         S3Error::with_message(S3ErrorCode::InvalidArgument, text),
         [("ArgumentName", name), ("ArgumentValue", value)],
     )
 }
 
-impl Granted {
+impl AclGrant {
     fn new(to: &str, permission: &str) -> Self {
         let (to, permission) = (to.to_owned(), permission.to_owned());
         Self { to, permission }
@@ -70,17 +70,19 @@ impl Granted {
             _ => return Ok(()),
         };
         let name = if is_of_header { in_header } else { in_document };
-        Err(wrong(text, (name, &self.to)))
+        Err(invalid_argument(text, name, &self.to))
     }
 
     fn shown(self) -> Grant {
-        let kind = match self.is_group() {
-            true => Type::GROUP,
-            false => Type::CANONICAL_USER,
+        let kind = if self.is_group() {
+            Type::GROUP
+        } else {
+            Type::CANONICAL_USER
         };
-        let (uri, id) = match self.is_group() {
-            true => (Some(self.to), None),
-            false => (None, Some(self.to)),
+        let (uri, id) = if self.is_group() {
+            (Some(self.to), None)
+        } else {
+            (None, Some(self.to))
         };
         Grant {
             grantee: Some(Grantee {
@@ -96,20 +98,20 @@ impl Granted {
 }
 
 /// Returns the grant that the owner has.
-pub(super) fn of_owner(store: &Store) -> Granted {
-    Granted::new(&store.account, "FULL_CONTROL")
+pub(super) fn of_owner(store: &Store) -> AclGrant {
+    AclGrant::new(&store.account, "FULL_CONTROL")
 }
 
 /// Returns the grants of a canned ACL, without the owner's. `None`: only the owner has a grant.
-pub(super) fn canned(acl: Option<&str>) -> S3Result<Option<Vec<Granted>>> {
+pub(super) fn canned(acl: Option<&str>) -> S3Result<Option<Vec<AclGrant>>> {
     let Some(acl) = acl else {
         return Ok(None);
     };
     let known = CANNED.iter().find(|(name, _)| *name == acl);
-    let (_, grants) = known.ok_or_else(|| wrong("", ("x-amz-acl", acl)))?;
+    let (_, grants) = known.ok_or_else(|| invalid_argument("", "x-amz-acl", acl))?;
     let grants = grants.iter();
     let grants: Vec<_> = grants
-        .map(|(to, permission)| Granted::new(to, permission))
+        .map(|(to, permission)| AclGrant::new(to, permission))
         .collect();
     Ok(Some(grants).filter(|grants| !grants.is_empty()))
 }
@@ -118,7 +120,7 @@ pub(super) fn canned(acl: Option<&str>) -> S3Result<Option<Vec<Granted>>> {
 pub(super) fn allow(
     tx: &Transaction<'_>,
     bucket: &str,
-    grants: &[Granted],
+    grants: &[AclGrant],
 ) -> Result<(), StoreError> {
     let setting = |name: &str| {
         let document = settings::read(tx, bucket, name)?.unwrap_or_default();
@@ -141,7 +143,7 @@ pub(super) fn allow(
 }
 
 /// Returns the grants in headers such as `x-amz-grant-read: uri="...", id="..."`.
-fn of_headers(headers: [(Option<String>, &'static str); 5]) -> S3Result<Vec<Granted>> {
+fn of_headers(headers: [(Option<String>, &'static str); 5]) -> S3Result<Vec<AclGrant>> {
     let mut grants = Vec::new();
     for (header, permission) in headers {
         for one in header.iter().flat_map(|header| header.split(',')) {
@@ -149,15 +151,19 @@ fn of_headers(headers: [(Option<String>, &'static str); 5]) -> S3Result<Vec<Gran
             if !["id", "uri"].contains(&kind) {
                 let name = permission.to_lowercase().replace('_', "-");
                 let name = format!("x-amz-grant-{name}");
-                return Err(wrong("Argument format not recognized", (&name, one.trim())));
+                return Err(invalid_argument(
+                    "Argument format not recognized",
+                    &name,
+                    one.trim(),
+                ));
             }
-            grants.push(Granted::new(value.trim_matches('"'), permission));
+            grants.push(AclGrant::new(value.trim_matches('"'), permission));
         }
     }
     Ok(grants)
 }
 
-fn of_document(document: AccessControlPolicy, owner: &str) -> S3Result<Vec<Granted>> {
+fn of_document(document: AccessControlPolicy, owner: &str) -> S3Result<Vec<AclGrant>> {
     let malformed = || {
         let text = "The XML you provided was not well-formed or did not validate against our \
             published schema";
@@ -177,11 +183,11 @@ fn of_document(document: AccessControlPolicy, owner: &str) -> S3Result<Vec<Grant
         let to = grantee.and_then(|grantee| grantee.uri.or(grantee.id));
         let (to, permission) = to.zip(grant.permission).ok_or_else(malformed)?;
         let is_known = PERMISSIONS.contains(&permission.as_str());
-        let granted = is_known.then(|| Granted::new(&to, permission.as_str()));
+        let granted = is_known.then(|| AclGrant::new(&to, permission.as_str()));
         granted.ok_or_else(malformed)
     });
     let grants = grants.collect::<S3Result<_>>()?;
-    Granted::new(&named, "").check(owner, false)?;
+    AclGrant::new(&named, "").check(owner, false)?;
     Ok(grants)
 }
 
@@ -229,9 +235,9 @@ macro_rules! wanted {
     }};
 }
 
-fn shown(grants: Option<Vec<Granted>>, store: &Store) -> Option<Vec<Grant>> {
+fn shown(grants: Option<Vec<AclGrant>>, store: &Store) -> Option<Vec<Grant>> {
     let grants = grants.unwrap_or_else(|| vec![of_owner(store)]);
-    Some(grants.into_iter().map(Granted::shown).collect())
+    Some(grants.into_iter().map(AclGrant::shown).collect())
 }
 
 pub(super) async fn of_bucket(

@@ -46,7 +46,7 @@ const PRESIGNED: [&str; 2] = ["if-match", "if-none-match"];
 
 /// The subject of a request.
 #[derive(Debug)]
-pub(super) struct Subject {
+pub(super) struct RequestSubject {
     method: Method,
     bucket: String,
     key: String,
@@ -84,7 +84,7 @@ pub(super) fn take_headers(parts: &mut Parts) {
     }
 }
 
-impl Subject {
+impl RequestSubject {
     pub(super) fn of(parts: &Parts) -> Self {
         let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
         let path = parts.uri.path().trim_start_matches('/');
@@ -161,9 +161,10 @@ impl Subject {
         let document = document.filter(|_| self.method != Method::HEAD);
         if let Some(document) = document {
             let text = String::from_utf8_lossy(&document);
-            let text = match is_error {
-                true => self.described(&text, named.unwrap_or_default(), (id, &host_id)),
-                false => shaped(&text),
+            let text = if is_error {
+                self.with_error_details(&text, named.unwrap_or_default(), id, &host_id)
+            } else {
+                reorder_like_aws(&text)
             };
             head.headers.remove(CONTENT_LENGTH);
             body = Body::from(text);
@@ -172,7 +173,7 @@ impl Subject {
     }
 
     /// Adds the subject of an error and the ids of the request to its document.
-    fn described(&self, text: &str, named: &str, (id, host_id): (&str, &str)) -> String {
+    fn with_error_details(&self, text: &str, named: &str, id: &str, host_id: &str) -> String {
         let code = text
             .split_once("<Code>")
             .and_then(|(_, rest)| rest.split_once('<'));
@@ -192,13 +193,14 @@ impl Subject {
 }
 
 /// Moves all elements with a name, which are adjacent, to the start or the end of a document.
-fn moved(text: &str, name: &str, is_to_start: bool) -> Option<String> {
+fn move_elements(text: &str, name: &str, is_to_start: bool) -> Option<String> {
     let (open, close) = (format!("<{name}>"), format!("</{name}>"));
     let (start, end) = (text.find(&open)?, text.rfind(&close)? + close.len());
     let rest = format!("{}{}", &text[..start], &text[end..]);
-    let place = match is_to_start {
-        true => rest.find(SPACE)? + SPACE.len() + 1,
-        false => rest.rfind("</")?,
+    let place = if is_to_start {
+        rest.find(SPACE)? + SPACE.len() + 1
+    } else {
+        rest.rfind("</")?
     };
     Some(format!(
         "{}{}{}",
@@ -210,7 +212,7 @@ fn moved(text: &str, name: &str, is_to_start: bool) -> Option<String> {
 
 /// Returns a document as AWS writes it. The SDK for Java reads an owner before the buckets, and
 /// objects after the other members.
-fn shaped(text: &str) -> String {
+fn reorder_like_aws(text: &str) -> String {
     let declared = text
         .strip_prefix("<?xml")
         .and_then(|rest| rest.split_once("?>"));
@@ -231,9 +233,9 @@ fn shaped(text: &str) -> String {
                 let arn = format!("<BucketArn>arn:aws:s3:::{name}</BucketArn><Name>{rest}");
                 all.push_str(&arn);
             }
-            moved(&all, "Owner", true).unwrap_or(all)
+            move_elements(&all, "Owner", true).unwrap_or(all)
         }
-        "ListBucketResult" => moved(&text, "Contents", false).unwrap_or(text),
+        "ListBucketResult" => move_elements(&text, "Contents", false).unwrap_or(text),
         "GetObjectAttributesResponse" => text
             .replace("<ETag>\"", "<ETag>")
             .replace("\"</ETag>", "</ETag>"),
@@ -263,9 +265,10 @@ fn check_account(expected: &str, owner: &str) -> S3Result<()> {
         error.set_status_code(http::StatusCode::BAD_REQUEST);
         return Err(error);
     }
-    match expected == owner {
-        true => Ok(()),
-        false => Err(s3_error!(AccessDenied, "Access Denied")),
+    if expected == owner {
+        Ok(())
+    } else {
+        Err(s3_error!(AccessDenied, "Access Denied"))
     }
 }
 
@@ -298,9 +301,9 @@ mod tests {
             let document = |members: &str| format!("<{name} {SPACE}>{members}</{name}>");
             let text = format!("{declaration}{}", document(members));
             let wanted = format!("{declaration}\n{}", document(wanted));
-            assert_eq!(shaped(&text), wanted);
+            assert_eq!(reorder_like_aws(&text), wanted);
         }
-        let copied = shaped("<CopyObjectResult><ETag/></CopyObjectResult>");
+        let copied = reorder_like_aws("<CopyObjectResult><ETag/></CopyObjectResult>");
         assert!(copied.starts_with(&format!("<CopyObjectResult {SPACE}><ETag/>")));
     }
 }

@@ -13,11 +13,11 @@ use time::macros::format_description;
 
 use super::error::{self, malformed_xml};
 use super::store::Store;
-use super::versions::{self, Entry};
+use super::versions::{self, ObjectEntry};
 
 const DAY_S: i64 = 86_400;
 
-fn is_archived(entry: &Entry) -> bool {
+fn is_archived(entry: &ObjectEntry) -> bool {
     let class = entry.attributes.storage_class.as_deref();
     class.is_some_and(|class| [StorageClass::GLACIER, StorageClass::DEEP_ARCHIVE].contains(&class))
 }
@@ -32,7 +32,7 @@ pub(super) fn http_date(seconds: i64) -> Option<String> {
 }
 
 /// Returns the header `x-amz-restore` of an object whose restored copy still exists.
-pub(super) fn restored(entry: &Entry, now_ms: i64) -> Option<String> {
+pub(super) fn restored(entry: &ObjectEntry, now_ms: i64) -> Option<String> {
     let until = entry
         .restored_until
         .filter(|until| *until > now_ms / 1_000)?;
@@ -43,7 +43,7 @@ pub(super) fn restored(entry: &Entry, now_ms: i64) -> Option<String> {
 }
 
 /// Checks that the content of an object can be read.
-pub(super) fn check(entry: &Entry, now_ms: i64) -> S3Result<()> {
+pub(super) fn check(entry: &ObjectEntry, now_ms: i64) -> S3Result<()> {
     if is_archived(entry) && restored(entry, now_ms).is_none() {
         let class = entry.attributes.storage_class.as_deref();
         let text = "The operation is not valid for the object's storage class";

@@ -90,7 +90,9 @@ pub(super) async fn create(
         .map_or("BucketOwnerEnforced", |ownership| ownership.as_str());
     let is_locked = input.object_lock_enabled_for_bucket == Some(true);
     let lock = is_locked.then(|| (locks::OF_BUCKET, locks::ENABLED.to_owned()));
-    let documents = settings::of_new_bucket(ownership).into_iter().chain(lock);
+    let documents = settings::default_settings(ownership)
+        .into_iter()
+        .chain(lock);
     let created = store.run(move |store, tx, _| {
         let mut insert = tx.prepare_cached(
             "INSERT INTO buckets (name, created, versioning) SELECT ?1, ?2, ?4
@@ -271,7 +273,9 @@ pub(super) async fn put_versioning(
         if lock.is_some() && status.as_str() == BucketVersioningStatus::SUSPENDED {
             let text = "An Object Lock configuration is present on this bucket, so the versioning \
                 state cannot be changed.";
-            return Err(error::of_code("InvalidBucketState", StatusCode::CONFLICT, text).into());
+            return Err(
+                error::custom_error("InvalidBucketState", StatusCode::CONFLICT, text).into(),
+            );
         }
         let change = "UPDATE buckets SET versioning = ? WHERE name = ?";
         tx.execute(change, params![status.as_str(), input.bucket])?;

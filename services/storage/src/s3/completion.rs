@@ -9,14 +9,14 @@ use rusqlite::Transaction;
 use s3s::dto::*;
 use s3s::{S3Error, S3Result, s3_error};
 
-use super::customers::Shown;
+use super::customers::EncryptionInfo;
 use super::encryption::FileSecret;
 use super::error::{self, StoreError};
-use super::files::{DEFAULT_ALGORITHM, Declared, Draft, Sum};
+use super::files::{ChecksumValue, DEFAULT_ALGORITHM, DeclaredDigests, DraftFile};
 use super::parts::{self, Part};
-use super::store::{Changes, Store};
-use super::uploads::{self, Stored, Upload};
-use super::versions::{self, Entry, WriteCondition};
+use super::store::{FileChanges, Store};
+use super::uploads::{self, StoredPart, Upload};
+use super::versions::{self, ObjectEntry, WriteCondition};
 use super::{lifecycle, lists};
 
 /// The smallest part, except for the last one. Source:
@@ -24,7 +24,7 @@ use super::{lifecycle, lists};
 const PART_MIN_BYTES: i64 = 5 << 20;
 
 /// Returns the error for a listed part that was not uploaded as listed.
-fn missing(upload: &str, part: &CompletedPart) -> S3Error {
+fn invalid_part(upload: &str, part: &CompletedPart) -> S3Error {
     let text = "One or more of the specified parts could not be found.  The part may not have been \
         uploaded, or the specified entity tag may not match the part's entity tag.";
     let etag = part.e_tag.as_ref().map_or("", |etag| etag.value());
@@ -40,7 +40,7 @@ fn missing(upload: &str, part: &CompletedPart) -> S3Error {
 }
 
 /// Checks the checksum that a client lists for a part.
-fn check_sum(upload: (&str, &Upload), part: &CompletedPart, stored: &Stored) -> S3Result<()> {
+fn check_sum(upload: (&str, &Upload), part: &CompletedPart, stored: &StoredPart) -> S3Result<()> {
     let listed = Checksum {
         checksum_crc32: part.checksum_crc32.clone(),
         checksum_crc32c: part.checksum_crc32c.clone(),
@@ -49,13 +49,13 @@ fn check_sum(upload: (&str, &Upload), part: &CompletedPart, stored: &Stored) -> 
         checksum_sha256: part.checksum_sha256.clone(),
         checksum_type: None,
     };
-    let sums = Declared::sums(&listed).into_iter();
+    let sums = DeclaredDigests::sums(&listed).into_iter();
     let mut sums = sums.filter_map(|(name, value)| Some((name, value?)));
     let Some((name, value)) = sums.next() else {
         return Ok(());
     };
     if upload.1.algorithm.is_none() {
-        return Err(missing(upload.0, part));
+        return Err(invalid_part(upload.0, part));
     }
     let known = stored.sum.as_ref();
     if known.is_some_and(|known| known.algorithm == name && known.value == *value) {
@@ -69,12 +69,12 @@ fn check_sum(upload: (&str, &Upload), part: &CompletedPart, stored: &Stored) -> 
 }
 
 /// Returns the parts that a client lists, in order.
-fn chosen<'s>(
+fn listed_parts<'s>(
     upload: (&str, &Upload),
-    stored: &'s [Stored],
+    stored: &'s [StoredPart],
     listed: &[CompletedPart],
-) -> S3Result<Vec<&'s Stored>> {
-    let mut chosen: Vec<&Stored> = Vec::new();
+) -> S3Result<Vec<&'s StoredPart>> {
+    let mut chosen: Vec<&StoredPart> = Vec::new();
     for part in listed {
         let number = part.part_number.unwrap_or_default();
         if chosen.last().is_some_and(|last| last.number >= number) {
@@ -85,14 +85,14 @@ fn chosen<'s>(
             ));
         }
         let found = stored.iter().find(|stored| stored.number == number);
-        let is_same = |stored: &&Stored| {
+        let is_same = |stored: &&StoredPart| {
             part.e_tag
                 .as_ref()
                 .is_none_or(|etag| etag.value() == stored.etag)
         };
         let found = found
             .filter(is_same)
-            .ok_or_else(|| missing(upload.0, part))?;
+            .ok_or_else(|| invalid_part(upload.0, part))?;
         check_sum(upload, part, found)?;
         chosen.push(found);
     }
@@ -130,7 +130,7 @@ fn check_kind(upload: &Upload, named: Option<&ChecksumType>) -> S3Result<()> {
 }
 
 /// Returns the size of a multipart object, and compares it with the declared one.
-fn size_of(parts: &[&Stored], declared: Option<i64>) -> S3Result<u64> {
+fn size_of(parts: &[&StoredPart], declared: Option<i64>) -> S3Result<u64> {
     let size: i64 = parts.iter().map(|part| part.size).sum();
     match declared.filter(|declared| *declared != size) {
         None => Ok(u64::try_from(size).unwrap_or_default()),
@@ -143,7 +143,7 @@ fn size_of(parts: &[&Stored], declared: Option<i64>) -> S3Result<u64> {
 }
 
 /// Returns the entity tag of a multipart object.
-fn joint_etag(parts: &[&Stored]) -> String {
+fn multipart_etag(parts: &[&StoredPart]) -> String {
     let mut md5 = md5::Context::new();
     for part in parts {
         md5.consume(hex::decode(&part.etag).unwrap_or_default());
@@ -152,7 +152,7 @@ fn joint_etag(parts: &[&Stored]) -> String {
 }
 
 /// Returns the checksum of the parts' checksums.
-fn joint_sum(parts: &[&Stored], algorithm: &str) -> S3Result<Option<Sum>> {
+fn composite_checksum(parts: &[&StoredPart], algorithm: &str) -> S3Result<Option<ChecksumValue>> {
     let mut sums = Vec::new();
     for part in parts {
         let sum = part.sum.as_ref().filter(|sum| sum.algorithm == algorithm);
@@ -161,16 +161,16 @@ fn joint_sum(parts: &[&Stored], algorithm: &str) -> S3Result<Option<Sum>> {
         };
         sums.extend(sum);
     }
-    let sum = Declared::by(algorithm).sum(&sums)?;
-    Ok(sum.map(|sum| Sum {
+    let sum = DeclaredDigests::with_algorithm(algorithm).sum(&sums)?;
+    Ok(sum.map(|sum| ChecksumValue {
         value: format!("{}-{}", sum.value, parts.len()),
         ..sum
     }))
 }
 
 /// An upload that is to become an object.
-struct Planned {
-    entry: Entry,
+struct CompletionPlan {
+    entry: ObjectEntry,
     parts: Vec<Part>,
     files: Vec<String>,
     /// The algorithm of the checksum of the whole content. `None`: it has no such checksum.
@@ -182,38 +182,42 @@ struct Planned {
 /// Checks the request to complete an upload, and describes the object.
 fn plan(
     tx: &Transaction<'_>,
-    (bucket, key, id): (&str, &str, &str),
-    (listed, size, kind): (&[CompletedPart], Option<i64>, Option<&ChecksumType>),
-) -> Result<Planned, StoreError> {
+    bucket: &str,
+    key: &str,
+    id: &str,
+    listed: &[CompletedPart],
+    size: Option<i64>,
+    kind: Option<&ChecksumType>,
+) -> Result<CompletionPlan, StoreError> {
     let upload = uploads::find(tx, (bucket, key, id))?;
     check_kind(&upload, kind)?;
     let stored = uploads::parts(tx, id)?;
-    let chosen = chosen((id, &upload), &stored, listed)?;
+    let chosen = listed_parts((id, &upload), &stored, listed)?;
     let is_composite = upload.algorithm.is_some() && !upload.is_whole;
-    let part = |part: &&Stored| Part {
+    let part = |part: &&StoredPart| Part {
         number: part.number,
         size: part.size,
         sum: part.sum.clone().filter(|_| is_composite),
     };
     let sum = match &upload.algorithm {
-        Some(algorithm) if is_composite => joint_sum(&chosen, algorithm)?,
+        Some(algorithm) if is_composite => composite_checksum(&chosen, algorithm)?,
         _ => None,
     };
     // Objects with customer-provided keys have no checksum unless one is requested.
     let has_sum = upload.algorithm.is_some() || upload.customer.is_none();
     let algorithm = upload.algorithm.filter(|_| !is_composite);
     let default = (has_sum && !is_composite).then(|| DEFAULT_ALGORITHM.to_owned());
-    Ok(Planned {
+    Ok(CompletionPlan {
         parts: chosen.iter().map(part).collect(),
         files: chosen.iter().map(|part| part.file.clone()).collect(),
-        entry: Entry {
+        entry: ObjectEntry {
             size: size_of(&chosen, size)?,
-            etag: joint_etag(&chosen),
+            etag: multipart_etag(&chosen),
             sum,
             attributes: upload.attributes,
             customer: upload.customer,
             lock: upload.lock,
-            ..Entry::default()
+            ..ObjectEntry::default()
         },
         algorithm: algorithm.or(default),
         secret: upload.secret,
@@ -222,21 +226,23 @@ fn plan(
 
 /// Replaces an upload with its object. Returns the version and the expiration of the object.
 fn finish(
-    (store, tx, changes): (&Store, &Transaction<'_>, &mut Changes),
+    store: &Store,
+    tx: &Transaction<'_>,
+    changes: &mut FileChanges,
     (bucket, key, id): (&str, &str, &str),
     condition: &WriteCondition,
-    (draft, entry, parts): (Draft, &Entry, &[Part]),
+    (draft, entry, parts): (DraftFile, &ObjectEntry, &[Part]),
 ) -> Result<(Option<String>, Option<String>), StoreError> {
     uploads::find(tx, (bucket, key, id))?;
     condition.check(versions::find(tx, bucket, key, None)?.as_ref())?;
     let is_late = "SELECT is_late FROM uploads WHERE id = ?";
     if tx.query_row(is_late, [id], |row| row.get(0))? {
-        condition.check_late(key)?;
+        condition.check_conflict(key)?;
     }
-    uploads::end(tx, changes, id)?;
+    uploads::remove_upload(tx, changes, id)?;
     let file = draft.name.clone();
     changes.kept.push(draft);
-    let version = versions::add((store, tx, changes), (bucket, key), Some(&file), entry)?;
+    let version = versions::add(store, tx, changes, bucket, key, Some(&file), entry)?;
     parts::write(tx, parts)?;
     let expiration = lifecycle::expiration(tx, bucket, (key, entry, store.now()))?;
     Ok((version, expiration))
@@ -253,13 +259,13 @@ pub(super) async fn complete(
     let upload = (input.bucket.clone(), input.key.clone(), input.upload_id);
     let (bucket, key, id) = upload.clone();
     let planned =
-        store.run(move |_, tx, _| plan(tx, (&bucket, &key, &id), (&listed, size, kind.as_ref())));
+        store.run(move |_, tx, _| plan(tx, &bucket, &key, &id, &listed, size, kind.as_ref()));
     let planned = planned.await?;
     let (mut entry, parts, names) = (planned.entry, planned.parts, planned.files);
     // Other requests continue while the parts are joined.
     let (files, sealed, algorithm) = (store.files.clone(), planned.secret, planned.algorithm);
     let joined = blocking::run(move || {
-        let secret: Option<FileSecret> = sealed.and_then(|sealed| files.opened(&sealed));
+        let secret: Option<FileSecret> = sealed.and_then(|sealed| files.decrypt_secret(&sealed));
         let of_whole = algorithm.as_deref().unwrap_or(DEFAULT_ALGORITHM);
         let joined = files.join(&names, of_whole, secret.as_ref())?;
         Ok::<_, S3Error>((joined.0, joined.1.filter(|_| algorithm.is_some())))
@@ -268,13 +274,13 @@ pub(super) async fn complete(
     entry.sum = entry.sum.or(whole);
     let sum = entry.sum.as_ref().map(Checksum::from).unwrap_or_default();
     let (shown, etag) = (
-        Shown::new(entry.customer.as_ref(), &entry.attributes),
+        EncryptionInfo::new(entry.customer.as_ref(), &entry.attributes),
         entry.etag.clone(),
     );
     let completed = store.run(move |store, tx, changes| {
         let (bucket, key, id) = &upload;
         let object = (draft, &entry, parts.as_slice());
-        finish((store, tx, changes), (bucket, key, id), &condition, object)
+        finish(store, tx, changes, (bucket, key, id), &condition, object)
     });
     let (version_id, expiration) = completed.await?;
     Ok(CompleteMultipartUploadOutput {

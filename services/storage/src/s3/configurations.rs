@@ -31,7 +31,7 @@ const ALL_MAX: i64 = 1_000;
 
 /// A request for configurations.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Asked {
+pub(super) struct ConfigurationRequest {
     bucket: String,
     kind: &'static str,
     list: &'static str,
@@ -42,7 +42,7 @@ pub(super) struct Asked {
 
 fn missing() -> S3Error {
     let text = "The specified configuration does not exist.";
-    error::of_code("NoSuchConfiguration", StatusCode::NOT_FOUND, text)
+    error::custom_error("NoSuchConfiguration", StatusCode::NOT_FOUND, text)
 }
 
 /// Returns a document without its declaration.
@@ -59,7 +59,7 @@ fn document(text: String) -> S3Response<Body> {
     response
 }
 
-impl Asked {
+impl ConfigurationRequest {
     pub(super) fn of(uri: &Uri) -> Option<Self> {
         let query = uri.query()?;
         let value = |name: &str| {
@@ -123,7 +123,7 @@ impl Asked {
                 let text = "You are attempting to create a new configuration but have already \
                     reached the 1,000-configuration limit.";
                 let code = "TooManyConfigurations";
-                return Err(error::of_code(code, StatusCode::BAD_REQUEST, text).into());
+                return Err(error::custom_error(code, StatusCode::BAD_REQUEST, text).into());
             }
             settings::write(tx, &bucket, &name, &new)
         });
@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn a_request_is_for_one_configuration_or_for_the_list() {
-        let of = |uri: &str| Asked::of(&uri.parse().unwrap());
+        let of = |uri: &str| ConfigurationRequest::of(&uri.parse().unwrap());
         let one = of("/b?metrics&id=a%20b").unwrap();
         assert_eq!((one.kind, one.id.as_deref()), ("metrics", Some("a b")));
         assert_eq!(of("/b?inventory").unwrap().id, None);

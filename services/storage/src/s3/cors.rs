@@ -18,20 +18,20 @@ use s3s::service::S3Service;
 use s3s::xml::{Deserialize as _, Deserializer};
 use s3s::{Body, HttpError};
 
-use super::answers::{Subject, check_owner, take_headers};
+use super::answers::{RequestSubject, check_owner, take_headers};
 use super::store::Store;
 use super::{error, settings};
 
 /// The S3 service, wrapped to add CORS headers.
 #[derive(Clone)]
-pub(crate) struct Front {
+pub(crate) struct S3Frontend {
     pub(super) s3: S3Service,
     pub(super) store: Arc<Store>,
 }
 
 /// The request that a page sends or wants to send.
 #[derive(Debug)]
-struct Asked {
+struct CorsRequest {
     bucket: String,
     origin: String,
     method: String,
@@ -40,7 +40,7 @@ struct Asked {
     is_preflight: bool,
 }
 
-impl Asked {
+impl CorsRequest {
     fn of(parts: &Parts) -> Option<Self> {
         let text = |name: HeaderName| {
             parts
@@ -55,9 +55,10 @@ impl Asked {
             .nth(1)
             .filter(|bucket| !bucket.is_empty())?;
         let is_preflight = parts.method == Method::OPTIONS;
-        let method = match is_preflight {
-            true => text(ACCESS_CONTROL_REQUEST_METHOD)?,
-            false => parts.method.as_str(),
+        let method = if is_preflight {
+            text(ACCESS_CONTROL_REQUEST_METHOD)?
+        } else {
+            parts.method.as_str()
         };
         let headers = text(ACCESS_CONTROL_REQUEST_HEADERS)
             .unwrap_or_default()
@@ -74,7 +75,7 @@ impl Asked {
 }
 
 /// Whether a string matches a pattern with at most one `*`.
-fn fits(pattern: &str, text: &str) -> bool {
+fn matches_pattern(pattern: &str, text: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == text,
         Some((start, end)) => {
@@ -84,18 +85,18 @@ fn fits(pattern: &str, text: &str) -> bool {
 }
 
 /// Returns the headers for a page, from the first rule that matches. `None` if no rule does.
-fn allowed(rules: &[CORSRule], asked: &Asked) -> Option<HeaderMap> {
+fn cors_headers(rules: &[CORSRule], request: &CorsRequest) -> Option<HeaderMap> {
     let knows = |rule: &CORSRule, header: &String| {
         let mut patterns = rule.allowed_headers.iter().flatten();
-        patterns.any(|pattern| fits(&pattern.to_ascii_lowercase(), header))
+        patterns.any(|pattern| matches_pattern(&pattern.to_ascii_lowercase(), header))
     };
     let (rule, origin) = rules.iter().find_map(|rule| {
         let origin = rule
             .allowed_origins
             .iter()
-            .find(|pattern| fits(pattern, &asked.origin))?;
-        let fits = rule.allowed_methods.contains(&asked.method)
-            && asked.headers.iter().all(|header| knows(rule, header));
+            .find(|pattern| matches_pattern(pattern, &request.origin))?;
+        let fits = rule.allowed_methods.contains(&request.method)
+            && request.headers.iter().all(|header| knows(rule, header));
         fits.then_some((rule, origin))
     })?;
     let mut headers = HeaderMap::new();
@@ -107,7 +108,7 @@ fn allowed(rules: &[CORSRule], asked: &Asked) -> Option<HeaderMap> {
     if origin == "*" {
         tell(ACCESS_CONTROL_ALLOW_ORIGIN, "*".to_owned());
     } else {
-        tell(ACCESS_CONTROL_ALLOW_ORIGIN, asked.origin.clone());
+        tell(ACCESS_CONTROL_ALLOW_ORIGIN, request.origin.clone());
         tell(ACCESS_CONTROL_ALLOW_CREDENTIALS, "true".to_owned());
     }
     tell(
@@ -118,8 +119,8 @@ fn allowed(rules: &[CORSRule], asked: &Asked) -> Option<HeaderMap> {
         VARY,
         "Origin, Access-Control-Request-Headers, Access-Control-Request-Method".to_owned(),
     );
-    if !asked.headers.is_empty() {
-        tell(ACCESS_CONTROL_ALLOW_HEADERS, asked.headers.join(", "));
+    if !request.headers.is_empty() {
+        tell(ACCESS_CONTROL_ALLOW_HEADERS, request.headers.join(", "));
     }
     if let Some(exposed) = &rule.expose_headers {
         tell(ACCESS_CONTROL_EXPOSE_HEADERS, exposed.join(", "));
@@ -130,19 +131,19 @@ fn allowed(rules: &[CORSRule], asked: &Asked) -> Option<HeaderMap> {
     Some(headers)
 }
 
-impl Front {
-    async fn headers(&self, asked: Asked) -> Option<HeaderMap> {
-        let bucket = asked.bucket.clone();
+impl S3Frontend {
+    async fn headers(&self, request: CorsRequest) -> Option<HeaderMap> {
+        let bucket = request.bucket.clone();
         let read = self
             .store
             .run(move |_, tx, _| settings::read(tx, &bucket, "cors"));
         let document = read.await.ok()??;
         let rules = CORSConfiguration::deserialize(&mut Deserializer::new(&document)).ok()?;
-        allowed(&rules.cors_rules, &asked)
+        cors_headers(&rules.cors_rules, &request)
     }
 }
 
-impl Service<Request<Incoming>> for Front {
+impl Service<Request<Incoming>> for S3Frontend {
     type Response = Response<Body>;
     type Error = HttpError;
     type Future = BoxFuture<'static, Result<Self::Response, HttpError>>;
@@ -152,15 +153,15 @@ impl Service<Request<Incoming>> for Front {
         Box::pin(async move {
             let (mut parts, body) = request.into_parts();
             take_headers(&mut parts);
-            let (subject, id) = (Subject::of(&parts), front.store.seams.random.uuid());
-            if let Err(refused) = check_owner(&parts, &front.store.account) {
-                let refused = refused.to_http_response();
-                let refused = refused.map_err(|error| HttpError::new(Box::new(error)))?;
-                return Ok(subject.complete(refused, &id));
+            let (subject, id) = (RequestSubject::of(&parts), front.store.seams.random.uuid());
+            if let Err(rejected) = check_owner(&parts, &front.store.account) {
+                let rejected = rejected.to_http_response();
+                let rejected = rejected.map_err(|error| HttpError::new(Box::new(error)))?;
+                return Ok(subject.complete(rejected, &id));
             }
-            let Some(asked) = Asked::of(&parts) else {
-                let answer = Service::call(&front.s3, Request::from_parts(parts, body)).await?;
-                return Ok(subject.complete(answer, &id));
+            let Some(asked) = CorsRequest::of(&parts) else {
+                let reply = Service::call(&front.s3, Request::from_parts(parts, body)).await?;
+                return Ok(subject.complete(reply, &id));
             };
             let (is_preflight, method) = (asked.is_preflight, asked.method.clone());
             let headers = front.headers(asked).await;
@@ -172,10 +173,11 @@ impl Service<Request<Incoming>> for Front {
                         because the evalution of Origin, request method / \
                         Access-Control-Request-Method or Access-Control-Request-Headers are not \
                         whitelisted by the resource's CORS spec.";
-                    let refused = error::of_code("AccessForbidden", StatusCode::FORBIDDEN, text);
+                    let rejected =
+                        error::custom_error("AccessForbidden", StatusCode::FORBIDDEN, text);
                     let elements = [("Method", method.as_str()), ("ResourceType", "OBJECT")];
-                    let refused = error::with(refused, elements).to_http_response();
-                    refused.map_err(|error| HttpError::new(Box::new(error)))?
+                    let rejected = error::with(rejected, elements).to_http_response();
+                    rejected.map_err(|error| HttpError::new(Box::new(error)))?
                 }
             };
             response.headers_mut().extend(headers.unwrap_or_default());
@@ -189,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_rule_that_fits_answers() {
+    fn the_first_rule_that_fits_responds() {
         let rule = |origin: &str, method: &str, header: &str| CORSRule {
             allowed_headers: Some(vec![header.to_owned()]),
             allowed_methods: vec![method.to_owned()],
@@ -213,14 +215,14 @@ mod tests {
             ("http://a.example", "PUT", vec![], None),
             ("http://a.example", "GET", vec!["content-type"], Some("*")),
         ] {
-            let asked = Asked {
+            let request = CorsRequest {
                 bucket: String::new(),
                 origin: origin.to_owned(),
                 method: method.to_owned(),
                 headers: headers.into_iter().map(str::to_owned).collect(),
                 is_preflight: true,
             };
-            let found = allowed(&rules, &asked);
+            let found = cors_headers(&rules, &request);
             let found = found
                 .as_ref()
                 .map(|headers| headers[ACCESS_CONTROL_ALLOW_ORIGIN].to_str().unwrap());

@@ -29,7 +29,7 @@ pub(super) struct CustomerKey {
 /// The secret of an object, encrypted with the customer's key, and the digest of that key in
 /// base64.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Customer {
+pub(super) struct CustomerEncryption {
     pub(super) md5: String,
     secret: String,
 }
@@ -85,18 +85,18 @@ impl CustomerKey {
 pub(super) fn new_secret(
     key: Option<&CustomerKey>,
     random: &SharedRandom,
-) -> Result<(Option<FileSecret>, Option<Customer>), StoreError> {
+) -> Result<(Option<FileSecret>, Option<CustomerEncryption>), StoreError> {
     let Some(key) = key else {
         return Ok((None, None));
     };
     let new = FileSecret::new(random);
-    let secret = new.sealed(&key.vault, random)?;
+    let secret = new.encrypted(&key.vault, random)?;
     let md5 = key.md5.clone();
-    Ok((Some(new), Some(Customer { md5, secret })))
+    Ok((Some(new), Some(CustomerEncryption { md5, secret })))
 }
 
 /// Checks that a request asks for only one encryption method.
-pub(super) fn check_one(
+pub(super) fn check_single_encryption(
     key: Option<&CustomerKey>,
     encryption: Option<&ServerSideEncryption>,
 ) -> S3Result<()> {
@@ -112,7 +112,7 @@ pub(super) fn check_one(
 
 /// Returns the secret of an object's file. `None` means the cluster's secret.
 pub(super) fn secret_of(
-    customer: Option<&Customer>,
+    customer: Option<&CustomerEncryption>,
     key: Option<&CustomerKey>,
 ) -> S3Result<Option<FileSecret>> {
     match (customer, key) {
@@ -141,7 +141,7 @@ pub(super) fn secret_of(
 
 /// Returns the secret of a part. It is that of the whole upload.
 pub(super) fn secret_of_part(
-    customer: Option<&Customer>,
+    customer: Option<&CustomerEncryption>,
     key: Option<&CustomerKey>,
 ) -> S3Result<Option<FileSecret>> {
     if customer.is_some() != key.is_some() {
@@ -157,16 +157,16 @@ pub(super) fn secret_of_part(
 
 /// The encryption of an object, as responses report it.
 #[derive(Debug, Default)]
-pub(super) struct Shown {
+pub(super) struct EncryptionInfo {
     pub(super) by_cluster: Option<ServerSideEncryption>,
     pub(super) kms_key: Option<String>,
     pub(super) algorithm: Option<String>,
     pub(super) md5: Option<String>,
 }
 
-impl Shown {
+impl EncryptionInfo {
     /// Describes a new object.
-    pub(super) fn new(customer: Option<&Customer>, attributes: &Attributes) -> Self {
+    pub(super) fn new(customer: Option<&CustomerEncryption>, attributes: &Attributes) -> Self {
         match customer {
             None if attributes.kms_key.is_some() => Self {
                 by_cluster: Some(ServerSideEncryption::from_static(
@@ -248,8 +248,8 @@ mod tests {
                 "InvalidEncryptionAlgorithmError",
             ),
         ] {
-            let refused = CustomerKey::of(headers).unwrap_err();
-            assert_eq!(refused.code().as_str(), wanted);
+            let rejected = CustomerKey::of(headers).unwrap_err();
+            assert_eq!(rejected.code().as_str(), wanted);
         }
     }
 }

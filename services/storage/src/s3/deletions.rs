@@ -9,14 +9,14 @@ use s3s::{S3Error, S3ErrorCode, S3Result};
 
 use super::buckets;
 use super::error::{StoreError, malformed_xml};
-use super::store::{Changes, Store};
-use super::versions::{self, Entry, WriteCondition};
+use super::store::{FileChanges, Store};
+use super::versions::{self, ObjectEntry, WriteCondition};
 
 /// The maximum number of keys per request.
 const KEYS_MAX: usize = 1_000;
 
 /// The outcome of a deletion, as the headers and documents of S3 describe it.
-struct Deleted {
+struct DeletionOutcome {
     /// The version that was deleted, or the delete marker that was added.
     version: Option<String>,
     is_marker: bool,
@@ -24,10 +24,12 @@ struct Deleted {
 
 /// Deletes an object or a version. Some callers may bypass its retention.
 fn delete_one(
-    (store, tx, changes): (&Store, &Transaction<'_>, &mut Changes),
+    store: &Store,
+    tx: &Transaction<'_>,
+    changes: &mut FileChanges,
     (bucket, key): (&str, &str),
     (version, is_bypassed): (Option<String>, bool),
-) -> Result<Deleted, StoreError> {
+) -> Result<DeletionOutcome, StoreError> {
     if let Some(version) = version {
         let found = versions::find(tx, bucket, key, Some(&version))?;
         if let Some(found) = &found {
@@ -35,19 +37,27 @@ fn delete_one(
         } else if version != versions::NULL && buckets::versioning(tx, bucket)?.is_none() {
             return Err(versions::invalid_version(&version).into());
         }
-        let is_marker = versions::remove(tx, changes, (bucket, key), &version)?;
+        let is_marker = versions::remove(tx, changes, bucket, key, &version)?;
         let version = Some(version);
-        return Ok(Deleted { version, is_marker });
+        return Ok(DeletionOutcome { version, is_marker });
     }
     if buckets::versioning(tx, bucket)?.is_none() {
-        versions::remove(tx, changes, (bucket, key), versions::NULL)?;
-        return Ok(Deleted {
+        versions::remove(tx, changes, bucket, key, versions::NULL)?;
+        return Ok(DeletionOutcome {
             version: None,
             is_marker: false,
         });
     }
-    let version = versions::add((store, tx, changes), (bucket, key), None, &Entry::default())?;
-    Ok(Deleted {
+    let version = versions::add(
+        store,
+        tx,
+        changes,
+        bucket,
+        key,
+        None,
+        &ObjectEntry::default(),
+    )?;
+    Ok(DeletionOutcome {
         version,
         is_marker: true,
     })
@@ -69,7 +79,7 @@ pub(super) async fn delete(
             input.version_id,
             input.bypass_governance_retention == Some(true),
         );
-        delete_one((store, tx, changes), (bucket, key), version)
+        delete_one(store, tx, changes, (bucket, key), version)
     });
     let deleted = deleted.await?;
     Ok(DeleteObjectOutput {
@@ -80,17 +90,17 @@ pub(super) async fn delete(
 }
 
 /// Describes an object that was not deleted.
-fn refusal(refused: &S3Error, key: String, version_id: Option<String>) -> Error {
+fn deletion_error(rejected: &S3Error, key: String, version_id: Option<String>) -> Error {
     // An invalid version is treated as nonexistent here.
     let other = versions::no_version();
-    let refused = match refused.code() {
+    let rejected = match rejected.code() {
         S3ErrorCode::InvalidArgument => &other,
-        _ => refused,
+        _ => rejected,
     };
     Error {
-        code: Some(refused.code().as_str().to_owned()),
+        code: Some(rejected.code().as_str().to_owned()),
         key: Some(key),
-        message: refused.message().map(str::to_owned),
+        message: rejected.message().map(str::to_owned),
         version_id,
     }
 }
@@ -111,10 +121,10 @@ pub(super) async fn delete_several(
             let (key, version_id) = (object.key, object.version_id);
             let place = (input.bucket.as_str(), key.as_str());
             let version = (version_id.clone(), is_bypassed);
-            let deleted = match delete_one((store, tx, &mut *changes), place, version) {
+            let deleted = match delete_one(store, tx, &mut *changes, place, version) {
                 Ok(deleted) => deleted,
-                Err(StoreError::Refused(refused)) => {
-                    errors.push(refusal(&refused, key, version_id));
+                Err(StoreError::Refused(rejected)) => {
+                    errors.push(deletion_error(&rejected, key, version_id));
                     continue;
                 }
                 Err(error) => return Err(error),

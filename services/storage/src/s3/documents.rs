@@ -23,7 +23,7 @@ pub(super) fn valid<T: for<'d> Deserialize<'d>>(document: Bytes) -> S3Result<Byt
 }
 
 /// Rejects the document of a setting that this server cannot honour.
-pub(super) fn refused(_: Bytes) -> S3Result<Bytes> {
+pub(super) fn reject_unsupported(_: Bytes) -> S3Result<Bytes> {
     Err(s3_error!(
         NotImplemented,
         "This server does not have this setting."
@@ -43,9 +43,10 @@ pub(super) fn policy(document: Bytes) -> S3Result<Bytes> {
 
 pub(super) fn payment(document: Bytes) -> S3Result<Bytes> {
     let payer = read::<RequestPaymentConfiguration>(&document)?.payer;
-    match [Payer::BUCKET_OWNER, Payer::REQUESTER].contains(&payer.as_str()) {
-        true => Ok(document),
-        false => Err(malformed_xml()),
+    if [Payer::BUCKET_OWNER, Payer::REQUESTER].contains(&payer.as_str()) {
+        Ok(document)
+    } else {
+        Err(malformed_xml())
     }
 }
 
@@ -53,9 +54,10 @@ pub(super) fn payment(document: Bytes) -> S3Result<Bytes> {
 /// setting is unset.
 pub(super) fn tagging(document: Bytes) -> S3Result<Bytes> {
     let found = tags::of_document(read::<Tagging>(&document)?.tag_set, true)?;
-    match found.is_empty() {
-        true => Ok(Bytes::new()),
-        false => Ok(document),
+    if found.is_empty() {
+        Ok(Bytes::new())
+    } else {
+        Ok(document)
     }
 }
 
@@ -96,12 +98,12 @@ pub(super) fn public_access(document: Bytes) -> S3Result<Bytes> {
 
 /// Validates an Object Lock configuration.
 pub(super) fn object_lock(document: Bytes) -> S3Result<Bytes> {
-    lock(&document)?;
+    default_retention(&document)?;
     Ok(document)
 }
 
 /// Returns the mode and the days of the default retention in a configuration of Object Lock.
-pub(super) fn lock(document: &[u8]) -> S3Result<Option<(String, i64)>> {
+pub(super) fn default_retention(document: &[u8]) -> S3Result<Option<(String, i64)>> {
     let read = read::<ObjectLockConfiguration>(document)?;
     let enabled = read.object_lock_enabled;
     if enabled.is_none_or(|enabled| enabled.as_str() != ObjectLockEnabled::ENABLED) {
@@ -204,9 +206,10 @@ pub(super) fn with_id(name: &str, id: &str, document: Bytes) -> S3Result<Bytes> 
         "metrics" => read::<MetricsConfiguration>(&document)?.id,
         _ => read::<IntelligentTieringConfiguration>(&document)?.id,
     };
-    match found == id && document.len() <= WITH_ID_MAX_BYTES {
-        true => Ok(document),
-        false => Err(malformed_xml()),
+    if found == id && document.len() <= WITH_ID_MAX_BYTES {
+        Ok(document)
+    } else {
+        Err(malformed_xml())
     }
 }
 
@@ -250,7 +253,11 @@ mod tests {
                     </ObjectLockConfiguration>"
             )
         };
-        let read = |retention: &str| lock(document(retention).as_bytes()).ok().flatten();
+        let read = |retention: &str| {
+            default_retention(document(retention).as_bytes())
+                .ok()
+                .flatten()
+        };
         let governance = "<Mode>GOVERNANCE</Mode>";
         let wanted = Some(("GOVERNANCE".to_owned(), 365));
         assert_eq!(read(&format!("{governance}<Years>1</Years>")), wanted);

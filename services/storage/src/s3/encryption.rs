@@ -52,8 +52,8 @@ impl FileSecret {
     }
 
     /// Returns the secret encrypted, as a string that only the vault's keys can decrypt.
-    pub(super) fn sealed(&self, vault: &Vault, random: &SharedRandom) -> io::Result<String> {
-        let sealed = vault.seal(PURPOSE, &self.0, random);
+    pub(super) fn encrypted(&self, vault: &Vault, random: &SharedRandom) -> io::Result<String> {
+        let sealed = vault.encrypt(PURPOSE, &self.0, random);
         sealed.ok_or_else(|| failed(Unspecified))
     }
 
@@ -80,7 +80,7 @@ pub(super) fn new_name(random: &SharedRandom) -> String {
 }
 
 /// Whether a file is encrypted.
-pub(super) fn is_sealed(file: &str) -> bool {
+pub(super) fn is_encrypted(file: &str) -> bool {
     file.ends_with(SUFFIX)
 }
 
@@ -92,7 +92,7 @@ fn nonce(number: u64, is_last: bool) -> Nonce {
 }
 
 /// Encrypts a new file.
-pub(super) struct Sealer {
+pub(super) struct FileEncryptor {
     key: LessSafeKey,
     /// The number of the chunk that is not complete yet.
     number: u64,
@@ -102,7 +102,7 @@ pub(super) struct Sealer {
     ready: usize,
 }
 
-impl Sealer {
+impl FileEncryptor {
     pub(super) fn new(file: &str, secret: &FileSecret) -> io::Result<Self> {
         Ok(Self {
             key: secret.key(file).map_err(failed)?,
@@ -140,7 +140,7 @@ impl Sealer {
     }
 
     /// Completes the last chunk.
-    pub(super) fn end(&mut self) -> io::Result<()> {
+    pub(super) fn finish(&mut self) -> io::Result<()> {
         self.seal(true)
     }
 
@@ -157,18 +157,18 @@ impl Sealer {
 }
 
 /// The content of a file.
-pub(super) struct Content {
+pub(super) struct FileContent {
     file: File,
     /// The key of an encrypted file.
     key: Option<LessSafeKey>,
     pub(super) size: u64,
 }
 
-impl Content {
+impl FileContent {
     pub(super) fn open(path: &Path, name: &str, secret: &FileSecret) -> io::Result<Self> {
         let file = File::open(path)?;
         let stored = file.metadata()?.len();
-        if !is_sealed(name) {
+        if !is_encrypted(name) {
             let (key, size) = (None, stored);
             return Ok(Self { file, key, size });
         }
@@ -216,14 +216,14 @@ mod tests {
     use super::*;
 
     fn sealed(secret: &FileSecret, name: &str, content: &[u8]) -> Vec<u8> {
-        let mut sealer = Sealer::new(name, secret).unwrap();
+        let mut sealer = FileEncryptor::new(name, secret).unwrap();
         let mut stored = Vec::new();
         for piece in content.chunks(50_000) {
             sealer.add(piece).unwrap();
             stored.extend_from_slice(sealer.ready());
             sealer.clear();
         }
-        sealer.end().unwrap();
+        sealer.finish().unwrap();
         stored.extend_from_slice(sealer.ready());
         stored
     }
@@ -238,7 +238,7 @@ mod tests {
             let content: Vec<u8> = (0..size).map(|at| at.to_le_bytes()[0] ^ 7).collect();
             let path = dir.path().join(&name);
             std::fs::write(&path, sealed(&secret, &name, &content)).unwrap();
-            let file = Content::open(&path, &name, &secret).unwrap();
+            let file = FileContent::open(&path, &name, &secret).unwrap();
             assert_eq!(file.size, size as u64);
             assert!(file.read(0, file.size + 1).is_err());
             for (start, end) in [
@@ -269,7 +269,7 @@ mod tests {
             ("flipped", flipped),
         ] {
             std::fs::write(&path, stored).unwrap();
-            let file = Content::open(&path, &name, &secret).unwrap();
+            let file = FileContent::open(&path, &name, &secret).unwrap();
             assert!(file.read(0, file.size).is_err(), "{why}");
         }
         std::fs::write(&path, &stored).unwrap();
@@ -277,7 +277,7 @@ mod tests {
             ("other.sealed", secret),
             (name.as_str(), FileSecret::new(&random)),
         ] {
-            let file = Content::open(&path, name, &secret).unwrap();
+            let file = FileContent::open(&path, name, &secret).unwrap();
             assert!(file.read(0, 1).is_err());
         }
     }

@@ -27,7 +27,7 @@ pub(super) fn with<const N: usize>(mut error: S3Error, elements: [(&str, &str); 
 }
 
 /// Returns an error with a code that the crate does not know.
-pub(super) fn of_code(code: &'static str, status: StatusCode, text: &'static str) -> S3Error {
+pub(super) fn custom_error(code: &'static str, status: StatusCode, text: &'static str) -> S3Error {
     let mut error = S3Error::with_message(S3ErrorCode::Custom(code.into()), text);
     error.set_status_code(status);
     error

@@ -17,7 +17,7 @@ use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use super::encryption::{self, Content, FileSecret, PIECE_BYTES, Sealer};
+use super::encryption::{self, FileContent, FileEncryptor, FileSecret, PIECE_BYTES};
 use super::error::StoreError;
 
 /// The largest object and the largest part. Source:
@@ -32,7 +32,7 @@ pub(super) const DEFAULT_ALGORITHM: &str = "CRC64NVME";
 
 /// A directory of files. They are encrypted with the cluster's secret or with that of an object.
 #[derive(Clone, Debug)]
-pub(super) struct Files {
+pub(super) struct FileStore {
     dir: PathBuf,
     random: SharedRandom,
     secret: FileSecret,
@@ -40,20 +40,20 @@ pub(super) struct Files {
 
 /// A file that is deleted unless it is explicitly kept.
 #[derive(Debug)]
-pub(super) struct Draft {
+pub(super) struct DraftFile {
     path: PathBuf,
     pub(super) name: String,
     is_kept: bool,
 }
 
-impl Draft {
+impl DraftFile {
     /// Keeps the file. The index references it now.
     pub(super) fn keep(mut self) {
         self.is_kept = true;
     }
 }
 
-impl Drop for Draft {
+impl Drop for DraftFile {
     fn drop(&mut self) {
         if !self.is_kept {
             remove(&self.path);
@@ -63,14 +63,14 @@ impl Drop for Draft {
 
 /// A checksum of an algorithm in base64, as clients send it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Sum {
+pub(super) struct ChecksumValue {
     pub(super) algorithm: String,
     pub(super) value: String,
 }
 
 /// The digests that a client declares for a body.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Declared {
+pub(super) struct DeclaredDigests {
     /// The MD5 in base64.
     pub(super) md5: Option<String>,
     /// The algorithm to use. Clients may declare it without a checksum.
@@ -80,24 +80,24 @@ pub(super) struct Declared {
 
 /// A file that was written to the disk.
 #[derive(Debug)]
-pub(super) struct Written {
-    pub(super) draft: Draft,
+pub(super) struct WrittenFile {
+    pub(super) draft: DraftFile,
     pub(super) size: u64,
     pub(super) md5: [u8; 16],
-    pub(super) sum: Option<Sum>,
+    pub(super) sum: Option<ChecksumValue>,
 }
 
 /// A file whose content is not complete yet.
-struct Writing {
-    draft: Draft,
+struct FileWriter {
+    draft: DraftFile,
     file: File,
-    sealer: Sealer,
+    sealer: FileEncryptor,
     md5: md5::Context,
     sums: ChecksumHasher,
     size: u64,
 }
 
-impl Writing {
+impl FileWriter {
     fn add(mut self, content: &[u8]) -> Result<Self, StoreError> {
         self.size += content.len() as u64;
         if self.size > FILE_MAX_BYTES {
@@ -112,8 +112,8 @@ impl Writing {
     }
 
     /// Completes the file, so that it survives a power loss.
-    fn end(mut self, files: &Files) -> Result<Self, StoreError> {
-        self.sealer.end()?;
+    fn finish(mut self, files: &FileStore) -> Result<Self, StoreError> {
+        self.sealer.finish()?;
         self.file.write_all(self.sealer.ready())?;
         self.file.sync_all()?;
         files.sync()?;
@@ -122,17 +122,17 @@ impl Writing {
 }
 
 /// Reads the next chunk of a body. A chunk shorter than `WRITE_BYTES` is the last.
-async fn more(body: &mut StreamingBlob) -> S3Result<Vec<u8>> {
+async fn read_chunk(body: &mut StreamingBlob) -> S3Result<Vec<u8>> {
     let mut content = Vec::new();
     while content.len() < WRITE_BYTES
         && let Some(piece) = body.next().await
     {
-        content.extend_from_slice(&piece.map_err(|error| broken(error.as_ref()))?);
+        content.extend_from_slice(&piece.map_err(|error| body_error(error.as_ref()))?);
     }
     Ok(content)
 }
 
-impl Files {
+impl FileStore {
     /// Opens the directory, and deletes the files that are not `known`. A crash leaves such files.
     pub(super) fn open(
         dir: PathBuf,
@@ -159,13 +159,13 @@ impl Files {
     }
 
     /// Returns a new empty file.
-    fn draft(&self) -> io::Result<(Draft, File)> {
+    fn draft(&self) -> io::Result<(DraftFile, File)> {
         let name = encryption::new_name(&self.random);
         let path = self.dir.join(&name);
         let file = File::create_new(&path)?;
         let is_kept = false;
         Ok((
-            Draft {
+            DraftFile {
                 path,
                 name,
                 is_kept,
@@ -175,8 +175,8 @@ impl Files {
     }
 
     /// Opens a file. `None` means the cluster's secret.
-    pub(super) fn read(&self, name: &str, secret: Option<&FileSecret>) -> io::Result<Content> {
-        Content::open(&self.dir.join(name), name, secret.unwrap_or(&self.secret))
+    pub(super) fn read(&self, name: &str, secret: Option<&FileSecret>) -> io::Result<FileContent> {
+        FileContent::open(&self.dir.join(name), name, secret.unwrap_or(&self.secret))
     }
 
     /// Deletes a file that the index no longer references.
@@ -185,12 +185,12 @@ impl Files {
     }
 
     /// Returns an object's secret encrypted, as a string that only this cluster can decrypt.
-    pub(super) fn sealed(&self, secret: &FileSecret) -> io::Result<String> {
-        secret.sealed(&self.secret.vault(), &self.random)
+    pub(super) fn encrypt_secret(&self, secret: &FileSecret) -> io::Result<String> {
+        secret.encrypted(&self.secret.vault(), &self.random)
     }
 
     /// Decrypts a result of [`Self::sealed`].
-    pub(super) fn opened(&self, sealed: &str) -> Option<FileSecret> {
+    pub(super) fn decrypt_secret(&self, sealed: &str) -> Option<FileSecret> {
         FileSecret::open(&self.secret.vault(), sealed)
     }
 
@@ -200,10 +200,10 @@ impl Files {
     }
 
     /// Starts a new file.
-    fn begin(&self, secret: Option<&FileSecret>, sums: ChecksumHasher) -> io::Result<Writing> {
+    fn begin(&self, secret: Option<&FileSecret>, sums: ChecksumHasher) -> io::Result<FileWriter> {
         let (draft, file) = self.draft()?;
-        Ok(Writing {
-            sealer: Sealer::new(&draft.name, secret.unwrap_or(&self.secret))?,
+        Ok(FileWriter {
+            sealer: FileEncryptor::new(&draft.name, secret.unwrap_or(&self.secret))?,
             draft,
             file,
             md5: md5::Context::new(),
@@ -217,27 +217,27 @@ impl Files {
     pub(super) async fn write(
         &self,
         mut body: StreamingBlob,
-        declared: Declared,
+        declared: DeclaredDigests,
         secret: Option<&FileSecret>,
-    ) -> S3Result<Written> {
+    ) -> S3Result<WrittenFile> {
         declared.check_form()?;
         let (files, secret, sums) = (self.clone(), secret.cloned(), declared.hasher()?);
         let begun = blocking::run(move || files.begin(secret.as_ref(), sums));
-        let (begun, content) = tokio::join!(begun, more(&mut body));
+        let (begun, content) = tokio::join!(begun, read_chunk(&mut body));
         let begun = begun.map_err(S3Error::internal_error)?;
         let (mut writing, mut content) = (begun.map_err(StoreError::from)?, content?);
         while content.len() >= WRITE_BYTES {
             // More content arrives while this is written.
             let added = blocking::run(move || writing.add(&content));
-            let (added, next) = tokio::join!(added, more(&mut body));
+            let (added, next) = tokio::join!(added, read_chunk(&mut body));
             (writing, content) = (added.map_err(S3Error::internal_error)??, next?);
         }
         let files = self.clone();
-        let ended = blocking::run(move || writing.add(&content)?.end(&files)).await;
+        let ended = blocking::run(move || writing.add(&content)?.finish(&files)).await;
         let writing = ended.map_err(S3Error::internal_error)??;
         let md5: [u8; 16] = writing.md5.compute().into();
         let sum = declared.check(&md5, &writing.sums.finalize())?;
-        Ok(Written {
+        Ok(WrittenFile {
             draft: writing.draft,
             size: writing.size,
             md5,
@@ -252,12 +252,12 @@ impl Files {
         names: &[String],
         algorithm: &str,
         secret: Option<&FileSecret>,
-    ) -> S3Result<(Draft, Option<Sum>)> {
-        let declared = Declared::by(algorithm);
+    ) -> S3Result<(DraftFile, Option<ChecksumValue>)> {
+        let declared = DeclaredDigests::with_algorithm(algorithm);
         let mut hasher = declared.hasher()?;
         let mut joined = || {
             let (draft, mut joined) = self.draft()?;
-            let mut sealer = Sealer::new(&draft.name, secret.unwrap_or(&self.secret))?;
+            let mut sealer = FileEncryptor::new(&draft.name, secret.unwrap_or(&self.secret))?;
             for name in names {
                 let (part, mut start) = (self.read(name, secret)?, 0);
                 while start < part.size {
@@ -270,7 +270,7 @@ impl Files {
                     sealer.clear();
                 }
             }
-            sealer.end()?;
+            sealer.finish()?;
             joined.write_all(sealer.ready())?;
             joined.sync_all()?;
             self.sync()?;
@@ -288,7 +288,7 @@ fn remove(path: &Path) {
 }
 
 /// Returns the error for a body that did not arrive as it was declared.
-fn broken(error: &(dyn std::error::Error + Send + Sync)) -> S3Error {
+fn body_error(error: &(dyn std::error::Error + Send + Sync)) -> S3Error {
     let text = error.to_string();
     if text.contains("Sha256Mismatch") {
         let text = "The provided 'x-amz-content-sha256' header does not match what was computed.";
@@ -304,9 +304,9 @@ fn broken(error: &(dyn std::error::Error + Send + Sync)) -> S3Error {
     )
 }
 
-impl Declared {
+impl DeclaredDigests {
     /// Requests a checksum without a value to compare it with.
-    pub(super) fn by(algorithm: &str) -> Self {
+    pub(super) fn with_algorithm(algorithm: &str) -> Self {
         Self {
             algorithm: Some(algorithm.to_owned()),
             ..Self::default()
@@ -314,7 +314,7 @@ impl Declared {
     }
 
     /// Returns the algorithm of the checksum that the client wants.
-    pub(super) fn named(&self) -> Option<&str> {
+    pub(super) fn requested_algorithm(&self) -> Option<&str> {
         let sums = Self::sums(&self.checksum);
         let declared = sums.iter().find(|(_, value)| value.is_some());
         declared
@@ -323,7 +323,7 @@ impl Declared {
     }
 
     /// Returns the checksum of a text.
-    pub(super) fn sum(&self, text: &[u8]) -> S3Result<Option<Sum>> {
+    pub(super) fn sum(&self, text: &[u8]) -> S3Result<Option<ChecksumValue>> {
         let mut hasher = self.hasher()?;
         hasher.update(text);
         self.check(&[], &hasher.finalize())
@@ -342,7 +342,7 @@ impl Declared {
 
     /// Returns the one algorithm for the body.
     fn algorithm(&self) -> Option<&str> {
-        self.named().or(Some(DEFAULT_ALGORITHM))
+        self.requested_algorithm().or(Some(DEFAULT_ALGORITHM))
     }
 
     /// Validates the format of the declared checksum.
@@ -390,7 +390,7 @@ impl Declared {
     }
 
     /// Compares the digests, and returns the checksum if there is one.
-    fn check(&self, md5: &[u8], computed: &Checksum) -> S3Result<Option<Sum>> {
+    fn check(&self, md5: &[u8], computed: &Checksum) -> S3Result<Option<ChecksumValue>> {
         if self
             .md5
             .as_ref()
@@ -417,12 +417,12 @@ impl Declared {
             return Err(s3_error!(BadDigest, "{text}"));
         }
         let (algorithm, value) = (algorithm.to_owned(), value.clone());
-        Ok(Some(Sum { algorithm, value }))
+        Ok(Some(ChecksumValue { algorithm, value }))
     }
 }
 
-impl From<&Sum> for Checksum {
-    fn from(sum: &Sum) -> Self {
+impl From<&ChecksumValue> for Checksum {
+    fn from(sum: &ChecksumValue) -> Self {
         let mut checksum = Self::default();
         let field = match sum.algorithm.as_str() {
             "CRC32" => &mut checksum.checksum_crc32,
@@ -433,9 +433,10 @@ impl From<&Sum> for Checksum {
         };
         *field = Some(sum.value.clone());
         // A composite checksum ends with the number of parts.
-        checksum.checksum_type = Some(ChecksumType::from_static(match sum.value.contains('-') {
-            true => ChecksumType::COMPOSITE,
-            false => ChecksumType::FULL_OBJECT,
+        checksum.checksum_type = Some(ChecksumType::from_static(if sum.value.contains('-') {
+            ChecksumType::COMPOSITE
+        } else {
+            ChecksumType::FULL_OBJECT
         }));
         checksum
     }

@@ -7,13 +7,13 @@ use s3s::dto::*;
 use time::OffsetDateTime;
 
 use super::error::StoreError;
-use super::versions::Entry;
+use super::versions::ObjectEntry;
 use super::{archive, documents, lists, settings};
 
 const DAY_S: i64 = 86_400;
 
 /// Whether a rule applies to an object.
-fn fits(rule: &LifecycleRule, key: &str, entry: &Entry) -> bool {
+fn applies_to(rule: &LifecycleRule, key: &str, entry: &ObjectEntry) -> bool {
     let has_prefix = |prefix: &Option<String>| {
         let prefix = prefix.as_deref().unwrap_or_default();
         key.starts_with(prefix)
@@ -49,7 +49,7 @@ fn fits(rule: &LifecycleRule, key: &str, entry: &Entry) -> bool {
 /// Returns the time at which a rule expires an object, in seconds since 1970. "Amazon S3 calculates
 /// the time by adding the number of days to the object creation time and rounding the resulting
 /// time to the next day midnight UTC."
-fn end(rule: &LifecycleRule, modified_ms: i64) -> Option<i64> {
+fn expiry_time(rule: &LifecycleRule, modified_ms: i64) -> Option<i64> {
     let expiration = rule.expiration.as_ref()?;
     if let Some(date) = expiration.date.clone() {
         return Some(OffsetDateTime::from(date).unix_timestamp());
@@ -59,13 +59,17 @@ fn end(rule: &LifecycleRule, modified_ms: i64) -> Option<i64> {
 }
 
 /// Returns the earliest expiration of an object: the time and the id of the rule.
-fn first(
+fn earliest_expiration(
     rules: &[LifecycleRule],
-    (key, entry, modified): (&str, &Entry, i64),
+    (key, entry, modified): (&str, &ObjectEntry, i64),
 ) -> Option<(i64, String)> {
-    let rules = rules.iter().filter(|rule| fits(rule, key, entry));
-    let ends =
-        rules.filter_map(|rule| Some((end(rule, modified)?, rule.id.clone().unwrap_or_default())));
+    let rules = rules.iter().filter(|rule| applies_to(rule, key, entry));
+    let ends = rules.filter_map(|rule| {
+        Some((
+            expiry_time(rule, modified)?,
+            rule.id.clone().unwrap_or_default(),
+        ))
+    });
     ends.min()
 }
 
@@ -79,9 +83,9 @@ fn rules(tx: &Transaction<'_>, bucket: &str) -> Result<LifecycleRules, StoreErro
 pub(super) fn expiration(
     tx: &Transaction<'_>,
     bucket: &str,
-    object: (&str, &Entry, i64),
+    object: (&str, &ObjectEntry, i64),
 ) -> Result<Option<String>, StoreError> {
-    let Some((end, id)) = first(&rules(tx, bucket)?, object) else {
+    let Some((end, id)) = earliest_expiration(&rules(tx, bucket)?, object) else {
         return Ok(None);
     };
     let (end, id) = (archive::http_date(end), lists::encoded(&id));
@@ -112,16 +116,19 @@ mod tests {
         let document = rules.concat();
         let document = format!("<LifecycleConfiguration>{document}</LifecycleConfiguration>");
         let rules = documents::lifecycle_rules(document.as_bytes()).unwrap();
-        let mut entry = Entry::default();
+        let mut entry = ObjectEntry::default();
         let noon = DAY_S * 1_000 / 2;
-        assert_eq!(first(&rules, ("k", &entry, noon)), None);
+        assert_eq!(earliest_expiration(&rules, ("k", &entry, noon)), None);
         entry.size = 21;
         let large = Some((4 * DAY_S, "large".to_owned()));
-        assert_eq!(first(&rules, ("k", &entry, noon)), large);
+        assert_eq!(earliest_expiration(&rules, ("k", &entry, noon)), large);
         let logs = Some((3 * DAY_S, "logs".to_owned()));
-        assert_eq!(first(&rules, ("logs/k", &entry, noon)), logs);
+        assert_eq!(earliest_expiration(&rules, ("logs/k", &entry, noon)), logs);
         entry.attributes.tags = [("a".to_owned(), "b".to_owned())].into();
         let tagged = Some((2 * DAY_S, "tagged".to_owned()));
-        assert_eq!(first(&rules, ("logs/k", &entry, noon)), tagged);
+        assert_eq!(
+            earliest_expiration(&rules, ("logs/k", &entry, noon)),
+            tagged
+        );
     }
 }

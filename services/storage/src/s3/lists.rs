@@ -11,7 +11,7 @@ use s3s::{S3Response, S3Result, s3_error};
 
 use super::store::Store;
 use super::versions::{self, Version, timestamp};
-use super::walk::{self, Page, Wanted};
+use super::walk::{self, ListQuery, Page};
 use super::{buckets, error};
 
 /// The header with the region of a bucket.
@@ -81,7 +81,11 @@ fn class(version: &Version) -> String {
 }
 
 /// Returns a page, and the header with the region of the bucket.
-async fn page(store: &Arc<Store>, bucket: String, wanted: Wanted) -> S3Result<(Page, HeaderMap)> {
+async fn page(
+    store: &Arc<Store>,
+    bucket: String,
+    wanted: ListQuery,
+) -> S3Result<(Page, HeaderMap)> {
     let read = store.run(move |store, tx, _| {
         let region = buckets::region(store, tx, &bucket)?;
         Ok((walk::page(tx, &bucket, &wanted)?, region))
@@ -96,12 +100,12 @@ pub(super) async fn objects(
     store: &Arc<Store>,
     input: ListObjectsInput,
 ) -> S3Result<S3Response<ListObjectsOutput>> {
-    let wanted = Wanted {
+    let wanted = ListQuery {
         prefix: input.prefix.clone().unwrap_or_default(),
         delimiter: input.delimiter.clone(),
         after: input.marker.clone().unwrap_or_default(),
-        most: Wanted::page_size(input.max_keys),
-        ..Wanted::default()
+        most: ListQuery::page_size(input.max_keys),
+        ..ListQuery::default()
     };
     let most = wanted.most;
     let (page, headers) = page(store, input.bucket.clone(), wanted).await?;
@@ -147,12 +151,12 @@ pub(super) async fn objects_v2(
             read.ok_or_else(incorrect)?
         }
     };
-    let wanted = Wanted {
+    let wanted = ListQuery {
         prefix: input.prefix.clone().unwrap_or_default(),
         delimiter: input.delimiter.clone(),
         after,
-        most: Wanted::page_size(input.max_keys),
-        ..Wanted::default()
+        most: ListQuery::page_size(input.max_keys),
+        ..ListQuery::default()
     };
     let most = wanted.most;
     let (page, headers) = page(store, input.bucket.clone(), wanted).await?;
@@ -187,7 +191,8 @@ pub(super) async fn objects_v2(
 /// list continues with the newest version of the key, so that none is skipped.
 async fn position(
     store: &Arc<Store>,
-    (bucket, key): (String, String),
+    bucket: String,
+    key: String,
     marker: String,
 ) -> S3Result<i64> {
     let invalid = |text: &str| {
@@ -216,15 +221,15 @@ pub(super) async fn all_versions(
     let after = input.key_marker.clone().unwrap_or_default();
     let marker = input.version_id_marker.clone();
     let after_version = match marker.filter(|marker| !marker.is_empty()) {
-        Some(marker) => Some(position(store, (input.bucket.clone(), after.clone()), marker).await?),
+        Some(marker) => Some(position(store, input.bucket.clone(), after.clone(), marker).await?),
         None => None,
     };
-    let wanted = Wanted {
+    let wanted = ListQuery {
         prefix: input.prefix.clone().unwrap_or_default(),
         delimiter: input.delimiter.clone(),
         after,
         after_version,
-        most: Wanted::page_size(input.max_keys),
+        most: ListQuery::page_size(input.max_keys),
         has_versions: true,
     };
     let most = wanted.most;

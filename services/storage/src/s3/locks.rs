@@ -115,9 +115,10 @@ impl Lock {
 
     /// Checks that the version may be deleted.
     pub(super) fn check_deletion(&self, now_ms: i64, is_bypassed: bool) -> S3Result<()> {
-        match self.hold.as_deref() == Some(ON) || self.retains(now_ms, is_bypassed) {
-            true => Err(denied()),
-            false => Ok(()),
+        if self.hold.as_deref() == Some(ON) || self.retains(now_ms, is_bypassed) {
+            Err(denied())
+        } else {
+            Ok(())
         }
     }
 
@@ -125,34 +126,35 @@ impl Lock {
     fn check_retention(&self, new: &Self, now_ms: i64, is_bypassed: bool) -> S3Result<()> {
         let is_strict = |lock: &Self| lock.mode.as_deref() == Some(COMPLIANCE);
         let is_longer = new.until >= self.until && (is_strict(new) || !is_strict(self));
-        match self.retains(now_ms, is_bypassed) && !is_longer {
-            true => Err(denied()),
-            false => Ok(()),
+        if self.retains(now_ms, is_bypassed) && !is_longer {
+            Err(denied())
+        } else {
+            Ok(())
         }
     }
 }
 
 /// Returns the default retention of a bucket with Object Lock. `None`: the bucket has no such lock.
-fn of_bucket(
+fn bucket_default_retention(
     tx: &Transaction<'_>,
     bucket: &str,
 ) -> Result<Option<Option<(String, i64)>>, StoreError> {
     let document = settings::read(tx, bucket, OF_BUCKET)?;
-    let read = document.map(|document| documents::lock(&document));
+    let read = document.map(|document| documents::default_retention(&document));
     Ok(read.transpose()?)
 }
 
 fn check_bucket(tx: &Transaction<'_>, bucket: &str) -> Result<(), StoreError> {
     buckets::check(tx, bucket)?;
     let text = "Bucket is missing Object Lock Configuration";
-    match of_bucket(tx, bucket)? {
+    match bucket_default_retention(tx, bucket)? {
         Some(_) => Ok(()),
         None => Err(s3_error!(InvalidRequest, "{text}").into()),
     }
 }
 
 /// Validates the lock of a new object, and gives it the default retention of its bucket.
-pub(super) fn complete(
+pub(super) fn apply_default_retention(
     tx: &Transaction<'_>,
     bucket: &str,
     lock: &mut Lock,
@@ -162,7 +164,7 @@ pub(super) fn complete(
         check_bucket(tx, bucket)?;
     }
     if lock.mode.is_none()
-        && let Some(Some((mode, days))) = of_bucket(tx, bucket)?
+        && let Some(Some((mode, days))) = bucket_default_retention(tx, bucket)?
     {
         lock.mode = Some(mode);
         lock.until = Some(now_ms / 1_000 + days * DAY_S);
@@ -201,7 +203,7 @@ async fn find(
 
 fn unlocked() -> S3Error {
     let text = "The specified object does not have a ObjectLock configuration";
-    error::of_code("NoSuchObjectLockConfiguration", StatusCode::NOT_FOUND, text)
+    error::custom_error("NoSuchObjectLockConfiguration", StatusCode::NOT_FOUND, text)
 }
 
 pub(super) async fn retention(

@@ -39,7 +39,7 @@ pub(super) fn as_word(text: &str) -> String {
 }
 
 /// Writes all encoded metadata in the form that the crate s3s reads.
-pub(super) fn settle(headers: &mut HeaderMap) {
+pub(super) fn normalize(headers: &mut HeaderMap) {
     for (name, value) in headers.iter_mut() {
         if !name.as_str().starts_with(PREFIX) || !value.as_bytes().starts_with(b"=?") {
             continue;
@@ -62,9 +62,10 @@ fn quoted(text: &str) -> String {
 
 /// Adds a text as encoded words. A long text is halved.
 fn add_words(text: &str, is_quoted: bool, words: &mut Vec<String>) {
-    let (name, encoded) = match is_quoted {
-        true => ('Q', quoted(text)),
-        false => ('B', BASE64_STANDARD.encode(text)),
+    let (name, encoded) = if is_quoted {
+        ('Q', quoted(text))
+    } else {
+        ('B', BASE64_STANDARD.encode(text))
     };
     let middle = text.chars().count() / 2;
     match text.char_indices().nth(middle) {

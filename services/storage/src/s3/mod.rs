@@ -40,18 +40,18 @@ mod tests;
 use std::sync::Arc;
 
 use hearth_node::credentials::Vault;
-use hearth_node::{Seams, blocking};
+use hearth_node::{NodeEnv, blocking};
 use s3s::auth::SimpleAuth;
 use s3s::dto::*;
 use s3s::service::S3ServiceBuilder;
 use s3s::{S3, S3Request, S3Response, S3Result};
 
-pub(crate) use self::cors::Front;
+pub(crate) use self::cors::S3Frontend;
 use self::store::Store;
 use crate::{Options, StartError};
 
 /// Opens the buckets of a directory, and returns the service that handles requests for them.
-pub(crate) async fn open(options: Options, seams: &Seams) -> Result<Front, StartError> {
+pub(crate) async fn open(options: Options, seams: &NodeEnv) -> Result<S3Frontend, StartError> {
     let (seams, names) = (seams.clone(), (options.region, options.account.clone()));
     let keys = options.sealing_keys;
     let opened = blocking::run(move || {
@@ -62,30 +62,30 @@ pub(crate) async fn open(options: Options, seams: &Seams) -> Result<Front, Start
     let opened = opened.map_err(|error| StartError::Database(error.to_string()))?;
     let store = Arc::new(opened.map_err(|error| StartError::Database(format!("{error:?}")))?);
     let mut operations = S3ServiceBuilder::new(Buckets(Arc::clone(&store)));
-    operations.set_route(settings::Settings(Arc::clone(&store)));
+    operations.set_route(settings::SettingsRoute(Arc::clone(&store)));
     let mut builder = S3ServiceBuilder::new(Buckets(Arc::clone(&store)));
     let key = (options.access_key_id, options.secret_access_key.0);
     builder.set_auth(SimpleAuth::from_single(key.0, key.1));
-    builder.set_route(requests::Signed(operations.build()));
+    builder.set_route(requests::NormalizingRoute(operations.build()));
     let s3 = builder.build();
-    Ok(Front { s3, store })
+    Ok(S3Frontend { s3, store })
 }
 
 /// The operations of S3.
 struct Buckets(Arc<Store>);
 
 /// The result of a handler: an output, or an output with headers and a status.
-trait Answer<T> {
+trait HandlerOutput<T> {
     fn answer(self) -> S3Response<T>;
 }
 
-impl<T> Answer<T> for T {
+impl<T> HandlerOutput<T> for T {
     fn answer(self) -> S3Response<T> {
         S3Response::new(self)
     }
 }
 
-impl<T> Answer<T> for S3Response<T> {
+impl<T> HandlerOutput<T> for S3Response<T> {
     fn answer(self) -> Self {
         self
     }
@@ -99,7 +99,7 @@ macro_rules! operations {
                 &self,
                 request: S3Request<$Input>,
             ) -> S3Result<S3Response<$Output>> {
-                $handler(&self.0, request.input).await.map(Answer::answer)
+                $handler(&self.0, request.input).await.map(HandlerOutput::answer)
             })*
 
             /// The crate does not read the conditions of this operation.

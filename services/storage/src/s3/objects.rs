@@ -5,11 +5,11 @@ use std::sync::Arc;
 use s3s::dto::*;
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 
-use super::customers::{self, CustomerKey, Shown, customer_key};
-use super::files::{Declared, Draft, Written};
-use super::reading::{self, Found, ReadCondition, Selection};
+use super::customers::{self, CustomerKey, EncryptionInfo, customer_key};
+use super::files::{DeclaredDigests, DraftFile, WrittenFile};
+use super::reading::{self, ByteSelection, OpenedObject, ReadCondition};
 use super::store::Store;
-use super::versions::{self, Attributes, Entry, WriteCondition, timestamp};
+use super::versions::{self, Attributes, ObjectEntry, WriteCondition, timestamp};
 use super::{archive, buckets, lifecycle};
 
 /// Returns the attributes of a new object from a request.
@@ -64,7 +64,7 @@ pub(super) use lock;
 /// Returns the digests that a request declares for its body.
 macro_rules! declared {
     ($input:expr) => {
-        $crate::s3::files::Declared {
+        $crate::s3::files::DeclaredDigests {
             md5: $input.content_md5.take(),
             algorithm: $input
                 .checksum_algorithm
@@ -85,8 +85,8 @@ pub(super) use declared;
 
 /// Returns a written file and its description. The rest of the description follows from the
 /// request.
-fn described(written: Written, rest: Entry) -> (Draft, Entry) {
-    let entry = Entry {
+fn with_entry(written: WrittenFile, rest: ObjectEntry) -> (DraftFile, ObjectEntry) {
+    let entry = ObjectEntry {
         size: written.size,
         etag: hex::encode(written.md5),
         sum: written.sum,
@@ -96,20 +96,20 @@ fn described(written: Written, rest: Entry) -> (Draft, Entry) {
 }
 
 /// The id of a new version, if the bucket is versioned, and the expiration of the object.
-type Placed = (Option<String>, Option<String>);
+type CommittedObject = (Option<String>, Option<String>);
 
 /// Commits a file as an object.
-async fn place(
+async fn commit_object(
     store: &Arc<Store>,
     (bucket, key): (String, String),
     condition: WriteCondition,
-    (draft, entry): (Draft, Entry),
-) -> S3Result<Placed> {
+    (draft, entry): (DraftFile, ObjectEntry),
+) -> S3Result<CommittedObject> {
     let placed = store.run(move |store, tx, changes| {
         condition.check(versions::find(tx, &bucket, &key, None)?.as_ref())?;
         let file = draft.name.clone();
         changes.kept.push(draft);
-        let version = versions::add((store, tx, changes), (&bucket, &key), Some(&file), &entry)?;
+        let version = versions::add(store, tx, changes, &bucket, &key, Some(&file), &entry)?;
         let object = (key.as_str(), &entry, store.now());
         Ok((version, lifecycle::expiration(tx, &bucket, object)?))
     });
@@ -123,7 +123,7 @@ pub(super) async fn put(
     let attributes = attributes!(input);
     let lock = lock!(store, input)?;
     let key = customer_key!(input)?;
-    customers::check_one(key.as_ref(), input.server_side_encryption.as_ref())?;
+    customers::check_single_encryption(key.as_ref(), input.server_side_encryption.as_ref())?;
     let condition = WriteCondition::new(input.if_match.take(), input.if_none_match.take())?;
     if input.write_offset_bytes.is_some() {
         return Err(s3_error!(
@@ -136,20 +136,21 @@ pub(super) async fn put(
         .run(move |_, tx, _| buckets::check(tx, &bucket))
         .await?;
     let (secret, customer) = customers::new_secret(key.as_ref(), &store.seams.random)?;
-    let shown = Shown::new(customer.as_ref(), &attributes);
+    let shown = EncryptionInfo::new(customer.as_ref(), &attributes);
     let body = input.body.take().unwrap_or_else(empty);
     let written = store.files.write(body, declared!(input), secret.as_ref());
     let written = written.await?;
     let e_tag = Some(ETag::Strong(hex::encode(written.md5)));
     let sum = written.sum.as_ref().map(Checksum::from).unwrap_or_default();
-    let rest = Entry {
+    let rest = ObjectEntry {
         attributes,
         customer,
         lock,
-        ..Entry::default()
+        ..ObjectEntry::default()
     };
     let to = (input.bucket, input.key);
-    let (version_id, expiration) = place(store, to, condition, described(written, rest)).await?;
+    let (version_id, expiration) =
+        commit_object(store, to, condition, with_entry(written, rest)).await?;
     Ok(PutObjectOutput {
         e_tag,
         expiration,
@@ -175,7 +176,7 @@ pub(super) fn empty() -> StreamingBlob {
 }
 
 /// Returns the error for a failed precondition.
-pub(super) fn failed() -> S3Error {
+pub(super) fn precondition_failed() -> S3Error {
     let text = "At least one of the pre-conditions you specified did not hold";
     s3_error!(PreconditionFailed, "{text}")
 }
@@ -205,11 +206,11 @@ pub(super) async fn find_source(
     from: &CopySource,
     condition: ReadCondition,
     key: Option<CustomerKey>,
-) -> S3Result<Found> {
-    let selection = (Selection::All, key);
+) -> S3Result<OpenedObject> {
+    let selection = (ByteSelection::All, key);
     let found = reading::find(store, source(from)?, condition, selection).await;
     let found = found.map_err(|error| match error.code() {
-        S3ErrorCode::NotModified => failed(),
+        S3ErrorCode::NotModified => precondition_failed(),
         _ => error,
     })?;
     archive::check(&found.version.entry, store.now())?;
@@ -265,7 +266,7 @@ pub(super) async fn copy(
     let own = attributes!(input);
     let lock = lock!(store, input)?;
     let (key, source_key) = (customer_key!(input)?, source_key!(input)?);
-    customers::check_one(key.as_ref(), input.server_side_encryption.as_ref())?;
+    customers::check_single_encryption(key.as_ref(), input.server_side_encryption.as_ref())?;
     let directive = input.metadata_directive.as_ref();
     let is_changed = directive.is_some_and(|one| one.as_str() == MetadataDirective::REPLACE)
         || key.is_some()
@@ -286,12 +287,12 @@ pub(super) async fn copy(
         .checksum_algorithm
         .map(|name| name.as_str().to_owned());
     let algorithm = algorithm.or_else(|| copied.sum.map(|sum| sum.algorithm));
-    let declared = Declared {
+    let declared = DeclaredDigests {
         algorithm,
-        ..Declared::default()
+        ..DeclaredDigests::default()
     };
     let (secret, customer) = customers::new_secret(key.as_ref(), &store.seams.random)?;
-    let shown = Shown::new(customer.as_ref(), &attributes);
+    let shown = EncryptionInfo::new(customer.as_ref(), &attributes);
     let written = store
         .files
         .write(found.content(), declared, secret.as_ref());
@@ -299,13 +300,13 @@ pub(super) async fn copy(
     let e_tag = Some(ETag::Strong(hex::encode(written.md5)));
     let sum = written.sum.as_ref().map(Checksum::from).unwrap_or_default();
     let to = (input.bucket, input.key);
-    let rest = Entry {
+    let rest = ObjectEntry {
         attributes,
         customer,
         lock,
-        ..Entry::default()
+        ..ObjectEntry::default()
     };
-    let placed = place(store, to, write_condition, described(written, rest)).await?;
+    let placed = commit_object(store, to, write_condition, with_entry(written, rest)).await?;
     let (version_id, expiration) = placed;
     Ok(CopyObjectOutput {
         copy_object_result: Some(CopyObjectResult {

@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use super::customers::customer_key;
 use super::error::{self, StoreError};
-use super::files::Sum;
-use super::reading::{self, ReadCondition, Selection};
+use super::files::ChecksumValue;
+use super::reading::{self, ByteSelection, ReadCondition};
 use super::store::Store;
 use super::versions::{Version, timestamp};
 
@@ -29,7 +29,7 @@ pub(super) struct Part {
     pub(super) size: i64,
     /// The checksum, if the object has a composite checksum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) sum: Option<Sum>,
+    pub(super) sum: Option<ChecksumValue>,
 }
 
 /// Writes the parts of the object that was added last.
@@ -67,7 +67,7 @@ pub(super) fn range(
         start = end;
     }
     let (count, number) = (parts.len().max(1).to_string(), number.to_string());
-    let error = error::of_code(
+    let error = error::custom_error(
         "InvalidPartNumber",
         http::StatusCode::RANGE_NOT_SATISFIABLE,
         "The requested partnumber is not satisfiable",
@@ -132,7 +132,7 @@ pub(super) async fn attributes_of(
                 missing or empty"
         ));
     }
-    let selection = (Selection::All, customer_key!(input)?);
+    let selection = (ByteSelection::All, customer_key!(input)?);
     let place = (input.bucket, input.key, input.version_id);
     let found = reading::find(store, place, ReadCondition::default(), selection).await?;
     let (version, version_id) = (found.version, found.version_id);
@@ -151,7 +151,7 @@ pub(super) async fn attributes_of(
         let (algorithm, whole) = (sum.algorithm.clone(), Checksum::from(sum));
         Checksum {
             checksum_type: whole.checksum_type,
-            ..Checksum::from(&Sum { algorithm, value })
+            ..Checksum::from(&ChecksumValue { algorithm, value })
         }
     });
     let has_parts = is_wanted("ObjectParts") && !parts.is_empty();
@@ -176,7 +176,7 @@ mod tests {
         let part = |number, has_sum: bool| Part {
             number,
             size: 5,
-            sum: has_sum.then(|| Sum {
+            sum: has_sum.then(|| ChecksumValue {
                 algorithm: "SHA256".to_owned(),
                 value: "x".to_owned(),
             }),

@@ -12,10 +12,10 @@ use rusqlite::Transaction;
 use s3s::dto::*;
 use s3s::{Body, S3Response, S3Result, s3_error};
 
-use super::customers::{self, CustomerKey, Shown, customer_key};
-use super::encryption::{self, Content, PIECE_BYTES};
+use super::customers::{self, CustomerKey, EncryptionInfo, customer_key};
+use super::encryption::{self, FileContent, PIECE_BYTES};
 use super::error::{self, StoreError};
-use super::objects::failed;
+use super::objects::precondition_failed;
 use super::store::Store;
 use super::versions::{self, Version, timestamp};
 use super::{archive, buckets, lifecycle, metadata, parts};
@@ -42,8 +42,8 @@ impl ReadCondition {
             ETagCondition::ETag(wanted) => etag.weak_cmp(wanted),
         };
         match (&self.if_match, &self.if_unmodified_since) {
-            (Some(condition), _) if !matches(condition) => return Err(failed()),
-            (None, Some(since)) if modified > *since => return Err(failed()),
+            (Some(condition), _) if !matches(condition) => return Err(precondition_failed()),
+            (None, Some(since)) if modified > *since => return Err(precondition_failed()),
             _ => {}
         }
         match (&self.if_none_match, &self.if_modified_since) {
@@ -58,7 +58,7 @@ impl ReadCondition {
 
 /// The requested bytes of an object.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) enum Selection {
+pub(super) enum ByteSelection {
     #[default]
     All,
     Range(Range),
@@ -66,7 +66,7 @@ pub(super) enum Selection {
     Part(i32),
 }
 
-impl Selection {
+impl ByteSelection {
     fn of(range: Option<Range>, part: Option<i32>) -> S3Result<Self> {
         match (range, part) {
             (None, None) => Ok(Self::All),
@@ -105,13 +105,13 @@ impl Selection {
 }
 
 /// An object that a request found, with the requested part of it.
-pub(super) struct Found {
+pub(super) struct OpenedObject {
     pub(super) version: Version,
     pub(super) version_id: Option<String>,
     pub(super) range: std::ops::Range<u64>,
     parts_count: Option<i32>,
     expiration: Option<String>,
-    content: Content,
+    content: FileContent,
 }
 
 /// Finds an object and opens its file.
@@ -119,8 +119,8 @@ pub(super) async fn find(
     store: &Arc<Store>,
     (bucket, key, id): (String, String, Option<String>),
     condition: ReadCondition,
-    (selection, customer): (Selection, Option<CustomerKey>),
-) -> S3Result<Found> {
+    (selection, customer): (ByteSelection, Option<CustomerKey>),
+) -> S3Result<OpenedObject> {
     let found = store.run(move |store, tx, _| {
         let version = versions::object(tx, &bucket, &key, id.as_deref())?;
         let secret = customers::secret_of(version.entry.customer.as_ref(), customer.as_ref())?;
@@ -136,7 +136,7 @@ pub(super) async fn find(
                 lifecycle::expiration(tx, &bucket, object)?
             }
         };
-        Ok(Found {
+        Ok(OpenedObject {
             version_id: versioning.map(|_| version.version.clone()),
             version,
             range,
@@ -148,7 +148,7 @@ pub(super) async fn find(
     found.await
 }
 
-impl Found {
+impl OpenedObject {
     /// Returns the content as a stream.
     pub(super) fn content(self) -> StreamingBlob {
         let (content, range) = (Arc::new(self.content), self.range);
@@ -171,12 +171,13 @@ impl Found {
     }
 
     /// Returns the encryption of the object. Files of earlier releases have none.
-    fn shown(&self) -> Shown {
+    fn shown(&self) -> EncryptionInfo {
         let file = self.version.file.as_deref().unwrap_or_default();
         let entry = &self.version.entry;
-        match encryption::is_sealed(file) {
-            true => Shown::new(entry.customer.as_ref(), &entry.attributes),
-            false => Shown::default(),
+        if encryption::is_encrypted(file) {
+            EncryptionInfo::new(entry.customer.as_ref(), &entry.attributes)
+        } else {
+            EncryptionInfo::default()
         }
     }
 }
@@ -192,7 +193,7 @@ macro_rules! described {
             if_modified_since: input.if_modified_since.take(),
             if_unmodified_since: input.if_unmodified_since.take(),
         };
-        let selection = Selection::of(input.range, input.part_number)?;
+        let selection = ByteSelection::of(input.range, input.part_number)?;
         let has_sum = input.checksum_mode.is_some();
         let place = (input.bucket, input.key, input.version_id);
         let found = find($store, place, condition, (selection, customer)).await?;
@@ -201,7 +202,7 @@ macro_rules! described {
         let (start, end) = (found.range.start, found.range.end);
         let sum = entry.sum.filter(|_| has_sum && end - start == size);
         let sum = sum.as_ref().map(Checksum::from).unwrap_or_default();
-        let is_whole = matches!(selection, Selection::All) || size == 0;
+        let is_whole = matches!(selection, ByteSelection::All) || size == 0;
         let expires = own
             .expires
             .and_then(|at| time::OffsetDateTime::from_unix_timestamp(at).ok());

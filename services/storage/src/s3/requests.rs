@@ -20,10 +20,10 @@ const NO_PARTS: &str = "<CompleteMultipartUpload></CompleteMultipartUpload>";
 const NO_TAGS: &str = "<Tagging><TagSet></TagSet></Tagging>";
 
 /// The route that all requests take. The operations are in the service behind it.
-pub(super) struct Signed(pub(super) S3Service);
+pub(super) struct NormalizingRoute(pub(super) S3Service);
 
 #[async_trait::async_trait]
-impl S3Route for Signed {
+impl S3Route for NormalizingRoute {
     fn is_match(&self, _: &Method, _: &Uri, _: &HeaderMap, _: &mut Extensions) -> bool {
         true
     }
@@ -41,21 +41,21 @@ impl S3Route for Signed {
         (head.headers, head.extensions) = (request.headers, request.extensions);
         let mut body = request.input;
         head.headers.remove(AUTHORIZATION);
-        settle_headers(&mut head.headers)?;
+        normalize_headers(&mut head.headers)?;
         if has_document(&head.method, &head.uri) {
             let document = body.store_all_limited(limits::XML_MAX_BYTES).await;
             let document = document.map_err(|_| malformed_xml())?;
             limits::check_xml(&document).map_err(|_| malformed_xml())?;
         }
-        let document = left_out(&head.method, &head.uri, &head.headers, &mut body).await?;
+        let document = default_document(&head.method, &head.uri, &head.headers, &mut body).await?;
         if let Some(document) = document {
             head.headers.insert(CONTENT_LENGTH, document.len().into());
             body = Body::from(document.to_owned());
         }
-        let answer = Box::pin(self.0.call(HttpRequest::from_parts(head, body))).await;
-        let answer =
-            answer.map_err(|error| S3Error::with_source(S3ErrorCode::InternalError, error.into()));
-        let (mut head, body) = answer?.into_parts();
+        let reply = Box::pin(self.0.call(HttpRequest::from_parts(head, body))).await;
+        let reply =
+            reply.map_err(|error| S3Error::with_source(S3ErrorCode::InternalError, error.into()));
+        let (mut head, body) = reply?.into_parts();
         // The crate ignores a handler's status, but forwards its extensions.
         let status = head.extensions.remove().unwrap_or(head.status);
         let mut response = S3Response::with_status(body, status);
@@ -75,7 +75,7 @@ fn has_document(method: &Method, uri: &Uri) -> bool {
 
 /// Rewrites the headers that the crate rejects. "If the range is not valid, S3 returns the whole
 /// object."
-fn settle_headers(headers: &mut HeaderMap) -> S3Result<()> {
+fn normalize_headers(headers: &mut HeaderMap) -> S3Result<()> {
     let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
     let range = headers.get(RANGE).map(text);
     if range.is_some_and(|range| Range::parse(&range).is_err()) {
@@ -91,12 +91,12 @@ fn settle_headers(headers: &mut HeaderMap) -> S3Result<()> {
             ],
         ));
     }
-    metadata::settle(headers);
+    metadata::normalize(headers);
     Ok(())
 }
 
 /// Returns the document that a client omits and the crate needs.
-async fn left_out(
+async fn default_document(
     method: &Method,
     uri: &Uri,
     headers: &HeaderMap,
@@ -136,12 +136,12 @@ mod tests {
         ] {
             let mut headers = HeaderMap::new();
             headers.insert(RANGE, HeaderValue::from_static(range));
-            settle_headers(&mut headers).unwrap();
+            normalize_headers(&mut headers).unwrap();
             assert_eq!(headers.contains_key(RANGE), is_kept, "{range}");
         }
         let mut headers = HeaderMap::new();
         headers.insert(COPY_SOURCE, HeaderValue::from_static("wrongformat"));
-        let refused = settle_headers(&mut headers).unwrap_err();
-        assert_eq!(refused.code().as_str(), "InvalidArgument");
+        let rejected = normalize_headers(&mut headers).unwrap_err();
+        assert_eq!(rejected.code().as_str(), "InvalidArgument");
     }
 }

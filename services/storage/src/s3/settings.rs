@@ -25,17 +25,17 @@ const MINIMUM_SIZE_VALUE: &str = "all_storage_classes_128K";
 
 /// The response for a bucket without a setting.
 #[derive(Clone, Copy, Debug)]
-enum Unset {
+enum UnsetResponse {
     /// The code and the message of an error with status 404.
     Error(&'static str, &'static str),
     Document(&'static str),
 }
 
 /// A kind of setting.
-struct Kind {
+struct SettingKind {
     /// The parameter in the query of requests.
     name: &'static str,
-    unset: Unset,
+    unset: UnsetResponse,
     /// Validates a new document and returns the form to store.
     settle: fn(Bytes) -> S3Result<Bytes>,
 }
@@ -49,25 +49,25 @@ const PUBLIC_ACCESS: &str = "publicAccessBlock";
 
 /// The kinds of settings, with AWS's errors. Source:
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html>
-const KINDS: [Kind; 15] = [
-    Kind {
+const KINDS: [SettingKind; 15] = [
+    SettingKind {
         name: "accelerate",
-        unset: Unset::Document(
+        unset: UnsetResponse::Document(
             "<AccelerateConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"/>",
         ),
         settle: valid::<AccelerateConfiguration>,
     },
-    Kind {
+    SettingKind {
         name: "cors",
-        unset: Unset::Error(
+        unset: UnsetResponse::Error(
             "NoSuchCORSConfiguration",
             "The CORS configuration does not exist",
         ),
         settle: valid::<CORSConfiguration>,
     },
-    Kind {
+    SettingKind {
         name: "encryption",
-        unset: Unset::Document(
+        unset: UnsetResponse::Document(
             "<ServerSideEncryptionConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">\
                 <Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm>\
                 </ApplyServerSideEncryptionByDefault><BucketKeyEnabled>false</BucketKeyEnabled>\
@@ -75,94 +75,94 @@ const KINDS: [Kind; 15] = [
         ),
         settle: documents::encryption,
     },
-    Kind {
+    SettingKind {
         name: LIFECYCLE,
-        unset: Unset::Error(
+        unset: UnsetResponse::Error(
             "NoSuchLifecycleConfiguration",
             "The lifecycle configuration does not exist",
         ),
         settle: documents::lifecycle,
     },
-    Kind {
+    SettingKind {
         name: LOGGING,
-        unset: Unset::Document(
+        unset: UnsetResponse::Document(
             "<BucketLoggingStatus xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"/>",
         ),
         settle: valid::<BucketLoggingStatus>,
     },
-    Kind {
+    SettingKind {
         name: "notification",
-        unset: Unset::Document(
+        unset: UnsetResponse::Document(
             "<NotificationConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"/>",
         ),
         settle: valid::<NotificationConfiguration>,
     },
-    Kind {
+    SettingKind {
         name: locks::OF_BUCKET,
-        unset: Unset::Error(
+        unset: UnsetResponse::Error(
             "ObjectLockConfigurationNotFoundError",
             "Object Lock configuration does not exist for this bucket",
         ),
         settle: documents::object_lock,
     },
-    Kind {
+    SettingKind {
         name: OWNERSHIP,
-        unset: Unset::Error(
+        unset: UnsetResponse::Error(
             "OwnershipControlsNotFoundError",
             "The bucket ownership controls were not found",
         ),
         settle: valid::<OwnershipControls>,
     },
-    Kind {
+    SettingKind {
         name: POLICY,
-        unset: Unset::Error("NoSuchBucketPolicy", "The bucket policy does not exist"),
+        unset: UnsetResponse::Error("NoSuchBucketPolicy", "The bucket policy does not exist"),
         settle: documents::policy,
     },
-    Kind {
+    SettingKind {
         name: PUBLIC_ACCESS,
-        unset: Unset::Error(
+        unset: UnsetResponse::Error(
             "NoSuchPublicAccessBlockConfiguration",
             "The public access block configuration was not found",
         ),
         settle: documents::public_access,
     },
-    Kind {
+    SettingKind {
         name: "replication",
-        unset: Unset::Error(
+        unset: UnsetResponse::Error(
             "ReplicationConfigurationNotFoundError",
             "The replication configuration was not found",
         ),
         // Objects are not replicated here.
-        settle: documents::refused,
+        settle: documents::reject_unsupported,
     },
-    Kind {
+    SettingKind {
         name: "requestPayment",
-        unset: Unset::Document(
+        unset: UnsetResponse::Document(
             "<RequestPaymentConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">\
                 <Payer>BucketOwner</Payer></RequestPaymentConfiguration>",
         ),
         settle: documents::payment,
     },
-    Kind {
+    SettingKind {
         name: TAGGING,
-        unset: Unset::Error("NoSuchTagSet", "The TagSet does not exist"),
+        unset: UnsetResponse::Error("NoSuchTagSet", "The TagSet does not exist"),
         settle: documents::tagging,
     },
-    Kind {
+    SettingKind {
         name: "website",
-        unset: Unset::Error(
+        unset: UnsetResponse::Error(
             "NoSuchWebsiteConfiguration",
             "The specified bucket does not have a website configuration",
         ),
         settle: valid::<WebsiteConfiguration>,
     },
-    Kind {
+    SettingKind {
         name: "policyStatus",
-        unset: Unset::Document(
+        unset: UnsetResponse::Document(
             "<PolicyStatus xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">\
                 <IsPublic>false</IsPublic></PolicyStatus>",
         ),
-        settle: documents::refused,
+        settle: documents::reject_unsupported,
     },
 ];
 
@@ -177,7 +177,7 @@ const KEPT: [&str; 6] = [
 ];
 
 /// Returns the settings that AWS gives to every new bucket.
-pub(super) fn of_new_bucket(ownership: &str) -> [(&'static str, String); 2] {
+pub(super) fn default_settings(ownership: &str) -> [(&'static str, String); 2] {
     let public = "<PublicAccessBlockConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">\
         <BlockPublicAcls>true</BlockPublicAcls><IgnorePublicAcls>true</IgnorePublicAcls>\
         <BlockPublicPolicy>true</BlockPublicPolicy>\
@@ -227,7 +227,7 @@ pub(super) fn bucket_of(uri: &Uri) -> Option<&str> {
 }
 
 /// Returns the bucket and the kind of setting that a request is for.
-fn asked(uri: &Uri) -> Option<(&str, &'static Kind)> {
+fn requested_setting(uri: &Uri) -> Option<(&str, &'static SettingKind)> {
     let query = uri.query()?;
     let names = || query.split('&').filter_map(|pair| pair.split('=').next());
     let kind = KINDS
@@ -237,10 +237,11 @@ fn asked(uri: &Uri) -> Option<(&str, &'static Kind)> {
 }
 
 /// Checks a new document against the other settings.
-fn check_place(
+fn check_against_other_settings(
     store: &Store,
     tx: &Transaction<'_>,
-    (bucket, kind): (&str, &Kind),
+    bucket: &str,
+    kind: &SettingKind,
     document: &[u8],
 ) -> Result<(), StoreError> {
     if kind.name == locks::OF_BUCKET
@@ -248,7 +249,7 @@ fn check_place(
     {
         let text =
             "Versioning must be 'Enabled' on the bucket to apply a Object Lock configuration";
-        return Err(error::of_code("InvalidBucketState", StatusCode::CONFLICT, text).into());
+        return Err(error::custom_error("InvalidBucketState", StatusCode::CONFLICT, text).into());
     }
     let target = match kind.name {
         LOGGING => documents::log_target(document)?,
@@ -268,20 +269,21 @@ fn check_place(
             "CrossLocationLoggingProhibitted",
             "Cross S3 location logging not allowed. ",
         );
-        let error = error::of_code(code, StatusCode::FORBIDDEN, text);
+        let error = error::custom_error(code, StatusCode::FORBIDDEN, text);
         return Err(error::with(error, [("TargetBucketLocation", &region)]).into());
     }
     Ok(())
 }
 
 /// The route of requests for settings.
-pub(super) struct Settings(pub(super) Arc<Store>);
+pub(super) struct SettingsRoute(pub(super) Arc<Store>);
 
 #[async_trait::async_trait]
-impl S3Route for Settings {
+impl S3Route for SettingsRoute {
     fn is_match(&self, method: &Method, uri: &Uri, _: &HeaderMap, _: &mut Extensions) -> bool {
         matches!(*method, Method::GET | Method::PUT | Method::DELETE)
-            && (asked(uri).is_some() || configurations::Asked::of(uri).is_some())
+            && (requested_setting(uri).is_some()
+                || configurations::ConfigurationRequest::of(uri).is_some())
     }
 
     /// The signature has already been verified.
@@ -290,10 +292,11 @@ impl S3Route for Settings {
     }
 
     async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
-        if let Some(asked) = configurations::Asked::of(&request.uri) {
+        if let Some(asked) = configurations::ConfigurationRequest::of(&request.uri) {
             return asked.answer(&self.0, &request.method, request.input).await;
         }
-        let (bucket, kind) = asked(&request.uri).ok_or_else(|| s3_error!(InvalidURI))?;
+        let (bucket, kind) =
+            requested_setting(&request.uri).ok_or_else(|| s3_error!(InvalidURI))?;
         let bucket = bucket.to_owned();
         match request.method {
             Method::PUT => {
@@ -313,17 +316,17 @@ pub(super) async fn document_of(body: Body) -> S3Result<Bytes> {
     Ok(document.to_bytes())
 }
 
-impl Settings {
-    async fn get(&self, bucket: String, kind: &'static Kind) -> S3Result<S3Response<Body>> {
+impl SettingsRoute {
+    async fn get(&self, bucket: String, kind: &'static SettingKind) -> S3Result<S3Response<Body>> {
         let found = self.0.run(move |_, tx, _| {
             buckets::check(tx, &bucket)?;
             read(tx, &bucket, kind.name)
         });
         let document = match (found.await?, kind.unset) {
             (Some(document), _) => document,
-            (None, Unset::Document(document)) => document.as_bytes().to_vec(),
-            (None, Unset::Error(code, text)) => {
-                return Err(error::of_code(code, StatusCode::NOT_FOUND, text));
+            (None, UnsetResponse::Document(document)) => document.as_bytes().to_vec(),
+            (None, UnsetResponse::Error(code, text)) => {
+                return Err(error::custom_error(code, StatusCode::NOT_FOUND, text));
             }
         };
         let mut response = answer(StatusCode::OK, kind, Body::from(Bytes::from(document)));
@@ -341,7 +344,7 @@ impl Settings {
     async fn put(
         &self,
         bucket: String,
-        kind: &'static Kind,
+        kind: &'static SettingKind,
         body: Body,
         headers: &HeaderMap,
     ) -> S3Result<S3Response<Body>> {
@@ -360,7 +363,7 @@ impl Settings {
             if document.is_empty() {
                 return delete(tx, &bucket, kind.name).map(drop);
             }
-            check_place(store, tx, (&bucket, kind), &document)?;
+            check_against_other_settings(store, tx, &bucket, kind, &document)?;
             write(tx, &bucket, kind.name, &document)
         });
         written.await?;
@@ -371,7 +374,11 @@ impl Settings {
         Ok(answer(status, kind, Body::empty()))
     }
 
-    async fn delete(&self, bucket: String, kind: &'static Kind) -> S3Result<S3Response<Body>> {
+    async fn delete(
+        &self,
+        bucket: String,
+        kind: &'static SettingKind,
+    ) -> S3Result<S3Response<Body>> {
         if KEPT.contains(&kind.name) {
             return Err(versions::not_allowed().into());
         }
@@ -384,7 +391,7 @@ impl Settings {
     }
 }
 
-fn answer(status: StatusCode, kind: &Kind, body: Body) -> S3Response<Body> {
+fn answer(status: StatusCode, kind: &SettingKind, body: Body) -> S3Response<Body> {
     let mut response = S3Response::with_status(body, status);
     if kind.name == LIFECYCLE {
         response

@@ -6,14 +6,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use hearth_node::credentials::Vault;
-use hearth_node::{Seams, blocking};
+use hearth_node::{NodeEnv, blocking};
 use rusqlite::{Connection, Transaction, TransactionBehavior};
 use s3s::{S3Error, S3Result};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::encryption::FileSecret;
 use super::error::StoreError;
-use super::files::{Draft, Files};
+use super::files::{DraftFile, FileStore};
 use super::settings;
 
 /// The tables. A version without a file is a delete marker. The newest version of a key has the
@@ -57,8 +57,8 @@ const SECRET: (&str, &str) = ("", "secret");
 pub(super) struct Store {
     /// Requests wait for it without a thread.
     index: Arc<Mutex<Connection>>,
-    pub(super) files: Files,
-    pub(super) seams: Seams,
+    pub(super) files: FileStore,
+    pub(super) seams: NodeEnv,
     pub(super) region: String,
     /// The account that owns all buckets.
     pub(super) account: String,
@@ -66,17 +66,17 @@ pub(super) struct Store {
 
 /// The files that a transaction adds and removes. Both happen after its commit.
 #[derive(Debug, Default)]
-pub(super) struct Changes {
-    pub(super) kept: Vec<Draft>,
+pub(super) struct FileChanges {
+    pub(super) kept: Vec<DraftFile>,
     pub(super) removed: Vec<String>,
 }
 
 /// Returns the secret of the cluster's files. It is created on first start and stored in the index,
 /// encrypted with the vault's keys.
-fn secret(tx: &Transaction<'_>, vault: &Vault, seams: &Seams) -> Result<FileSecret, StoreError> {
+fn secret(tx: &Transaction<'_>, vault: &Vault, seams: &NodeEnv) -> Result<FileSecret, StoreError> {
     let Some(sealed) = settings::read(tx, SECRET.0, SECRET.1)? else {
         let secret = FileSecret::new(&seams.random);
-        let sealed = secret.sealed(vault, &seams.random)?;
+        let sealed = secret.encrypted(vault, &seams.random)?;
         settings::write(tx, SECRET.0, SECRET.1, sealed.as_bytes())?;
         return Ok(secret);
     };
@@ -89,7 +89,7 @@ fn secret(tx: &Transaction<'_>, vault: &Vault, seams: &Seams) -> Result<FileSecr
 impl Store {
     pub(super) fn open(
         dir: &Path,
-        seams: &Seams,
+        seams: &NodeEnv,
         vault: &Vault,
         (region, account): (String, String),
     ) -> Result<Self, StoreError> {
@@ -121,7 +121,7 @@ impl Store {
             let names = all.query_map([], |row| row.get(0))?;
             names.collect::<Result<_, _>>()?
         };
-        let files = Files::open(
+        let files = FileStore::open(
             dir.join("objects"),
             Arc::clone(&seams.random),
             secret,
@@ -150,7 +150,7 @@ impl Store {
     /// disconnects. An error rolls everything back.
     pub(super) async fn run<T: Send + 'static>(
         self: &Arc<Self>,
-        work: impl FnOnce(&Self, &Transaction<'_>, &mut Changes) -> Result<T, StoreError>
+        work: impl FnOnce(&Self, &Transaction<'_>, &mut FileChanges) -> Result<T, StoreError>
         + Send
         + 'static,
     ) -> S3Result<T> {
@@ -163,15 +163,15 @@ impl Store {
     fn run_blocking<T>(
         &self,
         mut index: OwnedMutexGuard<Connection>,
-        work: impl FnOnce(&Self, &Transaction<'_>, &mut Changes) -> Result<T, StoreError>,
+        work: impl FnOnce(&Self, &Transaction<'_>, &mut FileChanges) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
-        let mut changes = Changes::default();
+        let mut changes = FileChanges::default();
         let tx = index.transaction_with_behavior(TransactionBehavior::Immediate)?;
         let done = work(self, &tx, &mut changes)?;
         tx.commit()?;
         // Deleting large files is slow, and other requests must be able to continue.
         drop(index);
-        changes.kept.into_iter().for_each(Draft::keep);
+        changes.kept.into_iter().for_each(DraftFile::keep);
         for name in &changes.removed {
             self.files.remove(name);
         }

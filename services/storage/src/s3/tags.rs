@@ -68,12 +68,13 @@ fn checked(pairs: impl Iterator<Item = (String, String)>) -> S3Result<Tags> {
 }
 
 fn check_count(tags: Tags) -> S3Result<Tags> {
-    match tags.len() > TAGS_MAX {
-        true => Err(s3_error!(
+    if tags.len() > TAGS_MAX {
+        Err(s3_error!(
             InvalidTag,
             "Object tags cannot be greater than {TAGS_MAX}"
-        )),
-        false => Ok(tags),
+        ))
+    } else {
+        Ok(tags)
     }
 }
 
@@ -83,16 +84,18 @@ pub(super) fn of_document(tags: TagSet, is_of_bucket: bool) -> S3Result<Tags> {
     let pairs: Option<Vec<_>> = pairs.collect();
     let pairs = pairs.ok_or_else(malformed_xml)?;
     if let Some((key, _)) = pairs.iter().find(|(key, _)| key.starts_with("aws:")) {
-        let text = match is_of_bucket {
-            true => "System tags cannot be added/updated by requester",
-            false => "Your TagKey cannot be prefixed with aws:",
+        let text = if is_of_bucket {
+            "System tags cannot be added/updated by requester"
+        } else {
+            "Your TagKey cannot be prefixed with aws:"
         };
         return Err(invalid(text, [("TagKey", key)]));
     }
     let tags = checked(pairs.into_iter())?;
-    match is_of_bucket {
-        true => Ok(tags),
-        false => check_count(tags),
+    if is_of_bucket {
+        Ok(tags)
+    } else {
+        check_count(tags)
     }
 }
 

@@ -4,16 +4,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 use futures::StreamExt as _;
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::credentials::Vault;
 use http::{Extensions, HeaderMap, Method, Uri};
 use s3s::dto::*;
 use s3s::route::S3Route as _;
 use s3s::{Body, S3Request};
 
-use super::settings::Settings;
+use super::settings::SettingsRoute;
 use super::store::Store;
-use super::walk::{self, Wanted};
+use super::walk::{self, ListQuery};
 use super::{buckets, completion, deletions, objects, reading, tags, uploads};
 
 const BUCKET: &str = "bucket";
@@ -21,7 +21,7 @@ const BUCKET: &str = "bucket";
 fn open(dir: &Path) -> Arc<Store> {
     let names = ("us-east-1".to_owned(), "000000000000".to_owned());
     let vault = Vault::new(["key"], "");
-    Arc::new(Store::open(dir, &Seams::system(), &vault, names).unwrap())
+    Arc::new(Store::open(dir, &NodeEnv::system(), &vault, names).unwrap())
 }
 
 async fn with_bucket(dir: &Path) -> Arc<Store> {
@@ -88,12 +88,12 @@ async fn a_page_of_a_list_goes_on_where_the_last_one_ended() {
         for most in 1..4 {
             let (mut listed, mut after) = (Vec::new(), String::new());
             loop {
-                let wanted = Wanted {
+                let wanted = ListQuery {
                     prefix: prefix.to_owned(),
                     delimiter: delimiter.map(str::to_owned),
                     after,
                     most,
-                    ..Wanted::default()
+                    ..ListQuery::default()
                 };
                 let page = store
                     .run(move |_, tx, _| walk::page(tx, BUCKET, &wanted))
@@ -191,8 +191,8 @@ async fn a_bucket_keeps_its_object_lock() {
         service: None,
         trailing_headers: None,
     };
-    let refused = Settings(store).call(request).await.unwrap_err();
-    assert_eq!(refused.code().as_str(), "MethodNotAllowed");
+    let rejected = SettingsRoute(store).call(request).await.unwrap_err();
+    assert_eq!(rejected.code().as_str(), "MethodNotAllowed");
 }
 
 /// The completion gets no key, and the object needs it anyway.
@@ -241,8 +241,8 @@ async fn an_upload_with_a_customers_key_becomes_an_object_with_it() {
         ..CompleteMultipartUploadInput::default()
     };
     completion::complete(&store, input).await.unwrap();
-    let refused = reading::get(&store, asked("k")).await.unwrap_err();
-    assert_eq!(refused.code().as_str(), "InvalidRequest");
+    let rejected = reading::get(&store, asked("k")).await.unwrap_err();
+    assert_eq!(rejected.code().as_str(), "InvalidRequest");
     let input = GetObjectInput {
         sse_customer_algorithm,
         sse_customer_key,

@@ -12,7 +12,7 @@ use super::lists::Encoding;
 use super::store::Store;
 use super::uploads::{Upload, find, parts};
 use super::versions::timestamp;
-use super::walk::Wanted;
+use super::walk::ListQuery;
 
 /// The maximum number of entries in a list.
 const LIST_MAX: i32 = 1_000;
@@ -86,9 +86,11 @@ struct Page {
 
 /// Reads a page of uploads. The uploads of a key are ordered by initiation time.
 fn page(
-    (store, tx): (&Store, &Transaction<'_>),
+    store: &Store,
+    tx: &Transaction<'_>,
     bucket: &str,
-    (wanted, after_id): (&Wanted, Option<&str>),
+    wanted: &ListQuery,
+    after_id: Option<&str>,
 ) -> Result<Page, StoreError> {
     buckets::check(tx, bucket)?;
     let query = "SELECT key, id, begun, attributes FROM uploads WHERE bucket = ? AND key >= ? \
@@ -134,18 +136,18 @@ pub(super) async fn of_uploads(
     store: &Arc<Store>,
     input: ListMultipartUploadsInput,
 ) -> S3Result<ListMultipartUploadsOutput> {
-    let wanted = Wanted {
+    let wanted = ListQuery {
         prefix: input.prefix.clone().unwrap_or_default(),
         delimiter: input.delimiter.clone(),
         after: input.key_marker.clone().unwrap_or_default(),
-        most: Wanted::page_size(input.max_uploads),
-        ..Wanted::default()
+        most: ListQuery::page_size(input.max_uploads),
+        ..ListQuery::default()
     };
     let most = wanted.most;
     let (bucket, marker) = (input.bucket.clone(), input.upload_id_marker.clone());
     let found = store.run(move |store, tx, _| {
         let marker = marker.as_deref().filter(|marker| !marker.is_empty());
-        page((store, tx), &bucket, (&wanted, marker))
+        page(store, tx, &bucket, &wanted, marker)
     });
     let (found, encoding) = (found.await?, Encoding(input.encoding_type));
     // A page that ends with a common prefix has no markers, as on AWS.

@@ -9,13 +9,13 @@ use s3s::{S3Result, s3_error};
 use serde::{Deserialize, Serialize};
 
 use super::buckets;
-use super::customers::{self, Customer, Shown, customer_key};
+use super::customers::{self, CustomerEncryption, EncryptionInfo, customer_key};
 use super::error::{self, StoreError};
-use super::files::{DEFAULT_ALGORITHM, Declared, Sum, Written};
+use super::files::{ChecksumValue, DEFAULT_ALGORITHM, DeclaredDigests, WrittenFile};
 use super::locks::Lock;
 use super::objects::{self, attributes, declared, lock, source_key};
 use super::reading::ReadCondition;
-use super::store::{Changes, Store};
+use super::store::{FileChanges, Store};
 use super::versions::{Attributes, timestamp};
 
 /// The highest part number. Source:
@@ -38,7 +38,7 @@ pub(super) struct Upload {
     pub(super) lock: Lock,
     /// The customer whose key is needed for each part.
     #[serde(default)]
-    pub(super) customer: Option<Customer>,
+    pub(super) customer: Option<CustomerEncryption>,
     /// The secret of the customer's object, encrypted by the cluster. The completion has no key.
     #[serde(default)]
     pub(super) secret: Option<String>,
@@ -47,9 +47,10 @@ pub(super) struct Upload {
 impl Upload {
     pub(super) fn kind(&self) -> Option<ChecksumType> {
         self.algorithm.as_ref()?;
-        Some(ChecksumType::from_static(match self.is_whole {
-            true => ChecksumType::FULL_OBJECT,
-            false => ChecksumType::COMPOSITE,
+        Some(ChecksumType::from_static(if self.is_whole {
+            ChecksumType::FULL_OBJECT
+        } else {
+            ChecksumType::COMPOSITE
         }))
     }
 
@@ -83,7 +84,7 @@ pub(super) fn find(
 /// "COMPOSITE" an algorithm other than CRC64NVME.
 fn check_kind(algorithm: Option<&str>, kind: Option<&ChecksumType>) -> S3Result<()> {
     let algorithm = algorithm.unwrap_or(DEFAULT_ALGORITHM);
-    Declared::by(algorithm).hasher()?;
+    DeclaredDigests::with_algorithm(algorithm).hasher()?;
     let kind = kind.map_or("", ChecksumType::as_str);
     let is_wrong = match kind {
         ChecksumType::FULL_OBJECT => algorithm.starts_with("SHA"),
@@ -93,9 +94,10 @@ fn check_kind(algorithm: Option<&str>, kind: Option<&ChecksumType>) -> S3Result<
     let name = algorithm.to_lowercase();
     let text =
         format!("The {kind} checksum type cannot be used with the {name} checksum algorithm.");
-    match is_wrong {
-        true => Err(s3_error!(InvalidRequest, "{text}")),
-        false => Ok(()),
+    if is_wrong {
+        Err(s3_error!(InvalidRequest, "{text}"))
+    } else {
+        Ok(())
     }
 }
 
@@ -106,7 +108,7 @@ pub(super) async fn create(
     let attributes = attributes!(input);
     let lock = lock!(store, input)?;
     let key = customer_key!(input)?;
-    customers::check_one(key.as_ref(), input.server_side_encryption.as_ref())?;
+    customers::check_single_encryption(key.as_ref(), input.server_side_encryption.as_ref())?;
     let algorithm = input.checksum_algorithm.as_ref();
     let algorithm = algorithm.map(|name| name.as_str().to_owned());
     let is_whole = match &input.checksum_type {
@@ -122,7 +124,9 @@ pub(super) async fn create(
     }
     check_kind(algorithm.as_deref(), input.checksum_type.as_ref())?;
     let (secret, customer) = customers::new_secret(key.as_ref(), &store.seams.random)?;
-    let secret = secret.map(|secret| store.files.sealed(&secret)).transpose();
+    let secret = secret
+        .map(|secret| store.files.encrypt_secret(&secret))
+        .transpose();
     let upload = Upload {
         attributes,
         algorithm,
@@ -133,7 +137,7 @@ pub(super) async fn create(
     };
     let (checksum_type, shown) = (
         upload.kind(),
-        Shown::new(upload.customer.as_ref(), &upload.attributes),
+        EncryptionInfo::new(upload.customer.as_ref(), &upload.attributes),
     );
     // Listings order a key's uploads by initiation time.
     let id = format!("{:012x}{}", store.now(), &store.new_id()[12..]);
@@ -167,7 +171,7 @@ async fn add(
     store: &Arc<Store>,
     upload: (String, String, String),
     number: i32,
-    written: Written,
+    written: WrittenFile,
 ) -> S3Result<()> {
     let added = store.run(move |store, tx, changes| {
         let (bucket, key, id) = upload;
@@ -215,8 +219,8 @@ async fn upload_of(
 }
 
 /// Checks that a part has the checksum that its upload has.
-fn check_algorithm(upload: &Upload, declared: &Declared) -> S3Result<()> {
-    match (&upload.algorithm, declared.named()) {
+fn check_algorithm(upload: &Upload, declared: &DeclaredDigests) -> S3Result<()> {
+    match (&upload.algorithm, declared.requested_algorithm()) {
         (Some(wanted), Some(named)) if wanted != named => {
             let (wanted, named) = (wanted.to_lowercase(), named.to_lowercase());
             Err(s3_error!(
@@ -241,12 +245,12 @@ pub(super) async fn put_part(
     let secret = customers::secret_of_part(found.customer.as_ref(), key.as_ref())?;
     check_algorithm(&found, &declared)?;
     declared.algorithm = declared.algorithm.take().or(found.algorithm);
-    let is_wanted = declared.named().is_some();
+    let is_wanted = declared.requested_algorithm().is_some();
     let written = store.files.write(body, declared, secret.as_ref()).await?;
     let e_tag = Some(ETag::Strong(hex::encode(written.md5)));
     let sum = written.sum.as_ref().filter(|_| is_wanted);
     let sum = sum.map(Checksum::from).unwrap_or_default();
-    let shown = Shown::new(found.customer.as_ref(), &found.attributes);
+    let shown = EncryptionInfo::new(found.customer.as_ref(), &found.attributes);
     add(store, upload, input.part_number, written).await?;
     Ok(UploadPartOutput {
         e_tag,
@@ -314,9 +318,9 @@ pub(super) async fn copy_part(
     }
     let copy_source_version_id = found.version_id.clone();
     let is_wanted = into.algorithm.is_some();
-    let declared = Declared {
+    let declared = DeclaredDigests {
         algorithm: into.algorithm,
-        ..Declared::default()
+        ..DeclaredDigests::default()
     };
     let written = store
         .files
@@ -325,7 +329,7 @@ pub(super) async fn copy_part(
     let e_tag = Some(ETag::Strong(hex::encode(written.md5)));
     let sum = written.sum.as_ref().filter(|_| is_wanted);
     let sum = sum.map(Checksum::from).unwrap_or_default();
-    let shown = Shown::new(into.customer.as_ref(), &into.attributes);
+    let shown = EncryptionInfo::new(into.customer.as_ref(), &into.attributes);
     add(store, upload, input.part_number, written).await?;
     Ok(UploadPartCopyOutput {
         copy_part_result: Some(CopyPartResult {
@@ -348,20 +352,20 @@ pub(super) async fn copy_part(
 
 /// A part in the index.
 #[derive(Debug)]
-pub(super) struct Stored {
+pub(super) struct StoredPart {
     pub(super) number: i32,
     pub(super) modified: i64,
     pub(super) size: i64,
     pub(super) etag: String,
     pub(super) file: String,
-    pub(super) sum: Option<Sum>,
+    pub(super) sum: Option<ChecksumValue>,
 }
 
-pub(super) fn parts(tx: &Transaction<'_>, upload: &str) -> Result<Vec<Stored>, StoreError> {
+pub(super) fn parts(tx: &Transaction<'_>, upload: &str) -> Result<Vec<StoredPart>, StoreError> {
     let query = "SELECT number, modified, size, etag, file, sum FROM parts WHERE upload = ? ORDER BY number";
     let mut query = tx.prepare_cached(query)?;
     let rows = query.query_map([upload], |row| {
-        Ok(Stored {
+        Ok(StoredPart {
             number: row.get(0)?,
             modified: row.get(1)?,
             size: row.get(2)?,
@@ -376,7 +380,11 @@ pub(super) fn parts(tx: &Transaction<'_>, upload: &str) -> Result<Vec<Stored>, S
 }
 
 /// Removes an upload, and frees its files.
-pub(super) fn end(tx: &Transaction<'_>, changes: &mut Changes, id: &str) -> Result<(), StoreError> {
+pub(super) fn remove_upload(
+    tx: &Transaction<'_>,
+    changes: &mut FileChanges,
+    id: &str,
+) -> Result<(), StoreError> {
     changes
         .removed
         .extend(parts(tx, id)?.into_iter().map(|part| part.file));
@@ -391,7 +399,7 @@ pub(super) async fn abort(
 ) -> S3Result<AbortMultipartUploadOutput> {
     let aborted = store.run(move |_, tx, changes| {
         find(tx, (&input.bucket, &input.key, &input.upload_id))?;
-        end(tx, changes, &input.upload_id)
+        remove_upload(tx, changes, &input.upload_id)
     });
     aborted.await?;
     Ok(AbortMultipartUploadOutput::default())

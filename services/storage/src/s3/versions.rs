@@ -10,12 +10,12 @@ use s3s::{S3Error, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 
-use super::acls::{self, Granted};
-use super::customers::Customer;
+use super::acls::{self, AclGrant};
+use super::customers::CustomerEncryption;
 use super::error::{self, StoreError};
-use super::files::Sum;
+use super::files::ChecksumValue;
 use super::locks::{self, Lock};
-use super::store::{Changes, Store};
+use super::store::{FileChanges, Store};
 use super::{buckets, objects};
 
 /// The version id of objects that were written without versioning.
@@ -52,7 +52,7 @@ pub(super) struct Attributes {
     pub(super) metadata: BTreeMap<String, String>,
     pub(super) tags: BTreeMap<String, String>,
     /// The access control list. `None`: only the owner has access.
-    pub(super) acl: Option<Vec<Granted>>,
+    pub(super) acl: Option<Vec<AclGrant>>,
     /// The ARN of the KMS key that gateways check for each read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) kms_key: Option<String>,
@@ -87,16 +87,16 @@ impl Attributes {
 /// The description of an object. A delete marker has an empty one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Entry {
+pub(super) struct ObjectEntry {
     pub(super) size: u64,
     pub(super) etag: String,
-    pub(super) sum: Option<Sum>,
+    pub(super) sum: Option<ChecksumValue>,
     /// The time until which the content of an archived object can be read, in seconds since 1970.
     pub(super) restored_until: Option<i64>,
     pub(super) attributes: Attributes,
     /// The customer whose key is needed to read the content.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) customer: Option<Customer>,
+    pub(super) customer: Option<CustomerEncryption>,
     #[serde(skip_serializing_if = "Lock::is_none")]
     pub(super) lock: Lock,
 }
@@ -111,7 +111,7 @@ pub(super) struct Version {
     pub(super) modified: i64,
     /// The file of the content. A delete marker has none.
     pub(super) file: Option<String>,
-    pub(super) entry: Entry,
+    pub(super) entry: ObjectEntry,
 }
 
 /// The columns that `Version::read` reads.
@@ -214,7 +214,7 @@ pub(super) struct WriteCondition {
 }
 
 /// Returns the error for a condition that AWS does not accept.
-fn not_taken(header: &str, why: &str) -> S3Error {
+fn unsupported_condition(header: &str, why: &str) -> S3Error {
     let text = "A header you provided implies functionality that is not implemented";
     let elements = [("Header", header), ("additionalMessage", why)];
     error::with(s3_error!(NotImplemented, "{text}"), elements)
@@ -228,10 +228,10 @@ impl WriteCondition {
     ) -> S3Result<Self> {
         let value = |header: &str| {
             let why = format!("We don't accept the provided value of {header} header for this API");
-            Err(not_taken(header, &why))
+            Err(unsupported_condition(header, &why))
         };
         match (&if_match, &if_none_match) {
-            (Some(_), Some(_)) => Err(not_taken(
+            (Some(_), Some(_)) => Err(unsupported_condition(
                 "If-Match,If-None-Match",
                 "Multiple conditional request headers present in the request",
             )),
@@ -247,7 +247,7 @@ impl WriteCondition {
     /// Returns the error for an upload that started before the object was changed. "If a
     /// conflicting operation occurs during the upload, S3 returns a 409 ConditionalRequestConflict
     /// response."
-    pub(super) fn check_late(&self, key: &str) -> S3Result<()> {
+    pub(super) fn check_conflict(&self, key: &str) -> S3Result<()> {
         let condition = match (&self.if_match, &self.if_none_match) {
             (None, None) => return Ok(()),
             (Some(_), _) => "If-Match",
@@ -287,7 +287,7 @@ impl WriteCondition {
         if holds {
             Ok(())
         } else {
-            Err(objects::failed())
+            Err(objects::precondition_failed())
         }
     }
 }
@@ -295,14 +295,17 @@ impl WriteCondition {
 /// Adds the newest version of a key: an object with its file, or a delete marker. Returns its id if
 /// the bucket is versioned.
 pub(super) fn add(
-    (store, tx, changes): (&Store, &Transaction<'_>, &mut Changes),
-    (bucket, key): (&str, &str),
+    store: &Store,
+    tx: &Transaction<'_>,
+    changes: &mut FileChanges,
+    bucket: &str,
+    key: &str,
     file: Option<&str>,
-    entry: &Entry,
+    entry: &ObjectEntry,
 ) -> Result<Option<String>, StoreError> {
     let mut entry = entry.clone();
     if file.is_some() {
-        locks::complete(tx, bucket, &mut entry.lock, store.now())?;
+        locks::apply_default_retention(tx, bucket, &mut entry.lock, store.now())?;
     }
     if let Some(grants) = &mut entry.attributes.acl {
         acls::allow(tx, bucket, grants)?;
@@ -312,7 +315,7 @@ pub(super) fn add(
     let version = match versioning.as_deref() {
         Some("Enabled") => store.new_id(),
         _ => {
-            remove(tx, changes, (bucket, key), NULL)?;
+            remove(tx, changes, bucket, key, NULL)?;
             NULL.to_owned()
         }
     };
@@ -322,12 +325,16 @@ pub(super) fn add(
     )?;
     let entry = serde_json::to_string(&entry)?;
     insert.execute(params![bucket, key, version, store.now(), file, entry])?;
-    delay(tx, (bucket, key))?;
+    mark_uploads_conflicting(tx, bucket, key)?;
     Ok(versioning.is_some().then_some(version))
 }
 
 /// Marks the uploads of an object that is changed. They can no longer be completed conditionally.
-fn delay(tx: &Transaction<'_>, (bucket, key): (&str, &str)) -> Result<(), StoreError> {
+fn mark_uploads_conflicting(
+    tx: &Transaction<'_>,
+    bucket: &str,
+    key: &str,
+) -> Result<(), StoreError> {
     let mut mark =
         tx.prepare_cached("UPDATE uploads SET is_late = 1 WHERE bucket = ? AND key = ?")?;
     mark.execute([bucket, key])?;
@@ -337,8 +344,9 @@ fn delay(tx: &Transaction<'_>, (bucket, key): (&str, &str)) -> Result<(), StoreE
 /// Deletes one version permanently. Returns whether it was a delete marker.
 pub(super) fn remove(
     tx: &Transaction<'_>,
-    changes: &mut Changes,
-    (bucket, key): (&str, &str),
+    changes: &mut FileChanges,
+    bucket: &str,
+    key: &str,
     version: &str,
 ) -> Result<bool, StoreError> {
     let mut delete = tx.prepare_cached(
@@ -346,7 +354,7 @@ pub(super) fn remove(
     )?;
     let removed = delete.query_row(params![bucket, key, version], |row| row.get(0));
     let removed: Option<Option<String>> = removed.optional()?;
-    delay(tx, (bucket, key))?;
+    mark_uploads_conflicting(tx, bucket, key)?;
     let is_marker = removed == Some(None);
     changes.removed.extend(removed.flatten());
     Ok(is_marker)

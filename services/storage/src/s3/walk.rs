@@ -14,7 +14,7 @@ const LAST: char = char::MAX;
 
 /// The requested part of a listing.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Wanted {
+pub(super) struct ListQuery {
     pub(super) prefix: String,
     pub(super) delimiter: Option<String>,
     /// The list continues after this key or common prefix.
@@ -36,7 +36,7 @@ pub(super) struct Page {
     pub(super) next: Option<(String, Option<String>)>,
 }
 
-impl Wanted {
+impl ListQuery {
     pub(super) fn page_size(most: Option<i32>) -> i32 {
         most.unwrap_or(PAGE_MAX).clamp(0, PAGE_MAX)
     }
@@ -54,7 +54,7 @@ impl Wanted {
 pub(super) fn page(
     tx: &Transaction<'_>,
     bucket: &str,
-    wanted: &Wanted,
+    wanted: &ListQuery,
 ) -> Result<Page, StoreError> {
     let mut page = Page::default();
     let most = usize::try_from(wanted.most).unwrap_or(0);

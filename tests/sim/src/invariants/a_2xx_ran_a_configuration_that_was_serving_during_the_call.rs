@@ -3,7 +3,7 @@
 //! worker that is partitioned continues with its old data. So a partition, and the time to catch up
 //! after it, extends the call backwards.
 
-use crate::ledger::{Ending, Invocation, Seen, Written};
+use crate::ledger::{Invocation, InvocationOutcome, Observations, ValueWrite};
 
 /// The maximum time until a change reaches every gateway and worker that is not partitioned, in
 /// milliseconds. The time includes the preparation (Pending to Active).
@@ -17,14 +17,14 @@ const OPEN_MS: u64 = 30_000;
 /// fault until every node has caught up. Faults that follow each other sooner count as one such
 /// time.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Disturbed {
+pub struct FaultWindows {
     began_ms: u64,
     last_ms: Option<u64>,
 }
 
-impl Disturbed {
+impl FaultWindows {
     /// Records that a fault is active, or has just ended.
-    pub fn note(&mut self, now_ms: u64) {
+    pub fn record_fault(&mut self, now_ms: u64) {
         if !self.lasts(now_ms) {
             self.began_ms = now_ms;
         }
@@ -47,7 +47,7 @@ impl Disturbed {
 }
 
 /// Whether a value may have been serving between two moments, by any write of the value.
-fn may_serve(values: &[Written], value: u64, from_ms: u64, to_ms: u64) -> bool {
+fn may_serve(values: &[ValueWrite], value: u64, from_ms: u64, to_ms: u64) -> bool {
     let mut giving = values
         .iter()
         .filter(|written| written.value == value || written.also == Some(value));
@@ -55,7 +55,7 @@ fn may_serve(values: &[Written], value: u64, from_ms: u64, to_ms: u64) -> bool {
 }
 
 /// Whether a write may have been in effect between two moments.
-fn may_count(values: &[Written], written: &Written, from_ms: u64, to_ms: u64) -> bool {
+fn may_count(values: &[ValueWrite], written: &ValueWrite, from_ms: u64, to_ms: u64) -> bool {
     // The write was surely replaced if it was sent before a later write, and that later write was
     // known to be done before the call.
     let known_ms = written.acked_ms.unwrap_or(written.began_ms + OPEN_MS);
@@ -67,8 +67,8 @@ fn may_count(values: &[Written], written: &Written, from_ms: u64, to_ms: u64) ->
 
 /// Checks an invocation that has completed. `known_since_ms` is the last time at which the nodes on
 /// its path surely had all changes.
-pub fn on_end(seen: &mut Seen, invocation: &Invocation, known_since_ms: u64, at_ms: u64) {
-    let Some(Ending::Ran { value }) = invocation.ending else {
+pub fn on_end(seen: &mut Observations, invocation: &Invocation, known_since_ms: u64, at_ms: u64) {
+    let Some(InvocationOutcome::Ran { value }) = invocation.ending else {
         return;
     };
     let from = invocation
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn a_value_serves_from_its_sending_until_a_later_one_is_known_to_be_done() {
-        let written = |value, began_ms, acked_ms| Written {
+        let written = |value, began_ms, acked_ms| ValueWrite {
             value,
             also: None,
             began_ms,
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn of_an_alias_with_weights_both_values_serve() {
-        let written = |value, also, began_ms| Written {
+        let written = |value, also, began_ms| ValueWrite {
             value,
             also,
             began_ms,
@@ -132,16 +132,16 @@ mod tests {
 
     #[test]
     fn a_fault_lasts_until_every_node_has_caught_up() {
-        let mut disturbed = Disturbed::default();
+        let mut disturbed = FaultWindows::default();
         assert_eq!(disturbed.known_since(50), 50);
         for now in [100, 5_000, 5_000 + SPREAD_MS] {
-            disturbed.note(now);
+            disturbed.record_fault(now);
             assert_eq!(disturbed.known_since(now), 100);
         }
         assert_eq!(disturbed.known_since(5_000 + 2 * SPREAD_MS), 100);
         let calm = 5_001 + 2 * SPREAD_MS;
         assert_eq!(disturbed.known_since(calm), calm);
-        disturbed.note(calm);
+        disturbed.record_fault(calm);
         assert_eq!(disturbed.known_since(calm + 1), calm);
     }
 }

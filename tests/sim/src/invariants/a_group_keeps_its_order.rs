@@ -1,12 +1,12 @@
 //! The messages of a group come in order. A message is not received while an earlier one of its
 //! group is in the queue, unless both come together.
 
-use crate::ledger::{Place, Seen};
+use crate::ledger::{MessagePosition, Observations};
 
 /// Checks messages that a consumer received together.
-pub fn on_receive(seen: &mut Seen, places: &[Place], at_ms: u64) {
+pub fn on_receive(seen: &mut Observations, places: &[MessagePosition], at_ms: u64) {
     for (at, place) in places.iter().enumerate() {
-        let first = Place {
+        let first = MessagePosition {
             number: 0,
             ..*place
         };
@@ -27,16 +27,16 @@ mod tests {
 
     #[test]
     fn a_message_that_overtakes_another_is_a_violation() {
-        let place = |group, number| Place {
+        let place = |group, number| MessagePosition {
             queue: "q.fifo",
             group,
             number,
         };
-        let mut seen = Seen::default();
+        let mut seen = Observations::default();
         for number in 1..=4 {
             seen.queued.entry(place("a", number)).or_default();
         }
-        let mut broken = |places: &[Place], deleted: Option<Place>| {
+        let mut broken = |places: &[MessagePosition], deleted: Option<MessagePosition>| {
             if let Some(deleted) = deleted {
                 seen.queued.entry(deleted).or_default().is_deleted = true;
             }

@@ -1,7 +1,7 @@
 //! A message of a queue has one holder at a time: no other consumer receives it during its
 //! visibility timeout. Accepted messages are received.
 
-use crate::ledger::{Place, Seen};
+use crate::ledger::{MessagePosition, Observations};
 
 /// The visibility timeout of the queues, in milliseconds.
 pub const HIDDEN_MS: u64 = 10_000;
@@ -11,13 +11,17 @@ const SLACK_MS: u64 = 4_000;
 
 /// Checks messages with their ids, which were requested and received at these times. A consumer
 /// holds a message from some moment between them.
-pub fn on_receive(seen: &mut Seen, messages: &[(Place, String)], (asked_ms, at_ms): (u64, u64)) {
+pub fn on_receive(
+    seen: &mut Observations,
+    messages: &[(MessagePosition, String)],
+    (asked_ms, at_ms): (u64, u64),
+) {
     for (place, id) in messages {
         let message = seen.queued.entry(*place).or_default();
         let received = message.received.entry(id.clone()).or_default();
-        let is_held = received.iter().any(|(asked, at)| {
-            let is_after = |asked: u64, at: u64| at >= asked + HIDDEN_MS - SLACK_MS;
-            !is_after(*asked, at_ms) && !is_after(asked_ms, *at)
+        let is_held = received.iter().any(|(request, at)| {
+            let is_after = |request: u64, at: u64| at >= request + HIDDEN_MS - SLACK_MS;
+            !is_after(*request, at_ms) && !is_after(asked_ms, *at)
         });
         received.push((asked_ms, at_ms));
         if is_held {
@@ -29,7 +33,7 @@ pub fn on_receive(seen: &mut Seen, messages: &[(Place, String)], (asked_ms, at_m
 
 /// Records that a consumer deletes a message. If its sender still waits, the gateway may append the
 /// message again with the same id. A queue delivers at least once, so that copy is a new message.
-pub fn on_delete(seen: &mut Seen, (place, id): &(Place, String)) {
+pub fn on_delete(seen: &mut Observations, (place, id): &(MessagePosition, String)) {
     let message = seen.queued.entry(*place).or_default();
     message.is_deleted = true;
     if !message.is_accepted {
@@ -38,13 +42,13 @@ pub fn on_delete(seen: &mut Seen, (place, id): &(Place, String)) {
 }
 
 /// Whether all accepted messages have been received.
-pub fn are_received(seen: &Seen) -> bool {
+pub fn are_received(seen: &Observations) -> bool {
     let mut accepted = seen.queued.values().filter(|one| one.is_accepted);
     accepted.all(|one| !one.received.is_empty())
 }
 
 /// Checks the messages after their allowed time has passed.
-pub fn check(seen: &mut Seen, at_ms: u64) {
+pub fn check(seen: &mut Observations, at_ms: u64) {
     let accepted = seen.queued.iter().filter(|(_, one)| one.is_accepted);
     let lost = accepted.filter(|(_, one)| one.received.is_empty());
     if let Some(place) = lost.map(|(place, _)| *place).next() {
@@ -60,8 +64,8 @@ mod tests {
     #[test]
     fn a_deleted_message_may_come_again_only_while_it_is_being_sent() {
         for (is_accepted, broken) in [(false, 0), (true, 1)] {
-            let (mut seen, queue, group) = (Seen::default(), "q", "a");
-            let place = Place {
+            let (mut seen, queue, group) = (Observations::default(), "q", "a");
+            let place = MessagePosition {
                 queue,
                 group,
                 number: 1,
@@ -77,12 +81,12 @@ mod tests {
 
     #[test]
     fn a_second_holder_is_a_violation_and_a_later_one_is_not() {
-        let place = Place {
+        let place = MessagePosition {
             queue: "q",
             group: "a",
             number: 1,
         };
-        let mut seen = Seen::default();
+        let mut seen = Observations::default();
         seen.queued.entry(place).or_default().is_accepted = true;
         assert!(!are_received(&seen));
         for (id, times, broken) in [

@@ -1,9 +1,9 @@
 //! A sandbox runs one event at a time.
 
-use crate::ledger::Seen;
+use crate::ledger::Observations;
 
 /// Checks an event that is about to enter a sandbox.
-pub fn on_enter(seen: &mut Seen, sandbox: &str, at_ms: u64) {
+pub fn on_enter(seen: &mut Observations, sandbox: &str, at_ms: u64) {
     if seen.running.values().any(|r| r.sandbox == sandbox) {
         seen.violate("a sandbox never has two events", at_ms, sandbox);
     }
@@ -12,12 +12,12 @@ pub fn on_enter(seen: &mut Seen, sandbox: &str, at_ms: u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ledger::Running;
+    use crate::ledger::RunningEvent;
 
     #[test]
     fn two_events_at_a_time_are_a_violation() {
-        let mut seen = Seen::default();
-        let running = Running {
+        let mut seen = Observations::default();
+        let running = RunningEvent {
             worker: "w".into(),
             sandbox: "w/1".into(),
             function: ("a".into(), "f".into()),

@@ -2,17 +2,17 @@
 //! response. An event invocation without a response may be run. An event invocation that was sent
 //! after the last fault is run once.
 
-use crate::ledger::Seen;
+use crate::ledger::Observations;
 
 /// Whether all accepted events have run to completion.
-pub fn holds(seen: &Seen) -> bool {
+pub fn holds(seen: &Observations) -> bool {
     let mut accepted = seen.events.values().filter(|e| e.accepted_ms.is_some());
     accepted.all(|event| event.done > 0)
 }
 
 /// Checks the events after their allowed time has passed. An event that was sent after `healed_ms`
 /// is run once.
-pub fn check(seen: &mut Seen, healed_ms: u64, at_ms: u64) {
+pub fn check(seen: &mut Observations, healed_ms: u64, at_ms: u64) {
     let accepted = seen.events.iter().filter(|(_, e)| e.accepted_ms.is_some());
     let lost: Vec<_> = accepted.filter(|(_, event)| event.done == 0).collect();
     if let Some((nonce, event)) = lost.first() {
@@ -35,7 +35,7 @@ mod tests {
     #[test]
     fn only_what_was_accepted_is_owed() {
         let with = |accepted_ms, done, healed_ms| {
-            let mut seen = Seen::default();
+            let mut seen = Observations::default();
             let function = ("a".into(), "f".into());
             let event = EventSent {
                 function,

@@ -2,17 +2,21 @@
 //! way. No invocation was run more often than allowed. An event is not run again after the loss of
 //! its sandbox, as its function may have done its work.
 
-use crate::ledger::{Ending, Seen};
+use crate::ledger::{InvocationOutcome, Observations};
 
 /// Checks all invocations when nothing runs any more. An invocation that was sent after `healed_ms`
 /// must have a response.
-pub fn check(seen: &mut Seen, healed_ms: u64, at_ms: u64) {
+pub fn check(seen: &mut Observations, healed_ms: u64, at_ms: u64) {
     let mut broken = Vec::new();
     for (nonce, invocation) in &seen.invocations {
         let problem = match &invocation.ending {
             None => Some("has not ended"),
-            Some(Ending::NoAnswer) if invocation.began_ms >= healed_ms => Some("had no answer"),
-            Some(Ending::Ran { .. }) if invocation.runs == 0 => Some("was answered and never run"),
+            Some(InvocationOutcome::NoResponse) if invocation.began_ms >= healed_ms => {
+                Some("had no answer")
+            }
+            Some(InvocationOutcome::Ran { .. }) if invocation.runs == 0 => {
+                Some("was answered and never run")
+            }
             Some(_) if invocation.runs > 1 => Some("was run more than once"),
             Some(_) => None,
         };
@@ -39,8 +43,8 @@ mod tests {
     use super::*;
     use crate::ledger::Invocation;
 
-    fn with(runs: u32, ending: Option<Ending>) -> usize {
-        let mut seen = Seen::default();
+    fn with(runs: u32, ending: Option<InvocationOutcome>) -> usize {
+        let mut seen = Observations::default();
         let invocation = Invocation {
             gateway: "g1".into(),
             function: ("a".into(), "f".into()),
@@ -56,12 +60,16 @@ mod tests {
     }
 
     #[test]
-    fn one_run_and_one_answer_is_what_is_wanted() {
-        assert_eq!(with(1, Some(Ending::Ran { value: 1 })), 0);
-        assert_eq!(with(0, Some(Ending::Refused(429))), 0);
+    fn one_run_and_one_response_is_what_is_wanted() {
+        assert_eq!(with(1, Some(InvocationOutcome::Ran { value: 1 })), 0);
+        assert_eq!(with(0, Some(InvocationOutcome::Refused(429))), 0);
         assert_eq!(with(1, None), 1);
-        assert_eq!(with(1, Some(Ending::NoAnswer)), 1, "sent after healing");
-        assert_eq!(with(0, Some(Ending::Ran { value: 1 })), 1);
-        assert_eq!(with(2, Some(Ending::Failed)), 1);
+        assert_eq!(
+            with(1, Some(InvocationOutcome::NoResponse)),
+            1,
+            "sent after healing"
+        );
+        assert_eq!(with(0, Some(InvocationOutcome::Ran { value: 1 })), 1);
+        assert_eq!(with(2, Some(InvocationOutcome::Failed)), 1);
     }
 }

@@ -8,24 +8,24 @@
 
 use std::collections::BTreeMap;
 
-use crate::ledger::Seen;
+use crate::ledger::Observations;
 
 /// One replica at its last check: the last applied entry, and the sum and the limit of each pool.
 /// The record is empty after a restart of the replica.
 #[derive(Clone, Debug, Default)]
-pub struct Last {
+pub struct ReplicaSnapshot {
     applied: u64,
     pools: BTreeMap<String, (u64, u64)>,
 }
 
 /// A pool in a replica: its name, the sum of its grants, its limit.
-pub type Pool = (String, u64, u64);
+pub type PoolGrants = (String, u64, u64);
 
 /// The limits of pools in any replica, by the applied entry.
 #[derive(Clone, Debug, Default)]
-pub struct Limits(BTreeMap<String, BTreeMap<u64, u64>>);
+pub struct PoolLimitHistory(BTreeMap<String, BTreeMap<u64, u64>>);
 
-impl Limits {
+impl PoolLimitHistory {
     fn note(&mut self, pool: &str, applied: u64, limit: u64) {
         let of_pool = self.0.entry(pool.to_owned()).or_default();
         of_pool.insert(applied, limit);
@@ -41,12 +41,12 @@ impl Limits {
 
 /// Checks a replica that has applied more entries.
 pub fn on_applied(
-    seen: &mut Seen,
+    seen: &mut Observations,
     replica: &str,
     applied: u64,
-    pools: &[Pool],
-    last: &mut Last,
-    limits: &mut Limits,
+    pools: &[PoolGrants],
+    last: &mut ReplicaSnapshot,
+    limits: &mut PoolLimitHistory,
     at_ms: u64,
 ) {
     let from = last.applied;
@@ -76,13 +76,13 @@ mod tests {
     use super::*;
 
     #[derive(Default)]
-    struct Looks {
-        seen: Seen,
-        replicas: BTreeMap<&'static str, Last>,
-        limits: Limits,
+    struct CheckHarness {
+        seen: Observations,
+        replicas: BTreeMap<&'static str, ReplicaSnapshot>,
+        limits: PoolLimitHistory,
     }
 
-    impl Looks {
+    impl CheckHarness {
         /// Returns the number of violations after this check.
         fn at(&mut self, replica: &'static str, applied: u64, sum: u64, limit: u64) -> usize {
             let pool = [("p".to_owned(), sum, limit)];
@@ -95,7 +95,7 @@ mod tests {
 
     #[test]
     fn a_sum_above_a_lowered_limit_may_only_fall() {
-        let mut looks = Looks::default();
+        let mut looks = CheckHarness::default();
         for (index, (sum, limit)) in (1..).zip([(5, 5), (5, 2), (3, 2)]) {
             assert_eq!(looks.at("c1", index, sum, limit), 0);
         }
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn of_many_entries_the_highest_limit_on_the_way_counts() {
-        let mut looks = Looks::default();
+        let mut looks = CheckHarness::default();
         looks.at("c1", 10, 1, 1);
         for (applied, sum, limit) in [(10, 1, 1), (11, 1, 3), (12, 2, 3), (13, 2, 1)] {
             assert_eq!(looks.at("c2", applied, sum, limit), 0);

@@ -3,16 +3,16 @@
 //! counts once the permits above it can have drained. The permits of a silent worker are reclaimed
 //! only after its lease, the margin and the function's timeout.
 
-use crate::ledger::{Key, Seen, Written};
+use crate::ledger::{AccountFunction, Observations, ValueWrite};
 
 /// The maximum time in which permits above a lowered limit may be used, in milliseconds. The time
 /// covers lease, margin, timeout, an election and the messages, with the clocks' drift.
 pub const DRAIN_MS: u64 = 15_000;
 
 /// Returns the highest limit that may be in force.
-fn highest(limits: &[Written], now_ms: u64) -> Option<u64> {
+fn highest(limits: &[ValueWrite], now_ms: u64) -> Option<u64> {
     // The last limit that surely was in force long enough, and all later writes.
-    let drained = |w: &Written| w.acked_ms.is_some_and(|at| at + DRAIN_MS < now_ms);
+    let drained = |w: &ValueWrite| w.acked_ms.is_some_and(|at| at + DRAIN_MS < now_ms);
     let from = limits.iter().rposition(drained).unwrap_or(0);
     // An earlier write without a response may have been applied after that limit.
     let open = limits[..from].iter().filter(|w| w.acked_ms.is_none());
@@ -21,7 +21,7 @@ fn highest(limits: &[Written], now_ms: u64) -> Option<u64> {
 }
 
 /// Checks the limit when an event of the function has entered a sandbox.
-pub fn on_enter(seen: &mut Seen, key: &Key, at_ms: u64) {
+pub fn on_enter(seen: &mut Observations, key: &AccountFunction, at_ms: u64) {
     let limits = seen.limits.get(key).map_or(&[][..], Vec::as_slice);
     let Some(limit) = highest(limits, at_ms) else {
         return;
@@ -41,8 +41,8 @@ pub fn on_enter(seen: &mut Seen, key: &Key, at_ms: u64) {
 mod tests {
     use super::*;
 
-    fn written(value: u64, began_ms: u64, acked_ms: Option<u64>) -> Written {
-        Written {
+    fn written(value: u64, began_ms: u64, acked_ms: Option<u64>) -> ValueWrite {
+        ValueWrite {
             value,
             also: None,
             began_ms,

@@ -4,11 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::ledger::{Key, Seen};
+use crate::ledger::{AccountFunction, Observations};
 
 /// The committed state of an account's unreserved pool.
 #[derive(Clone, Debug, Default)]
-pub struct Committed {
+pub struct CommittedPool {
     /// The pool's limit.
     pub limit: u64,
     /// Each worker's share, by its host.
@@ -17,7 +17,7 @@ pub struct Committed {
 
 /// The part of an account's unreserved pool that may be in use.
 #[derive(Clone, Debug, Default)]
-pub struct Allowed {
+pub struct AllowedUsage {
     /// The highest limit until now. The limit changes by the functions' reserved concurrency, a few
     /// at a time.
     limit: u64,
@@ -26,10 +26,10 @@ pub struct Allowed {
     known: BTreeMap<String, u64>,
 }
 
-impl Allowed {
+impl AllowedUsage {
     /// Adds a new committed state. `silent` has the hosts of workers that may not know the new
     /// state.
-    pub fn on_committed(&mut self, committed: &Committed, silent: &BTreeSet<String>) {
+    pub fn on_committed(&mut self, committed: &CommittedPool, silent: &BTreeSet<String>) {
         self.limit = self.limit.max(committed.limit);
         self.now.clone_from(&committed.shares);
         self.known.retain(|host, _| silent.contains(host));
@@ -51,10 +51,10 @@ impl Allowed {
 
 /// Checks one account. `reserved` has its functions with a pool of their own.
 pub fn check(
-    seen: &mut Seen,
+    seen: &mut Observations,
     account: &str,
-    reserved: &BTreeSet<Key>,
-    allowed: &Allowed,
+    reserved: &BTreeSet<AccountFunction>,
+    allowed: &AllowedUsage,
     at_ms: u64,
 ) {
     let running = seen.running.values();
@@ -73,11 +73,11 @@ pub fn check(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ledger::Running;
+    use crate::ledger::RunningEvent;
 
-    fn committed(w1: u64, w2: u64) -> Committed {
+    fn committed(w1: u64, w2: u64) -> CommittedPool {
         let shares = [("w1".to_owned(), w1), ("w2".to_owned(), w2)];
-        Committed {
+        CommittedPool {
             limit: 5,
             shares: shares.into(),
         }
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn the_lost_share_of_a_silent_worker_is_allowed_in_addition() {
-        let mut allowed = Allowed::default();
+        let mut allowed = AllowedUsage::default();
         let silent = BTreeSet::from(["w2".to_owned()]);
         allowed.on_committed(&committed(2, 3), &BTreeSet::new());
         assert_eq!(allowed.most(), 5);
@@ -97,14 +97,14 @@ mod tests {
 
     #[test]
     fn more_than_that_is_noticed() {
-        let mut seen = Seen::default();
-        let mut allowed = Allowed::default();
+        let mut seen = Observations::default();
+        let mut allowed = AllowedUsage::default();
         allowed.on_committed(&committed(2, 3), &BTreeSet::new());
         for (i, is_good) in [true, true, true, true, true, false]
             .into_iter()
             .enumerate()
         {
-            seen.enter(Running {
+            seen.enter(RunningEvent {
                 worker: "w1".into(),
                 sandbox: format!("w1/{i}"),
                 function: ("a".into(), "u".into()),

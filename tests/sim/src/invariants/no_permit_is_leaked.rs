@@ -2,11 +2,11 @@
 //! and nothing runs. No permit is lost or granted twice in a crash, with a worker that left, or
 //! between two messages.
 
-use crate::ledger::{Key, Seen};
+use crate::ledger::{AccountFunction, Observations};
 
 /// Checks the peak that was reached while more was offered than the limit. A peak in `least..=most`
 /// is correct.
-pub fn check(seen: &mut Seen, key: &Key, (least, most): (u64, u64), at_ms: u64) {
+pub fn check(seen: &mut Observations, key: &AccountFunction, least: u64, most: u64, at_ms: u64) {
     let peak = seen.peaks.get(key).copied().unwrap_or(0);
     let peak = u64::try_from(peak).unwrap_or(u64::MAX);
     if peak < least {
@@ -25,14 +25,14 @@ mod tests {
 
     #[test]
     fn less_and_more_than_the_limit_are_violations() {
-        let mut seen = Seen::default();
+        let mut seen = Observations::default();
         let key = ("a".to_owned(), "f".to_owned());
         seen.peaks.insert(key.clone(), 3);
-        check(&mut seen, &key, (3, 3), 0);
+        check(&mut seen, &key, 3, 3, 0);
         assert!(seen.broken.violations.is_empty());
-        check(&mut seen, &key, (4, 4), 0);
+        check(&mut seen, &key, 4, 4, 0);
         assert_eq!(seen.broken.violations.len(), 1);
-        check(&mut seen, &key, (1, 2), 0);
+        check(&mut seen, &key, 1, 2, 0);
         assert_eq!(seen.broken.violations.len(), 2);
     }
 }

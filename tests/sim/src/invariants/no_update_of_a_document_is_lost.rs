@@ -4,16 +4,17 @@
 
 use std::collections::BTreeMap;
 
-use crate::ledger::{Seen, Update};
+use crate::ledger::{Observations, ParameterUpdate};
 
 const PROMISE: &str = "no update of a document is lost";
 
 /// Compares a document that was read with the updates that were acknowledged before the read.
 /// `None`: the document does not exist.
 pub fn check(
-    seen: &mut Seen,
-    (name, answered): (&str, &[Update]),
-    last: Option<Update>,
+    seen: &mut Observations,
+    name: &str,
+    answered: &[ParameterUpdate],
+    last: Option<ParameterUpdate>,
     at_ms: u64,
 ) {
     if let Err(detail) = fits(answered, last) {
@@ -21,7 +22,7 @@ pub fn check(
     }
 }
 
-fn fits(updates: &[Update], last: Option<Update>) -> Result<(), String> {
+fn fits(updates: &[ParameterUpdate], last: Option<ParameterUpdate>) -> Result<(), String> {
     let mut versions = BTreeMap::new();
     for update in updates {
         if let Some(other) = versions.insert(update.version, update.number) {
@@ -48,7 +49,7 @@ mod tests {
 
     #[test]
     fn lost_updates_are_found() {
-        let update = |(version, number)| Update { number, version };
+        let update = |(version, number)| ParameterUpdate { number, version };
         let check = |updates: &[(u64, u64)], last: Option<(u64, u64)>| {
             let updates: Vec<_> = updates.iter().copied().map(update).collect();
             fits(&updates, last.map(update)).is_ok()

@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use crate::ledger::Seen;
+use crate::ledger::Observations;
 
 /// The state after each applied index of the log: its hash, and the first controller that reported
 /// the hash.
-pub type ByIndex = BTreeMap<u64, (u64, String)>;
+pub type StateHashByIndex = BTreeMap<u64, (u64, String)>;
 
 /// Checks a replica that has applied more entries.
 pub fn on_applied(
-    seen: &mut Seen,
+    seen: &mut Observations,
     replica: &str,
     applied: u64,
     hash: u64,
-    known: &mut ByIndex,
+    known: &mut StateHashByIndex,
     at_ms: u64,
 ) {
     let (first, by) = known
@@ -32,8 +32,8 @@ mod tests {
 
     #[test]
     fn a_difference_is_a_violation() {
-        let mut seen = Seen::default();
-        let mut known = ByIndex::new();
+        let mut seen = Observations::default();
+        let mut known = StateHashByIndex::new();
         on_applied(&mut seen, "c1", 5, 1, &mut known, 0);
         on_applied(&mut seen, "c2", 5, 1, &mut known, 0);
         on_applied(&mut seen, "c2", 6, 2, &mut known, 0);

@@ -16,13 +16,13 @@ const TIMEOUT: Duration = Duration::from_secs(12);
 
 /// A response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct ClientResponse {
     pub(crate) status: u16,
     pub(crate) is_function_error: bool,
     pub(crate) body: Bytes,
 }
 
-impl Answer {
+impl ClientResponse {
     pub(crate) fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or(Value::Null)
     }
@@ -35,7 +35,7 @@ pub(crate) async fn call(
     method: &str,
     path: &str,
     body: &Value,
-) -> Option<Answer> {
+) -> Option<ClientResponse> {
     let body = match body {
         Value::Null => Bytes::new(),
         body => body.to_string().into(),
@@ -44,7 +44,7 @@ pub(crate) async fn call(
         .method(method)
         .uri(path)
         .header("content-type", "application/json");
-    exchange(gateway, (account, "lambda"), request, body).await
+    exchange(gateway, account, "lambda", request, body).await
 }
 
 /// Sends one request to Parameter Store. `None`: no response.
@@ -53,13 +53,13 @@ pub(crate) async fn parameters(
     account: &str,
     operation: &str,
     body: &Value,
-) -> Option<Answer> {
+) -> Option<ClientResponse> {
     let request = http::Request::builder()
         .method("POST")
         .uri("/")
         .header("x-amz-target", format!("AmazonSSM.{operation}"))
         .header("content-type", "application/x-amz-json-1.1");
-    exchange(gateway, (account, "ssm"), request, body.to_string().into()).await
+    exchange(gateway, account, "ssm", request, body.to_string().into()).await
 }
 
 /// Sends one request to SQS. `None`: no response.
@@ -68,31 +68,33 @@ pub(crate) async fn queues(
     account: &str,
     operation: &str,
     body: &Value,
-) -> Option<Answer> {
+) -> Option<ClientResponse> {
     let request = http::Request::builder()
         .method("POST")
         .uri("/")
         .header("x-amz-target", format!("AmazonSQS.{operation}"))
         .header("content-type", "application/x-amz-json-1.0");
-    exchange(gateway, (account, "sqs"), request, body.to_string().into()).await
+    exchange(gateway, account, "sqs", request, body.to_string().into()).await
 }
 
 async fn exchange(
     gateway: &str,
-    (account, service): (&str, &str),
+    account: &str,
+    service: &str,
     request: http::request::Builder,
     body: Bytes,
-) -> Option<Answer> {
-    let exchange = send(gateway, (account, service), request, body);
+) -> Option<ClientResponse> {
+    let exchange = send(gateway, account, service, request, body);
     tokio::time::timeout(TIMEOUT, exchange).await.ok()?
 }
 
 async fn send(
     gateway: &str,
-    (account, service): (&str, &str),
+    account: &str,
+    service: &str,
     request: http::request::Builder,
     body: Bytes,
-) -> Option<Answer> {
+) -> Option<ClientResponse> {
     let stream = TcpStream::connect((gateway, GATEWAY_PORT)).await.ok()?;
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
     let (mut sender, connection) = handshake.await.ok()?;
@@ -107,7 +109,7 @@ async fn send(
         .body(Full::new(body))
         .ok()?;
     let (head, body) = sender.send_request(request).await.ok()?.into_parts();
-    Some(Answer {
+    Some(ClientResponse {
         status: head.status.as_u16(),
         is_function_error: head.headers.contains_key("x-amz-function-error"),
         body: body.collect().await.ok()?.to_bytes(),

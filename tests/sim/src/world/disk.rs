@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use hearth_controller::raft::storage::{Files, LogChange, LogEngine, LogKey, LogValues, Storage};
 
-use crate::chance::Chance;
+use crate::chance::SimRng;
 
 /// One atomic write that is not on disk yet.
 #[derive(Clone)]
@@ -25,12 +25,12 @@ enum Write {
 
 /// The content of a database.
 #[derive(Clone, Default)]
-struct Content {
+struct DatabaseContent {
     marks: BTreeMap<Vec<u8>, Vec<u8>>,
     log: BTreeMap<LogKey, Vec<u8>>,
 }
 
-impl Content {
+impl DatabaseContent {
     fn carry_out(&mut self, write: Write) {
         match write {
             Write::Marks(marks) => {
@@ -57,13 +57,13 @@ impl Content {
 #[derive(Default)]
 struct Database {
     /// The content for the running process, and below it the content that survives any crash.
-    seen: Content,
-    durable: Content,
+    seen: DatabaseContent,
+    durable: DatabaseContent,
     unsynced: Vec<Write>,
 }
 
 struct State {
-    chance: Chance,
+    chance: SimRng,
     /// The maximum duration of a sync, in milliseconds.
     sync_max_ms: u64,
     /// The databases by directory.
@@ -76,7 +76,7 @@ struct State {
 
 impl State {
     /// Returns the content of a file after a crash.
-    fn left_of(&mut self, path: &Path) -> Option<Vec<u8>> {
+    fn content_after_crash(&mut self, path: &Path) -> Option<Vec<u8>> {
         let (seen, durable) = (self.files.get(path), self.durable_files.get(path));
         let is_there = seen == durable || self.chance.percent(50);
         if is_there { seen } else { durable }.cloned()
@@ -105,7 +105,7 @@ impl fmt::Debug for SimDisk {
 impl SimDisk {
     pub(crate) fn new(seed: u64, sync_max_ms: u64) -> Self {
         Self(Arc::new(Mutex::new(State {
-            chance: Chance::new(seed),
+            chance: SimRng::new(seed),
             sync_max_ms,
             databases: BTreeMap::new(),
             files: BTreeMap::new(),
@@ -138,7 +138,11 @@ impl SimDisk {
         let names: BTreeSet<PathBuf> = names.cloned().collect();
         let left = names
             .into_iter()
-            .filter_map(|path| state.left_of(&path).map(|content| (path, content)))
+            .filter_map(|path| {
+                state
+                    .content_after_crash(&path)
+                    .map(|content| (path, content))
+            })
             .collect();
         state.files = left;
         if state.chance.percent(30) {

@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 use super::client;
 use super::load::{Users, pause};
 use super::now_ms;
-use crate::chance::Chance;
+use crate::chance::SimRng;
 use crate::invariants::no_update_of_a_document_is_lost as promise;
-use crate::ledger::Update;
-use crate::plan::{ACCOUNTS, Plan};
+use crate::ledger::ParameterUpdate;
+use crate::plan::{ACCOUNTS, RunPlan};
 
 /// The parameters that are updated. They are few, so that updates conflict.
 const NAMES: [&str; 2] = ["/p/1", "/p/2"];
@@ -20,7 +20,7 @@ const AGAIN_MS: u64 = 250;
 
 /// Sends updates until the load is over.
 pub(super) async fn load(users: Users) {
-    let mut chance = Chance::new(users.plan.seed ^ 0xD0C5);
+    let mut chance = SimRng::new(users.plan.seed ^ 0xD0C5);
     let mut number = 0;
     while !users.control.phase().is_load_over {
         pause(chance.pause_ms(PAUSE_MS)).await;
@@ -38,20 +38,20 @@ async fn update(users: &Users, gateway: &str, name: &str, number: u64) {
     let body = json!({
         "Name": name, "Value": number.to_string(), "Type": "String", "Overwrite": true,
     });
-    let answer = client::parameters(gateway, ACCOUNTS[0], "PutParameter", &body).await;
-    let version = answer.and_then(|answer| answer.json()["Version"].as_u64());
+    let response = client::parameters(gateway, ACCOUNTS[0], "PutParameter", &body).await;
+    let version = response.and_then(|response| response.json()["Version"].as_u64());
     let mut seen = users.ledger.seen();
     seen.trace(now_ms(), &format!("update {number} of {name}: {version:?}"));
     if let Some(version) = version {
         let updates = seen.updates.entry(name.to_owned()).or_default();
-        updates.push(Update { number, version });
+        updates.push(ParameterUpdate { number, version });
     }
 }
 
 /// Reads every parameter from the healed cluster, and compares it with the responses to the
 /// clients. Returns false if a parameter could not be read in time.
 pub(super) async fn read_back(users: &Users, until_ms: u64) -> bool {
-    let gateways = Plan::names('g', users.plan.size.gateways);
+    let gateways = RunPlan::names('g', users.plan.size.gateways);
     for name in NAMES {
         let body = json!({ "Name": name });
         let (answered, found) = loop {
@@ -61,9 +61,9 @@ pub(super) async fn read_back(users: &Users, until_ms: u64) -> bool {
             let Some(answered) = answered else {
                 break (Vec::new(), Value::Null);
             };
-            let asked = client::parameters(&gateways[0], ACCOUNTS[0], "GetParameter", &body);
-            if let Some(answer) = asked.await.filter(|answer| answer.status < 500) {
-                break (answered, answer.json());
+            let request = client::parameters(&gateways[0], ACCOUNTS[0], "GetParameter", &body);
+            if let Some(response) = request.await.filter(|response| response.status < 500) {
+                break (answered, response.json());
             }
             if now_ms() > until_ms {
                 return false;
@@ -75,8 +75,8 @@ pub(super) async fn read_back(users: &Users, until_ms: u64) -> bool {
             .as_str()
             .and_then(|text| text.parse().ok());
         let last = value.zip(parameter["Version"].as_u64());
-        let last = last.map(|(number, version)| Update { number, version });
-        promise::check(&mut users.ledger.seen(), (name, &answered), last, now_ms());
+        let last = last.map(|(number, version)| ParameterUpdate { number, version });
+        promise::check(&mut users.ledger.seen(), name, &answered, last, now_ms());
     }
     true
 }

@@ -3,8 +3,8 @@
 use super::client;
 use super::load::{Users, pause};
 use super::now_ms;
-use super::script::{Event, Then};
-use crate::chance::Chance;
+use super::script::{ScriptedAction, ScriptedEvent};
+use crate::chance::SimRng;
 use crate::ledger::EventSent;
 use crate::plan::FunctionPlan;
 
@@ -12,7 +12,7 @@ use crate::plan::FunctionPlan;
 const PAUSE_MS: u64 = 150;
 
 /// Sends event invocations until the load is over.
-pub(crate) async fn load(users: Users, mut chance: Chance) {
+pub(crate) async fn load(users: Users, mut chance: SimRng) {
     while !users.control.phase().is_load_over {
         pause(chance.pause_ms(PAUSE_MS)).await;
         let function = chance.pick(&users.plan.load.functions).clone();
@@ -25,12 +25,12 @@ pub(crate) async fn load(users: Users, mut chance: Chance) {
 
 async fn send(users: &Users, gateway: &str, function: &FunctionPlan, work_ms: u64) {
     let nonce = users.control.phase().nonce();
-    let event = Event {
+    let event = ScriptedEvent {
         nonce,
         account: function.account.to_owned(),
         function: function.name.to_owned(),
         work_ms,
-        then: Then::Answer,
+        then: ScriptedAction::Answer,
     };
     let sent = EventSent {
         function: (event.account.clone(), event.function.clone()),
@@ -42,10 +42,10 @@ async fn send(users: &Users, gateway: &str, function: &FunctionPlan, work_ms: u6
     users.ledger.seen().events.insert(nonce, sent);
     let path = format!("/2014-11-13/functions/{}/invoke-async/", function.name);
     let body = serde_json::to_value(&event).unwrap_or_default();
-    let answer = client::call(gateway, function.account, "POST", &path, &body).await;
+    let response = client::call(gateway, function.account, "POST", &path, &body).await;
     let at = now_ms();
     let mut seen = users.ledger.seen();
-    let status = answer.map(|answer| answer.status);
+    let status = response.map(|response| response.status);
     seen.trace(at, &format!("event {nonce} answered {status:?}"));
     if status == Some(202)
         && let Some(sent) = seen.events.get_mut(&nonce)

@@ -8,18 +8,18 @@ use turmoil::Sim;
 
 use super::clock::SimClock;
 use super::disk::SimDisk;
-use super::hosts::Slot;
+use super::hosts::ControllerHandle;
 use crate::ledger::Ledger;
-use crate::plan::{FaultKind, Plan};
+use crate::plan::{FaultKind, RunPlan};
 
 struct Controller {
     disk: SimDisk,
-    slot: Slot,
+    slot: ControllerHandle,
 }
 
 /// The faults of a run.
-pub(crate) struct Faults {
-    plan: Arc<Plan>,
+pub(crate) struct FaultInjector {
+    plan: Arc<RunPlan>,
     clocks: BTreeMap<String, Arc<SimClock>>,
     controllers: BTreeMap<String, Controller>,
     began_ms: Option<u64>,
@@ -30,8 +30,8 @@ pub(crate) struct Faults {
     is_over: bool,
 }
 
-impl Faults {
-    pub(crate) fn new(plan: &Arc<Plan>) -> Self {
+impl FaultInjector {
+    pub(crate) fn new(plan: &Arc<RunPlan>) -> Self {
         Self {
             plan: Arc::clone(plan),
             clocks: BTreeMap::new(),
@@ -48,7 +48,7 @@ impl Faults {
         self.clocks.insert(name.to_owned(), clock);
     }
 
-    pub(crate) fn add_controller(&mut self, name: &str, disk: SimDisk, slot: Slot) {
+    pub(crate) fn add_controller(&mut self, name: &str, disk: SimDisk, slot: ControllerHandle) {
         let controller = Controller { disk, slot };
         self.controllers.insert(name.to_owned(), controller);
     }
@@ -76,7 +76,7 @@ impl Faults {
                 && began + fault.at_ms <= now
             {
                 self.next += 1;
-                let kind = self.of_now(fault.kind);
+                let kind = self.resolve_leader(fault.kind);
                 ledger.trace(now, &format!("fault {kind:?} for {} ms", fault.for_ms));
                 self.start(sim, &kind);
                 self.under_way.push((now + fault.for_ms, kind));
@@ -94,13 +94,13 @@ impl Faults {
                 self.restore_links(sim);
             }
         }
-        self.touched()
+        self.affected_workers()
     }
 
     /// Returns the workers that may seem silent. A fault on a controller may make every worker seem
     /// silent.
-    fn touched(&self) -> Vec<String> {
-        let workers = Plan::names('w', self.plan.size.workers);
+    fn affected_workers(&self) -> Vec<String> {
+        let workers = RunPlan::names('w', self.plan.size.workers);
         let hosts: BTreeSet<&str> = self
             .under_way
             .iter()
@@ -117,7 +117,7 @@ impl Faults {
 
     /// Returns the fault with the name of the current leader in place of "the leader". Without a
     /// leader, the fault targets the first controller.
-    fn of_now(&self, kind: FaultKind) -> FaultKind {
+    fn resolve_leader(&self, kind: FaultKind) -> FaultKind {
         let leads = |(_, controller): &(&String, &Controller)| {
             let inside = controller.slot.inside();
             inside.controller.as_ref().is_some_and(|c| c.is_leader())
@@ -136,7 +136,7 @@ impl Faults {
                 if splits_workers {
                     let half = usize::try_from(self.plan.size.workers / 2).unwrap_or(0);
                     to.extend(
-                        Plan::names('w', self.plan.size.workers)
+                        RunPlan::names('w', self.plan.size.workers)
                             .into_iter()
                             .take(half),
                     );
@@ -155,7 +155,7 @@ impl Faults {
                     self.crash(sim, host);
                 }
             }
-            // `of_now` has replaced these faults by faults of a named host.
+            // `resolve_leader` has replaced these faults by faults of a named host.
             FaultKind::CrashLeader | FaultKind::CutLeader { .. } => {}
             FaultKind::Cut { from, to, one_way } => each_pair(from, to, |a, b| {
                 if *one_way {

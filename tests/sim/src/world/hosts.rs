@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hearth_controller::Controller;
 use hearth_core::ids::NodeId;
-use hearth_node::Seams;
+use hearth_node::NodeEnv;
 use hearth_node::config::HumanDuration;
 use hearth_node::random::SeededRandom;
 use hearth_worker::sandbox::driver::ExitStatus;
@@ -19,7 +19,7 @@ use super::disk::SimDisk;
 use super::net::SimNet;
 use super::{now_ms, script};
 use crate::ledger::Ledger;
-use crate::plan::{ACCOUNTS, Plan};
+use crate::plan::{ACCOUNTS, RunPlan};
 
 pub(crate) const CONTROLLER_PORT: u16 = 7400;
 pub(crate) const GATEWAY_PORT: u16 = 9100;
@@ -38,10 +38,10 @@ pub(crate) fn worker_host(id: NodeId) -> String {
 
 /// A controller, as the simulated world sees it from outside.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Slot(Arc<Mutex<Inside>>);
+pub(crate) struct ControllerHandle(Arc<Mutex<ControllerProcess>>);
 
 #[derive(Debug, Default)]
-pub(crate) struct Inside {
+pub(crate) struct ControllerProcess {
     pub(crate) controller: Option<Arc<Controller>>,
     /// The number of starts.
     pub(crate) lives: u64,
@@ -49,8 +49,8 @@ pub(crate) struct Inside {
     pub(crate) fatal: Option<String>,
 }
 
-impl Slot {
-    pub(crate) fn inside(&self) -> MutexGuard<'_, Inside> {
+impl ControllerHandle {
+    pub(crate) fn inside(&self) -> MutexGuard<'_, ControllerProcess> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -67,7 +67,13 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    pub(crate) fn new(name: &str, plan: &Plan, number: usize, dir: &Path, ledger: &Ledger) -> Self {
+    pub(crate) fn new(
+        name: &str,
+        plan: &RunPlan,
+        number: usize,
+        dir: &Path,
+        ledger: &Ledger,
+    ) -> Self {
         let (drift, skew) = plan.clocks.get(number).copied().unwrap_or_default();
         Self {
             name: name.to_owned(),
@@ -80,9 +86,9 @@ impl Host {
     }
 
     /// Returns the seams for one run of the host.
-    fn seams(&self) -> Seams {
+    fn seams(&self) -> NodeEnv {
         let boot = self.boots.fetch_add(1, Ordering::Relaxed);
-        Seams {
+        NodeEnv {
             clock: Arc::clone(&self.clock) as _,
             random: Arc::new(SeededRandom::new(self.seed ^ boot << 48)),
             net: SimNet::shared(),
@@ -111,15 +117,20 @@ fn ms(ms: u64) -> HumanDuration {
     HumanDuration::from_millis(ms)
 }
 
-fn controllers(plan: &Plan) -> Vec<String> {
-    Plan::names('c', plan.size.controllers)
+fn controllers(plan: &RunPlan) -> Vec<String> {
+    RunPlan::names('c', plan.size.controllers)
         .iter()
         .map(|name| format!("{name}:{CONTROLLER_PORT}"))
         .collect()
 }
 
 /// Runs a controller until it crashes or exits.
-pub(crate) async fn controller(host: Host, plan: Arc<Plan>, disk: SimDisk, slot: Slot) {
+pub(crate) async fn controller(
+    host: Host,
+    plan: Arc<RunPlan>,
+    disk: SimDisk,
+    slot: ControllerHandle,
+) {
     let peers: BTreeMap<u64, String> = (1..).zip(controllers(&plan)).collect();
     let mut options = hearth_controller::Options {
         node_id: host.node_id(0),
@@ -159,7 +170,7 @@ pub(crate) async fn controller(host: Host, plan: Arc<Plan>, disk: SimDisk, slot:
 }
 
 /// Runs a worker until it crashes.
-pub(crate) async fn worker(host: Host, plan: Arc<Plan>, runtimes_dir: PathBuf) {
+pub(crate) async fn worker(host: Host, plan: Arc<RunPlan>, runtimes_dir: PathBuf) {
     let options = hearth_worker::Options {
         node_id: host.node_id(FIRST_WORKER),
         cluster_id: "sim".to_owned(),
@@ -186,7 +197,7 @@ pub(crate) async fn worker(host: Host, plan: Arc<Plan>, runtimes_dir: PathBuf) {
     };
     let (name, ledger) = (host.name.clone(), host.ledger.clone());
     let boot = host.boots.load(Ordering::Relaxed);
-    let driver = FakeDriver::new(move |inside: FakeSandbox| -> Script {
+    let driver = FakeDriver::new(move |inside: FakeSandbox| -> SandboxScript {
         Box::pin(script::run(
             inside,
             format!("{name}.{boot}"),
@@ -205,10 +216,10 @@ pub(crate) async fn worker(host: Host, plan: Arc<Plan>, runtimes_dir: PathBuf) {
     }
 }
 
-type Script = std::pin::Pin<Box<dyn Future<Output = ExitStatus> + Send>>;
+type SandboxScript = std::pin::Pin<Box<dyn Future<Output = ExitStatus> + Send>>;
 
 /// Runs a gateway until it crashes.
-pub(crate) async fn gateway(host: Host, plan: Arc<Plan>) {
+pub(crate) async fn gateway(host: Host, plan: Arc<RunPlan>) {
     let mut options = hearth_gateway::Options {
         node_id: host.node_id(200),
         cluster_id: "sim".to_owned(),

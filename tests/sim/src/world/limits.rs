@@ -3,31 +3,37 @@
 use serde_json::json;
 
 use super::client;
-use super::load::{Users, note, pause};
+use super::load::{Users, pause, record_write};
 use super::now_ms;
-use super::script::Then;
-use crate::chance::Chance;
+use super::script::ScriptedAction;
+use crate::chance::SimRng;
 use crate::invariants::in_flight_is_never_above_a_reserved_limit::DRAIN_MS;
-use crate::ledger::{Key, Written};
+use crate::ledger::{AccountFunction, ValueWrite};
 use crate::plan::FunctionPlan;
 
 impl Users {
-    pub(crate) fn note_limit(&self, key: &Key, value: u64, began_ms: u64, acked_ms: Option<u64>) {
+    pub(crate) fn note_limit(
+        &self,
+        key: &AccountFunction,
+        value: u64,
+        began_ms: u64,
+        acked_ms: Option<u64>,
+    ) {
         let mut seen = self.ledger.seen();
-        let written = Written {
+        let written = ValueWrite {
             value,
             also: None,
             began_ms,
             acked_ms,
         };
         seen.trace(now_ms(), &format!("limit of {key:?}: {written:?}"));
-        note(seen.limits.entry(key.clone()).or_default(), written);
+        record_write(seen.limits.entry(key.clone()).or_default(), written);
     }
 
     /// Changes a function's limit, one change at a time. After some changes the user waits until no
     /// event above the limit may run any more. Then the user sends more invocations than the limit
     /// allows.
-    pub(crate) async fn vary_limit(self, f: FunctionPlan, mut chance: Chance) {
+    pub(crate) async fn vary_limit(self, f: FunctionPlan, mut chance: SimRng) {
         loop {
             pause(chance.between(500, 4_000)).await;
             if self.control.phase().is_load_over {
@@ -46,10 +52,13 @@ impl Users {
     }
 
     /// Sends this number of invocations at the same time.
-    pub(crate) async fn offer(&self, f: &FunctionPlan, count: u64, chance: &mut Chance) {
+    pub(crate) async fn offer(&self, f: &FunctionPlan, count: u64, chance: &mut SimRng) {
         let all = (0..count).map(|_| {
             let mut chance = chance.fork();
-            async move { self.invoke(f, 400, Then::Answer, &mut chance).await }
+            async move {
+                self.invoke(f, 400, ScriptedAction::Answer, &mut chance)
+                    .await
+            }
         });
         futures::future::join_all(all).await;
     }
@@ -58,7 +67,7 @@ impl Users {
         &self,
         f: &FunctionPlan,
         limit: u64,
-        chance: &mut Chance,
+        chance: &mut SimRng,
     ) -> bool {
         let key = (f.account.to_owned(), f.name.to_owned());
         let path = client::set_limit_path(f.name);

@@ -6,15 +6,17 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::client::{self, Answer};
+use super::client::{self, ClientResponse};
 use super::now_ms;
-use super::script::{self, Event, Then};
-use crate::chance::Chance;
-use crate::history::{Answer as Said, Ask, Call};
+use super::script::{self, ScriptedAction, ScriptedEvent};
+use crate::chance::SimRng;
+use crate::history::{MetadataCall, MetadataRequest, MetadataResponse as Said};
 use crate::invariants;
-use crate::invariants::a_2xx_ran_a_configuration_that_was_serving_during_the_call::Disturbed;
-use crate::ledger::{Ending, Invocation, Key, Ledger, Written, qualified};
-use crate::plan::{ACCOUNTS, ALIAS, FunctionPlan, Plan};
+use crate::invariants::a_2xx_ran_a_configuration_that_was_serving_during_the_call::FaultWindows;
+use crate::ledger::{
+    AccountFunction, Invocation, InvocationOutcome, Ledger, ValueWrite, qualified,
+};
+use crate::plan::{ACCOUNTS, ALIAS, FunctionPlan, RunPlan};
 
 /// The functions that are never invoked: only their metadata is used.
 pub(crate) const NAMES: [&str; 3] = ["m1", "m2", NEVER_DELETED];
@@ -23,7 +25,7 @@ const NEVER_DELETED: &str = "m3";
 
 /// The state that the world and its users share.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Control(Arc<Mutex<Phase>>);
+pub(crate) struct SharedPhase(Arc<Mutex<Phase>>);
 
 #[derive(Debug, Default)]
 pub(crate) struct Phase {
@@ -32,7 +34,7 @@ pub(crate) struct Phase {
     /// Whether the load has ended.
     pub(crate) is_load_over: bool,
     /// The times in which nodes may not have the newest changes.
-    pub(crate) disturbed: Disturbed,
+    pub(crate) disturbed: FaultWindows,
     /// Whether the probes may start.
     pub(crate) may_probe: bool,
     /// Whether the probes have finished.
@@ -47,7 +49,7 @@ impl Phase {
     }
 }
 
-impl Control {
+impl SharedPhase {
     pub(crate) fn phase(&self) -> MutexGuard<'_, Phase> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -62,9 +64,9 @@ impl Control {
 /// All users of the cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Users {
-    pub(crate) plan: Arc<Plan>,
+    pub(crate) plan: Arc<RunPlan>,
     pub(crate) ledger: Ledger,
-    pub(crate) control: Control,
+    pub(crate) control: SharedPhase,
     pub(crate) zip: Arc<str>,
 }
 
@@ -75,13 +77,13 @@ pub(crate) async fn pause(ms: u64) {
 impl Users {
     /// Runs the clients' host.
     pub(crate) async fn run(self) {
-        let mut chance = Chance::new(self.plan.seed ^ 0xC11E);
+        let mut chance = SimRng::new(self.plan.seed ^ 0xC11E);
         self.set_up().await;
         self.control.phase().is_ready = true;
         tokio::spawn(self.clone().invoke_load(chance.fork()));
         tokio::spawn(self.clone().bursts(chance.fork()));
         if self.plan.load.has_events {
-            let sending = super::events::load(self.clone(), Chance::new(self.plan.seed ^ 0xE7E7));
+            let sending = super::events::load(self.clone(), SimRng::new(self.plan.seed ^ 0xE7E7));
             tokio::spawn(sending);
         }
         if self.plan.load.has_queues {
@@ -114,21 +116,21 @@ impl Users {
         std::future::pending().await
     }
 
-    pub(crate) fn gateway(&self, chance: &mut Chance) -> String {
+    pub(crate) fn gateway(&self, chance: &mut SimRng) -> String {
         chance
-            .pick(&Plan::names('g', self.plan.size.gateways))
+            .pick(&RunPlan::names('g', self.plan.size.gateways))
             .clone()
     }
 
     /// Creates the functions, and waits until they are active.
     async fn set_up(&self) {
-        let mut chance = Chance::new(self.plan.seed ^ 0x5E70);
+        let mut chance = SimRng::new(self.plan.seed ^ 0x5E70);
         let each = self.plan.load.functions.iter();
         let each = each.map(|f| self.set_up_one(f, chance.fork()));
         futures::future::join_all(each).await;
     }
 
-    async fn set_up_one(&self, f: &FunctionPlan, mut chance: Chance) {
+    async fn set_up_one(&self, f: &FunctionPlan, mut chance: SimRng) {
         let environment = client::environment(f.account, f.name, 1, f.init_ms);
         let body = client::creation(f.name, &environment, f.timeout_s, &self.zip);
         loop {
@@ -150,10 +152,10 @@ impl Users {
             }
             self.note_limit(&key, limit, 0, Some(now_ms()));
         }
-        while f.is_aliased && self.move_alias(f, (1, None), &mut chance).await.is_none() {
+        while f.is_aliased && self.move_alias(f, 1, None, &mut chance).await.is_none() {
             pause(200).await;
         }
-        while !self.invoke(f, 1, Then::Answer, &mut chance).await {
+        while !self.invoke(f, 1, ScriptedAction::Answer, &mut chance).await {
             pause(200).await;
         }
     }
@@ -163,7 +165,7 @@ impl Users {
         account: &str,
         path: &str,
         body: &Value,
-        chance: &mut Chance,
+        chance: &mut SimRng,
     ) -> bool {
         self.put_status(account, path, body, chance).await == Some(200)
     }
@@ -173,45 +175,51 @@ impl Users {
         account: &str,
         path: &str,
         body: &Value,
-        chance: &mut Chance,
+        chance: &mut SimRng,
     ) -> Option<u16> {
         let gateway = self.gateway(chance);
-        let answer = client::call(&gateway, account, "PUT", path, body).await;
-        answer.map(|answer| answer.status)
+        let response = client::call(&gateway, account, "PUT", path, body).await;
+        response.map(|response| response.status)
     }
 
-    pub(crate) fn note_value(&self, key: &Key, value: u64, began_ms: u64, acked_ms: Option<u64>) {
-        self.note_values(key, (value, None), began_ms, acked_ms);
+    pub(crate) fn note_value(
+        &self,
+        key: &AccountFunction,
+        value: u64,
+        began_ms: u64,
+        acked_ms: Option<u64>,
+    ) {
+        self.record_values(key, (value, None), began_ms, acked_ms);
     }
 
     /// Records a write of a value. `also` is the value of a second version that serves too.
-    pub(crate) fn note_values(
+    pub(crate) fn record_values(
         &self,
-        key: &Key,
+        key: &AccountFunction,
         (value, also): (u64, Option<u64>),
         began_ms: u64,
         acked_ms: Option<u64>,
     ) {
         let mut seen = self.ledger.seen();
-        let written = Written {
+        let written = ValueWrite {
             value,
             also,
             began_ms,
             acked_ms,
         };
         seen.trace(now_ms(), &format!("value of {key:?}: {written:?}"));
-        note(seen.values.entry(key.clone()).or_default(), written);
+        record_write(seen.values.entry(key.clone()).or_default(), written);
     }
 
-    async fn invoke_load(self, mut chance: Chance) {
+    async fn invoke_load(self, mut chance: SimRng) {
         while !self.control.phase().is_load_over {
             pause(chance.pause_ms(self.plan.load.invoke_pause_ms)).await;
             let function = chance.pick(&self.plan.load.functions).clone();
             let then = match chance.below(40) {
-                0 => Then::Fail,
-                1 => Then::Crash,
-                2 => Then::Hang,
-                _ => Then::Answer,
+                0 => ScriptedAction::Fail,
+                1 => ScriptedAction::Crash,
+                2 => ScriptedAction::Hang,
+                _ => ScriptedAction::Answer,
             };
             let work_ms = chance.below(self.plan.load.work_ms);
             let (users, mut chance) = (self.clone(), chance.fork());
@@ -219,7 +227,7 @@ impl Users {
         }
     }
 
-    async fn bursts(self, mut chance: Chance) {
+    async fn bursts(self, mut chance: SimRng) {
         let Some(function) = self.plan.load.functions.last().cloned() else {
             return;
         };
@@ -236,8 +244,8 @@ impl Users {
         &self,
         function: &FunctionPlan,
         work_ms: u64,
-        then: Then,
-        chance: &mut Chance,
+        then: ScriptedAction,
+        chance: &mut SimRng,
     ) -> bool {
         let gateway = self.gateway(chance);
         self.invoke_through(&gateway, function, work_ms, then).await
@@ -249,10 +257,10 @@ impl Users {
         gateway: &str,
         function: &FunctionPlan,
         work_ms: u64,
-        then: Then,
+        then: ScriptedAction,
     ) -> bool {
         let nonce = self.control.phase().nonce();
-        let event = Event {
+        let event = ScriptedEvent {
             nonce,
             account: function.account.to_owned(),
             function: function.name.to_owned(),
@@ -279,31 +287,33 @@ impl Users {
             path.push_str(&format!("?Qualifier={ALIAS}"));
         }
         let body = serde_json::to_value(&event).unwrap_or_default();
-        let answer = client::call(gateway, function.account, "POST", &path, &body).await;
-        let ending = self.ending(nonce, answer);
-        let has_run = matches!(ending, Ending::Ran { .. });
+        let response = client::call(gateway, function.account, "POST", &path, &body).await;
+        let ending = self.ending(nonce, response);
+        let has_run = matches!(ending, InvocationOutcome::Ran { .. });
         self.note_ending(nonce, ending);
         has_run
     }
 
-    fn ending(&self, nonce: u64, answer: Option<Answer>) -> Ending {
-        match answer {
-            None => Ending::NoAnswer,
-            Some(answer) if answer.status != 200 => Ending::Refused(answer.status),
-            Some(answer) if answer.is_function_error => Ending::Failed,
-            Some(answer) => match serde_json::from_slice::<script::Answer>(&answer.body) {
-                Ok(own) if own.nonce == nonce => Ending::Ran { value: own.value },
-                other => {
-                    let detail = format!("invocation {nonce} was answered {other:?}");
-                    let promise = "an answer is that of its own invocation";
-                    self.ledger.seen().violate(promise, now_ms(), &detail);
-                    Ending::Failed
+    fn ending(&self, nonce: u64, response: Option<ClientResponse>) -> InvocationOutcome {
+        match response {
+            None => InvocationOutcome::NoResponse,
+            Some(response) if response.status != 200 => InvocationOutcome::Refused(response.status),
+            Some(response) if response.is_function_error => InvocationOutcome::Failed,
+            Some(response) => {
+                match serde_json::from_slice::<script::ScriptedResponse>(&response.body) {
+                    Ok(own) if own.nonce == nonce => InvocationOutcome::Ran { value: own.value },
+                    other => {
+                        let detail = format!("invocation {nonce} was answered {other:?}");
+                        let promise = "an answer is that of its own invocation";
+                        self.ledger.seen().violate(promise, now_ms(), &detail);
+                        InvocationOutcome::Failed
+                    }
                 }
-            },
+            }
         }
     }
 
-    fn note_ending(&self, nonce: u64, ending: Ending) {
+    fn note_ending(&self, nonce: u64, ending: InvocationOutcome) {
         let at = now_ms();
         let known_since = self.control.phase().disturbed.known_since(at);
         let mut seen = self.ledger.seen();
@@ -323,7 +333,7 @@ impl Users {
     }
 
     /// Changes a function's value, one change at a time.
-    async fn vary_value(self, f: FunctionPlan, mut chance: Chance) {
+    async fn vary_value(self, f: FunctionPlan, mut chance: SimRng) {
         let key = (f.account.to_owned(), f.name.to_owned());
         let path = format!("{}/configuration", client::function_path(f.name));
         for value in 2.. {
@@ -342,7 +352,7 @@ impl Users {
     }
 
     /// Calls the metadata of the functions that are never invoked, with many calls at a time.
-    async fn metadata_load(self, mut chance: Chance) {
+    async fn metadata_load(self, mut chance: SimRng) {
         let mut value = 0;
         while !self.control.phase().is_load_over {
             pause(chance.pause_ms(self.plan.load.metadata_pause_ms)).await;
@@ -350,52 +360,54 @@ impl Users {
             let account = *chance.pick(&ACCOUNTS);
             let name = *chance.pick(&NAMES);
             let ask = match chance.below(10) {
-                0 | 1 => Ask::Create(value),
-                2 | 3 => Ask::Update(value),
-                4 => Ask::SetLimit(chance.between(1, 3)),
-                5 if name != NEVER_DELETED => Ask::Delete,
-                6 => Ask::GetLimit,
-                _ => Ask::Get,
+                0 | 1 => MetadataRequest::Create(value),
+                2 | 3 => MetadataRequest::Update(value),
+                4 => MetadataRequest::SetLimit(chance.between(1, 3)),
+                5 if name != NEVER_DELETED => MetadataRequest::Delete,
+                6 => MetadataRequest::GetLimit,
+                _ => MetadataRequest::Get,
             };
             let gateway = self.gateway(&mut chance);
             // Some clients read a write immediately after its response, through another gateway.
             let reader = chance.percent(50).then(|| self.gateway(&mut chance));
             let users = self.clone();
             tokio::spawn(async move {
-                let said = users.ask(&gateway, account, name, ask).await;
+                let said = users.call_metadata(&gateway, account, name, ask).await;
                 if let (Some(Said::Done), Some(reader)) = (said, reader) {
-                    users.ask(&reader, account, name, Ask::Get).await;
+                    users
+                        .call_metadata(&reader, account, name, MetadataRequest::Get)
+                        .await;
                 }
             });
         }
     }
 
     /// Sends one call to the metadata, and records it.
-    pub(crate) async fn ask(
+    pub(crate) async fn call_metadata(
         &self,
         gateway: &str,
         account: &str,
         name: &str,
-        ask: Ask,
+        ask: MetadataRequest,
     ) -> Option<Said> {
         let environment = |value| client::environment(account, name, value, 5);
         let own = client::function_path(name);
         let (method, path, body) = match ask {
-            Ask::Create(value) => {
+            MetadataRequest::Create(value) => {
                 let body = client::creation(name, &environment(value), 3, &self.zip);
                 ("POST", "/2015-03-31/functions".to_owned(), body)
             }
-            Ask::Get => ("GET", format!("{own}/configuration"), Value::Null),
-            Ask::GetLimit => ("GET", client::get_limit_path(name), Value::Null),
-            Ask::Update(value) => {
+            MetadataRequest::Get => ("GET", format!("{own}/configuration"), Value::Null),
+            MetadataRequest::GetLimit => ("GET", client::get_limit_path(name), Value::Null),
+            MetadataRequest::Update(value) => {
                 let body = json!({"Environment": environment(value)});
                 ("PUT", format!("{own}/configuration"), body)
             }
-            Ask::SetLimit(limit) => {
+            MetadataRequest::SetLimit(limit) => {
                 let body = json!({"ReservedConcurrentExecutions": limit});
                 ("PUT", client::set_limit_path(name), body)
             }
-            Ask::Delete => ("DELETE", own, Value::Null),
+            MetadataRequest::Delete => ("DELETE", own, Value::Null),
         };
         let at_ms = now_ms();
         let key = (account.to_owned(), name.to_owned());
@@ -405,7 +417,7 @@ impl Users {
             let mut seen = self.ledger.seen();
             let began = seen.moment();
             let calls = seen.calls.entry(key.clone()).or_default();
-            calls.push(Call {
+            calls.push(MetadataCall {
                 ask,
                 answer: None,
                 began,
@@ -415,7 +427,7 @@ impl Users {
             calls.len() - 1
         };
         let answer = client::call(gateway, account, method, &path, &body).await;
-        let answer = answer.and_then(|answer| said(ask, &answer));
+        let answer = answer.and_then(|answer| interpret_response(ask, &answer));
         let mut seen = self.ledger.seen();
         let ended = seen.moment();
         seen.trace(
@@ -430,8 +442,8 @@ impl Users {
 }
 
 /// Adds a write, or adds the completion to a write that was recorded when it was sent.
-pub(crate) fn note(writes: &mut Vec<Written>, written: Written) {
-    let same = |w: &&mut Written| w.value == written.value && w.began_ms == written.began_ms;
+pub(crate) fn record_write(writes: &mut Vec<ValueWrite>, written: ValueWrite) {
+    let same = |w: &&mut ValueWrite| w.value == written.value && w.began_ms == written.began_ms;
     match writes.iter_mut().find(same) {
         Some(known) => *known = written,
         None => writes.push(written),
@@ -439,14 +451,14 @@ pub(crate) fn note(writes: &mut Vec<Written>, written: Written) {
 }
 
 /// Interprets a response. `None`: the outcome is unknown.
-fn said(ask: Ask, answer: &Answer) -> Option<Said> {
-    match (ask, answer.status) {
+fn interpret_response(ask: MetadataRequest, response: &ClientResponse) -> Option<Said> {
+    match (ask, response.status) {
         (_, 404) => Some(Said::Missing),
         (_, 409) => Some(Said::Conflict),
         (_, 400..500) => Some(Said::Refused),
-        (Ask::Get, 200) => client::value_of(&answer.json()).map(Said::Value),
-        (Ask::GetLimit, 200) => {
-            let limit = &answer.json()["ReservedConcurrentExecutions"];
+        (MetadataRequest::Get, 200) => client::value_of(&response.json()).map(Said::Value),
+        (MetadataRequest::GetLimit, 200) => {
+            let limit = &response.json()["ReservedConcurrentExecutions"];
             Some(Said::Limit(limit.as_u64()))
         }
         (_, 200..300) => Some(Said::Done),

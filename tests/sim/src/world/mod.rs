@@ -22,16 +22,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use disk::SimDisk;
-use faults::Faults;
-use hosts::{Host, Slot};
-use load::{Control, Users};
+use faults::FaultInjector;
+use hosts::{ControllerHandle, Host};
+use load::{SharedPhase, Users};
 use replicas::Replicas;
 
 use crate::invariants;
 use crate::invariants::a_message_has_one_holder_at_a_time as holder;
 use crate::invariants::in_flight_is_never_above_the_account_limit_by_more_than_silent_workers_share as account_limit;
-use crate::ledger::{Key, Ledger};
-use crate::plan::Plan;
+use crate::ledger::{AccountFunction, Ledger};
+use crate::plan::RunPlan;
 
 /// The maximum time until the first functions are ready, in milliseconds.
 const READY_WITHIN_MS: u64 = 60_000;
@@ -81,18 +81,18 @@ pub struct Report {
 
 /// The run in progress.
 struct World<'a> {
-    plan: Arc<Plan>,
+    plan: Arc<RunPlan>,
     sim: turmoil::Sim<'a>,
     ledger: Ledger,
-    control: Control,
-    faults: Faults,
+    control: SharedPhase,
+    faults: FaultInjector,
     replicas: Replicas,
     /// The last time at which a fault may have kept each worker from its controllers.
     touched: BTreeMap<String, u64>,
     /// The allowed use of the unreserved pool, by account.
-    allowed: BTreeMap<String, account_limit::Allowed>,
+    allowed: BTreeMap<String, account_limit::AllowedUsage>,
     /// Functions with a pool of their own.
-    reserved: BTreeSet<Key>,
+    reserved: BTreeSet<AccountFunction>,
 }
 
 /// Runs a seed. The real files of the hosts are below `dir`.
@@ -100,7 +100,7 @@ struct World<'a> {
 /// # Errors
 /// The directory cannot be written.
 pub fn run(seed: u64, dir: &Path, print: bool) -> std::io::Result<Report> {
-    let plan = Arc::new(Plan::of(seed));
+    let plan = Arc::new(RunPlan::from_seed(seed));
     let ledger = Ledger::default();
     if print {
         ledger.print_trace();
@@ -124,12 +124,12 @@ fn watch_panics(ledger: &Ledger) {
         before(info);
         // The panic has its own lock, as the task that panics may hold the ledger.
         let detail = info.to_string().replace('\n', " ");
-        ledger.panicked(&detail);
+        ledger.record_panic(&detail);
     }));
 }
 
 impl World<'_> {
-    fn new(plan: &Arc<Plan>, dir: &Path, runtimes: &Path, ledger: &Ledger) -> Self {
+    fn new(plan: &Arc<RunPlan>, dir: &Path, runtimes: &Path, ledger: &Ledger) -> Self {
         let mut sim = turmoil::Builder::new()
             .rng_seed(plan.seed)
             .enable_random_order()
@@ -139,8 +139,8 @@ impl World<'_> {
             .max_message_latency(Duration::from_millis(plan.timing.latency_ms))
             .tcp_capacity(65_536)
             .build();
-        let control = Control::default();
-        let mut faults = Faults::new(plan);
+        let control = SharedPhase::default();
+        let mut faults = FaultInjector::new(plan);
         let mut replicas = Replicas::default();
         for (number, name) in plan.hosts().iter().enumerate() {
             let host = Host::new(name, plan, number, dir, ledger);
@@ -149,7 +149,7 @@ impl World<'_> {
             match name.as_bytes()[0] {
                 b'c' => {
                     let disk = SimDisk::new(plan.seed ^ host_seed(number), plan.timing.sync_ms);
-                    let slot = Slot::default();
+                    let slot = ControllerHandle::default();
                     faults.add_controller(name, disk.clone(), slot.clone());
                     replicas.add(name, slot.clone());
                     sim.host(name.as_str(), move || {
@@ -159,7 +159,7 @@ impl World<'_> {
                             disk.clone(),
                             slot.clone(),
                         );
-                        lived(life)
+                        host_task(life)
                     });
                 }
                 b'w' => {
@@ -167,12 +167,12 @@ impl World<'_> {
                     sim.host(name.as_str(), move || {
                         let runtimes: PathBuf = runtimes.clone();
                         let life = hosts::worker(host.clone(), Arc::clone(&plan), runtimes);
-                        lived(life)
+                        host_task(life)
                     });
                 }
                 _ => sim.host(name.as_str(), move || {
                     let life = hosts::gateway(host.clone(), Arc::clone(&plan));
-                    lived(life)
+                    host_task(life)
                 }),
             }
         }
@@ -184,7 +184,7 @@ impl World<'_> {
         };
         sim.host("client", move || {
             let life = users.clone().run();
-            lived(life)
+            host_task(life)
         });
         let reserved = plan.load.functions.iter().filter(|f| f.reserved.is_some());
         let reserved = reserved.map(|f| (f.account.to_owned(), f.name.to_owned()));
@@ -209,7 +209,7 @@ impl World<'_> {
     fn play(&mut self) {
         let ready = |world: &Self| world.control.phase().is_ready;
         if !self.until(READY_WITHIN_MS, ready) {
-            return self.late("the first functions are there");
+            return self.report_timeout("the first functions are there");
         }
         // Nothing was reserved until now.
         self.allowed.clear();
@@ -222,7 +222,7 @@ impl World<'_> {
         if self.is_broken() {
             return;
         }
-        self.control.phase().disturbed.note(healed);
+        self.control.phase().disturbed.record_fault(healed);
         self.until(self.plan.healed_ms, |_| false);
         self.control.phase().is_load_over = true;
         let quiet = |world: &Self| {
@@ -258,7 +258,7 @@ impl World<'_> {
         drop(seen);
         self.control.phase().may_probe = true;
         if !self.until(PROBED_WITHIN_MS, |world| world.control.phase().is_probed) {
-            return self.late("the probes end");
+            return self.report_timeout("the probes end");
         }
         if self.is_broken() {
             return;
@@ -281,7 +281,7 @@ impl World<'_> {
 
     /// Reports that the run is late. A run that ended early, at an invariant violation, is not
     /// late.
-    fn late(&mut self, what: &str) {
+    fn report_timeout(&mut self, what: &str) {
         if self.is_broken() {
             return;
         }
@@ -304,7 +304,7 @@ impl World<'_> {
                     .seen()
                     .violate("the simulation goes on", now, &error.to_string());
             }
-            self.look();
+            self.check_invariants();
             if self.is_broken() {
                 return false;
             }
@@ -313,15 +313,15 @@ impl World<'_> {
     }
 
     /// Checks the invariants after every step.
-    fn look(&mut self) {
+    fn check_invariants(&mut self) {
         let now = self.now();
         // The replicas come first, as a crashed controller cannot be checked any more.
-        self.replicas.look(&mut self.ledger.seen(), now);
+        self.replicas.check_replicas(&mut self.ledger.seen(), now);
         for host in self.faults.step(&mut self.sim, &self.ledger, now) {
             self.touched.insert(host, now);
         }
         if self.faults.are_under_way() {
-            self.control.phase().disturbed.note(now);
+            self.control.phase().disturbed.record_fault(now);
         }
         self.count_accounts(now);
         self.ledger.report_panics(now);
@@ -347,7 +347,7 @@ impl World<'_> {
         let (hash, lines) = self.ledger.fingerprint();
         let seen = self.ledger.seen();
         let ran = |i: &&crate::ledger::Invocation| {
-            matches!(i.ending, Some(crate::ledger::Ending::Ran { .. }))
+            matches!(i.ending, Some(crate::ledger::InvocationOutcome::Ran { .. }))
         };
         Report {
             violations: seen.broken.violations.clone(),
@@ -366,7 +366,7 @@ impl World<'_> {
 }
 
 /// Wraps a host's future in the type that turmoil needs.
-async fn lived(life: impl Future<Output = ()>) -> turmoil::Result {
+async fn host_task(life: impl Future<Output = ()>) -> turmoil::Result {
     life.await;
     Ok(())
 }

@@ -30,8 +30,8 @@ impl Net for SimNet {
 
     async fn listen(&self, addr: SocketAddr) -> Result<Box<dyn NetListener>, ListenError> {
         let any = SocketAddr::from(([0, 0, 0, 0], addr.port()));
-        let refused = |source| ListenError::from_io(addr, source);
-        let listener = TcpListener::bind(any).await.map_err(refused)?;
+        let rejected = |source| ListenError::from_io(addr, source);
+        let listener = TcpListener::bind(any).await.map_err(rejected)?;
         Ok(Box::new(SimListener {
             listener,
             local: any,

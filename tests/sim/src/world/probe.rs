@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::load::{NAMES, Users, pause};
 use super::now_ms;
-use super::script::Then;
-use crate::chance::Chance;
-use crate::history::{Answer, Ask};
+use super::script::ScriptedAction;
+use crate::chance::SimRng;
+use crate::history::{MetadataRequest, MetadataResponse};
 use crate::invariants::{no_permit_is_leaked, the_healed_cluster_serves};
-use crate::plan::{ACCOUNTS, FunctionPlan, Plan};
+use crate::plan::{ACCOUNTS, FunctionPlan, RunPlan};
 
 /// The maximum time until the healed cluster serves everything again, in milliseconds.
 const SERVE_WITHIN_MS: u64 = 20_000;
@@ -31,15 +31,16 @@ const TALKED_ABOUT: u64 = 9;
 
 /// Runs all probes, one after the other.
 pub(crate) async fn run(users: &Users) {
-    let mut chance = Chance::new(users.plan.seed ^ 0x960B);
+    let mut chance = SimRng::new(users.plan.seed ^ 0x960B);
     let until = now_ms() + SERVE_WITHIN_MS;
-    let gateways = Plan::names('g', users.plan.size.gateways);
+    let gateways = RunPlan::names('g', users.plan.size.gateways);
     let metadata = gateways.iter().map(|gateway| async move {
         let works = metadata_works(users, gateway, until).await;
         (!works).then(|| format!("metadata through {gateway}"))
     });
     let functions = users.plan.load.functions.iter();
-    let functions = functions.map(|function| fails_through(users, function, &gateways, until));
+    let functions =
+        functions.map(|function| first_failing_gateway(users, function, &gateways, until));
     let (metadata, functions) = futures::join!(
         futures::future::join_all(metadata),
         futures::future::join_all(functions)
@@ -54,7 +55,7 @@ pub(crate) async fn run(users: &Users) {
     {
         let until = until.max(now_ms() + KEPT_WITHIN_MS);
         if !users
-            .kept_sandboxes_are_ready(function, until, &mut chance)
+            .provisioned_sandboxes_are_ready(function, until, &mut chance)
             .await
         {
             failing.push(format!("sandboxes of {} to be kept", function.name));
@@ -80,7 +81,7 @@ pub(crate) async fn run(users: &Users) {
 
 /// Returns the first gateway through which the function does not run in time. The gateways are
 /// tried one after the other, as some functions may run only once at a time.
-async fn fails_through(
+async fn first_failing_gateway(
     users: &Users,
     function: &FunctionPlan,
     gateways: &[String],
@@ -99,7 +100,7 @@ async fn use_reserved_limit(
     users: &Users,
     function: &FunctionPlan,
     mut limit: u64,
-    mut chance: Chance,
+    mut chance: SimRng,
 ) {
     let until = now_ms() + SERVE_WITHIN_MS;
     if function.limit_varies {
@@ -116,7 +117,11 @@ async fn use_reserved_limit(
 async fn metadata_works(users: &Users, gateway: &str, until: u64) -> bool {
     for account in ACCOUNTS {
         for name in NAMES {
-            while users.ask(gateway, account, name, Ask::Get).await.is_none() {
+            while users
+                .call_metadata(gateway, account, name, MetadataRequest::Get)
+                .await
+                .is_none()
+            {
                 if now_ms() > until {
                     return false;
                 }
@@ -124,15 +129,20 @@ async fn metadata_works(users: &Users, gateway: &str, until: u64) -> bool {
             }
         }
         let name = format!("probe-{gateway}");
-        let steps = [Ask::Create(1), Ask::Get, Ask::Delete, Ask::Get];
+        let steps = [
+            MetadataRequest::Create(1),
+            MetadataRequest::Get,
+            MetadataRequest::Delete,
+            MetadataRequest::Get,
+        ];
         let wanted = [
-            Answer::Done,
-            Answer::Value(1),
-            Answer::Done,
-            Answer::Missing,
+            MetadataResponse::Done,
+            MetadataResponse::Value(1),
+            MetadataResponse::Done,
+            MetadataResponse::Missing,
         ];
         for (ask, wanted) in steps.into_iter().zip(wanted) {
-            while users.ask(gateway, account, &name, ask).await != Some(wanted) {
+            while users.call_metadata(gateway, account, &name, ask).await != Some(wanted) {
                 if now_ms() > until {
                     return false;
                 }
@@ -153,7 +163,7 @@ async fn invocation_works(
     let mut in_a_row = 0;
     while in_a_row < IN_A_ROW {
         let is_served = users
-            .invoke_through(gateway, function, 10, Then::Answer)
+            .invoke_through(gateway, function, 10, ScriptedAction::Answer)
             .await;
         in_a_row = if is_served { in_a_row + 1 } else { 0 };
         if !is_served {
@@ -172,7 +182,7 @@ async fn use_whole_limit(
     users: &Users,
     function: &FunctionPlan,
     wanted: RangeInclusive<u64>,
-    chance: &mut Chance,
+    chance: &mut SimRng,
 ) {
     let (least, most) = wanted.into_inner();
     let key = (function.account.to_owned(), function.name.to_owned());
@@ -186,5 +196,5 @@ async fn use_whole_limit(
     while peak() < least && now_ms() < until {
         users.offer(function, most + 3, chance).await;
     }
-    no_permit_is_leaked::check(&mut users.ledger.seen(), &key, (least, most), now_ms());
+    no_permit_is_leaked::check(&mut users.ledger.seen(), &key, least, most, now_ms());
 }

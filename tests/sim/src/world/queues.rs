@@ -3,14 +3,14 @@
 
 use serde_json::{Value, json};
 
-use super::client::{self, Answer};
+use super::client::{self, ClientResponse};
 use super::load::{Users, pause};
 use super::now_ms;
-use crate::chance::Chance;
+use crate::chance::SimRng;
 use crate::invariants::{
     a_group_keeps_its_order as order, a_message_has_one_holder_at_a_time as holder,
 };
-use crate::ledger::{Place, Queued};
+use crate::ledger::{MessagePosition, QueuedMessage};
 use crate::plan::ACCOUNTS;
 
 /// One unordered queue and one ordered queue.
@@ -25,7 +25,7 @@ const LEFT_PERCENT: u64 = 15;
 
 /// Sends and receives until the load is over and all messages have been received.
 pub(super) async fn load(users: Users) {
-    let mut chance = Chance::new(users.plan.seed ^ 0x5052);
+    let mut chance = SimRng::new(users.plan.seed ^ 0x5052);
     for queue in QUEUES {
         let timeout = (holder::HIDDEN_MS / 1_000).to_string();
         let mut attributes = json!({"VisibilityTimeout": timeout});
@@ -35,7 +35,7 @@ pub(super) async fn load(users: Users) {
         let queue_of = json!({"QueueName": queue, "Attributes": attributes});
         until_done(&users, &mut chance, "CreateQueue", &queue_of).await;
         for group in GROUPS {
-            tokio::spawn(send(users.clone(), (queue, group), chance.fork()));
+            tokio::spawn(send(users.clone(), queue, group, chance.fork()));
             tokio::spawn(receive(users.clone(), queue, chance.fork()));
         }
     }
@@ -45,34 +45,43 @@ fn url(queue: &str) -> String {
     format!("http://sqs/{}/{queue}", ACCOUNTS[0])
 }
 
-async fn call(users: &Users, chance: &mut Chance, operation: &str, body: &Value) -> Option<Answer> {
+async fn call(
+    users: &Users,
+    chance: &mut SimRng,
+    operation: &str,
+    body: &Value,
+) -> Option<ClientResponse> {
     let gateway = users.gateway(chance);
     client::queues(&gateway, ACCOUNTS[0], operation, body).await
 }
 
 /// Sends a request until it succeeds.
-async fn until_done(users: &Users, chance: &mut Chance, operation: &str, body: &Value) {
+async fn until_done(users: &Users, chance: &mut SimRng, operation: &str, body: &Value) {
     while call(users, chance, operation, body)
         .await
-        .is_none_or(|answer| answer.status != 200)
+        .is_none_or(|response| response.status != 200)
     {
         pause(AGAIN_MS).await;
     }
 }
 
 /// Sends the messages of a group, one after the other.
-async fn send(users: Users, (queue, group): (&'static str, &'static str), mut chance: Chance) {
+async fn send(users: Users, queue: &'static str, group: &'static str, mut chance: SimRng) {
     for number in 1.. {
         pause(chance.pause_ms(PAUSE_MS)).await;
         if users.control.phase().is_load_over {
             return;
         }
-        let place = Place {
+        let place = MessagePosition {
             queue,
             group,
             number,
         };
-        users.ledger.seen().queued.insert(place, Queued::default());
+        users
+            .ledger
+            .seen()
+            .queued
+            .insert(place, QueuedMessage::default());
         let mut body = json!({"QueueUrl": url(queue), "MessageBody": format!("{group} {number}")});
         if queue.ends_with(".fifo") {
             body["MessageGroupId"] = json!(group);
@@ -86,31 +95,31 @@ async fn send(users: Users, (queue, group): (&'static str, &'static str), mut ch
 }
 
 /// Receives messages, and deletes most of them a moment later.
-async fn receive(users: Users, queue: &'static str, mut chance: Chance) {
+async fn receive(users: Users, queue: &'static str, mut chance: SimRng) {
     while !users.control.phase().may_probe {
-        let asked = now_ms();
+        let request = now_ms();
         let body = json!({"QueueUrl": url(queue), "MaxNumberOfMessages": 5, "WaitTimeSeconds": 1});
-        let answer = call(&users, &mut chance, "ReceiveMessage", &body).await;
-        let answer = answer.map(|answer| answer.json()).unwrap_or_default();
-        let messages = answer["Messages"].as_array().cloned().unwrap_or_default();
+        let response = call(&users, &mut chance, "ReceiveMessage", &body).await;
+        let response = response.map(|response| response.json()).unwrap_or_default();
+        let messages = response["Messages"].as_array().cloned().unwrap_or_default();
         let received = messages.iter().filter_map(|message| {
             let id = message["MessageId"].as_str()?.to_owned();
             let (group, number) = message["Body"].as_str()?.split_once(' ')?;
             let group = GROUPS.into_iter().find(|known| *known == group)?;
             let number = number.parse().ok()?;
-            let place = Place {
+            let place = MessagePosition {
                 queue,
                 group,
                 number,
             };
             Some((place, id))
         });
-        let received: Vec<(Place, String)> = received.collect();
-        let places: Vec<Place> = received.iter().map(|(place, _)| *place).collect();
+        let received: Vec<(MessagePosition, String)> = received.collect();
+        let places: Vec<MessagePosition> = received.iter().map(|(place, _)| *place).collect();
         {
             let (mut seen, now) = (users.ledger.seen(), now_ms());
             seen.trace(now, &format!("{places:?} received"));
-            holder::on_receive(&mut seen, &received, (asked, now));
+            holder::on_receive(&mut seen, &received, (request, now));
             if queue.ends_with(".fifo") {
                 order::on_receive(&mut seen, &places, now);
             }

@@ -5,12 +5,12 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use hearth_controller::state::State;
 
-use super::hosts::{Slot, worker_host};
-use crate::invariants::in_flight_is_never_above_the_account_limit_by_more_than_silent_workers_share::Committed;
+use super::hosts::{ControllerHandle, worker_host};
+use crate::invariants::in_flight_is_never_above_the_account_limit_by_more_than_silent_workers_share::CommittedPool;
 use crate::invariants::{
     grants_never_exceed_limits_in_any_replica, replicas_of_the_same_log_are_equal,
 };
-use crate::ledger::Seen;
+use crate::ledger::Observations;
 
 /// The number of entries between two hashes of a replica's state. A hash is the most expensive part
 /// of a run. Each replica is hashed where it first stops in each stretch of this length. Usually
@@ -19,22 +19,22 @@ const HASHED_EVERY: u64 = 8;
 
 #[derive(Debug, Default)]
 struct Replica {
-    slot: Slot,
+    slot: ControllerHandle,
     life: u64,
     applied: u64,
-    last: grants_never_exceed_limits_in_any_replica::Last,
+    last: grants_never_exceed_limits_in_any_replica::ReplicaSnapshot,
 }
 
 /// All controllers.
 #[derive(Debug, Default)]
 pub(crate) struct Replicas {
     by_name: BTreeMap<String, Replica>,
-    limits: grants_never_exceed_limits_in_any_replica::Limits,
-    known: replicas_of_the_same_log_are_equal::ByIndex,
+    limits: grants_never_exceed_limits_in_any_replica::PoolLimitHistory,
+    known: replicas_of_the_same_log_are_equal::StateHashByIndex,
     /// The highest entry that any controller has applied.
     furthest: u64,
     /// The committed state of the unreserved pools at that entry, by account, until it is taken.
-    unreserved: Option<BTreeMap<String, Committed>>,
+    unreserved: Option<BTreeMap<String, CommittedPool>>,
 }
 
 fn hash_of(state: &State) -> u64 {
@@ -46,7 +46,7 @@ fn hash_of(state: &State) -> u64 {
     hasher.finish()
 }
 
-fn pools_of(state: &State) -> Vec<grants_never_exceed_limits_in_any_replica::Pool> {
+fn pools_of(state: &State) -> Vec<grants_never_exceed_limits_in_any_replica::PoolGrants> {
     let table = state.grants.table();
     let single = table
         .pools()
@@ -58,14 +58,14 @@ fn pools_of(state: &State) -> Vec<grants_never_exceed_limits_in_any_replica::Poo
     single.chain(together).collect()
 }
 
-fn unreserved_of(state: &State) -> BTreeMap<String, Committed> {
+fn unreserved_of(state: &State) -> BTreeMap<String, CommittedPool> {
     let table = state.grants.table();
     let pools = table.pools().filter(|(pool, _)| pool.function.is_none());
     pools
         .map(|(pool, limit)| {
             let shares = table.shares(pool);
             let shares = shares.map(|(id, granted)| (worker_host(id), u64::from(granted.n)));
-            let committed = Committed {
+            let committed = CommittedPool {
                 limit: u64::from(limit),
                 shares: shares.collect(),
             };
@@ -75,7 +75,7 @@ fn unreserved_of(state: &State) -> BTreeMap<String, Committed> {
 }
 
 impl Replicas {
-    pub(crate) fn add(&mut self, name: &str, slot: Slot) {
+    pub(crate) fn add(&mut self, name: &str, slot: ControllerHandle) {
         let replica = Replica {
             slot,
             ..Replica::default()
@@ -84,7 +84,7 @@ impl Replicas {
     }
 
     /// Checks the replicas after a step.
-    pub(crate) fn look(&mut self, seen: &mut Seen, now: u64) {
+    pub(crate) fn check_replicas(&mut self, seen: &mut Observations, now: u64) {
         for (name, replica) in &mut self.by_name {
             let inside = replica.slot.inside();
             if inside.lives != replica.life {
@@ -128,7 +128,7 @@ impl Replicas {
 
     /// Returns the committed state of each account's unreserved pool, if it is newer than at the
     /// last call.
-    pub(crate) fn take_unreserved(&mut self) -> Option<BTreeMap<String, Committed>> {
+    pub(crate) fn take_unreserved(&mut self) -> Option<BTreeMap<String, CommittedPool>> {
         self.unreserved.take()
     }
 

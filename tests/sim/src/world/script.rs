@@ -11,12 +11,12 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 use crate::invariants;
-use crate::ledger::{Ledger, Running};
+use crate::ledger::{Ledger, RunningEvent};
 use crate::world::now_ms;
 
-/// What an event instructs the function to do.
+/// The instruction that an event gives the function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Then {
+pub(crate) enum ScriptedAction {
     /// The function responds.
     Answer,
     /// The function posts an error.
@@ -29,28 +29,28 @@ pub(crate) enum Then {
 
 /// An event.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Event {
+pub(crate) struct ScriptedEvent {
     pub(crate) nonce: u64,
     pub(crate) account: String,
     pub(crate) function: String,
     pub(crate) work_ms: u64,
-    pub(crate) then: Then,
+    pub(crate) then: ScriptedAction,
 }
 
 /// A response of the function.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Answer {
+pub(crate) struct ScriptedResponse {
     pub(crate) nonce: u64,
     pub(crate) value: u64,
 }
 
 /// A guard that removes an event from the ledger, however the sandbox exits.
-struct Inside {
+struct RunningEventGuard {
     ledger: Ledger,
     number: u64,
 }
 
-impl Drop for Inside {
+impl Drop for RunningEventGuard {
     fn drop(&mut self) {
         self.ledger.seen().leave(self.number);
     }
@@ -97,7 +97,7 @@ async fn play(inside: FakeSandbox, worker: String, ledger: Ledger) -> Option<Exi
     };
     tokio::time::sleep(Duration::from_millis(runtime.init_ms)).await;
     loop {
-        if let Some(status) = runtime.turn().await? {
+        if let Some(status) = runtime.handle_event().await? {
             return Some(status);
         }
     }
@@ -105,27 +105,27 @@ async fn play(inside: FakeSandbox, worker: String, ledger: Ledger) -> Option<Exi
 
 impl Runtime {
     /// Handles one event. `None`: the Runtime API is closed.
-    async fn turn(&mut self) -> Option<Option<ExitStatus>> {
+    async fn handle_event(&mut self) -> Option<Option<ExitStatus>> {
         let (request_id, body) = self.call("GET", "invocation/next", Bytes::new()).await?;
-        let event: Event = serde_json::from_slice(&body).ok()?;
+        let event: ScriptedEvent = serde_json::from_slice(&body).ok()?;
         let inside = self.enter(&event);
         tokio::time::sleep(Duration::from_millis(event.work_ms)).await;
         match event.then {
-            Then::Answer => {
+            ScriptedAction::Answer => {
                 drop(inside);
                 if let Some(sent) = self.ledger.seen().events.get_mut(&event.nonce) {
                     sent.done += 1;
                 }
-                let answer = Answer {
+                let response = ScriptedResponse {
                     nonce: event.nonce,
                     value: self.value,
                 };
-                let body = serde_json::to_vec(&answer).ok()?.into();
+                let body = serde_json::to_vec(&response).ok()?.into();
                 let path = format!("invocation/{request_id}/response");
                 self.call("POST", &path, body).await?;
                 Some(None)
             }
-            Then::Fail => {
+            ScriptedAction::Fail => {
                 drop(inside);
                 let body =
                     Bytes::from_static(b"{\"errorType\":\"E\",\"errorMessage\":\"asked to\"}");
@@ -133,12 +133,12 @@ impl Runtime {
                 self.call("POST", &path, body).await?;
                 Some(None)
             }
-            Then::Crash => Some(Some(ExitStatus::Exited(3))),
-            Then::Hang => std::future::pending().await,
+            ScriptedAction::Crash => Some(Some(ExitStatus::Exited(3))),
+            ScriptedAction::Hang => std::future::pending().await,
         }
     }
 
-    fn enter(&self, event: &Event) -> Inside {
+    fn enter(&self, event: &ScriptedEvent) -> RunningEventGuard {
         let at = now_ms();
         let mut seen = self.ledger.seen();
         let line = format!(
@@ -158,14 +158,14 @@ impl Runtime {
         if let Some(sent) = seen.events.get_mut(&event.nonce) {
             sent.runs += 1;
         }
-        let number = seen.enter(Running {
+        let number = seen.enter(RunningEvent {
             worker: self.worker.clone(),
             sandbox: self.sandbox.clone(),
             function: own.clone(),
             since_ms: at,
         });
         invariants::in_flight_is_never_above_a_reserved_limit::on_enter(&mut seen, &own, at);
-        Inside {
+        RunningEventGuard {
             ledger: self.ledger.clone(),
             number,
         }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::client::{self, Answer};
+use super::client::{self, ClientResponse};
 use super::load::{Users, pause};
 use super::now_ms;
-use crate::chance::Chance;
+use crate::chance::SimRng;
 use crate::ledger::qualified;
 use crate::plan::{ALIAS, FunctionPlan};
 
@@ -20,7 +20,7 @@ pub(crate) const LAST_KEPT: u64 = 2;
 
 /// A version that was published.
 #[derive(Clone, Debug)]
-pub(crate) struct Published {
+pub(crate) struct VersionRecord {
     value: u64,
     version: String,
 }
@@ -36,8 +36,8 @@ impl Users {
         method: &str,
         path: &str,
         body: &Value,
-        chance: &mut Chance,
-    ) -> Option<Answer> {
+        chance: &mut SimRng,
+    ) -> Option<ClientResponse> {
         let gateway = self.gateway(chance);
         client::call(&gateway, f.account, method, path, body).await
     }
@@ -45,7 +45,7 @@ impl Users {
     /// Publishes versions, and moves the alias to each of them, one after the other. An alias with
     /// weights keeps a part of the calls on the previous version, or gives all calls to the new
     /// one.
-    pub(crate) async fn vary_alias(self, f: FunctionPlan, mut chance: Chance) {
+    pub(crate) async fn vary_alias(self, f: FunctionPlan, mut chance: SimRng) {
         let mut before = None;
         let path = format!("{}/configuration", client::function_path(f.name));
         for value in 2.. {
@@ -59,7 +59,7 @@ impl Users {
                 let also = before
                     .take()
                     .filter(|_| f.is_weighted && chance.below(3) > 0);
-                before = self.move_alias(&f, (value, also), &mut chance).await;
+                before = self.move_alias(&f, value, also, &mut chance).await;
             }
         }
     }
@@ -69,15 +69,16 @@ impl Users {
     pub(crate) async fn move_alias(
         &self,
         f: &FunctionPlan,
-        (value, also): (u64, Option<Published>),
-        chance: &mut Chance,
-    ) -> Option<Published> {
+        value: u64,
+        also: Option<VersionRecord>,
+        chance: &mut SimRng,
+    ) -> Option<VersionRecord> {
         let version = self.publish(f, value, chance).await?;
         let aliases = format!("{}/aliases", client::function_path(f.name));
         let key = qualified(&(f.account.to_owned(), f.name.to_owned()), ALIAS);
         let began = now_ms();
         let values = (value, also.as_ref().map(|also| also.value));
-        self.note_values(&key, values, began, None);
+        self.record_values(&key, values, began, None);
         let weights = also.map(|also| json!({ also.version: 0.5 }));
         let weights = weights.unwrap_or_else(|| json!({}));
         let mut body = json!({
@@ -93,18 +94,18 @@ impl Users {
             self.put(f.account, &path, &body, chance).await
         };
         is_done.then(|| {
-            self.note_values(&key, values, began, Some(now_ms()));
-            Published { value, version }
+            self.record_values(&key, values, began, Some(now_ms()));
+            VersionRecord { value, version }
         })
     }
 
     /// Publishes a version, and returns its number if the version has this value.
-    async fn publish(&self, f: &FunctionPlan, value: u64, chance: &mut Chance) -> Option<String> {
+    async fn publish(&self, f: &FunctionPlan, value: u64, chance: &mut SimRng) -> Option<String> {
         let path = format!("{}/versions", client::function_path(f.name));
         for _ in 0..TRIES {
-            let answer = self.ask_any(f, "POST", &path, &json!({}), chance).await?;
-            if answer.status == 201 {
-                let document = answer.json();
+            let response = self.ask_any(f, "POST", &path, &json!({}), chance).await?;
+            if response.status == 201 {
+                let document = response.json();
                 let is_it = client::value_of(&document) == Some(value);
                 let version = document["Version"].as_str().map(str::to_owned);
                 return version.filter(|_| is_it);
@@ -115,7 +116,7 @@ impl Users {
     }
 
     /// Changes the number of provisioned sandboxes of the alias.
-    pub(crate) async fn vary_provisioned(self, f: FunctionPlan, mut chance: Chance) {
+    pub(crate) async fn vary_provisioned(self, f: FunctionPlan, mut chance: SimRng) {
         loop {
             pause(chance.between(1_000, 6_000)).await;
             if self.control.phase().is_load_over {
@@ -123,20 +124,20 @@ impl Users {
             }
             // One slot stays free for clients that invoke the function without the alias.
             let kept = chance.below(3);
-            self.keep(&f, kept, &mut chance).await;
+            self.provision(&f, kept, &mut chance).await;
         }
     }
 
     /// Requests this number of provisioned sandboxes for the alias.
-    async fn keep(&self, f: &FunctionPlan, kept: u64, chance: &mut Chance) -> bool {
+    async fn provision(&self, f: &FunctionPlan, kept: u64, chance: &mut SimRng) -> bool {
         let path = provisioned_path(f.name);
         let body = json!({ "ProvisionedConcurrentExecutions": kept });
-        let answer = if kept == 0 {
+        let response = if kept == 0 {
             self.ask_any(f, "DELETE", &path, &Value::Null, chance).await
         } else {
             self.ask_any(f, "PUT", &path, &body, chance).await
         };
-        let status = answer.map(|answer| answer.status);
+        let status = response.map(|response| response.status);
         let line = format!("keep {kept} of {}: {status:?}", f.name);
         self.ledger.trace(now_ms(), &line);
         status.is_some_and(|status| matches!(status, 202 | 204))
@@ -144,14 +145,14 @@ impl Users {
 
     /// Requests provisioned sandboxes until they are ready or the time is up. Returns whether they
     /// are ready.
-    pub(crate) async fn kept_sandboxes_are_ready(
+    pub(crate) async fn provisioned_sandboxes_are_ready(
         &self,
         f: &FunctionPlan,
         until_ms: u64,
-        chance: &mut Chance,
+        chance: &mut SimRng,
     ) -> bool {
         let again = Duration::from_millis(250);
-        while !self.keep(f, LAST_KEPT, chance).await {
+        while !self.provision(f, LAST_KEPT, chance).await {
             if now_ms() > until_ms {
                 return false;
             }
@@ -159,8 +160,8 @@ impl Users {
         }
         loop {
             let path = provisioned_path(f.name);
-            let answer = self.ask_any(f, "GET", &path, &Value::Null, chance).await;
-            let document = answer.map_or(Value::Null, |answer| answer.json());
+            let response = self.ask_any(f, "GET", &path, &Value::Null, chance).await;
+            let document = response.map_or(Value::Null, |response| response.json());
             let allocated = &document["AllocatedProvisionedConcurrentExecutions"];
             if document["Status"] == "READY" && *allocated == LAST_KEPT {
                 return true;

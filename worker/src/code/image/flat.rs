@@ -6,7 +6,7 @@ use std::path::Path;
 
 use hearth_oci_registry::Image;
 
-use super::layer::{self, Budget, LayerError};
+use super::layer::{self, LayerError, UnpackBudget};
 use super::{overlay, root};
 
 /// The directories that functions' code and layers are mounted on. Each comes after its parent.
@@ -20,18 +20,18 @@ pub(crate) fn unpack(
     scratch: &Path,
     tree: &Path,
 ) -> Result<(), LayerError> {
-    let budget = Budget::default();
+    let budget = UnpackBudget::default();
     let layers = image.manifest.layers.iter().zip(&image.file.diff_ids);
     for (layer, diff_id) in layers {
         let path = blobs.join(layer.blob.digest.to_string());
         let blob = File::open(&path).map_err(disk(&path))?;
         fs::create_dir(scratch).map_err(disk(scratch))?;
         layer::unpack(blob, layer.is_gzip, *diff_id, scratch, &budget)?;
-        overlay::lay_over(scratch, tree).map_err(disk(tree))?;
+        overlay::apply_layer(scratch, tree).map_err(disk(tree))?;
         fs::remove_dir_all(scratch).map_err(disk(scratch))?;
     }
-    root::complete(tree).map_err(disk(tree))?;
-    root::make_directories(tree, &MOUNTED_ON).map_err(disk(tree))
+    root::add_missing_files(tree).map_err(disk(tree))?;
+    root::create_directories(tree, &MOUNTED_ON).map_err(disk(tree))
 }
 
 fn disk(path: &Path) -> impl FnOnce(io::Error) -> LayerError {

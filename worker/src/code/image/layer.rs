@@ -24,7 +24,7 @@ use hearth_core::limits::{IMAGE_ENTRIES_MAX, IMAGE_MAX_BYTES};
 use sha2::{Digest as _, Sha256};
 use tar::{Archive, Entry, EntryType};
 
-use super::overlay::{Meaning, meaning};
+use super::overlay::{EntryKind, entry_kind};
 use crate::code::paths::PathSet;
 
 /// The maximum length of an entry path in bytes. Prefixed with the cache path, it stays below
@@ -87,14 +87,14 @@ pub enum LayerError {
 
 impl LayerError {
     /// Whether the image caused the error. Then every other worker will fail too.
-    pub(crate) fn is_image_fault(&self) -> bool {
+    pub(crate) fn is_caused_by_image(&self) -> bool {
         !matches!(self, Self::Disk { .. })
     }
 }
 
 /// The resources used by all layers of one image that are being unpacked.
 #[derive(Debug, Default)]
-pub(super) struct Budget {
+pub(super) struct UnpackBudget {
     bytes: AtomicU64,
     entries: AtomicU64,
     /// The bytes read from uncompressed tars, including those that are not written.
@@ -103,7 +103,7 @@ pub(super) struct Budget {
     pub(super) lock: tokio::sync::Mutex<()>,
 }
 
-impl Budget {
+impl UnpackBudget {
     fn take_bytes(&self, bytes: u64) -> Result<(), LayerError> {
         let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
         if before.saturating_add(bytes) > IMAGE_MAX_BYTES {
@@ -132,7 +132,7 @@ impl Budget {
     }
 
     /// Whether the image is known to be too large.
-    pub(super) fn is_used_up(&self) -> bool {
+    pub(super) fn is_exhausted(&self) -> bool {
         self.bytes.load(Ordering::Relaxed) > IMAGE_MAX_BYTES
             || self.entries.load(Ordering::Relaxed) > IMAGE_ENTRIES_MAX
             || self.is_read_up()
@@ -140,7 +140,7 @@ impl Budget {
 
     /// Returns the budget of an image that has used up its limit.
     #[cfg(test)]
-    pub(super) fn without_room() -> Self {
+    pub(super) fn exhausted() -> Self {
         Self {
             bytes: AtomicU64::new(IMAGE_MAX_BYTES),
             ..Self::default()
@@ -154,7 +154,7 @@ pub(super) fn unpack(
     is_gzip: bool,
     diff_id: Digest,
     root: &Path,
-    budget: &Budget,
+    budget: &UnpackBudget,
 ) -> Result<(), LayerError> {
     let blob = io::BufReader::new(blob);
     let plain: Box<dyn Read + '_> = if is_gzip {
@@ -162,7 +162,7 @@ pub(super) fn unpack(
     } else {
         Box::new(blob)
     };
-    let mut plain = Hashed {
+    let mut plain = HashingReader {
         inner: plain,
         hash: Sha256::new(),
         budget,
@@ -194,13 +194,13 @@ fn archive(error: impl std::fmt::Display) -> LayerError {
 }
 
 /// A reader that hashes its data and stops at the limit.
-struct Hashed<'a, R> {
+struct HashingReader<'a, R> {
     inner: R,
     hash: Sha256,
-    budget: &'a Budget,
+    budget: &'a UnpackBudget,
 }
 
-impl<R: Read> Read for Hashed<'_, R> {
+impl<R: Read> Read for HashingReader<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let n = self.inner.read(buffer)?;
         self.budget.take_read(n as u64)?;
@@ -211,14 +211,14 @@ impl<R: Read> Read for Hashed<'_, R> {
 
 /// The metadata that earlier entries provide for the next one.
 #[derive(Default)]
-struct Notes {
+struct ExtendedHeaders {
     path: Option<Vec<u8>>,
     link: Option<Vec<u8>>,
     /// The size of its content, in digits.
     size: Option<Vec<u8>>,
 }
 
-impl Notes {
+impl ExtendedHeaders {
     fn gnu(entry: &mut impl Read) -> Result<Vec<u8>, LayerError> {
         let mut text = read_note(entry)?;
         while text.last() == Some(&0) {
@@ -238,7 +238,7 @@ impl Notes {
                 b"linkpath" => self.link = Some(value.to_vec()),
                 b"size" => self.size = Some(value.to_vec()),
                 // These keys describe sparse files.
-                key if key.starts_with(b"GNU.sparse") => return Err(refuse(name, BAD_SIZE)),
+                key if key.starts_with(b"GNU.sparse") => return Err(reject(name, BAD_SIZE)),
                 _ => {}
             }
             rest = record.rest;
@@ -281,7 +281,7 @@ fn read_note(entry: &mut impl Read) -> Result<Vec<u8>, LayerError> {
     Ok(text)
 }
 
-fn refuse(name: &str, rule: &'static str) -> LayerError {
+fn reject(name: &str, rule: &'static str) -> LayerError {
     let name = name.chars().take(128).collect();
     LayerError::Entry { name, rule }
 }
@@ -291,31 +291,31 @@ fn refuse(name: &str, rule: &'static str) -> LayerError {
 fn clean_path(bytes: &[u8]) -> Result<PathBuf, LayerError> {
     let name = String::from_utf8_lossy(bytes);
     if bytes.contains(&0) {
-        return Err(refuse(&name, "has a NUL byte in its name"));
+        return Err(reject(&name, "has a NUL byte in its name"));
     }
     if bytes.len() > PATH_MAX_BYTES {
-        return Err(refuse(&name, "has too long a path"));
+        return Err(reject(&name, "has too long a path"));
     }
     let mut path = PathBuf::new();
     for component in Path::new(OsStr::from_bytes(bytes)).components() {
         match component {
             Component::Normal(part) if part.len() > NAME_MAX_BYTES => {
-                return Err(refuse(&name, "has too long a name in its path"));
+                return Err(reject(&name, "has too long a name in its path"));
             }
             Component::Normal(part) => path.push(part),
             Component::CurDir | Component::RootDir | Component::Prefix(_) => {}
-            Component::ParentDir => return Err(refuse(&name, "leads out of the image")),
+            Component::ParentDir => return Err(reject(&name, "leads out of the image")),
         }
     }
     if path.components().count() > DEPTH_MAX {
-        return Err(refuse(&name, "lies too deep"));
+        return Err(reject(&name, "lies too deep"));
     }
     Ok(path)
 }
 
 struct Unpacker<'a> {
     root: &'a Path,
-    budget: &'a Budget,
+    budget: &'a UnpackBudget,
     /// The paths under the root that are known to be real directories. They stay directories.
     directories: PathSet,
 }
@@ -323,7 +323,7 @@ struct Unpacker<'a> {
 impl Unpacker<'_> {
     fn unpack(&mut self, plain: &mut impl Read) -> Result<(), LayerError> {
         let mut tar = Archive::new(plain);
-        let mut notes = Notes::default();
+        let mut notes = ExtendedHeaders::default();
         // This reads raw entries. The library would otherwise read long names completely, for any
         // length that they claim.
         for entry in tar.entries().map_err(archive)?.raw(true) {
@@ -331,8 +331,8 @@ impl Unpacker<'_> {
             self.budget.take_entry()?;
             let name = String::from_utf8_lossy(&entry.header().path_bytes()).into_owned();
             match entry.header().entry_type() {
-                EntryType::GNULongName => notes.path = Some(Notes::gnu(&mut entry)?),
-                EntryType::GNULongLink => notes.link = Some(Notes::gnu(&mut entry)?),
+                EntryType::GNULongName => notes.path = Some(ExtendedHeaders::gnu(&mut entry)?),
+                EntryType::GNULongLink => notes.link = Some(ExtendedHeaders::gnu(&mut entry)?),
                 EntryType::XHeader => notes.take_pax(&mut entry, &name)?,
                 EntryType::XGlobalHeader => {}
                 _ => self.entry(&mut entry, std::mem::take(&mut notes))?,
@@ -341,7 +341,11 @@ impl Unpacker<'_> {
         Ok(())
     }
 
-    fn entry<R: Read>(&mut self, entry: &mut Entry<'_, R>, notes: Notes) -> Result<(), LayerError> {
+    fn entry<R: Read>(
+        &mut self,
+        entry: &mut Entry<'_, R>,
+        notes: ExtendedHeaders,
+    ) -> Result<(), LayerError> {
         let header = entry.header();
         let bytes = match notes.path {
             Some(path) => path,
@@ -355,18 +359,18 @@ impl Unpacker<'_> {
         // correct, and the file's content would be mistaken for headers.
         let size = header.entry_size().map_err(archive)?.to_string();
         if notes.size.is_some_and(|noted| noted != size.as_bytes()) {
-            return Err(refuse(&name, BAD_SIZE));
+            return Err(reject(&name, BAD_SIZE));
         }
         let Some(last) = path.file_name() else {
             return Ok(());
         };
         let mode = header.mode().map_err(archive)? & 0o777;
         let kind = header.entry_type();
-        match meaning(last) {
-            Meaning::Plain => {}
-            Meaning::Ignored => return Ok(()),
-            Meaning::Bad => return Err(refuse(&name, "takes away what it may not")),
-            Meaning::Opaque | Meaning::Whiteout(_) => {
+        match entry_kind(last) {
+            EntryKind::Plain => {}
+            EntryKind::Ignored => return Ok(()),
+            EntryKind::Bad => return Err(reject(&name, "takes away what it may not")),
+            EntryKind::Opaque | EntryKind::Whiteout(_) => {
                 return self.create(&name, &path, 0o600).map(drop);
             }
         }
@@ -384,7 +388,7 @@ impl Unpacker<'_> {
             EntryType::Link => self.hard_link(&name, &path, &link()),
             // A function gets no device files from its image. The sandbox has its own in /dev.
             EntryType::Char | EntryType::Block | EntryType::Fifo => Ok(()),
-            _ => Err(refuse(&name, "is of a kind that is not supported")),
+            _ => Err(reject(&name, "is of a kind that is not supported")),
         }
     }
 
@@ -404,7 +408,7 @@ impl Unpacker<'_> {
             match fs::create_dir(self.root.join(path)) {
                 Ok(()) => {}
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                    return Err(refuse(
+                    return Err(reject(
                         name,
                         "needs a directory where there is something else",
                     ));
@@ -429,10 +433,10 @@ impl Unpacker<'_> {
 
     /// Clears the path for an entry that is not a directory. If several entries have the same name,
     /// the last one wins.
-    fn make_room(&mut self, name: &str, path: &Path) -> Result<PathBuf, LayerError> {
+    fn clear_path(&mut self, name: &str, path: &Path) -> Result<PathBuf, LayerError> {
         self.parent_of(name, path)?;
         if self.directories.contains(path) {
-            return Err(refuse(name, "is a directory and something else at once"));
+            return Err(reject(name, "is a directory and something else at once"));
         }
         let full = self.root.join(path);
         match fs::remove_file(&full) {
@@ -442,7 +446,7 @@ impl Unpacker<'_> {
     }
 
     fn create(&mut self, name: &str, path: &Path, mode: u32) -> Result<File, LayerError> {
-        let full = self.make_room(name, path)?;
+        let full = self.clear_path(name, path)?;
         let mut options = OpenOptions::new();
         options.write(true).create_new(true).mode(mode);
         let file = options.open(full).map_err(self.disk(path))?;
@@ -480,9 +484,9 @@ impl Unpacker<'_> {
 
     fn symlink(&mut self, name: &str, path: &Path, target: &[u8]) -> Result<(), LayerError> {
         if target.is_empty() || target.contains(&0) || target.len() >= LINK_TARGET_MAX {
-            return Err(refuse(name, "is a symbolic link without a usable target"));
+            return Err(reject(name, "is a symbolic link without a usable target"));
         }
-        let full = self.make_room(name, path)?;
+        let full = self.clear_path(name, path)?;
         symlink(OsStr::from_bytes(target), full).map_err(self.disk(path))
     }
 
@@ -493,9 +497,9 @@ impl Unpacker<'_> {
         let from = self.root.join(&target);
         let is_file = || fs::symlink_metadata(&from).is_ok_and(|meta| !meta.is_dir());
         if target == path || !target.parent().is_some_and(is_real) || !is_file() {
-            return Err(refuse(name, "is a hard link to what is not in its layer"));
+            return Err(reject(name, "is a hard link to what is not in its layer"));
         }
-        let full = self.make_room(name, path)?;
+        let full = self.clear_path(name, path)?;
         fs::hard_link(&from, full).map_err(self.disk(path))
     }
 }

@@ -8,7 +8,7 @@ use tar::{Builder, Header};
 
 use super::*;
 
-enum Item<'a> {
+enum TarEntry<'a> {
     File(&'a str, u32, &'a [u8]),
     Dir(&'a str, u32),
     Link(EntryType, &'a str, &'a str),
@@ -26,21 +26,21 @@ fn header(kind: EntryType, name: &str, mode: u32, size: u64) -> Header {
     header
 }
 
-fn tar_of(items: &[Item<'_>]) -> Vec<u8> {
+fn tar_of(items: &[TarEntry<'_>]) -> Vec<u8> {
     let mut tar = Builder::new(Vec::new());
     for item in items {
         let (mut header, content) = match item {
-            Item::File(name, mode, content) => (
+            TarEntry::File(name, mode, content) => (
                 header(EntryType::Regular, name, *mode, content.len() as u64),
                 *content,
             ),
-            Item::Dir(name, mode) => (header(EntryType::Directory, name, *mode, 0), &b""[..]),
-            Item::Link(kind, name, target) => {
+            TarEntry::Dir(name, mode) => (header(EntryType::Directory, name, *mode, 0), &b""[..]),
+            TarEntry::Link(kind, name, target) => {
                 let mut header = header(*kind, name, 0o777, 0);
                 header.set_link_name_literal(target).unwrap();
                 (header, &b""[..])
             }
-            Item::Other(kind, name) => (header(*kind, name, 0o666, 0), &b""[..]),
+            TarEntry::Other(kind, name) => (header(*kind, name, 0o666, 0), &b""[..]),
         };
         header.set_cksum();
         tar.append(&header, content).unwrap();
@@ -61,12 +61,12 @@ fn run_bytes(tar: &[u8]) -> (tempfile::TempDir, Result<(), LayerError>) {
         false,
         diff_id(tar),
         &root,
-        &Budget::default(),
+        &UnpackBudget::default(),
     );
     (outer, result)
 }
 
-fn run(items: &[Item<'_>]) -> (tempfile::TempDir, Result<(), LayerError>) {
+fn run(items: &[TarEntry<'_>]) -> (tempfile::TempDir, Result<(), LayerError>) {
     run_bytes(&tar_of(items))
 }
 
@@ -75,20 +75,20 @@ use EntryType::{Block, Char, Fifo, GNUSparse, Link, Symlink};
 #[test]
 fn a_layer_keeps_modes_and_links_but_not_set_user_id_or_devices() {
     let (dir, result) = run(&[
-        Item::Dir("./", 0o700),
-        Item::Dir("usr/bin/", 0o775),
-        Item::File("usr/bin/tool", 0o6755, b"#!/bin/sh"),
-        Item::Link(Symlink, "bin", "usr/bin"),
-        Item::Link(Symlink, "etc/abs", "/usr/bin/tool"),
-        Item::Link(Link, "usr/bin/same", "usr/bin/tool"),
-        Item::File("/lead", 0o640, b"old"),
-        Item::File("lead", 0o600, b"new"),
-        Item::File("d/.wh.gone", 0, b""),
-        Item::File("d/.wh..wh..opq", 0, b""),
-        Item::File(".wh..wh.plnk", 0, b""),
-        Item::Other(Char, "dev/mem"),
-        Item::Other(Block, "dev/sda"),
-        Item::Other(Fifo, "run/pipe"),
+        TarEntry::Dir("./", 0o700),
+        TarEntry::Dir("usr/bin/", 0o775),
+        TarEntry::File("usr/bin/tool", 0o6755, b"#!/bin/sh"),
+        TarEntry::Link(Symlink, "bin", "usr/bin"),
+        TarEntry::Link(Symlink, "etc/abs", "/usr/bin/tool"),
+        TarEntry::Link(Link, "usr/bin/same", "usr/bin/tool"),
+        TarEntry::File("/lead", 0o640, b"old"),
+        TarEntry::File("lead", 0o600, b"new"),
+        TarEntry::File("d/.wh.gone", 0, b""),
+        TarEntry::File("d/.wh..wh..opq", 0, b""),
+        TarEntry::File(".wh..wh.plnk", 0, b""),
+        TarEntry::Other(Char, "dev/mem"),
+        TarEntry::Other(Block, "dev/sda"),
+        TarEntry::Other(Fifo, "run/pipe"),
     ]);
     result.unwrap();
     let root = dir.path().join("root");
@@ -117,42 +117,54 @@ fn a_layer_keeps_modes_and_links_but_not_set_user_id_or_devices() {
 }
 
 #[test]
-fn entries_that_lead_out_are_refused_and_write_nothing_outside() {
+fn entries_that_lead_out_are_rejected_and_write_nothing_outside() {
     let out = tempfile::tempdir().unwrap();
     fs::write(out.path().join("kept"), "safe").unwrap();
     let outside = out.path().to_str().unwrap();
     let kept = format!("{outside}/kept");
     for items in [
-        &[Item::File("../evil", 0o644, b"x")][..],
-        &[Item::File("a/../../evil", 0o644, b"x")],
+        &[TarEntry::File("../evil", 0o644, b"x")][..],
+        &[TarEntry::File("a/../../evil", 0o644, b"x")],
         &[
-            Item::Link(Symlink, "l", outside),
-            Item::File("l/kept", 0o644, b"x"),
+            TarEntry::Link(Symlink, "l", outside),
+            TarEntry::File("l/kept", 0o644, b"x"),
         ],
-        &[Item::Link(Symlink, "l", outside), Item::Dir("l/sub", 0o755)],
-        &[Item::Link(Symlink, "l", outside), Item::Dir("l", 0o777)],
         &[
-            Item::Link(Symlink, "l", outside),
-            Item::Link(Link, "h", "l/kept"),
+            TarEntry::Link(Symlink, "l", outside),
+            TarEntry::Dir("l/sub", 0o755),
         ],
-        &[Item::Link(Link, "h", &kept), Item::File("h", 0o644, b"x")],
-        &[Item::Link(Link, "h", "../outside")],
-        &[Item::Link(Link, "h", "/etc/passwd")],
-        &[Item::Dir("d", 0o755), Item::Link(Link, "h", "d")],
         &[
-            Item::Dir("d", 0o755),
-            Item::Link(Symlink, "d", outside),
-            Item::File("d/kept", 0o644, b"x"),
+            TarEntry::Link(Symlink, "l", outside),
+            TarEntry::Dir("l", 0o777),
         ],
-        &[Item::File("f", 0o644, b"x"), Item::File("f/g", 0o644, b"x")],
-        &[Item::Dir("a/.wh...", 0o755)],
-        &[Item::File(".wh..", 0o644, b"")],
-        &[Item::Link(Symlink, "l", "")],
-        &[Item::Other(GNUSparse, "holes")],
+        &[
+            TarEntry::Link(Symlink, "l", outside),
+            TarEntry::Link(Link, "h", "l/kept"),
+        ],
+        &[
+            TarEntry::Link(Link, "h", &kept),
+            TarEntry::File("h", 0o644, b"x"),
+        ],
+        &[TarEntry::Link(Link, "h", "../outside")],
+        &[TarEntry::Link(Link, "h", "/etc/passwd")],
+        &[TarEntry::Dir("d", 0o755), TarEntry::Link(Link, "h", "d")],
+        &[
+            TarEntry::Dir("d", 0o755),
+            TarEntry::Link(Symlink, "d", outside),
+            TarEntry::File("d/kept", 0o644, b"x"),
+        ],
+        &[
+            TarEntry::File("f", 0o644, b"x"),
+            TarEntry::File("f/g", 0o644, b"x"),
+        ],
+        &[TarEntry::Dir("a/.wh...", 0o755)],
+        &[TarEntry::File(".wh..", 0o644, b"")],
+        &[TarEntry::Link(Symlink, "l", "")],
+        &[TarEntry::Other(GNUSparse, "holes")],
     ] {
         let (dir, result) = run(items);
         let error = result.unwrap_err();
-        assert!(error.is_image_fault(), "{error}");
+        assert!(error.is_caused_by_image(), "{error}");
         assert!(!dir.path().join("evil").exists());
         let left: Vec<_> = fs::read_dir(out.path())
             .unwrap()
@@ -169,11 +181,11 @@ fn a_file_over_a_link_replaces_the_link_and_not_what_it_leads_to() {
     fs::write(out.path(), "safe").unwrap();
     let target = out.path().to_str().unwrap();
     let (dir, result) = run(&[
-        Item::File("a", 0o644, b"first"),
-        Item::Link(Link, "b", "a"),
-        Item::File("a", 0o644, b"second"),
-        Item::Link(Symlink, "l", target),
-        Item::File("l", 0o644, b"third"),
+        TarEntry::File("a", 0o644, b"first"),
+        TarEntry::Link(Link, "b", "a"),
+        TarEntry::File("a", 0o644, b"second"),
+        TarEntry::Link(Symlink, "l", target),
+        TarEntry::File("l", 0o644, b"third"),
     ]);
     result.unwrap();
     let read = |name: &str| fs::read_to_string(dir.path().join("root").join(name)).unwrap();
@@ -185,7 +197,7 @@ fn a_file_over_a_link_replaces_the_link_and_not_what_it_leads_to() {
 }
 
 #[test]
-fn long_names_are_read_and_those_too_long_or_too_deep_are_refused() {
+fn long_names_are_read_and_those_too_long_or_too_deep_are_rejected() {
     let long = format!("{}/{}", "d".repeat(150), "f".repeat(150));
     let (pax_long, link) = (format!("p/{}", "q".repeat(200)), "t".repeat(300));
     let mut tar = Builder::new(Vec::new());
@@ -244,7 +256,7 @@ fn notes_may_have_line_feeds_and_say_the_size_again() {
 }
 
 #[test]
-fn layers_over_a_limit_are_refused_before_they_are_unpacked() {
+fn layers_over_a_limit_are_rejected_before_they_are_unpacked() {
     // This long-name header claims, and has, more bytes than any name needs.
     let mut tar = Builder::new(Vec::new());
     let mut note = header(
@@ -259,7 +271,7 @@ fn layers_over_a_limit_are_refused_before_they_are_unpacked() {
     let error = run_bytes(&tar.into_inner().unwrap()).1.unwrap_err();
     assert!(matches!(error, LayerError::Archive(_)), "{error}");
     let outer = tempfile::tempdir().unwrap();
-    let budget = Budget::default();
+    let budget = UnpackBudget::default();
     budget.bytes.store(IMAGE_MAX_BYTES - 3, Ordering::Relaxed);
     budget
         .entries
@@ -269,10 +281,13 @@ fn layers_over_a_limit_are_refused_before_they_are_unpacked() {
         fs::create_dir(&root).unwrap();
         unpack(Cursor::new(tar), false, diff_id(tar), &root, &budget)
     };
-    let error = run(&tar_of(&[Item::File("f", 0o644, b"four")]), "1");
+    let error = run(&tar_of(&[TarEntry::File("f", 0o644, b"four")]), "1");
     assert!(matches!(error, Err(LayerError::TooLarge)));
     let error = run(
-        &tar_of(&[Item::File("f", 0o644, b""), Item::File("g", 0o644, b"")]),
+        &tar_of(&[
+            TarEntry::File("f", 0o644, b""),
+            TarEntry::File("g", 0o644, b""),
+        ]),
         "2",
     );
     assert!(matches!(error, Err(LayerError::TooManyEntries)));
@@ -281,7 +296,7 @@ fn layers_over_a_limit_are_refused_before_they_are_unpacked() {
 #[test]
 fn all_layers_of_an_image_share_the_limit_of_bytes_read() {
     let outer = tempfile::tempdir().unwrap();
-    let budget = Budget::default();
+    let budget = UnpackBudget::default();
     let tar = [tar_of(&[]), vec![0; 60_000]].concat();
     budget
         .read
@@ -298,7 +313,7 @@ fn all_layers_of_an_image_share_the_limit_of_bytes_read() {
 
 #[test]
 fn compressed_or_not_the_content_is_what_the_configuration_names() {
-    let tar = tar_of(&[Item::File("f", 0o644, &[7; 100_000])]);
+    let tar = tar_of(&[TarEntry::File("f", 0o644, &[7; 100_000])]);
     let gzip = |bytes: &[u8]| {
         let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::fast());
         encoder.write_all(bytes).unwrap();
@@ -309,7 +324,7 @@ fn compressed_or_not_the_content_is_what_the_configuration_names() {
         let root = outer.path().join("root");
         let _ = fs::remove_dir_all(&root);
         fs::create_dir(&root).unwrap();
-        unpack(blob, is_gzip, diff_id, &root, &Budget::default())
+        unpack(blob, is_gzip, diff_id, &root, &UnpackBudget::default())
     };
     let right = diff_id(&tar);
     run(&gzip(&tar), true, right).unwrap();

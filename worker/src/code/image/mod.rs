@@ -24,15 +24,15 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use hearth_core::function::{CodeRef, FunctionConfig};
 use hearth_core::ids::Digest;
 use hearth_core::image::manifest::Layer;
-use hearth_core::image::{ImageFile, Reference, manifest};
+use hearth_core::image::{ImageConfigFile, Reference, manifest};
 use hearth_core::limits::IMAGE_MAX_BYTES;
 use sha2::Digest as _;
 
-use super::size::Size;
-use super::{CodeDir, CodeError, CodeStore, MAKING, Workplace, disk, in_place};
+use super::size::TreeSize;
+use super::{CodeDir, CodeError, CodeStore, MAKING, StagingArea, disk, run_in_slot};
 pub(crate) use inside::{find_program, has_directory};
-use layer::Budget;
 pub use layer::LayerError;
+use layer::UnpackBudget;
 
 /// The prefix of an image's directory in the cache, before its key. It is not a digest, so no
 /// archive can have the same name.
@@ -102,20 +102,20 @@ impl ImageDir {
     }
 
     /// Reads the configuration file. Blocks briefly.
-    pub(crate) fn file(&self) -> Result<ImageFile, CodeError> {
+    pub(crate) fn read_config(&self) -> Result<ImageConfigFile, CodeError> {
         read_file(&self.0.path)
     }
 }
 
 /// Whether an image ran out of budget for a layer. Such an error does not apply to other images.
-fn is_limit(error: &CodeError) -> bool {
+fn is_limit_error(error: &CodeError) -> bool {
     let CodeError::Image { source, .. } = error else {
         return false;
     };
     matches!(source, LayerError::TooLarge | LayerError::TooManyEntries)
 }
 
-fn read_file(dir: &Path) -> Result<ImageFile, CodeError> {
+fn read_file(dir: &Path) -> Result<ImageConfigFile, CodeError> {
     let path = dir.join(FILE);
     let bytes = fs::read(&path).map_err(disk(&path))?;
     serde_json::from_slice(&bytes).map_err(|error| disk(&path)(error.into()))
@@ -149,7 +149,7 @@ impl CodeStore {
         architecture: &str,
     ) -> Result<Arc<CodeDir>, CodeError> {
         let image = self.source.image(&reference, architecture).await?;
-        let budget = Arc::new(Budget::default());
+        let budget = Arc::new(UnpackBudget::default());
         let layers = image.manifest.layers.iter().zip(&image.file.diff_ids);
         let making: Vec<_> = layers
             .map(|(layer, diff_id)| {
@@ -181,7 +181,7 @@ impl CodeStore {
         reference: Arc<Reference>,
         layer: Layer,
         diff_id: Digest,
-        budget: Arc<Budget>,
+        budget: Arc<UnpackBudget>,
     ) -> Result<Arc<CodeDir>, Arc<CodeError>> {
         let digest = layer_key(diff_id);
         let work = work_key(digest, &reference, layer.blob.digest);
@@ -192,7 +192,7 @@ impl CodeStore {
         let mut made = self.ensure_with(digest, work, make()).await;
         // The task may have been started by a larger image, whose other layers used up the budget.
         for _ in 0..OTHERS_MAX {
-            if budget.is_used_up() || !made.as_ref().is_err_and(|error| is_limit(error)) {
+            if budget.is_exhausted() || !made.as_ref().is_err_and(|error| is_limit_error(error)) {
                 break;
             }
             made = self.ensure_with(digest, work, make()).await;
@@ -205,11 +205,11 @@ impl CodeStore {
         reference: Arc<Reference>,
         layer: Layer,
         diff_id: Digest,
-        budget: Arc<Budget>,
+        budget: Arc<UnpackBudget>,
     ) -> Result<Arc<CodeDir>, CodeError> {
         self.shrink(layer.blob.size_bytes);
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let making = Workplace::new(self.dir.join(MAKING), number);
+        let making = StagingArea::new(self.dir.join(MAKING), number);
         self.source
             .layer(&reference, &layer.blob, &making.archive)
             .await?;
@@ -223,12 +223,12 @@ impl CodeStore {
         self: &Arc<Self>,
         digest: Digest,
         layers: Vec<Arc<CodeDir>>,
-        file: ImageFile,
+        file: ImageConfigFile,
     ) -> Result<Arc<CodeDir>, CodeError> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let making = Workplace::new(self.dir.join(MAKING), number);
+        let making = StagingArea::new(self.dir.join(MAKING), number);
         let this = Arc::clone(self);
-        in_place(&self.assembling, digest, move || {
+        run_in_slot(&self.assembling, digest, move || {
             making.assemble(&this, image_key(digest), layers, &file)
         })
         .await
@@ -237,12 +237,12 @@ impl CodeStore {
     /// Unpacks one layer of an image at a time, so that a large image leaves some slots for others.
     async fn unpack_serially(
         &self,
-        budget: &Budget,
+        budget: &UnpackBudget,
         digest: Digest,
         work: impl FnOnce() -> Result<Arc<CodeDir>, CodeError> + Send + 'static,
     ) -> Result<Arc<CodeDir>, CodeError> {
         let _lock = budget.lock.lock().await;
-        in_place(&self.unpacking, digest, work).await
+        run_in_slot(&self.unpacking, digest, work).await
     }
 
     /// Whether images are being written to the disk.
@@ -252,13 +252,13 @@ impl CodeStore {
     }
 }
 
-impl Workplace {
+impl StagingArea {
     fn unpack_layer(
         &self,
         store: &CodeStore,
         layer: &Layer,
         diff_id: Digest,
-        budget: &Budget,
+        budget: &UnpackBudget,
     ) -> Result<Arc<CodeDir>, CodeError> {
         fs::create_dir(&self.tree).map_err(disk(&self.tree))?;
         let archive = fs::File::open(&self.archive).map_err(disk(&self.archive))?;
@@ -276,18 +276,18 @@ impl Workplace {
         store: &CodeStore,
         name: Digest,
         layers: Vec<Arc<CodeDir>>,
-        file: &ImageFile,
+        file: &ImageConfigFile,
     ) -> Result<Arc<CodeDir>, CodeError> {
         let root = self.tree.join(ROOT);
         fs::create_dir_all(&root).map_err(disk(&root))?;
         for layer in &layers {
-            overlay::lay_over(&layer.path, &root).map_err(disk(&root))?;
+            overlay::apply_layer(&layer.path, &root).map_err(disk(&root))?;
         }
-        root::complete(&root).map_err(disk(&root))?;
+        root::add_missing_files(&root).map_err(disk(&root))?;
         let text = serde_json::to_vec(file).map_err(|error| disk(&self.tree)(error.into()))?;
         let path = self.tree.join(FILE);
         fs::write(&path, text).map_err(disk(&path))?;
-        let size = Size::of_own(&self.tree).map_err(disk(&self.tree))?;
+        let size = TreeSize::measure_exclusive(&self.tree).map_err(disk(&self.tree))?;
         let dir = CodeDir {
             _parts: layers,
             ..CodeDir::new(store.dir.join(format!("{PREFIX}{name}")), size)
@@ -297,7 +297,7 @@ impl Workplace {
 }
 
 /// Returns the key of an image from the name of its directory, without the number.
-pub(super) fn key_of(name: &str) -> Option<Digest> {
+pub(super) fn key_from_dir_name(name: &str) -> Option<Digest> {
     name.strip_prefix(PREFIX)?.parse().ok()
 }
 
@@ -314,8 +314,8 @@ pub(super) fn reopen(
         .iter()
         .map(|diff_id| find(layer_key(*diff_id)));
     let layers = layers.collect::<Option<Vec<_>>>()?;
-    root::complete(&path.join(ROOT)).ok()?;
-    let size = Size::of_own(&path).ok()?;
+    root::add_missing_files(&path.join(ROOT)).ok()?;
+    let size = TreeSize::measure_exclusive(&path).ok()?;
     Some(CodeDir {
         _parts: layers,
         ..CodeDir::new(path, size)

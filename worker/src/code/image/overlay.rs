@@ -20,7 +20,7 @@ pub(super) const OPAQUE: &str = ".wh..wh..opq";
 
 /// The meaning of a name in a layer.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Meaning<'a> {
+pub(super) enum EntryKind<'a> {
     /// An entry of the image.
     Plain,
     /// Everything below this directory is removed.
@@ -34,21 +34,21 @@ pub(super) enum Meaning<'a> {
 }
 
 /// Returns the meaning of a name.
-pub(super) fn meaning(name: &OsStr) -> Meaning<'_> {
+pub(super) fn entry_kind(name: &OsStr) -> EntryKind<'_> {
     let Some(taken) = name.as_bytes().strip_prefix(WHITEOUT.as_bytes()) else {
-        return Meaning::Plain;
+        return EntryKind::Plain;
     };
     match taken {
-        _ if name == OPAQUE => Meaning::Opaque,
-        _ if taken.starts_with(WHITEOUT.as_bytes()) => Meaning::Ignored,
-        b"" | b"." | b".." => Meaning::Bad,
-        _ => Meaning::Whiteout(OsStr::from_bytes(taken)),
+        _ if name == OPAQUE => EntryKind::Opaque,
+        _ if taken.starts_with(WHITEOUT.as_bytes()) => EntryKind::Ignored,
+        b"" | b"." | b".." => EntryKind::Bad,
+        _ => EntryKind::Whiteout(OsStr::from_bytes(taken)),
     }
 }
 
 /// Merges the layer `from` over the directory `to`.
-pub(super) fn lay_over(from: &Path, to: &Path) -> io::Result<()> {
-    Laying::new(hard_link).lay_over(from, to)
+pub(super) fn apply_layer(from: &Path, to: &Path) -> io::Result<()> {
+    LayerMerger::new(hard_link).lay_over(from, to)
 }
 
 fn hard_link(from: &Path, to: &Path) -> io::Result<()> {
@@ -56,14 +56,14 @@ fn hard_link(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// The state of merging one layer into the tree.
-struct Laying {
+struct LayerMerger {
     link: fn(&Path, &Path) -> io::Result<()>,
     /// The copies of files that have reached the hard link limit, by the file's inode. A layer
     /// never removes its own files.
     copies: HashMap<u64, PathBuf>,
 }
 
-impl Laying {
+impl LayerMerger {
     fn new(link: fn(&Path, &Path) -> io::Result<()>) -> Self {
         Self {
             link,
@@ -79,12 +79,12 @@ impl Laying {
             }
         }
         for entry in &entries {
-            if let Meaning::Whiteout(name) = meaning(&entry.file_name()) {
+            if let EntryKind::Whiteout(name) = entry_kind(&entry.file_name()) {
                 remove(&to.join(name))?;
             }
         }
         for entry in &entries {
-            if meaning(&entry.file_name()) == Meaning::Plain {
+            if entry_kind(&entry.file_name()) == EntryKind::Plain {
                 self.put(entry, &to.join(entry.file_name()))?;
             }
         }
@@ -211,7 +211,7 @@ mod tests {
         );
         let root = tree(dir, "root", &[]);
         for layer in [&below, &middle, &top] {
-            lay_over(layer, &root).unwrap();
+            apply_layer(layer, &root).unwrap();
         }
         let mut found = BTreeMap::new();
         files(&root, "", &mut found);
@@ -249,7 +249,7 @@ mod tests {
             fs::hard_link(layer.join("0"), layer.join(name)).unwrap();
         }
         let root = tree(dir.path(), "root", &[]);
-        Laying::new(link_up_to_five)
+        LayerMerger::new(link_up_to_five)
             .lay_over(&layer, &root)
             .unwrap();
         let names = ["0", "1", "2", "d/3"].map(|name| root.join(name));
@@ -285,7 +285,7 @@ mod tests {
         );
         let root = tree(dir, "root", &[]);
         for layer in [&below, &top] {
-            lay_over(layer, &root).unwrap();
+            apply_layer(layer, &root).unwrap();
         }
         assert_eq!(fs::read_to_string(outside.join("kept")).unwrap(), "safe");
         assert!(
@@ -298,13 +298,16 @@ mod tests {
 
     #[test]
     fn names_of_whiteouts_never_lead_out_of_their_directory() {
-        let of = |name: &'static str| meaning(OsStr::new(name));
+        let of = |name: &'static str| entry_kind(OsStr::new(name));
         for bad in [".wh.", ".wh..", ".wh..."] {
-            assert_eq!(of(bad), Meaning::Bad, "{bad}");
+            assert_eq!(of(bad), EntryKind::Bad, "{bad}");
         }
-        assert_eq!(of(".wh...."), Meaning::Whiteout(OsStr::new("...")));
-        assert_eq!(of(OPAQUE), Meaning::Opaque);
-        assert_eq!(of(".wh..wh.aufs"), Meaning::Ignored);
-        assert_eq!((of(".whx"), of("wh.x")), (Meaning::Plain, Meaning::Plain));
+        assert_eq!(of(".wh...."), EntryKind::Whiteout(OsStr::new("...")));
+        assert_eq!(of(OPAQUE), EntryKind::Opaque);
+        assert_eq!(of(".wh..wh.aufs"), EntryKind::Ignored);
+        assert_eq!(
+            (of(".whx"), of("wh.x")),
+            (EntryKind::Plain, EntryKind::Plain)
+        );
     }
 }

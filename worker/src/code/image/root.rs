@@ -19,7 +19,7 @@ const HOSTS_MAX_BYTES: u64 = 64 * 1024;
 
 /// Creates directories in the tree, each after its parent. Any other file with one of these names
 /// is removed.
-pub(super) fn make_directories(root: &Path, names: &[&str]) -> io::Result<()> {
+pub(super) fn create_directories(root: &Path, names: &[&str]) -> io::Result<()> {
     for name in names {
         let path = root.join(name);
         if !kind(&path)?.is_some_and(|kind| kind.is_dir()) {
@@ -32,9 +32,9 @@ pub(super) fn make_directories(root: &Path, names: &[&str]) -> io::Result<()> {
 }
 
 /// Adds the missing files to the tree.
-pub(super) fn complete(root: &Path) -> io::Result<()> {
+pub(super) fn add_missing_files(root: &Path) -> io::Result<()> {
     fs::set_permissions(root, fs::Permissions::from_mode(0o755))?;
-    make_directories(root, &DIRECTORIES)?;
+    create_directories(root, &DIRECTORIES)?;
     // The worker mounts its own file over this one, so it must be a file. Some images have a link
     // there, or nothing.
     let resolv_conf = root.join("etc/resolv.conf");
@@ -95,7 +95,7 @@ mod tests {
         symlink("/proc", root.join("proc")).unwrap();
         symlink(&outside, root.join("run")).unwrap();
         fs::write(root.join("tmp"), "a file").unwrap();
-        complete(&root).unwrap();
+        add_missing_files(&root).unwrap();
         for name in DIRECTORIES {
             assert!(
                 fs::symlink_metadata(root.join(name)).unwrap().is_dir(),
@@ -110,7 +110,7 @@ mod tests {
         symlink("../run/resolv.conf", root.join("etc/link")).unwrap();
         fs::remove_file(root.join("etc/resolv.conf")).unwrap();
         symlink("/run/resolv.conf", root.join("etc/resolv.conf")).unwrap();
-        complete(&root).unwrap();
+        add_missing_files(&root).unwrap();
         assert!(
             fs::symlink_metadata(root.join("etc/resolv.conf"))
                 .unwrap()
@@ -130,7 +130,7 @@ mod tests {
             let _ = fs::remove_file(&hosts);
             fs::hard_link(&layer, &hosts).unwrap();
             for _ in 0..2 {
-                complete(&root).unwrap();
+                add_missing_files(&root).unwrap();
                 assert_eq!(fs::read_to_string(&hosts).unwrap(), expected);
             }
             assert_eq!(
@@ -140,7 +140,7 @@ mod tests {
             );
         }
         fs::remove_file(&hosts).unwrap();
-        complete(&root).unwrap();
+        add_missing_files(&root).unwrap();
         let all = hosts::missing_lines("");
         assert_eq!(fs::read_to_string(&hosts).unwrap(), all);
     }

@@ -11,7 +11,7 @@ use sha2::Sha256;
 
 use super::*;
 use crate::metrics::WorkerMetrics;
-use crate::test_support::Packages;
+use crate::test_support::FakePackageSource;
 
 fn digest(bytes: &[u8]) -> Digest {
     Digest(Sha256::digest(bytes).into())
@@ -31,14 +31,14 @@ fn tar_of(files: &[(&str, usize)]) -> Vec<u8> {
 
 struct Fixture {
     dir: tempfile::TempDir,
-    packages: Packages,
+    packages: FakePackageSource,
 }
 
 impl Fixture {
     fn new() -> Self {
         Self {
             dir: tempfile::tempdir().unwrap(),
-            packages: Packages::default(),
+            packages: FakePackageSource::default(),
         }
     }
 
@@ -57,10 +57,10 @@ impl Fixture {
                 config: blob(&Vec::new()).blob,
                 layers: layers.iter().map(blob).collect(),
             },
-            file: ImageFile {
+            file: ImageConfigFile {
                 entrypoint: vec![name.to_owned()],
                 diff_ids: layers.iter().map(|tar| digest(tar)).collect(),
-                ..ImageFile::default()
+                ..ImageConfigFile::default()
             },
         };
         let code = CodeRef {
@@ -78,7 +78,7 @@ impl Fixture {
     }
 
     /// Returns the cache, and the registry that it uses.
-    fn open(&mut self, capacity: u64) -> (Arc<CodeStore>, Arc<Packages>) {
+    fn open(&mut self, capacity: u64) -> (Arc<CodeStore>, Arc<FakePackageSource>) {
         let source = Arc::new(std::mem::take(&mut self.packages));
         let metrics = WorkerMetrics::new(&Metrics::new("worker"));
         let dir = self.dir.path().join("code");
@@ -131,7 +131,7 @@ async fn images_share_layers_and_a_restart_finds_them() {
     assert_ne!(inode(&first, "own"), inode(&second, "own"));
     assert!(!first.root().join("gone").exists() && second.root().join("gone").exists());
     assert!(first.root().join("proc").is_dir() && first.root().join("etc/resolv.conf").is_file());
-    assert_eq!(first.file().unwrap().entrypoint, ["a"]);
+    assert_eq!(first.read_config().unwrap().entrypoint, ["a"]);
     let bytes = store.state().bytes;
     assert!(
         (1_000_305..1_200_000).contains(&bytes),
@@ -194,12 +194,15 @@ async fn an_image_that_is_too_large_fails_alone() {
     let layer = fixture.packages.images[&code.digest].manifest.layers[0].clone();
     let reference: Reference = code.image.as_deref().unwrap().parse().unwrap();
     let (store, reference) = (fixture.open(1 << 20).0, Arc::new(reference));
-    let ensure = |budget: Budget| {
+    let ensure = |budget: UnpackBudget| {
         let (store, reference) = (Arc::clone(&store), Arc::clone(&reference));
         store.ensure_layer(reference, layer.clone(), digest(&base), Arc::new(budget))
     };
     // The first request starts the task that both need.
-    let (large, small) = tokio::join!(ensure(Budget::without_room()), ensure(Budget::default()));
+    let (large, small) = tokio::join!(
+        ensure(UnpackBudget::exhausted()),
+        ensure(UnpackBudget::default())
+    );
     assert_eq!(large.unwrap_err().reason_code(), ("InvalidImage", true));
     assert!(small.unwrap().path.join("base").is_file());
 }
@@ -228,7 +231,7 @@ async fn images_are_fetched_without_a_place_and_unpacked_with_one() {
 #[tokio::test]
 async fn an_image_has_one_place_however_many_layers_it_has() {
     let (store, _) = Fixture::new().open(1 << 20);
-    let (budget, digest) = (Budget::default(), Digest([1; 32]));
+    let (budget, digest) = (UnpackBudget::default(), Digest([1; 32]));
     let failed = move || CodeError::Fetch {
         digest,
         reason: "it was let go".into(),

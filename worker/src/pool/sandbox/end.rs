@@ -7,10 +7,12 @@ use hearth_core::ids::MonotonicMs;
 use hearth_proto::internal::v1::refused;
 
 use super::extensions::take_post;
-use super::{Ending, Fault, ForPool, Life, Sandbox, Todo, mib};
-use crate::rules::extensions::shutdown::Reason;
+use super::{
+    CompletionCause, DeferredActions, FunctionFailure, PoolUpdates, Sandbox, SandboxInner, mib,
+};
+use crate::rules::extensions::shutdown::ShutdownReason;
 use crate::rules::report::EndStatus;
-use crate::rules::sandbox::{Event, Outcome as Step, State};
+use crate::rules::sandbox::{Event, State, TransitionAction as Step};
 use crate::runtimes::Pack;
 use crate::sandbox::driver::{ExitReport, ExitStatus};
 
@@ -24,7 +26,7 @@ impl Sandbox {
 
     /// Sets the runtime pack of the sandbox. Some time after the pack was replaced, the sandbox
     /// starts no more invocations.
-    pub(crate) fn on_made_of(&self, pack: &Arc<Pack>) {
+    pub(crate) fn set_pack(&self, pack: &Arc<Pack>) {
         let _ = self.launched.pack.set(Arc::clone(pack));
     }
 
@@ -32,7 +34,7 @@ impl Sandbox {
     pub(crate) fn is_retired(&self, now: MonotonicMs) -> bool {
         let pack = self.launched.pack.get();
         self.launched.retires_at.get().is_some_and(|at| *at <= now)
-            || pack.is_some_and(|pack| pack.is_over_for(self.id, now))
+            || pack.is_some_and(|pack| pack.should_retire(self.id, now))
     }
 
     /// Returns the time of the next deadline, at which the sandbox's task checks again.
@@ -53,7 +55,7 @@ impl Sandbox {
     /// Handles a deadline.
     pub(crate) fn on_alarm(&self) {
         let now = self.clock.monotonic_us();
-        let mut todo = Todo::default();
+        let mut todo = DeferredActions::default();
         let mut life = self.life();
         if life.ext.is_some() {
             self.shut_down_if_due(&mut life, now);
@@ -79,21 +81,25 @@ impl Sandbox {
         life.state = transition.next;
         match transition.outcome {
             Step::InitTimedOut => {
-                todo = Self::init_failed(&mut life, Fault::InitTimedOut, now, self);
-                todo.kill = Some(Reason::Timeout);
+                todo = Self::init_failed(&mut life, FunctionFailure::InitTimedOut, now, self);
+                todo.kill = Some(ShutdownReason::Timeout);
             }
-            Step::AnswerTimedOut => {
-                todo.kill = Some(Reason::Timeout);
-                todo.ended = life.requests.current.take().map(|c| (c, Ending::TimedOut));
+            Step::ResponseTimedOut => {
+                todo.kill = Some(ShutdownReason::Timeout);
+                todo.ended = life
+                    .requests
+                    .current
+                    .take()
+                    .map(|c| (c, CompletionCause::TimedOut));
             }
             Step::KillForReset => {
-                todo.kill = Some(Reason::Timeout);
+                todo.kill = Some(ShutdownReason::Timeout);
                 todo.lost = life.requests.pending.take();
                 todo.over = take_post(&mut life, EndStatus::Timeout);
                 todo.permit = life.requests.at_work.take();
             }
             // The runtime posted its init error and did not exit.
-            _ => todo.kill = (life.state == State::InitFailed).then_some(Reason::Failure),
+            _ => todo.kill = (life.state == State::InitFailed).then_some(ShutdownReason::Failure),
         }
         drop(life);
         self.perform(todo);
@@ -108,15 +114,20 @@ impl Sandbox {
         if let Some(bytes) = report.memory_peak_bytes {
             life.peak.mib = life.peak.mib.max(mib(bytes));
         }
-        let todo = self.exited(&mut life, report.status, now);
+        let todo = self.on_runtime_exited(&mut life, report.status, now);
         drop(life);
         self.perform(todo);
         self.log.flush();
     }
 
     /// Records that the runtime has exited. The other processes have exited too, or will soon.
-    pub(super) fn exited(&self, life: &mut Life, status: ExitStatus, now: u64) -> Todo {
-        let mut todo = Todo::default();
+    pub(super) fn on_runtime_exited(
+        &self,
+        life: &mut SandboxInner,
+        status: ExitStatus,
+        now: u64,
+    ) -> DeferredActions {
+        let mut todo = DeferredActions::default();
         life.start_slot = None;
         life.requests.waiting = None;
         if life.has_failed && life.state != State::Stopping {
@@ -133,10 +144,10 @@ impl Sandbox {
         };
         match outcome {
             Step::KeepInitError => {
-                todo = Self::init_failed(life, Fault::Exited(status), now, self);
+                todo = Self::init_failed(life, FunctionFailure::Exited(status), now, self);
             }
-            Step::AnswerExited => {
-                let ending = Ending::Fault(Fault::Exited(status));
+            Step::ResponseExited => {
+                let ending = CompletionCause::Fault(FunctionFailure::Exited(status));
                 todo.ended = life.requests.current.take().map(|c| (c, ending));
                 todo.pool.remove = true;
             }
@@ -145,7 +156,7 @@ impl Sandbox {
         if todo.pool.remove {
             life.state = State::Removed;
             todo.lost = life.take_first();
-            todo.over = take_post(life, Fault::Exited(status).end_status());
+            todo.over = take_post(life, FunctionFailure::Exited(status).end_status());
             todo.permit = life.requests.at_work.take();
         }
         todo
@@ -165,17 +176,17 @@ impl Sandbox {
     pub(crate) fn stop(&self) {
         let mut life = self.life();
         let reason = if life.state == State::InitFailed {
-            Reason::Failure
+            ShutdownReason::Failure
         } else {
-            Reason::Spindown
+            ShutdownReason::Spindown
         };
-        let mut todo = Todo {
+        let mut todo = DeferredActions {
             kill: Some(reason),
-            pool: ForPool {
+            pool: PoolUpdates {
                 remove: true,
-                ..ForPool::default()
+                ..PoolUpdates::default()
             },
-            ..Todo::default()
+            ..DeferredActions::default()
         };
         if let Ok(transition) = life.state.on(Event::Kill) {
             life.state = transition.next;
@@ -185,8 +196,8 @@ impl Sandbox {
             .requests
             .current
             .take()
-            .map(|c| (c, Ending::Fault(Fault::Stopped)));
-        todo.over = take_post(&mut life, Fault::Stopped.end_status());
+            .map(|c| (c, CompletionCause::Fault(FunctionFailure::Stopped)));
+        todo.over = take_post(&mut life, FunctionFailure::Stopped.end_status());
         todo.permit = life.requests.at_work.take();
         // The memory is released immediately. The evicting start needs it now, and the shutdown
         // phase of extensions is short.

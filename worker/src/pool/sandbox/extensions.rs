@@ -5,18 +5,23 @@
 use serde::Serialize;
 use tokio::sync::oneshot;
 
-use super::{Current, Delivery, Ending, Fault, Life, Posted, Sandbox, Todo};
-use crate::logs::sink::When;
+use super::{
+    CompletionCause, CurrentInvocation, DeferredActions, FunctionFailure, PostedResult,
+    RuntimeEvent, Sandbox, SandboxInner,
+};
+use crate::logs::sink::LinePosition;
 use crate::pool::gates::HeldPermit;
-use crate::rules::extensions::shutdown::{Reason, Shutdown};
-use crate::rules::extensions::{Extensions, Failure, PermitBack, Refusal, permit_back};
+use crate::rules::extensions::shutdown::{Shutdown, ShutdownReason};
+use crate::rules::extensions::{
+    ExtensionFailure, ExtensionRejection, Extensions, PermitRelease, permit_release,
+};
 use crate::rules::report::{EndStatus, InitPhase};
 use crate::rules::sandbox::{Event, State};
 use crate::rules::telemetry::event::Record;
 use crate::rules::telemetry::subscription::Subscription;
 use crate::runtime_api::fault::{errno_text, signal_text};
-use crate::sandbox::driver::{ExitStatus, Process, ProcessEvent};
-use crate::telemetry::Hub;
+use crate::sandbox::driver::{ExitStatus, ProcessEvent, SandboxProcess};
+use crate::telemetry::TelemetryHub;
 
 /// The response to an extension's `GET /event/next`, as JSON.
 #[derive(Debug)]
@@ -24,7 +29,7 @@ pub(crate) struct EventJson(pub(crate) Vec<u8>);
 
 /// The additional state of a sandbox with extensions.
 #[derive(Debug)]
-pub(super) struct Attached {
+pub(super) struct ExtensionState {
     pub(super) rules: Extensions,
     /// The `GET /event/next` requests that wait, by the extension's index.
     waiting: Vec<Option<oneshot::Sender<EventJson>>>,
@@ -33,12 +38,12 @@ pub(super) struct Attached {
     /// Whether the runtime has requested its first event and telemetry has the record.
     is_runtime_done: bool,
     /// The invocation that has its response but has not completed.
-    pub(super) post: Option<Box<Post>>,
+    pub(super) post: Option<Box<PostRuntimePhase>>,
 }
 
 /// An invocation between the runtime's response and the last extension's next request.
 #[derive(Debug)]
-pub(crate) struct Post {
+pub(crate) struct PostRuntimePhase {
     pub(crate) request_id: String,
     pub(crate) trace_id: String,
     pub(crate) taken_us: u64,
@@ -49,14 +54,14 @@ pub(crate) struct Post {
     pub(crate) status: EndStatus,
     /// The held response, if the caller wants the log. The log ends with the REPORT line, which
     /// comes last.
-    pub(in crate::pool) held: Option<(Current, Posted)>,
+    pub(in crate::pool) held: Option<(CurrentInvocation, PostedResult)>,
     /// The permit that the invocation uses as long as this value exists.
     pub(in crate::pool) permit: Option<HeldPermit>,
 }
 
 /// An extension's registration request.
 #[derive(Debug)]
-pub(crate) struct Registering<'a> {
+pub(crate) struct ExtensionRegistration<'a> {
     pub(crate) name: &'a str,
     pub(crate) events: &'a [String],
     /// The identifier for a new internal extension.
@@ -65,7 +70,7 @@ pub(crate) struct Registering<'a> {
 
 /// The reason why a subscription is rejected.
 #[derive(Debug)]
-pub(crate) enum NotTaken {
+pub(crate) enum SubscribeRejection {
     Unknown,
     /// The init phase has ended.
     Closed,
@@ -78,11 +83,11 @@ struct InvokeEvent<'a> {
     deadline_ms: u64,
     request_id: &'a str,
     invoked_function_arn: &'a str,
-    tracing: Tracing<'a>,
+    tracing: EventTracing<'a>,
 }
 
 #[derive(Serialize)]
-struct Tracing<'a> {
+struct EventTracing<'a> {
     #[serde(rename = "type")]
     kind: &'static str,
     value: &'a str,
@@ -94,14 +99,14 @@ pub(super) fn event_json(event: &impl Serialize) -> EventJson {
 
 /// Takes the post-response invocation when it completes without its extensions' next requests.
 pub(super) fn take_post(
-    life: &mut Life,
+    life: &mut SandboxInner,
     status: EndStatus,
-) -> Option<(Box<Post>, Option<EndStatus>)> {
+) -> Option<(Box<PostRuntimePhase>, Option<EndStatus>)> {
     let post = life.ext.as_mut().and_then(|ext| ext.post.take());
     post.map(|post| (post, Some(status)))
 }
 
-impl Attached {
+impl ExtensionState {
     fn new(rules: Extensions, is_runtime_alive: bool) -> Self {
         Self {
             waiting: rules.list().iter().map(|_| None).collect(),
@@ -131,14 +136,17 @@ impl Sandbox {
     /// start order.
     pub(crate) fn on_extensions_started(&self, names: impl IntoIterator<Item = (String, String)>) {
         let mut life = self.life();
-        life.ext = Some(Box::new(Attached::new(Extensions::external(names), false)));
+        life.ext = Some(Box::new(ExtensionState::new(
+            Extensions::external(names),
+            false,
+        )));
         self.open_hub(&life);
     }
 
     /// Opens the telemetry buffer. It keeps records from the beginning, for extensions that
     /// subscribe in time.
-    fn open_hub(&self, life: &Life) {
-        let hub = Hub::new(self.clock.clone(), self.pool.key.tenant.clone());
+    fn open_hub(&self, life: &SandboxInner) {
+        let hub = TelemetryHub::new(self.clock.clone(), self.pool.key.tenant.clone());
         let ago_ms = self
             .clock
             .monotonic_us()
@@ -149,20 +157,23 @@ impl Sandbox {
     }
 
     /// Handles `POST /extension/register`. Returns the extension's identifier.
-    pub(crate) fn register(&self, wanted: Registering<'_>) -> Result<String, Refusal> {
+    pub(crate) fn register(
+        &self,
+        wanted: ExtensionRegistration<'_>,
+    ) -> Result<String, ExtensionRejection> {
         let mut life = self.life();
         if life.ext.is_none() {
             if life.state != State::Starting {
-                return Err(Refusal::RegistrationClosed);
+                return Err(ExtensionRejection::RegistrationClosed);
             }
             let mut rules = Extensions::default();
             rules.register(wanted.name, wanted.events, wanted.identifier.clone())?;
-            life.ext = Some(Box::new(Attached::new(rules, true)));
+            life.ext = Some(Box::new(ExtensionState::new(rules, true)));
             self.open_hub(&life);
             return Ok(wanted.identifier);
         }
         let Some(ext) = &mut life.ext else {
-            return Err(Refusal::RegistrationClosed);
+            return Err(ExtensionRejection::RegistrationClosed);
         };
         let place = ext
             .rules
@@ -183,10 +194,10 @@ impl Sandbox {
     pub(crate) fn on_extension_next(
         &self,
         identifier: &str,
-    ) -> Result<oneshot::Receiver<EventJson>, Refusal> {
+    ) -> Result<oneshot::Receiver<EventJson>, ExtensionRejection> {
         let now = self.clock.monotonic_us();
-        let unknown = || Refusal::Unknown(identifier.to_owned());
-        let mut todo = Todo::default();
+        let unknown = || ExtensionRejection::Unknown(identifier.to_owned());
+        let mut todo = DeferredActions::default();
         let mut life = self.life();
         let ext = life.ext.as_mut().ok_or_else(unknown)?;
         let place = ext.rules.next(identifier)?;
@@ -218,9 +229,9 @@ impl Sandbox {
         identifier: &str,
         error_type: &str,
         is_init: bool,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ExtensionRejection> {
         let mut life = self.life();
-        let unknown = || Refusal::Unknown(identifier.to_owned());
+        let unknown = || ExtensionRejection::Unknown(identifier.to_owned());
         let rules = &mut life.ext.as_mut().ok_or_else(unknown)?.rules;
         if is_init {
             rules.init_error(identifier, error_type)
@@ -231,14 +242,16 @@ impl Sandbox {
 
     /// Returns the name of the extension that subscribes to telemetry, while a subscription is
     /// possible.
-    pub(crate) fn may_subscribe(&self, identifier: &str) -> Result<String, NotTaken> {
+    pub(crate) fn may_subscribe(&self, identifier: &str) -> Result<String, SubscribeRejection> {
         let life = self.life();
-        let rules = &life.ext.as_ref().ok_or(NotTaken::Unknown)?.rules;
-        let place = rules.find(identifier).map_err(|_| NotTaken::Unknown)?;
+        let rules = &life.ext.as_ref().ok_or(SubscribeRejection::Unknown)?.rules;
+        let place = rules
+            .find(identifier)
+            .map_err(|_| SubscribeRejection::Unknown)?;
         if life.state == State::Starting {
             Ok(rules.list()[place].name.clone())
         } else {
-            Err(NotTaken::Closed)
+            Err(SubscribeRejection::Closed)
         }
     }
 
@@ -257,7 +270,7 @@ impl Sandbox {
         if is_taken {
             let categories = &categories;
             let record = Record::Subscribed { name, categories };
-            self.log.say(When::Now, &record, || {
+            self.log.write_platform(LinePosition::Now, &record, || {
                 let types = types.join(", ");
                 format!("TELEMETRY\tName: {name}\tState: Subscribed\tTypes: [{types}]\n")
             });
@@ -267,7 +280,7 @@ impl Sandbox {
     }
 
     /// Records that the runtime waits for an event. Returns whether all extensions do too.
-    pub(super) fn on_runtime_ready(&self, life: &mut Life, now: u64) -> bool {
+    pub(super) fn on_runtime_ready(&self, life: &mut SandboxInner, now: u64) -> bool {
         let facts = self.init_facts(life);
         let is_init = life.state == State::Starting;
         let Some(ext) = &mut life.ext else {
@@ -290,7 +303,12 @@ impl Sandbox {
     }
 
     /// Sends the event to the extensions too.
-    pub(super) fn send_invoke(&self, life: &mut Life, delivery: &Delivery, version: &str) {
+    pub(super) fn send_invoke(
+        &self,
+        life: &mut SandboxInner,
+        delivery: &RuntimeEvent,
+        version: &str,
+    ) {
         if let Some(hub) = self.log.hub() {
             hub.started(&delivery.request_id, version, &delivery.trace_id);
         }
@@ -301,7 +319,7 @@ impl Sandbox {
                 deadline_ms: delivery.deadline_unix_ms,
                 request_id: &delivery.request_id,
                 invoked_function_arn: &delivery.invoked_arn,
-                tracing: Tracing {
+                tracing: EventTracing {
                     kind: "X-Amzn-Trace-Id",
                     value: &delivery.trace_id,
                 },
@@ -312,20 +330,20 @@ impl Sandbox {
 
     /// Records that the runtime has responded. The invocation completes when its extensions are
     /// done.
-    pub(super) fn on_answered(
-        life: &mut Life,
-        mut current: Current,
-        posted: Posted,
+    pub(super) fn on_responded(
+        life: &mut SandboxInner,
+        mut current: CurrentInvocation,
+        posted: PostedResult,
         now: u64,
-        todo: &mut Todo,
+        todo: &mut DeferredActions,
     ) {
         let is_streaming = life.is_streaming();
         let Some(ext) = &mut life.ext else { return };
-        let permit = match permit_back(Some(&ext.rules), is_streaming) {
-            PermitBack::WithAnswer => None,
-            PermitBack::WhenReady => current.invocation.permit.take(),
+        let permit = match permit_release(Some(&ext.rules), is_streaming) {
+            PermitRelease::WithResponse => None,
+            PermitRelease::WhenReady => current.invocation.permit.take(),
         };
-        let mut post = Box::new(Post {
+        let mut post = Box::new(PostRuntimePhase {
             request_id: current.invocation.request_id.clone(),
             trace_id: current.invocation.trace_id.clone(),
             taken_us: current.taken_us,
@@ -339,13 +357,13 @@ impl Sandbox {
         if current.invocation.log_tail {
             post.held = Some((current, posted));
         } else {
-            todo.answered = Some((current, Ending::Posted(posted)));
+            todo.answered = Some((current, CompletionCause::Posted(posted)));
         }
         ext.post = Some(post);
     }
 
     /// Returns the phase in which the init runs.
-    pub(super) fn init_phase(&self, life: &Life) -> InitPhase {
+    pub(super) fn init_phase(&self, life: &SandboxInner) -> InitPhase {
         if life.requests.pending.is_some() {
             InitPhase::Invoke
         } else {
@@ -355,45 +373,51 @@ impl Sandbox {
 
     /// Reports the result of the init phase to the log and to telemetry. Subscriptions are rejected
     /// from now on.
-    pub(super) fn report_init_over(
+    pub(super) fn report_init_done(
         &self,
-        life: &mut Life,
+        life: &mut SandboxInner,
         init_us: u64,
         phase: InitPhase,
         status: &EndStatus,
     ) {
-        let facts = crate::telemetry::init_facts(self.is_provisioned, phase);
-        self.say_init_over(facts, init_us, phase, status);
+        let facts = crate::telemetry::init_info(self.is_provisioned, phase);
+        self.log_init_end(facts, init_us, phase, status);
         let Some(ext) = &mut life.ext else { return };
         for extension in ext.rules.list() {
             let (name, state) = (&extension.name, extension.state);
-            self.log.say(When::Now, &Record::Extension(extension), || {
-                let events = extension.events().join(", ");
-                format!("EXTENSION\tName: {name}\tState: {state}\tEvents: [{events}]\n")
-            });
+            self.log
+                .write_platform(LinePosition::Now, &Record::Extension(extension), || {
+                    let events = extension.events().join(", ");
+                    format!("EXTENSION\tName: {name}\tState: {state}\tEvents: [{events}]\n")
+                });
         }
         if let Some(hub) = self.log.hub() {
             if !std::mem::replace(&mut ext.is_runtime_done, true) {
                 hub.init_runtime_done(&facts, status);
             }
-            hub.init_over(&facts, ext.rules.list(), status, init_us);
+            hub.init_done(&facts, ext.rules.list(), status, init_us);
         }
     }
 
-    pub(super) fn init_facts(&self, life: &Life) -> crate::rules::telemetry::event::InitFacts {
-        crate::telemetry::init_facts(self.is_provisioned, self.init_phase(life))
+    pub(super) fn init_facts(
+        &self,
+        life: &SandboxInner,
+    ) -> crate::rules::telemetry::event::InitInfo {
+        crate::telemetry::init_info(self.is_provisioned, self.init_phase(life))
     }
 
     /// Handles an event of a process.
     pub(crate) fn on_process(&self, event: ProcessEvent) {
         let now = self.clock.monotonic_us();
         match event {
-            ProcessEvent::ExecFailed(Process::Runtime, errno) => {
+            ProcessEvent::ExecFailed(SandboxProcess::Runtime, errno) => {
                 let program = "fork/exec of the runtime: ".to_owned() + &errno_text(errno);
-                let _ = self.on_init_fault(Fault::InvalidEntrypoint(program));
+                let _ = self.on_init_error(FunctionFailure::InvalidEntrypoint(program));
             }
-            ProcessEvent::Ended(Process::Runtime, status) => self.on_runtime_ended(status, now),
-            ProcessEvent::ExecFailed(Process::Extension(place), errno) => {
+            ProcessEvent::Ended(SandboxProcess::Runtime, status) => {
+                self.on_runtime_ended(status, now)
+            }
+            ProcessEvent::ExecFailed(SandboxProcess::Extension(place), errno) => {
                 let mut life = self.life();
                 let Some(ext) = &mut life.ext else { return };
                 ext.rules.on_launch_error(place);
@@ -404,11 +428,11 @@ impl Sandbox {
                     .map(|e| e.name.clone())
                     .unwrap_or_default();
                 let text = format!("fork/exec /opt/extensions/{name}: {}", errno_text(errno));
-                let todo = self.fail(&mut life, Failure::LaunchError, text, now);
+                let todo = self.fail(&mut life, ExtensionFailure::LaunchError, text, now);
                 drop(life);
                 self.perform(todo);
             }
-            ProcessEvent::Ended(Process::Extension(place), status) => {
+            ProcessEvent::Ended(SandboxProcess::Extension(place), status) => {
                 self.on_extension_ended(place, status, now);
             }
         }
@@ -437,8 +461,8 @@ impl Sandbox {
         } else {
             status
         };
-        let mut todo = self.exited(&mut life, status, now);
-        todo.kill = Some(Reason::Failure);
+        let mut todo = self.on_runtime_exited(&mut life, status, now);
+        todo.kill = Some(ShutdownReason::Failure);
         drop(life);
         self.perform(todo);
     }
@@ -452,7 +476,7 @@ impl Sandbox {
         }
         let is_over = ext.rules.is_over();
         if let Some(shutdown) = &mut ext.shutdown {
-            if let Some(step) = is_over.then(|| shutdown.on_extensions_over()).flatten() {
+            if let Some(step) = is_over.then(|| shutdown.on_extensions_done()).flatten() {
                 self.take_step(&mut life, step);
             }
             return;
@@ -469,9 +493,15 @@ impl Sandbox {
     }
 
     /// Terminates the sandbox because an extension failed.
-    fn fail(&self, life: &mut Life, failure: Failure, text: String, now: u64) -> Todo {
-        let fault = Fault::Extension { failure, text };
-        let mut todo = Todo::default();
+    fn fail(
+        &self,
+        life: &mut SandboxInner,
+        failure: ExtensionFailure,
+        text: String,
+        now: u64,
+    ) -> DeferredActions {
+        let fault = FunctionFailure::Extension { failure, text };
+        let mut todo = DeferredActions::default();
         match life.state {
             State::Starting => {
                 life.state = State::InitFailed;
@@ -489,7 +519,7 @@ impl Sandbox {
                     .requests
                     .current
                     .take()
-                    .map(|c| (c, Ending::Fault(fault)));
+                    .map(|c| (c, CompletionCause::Fault(fault)));
                 todo.pool.remove = true;
             }
             // The sandbox is already terminating.
@@ -500,7 +530,7 @@ impl Sandbox {
             | State::Stopping
             | State::Removed => {}
         }
-        todo.kill = Some(Reason::Failure);
+        todo.kill = Some(ShutdownReason::Failure);
         todo
     }
 }

@@ -13,7 +13,7 @@ const PROMPT_US: u64 = 100_000;
 
 /// The state of a runtime between its response and its next request.
 #[derive(Debug, Default)]
-pub(super) struct Finishing {
+pub(super) struct FinishTracker {
     answered_us: u64,
     /// Whether the runtime was slow the last time.
     is_slow: bool,
@@ -21,14 +21,14 @@ pub(super) struct Finishing {
     pub(super) look_us: Option<u64>,
 }
 
-impl Finishing {
+impl FinishTracker {
     /// Returns the time from which the runtime counts as late.
     fn late_us(&self) -> u64 {
         self.answered_us.saturating_add(PROMPT_US)
     }
 
     /// Records the runtime's response. Returns whether the runtime is expected to work for longer.
-    pub(super) fn on_answered(&mut self, now_us: u64) -> bool {
+    pub(super) fn on_responded(&mut self, now_us: u64) -> bool {
         self.answered_us = now_us;
         self.is_slow
     }
@@ -71,22 +71,22 @@ mod tests {
 
     #[test]
     fn one_that_took_long_is_expected_to_do_so_again_until_it_does_not() {
-        let mut finishing = Finishing::default();
-        assert!(!finishing.on_answered(10));
+        let mut finishing = FinishTracker::default();
+        assert!(!finishing.on_responded(10));
         finishing.on_next(10 + PROMPT_US - 1);
-        assert!(!finishing.on_answered(1_000_000));
+        assert!(!finishing.on_responded(1_000_000));
         finishing.on_next(1_000_000 + PROMPT_US);
-        assert!(finishing.on_answered(2_000_000));
+        assert!(finishing.on_responded(2_000_000));
         finishing.on_next(2_000_001);
-        assert!(!finishing.on_answered(3_000_000));
+        assert!(!finishing.on_responded(3_000_000));
     }
 
     #[test]
     fn an_invocation_waits_briefly_and_the_task_is_notified_once() {
-        let mut finishing = Finishing::default();
-        finishing.on_answered(0);
+        let mut finishing = FinishTracker::default();
+        finishing.on_responded(0);
         assert!(finishing.on_waited_for());
-        finishing.on_answered(50);
+        finishing.on_responded(50);
         assert!(!finishing.on_waited_for(), "it looks anyway");
         assert!(!finishing.on_alarm(true, PROMPT_US - 1), "not yet");
         assert!(!finishing.on_alarm(true, PROMPT_US), "the second one");

@@ -9,7 +9,7 @@
 
 use tracing::warn;
 
-use super::{Life, Sandbox};
+use super::{Sandbox, SandboxInner};
 use crate::rules::sandbox::State;
 
 /// Whether a sandbox is frozen, or the time at which it will be.
@@ -27,7 +27,7 @@ pub(super) struct FreezeTimer {
 
 /// The result of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Look {
+enum FreezeCheck {
     Freeze,
     /// The sandbox served an invocation in the meantime. It must be checked again at this time.
     Again(u64),
@@ -59,12 +59,12 @@ impl FreezeTimer {
     }
 
     /// Handles the sandbox's check.
-    fn on_look(&mut self, now_us: u64) -> Look {
+    fn on_check(&mut self, now_us: u64) -> FreezeCheck {
         match self.at_us {
-            Some(at_us) if at_us > now_us => Look::Again(at_us),
+            Some(at_us) if at_us > now_us => FreezeCheck::Again(at_us),
             due => {
                 (self.is_listed, self.at_us) = (false, None);
-                due.map_or(Look::Nothing, |_| Look::Freeze)
+                due.map_or(FreezeCheck::Nothing, |_| FreezeCheck::Freeze)
             }
         }
     }
@@ -72,7 +72,7 @@ impl FreezeTimer {
 
 impl Sandbox {
     /// Schedules the freeze, because the runtime waits for an event that has not arrived yet.
-    pub(super) fn freeze_soon(&self, life: &mut Life, now_us: u64) {
+    pub(super) fn freeze_soon(&self, life: &mut SandboxInner, now_us: u64) {
         if let Some(at_us) = life.freeze.on_idle(now_us) {
             self.pool.shared.freezer.push(at_us, self.this.clone());
         }
@@ -83,10 +83,10 @@ impl Sandbox {
     pub(in crate::pool) fn freeze_or_wait(&self) -> Option<u64> {
         let now_us = self.clock.monotonic_us();
         let mut life = self.life();
-        match life.freeze.on_look(now_us) {
-            Look::Again(at_us) => return Some(at_us),
-            Look::Freeze if life.state == State::Idle => {}
-            Look::Freeze | Look::Nothing => return None,
+        match life.freeze.on_check(now_us) {
+            FreezeCheck::Again(at_us) => return Some(at_us),
+            FreezeCheck::Freeze if life.state == State::Idle => {}
+            FreezeCheck::Freeze | FreezeCheck::Nothing => return None,
         }
         let control = self.launched.control.get()?;
         match control.freeze() {
@@ -103,7 +103,7 @@ impl Sandbox {
 
     /// Thaws the sandbox before it gets an event. Returns false when it stays frozen. It is then
     /// unusable.
-    pub(super) fn thaw(&self, life: &mut Life) -> bool {
+    pub(super) fn thaw(&self, life: &mut SandboxInner) -> bool {
         if !life.freeze.on_busy() {
             return true;
         }
@@ -129,11 +129,15 @@ mod tests {
     #[test]
     fn an_idle_sandbox_is_listed_once_and_frozen_once_after_its_time() {
         let mut freeze = FreezeTimer::new(10);
-        assert_eq!(freeze.on_look(u64::MAX), Look::Nothing, "it never was idle");
+        assert_eq!(
+            freeze.on_check(u64::MAX),
+            FreezeCheck::Nothing,
+            "it never was idle"
+        );
         assert_eq!(freeze.on_idle(100), Some(110));
-        assert_eq!(freeze.on_look(109), Look::Again(110));
-        assert_eq!(freeze.on_look(110), Look::Freeze);
-        assert_eq!(freeze.on_look(111), Look::Nothing, "said once");
+        assert_eq!(freeze.on_check(109), FreezeCheck::Again(110));
+        assert_eq!(freeze.on_check(110), FreezeCheck::Freeze);
+        assert_eq!(freeze.on_check(111), FreezeCheck::Nothing, "said once");
         assert_eq!(freeze.on_idle(200), Some(210), "listed anew");
     }
 
@@ -143,11 +147,11 @@ mod tests {
         assert_eq!(freeze.on_idle(100), Some(110));
         assert!(!freeze.on_busy(), "nothing to thaw");
         assert_eq!(freeze.on_idle(105), None, "listed still");
-        assert_eq!(freeze.on_look(110), Look::Again(115));
+        assert_eq!(freeze.on_check(110), FreezeCheck::Again(115));
         assert!(!freeze.on_busy());
-        assert_eq!(freeze.on_look(115), Look::Nothing, "at work");
+        assert_eq!(freeze.on_check(115), FreezeCheck::Nothing, "at work");
         assert_eq!(freeze.on_idle(300), Some(310));
-        assert_eq!(freeze.on_look(310), Look::Freeze);
+        assert_eq!(freeze.on_check(310), FreezeCheck::Freeze);
         freeze.is_frozen = true;
         assert!(freeze.on_busy());
         assert!(!freeze.on_busy(), "thawed once");

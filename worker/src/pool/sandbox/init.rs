@@ -3,12 +3,15 @@
 use hearth_core::limits::PROVISIONED_INIT_TIMEOUT_MS;
 use tracing::Span;
 
-use super::{Current, Ending, Fault, INIT_ERROR_GRACE_US, Life, Refusal, Sandbox, Todo};
-use crate::logs::sink::When;
-use crate::rules::extensions::shutdown::Reason;
+use super::{
+    CompletionCause, CurrentInvocation, DeferredActions, FunctionFailure, INIT_ERROR_GRACE_US,
+    RuntimeApiRejection, Sandbox, SandboxInner,
+};
+use crate::logs::sink::LinePosition;
+use crate::rules::extensions::shutdown::ShutdownReason;
 use crate::rules::report::{EndStatus, InitPhase, init_report_line};
-use crate::rules::sandbox::{Event, Outcome as Step};
-use crate::rules::telemetry::event::{InitFacts, Record};
+use crate::rules::sandbox::{Event, TransitionAction as Step};
+use crate::rules::telemetry::event::{InitInfo, Record};
 
 impl Sandbox {
     /// Whether the sandbox is assigned its first invocation before it runs.
@@ -31,13 +34,13 @@ impl Sandbox {
     }
 
     /// Handles `POST /init/error`, or a program that cannot be executed.
-    pub(crate) fn on_init_fault(&self, fault: Fault) -> Result<(), Refusal> {
+    pub(crate) fn on_init_error(&self, fault: FunctionFailure) -> Result<(), RuntimeApiRejection> {
         let now = self.clock.monotonic_us();
         let mut life = self.life();
         let step = life
             .state
             .on(Event::InitError)
-            .map_err(|_| Refusal::InvalidState)?;
+            .map_err(|_| RuntimeApiRejection::InvalidState)?;
         life.state = step.next;
         if step.outcome != Step::KeepInitError {
             // This is a last message from a sandbox that is terminating.
@@ -54,34 +57,39 @@ impl Sandbox {
     /// Completes a failed init phase. If the phase ran within an invocation, that invocation gets
     /// the error. Otherwise the next invocation runs the phase again, as AWS does, because the
     /// cause may have been temporary.
-    pub(super) fn init_failed(life: &mut Life, fault: Fault, now: u64, sandbox: &Self) -> Todo {
+    pub(super) fn init_failed(
+        life: &mut SandboxInner,
+        fault: FunctionFailure,
+        now: u64,
+        sandbox: &Self,
+    ) -> DeferredActions {
         life.start_slot = None;
         life.init_span = Span::none();
-        let mut todo = Todo::default();
+        let mut todo = DeferredActions::default();
         let init_us = now.saturating_sub(life.times.started_us);
         let phase = if life.requests.pending.is_some() {
             InitPhase::Invoke
         } else {
             InitPhase::Init
         };
-        sandbox.report_init_over(life, init_us, phase, &fault.end_status());
+        sandbox.report_init_done(life, init_us, phase, &fault.end_status());
         if let Some(invocation) = life.requests.pending.take() {
             let version = invocation.version.version.to_string();
             let (id, trace_id) = (&invocation.request_id, &invocation.trace_id);
-            sandbox.log.say_start(id, &version, trace_id);
+            sandbox.log.write_start(id, &version, trace_id);
             if let Some(hub) = sandbox.log.hub() {
                 hub.started(id, &version, trace_id);
             }
             let ending = match fault {
-                Fault::InitTimedOut => Ending::TimedOut,
-                fault => Ending::Fault(fault),
+                FunctionFailure::InitTimedOut => CompletionCause::TimedOut,
+                fault => CompletionCause::Fault(fault),
             };
-            let current = Current {
+            let current = CurrentInvocation {
                 invocation,
                 taken_us: life.times.started_us,
             };
             todo.ended = Some((current, ending));
-            todo.kill = Some(Reason::Failure);
+            todo.kill = Some(ShutdownReason::Failure);
             todo.pool.remove = true;
         } else {
             life.has_failed = true;
@@ -94,7 +102,7 @@ impl Sandbox {
     }
 
     /// Reports the start of the init phase.
-    pub(super) fn say_init_began(&self, life: &Life) {
+    pub(super) fn log_init_start(&self, life: &SandboxInner) {
         let version = self.pool.key.version.to_string();
         let record = Record::InitStart {
             facts: self.init_facts(life),
@@ -102,31 +110,34 @@ impl Sandbox {
             function: self.pool.key.function.as_str(),
             version: &version,
         };
-        self.log.say_init_start(&record, self.pool.runtime.as_ref());
+        self.log
+            .write_init_start(&record, self.pool.runtime.as_ref());
     }
 
     /// Reports the end of the init phase. The text log has a line only for a failure, because the
     /// invocation's REPORT line covers a success.
-    pub(super) fn say_init_over(
+    pub(super) fn log_init_end(
         &self,
-        facts: InitFacts,
+        facts: InitInfo,
         duration_us: u64,
         phase: InitPhase,
         status: &EndStatus,
     ) {
         let done = Record::InitRuntimeDone { facts, status };
-        self.log.say(When::Now, &done, String::new);
+        self.log
+            .write_platform(LinePosition::Now, &done, String::new);
         let report = Record::InitReport {
             facts,
             status,
             duration_us,
         };
-        self.log.say(When::Now, &report, || match status {
-            EndStatus::Success => String::new(),
-            EndStatus::Timeout | EndStatus::Error(_) => {
-                init_report_line(duration_us, phase, status)
-            }
-        });
+        self.log
+            .write_platform(LinePosition::Now, &report, || match status {
+                EndStatus::Success => String::new(),
+                EndStatus::Timeout | EndStatus::Error(_) => {
+                    init_report_line(duration_us, phase, status)
+                }
+            });
     }
 }
 

@@ -6,31 +6,31 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
 use tracing::Span;
 
-use super::extensions::Attached;
-use super::finishing::Finishing;
+use super::extensions::ExtensionState;
+use super::finishing::FinishTracker;
 use super::freeze::FreezeTimer;
 use crate::pool::gates::HeldPermit;
-use crate::pool::invocation::{Delivery, Invocation};
+use crate::pool::invocation::{Invocation, RuntimeEvent};
 use crate::pool::launch::StartSlot;
-use crate::pool::memory::MemoryHold;
+use crate::pool::memory::MemoryReservation;
 use crate::rules::sandbox::State;
 
 /// The mutable state of a sandbox.
 #[derive(Debug)]
-pub(crate) struct Life {
+pub(crate) struct SandboxInner {
     pub(super) state: State,
-    pub(super) requests: Requests,
-    pub(crate) times: Times,
-    pub(crate) peak: Peak,
+    pub(super) requests: InvocationSlots,
+    pub(crate) times: SandboxTimes,
+    pub(crate) peak: PeakMemory,
     /// Whether the init phase failed. The next invocation runs the phase again.
     pub(super) has_failed: bool,
     pub(super) freeze: FreezeTimer,
-    pub(super) finishing: Finishing,
-    pub(super) memory: Option<MemoryHold>,
+    pub(super) finishing: FinishTracker,
+    pub(super) memory: Option<MemoryReservation>,
     pub(super) start_slot: Option<StartSlot>,
     /// The extensions. Most sandboxes have none.
-    pub(super) ext: Option<Box<Attached>>,
-    /// The semaphore with the sandbox's single [`BodyHold`](super::BodyHold).
+    pub(super) ext: Option<Box<ExtensionState>>,
+    /// The semaphore with the sandbox's single [`BodyPermit`](super::BodyHold).
     pub(super) body: Arc<Semaphore>,
     /// The span of the init phase. No code enters it.
     pub(super) init_span: Span,
@@ -38,16 +38,16 @@ pub(crate) struct Life {
 
 /// The invocations of a sandbox, and the runtime's request for the next one.
 #[derive(Debug, Default)]
-pub(super) struct Requests {
+pub(super) struct InvocationSlots {
     /// The `GET /next` request that waits.
-    pub(super) waiting: Option<oneshot::Sender<Delivery>>,
+    pub(super) waiting: Option<oneshot::Sender<RuntimeEvent>>,
     /// The invocation that gets the first event.
     pub(super) pending: Option<Invocation>,
     /// An invocation that arrived before the runtime was ready, or even started. The sandbox was
     /// already reported as free (`crate::rules::pool::is_soon_idle`). This invocation gets the
     /// first event too. It returns to the queue if the init phase fails.
     pub(super) early: Option<Invocation>,
-    pub(super) current: Option<Current>,
+    pub(super) current: Option<CurrentInvocation>,
     /// The request id of the last invocation with a response.
     pub(super) answered: String,
     /// The token of the last response in streaming mode.
@@ -60,7 +60,7 @@ pub(super) struct Requests {
 
 /// The timestamps of a sandbox, in microseconds of the worker's clock.
 #[derive(Debug, Default)]
-pub(crate) struct Times {
+pub(crate) struct SandboxTimes {
     pub(super) deadline_us: Option<u64>,
     /// The time until which a new sandbox may use more than its CPU share.
     pub(super) boost_until_us: Option<u64>,
@@ -73,24 +73,24 @@ pub(crate) struct Times {
 
 /// The largest measured memory use, and the time of the last measurement.
 #[derive(Debug, Default)]
-pub(crate) struct Peak {
+pub(crate) struct PeakMemory {
     pub(crate) mib: u32,
     pub(crate) read_us: u64,
 }
 
-impl Life {
-    pub(super) fn new(memory: MemoryHold, pending: Option<Invocation>) -> Self {
+impl SandboxInner {
+    pub(super) fn new(memory: MemoryReservation, pending: Option<Invocation>) -> Self {
         Self {
             state: State::Launching,
-            requests: Requests {
+            requests: InvocationSlots {
                 pending,
-                ..Requests::default()
+                ..InvocationSlots::default()
             },
-            times: Times::default(),
-            peak: Peak::default(),
+            times: SandboxTimes::default(),
+            peak: PeakMemory::default(),
             has_failed: false,
             freeze: FreezeTimer::default(),
-            finishing: Finishing::default(),
+            finishing: FinishTracker::default(),
             memory: Some(memory),
             start_slot: None,
             ext: None,
@@ -107,7 +107,7 @@ impl Life {
 }
 
 #[derive(Debug)]
-pub(crate) struct Current {
+pub(crate) struct CurrentInvocation {
     pub(crate) invocation: Invocation,
     pub(crate) taken_us: u64,
 }

@@ -7,18 +7,18 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{Life, Sandbox};
-use crate::invoke::parts::Parts;
-use crate::pool::invocation::Delivery;
+use super::{Sandbox, SandboxInner};
+use crate::invoke::parts::PartSender;
+use crate::pool::invocation::RuntimeEvent;
 use crate::rules::sandbox::State;
 
 /// The permit to buffer a response body. The body uses the worker's memory and not the function's,
 /// so a sandbox buffers one at a time.
-pub(crate) type BodyHold = OwnedSemaphorePermit;
+pub(crate) type BodyPermit = OwnedSemaphorePermit;
 
 /// The reason why the Runtime API rejects a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum RuntimeApiRejection {
     /// The state table does not allow the request.
     InvalidState,
     /// The request id is not that of the current event.
@@ -27,7 +27,7 @@ pub(crate) enum Refusal {
 
 /// The runtime's result for an invocation.
 #[derive(Debug)]
-pub(crate) enum Posted {
+pub(crate) enum PostedResult {
     /// A post to `/response`.
     Response(Bytes),
     /// A post to `/response` that was forwarded in parts, with its size in bytes.
@@ -38,7 +38,7 @@ pub(crate) enum Posted {
     TooLarge(usize),
 }
 
-impl Life {
+impl SandboxInner {
     /// Whether a response is arriving in streaming mode.
     pub(super) fn is_streaming(&self) -> bool {
         let stream = self.requests.stream.as_ref();
@@ -46,11 +46,11 @@ impl Life {
     }
 
     /// Returns the reason to reject a response that is not for the current invocation.
-    pub(super) fn not_awaited(&self, request_id: &str) -> Refusal {
+    pub(super) fn unexpected_response_rejection(&self, request_id: &str) -> RuntimeApiRejection {
         if self.state == State::Finishing && self.requests.answered == request_id {
-            Refusal::InvalidState
+            RuntimeApiRejection::InvalidState
         } else {
-            Refusal::InvalidRequestId
+            RuntimeApiRejection::InvalidRequestId
         }
     }
 }
@@ -62,7 +62,7 @@ impl Sandbox {
     ///
     /// Returns `None` while a response is arriving. The same applies to a runtime that streams,
     /// because it may request the next event before its response is read.
-    pub(super) fn event_again(&self, life: &Life, now_us: u64) -> Option<Delivery> {
+    pub(super) fn redeliver_event(&self, life: &SandboxInner, now_us: u64) -> Option<RuntimeEvent> {
         let is_answering = life.requests.stream.is_some() || life.body.available_permits() == 0;
         let current = life.requests.current.as_ref().filter(|_| !is_answering)?;
         let left_us = life.times.deadline_us?.saturating_sub(now_us);
@@ -71,13 +71,13 @@ impl Sandbox {
     }
 
     /// Checks that this is the current invocation. Returns whether its caller wants the log.
-    pub(crate) fn check_current(&self, request_id: &str) -> Result<bool, Refusal> {
+    pub(crate) fn check_current(&self, request_id: &str) -> Result<bool, RuntimeApiRejection> {
         let life = self.life();
         match &life.requests.current {
             Some(current) if current.invocation.request_id == request_id => {
                 Ok(current.invocation.log_tail)
             }
-            _ => Err(life.not_awaited(request_id)),
+            _ => Err(life.unexpected_response_rejection(request_id)),
         }
     }
 
@@ -86,13 +86,13 @@ impl Sandbox {
     pub(crate) fn begin_stream(
         &self,
         request_id: &str,
-    ) -> Result<(DropGuard, Option<Parts>), Refusal> {
+    ) -> Result<(DropGuard, Option<PartSender>), RuntimeApiRejection> {
         let mut life = self.life();
         let parts = match &life.requests.current {
             Some(current) if current.invocation.request_id == request_id => {
                 current.invocation.reply.parts()
             }
-            _ => return Err(life.not_awaited(request_id)),
+            _ => return Err(life.unexpected_response_rejection(request_id)),
         };
         let stream = CancellationToken::new();
         life.requests.stream = Some(stream.clone());
@@ -108,7 +108,10 @@ impl Sandbox {
 
     /// Starts a buffered response for the current invocation. Returns the semaphore with the permit
     /// to buffer it.
-    pub(crate) fn begin_body(&self, request_id: &str) -> Result<Arc<Semaphore>, Refusal> {
+    pub(crate) fn begin_body(
+        &self,
+        request_id: &str,
+    ) -> Result<Arc<Semaphore>, RuntimeApiRejection> {
         self.check_current(request_id)?;
         Ok(Arc::clone(&self.life().body))
     }

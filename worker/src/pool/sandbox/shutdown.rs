@@ -5,8 +5,8 @@ use serde::Serialize;
 use tracing::warn;
 
 use super::extensions::{EventJson, event_json};
-use super::{Life, Sandbox};
-use crate::rules::extensions::shutdown::{Reason, Shutdown, Step};
+use super::{Sandbox, SandboxInner};
+use crate::rules::extensions::shutdown::{Shutdown, ShutdownReason, ShutdownStep};
 
 /// The minimum quota of a sandbox in its shutdown phase, in thousandths of a CPU.
 const QUOTA_MILLIS: u32 = 1_000;
@@ -21,7 +21,7 @@ struct ShutdownEvent {
 
 impl Sandbox {
     /// Terminates the sandbox. With extensions, this starts their shutdown phase.
-    pub(super) fn end(&self, reason: Reason) {
+    pub(super) fn terminate(&self, reason: ShutdownReason) {
         let Some(control) = self.launched.control.get() else {
             return;
         };
@@ -52,7 +52,7 @@ impl Sandbox {
     }
 
     /// Runs the next step of the shutdown phase if it is due.
-    pub(super) fn shut_down_if_due(&self, life: &mut Life, now: u64) {
+    pub(super) fn shut_down_if_due(&self, life: &mut SandboxInner, now: u64) {
         let (Some(control), Some(ext)) = (self.launched.control.get(), &mut life.ext) else {
             return;
         };
@@ -65,17 +65,17 @@ impl Sandbox {
         }
     }
 
-    pub(super) fn take_step(&self, life: &mut Life, step: Step) {
+    pub(super) fn take_step(&self, life: &mut SandboxInner, step: ShutdownStep) {
         let (Some(control), Some(ext)) = (self.launched.control.get(), life.ext.as_mut()) else {
             return;
         };
         match step {
-            Step::TerminateRuntime => {
+            ShutdownStep::TerminateRuntime => {
                 if control.terminate().is_err() {
                     control.kill();
                 }
             }
-            Step::TellExtensions => {
+            ShutdownStep::TellExtensions => {
                 if let Some(processes) = self.launched.processes.get() {
                     // A sandbox that has exited needs no kill.
                     let _ = processes.kill_runtime();
@@ -91,11 +91,11 @@ impl Sandbox {
                 }
                 let is_over = ext.rules.is_over();
                 let over = ext.shutdown.as_mut().filter(|_| is_over);
-                if over.and_then(Shutdown::on_extensions_over).is_some() {
+                if over.and_then(Shutdown::on_extensions_done).is_some() {
                     control.kill();
                 }
             }
-            Step::KillAll => control.kill(),
+            ShutdownStep::KillAll => control.kill(),
         }
         // The next step has its own deadline.
         self.wake.notify_one();

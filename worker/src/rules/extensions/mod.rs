@@ -28,7 +28,7 @@ const NAME_MAX_BYTES: usize = 255;
 
 /// Where an extension runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum ExtensionKind {
     /// A process of its own, started from `/opt/extensions`.
     External,
     /// A part of the runtime's process.
@@ -70,7 +70,7 @@ pub(crate) struct Extension {
     /// The UUID that the extension sends with each request.
     pub(crate) identifier: String,
     /// Where the extension runs.
-    pub(crate) kind: Kind,
+    pub(crate) kind: ExtensionKind,
     /// The extension's state.
     pub(crate) state: State,
     /// Whether the extension gets every invocation.
@@ -84,7 +84,7 @@ pub(crate) struct Extension {
 }
 
 impl Extension {
-    fn new(name: String, identifier: String, kind: Kind) -> Self {
+    fn new(name: String, identifier: String, kind: ExtensionKind) -> Self {
         Self {
             name,
             identifier,
@@ -115,9 +115,9 @@ impl Extension {
 
 /// When an invocation's permit is released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PermitBack {
+pub(crate) enum PermitRelease {
     /// The permit is released with the runtime's response.
-    WithAnswer,
+    WithResponse,
     /// The permit is released when the runtime and every extension wait for the next event, or will
     /// never request one.
     WhenReady,
@@ -132,16 +132,16 @@ pub(crate) enum PermitBack {
 /// This does not hold if the runtime keeps working (`goes_on`), as the next invocation would wait
 /// for that. After a streamed response the function may continue for a long time. A runtime that
 /// did so last time is expected to do so again.
-pub(crate) fn permit_back(extensions: Option<&Extensions>, goes_on: bool) -> PermitBack {
+pub(crate) fn permit_release(extensions: Option<&Extensions>, goes_on: bool) -> PermitRelease {
     match extensions {
-        None if !goes_on => PermitBack::WithAnswer,
-        None | Some(_) => PermitBack::WhenReady,
+        None if !goes_on => PermitRelease::WithResponse,
+        None | Some(_) => PermitRelease::WhenReady,
     }
 }
 
 /// The reasons to reject an extension's request, with 403 and AWS's error type and message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum ExtensionRejection {
     /// The name is empty or too long.
     #[error("Empty extension name")]
     InvalidName,
@@ -179,7 +179,7 @@ pub(crate) enum Refusal {
     },
 }
 
-impl Refusal {
+impl ExtensionRejection {
     /// Returns AWS's error type.
     pub(crate) fn error_type(&self) -> &'static str {
         match self {
@@ -195,7 +195,7 @@ impl Refusal {
 
 /// How an extension caused its sandbox to terminate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Failure {
+pub(crate) enum ExtensionFailure {
     /// The extension exited, or was killed, without a report.
     Crash,
     /// The extension posted to `/init/error` and exited.
@@ -206,7 +206,7 @@ pub(crate) enum Failure {
     LaunchError,
 }
 
-impl Failure {
+impl ExtensionFailure {
     /// Returns AWS's name for the failure.
     pub(crate) fn error_type(self) -> &'static str {
         match self {
@@ -233,7 +233,8 @@ impl Extensions {
     /// Creates the list of external extensions from their names and identifiers. They start with
     /// the sandbox.
     pub(crate) fn external(names: impl IntoIterator<Item = (String, String)>) -> Self {
-        let external = |(name, identifier)| Extension::new(name, identifier, Kind::External);
+        let external =
+            |(name, identifier)| Extension::new(name, identifier, ExtensionKind::External);
         Self {
             list: names.into_iter().map(external).collect(),
             ..Self::default()
@@ -252,18 +253,18 @@ impl Extensions {
         name: &str,
         events: &[String],
         identifier: String,
-    ) -> Result<usize, Refusal> {
+    ) -> Result<usize, ExtensionRejection> {
         if name.is_empty() || name.len() > NAME_MAX_BYTES {
-            return Err(Refusal::InvalidName);
+            return Err(ExtensionRejection::InvalidName);
         }
         let found = self
             .list
             .iter()
-            .position(|e| e.name == name && e.kind == Kind::External);
+            .position(|e| e.name == name && e.kind == ExtensionKind::External);
         let kind = if found.is_some() {
-            Kind::External
+            ExtensionKind::External
         } else {
-            Kind::Internal
+            ExtensionKind::Internal
         };
         check_events(events, kind)?;
         let place = match found {
@@ -280,18 +281,25 @@ impl Extensions {
         Ok(place)
     }
 
-    fn add_internal(&mut self, name: &str, identifier: String) -> Result<usize, Refusal> {
+    fn add_internal(
+        &mut self,
+        name: &str,
+        identifier: String,
+    ) -> Result<usize, ExtensionRejection> {
         if self.is_closed {
-            return Err(Refusal::RegistrationClosed);
+            return Err(ExtensionRejection::RegistrationClosed);
         }
         if self.list.len() >= EXTENSIONS_MAX {
-            return Err(Refusal::TooMany);
+            return Err(ExtensionRejection::TooMany);
         }
         if self.list.iter().any(|extension| extension.name == name) {
-            return Err(Refusal::NameTaken);
+            return Err(ExtensionRejection::NameTaken);
         }
-        self.list
-            .push(Extension::new(name.to_owned(), identifier, Kind::Internal));
+        self.list.push(Extension::new(
+            name.to_owned(),
+            identifier,
+            ExtensionKind::Internal,
+        ));
         Ok(self.list.len() - 1)
     }
 
@@ -303,16 +311,16 @@ impl Extensions {
     }
 
     /// Returns the index of the extension with this identifier.
-    pub(crate) fn find(&self, identifier: &str) -> Result<usize, Refusal> {
+    pub(crate) fn find(&self, identifier: &str) -> Result<usize, ExtensionRejection> {
         let place = self
             .list
             .iter()
             .position(|extension| extension.identifier == identifier);
-        place.ok_or_else(|| Refusal::Unknown(identifier.to_owned()))
+        place.ok_or_else(|| ExtensionRejection::Unknown(identifier.to_owned()))
     }
 
     /// Handles `GET /event/next`: the extension has finished its work on the last event.
-    pub(crate) fn next(&mut self, identifier: &str) -> Result<usize, Refusal> {
+    pub(crate) fn next(&mut self, identifier: &str) -> Result<usize, ExtensionRejection> {
         let place = self.find(identifier)?;
         let extension = &mut self.list[place];
         match extension.state {
@@ -330,14 +338,22 @@ impl Extensions {
     }
 
     /// Handles `POST /init/error`.
-    pub(crate) fn init_error(&mut self, identifier: &str, error_type: &str) -> Result<(), Refusal> {
+    pub(crate) fn init_error(
+        &mut self,
+        identifier: &str,
+        error_type: &str,
+    ) -> Result<(), ExtensionRejection> {
         self.error(identifier, error_type, State::InitError, |state| {
             matches!(state, State::Registered | State::InitError)
         })
     }
 
     /// Handles `POST /exit/error`.
-    pub(crate) fn exit_error(&mut self, identifier: &str, error_type: &str) -> Result<(), Refusal> {
+    pub(crate) fn exit_error(
+        &mut self,
+        identifier: &str,
+        error_type: &str,
+    ) -> Result<(), ExtensionRejection> {
         self.error(identifier, error_type, State::ExitError, |state| {
             matches!(
                 state,
@@ -352,7 +368,7 @@ impl Extensions {
         error_type: &str,
         to: State,
         is_allowed: impl FnOnce(State) -> bool,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ExtensionRejection> {
         let place = self.find(identifier)?;
         let extension = &mut self.list[place];
         if !is_allowed(extension.state) {
@@ -424,20 +440,20 @@ impl Extensions {
     }
 
     /// Records that an external extension's process has exited. Returns the kind of the failure.
-    pub(crate) fn on_exit(&mut self, place: usize) -> Failure {
+    pub(crate) fn on_exit(&mut self, place: usize) -> ExtensionFailure {
         let Some(extension) = self.list.get_mut(place) else {
-            return Failure::Crash;
+            return ExtensionFailure::Crash;
         };
         let before = std::mem::replace(&mut extension.state, State::Exited);
         match before {
-            State::InitError => Failure::InitError,
-            State::ExitError => Failure::ExitError,
+            State::InitError => ExtensionFailure::InitError,
+            State::ExitError => ExtensionFailure::ExitError,
             State::LaunchError => {
                 extension.state = before;
-                Failure::LaunchError
+                ExtensionFailure::LaunchError
             }
             State::Started | State::Registered | State::Ready | State::Running | State::Exited => {
-                Failure::Crash
+                ExtensionFailure::Crash
             }
         }
     }
@@ -459,37 +475,39 @@ impl Extensions {
 
     /// Returns the kinds of extensions, which set the duration of the shutdown phase: none,
     /// internal ones only, or external ones.
-    pub(crate) fn presence(&self) -> shutdown::Presence {
+    pub(crate) fn presence(&self) -> shutdown::ExtensionPresence {
         if self
             .list
             .iter()
-            .any(|extension| extension.kind == Kind::External)
+            .any(|extension| extension.kind == ExtensionKind::External)
         {
-            shutdown::Presence::External
+            shutdown::ExtensionPresence::External
         } else if self.list.is_empty() {
-            shutdown::Presence::Nobody
+            shutdown::ExtensionPresence::Nobody
         } else {
-            shutdown::Presence::Internal
+            shutdown::ExtensionPresence::Internal
         }
     }
 }
 
-fn not_allowed(extension: &Extension, to: State, who: &str) -> Refusal {
-    Refusal::InvalidState {
+fn not_allowed(extension: &Extension, to: State, who: &str) -> ExtensionRejection {
+    ExtensionRejection::InvalidState {
         from: extension.state,
         to,
         who: who.to_owned(),
     }
 }
 
-fn check_events(events: &[String], kind: Kind) -> Result<(), Refusal> {
+fn check_events(events: &[String], kind: ExtensionKind) -> Result<(), ExtensionRejection> {
     for event in events {
         let why = match (event.as_str(), kind) {
-            ("INVOKE", _) | ("SHUTDOWN", Kind::External) => continue,
-            ("SHUTDOWN", Kind::Internal) => "ShutdownEventNotSupportedForInternalExtension",
+            ("INVOKE", _) | ("SHUTDOWN", ExtensionKind::External) => continue,
+            ("SHUTDOWN", ExtensionKind::Internal) => {
+                "ShutdownEventNotSupportedForInternalExtension"
+            }
             _ => "ErrorInvalidEventType",
         };
-        return Err(Refusal::InvalidEventType {
+        return Err(ExtensionRejection::InvalidEventType {
             event: event.clone(),
             why,
         });

@@ -1,6 +1,6 @@
 //! The shutdown of a sandbox with extensions. First the runtime is asked to exit, then the
 //! extensions, each within its time limit. Then all processes are killed. The module is pure: the
-//! owner carries out each [`Step`] and reports the events.
+//! owner carries out each [`ShutdownStep`] and reports the events.
 //!
 //! On a busy host a program may get no CPU within these times, and its last output would be missing
 //! from the log. So time in which the whole sandbox waits for a CPU does not count, up to 2 s.
@@ -14,11 +14,11 @@
 const STARVED_MAX_US: u64 = 2_000_000;
 
 /// The maximum duration of the shutdown phase, in microseconds.
-pub const LONGEST_US: u64 = Presence::External.budget_us() + STARVED_MAX_US;
+pub const LONGEST_US: u64 = ExtensionPresence::External.budget_us() + STARVED_MAX_US;
 
 /// The kinds of registered extensions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Presence {
+pub(crate) enum ExtensionPresence {
     /// No extension.
     Nobody,
     /// Internal extensions only.
@@ -27,7 +27,7 @@ pub(crate) enum Presence {
     External,
 }
 
-impl Presence {
+impl ExtensionPresence {
     /// Returns the duration of the shutdown phase in microseconds.
     pub(crate) const fn budget_us(self) -> u64 {
         match self {
@@ -49,7 +49,7 @@ impl Presence {
 
 /// The shutdown reason, as sent in the event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reason {
+pub(crate) enum ShutdownReason {
     /// The sandbox is not needed any more: it was idle for too long, it was replaced, or the worker
     /// stops.
     Spindown,
@@ -59,7 +59,7 @@ pub(crate) enum Reason {
     Failure,
 }
 
-impl Reason {
+impl ShutdownReason {
     /// Returns AWS's name for the reason.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
@@ -72,7 +72,7 @@ impl Reason {
 
 /// A step that the owner carries out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum ShutdownStep {
     /// Send SIGTERM to the runtime.
     TerminateRuntime,
     /// Send SIGKILL to the runtime if it still runs, and SHUTDOWN to the extensions.
@@ -82,7 +82,7 @@ pub(crate) enum Step {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum ShutdownStage {
     Runtime,
     Extensions,
     Over,
@@ -91,8 +91,8 @@ enum Stage {
 /// A shutdown phase in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Shutdown {
-    reason: Reason,
-    stage: Stage,
+    reason: ShutdownReason,
+    stage: ShutdownStage,
     runtime_until_us: u64,
     until_us: u64,
     /// The value of the CPU starvation counter at the start of the phase.
@@ -107,23 +107,23 @@ impl Shutdown {
     /// `starved_us` is a counter of the time that the sandbox waits for a CPU. The counter may
     /// start at any number.
     pub(crate) fn begin(
-        reason: Reason,
-        presence: Presence,
+        reason: ShutdownReason,
+        presence: ExtensionPresence,
         is_runtime_alive: bool,
         (now_us, starved_us): (u64, i64),
-    ) -> (Self, Step) {
+    ) -> (Self, ShutdownStep) {
         let mut shutdown = Self {
             reason,
-            stage: Stage::Runtime,
+            stage: ShutdownStage::Runtime,
             runtime_until_us: now_us.saturating_add(presence.runtime_us()),
             until_us: now_us.saturating_add(presence.budget_us()),
             starved_before_us: starved_us,
             starved_us: 0,
         };
-        let step = if presence == Presence::Nobody {
+        let step = if presence == ExtensionPresence::Nobody {
             shutdown.end()
         } else if is_runtime_alive {
-            Step::TerminateRuntime
+            ShutdownStep::TerminateRuntime
         } else {
             shutdown.after_runtime(presence)
         };
@@ -131,13 +131,13 @@ impl Shutdown {
     }
 
     /// Returns the shutdown reason.
-    pub(crate) fn reason(&self) -> Reason {
+    pub(crate) fn reason(&self) -> ShutdownReason {
         self.reason
     }
 
     /// Whether the extensions get their SHUTDOWN event now, or have already received it.
     pub(crate) fn is_extensions_turn(&self) -> bool {
-        self.stage != Stage::Runtime
+        self.stage != ShutdownStage::Runtime
     }
 
     /// Returns the time when all processes are killed.
@@ -148,54 +148,54 @@ impl Shutdown {
     /// Returns the time of the next call to [`Shutdown::on_time`].
     pub(crate) fn at_us(&self) -> Option<u64> {
         match self.stage {
-            Stage::Runtime => Some(self.runtime_until_us.saturating_add(self.starved_us)),
-            Stage::Extensions => Some(self.until_us()),
-            Stage::Over => None,
+            ShutdownStage::Runtime => Some(self.runtime_until_us.saturating_add(self.starved_us)),
+            ShutdownStage::Extensions => Some(self.until_us()),
+            ShutdownStage::Over => None,
         }
     }
 
     /// Records that the runtime has exited.
-    pub(crate) fn on_runtime_exit(&mut self, presence: Presence) -> Option<Step> {
-        (self.stage == Stage::Runtime).then(|| self.after_runtime(presence))
+    pub(crate) fn on_runtime_exit(&mut self, presence: ExtensionPresence) -> Option<ShutdownStep> {
+        (self.stage == ShutdownStage::Runtime).then(|| self.after_runtime(presence))
     }
 
     /// Records that no extension is left to wait for.
-    pub(crate) fn on_extensions_over(&mut self) -> Option<Step> {
-        (self.stage == Stage::Extensions).then(|| self.end())
+    pub(crate) fn on_extensions_done(&mut self) -> Option<ShutdownStep> {
+        (self.stage == ShutdownStage::Extensions).then(|| self.end())
     }
 
     /// Ends the stage if its deadline has passed. Time without a CPU does not count. `starved_us`
     /// is as for [`Shutdown::begin`].
     pub(crate) fn on_time(
         &mut self,
-        presence: Presence,
+        presence: ExtensionPresence,
         (now_us, starved_us): (u64, i64),
-    ) -> Option<Step> {
+    ) -> Option<ShutdownStep> {
         let starved_us = starved_us.saturating_sub(self.starved_before_us);
         self.starved_us = u64::try_from(starved_us).map_or(0, |us| us.min(STARVED_MAX_US));
         if self.at_us().is_none_or(|at_us| now_us < at_us) {
             return None;
         }
         match self.stage {
-            Stage::Runtime => Some(self.after_runtime(presence)),
-            Stage::Extensions => Some(self.end()),
-            Stage::Over => None,
+            ShutdownStage::Runtime => Some(self.after_runtime(presence)),
+            ShutdownStage::Extensions => Some(self.end()),
+            ShutdownStage::Over => None,
         }
     }
 
-    fn after_runtime(&mut self, presence: Presence) -> Step {
+    fn after_runtime(&mut self, presence: ExtensionPresence) -> ShutdownStep {
         match presence {
-            Presence::External => {
-                self.stage = Stage::Extensions;
-                Step::TellExtensions
+            ExtensionPresence::External => {
+                self.stage = ShutdownStage::Extensions;
+                ShutdownStep::TellExtensions
             }
-            Presence::Nobody | Presence::Internal => self.end(),
+            ExtensionPresence::Nobody | ExtensionPresence::Internal => self.end(),
         }
     }
 
-    fn end(&mut self) -> Step {
-        self.stage = Stage::Over;
-        Step::KillAll
+    fn end(&mut self) -> ShutdownStep {
+        self.stage = ShutdownStage::Over;
+        ShutdownStep::KillAll
     }
 }
 
@@ -207,86 +207,103 @@ mod tests {
     /// The initial value of the CPU starvation counter.
     const BEFORE: i64 = -7_000;
 
-    fn begin(presence: Presence, is_runtime_alive: bool) -> (Shutdown, Step) {
-        Shutdown::begin(Reason::Spindown, presence, is_runtime_alive, (0, BEFORE))
+    fn begin(presence: ExtensionPresence, is_runtime_alive: bool) -> (Shutdown, ShutdownStep) {
+        Shutdown::begin(
+            ShutdownReason::Spindown,
+            presence,
+            is_runtime_alive,
+            (0, BEFORE),
+        )
     }
 
     #[test]
     fn the_time_for_a_shutdown_depends_on_the_extensions() {
-        let (over, step) = begin(Presence::Nobody, true);
-        assert_eq!((over.at_us(), step), (None, Step::KillAll));
-        let (mut internal, step) = begin(Presence::Internal, true);
+        let (over, step) = begin(ExtensionPresence::Nobody, true);
+        assert_eq!((over.at_us(), step), (None, ShutdownStep::KillAll));
+        let (mut internal, step) = begin(ExtensionPresence::Internal, true);
         assert_eq!(
             (internal.at_us(), step),
-            (Some(500 * MS), Step::TerminateRuntime)
+            (Some(500 * MS), ShutdownStep::TerminateRuntime)
         );
         assert_eq!(
-            internal.on_time(Presence::Internal, (499 * MS, BEFORE)),
+            internal.on_time(ExtensionPresence::Internal, (499 * MS, BEFORE)),
             None
         );
         assert_eq!(
-            internal.on_time(Presence::Internal, (500 * MS, BEFORE)),
-            Some(Step::KillAll)
+            internal.on_time(ExtensionPresence::Internal, (500 * MS, BEFORE)),
+            Some(ShutdownStep::KillAll)
         );
-        let (external, _) = begin(Presence::External, true);
+        let (external, _) = begin(ExtensionPresence::External, true);
         assert_eq!(external.until_us(), 2_000 * MS);
     }
 
     #[test]
     fn extensions_are_notified_when_the_runtime_ends_or_is_late() {
-        let (mut ended, _) = begin(Presence::External, true);
+        let (mut ended, _) = begin(ExtensionPresence::External, true);
         assert!(!ended.is_extensions_turn());
         assert_eq!(
-            ended.on_runtime_exit(Presence::External),
-            Some(Step::TellExtensions)
+            ended.on_runtime_exit(ExtensionPresence::External),
+            Some(ShutdownStep::TellExtensions)
         );
         assert_eq!(
-            ended.on_runtime_exit(Presence::External),
+            ended.on_runtime_exit(ExtensionPresence::External),
             None,
             "notified once"
         );
-        let (mut deaf, _) = begin(Presence::External, true);
-        assert_eq!(deaf.on_time(Presence::External, (599 * MS, BEFORE)), None);
+        let (mut deaf, _) = begin(ExtensionPresence::External, true);
         assert_eq!(
-            deaf.on_time(Presence::External, (600 * MS, BEFORE)),
-            Some(Step::TellExtensions)
+            deaf.on_time(ExtensionPresence::External, (599 * MS, BEFORE)),
+            None
         );
-        let (_, step) = begin(Presence::External, false);
-        assert_eq!(step, Step::TellExtensions, "no runtime to wait for");
+        assert_eq!(
+            deaf.on_time(ExtensionPresence::External, (600 * MS, BEFORE)),
+            Some(ShutdownStep::TellExtensions)
+        );
+        let (_, step) = begin(ExtensionPresence::External, false);
+        assert_eq!(step, ShutdownStep::TellExtensions, "no runtime to wait for");
     }
 
     #[test]
     fn it_ends_with_the_last_extension_or_at_the_deadline() {
-        let (mut quick, _) = begin(Presence::External, false);
-        assert_eq!(quick.on_extensions_over(), Some(Step::KillAll));
+        let (mut quick, _) = begin(ExtensionPresence::External, false);
+        assert_eq!(quick.on_extensions_done(), Some(ShutdownStep::KillAll));
         assert_eq!(
-            quick.on_time(Presence::External, (u64::MAX, BEFORE)),
+            quick.on_time(ExtensionPresence::External, (u64::MAX, BEFORE)),
             None,
             "said once"
         );
-        let (mut slow, _) = begin(Presence::External, false);
-        assert_eq!(slow.on_time(Presence::External, (1_999 * MS, BEFORE)), None);
+        let (mut slow, _) = begin(ExtensionPresence::External, false);
         assert_eq!(
-            slow.on_time(Presence::External, (2_000 * MS, BEFORE)),
-            Some(Step::KillAll)
+            slow.on_time(ExtensionPresence::External, (1_999 * MS, BEFORE)),
+            None
         );
-        let (mut early, _) = begin(Presence::External, true);
-        assert_eq!(early.on_extensions_over(), None, "the runtime has its time");
+        assert_eq!(
+            slow.on_time(ExtensionPresence::External, (2_000 * MS, BEFORE)),
+            Some(ShutdownStep::KillAll)
+        );
+        let (mut early, _) = begin(ExtensionPresence::External, true);
+        assert_eq!(early.on_extensions_done(), None, "the runtime has its time");
     }
 
     /// The sandbox gets no CPU for 100 ms, then for a second, and then no more.
     #[test]
     fn time_without_a_cpu_does_not_count_within_limits() {
-        let (mut starved, _) = begin(Presence::External, true);
+        let (mut starved, _) = begin(ExtensionPresence::External, true);
         let mut at = |now_ms: u64, starved_ms: i64| {
             let at = (now_ms * MS, starved_ms * 1_000 + BEFORE);
-            (starved.on_time(Presence::External, at), starved.at_us())
+            (
+                starved.on_time(ExtensionPresence::External, at),
+                starved.at_us(),
+            )
         };
         assert_eq!(at(500, -100), (None, Some(600 * MS)));
         assert_eq!(at(600, 100), (None, Some(700 * MS)));
-        assert_eq!(at(700, 100), (Some(Step::TellExtensions), Some(2_100 * MS)));
+        assert_eq!(
+            at(700, 100),
+            (Some(ShutdownStep::TellExtensions), Some(2_100 * MS))
+        );
         assert_eq!(at(2_100, 1_100), (None, Some(3_100 * MS)));
         assert_eq!(at(3_100, 3_000_000), (None, Some(LONGEST_US)));
-        assert_eq!(at(7_000, 3_000_000), (Some(Step::KillAll), None));
+        assert_eq!(at(7_000, 3_000_000), (Some(ShutdownStep::KillAll), None));
     }
 }

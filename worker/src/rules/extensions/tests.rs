@@ -40,7 +40,7 @@ fn init_is_over_when_the_runtime_and_every_extension_wait() {
     assert!(all.is_ready());
     assert_eq!(
         all.register("late", &[], "id".to_owned()),
-        Err(Refusal::RegistrationClosed)
+        Err(ExtensionRejection::RegistrationClosed)
     );
 }
 
@@ -79,14 +79,14 @@ fn one_that_is_at_work_hears_of_the_end_when_it_asks() {
 }
 
 #[test]
-fn refusals_have_the_types_and_texts_of_aws() {
+fn rejections_have_the_types_and_texts_of_aws() {
     let mut all = names(&["a"]);
     let check = |all: &mut Extensions, name: &str, wanted: &[&str], kind: &str, text: &str| {
-        let refusal = all
+        let rejection = all
             .register(name, &events(wanted), "id-x".to_owned())
             .unwrap_err();
         assert_eq!(
-            (refusal.error_type(), refusal.to_string().as_str()),
+            (rejection.error_type(), rejection.to_string().as_str()),
             (kind, text)
         );
     };
@@ -162,22 +162,22 @@ fn an_extension_takes_its_sandbox_down_under_its_own_name() {
 }
 
 #[test]
-fn a_second_next_is_refused_while_the_first_waits() {
+fn a_second_next_is_rejected_while_the_first_waits() {
     let mut all = names(&["a"]);
     assert!(all.next("id-a").is_err(), "not registered");
     all.register("a", &events(BOTH), String::new()).unwrap();
     all.next("id-a").unwrap();
-    let refusal = all.next("id-a").unwrap_err();
+    let rejection = all.next("id-a").unwrap_err();
     assert_eq!(
-        refusal.to_string(),
+        rejection.to_string(),
         "State transition from Ready to Ready failed for extension id-a. Error: State transition is not allowed"
     );
 }
 
 #[test]
 fn a_permit_is_kept_while_extensions_or_streams_may_work() {
-    assert_eq!(permit_back(None, false), PermitBack::WithAnswer);
-    assert_eq!(permit_back(None, true), PermitBack::WhenReady);
+    assert_eq!(permit_release(None, false), PermitRelease::WithResponse);
+    assert_eq!(permit_release(None, true), PermitRelease::WhenReady);
     let some = names(&["a"]);
-    assert_eq!(permit_back(Some(&some), false), PermitBack::WhenReady);
+    assert_eq!(permit_release(Some(&some), false), PermitRelease::WhenReady);
 }

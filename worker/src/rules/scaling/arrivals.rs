@@ -33,7 +33,7 @@ pub(crate) struct KeepAlive {
 /// The pauses between the invocations of one function version on one worker. The size is constant:
 /// about 1 KB.
 #[derive(Clone, Debug)]
-pub(crate) struct Arrivals {
+pub(crate) struct ArrivalHistogram {
     last: Option<MonotonicMs>,
     buckets: Box<[u32; BUCKETS]>,
     /// The number of pauses in the buckets. `out_of_bounds` is the number of longer ones.
@@ -43,7 +43,7 @@ pub(crate) struct Arrivals {
     squares: u64,
 }
 
-impl Default for Arrivals {
+impl Default for ArrivalHistogram {
     fn default() -> Self {
         Self {
             last: None,
@@ -55,7 +55,7 @@ impl Default for Arrivals {
     }
 }
 
-impl Arrivals {
+impl ArrivalHistogram {
     /// Records that an invocation arrived.
     pub(crate) fn on_arrival(&mut self, now: MonotonicMs) {
         let Some(last) = self.last.replace(now) else {
@@ -180,8 +180,8 @@ mod tests {
     const MINUTE: u64 = BUCKET_MS;
     const FIXED: u64 = 10 * MINUTE;
 
-    fn after(pauses: impl IntoIterator<Item = u64>) -> Arrivals {
-        let mut arrivals = Arrivals::default();
+    fn after(pauses: impl IntoIterator<Item = u64>) -> ArrivalHistogram {
+        let mut arrivals = ArrivalHistogram::default();
         let mut now = 5_000;
         arrivals.on_arrival(MonotonicMs(now));
         for pause in pauses {

@@ -20,7 +20,7 @@ const PANIC_FACTOR: u32 = 2;
 ///   wanted = stable; in a rush the most that was wanted since it began, so that it never shrinks
 /// ```
 #[derive(Clone, Debug)]
-pub(crate) struct Concurrency {
+pub(crate) struct ConcurrencyWindows {
     /// The current second. `since` is the first second with a sample.
     second: u64,
     since: Option<u64>,
@@ -30,7 +30,7 @@ pub(crate) struct Concurrency {
     rush: Option<(u64, u32)>,
 }
 
-impl Default for Concurrency {
+impl Default for ConcurrencyWindows {
     fn default() -> Self {
         Self {
             second: 0,
@@ -41,7 +41,7 @@ impl Default for Concurrency {
     }
 }
 
-impl Concurrency {
+impl ConcurrencyWindows {
     fn slot(second: u64) -> usize {
         usize::try_from(second % STABLE_S).expect("less than 60")
     }
@@ -112,14 +112,14 @@ mod tests {
     }
 
     /// Feeds one second's peak, and returns the number of wanted sandboxes.
-    fn tick(windows: &mut Concurrency, second: u64, busy: u32, have: u32) -> u32 {
+    fn tick(windows: &mut ConcurrencyWindows, second: u64, busy: u32, have: u32) -> u32 {
         windows.on_busy(busy, at(second));
         windows.wanted(have)
     }
 
     #[test]
     fn calm_load_wants_its_average_and_silence_nothing() {
-        let mut windows = Concurrency::default();
+        let mut windows = ConcurrencyWindows::default();
         assert_eq!(windows.wanted(0), 0);
         for second in 100..200 {
             assert_eq!(tick(&mut windows, second, 4, 8), 4);
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn a_rush_is_seen_in_seconds_and_not_forgotten_for_a_minute() {
-        let mut windows = Concurrency::default();
+        let mut windows = ConcurrencyWindows::default();
         for second in 0..60 {
             tick(&mut windows, second, 1, 2);
         }
@@ -151,7 +151,7 @@ mod tests {
         fn wanted_is_between_the_average_and_the_peak(
             peaks in prop::collection::vec(0_u32..200, 1..300), have in 0_u32..100,
         ) {
-            let mut windows = Concurrency::default();
+            let mut windows = ConcurrencyWindows::default();
             for (second, peak) in (1_000_u64..).zip(&peaks) {
                 let wanted = tick(&mut windows, second, *peak, have);
                 let n = usize::try_from(second - 1_000).unwrap() + 1;
@@ -165,7 +165,7 @@ mod tests {
         /// Within a rush the number of wanted sandboxes never shrinks.
         #[test]
         fn a_rush_never_shrinks(peaks in prop::collection::vec(0_u32..200, 1..58)) {
-            let mut windows = Concurrency::default();
+            let mut windows = ConcurrencyWindows::default();
             let mut before = tick(&mut windows, 0, 500, 1);
             for (second, peak) in (1_u64..).zip(peaks) {
                 let wanted = tick(&mut windows, second, peak, 1_000);

@@ -4,18 +4,19 @@
 //!
 //! Three rules, each with its own file or function:
 //!
-//! - [`Concurrency`]: the wanted number is the number that were recently busy at the same time
-//!   (stable and panic windows, as in Knative's autoscaler and Dirigent). No policy evicts a wanted
-//!   sandbox.
-//! - [`Arrivals`]: further sandboxes are kept for as long as the pauses between the function's
-//!   invocations make that worthwhile ("Serverless in the Wild", Shahrad et al., ATC 2020).
+//! - [`ConcurrencyWindows`]: the wanted number is the number that were recently busy at the same
+//!   time (stable and panic windows, as in Knative's autoscaler and Dirigent). No policy evicts a
+//!   wanted sandbox.
+//! - [`ArrivalHistogram`]: further sandboxes are kept for as long as the pauses between the
+//!   function's invocations make that worthwhile ("Serverless in the Wild", Shahrad et al., ATC
+//!   2020).
 //! - [`worth`]: when memory is short, the idle sandbox that saves the least is stopped first.
 
 mod arrivals;
 mod concurrency;
 
-pub(crate) use arrivals::{Arrivals, KeepAlive};
-pub(crate) use concurrency::Concurrency;
+pub(crate) use arrivals::{ArrivalHistogram, KeepAlive};
+pub(crate) use concurrency::ConcurrencyWindows;
 
 /// The time for which the reuse of an idle sandbox is estimated, milliseconds: five minutes. The
 /// value is Hearth-specific: memory that an eviction frees is needed for about as long.
@@ -23,7 +24,7 @@ pub(crate) const HORIZON_MS: u64 = 300_000;
 
 /// The sandboxes of one version that a worker keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Keep {
+pub(crate) struct RetentionPolicy {
     /// The number of idle sandboxes that stay at any age up to `idle_limit_ms`.
     pub(crate) wanted_idle: u32,
     /// The time after which other idle sandboxes are evicted, milliseconds.
@@ -33,8 +34,13 @@ pub(crate) struct Keep {
 }
 
 /// Returns the sandboxes to keep of a version that wants `wanted` and has `busy` in use.
-pub(crate) fn keep(wanted: u32, busy: u32, keep_alive: KeepAlive, idle_limit_ms: u64) -> Keep {
-    Keep {
+pub(crate) fn keep(
+    wanted: u32,
+    busy: u32,
+    keep_alive: KeepAlive,
+    idle_limit_ms: u64,
+) -> RetentionPolicy {
+    RetentionPolicy {
         wanted_idle: wanted.saturating_sub(busy),
         idle_ms: keep_alive.idle_ms.min(idle_limit_ms),
         idle_limit_ms,

@@ -10,11 +10,11 @@ use super::subscription::Buffering;
 const WAITING_BATCHES: usize = 2;
 
 /// One event in the form in which it is sent.
-pub(crate) type Rendered = Arc<[u8]>;
+pub(crate) type RenderedEvent = Arc<[u8]>;
 
 /// The lost events, for `platform.logsDropped`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Dropped {
+pub(crate) struct DroppedEvents {
     /// The number of events.
     pub(crate) records: u64,
     /// The size of the events, bytes.
@@ -25,12 +25,12 @@ pub(crate) struct Dropped {
 #[derive(Clone, Debug)]
 pub(crate) struct Batcher {
     buffering: Buffering,
-    events: VecDeque<Rendered>,
+    events: VecDeque<RenderedEvent>,
     bytes: usize,
     /// The time when the oldest event arrived, milliseconds.
     since_ms: u64,
     is_flushed: bool,
-    dropped: Dropped,
+    dropped: DroppedEvents,
 }
 
 impl Batcher {
@@ -42,17 +42,17 @@ impl Batcher {
             bytes: 0,
             since_ms: 0,
             is_flushed: false,
-            dropped: Dropped::default(),
+            dropped: DroppedEvents::default(),
         }
     }
 
     /// Adds an event. If the queue is full, the new event is dropped: the older ones are closer to
     /// being sent.
-    pub(crate) fn push(&mut self, event: Rendered, now_ms: u64) {
+    pub(crate) fn push(&mut self, event: RenderedEvent, now_ms: u64) {
         let is_full = self.events.len() >= self.buffering.max_items * WAITING_BATCHES
             || self.bytes + event.len() > self.buffering.max_bytes * WAITING_BATCHES;
         if is_full {
-            return self.lose(std::slice::from_ref(&event));
+            return self.count_dropped(std::slice::from_ref(&event));
         }
         if self.events.is_empty() {
             self.since_ms = now_ms;
@@ -62,7 +62,7 @@ impl Batcher {
     }
 
     /// Counts events that did not arrive.
-    pub(crate) fn lose(&mut self, events: &[Rendered]) {
+    pub(crate) fn count_dropped(&mut self, events: &[RenderedEvent]) {
         let lengths = events.iter().map(|event| event.len() as u64);
         self.dropped.records += events.len() as u64;
         self.dropped.bytes += lengths.sum::<u64>();
@@ -70,15 +70,15 @@ impl Batcher {
 
     /// Counts lost events again, because their report did not arrive either. The report is sent
     /// with the next events: nothing is sent for it alone.
-    pub(crate) fn unsay(&mut self, dropped: Dropped) {
+    pub(crate) fn restore_dropped(&mut self, dropped: DroppedEvents) {
         self.dropped.records += dropped.records;
         self.dropped.bytes += dropped.bytes;
     }
 
     /// Returns the events lost since the last call.
-    pub(crate) fn take_dropped(&mut self) -> Option<Dropped> {
+    pub(crate) fn take_dropped(&mut self) -> Option<DroppedEvents> {
         let dropped = std::mem::take(&mut self.dropped);
-        (dropped != Dropped::default()).then_some(dropped)
+        (dropped != DroppedEvents::default()).then_some(dropped)
     }
 
     /// Makes all current and future events due immediately, because the subscriber is about to
@@ -102,7 +102,7 @@ impl Batcher {
     }
 
     /// Returns the next batch, if it is due.
-    pub(crate) fn take(&mut self, now_ms: u64) -> Option<Vec<Rendered>> {
+    pub(crate) fn take(&mut self, now_ms: u64) -> Option<Vec<RenderedEvent>> {
         if self.due_ms().is_none_or(|due_ms| due_ms > now_ms) {
             return None;
         }
@@ -132,7 +132,7 @@ mod tests {
         })
     }
 
-    fn event(length: usize) -> Rendered {
+    fn event(length: usize) -> RenderedEvent {
         vec![b'x'; length].into()
     }
 
@@ -172,9 +172,9 @@ mod tests {
         let mut deaf = batcher();
         deaf.push(event(5), 0);
         let batch = deaf.take(25).unwrap();
-        deaf.lose(&batch);
+        deaf.count_dropped(&batch);
         let dropped = deaf.take_dropped().unwrap();
-        deaf.unsay(dropped);
+        deaf.restore_dropped(dropped);
         assert_eq!(deaf.due_ms(), None);
         assert_eq!(deaf.take_dropped(), Some(dropped));
     }
@@ -185,17 +185,17 @@ mod tests {
         (0..8).for_each(|_| slow.push(event(10), 0));
         assert_eq!(
             slow.take_dropped(),
-            Some(Dropped {
+            Some(DroppedEvents {
                 records: 2,
                 bytes: 20
             })
         );
         assert_eq!(slow.take_dropped(), None, "said once");
         let batch = slow.take(0).unwrap();
-        slow.lose(&batch);
+        slow.count_dropped(&batch);
         assert_eq!(
             slow.take_dropped(),
-            Some(Dropped {
+            Some(DroppedEvents {
                 records: 3,
                 bytes: 30
             })

@@ -6,9 +6,9 @@ use hearth_core::tenant::TenantId;
 use serde::Serialize;
 use serde_json::json;
 
-use super::batch::{Dropped, Rendered};
+use super::batch::{DroppedEvents, RenderedEvent};
 use super::runtime::RuntimeVersion;
-use super::subscription::{Audience, Category};
+use super::subscription::{Audience, EventCategory};
 use crate::rules::extensions::Extension;
 use crate::rules::metering::billed_ms;
 use crate::rules::report::EndStatus;
@@ -16,7 +16,7 @@ use crate::rules::report::EndStatus;
 /// The type and phase of an initialization.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct InitFacts {
+pub(crate) struct InitInfo {
     /// `on-demand` or `provisioned-concurrency`.
     pub(crate) initialization_type: &'static str,
     /// `init`, or `invoke` when an invocation waits for the initialization.
@@ -48,7 +48,7 @@ impl Span {
 
 /// Contents of `platform.report`.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct ReportFacts<'a> {
+pub(crate) struct ReportInfo<'a> {
     /// The numbers of the REPORT line.
     pub(crate) report: &'a crate::rules::report::Report<'a>,
     /// `extensionOverhead`, if there was any.
@@ -63,7 +63,7 @@ pub(crate) enum Record<'a> {
     /// `platform.initStart`.
     InitStart {
         /// The type and phase of the initialization.
-        facts: InitFacts,
+        facts: InitInfo,
         /// The runtime; `None` for a function that uses an image.
         runtime: Option<&'a RuntimeVersion>,
         /// The function's unqualified name.
@@ -74,14 +74,14 @@ pub(crate) enum Record<'a> {
     /// `platform.initRuntimeDone`: the runtime requested its first event, or failed.
     InitRuntimeDone {
         /// The type and phase of the initialization.
-        facts: InitFacts,
+        facts: InitInfo,
         /// The result of the initialization.
         status: &'a EndStatus,
     },
     /// `platform.initReport`.
     InitReport {
         /// The type and phase of the initialization.
-        facts: InitFacts,
+        facts: InitInfo,
         /// The result of the initialization.
         status: &'a EndStatus,
         /// The duration of the phase, microseconds.
@@ -94,7 +94,7 @@ pub(crate) enum Record<'a> {
         /// The extension's name.
         name: &'a str,
         /// The categories that the extension subscribes to.
-        categories: &'a [Category],
+        categories: &'a [EventCategory],
     },
     /// `platform.start`.
     Start {
@@ -121,13 +121,13 @@ pub(crate) enum Record<'a> {
         trace_id: &'a str,
     },
     /// `platform.report`.
-    Report(ReportFacts<'a>),
+    Report(ReportInfo<'a>),
     /// `platform.logsDropped`.
-    LogsDropped(Dropped),
+    LogsDropped(DroppedEvents),
     /// A line that the function or an extension printed.
     Line {
         /// The source of the line.
-        category: Category,
+        category: EventCategory,
         /// The line without its newline.
         text: &'a str,
     },
@@ -195,7 +195,7 @@ impl Record<'_> {
         Audience { category, has_logs }
     }
 
-    fn category(&self) -> Category {
+    fn category(&self) -> EventCategory {
         match self {
             Self::Line { category, .. } => *category,
             Self::InitStart { .. }
@@ -206,7 +206,7 @@ impl Record<'_> {
             | Self::Start { .. }
             | Self::RuntimeDone { .. }
             | Self::Report(_)
-            | Self::LogsDropped(_) => Category::Platform,
+            | Self::LogsDropped(_) => EventCategory::Platform,
         }
     }
 
@@ -292,7 +292,7 @@ impl Record<'_> {
     }
 
     /// Whether the event is about an invocation, and so about the invocation's tenant.
-    fn is_of_invocation(&self) -> bool {
+    fn is_invocation_event(&self) -> bool {
         match self {
             Self::Start { .. } | Self::RuntimeDone { .. } | Self::Report(_) => true,
             Self::InitStart { .. }
@@ -307,10 +307,10 @@ impl Record<'_> {
 
     /// Returns the event in the form in which it is sent. "The tenantId property is included for
     /// platforms events (like platform.start and platform.report)".
-    pub(crate) fn render(&self, unix_ms: u64, tenant: Option<&TenantId>) -> Rendered {
+    pub(crate) fn render(&self, unix_ms: u64, tenant: Option<&TenantId>) -> RenderedEvent {
         let mut body = self.body();
         if let Some(tenant) = tenant
-            && self.is_of_invocation()
+            && self.is_invocation_event()
         {
             body["tenantId"] = tenant.as_str().into();
         }
@@ -328,7 +328,7 @@ fn extension_record(extension: &Extension) -> serde_json::Value {
     record
 }
 
-fn report_record(facts: &ReportFacts<'_>) -> serde_json::Value {
+fn report_record(facts: &ReportInfo<'_>) -> serde_json::Value {
     let report = facts.report;
     let mut metrics = json!({
         "durationMs": ms(report.duration_us),
@@ -356,7 +356,7 @@ mod tests {
 
     #[test]
     fn events_have_the_members_of_the_schema() {
-        let facts = InitFacts {
+        let facts = InitInfo {
             initialization_type: "on-demand",
             phase: "init",
         };
@@ -401,7 +401,7 @@ mod tests {
             init_us: Some(104_996),
             status: EndStatus::Success,
         };
-        let event = rendered(&Record::Report(ReportFacts {
+        let event = rendered(&Record::Report(ReportInfo {
             report: &report,
             spans: Vec::new(),
             trace_id: "",
@@ -428,13 +428,13 @@ mod tests {
             of(&start)["record"],
             json!({"requestId": "r", "version": "7", "tenantId": "blue"})
         );
-        let (category, text) = (Category::Function, "blue");
+        let (category, text) = (EventCategory::Function, "blue");
         assert_eq!(of(&Record::Line { category, text })["record"], text);
     }
 
     #[test]
     fn a_line_is_its_text() {
-        let (category, text) = (Category::Function, "say \"hi\"");
+        let (category, text) = (EventCategory::Function, "say \"hi\"");
         let event = rendered(&Record::Line { category, text });
         assert_eq!(
             (event["type"].as_str(), event["record"].as_str()),

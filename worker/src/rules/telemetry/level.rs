@@ -61,7 +61,7 @@ impl Record<'_> {
 mod tests {
     use super::*;
     use crate::rules::report::Report;
-    use crate::rules::telemetry::event::{InitFacts, ReportFacts};
+    use crate::rules::telemetry::event::{InitInfo, ReportInfo};
 
     fn shown(record: &Record<'_>) -> [bool; 3] {
         [SystemLevel::Debug, SystemLevel::Info, SystemLevel::Warn].map(|l| record.is_within(l))
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn levels_are_those_of_the_table() {
-        let facts = |initialization_type| InitFacts {
+        let facts = |initialization_type| InitInfo {
             initialization_type,
             phase: "init",
         };
@@ -94,7 +94,7 @@ mod tests {
                 status: status.clone(),
             };
             let (spans, trace_id) = (Vec::new(), "");
-            shown(&Record::Report(ReportFacts {
+            shown(&Record::Report(ReportInfo {
                 report,
                 spans,
                 trace_id,

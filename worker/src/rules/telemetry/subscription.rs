@@ -6,7 +6,7 @@ use serde_json::Value;
 
 /// The API of a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Api {
+pub(crate) enum SubscriptionApi {
     /// The Telemetry API.
     Telemetry,
     /// The Logs API, which the Telemetry API supersedes: "While the Logs API remains fully
@@ -15,7 +15,7 @@ pub(crate) enum Api {
     Logs,
 }
 
-impl Api {
+impl SubscriptionApi {
     /// "Valid values: 2025-01-29, 2022-12-13, or 2022-07-01" (Lambda Telemetry API reference).
     fn schemas(self) -> &'static [&'static str] {
         match self {
@@ -31,7 +31,7 @@ const HOSTS: [&str; 3] = ["sandbox.localdomain", "sandbox.local", "sandbox"];
 /// Kinds of events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Category {
+pub(crate) enum EventCategory {
     /// Events of the platform.
     Platform,
     /// Lines that the function prints.
@@ -40,7 +40,7 @@ pub(crate) enum Category {
     Extension,
 }
 
-impl Category {
+impl EventCategory {
     /// Returns the category's name in requests and events.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
@@ -111,7 +111,7 @@ impl Destination {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Audience {
     /// The category that they subscribe to.
-    pub(crate) category: Category,
+    pub(crate) category: EventCategory,
     /// Whether subscribers of the Logs API get the event too.
     pub(crate) has_logs: bool,
 }
@@ -120,9 +120,9 @@ pub(crate) struct Audience {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Subscription {
     /// The API of the subscription.
-    pub(crate) api: Api,
+    pub(crate) api: SubscriptionApi,
     /// The categories in the order of the request, each once.
-    pub(crate) categories: Vec<Category>,
+    pub(crate) categories: Vec<EventCategory>,
     /// The limits of a batch.
     pub(crate) buffering: Buffering,
     /// The endpoint that events are sent to.
@@ -132,7 +132,7 @@ pub(crate) struct Subscription {
 impl Subscription {
     /// Whether the subscription includes events of this audience.
     pub(crate) fn wants(&self, audience: Audience) -> bool {
-        let is_known = audience.has_logs || self.api == Api::Telemetry;
+        let is_known = audience.has_logs || self.api == SubscriptionApi::Telemetry;
         is_known && self.categories.contains(&audience.category)
     }
 }
@@ -159,14 +159,17 @@ fn wrong(member: &'static str, rule: impl Into<String>) -> InvalidSubscription {
 }
 
 /// Parses a request body.
-pub(crate) fn parse(api: Api, body: &[u8]) -> Result<Subscription, InvalidSubscription> {
+pub(crate) fn parse(
+    api: SubscriptionApi,
+    body: &[u8],
+) -> Result<Subscription, InvalidSubscription> {
     let Ok(Value::Object(request)) = hearth_core::json::from_slice(body) else {
         return Err(InvalidSubscription::NotJson);
     };
     let schemas = api.schemas();
     let is_known = match request.get("schemaVersion") {
         Some(schema) => schema.as_str().is_some_and(|s| schemas.contains(&s)),
-        None => api == Api::Logs,
+        None => api == SubscriptionApi::Logs,
     };
     if !is_known {
         return Err(wrong(
@@ -182,14 +185,14 @@ pub(crate) fn parse(api: Api, body: &[u8]) -> Result<Subscription, InvalidSubscr
     })
 }
 
-fn categories(types: Option<&Value>) -> Result<Vec<Category>, InvalidSubscription> {
+fn categories(types: Option<&Value>) -> Result<Vec<EventCategory>, InvalidSubscription> {
     let rule = "must be a list of at least one of platform, function, extension";
     let types = types
         .and_then(Value::as_array)
         .ok_or_else(|| wrong("types", rule))?;
     let mut categories = Vec::new();
     for name in types {
-        let category = Category::deserialize(name).map_err(|_| wrong("types", rule))?;
+        let category = EventCategory::deserialize(name).map_err(|_| wrong("types", rule))?;
         if !categories.contains(&category) {
             categories.push(category);
         }
@@ -299,7 +302,8 @@ mod tests {
     fn parsed(change: impl FnOnce(&mut Value)) -> Result<Subscription, String> {
         let mut request = request();
         change(&mut request);
-        parse(Api::Telemetry, request.to_string().as_bytes()).map_err(|error| error.to_string())
+        parse(SubscriptionApi::Telemetry, request.to_string().as_bytes())
+            .map_err(|error| error.to_string())
     }
 
     #[test]
@@ -307,12 +311,12 @@ mod tests {
         let subscription = parsed(|_| {}).unwrap();
         assert_eq!(
             subscription.categories,
-            [Category::Platform, Category::Function]
+            [EventCategory::Platform, EventCategory::Function]
         );
         assert_eq!(subscription.buffering.timeout_ms, 25);
         let (port, path) = (4243, "/in?x=1".to_owned());
         assert_eq!(subscription.destination, Destination::Http { port, path });
-        for schema in Api::Telemetry.schemas() {
+        for schema in SubscriptionApi::Telemetry.schemas() {
             parsed(|r| r["schemaVersion"] = json!(schema)).unwrap();
         }
         let bare = parsed(|r| {
@@ -337,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn members_out_of_range_are_refused_by_name() {
+    fn members_out_of_range_are_rejected_by_name() {
         for (member, value) in [
             ("/schemaVersion", json!("2021-03-18")),
             ("/types", json!([])),
@@ -363,7 +367,7 @@ mod tests {
             assert!(error.contains(&name), "{member} = {value}: {error}");
         }
         assert_eq!(
-            parse(Api::Telemetry, b"[]"),
+            parse(SubscriptionApi::Telemetry, b"[]"),
             Err(InvalidSubscription::NotJson)
         );
     }
@@ -377,10 +381,14 @@ mod tests {
             if let Some(schema) = schema {
                 request["schemaVersion"] = schema.into();
             }
-            parse(Api::Logs, request.to_string().as_bytes())
+            parse(SubscriptionApi::Logs, request.to_string().as_bytes())
         };
         for schema in [None, Some("2020-08-15"), Some("2021-03-18")] {
-            assert_eq!(of_schema(schema).unwrap().api, Api::Logs, "{schema:?}");
+            assert_eq!(
+                of_schema(schema).unwrap().api,
+                SubscriptionApi::Logs,
+                "{schema:?}"
+            );
         }
         assert!(of_schema(Some("2022-07-01")).is_err());
     }

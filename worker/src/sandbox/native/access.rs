@@ -27,12 +27,12 @@ const WRITTEN_FOR: ABI = ABI::V7;
 const WRITABLE: [&str; 2] = ["/tmp", "/dev/shm"];
 
 /// Returns all access rights except those for writing.
-fn reading() -> BitFlags<AccessFs> {
+fn read_rights() -> BitFlags<AccessFs> {
     AccessFs::from_read(WRITTEN_FOR)
 }
 
 /// Returns all access rights except those to create device files and to call `ioctl` on them.
-fn writing() -> BitFlags<AccessFs> {
+fn write_rights() -> BitFlags<AccessFs> {
     let devices = make_bitflags!(AccessFs::{MakeChar | MakeBlock | IoctlDev});
     AccessFs::from_all(WRITTEN_FOR) & !devices
 }
@@ -60,7 +60,7 @@ fn restrict<'a>(writable: impl Iterator<Item = &'a Path>) -> Result<bool, Confin
         .handle_access(AccessFs::from_all(WRITTEN_FOR))?
         .scope(Scope::from_all(WRITTEN_FOR))?
         .create()?
-        .add_rule(PathBeneath::new(PathFd::new("/")?, reading()))?
+        .add_rule(PathBeneath::new(PathFd::new("/")?, read_rights()))?
         // This rule is for /dev/null and similar devices. /proc has no such rule, so no sysctl can
         // be opened for writing.
         .add_rule(PathBeneath::new(
@@ -68,7 +68,7 @@ fn restrict<'a>(writable: impl Iterator<Item = &'a Path>) -> Result<bool, Confin
             make_bitflags!(AccessFs::{WriteFile | Truncate}),
         ))?;
     for place in WRITABLE.into_iter().map(Path::new).chain(writable) {
-        rules = rules.add_rule(PathBeneath::new(PathFd::new(place)?, writing()))?;
+        rules = rules.add_rule(PathBeneath::new(PathFd::new(place)?, write_rights()))?;
     }
     let status = rules.restrict_self()?;
     Ok(!matches!(

@@ -5,8 +5,8 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use super::cgroup::Group;
-use super::scratch::Scratch;
+use super::cgroup::Cgroup;
+use super::scratch::ScratchMount;
 
 /// The maximum number of groups queued for removal. A removal takes about 80 us, so this is far
 /// more than can exit at once.
@@ -20,8 +20,8 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// A resource left over from an exited sandbox.
 #[derive(Debug)]
 enum Leftover {
-    Group(Box<dyn Group>),
-    Scratch(Scratch),
+    Group(Box<dyn Cgroup>),
+    Scratch(ScratchMount),
 }
 
 impl Leftover {
@@ -49,14 +49,14 @@ impl Cleaner {
         Ok((Self(sender), thread))
     }
 
-    pub(in crate::sandbox) fn own(&self, group: Box<dyn Group>) -> OwnedGroup {
+    pub(in crate::sandbox) fn own(&self, group: Box<dyn Cgroup>) -> OwnedGroup {
         OwnedGroup {
             group: Some(group),
             cleaner: self.clone(),
         }
     }
 
-    pub(in crate::sandbox) fn own_scratch(&self, scratch: Scratch) -> OwnedScratch {
+    pub(in crate::sandbox) fn own_scratch(&self, scratch: ScratchMount) -> OwnedScratch {
         OwnedScratch {
             scratch: Some(scratch),
             cleaner: self.clone(),
@@ -93,12 +93,12 @@ fn clean(heap: &Receiver<Leftover>) {
 #[derive(Debug)]
 pub(in crate::sandbox) struct OwnedGroup {
     /// The group. `None` only during the drop.
-    group: Option<Box<dyn Group>>,
+    group: Option<Box<dyn Cgroup>>,
     cleaner: Cleaner,
 }
 
 impl OwnedGroup {
-    pub(in crate::sandbox) fn group(&self) -> &dyn Group {
+    pub(in crate::sandbox) fn group(&self) -> &dyn Cgroup {
         self.group.as_deref().expect("taken by drop alone")
     }
 }
@@ -115,12 +115,12 @@ impl Drop for OwnedGroup {
 #[derive(Debug)]
 pub(in crate::sandbox) struct OwnedScratch {
     /// The image. `None` only during the drop.
-    scratch: Option<Scratch>,
+    scratch: Option<ScratchMount>,
     cleaner: Cleaner,
 }
 
 impl OwnedScratch {
-    pub(in crate::sandbox) fn scratch(&self) -> &Scratch {
+    pub(in crate::sandbox) fn scratch(&self) -> &ScratchMount {
         self.scratch.as_ref().expect("taken by drop alone")
     }
 }

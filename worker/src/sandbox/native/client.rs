@@ -16,7 +16,7 @@ use tokio::sync::{oneshot, watch};
 use super::config::NativeConfig;
 use super::control::{LinuxControl, Sandbox};
 use super::slots::Slot;
-use super::wire::{Failure, MESSAGE_MAX, Reply, Request, StartRequest, encode};
+use super::wire::{MESSAGE_MAX, Reply, Request, StartFailure, StartRequest, encode};
 use crate::sandbox::driver::DriverError;
 use crate::sandbox::sys;
 
@@ -29,31 +29,31 @@ const START_DEADLINE: Duration = Duration::from_secs(10);
 
 /// One spawner process and the sandboxes it created.
 #[derive(Debug)]
-pub(super) struct Client {
+pub(super) struct SpawnerClient {
     socket: AsyncFd<OwnedFd>,
-    table: Mutex<Table>,
+    table: Mutex<SandboxTable>,
     /// Whether the spawner has exited.
     ended: watch::Sender<bool>,
 }
 
 #[derive(Debug, Default)]
-struct Table {
+struct SandboxTable {
     closed: bool,
     last_key: u64,
-    entries: BTreeMap<u64, Entry>,
+    entries: BTreeMap<u64, SandboxEntry>,
 }
 
 /// A sandbox, from the request until it exits.
 #[derive(Debug)]
-struct Entry {
+struct SandboxEntry {
     sandbox: Arc<Sandbox>,
     /// The sandbox's slot, released with this entry.
     _slot: Slot,
     /// The sender of the start's result.
-    starting: Option<oneshot::Sender<Result<LinuxControl, Failure>>>,
+    starting: Option<oneshot::Sender<Result<LinuxControl, StartFailure>>>,
 }
 
-impl Client {
+impl SpawnerClient {
     /// Starts a spawner and waits until it is ready.
     pub(super) async fn launch(config: &NativeConfig) -> Result<Arc<Self>, DriverError> {
         let setup = |step: &str, source| DriverError::Setup {
@@ -94,8 +94,8 @@ impl Client {
             .await
             .map_err(|_| DriverError::Closed)?;
         let mut buffer = vec![0; MESSAGE_MAX];
-        let answer = tokio::time::timeout(READY_DEADLINE, client.receive(&mut buffer)).await;
-        match answer {
+        let response = tokio::time::timeout(READY_DEADLINE, client.receive(&mut buffer)).await;
+        match response {
             Ok(Ok(Some((Reply::Ready, _)))) => {}
             Ok(Ok(Some((Reply::Unusable { step, errno }, _)))) => {
                 return Err(DriverError::Setup {
@@ -118,7 +118,7 @@ impl Client {
         Ok(client)
     }
 
-    fn table(&self) -> MutexGuard<'_, Table> {
+    fn table(&self) -> MutexGuard<'_, SandboxTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -144,13 +144,13 @@ impl Client {
             request.key = table.last_key;
             table.entries.insert(
                 request.key,
-                Entry {
+                SandboxEntry {
                     sandbox,
                     _slot: slot,
                     starting: Some(starting),
                 },
             );
-            Unsent {
+            UnsentGuard {
                 client: self,
                 key: request.key,
             }
@@ -170,11 +170,11 @@ impl Client {
         // dropped on arrival, which kills the sandbox.
         match tokio::time::timeout(START_DEADLINE, started).await {
             Ok(Ok(Ok(control))) => Ok(control),
-            Ok(Ok(Err(Failure::Exec { errno }))) => Err(DriverError::Exec {
+            Ok(Ok(Err(StartFailure::Exec { errno }))) => Err(DriverError::Exec {
                 program,
                 source: io::Error::from_raw_os_error(errno),
             }),
-            Ok(Ok(Err(Failure::Setup { step, errno }))) => Err(DriverError::Setup {
+            Ok(Ok(Err(StartFailure::Setup { step, errno }))) => Err(DriverError::Setup {
                 step,
                 source: io::Error::from_raw_os_error(errno),
             }),
@@ -255,7 +255,7 @@ impl Client {
         let _ = process.start_kill();
         let _ = process.wait().await;
         for entry in entries.into_values() {
-            drop(entry.sandbox.on_end(None));
+            drop(entry.sandbox.on_exit(None));
         }
         self.ended.send_replace(true);
     }
@@ -283,7 +283,7 @@ impl Client {
             Reply::Failed { key, failure } => {
                 let entry = self.table().entries.remove(&key);
                 let Some(mut entry) = entry else { return };
-                drop(entry.sandbox.on_end(None));
+                drop(entry.sandbox.on_exit(None));
                 if let Some(starting) = entry.starting.take() {
                     // The caller may have stopped waiting.
                     let _ = starting.send(Err(failure));
@@ -292,7 +292,7 @@ impl Client {
             Reply::Exited { key, end } => {
                 let entry = self.table().entries.remove(&key);
                 if let Some(entry) = entry {
-                    drop(entry.sandbox.on_end(end));
+                    drop(entry.sandbox.on_exit(end));
                 }
             }
             // These are only ever the first reply, which `launch` consumes.
@@ -303,18 +303,18 @@ impl Client {
 
 /// A guard that removes a sandbox from the table unless its request was sent.
 #[derive(Debug)]
-struct Unsent<'a> {
-    client: &'a Client,
+struct UnsentGuard<'a> {
+    client: &'a SpawnerClient,
     key: u64,
 }
 
-impl Unsent<'_> {
+impl UnsentGuard<'_> {
     fn forget(self) {
         std::mem::forget(self);
     }
 }
 
-impl Drop for Unsent<'_> {
+impl Drop for UnsentGuard<'_> {
     fn drop(&mut self) {
         let entry = self.client.table().entries.remove(&self.key);
         drop(entry);

@@ -12,7 +12,7 @@ use std::sync::Once;
 
 use nix::unistd::{Uid, seteuid};
 
-use crate::sandbox::sys::process::{Cloned, clone_process, regain_capabilities};
+use crate::sandbox::sys::process::{CloneSide, clone_process, regain_capabilities};
 
 /// The namespaces of a sandbox. The network namespace is created beforehand. Init creates the
 /// cgroup namespace once it is in its group.
@@ -28,27 +28,27 @@ static LOGGED: Once = Once::new();
 /// Clones init, with `payer` as the creator of its user namespace. On a kernel that denies this,
 /// the creator is root. That weakens this one protection, but does not prevent any sandbox from
 /// starting.
-pub(super) fn clone_init(payer: u32, cgroup: Option<BorrowedFd<'_>>) -> io::Result<Cloned> {
+pub(super) fn clone_init(payer: u32, cgroup: Option<BorrowedFd<'_>>) -> io::Result<CloneSide> {
     let apart = seteuid(Uid::from_raw(payer))
         .map_err(io::Error::from)
         .and_then(|()| regain_capabilities())
         .and_then(|()| clone_process(NAMESPACES, cgroup));
-    if let Ok(Cloned::Child) = apart {
-        return Ok(Cloned::Child);
+    if let Ok(CloneSide::Child) = apart {
+        return Ok(CloneSide::Child);
     }
     // The real user is always root, so this needs no privilege. It restores the capabilities.
     seteuid(Uid::from_raw(0))?;
-    let refused = match apart {
+    let rejected = match apart {
         Ok(cloned) => return Ok(cloned),
-        Err(refused) => refused,
+        Err(rejected) => rejected,
     };
     let shared = clone_process(NAMESPACES, cgroup);
-    if let Ok(Cloned::Parent(..)) = shared {
+    if let Ok(CloneSide::Parent(..)) = shared {
         LOGGED.call_once(|| {
             // `eprintln` would panic when standard error is closed.
             let _ = writeln!(
                 io::stderr(),
-                "hearth spawner: sandboxes share root's limits of inotify and pending signals: {refused}"
+                "hearth spawner: sandboxes share root's limits of inotify and pending signals: {rejected}"
             );
         });
     }

@@ -122,7 +122,7 @@ impl NativeConfig {
     }
 
     /// Creates the endpoint's key, and the file with its certificate. The key stays in memory.
-    pub(crate) fn make_certificate(&self) -> io::Result<LoopbackTls> {
+    pub(crate) fn create_certificate(&self) -> io::Result<LoopbackTls> {
         let tls = LoopbackTls::generate("Hearth endpoint")?;
         std::fs::create_dir_all(&self.state_dir)?;
         std::fs::write(self.certificate(), tls.certificate())?;
@@ -157,11 +157,13 @@ pub(crate) fn request(spec: &SandboxSpec) -> Result<StartRequest, DriverError> {
     if spec.argv.is_empty() {
         return Err(DriverError::InvalidSpec("argv is empty".to_owned()));
     }
-    checked(spec)
+    request_with_optional_program(spec)
 }
 
 /// Does the same as [`request`] for a sandbox that may have no program yet.
-pub(crate) fn checked(spec: &SandboxSpec) -> Result<StartRequest, DriverError> {
+pub(crate) fn request_with_optional_program(
+    spec: &SandboxSpec,
+) -> Result<StartRequest, DriverError> {
     let invalid = |text: String| Err(DriverError::InvalidSpec(text));
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     if spec.id.is_empty() || spec.id.len() > 64 || !spec.id.chars().all(plain) {

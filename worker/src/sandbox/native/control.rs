@@ -14,10 +14,10 @@ use socket2::{Domain, Type};
 use tokio::net::TcpSocket;
 use tokio::sync::{oneshot, watch};
 
-use super::cgroup::{Group, Limits};
+use super::cgroup::{Cgroup, Limits};
 use super::cleaner::{OwnedGroup, OwnedScratch};
-use super::owners::users_of_descriptor;
-use super::wire::ProgramEnd;
+use super::owners::user_namespace_of_pidfd;
+use super::wire::ProgramExit;
 use crate::sandbox::driver::{ExitReport, ExitStatus, RuntimeApiStream, SandboxControl};
 use crate::sandbox::sys;
 
@@ -84,7 +84,7 @@ impl Sandbox {
     }
 
     /// Runs `action` on the group. Returns `default` if there is no group.
-    fn with_group<T>(&self, default: T, action: impl FnOnce(&dyn Group) -> T) -> T {
+    fn with_group<T>(&self, default: T, action: impl FnOnce(&dyn Cgroup) -> T) -> T {
         self.group()
             .as_ref()
             .map_or(default, |owned| action(owned.group()))
@@ -123,7 +123,7 @@ impl Sandbox {
 
     /// Records that every process has exited. The image is removed here. The group is removed once
     /// the caller drops it.
-    pub(in crate::sandbox) fn on_end(&self, end: Option<ProgramEnd>) -> Option<OwnedGroup> {
+    pub(in crate::sandbox) fn on_exit(&self, end: Option<ProgramExit>) -> Option<OwnedGroup> {
         drop(
             self.scratch
                 .lock()
@@ -132,9 +132,9 @@ impl Sandbox {
         );
         let owned = self.group().take();
         let group = owned.as_ref().map(OwnedGroup::group);
-        let was_out_of_memory = group.is_some_and(Group::was_out_of_memory);
+        let was_out_of_memory = group.is_some_and(Cgroup::was_out_of_memory);
         let status = exit_status(end, was_out_of_memory, self.killed.load(Ordering::Relaxed));
-        let memory_peak_bytes = group.and_then(Group::memory_peak_bytes);
+        let memory_peak_bytes = group.and_then(Cgroup::memory_peak_bytes);
         self.end.send_replace(Some(ExitReport {
             status,
             memory_peak_bytes,
@@ -147,12 +147,12 @@ impl Sandbox {
 ///
 /// The kernel's out-of-memory killer sends SIGKILL to the program. In the worst case it kills init,
 /// which then reports nothing. The worker's own kill always terminates init.
-fn exit_status(end: Option<ProgramEnd>, was_out_of_memory: bool, was_killed: bool) -> ExitStatus {
+fn exit_status(end: Option<ProgramExit>, was_out_of_memory: bool, was_killed: bool) -> ExitStatus {
     match end {
-        Some(ProgramEnd::Signaled(SIGKILL)) if was_out_of_memory => ExitStatus::OutOfMemory,
+        Some(ProgramExit::Signaled(SIGKILL)) if was_out_of_memory => ExitStatus::OutOfMemory,
         None if was_out_of_memory && !was_killed => ExitStatus::OutOfMemory,
-        Some(ProgramEnd::Exited(code)) => ExitStatus::Exited(code),
-        Some(ProgramEnd::Signaled(signal)) => ExitStatus::Signaled(signal),
+        Some(ProgramExit::Exited(code)) => ExitStatus::Exited(code),
+        Some(ProgramExit::Signaled(signal)) => ExitStatus::Signaled(signal),
         None => ExitStatus::Signaled(SIGKILL),
     }
 }
@@ -186,9 +186,9 @@ impl LinuxControl {
     }
 
     /// Opens the user namespace of a sandbox that has Hearth's own init.
-    pub(super) fn users(&self) -> io::Result<File> {
+    pub(super) fn user_namespace(&self) -> io::Result<File> {
         let init = self.0.killer.get().and_then(|killer| killer.init());
-        users_of_descriptor(init.ok_or(io::ErrorKind::NotFound)?)
+        user_namespace_of_pidfd(init.ok_or(io::ErrorKind::NotFound)?)
     }
 
     /// Sets the limits of the sandbox's owner. The sandbox was created with the limits `before`,
@@ -216,7 +216,7 @@ impl SandboxControl for LinuxControl {
     }
 
     fn set_cpu(&self, share_millis: u32, quota_millis: u32) -> io::Result<()> {
-        let set = |group: &dyn Group| group.set_cpu(share_millis, quota_millis);
+        let set = |group: &dyn Cgroup| group.set_cpu(share_millis, quota_millis);
         self.0.with_group(Ok(()), set)
     }
 
@@ -274,7 +274,7 @@ mod tests {
 
     #[test]
     fn out_of_memory_is_distinguished_from_other_ends() {
-        let killed = Some(ProgramEnd::Signaled(SIGKILL));
+        let killed = Some(ProgramExit::Signaled(SIGKILL));
         assert_eq!(exit_status(killed, true, false), ExitStatus::OutOfMemory);
         assert_eq!(exit_status(killed, false, false), ExitStatus::Signaled(9));
         assert_eq!(exit_status(None, true, false), ExitStatus::OutOfMemory);
@@ -283,11 +283,11 @@ mod tests {
         // A child of the program was killed at the limit. The program continued and exited by
         // itself.
         assert_eq!(
-            exit_status(Some(ProgramEnd::Exited(3)), true, false),
+            exit_status(Some(ProgramExit::Exited(3)), true, false),
             ExitStatus::Exited(3)
         );
         assert_eq!(
-            exit_status(Some(ProgramEnd::Signaled(11)), true, false),
+            exit_status(Some(ProgramExit::Signaled(11)), true, false),
             ExitStatus::Signaled(11)
         );
     }

@@ -13,24 +13,24 @@ use hearth_node::tls::LoopbackTls;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::net::unix::pipe::Receiver;
 
-use super::cgroup::{self, Entrance, Hierarchy, Limits};
+use super::cgroup::{self, CgroupHierarchy, JoinDescriptors, Limits};
 use super::cleaner::{Cleaner, OwnedGroup, OwnedScratch};
-use super::client::Client;
+use super::client::SpawnerClient;
 use super::config::{NativeConfig, Network, request};
 use super::control::Sandbox;
 use super::diagnosis::diagnose;
 use super::netns::{self, Netns};
 use super::network::Egress;
-use super::parts::Parts;
-use super::prebuilt::Prebuilt;
+use super::parts::PartPools;
+use super::prebuilt::PrebuiltPool;
 use super::processes::{Supervision, output_pipe};
 use super::scratch::ScratchPool;
-use super::slots::{Slot, Slots};
+use super::slots::{Slot, SlotPool};
 use super::wire::{MountRequest, StartRequest};
 use crate::endpoint::connections_max;
 use crate::options::host_memory_mib;
 use crate::sandbox::driver::{
-    CERTIFICATE, Diagnosis, Driver, DriverError, Prepared, SandboxSpec, StartedSandbox,
+    CERTIFICATE, Diagnosis, Driver, DriverError, PreparedSandbox, SandboxSpec, StartedSandbox,
 };
 use crate::sandbox::private::{PrivateInterface, PrivateNetworks};
 
@@ -48,15 +48,15 @@ const NAME_SERVERS: &str = "name-servers";
 #[derive(Debug)]
 pub struct NativeDriver {
     config: NativeConfig,
-    slots: Slots,
+    slots: SlotPool,
     diagnoses: Vec<Diagnosis>,
     /// The pools. `None` after shutdown.
-    parts: Mutex<Option<Arc<Parts>>>,
+    parts: Mutex<Option<Arc<PartPools>>>,
     /// The live spawner. It is replaced when it is found dead.
-    client: tokio::sync::Mutex<Option<Arc<Client>>>,
+    client: tokio::sync::Mutex<Option<Arc<SpawnerClient>>>,
     cleaner: Mutex<Option<JoinHandle<()>>>,
     /// The cgroup hierarchy. `None` on a host without cgroups.
-    hierarchy: Option<Arc<dyn Hierarchy>>,
+    hierarchy: Option<Arc<dyn CgroupHierarchy>>,
     tls: LoopbackTls,
 }
 
@@ -104,7 +104,7 @@ impl NativeDriver {
             });
         }
         let (cleaner, thread) = Cleaner::start().map_err(setup("start the cleaner"))?;
-        let hierarchy: Option<Arc<dyn Hierarchy>> = hierarchy.ok().map(Arc::from);
+        let hierarchy: Option<Arc<dyn CgroupHierarchy>> = hierarchy.ok().map(Arc::from);
         let groups = match &hierarchy {
             Some(hierarchy) => {
                 Some(group_pool(Arc::clone(hierarchy), cleaner.clone(), config.cgroup_pool).await?)
@@ -119,15 +119,15 @@ impl NativeDriver {
             .map_err(setup("start the network namespace pool"))?;
         let egress = egress(&config, &mut diagnoses).await?;
         let tls = config
-            .make_certificate()
+            .create_certificate()
             .map_err(setup("make a certificate"))?;
-        let client = Client::launch(&config).await?;
+        let client = SpawnerClient::launch(&config).await?;
         Ok(Self {
             tls,
-            slots: Slots::new(sandboxes_max),
+            slots: SlotPool::new(sandboxes_max),
             config,
             diagnoses,
-            parts: Mutex::new(Some(Arc::new(Parts {
+            parts: Mutex::new(Some(Arc::new(PartPools {
                 netns,
                 egress,
                 groups,
@@ -145,7 +145,7 @@ impl NativeDriver {
         MountRequest::read_only(&self.config.certificate(), CERTIFICATE)
     }
 
-    fn parts(&self) -> Option<Arc<Parts>> {
+    fn parts(&self) -> Option<Arc<PartPools>> {
         self.parts
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -153,7 +153,7 @@ impl NativeDriver {
     }
 
     /// Returns the spawner. Starts a new one if the last one died.
-    pub(super) async fn client(&self) -> Result<Arc<Client>, DriverError> {
+    pub(super) async fn client(&self) -> Result<Arc<SpawnerClient>, DriverError> {
         let mut client = self.client.lock().await;
         if self.parts().is_none() {
             return Err(DriverError::Closed);
@@ -161,7 +161,7 @@ impl NativeDriver {
         match &*client {
             Some(live) if !live.has_ended() => Ok(Arc::clone(live)),
             Some(_) | None => {
-                let fresh = Client::launch(&self.config).await?;
+                let fresh = SpawnerClient::launch(&self.config).await?;
                 *client = Some(Arc::clone(&fresh));
                 Ok(fresh)
             }
@@ -193,10 +193,10 @@ fn sandboxes_in_memory() -> u32 {
 
 /// Removes leftover groups, then keeps new groups ready.
 async fn group_pool(
-    hierarchy: Arc<dyn Hierarchy>,
+    hierarchy: Arc<dyn CgroupHierarchy>,
     cleaner: Cleaner,
     size: usize,
-) -> Result<Prebuilt<OwnedGroup>, DriverError> {
+) -> Result<PrebuiltPool<OwnedGroup>, DriverError> {
     let swept =
         tokio::task::spawn_blocking(move || hierarchy.sweep().map(|swept| (swept, hierarchy)));
     let swept = swept
@@ -214,7 +214,7 @@ async fn group_pool(
         let name = format!("{process}-{}", serial.fetch_add(1, Ordering::Relaxed));
         hierarchy.create(&name).map(|group| cleaner.own(group))
     };
-    Prebuilt::start("cgroups", size, make).map_err(setup("start the cgroup pool"))
+    PrebuiltPool::start("cgroups", size, make).map_err(setup("start the cgroup pool"))
 }
 
 /// Returns the pool of images, or `None` when the configuration has none. Returns a diagnosis when
@@ -266,13 +266,13 @@ async fn egress(
 
 /// The parts of one sandbox.
 #[derive(Debug)]
-pub(in crate::sandbox) struct Provided {
+pub(in crate::sandbox) struct SandboxParts {
     pub(in crate::sandbox) request: StartRequest,
     pub(in crate::sandbox) slot: Slot,
     pub(in crate::sandbox) netns: Netns,
     /// The cgroup. `None` on a host without cgroups.
     pub(in crate::sandbox) group: Option<OwnedGroup>,
-    pub(in crate::sandbox) entrance: Entrance,
+    pub(in crate::sandbox) entrance: JoinDescriptors,
     /// The image for `/tmp`. `None` when `/tmp` is a tmpfs.
     pub(in crate::sandbox) scratch: Option<OwnedScratch>,
     pub(in crate::sandbox) output: Receiver,
@@ -287,7 +287,7 @@ impl NativeDriver {
         &self,
         spec: &SandboxSpec,
         uid_base: Option<u32>,
-    ) -> Result<Provided, DriverError> {
+    ) -> Result<SandboxParts, DriverError> {
         self.provide_as(request(spec)?, spec, uid_base).await
     }
 
@@ -296,7 +296,7 @@ impl NativeDriver {
         mut request: StartRequest,
         spec: &SandboxSpec,
         uid_base: Option<u32>,
-    ) -> Result<Provided, DriverError> {
+    ) -> Result<SandboxParts, DriverError> {
         let parts = self.parts().ok_or(DriverError::Closed)?;
         let slot = self
             .slots
@@ -310,7 +310,7 @@ impl NativeDriver {
         let scratch = parts.scratch(spec, request.uid_base).await?;
         request.scratch = scratch.is_some();
         let (output, output_write) = output_pipe().map_err(setup("make the output pipe"))?;
-        Ok(Provided {
+        Ok(SandboxParts {
             request,
             slot,
             netns,
@@ -327,7 +327,7 @@ impl NativeDriver {
 impl Driver for NativeDriver {
     async fn start(&self, spec: SandboxSpec) -> Result<StartedSandbox, DriverError> {
         let client = self.client().await?;
-        let Provided {
+        let SandboxParts {
             mut request,
             slot,
             netns,
@@ -374,7 +374,7 @@ impl Driver for NativeDriver {
         })
     }
 
-    async fn prepare(&self, spec: SandboxSpec) -> Result<Box<dyn Prepared>, DriverError> {
+    async fn prepare(&self, spec: SandboxSpec) -> Result<Box<dyn PreparedSandbox>, DriverError> {
         self.prepare_held(&spec).await
     }
 

@@ -26,10 +26,10 @@ use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::prctl;
 
-use super::init::{Plan, confine, fail, prepare_program, report, surrender, watch};
+use super::init::{InitPlan, confine, drop_privileges, fail, prepare_program, report, watch};
 use super::rootfs::c_string;
-use super::step::{Named, StepError};
-use super::wire::{Failure, InitReport, MESSAGE_MAX, Order, OrderReport, encode};
+use super::step::{StepContext, StepError};
+use super::wire::{AssignOrder, InitReport, MESSAGE_MAX, OrderReport, StartFailure, encode};
 use crate::sandbox::sys;
 use crate::sandbox::sys::mount::attach_tree;
 
@@ -40,7 +40,7 @@ const CHANNEL: RawFd = 3;
 const USUAL_BYTES: usize = 8 * 1_024;
 
 /// The socket ends that the processes of a waiting sandbox use.
-struct Ends {
+struct SocketEnds {
     /// The program's end of the channel from the loader.
     inside: UnixStream,
     channel: UnixStream,
@@ -49,7 +49,7 @@ struct Ends {
 }
 
 /// Runs this init once the sandbox is built. `socket` leads to the spawner, `worker` to the worker.
-pub(super) fn run(plan: &Plan, worker: OwnedFd, socket: OwnedFd) -> ! {
+pub(super) fn run(plan: &InitPlan, worker: OwnedFd, socket: OwnedFd) -> ! {
     let (inside, channel) = match UnixStream::pair() {
         Ok(pair) => pair,
         Err(error) => fail_with(&socket, "make a channel", &error),
@@ -58,7 +58,7 @@ pub(super) fn run(plan: &Plan, worker: OwnedFd, socket: OwnedFd) -> ! {
     let Ok([inside, channel, worker, socket]) = kept else {
         sys::process::exit_now(1)
     };
-    let ends = Ends {
+    let ends = SocketEnds {
         inside: inside.into(),
         channel: channel.into(),
         worker,
@@ -68,11 +68,11 @@ pub(super) fn run(plan: &Plan, worker: OwnedFd, socket: OwnedFd) -> ! {
         Ok(None) => {
             // With the socket open here, the spawner would not notice init's exit.
             drop(socket);
-            carry(ends)
+            run_loader(ends)
         }
         Err(error) => fail_with(&socket, "fork a loader", &error),
     }
-    if let Err(error) = surrender(plan, &socket) {
+    if let Err(error) = drop_privileges(plan, &socket) {
         fail(&socket, error.step, error.errno)
     }
     confine(plan, &socket);
@@ -89,7 +89,7 @@ pub(super) fn run(plan: &Plan, worker: OwnedFd, socket: OwnedFd) -> ! {
             } else {
                 drop(ends);
             }
-            sys::process::hand_on_terminations(program);
+            sys::process::forward_sigterm(program);
             report(&socket, &InitReport::Started);
             watch(program, &socket)
         }
@@ -117,7 +117,7 @@ fn answer(worker: &OwnedFd, message: &OrderReport) {
 }
 
 /// Executes the stem. Returns only on failure.
-fn become_stem(plan: &Plan, inside: &UnixStream) -> Result<(), StepError> {
+fn become_stem(plan: &InitPlan, inside: &UnixStream) -> Result<(), StepError> {
     if inside.as_raw_fd() != CHANNEL {
         return Ok(());
     }
@@ -128,8 +128,8 @@ fn become_stem(plan: &Plan, inside: &UnixStream) -> Result<(), StepError> {
 }
 
 /// Waits until the stem is ready. If the stem exits instead, the sandbox exits too.
-fn await_ready(ends: Ends) {
-    let Ends {
+fn await_ready(ends: SocketEnds) {
+    let SocketEnds {
         inside,
         mut channel,
         worker,
@@ -142,8 +142,8 @@ fn await_ready(ends: Ends) {
 
 /// Runs the loader. If the loader fails, or exits without an order, the program exits too, because
 /// it never receives its order.
-fn carry(ends: Ends) -> ! {
-    let Ends {
+fn run_loader(ends: SocketEnds) -> ! {
+    let SocketEnds {
         inside,
         mut channel,
         worker,
@@ -151,10 +151,10 @@ fn carry(ends: Ends) -> ! {
     drop(inside);
     let _ = prctl::set_name(c"hearth-loader");
     let mut buffer = vec![0; MESSAGE_MAX];
-    rehearse(&mut buffer);
+    prefault(&mut buffer);
     let order = sys::net::receive(&worker, &mut buffer).ok();
     let order = order.and_then(|(length, trees)| {
-        let order: Order = serde_json::from_slice(&buffer[..length]).ok()?;
+        let order: AssignOrder = serde_json::from_slice(&buffer[..length]).ok()?;
         Some((order, trees))
     });
     // Without an order the loader has no work.
@@ -175,7 +175,7 @@ fn carry(ends: Ends) -> ! {
         Err(StepError { step, errno }) => {
             answer(
                 &worker,
-                &OrderReport::Failed(Failure::Setup { step, errno }),
+                &OrderReport::Failed(StartFailure::Setup { step, errno }),
             );
             sys::process::exit_now(1)
         }
@@ -186,9 +186,9 @@ fn carry(ends: Ends) -> ! {
 ///
 /// After a fork, the first use of each page of memory and of this executable is a page fault. This
 /// call takes these faults before the order arrives.
-fn rehearse(buffer: &mut [u8]) {
+fn prefault(buffer: &mut [u8]) {
     let words = ["/var/task", "NAME=value"].map(str::to_owned);
-    let order = Order {
+    let order = AssignOrder {
         argv: words.to_vec(),
         env: words.to_vec(),
         cwd: words[0].clone(),
@@ -197,12 +197,12 @@ fn rehearse(buffer: &mut [u8]) {
     for byte in buffer.iter_mut().take(USUAL_BYTES).step_by(1_024) {
         *byte = 1;
     }
-    let read: Option<Order> = serde_json::from_slice(&encode(&order)).ok();
-    let owner = read.map(|order| Owner::read(&message(&order)));
+    let read: Option<AssignOrder> = serde_json::from_slice(&encode(&order)).ok();
+    let owner = read.map(|order| ExecOrder::read(&message(&order)));
     std::hint::black_box((owner, encode(&OrderReport::Started)));
 }
 
-fn attach(order: &Order, trees: Vec<OwnedFd>) -> Result<(), StepError> {
+fn attach(order: &AssignOrder, trees: Vec<OwnedFd>) -> Result<(), StepError> {
     for (tree, target) in trees.iter().zip(&order.targets) {
         attach_tree(tree, &c_string(target)?).step(|| format!("attach at {target}"))?;
     }
@@ -210,7 +210,7 @@ fn attach(order: &Order, trees: Vec<OwnedFd>) -> Result<(), StepError> {
 }
 
 /// Returns the order in the format that the program reads.
-fn message(order: &Order) -> Vec<u8> {
+fn message(order: &AssignOrder) -> Vec<u8> {
     let mut message = Vec::new();
     let count = order.argv.len().to_string();
     let words = [&order.cwd, &count].into_iter().chain(&order.argv);
@@ -223,13 +223,13 @@ fn message(order: &Order) -> Vec<u8> {
 
 /// The owner's order, in the form that `execve` needs.
 #[derive(Debug, PartialEq, Eq)]
-struct Owner {
+struct ExecOrder {
     cwd: CString,
     argv: Vec<CString>,
     env: Vec<CString>,
 }
 
-impl Owner {
+impl ExecOrder {
     /// Parses the order. Returns `None` if there is nothing to execute, because the loader exited
     /// before it had sent a complete order.
     fn read(message: &[u8]) -> Option<Self> {
@@ -249,18 +249,18 @@ impl Owner {
 
 /// Runs a program that has no owner yet. It is already confined as the owner's program will be. It
 /// has only to execute that program.
-fn await_owner(ends: Ends) -> ! {
-    let Ends {
+fn await_owner(ends: SocketEnds) -> ! {
+    let SocketEnds {
         mut inside,
         channel,
         worker,
     } = ends;
     drop(channel);
     let mut message = vec![0; USUAL_BYTES];
-    rehearse(&mut message);
+    prefault(&mut message);
     message.clear();
     let read = inside.read_to_end(&mut message);
-    let Some(owner) = read.ok().and_then(|_| Owner::read(&message)) else {
+    let Some(owner) = read.ok().and_then(|_| ExecOrder::read(&message)) else {
         sys::process::exit_now(1)
     };
     let errno = match prepare_program(&owner.cwd) {
@@ -272,7 +272,7 @@ fn await_owner(ends: Ends) -> ! {
         }
         Err(errno) => errno as i32,
     };
-    answer(&worker, &OrderReport::Failed(Failure::Exec { errno }));
+    answer(&worker, &OrderReport::Failed(StartFailure::Exec { errno }));
     sys::process::exit_now(127)
 }
 
@@ -288,7 +288,7 @@ mod tests {
                 .map(|word| (*word).to_owned())
                 .collect::<Vec<_>>()
         };
-        let order = Order {
+        let order = AssignOrder {
             argv: words(&["/bin/p", "", "two words"]),
             env: words(&["A=1", "B=a=b\nc"]),
             cwd: "/var/task".to_owned(),
@@ -301,7 +301,7 @@ mod tests {
                 .collect::<Vec<_>>()
         };
         let sent = message(&order);
-        let owner = Owner::read(&sent).unwrap();
+        let owner = ExecOrder::read(&sent).unwrap();
         assert_eq!(owner.cwd.as_c_str(), c"/var/task");
         assert_eq!(
             (owner.argv, owner.env),
@@ -314,7 +314,7 @@ mod tests {
             b"/var/task\x002\0/bin/p\0",
             b"/\0x\0/bin/p\0",
         ] {
-            assert_eq!(Owner::read(bad), None, "{bad:?}");
+            assert_eq!(ExecOrder::read(bad), None, "{bad:?}");
         }
     }
 }

@@ -34,10 +34,10 @@ use nix::unistd::{
 use super::access;
 use super::config::CORE_BYTES;
 use super::held;
-use super::rootfs::{self, Trees};
-use super::step::{Named, StepError};
-use super::supervise::{self, Supervised};
-use super::wire::{Failure, InitReport, ProgramEnd, encode};
+use super::rootfs::{self, MountTrees};
+use super::step::{StepContext, StepError};
+use super::supervise::{self, SupervisionPlan};
+use super::wire::{InitReport, ProgramExit, StartFailure, encode};
 use crate::sandbox::driver::{SANDBOX_GID, SANDBOX_UID};
 use crate::sandbox::sys;
 
@@ -58,8 +58,8 @@ const LIMITS: [(Resource, u64); 7] = [
 
 /// All input of init, prepared by the spawner before the clone.
 #[derive(Debug)]
-pub(crate) struct Plan {
-    pub(crate) trees: Trees,
+pub(crate) struct InitPlan {
+    pub(crate) trees: MountTrees,
     pub(crate) tasks: Vec<OwnedFd>,
     pub(crate) output: OwnedFd,
     pub(crate) hostname: String,
@@ -70,13 +70,13 @@ pub(crate) struct Plan {
     pub(crate) is_protected: bool,
     pub(crate) filter: std::rc::Rc<Vec<seccompiler::sock_filter>>,
     /// The extensions, if there are any.
-    pub(crate) supervised: Option<Supervised>,
+    pub(crate) supervised: Option<SupervisionPlan>,
     /// The socket from which the owner's order comes, if the owner is not known yet.
     pub(crate) held: Option<OwnedFd>,
 }
 
 /// Runs init. `socket` leads to the spawner.
-pub(crate) fn run(mut plan: Plan, socket: OwnedFd) -> ! {
+pub(crate) fn run(mut plan: InitPlan, socket: OwnedFd) -> ! {
     if let Err(error) = build(&plan, &socket) {
         fail(&socket, error.step, error.errno)
     }
@@ -86,7 +86,7 @@ pub(crate) fn run(mut plan: Plan, socket: OwnedFd) -> ! {
     if let Some(supervised) = plan.supervised.take() {
         supervise::run(&plan, supervised, socket)
     }
-    if let Err(error) = surrender(&plan, &socket) {
+    if let Err(error) = drop_privileges(&plan, &socket) {
         fail(&socket, error.step, error.errno)
     }
     let Ok([socket]) = sys::process::keep_only([socket]) else {
@@ -96,7 +96,7 @@ pub(crate) fn run(mut plan: Plan, socket: OwnedFd) -> ! {
     match sys::process::fork_and_hold() {
         Ok(None) => run_program(&plan, &socket),
         Ok(Some(program)) => {
-            sys::process::hand_on_terminations(program);
+            sys::process::forward_sigterm(program);
             report(&socket, &InitReport::Started);
             watch(program, &socket)
         }
@@ -109,7 +109,7 @@ pub(crate) fn run(mut plan: Plan, socket: OwnedFd) -> ! {
 }
 
 /// Installs the seccomp filter, as the last step before programs run.
-pub(super) fn confine(plan: &Plan, socket: &OwnedFd) {
+pub(super) fn confine(plan: &InitPlan, socket: &OwnedFd) {
     if let Err(error) = seccompiler::apply_filter(&plan.filter) {
         fail(
             socket,
@@ -120,7 +120,10 @@ pub(super) fn confine(plan: &Plan, socket: &OwnedFd) {
 }
 
 pub(super) fn fail(socket: &OwnedFd, step: String, errno: i32) -> ! {
-    report(socket, &InitReport::Failed(Failure::Setup { step, errno }));
+    report(
+        socket,
+        &InitReport::Failed(StartFailure::Setup { step, errno }),
+    );
     sys::process::exit_now(1)
 }
 
@@ -130,7 +133,7 @@ pub(super) fn report(socket: &OwnedFd, message: &InitReport) {
 }
 
 /// Builds the sandbox, with the privileges that this needs.
-fn build(plan: &Plan, socket: &OwnedFd) -> Result<(), StepError> {
+fn build(plan: &InitPlan, socket: &OwnedFd) -> Result<(), StepError> {
     // A worker can be protected from the host's out-of-memory killer. Init must not inherit that: a
     // group hangs at its memory limit if none of its processes can be killed. This is the first
     // step, because this process still owns the file.
@@ -154,7 +157,7 @@ fn build(plan: &Plan, socket: &OwnedFd) -> Result<(), StepError> {
 }
 
 /// Drops every privilege that a function must not have.
-pub(super) fn surrender(plan: &Plan, socket: &OwnedFd) -> Result<(), StepError> {
+pub(super) fn drop_privileges(plan: &InitPlan, socket: &OwnedFd) -> Result<(), StepError> {
     access::confine(plan.trees.writable())?;
     // This cannot come earlier. The spawner of many sandboxes passes on more descriptors than a
     // function may have.
@@ -206,7 +209,7 @@ fn die_with_spawner(socket: &OwnedFd) -> Result<(), StepError> {
     Ok(())
 }
 
-fn redirect(plan: &Plan) -> Result<(), StepError> {
+fn redirect(plan: &InitPlan) -> Result<(), StepError> {
     let null = open(
         c"/dev/null",
         OFlag::O_RDONLY | OFlag::O_CLOEXEC,
@@ -219,7 +222,7 @@ fn redirect(plan: &Plan) -> Result<(), StepError> {
 }
 
 /// Runs the program in the vforked child.
-fn run_program(plan: &Plan, socket: &OwnedFd) -> ! {
+fn run_program(plan: &InitPlan, socket: &OwnedFd) -> ! {
     let errno = match prepare_program(&plan.cwd) {
         Ok(()) => {
             let error = sys::process::execute(&plan.argv[0], &plan.argv, &plan.env);
@@ -227,7 +230,7 @@ fn run_program(plan: &Plan, socket: &OwnedFd) -> ! {
         }
         Err(errno) => errno as i32,
     };
-    report(socket, &InitReport::Failed(Failure::Exec { errno }));
+    report(socket, &InitReport::Failed(StartFailure::Exec { errno }));
     sys::process::exit_now(127)
 }
 
@@ -248,15 +251,15 @@ pub(super) fn watch(program: Pid, socket: &OwnedFd) -> ! {
             Err(_) => sys::process::exit_now(1),
         }
     };
-    report(socket, &InitReport::Ended(end_of(status)));
+    report(socket, &InitReport::Ended(from_wait_status(status)));
     sys::process::exit_now(0)
 }
 
 /// Returns the exit that a wait status describes.
-pub(super) fn end_of(status: i32) -> ProgramEnd {
+pub(super) fn from_wait_status(status: i32) -> ProgramExit {
     if libc::WIFSIGNALED(status) {
-        ProgramEnd::Signaled(libc::WTERMSIG(status))
+        ProgramExit::Signaled(libc::WTERMSIG(status))
     } else {
-        ProgramEnd::Exited(libc::WEXITSTATUS(status))
+        ProgramExit::Exited(libc::WEXITSTATUS(status))
     }
 }

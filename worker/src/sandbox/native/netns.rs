@@ -8,7 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use nix::sched::{CloneFlags, unshare};
 
-use super::prebuilt::Prebuilt;
+use super::prebuilt::PrebuiltPool;
 use crate::sandbox::driver::{
     ENDPOINT_ADDRESS, HTTPS_ADDRESS, RUNTIME_API_ADDRESS, RuntimeApiListener, RuntimeApiStream,
 };
@@ -18,12 +18,12 @@ use crate::sandbox::sys;
 #[derive(Debug)]
 pub(crate) struct Netns {
     pub(crate) descriptor: File,
-    pub(crate) listeners: Bound,
+    pub(crate) listeners: BoundListeners,
 }
 
 /// The bound listeners of a namespace.
 #[derive(Debug)]
-pub(crate) struct Bound {
+pub(crate) struct BoundListeners {
     runtime_api: TcpListener,
     endpoint: [TcpListener; 2],
 }
@@ -35,7 +35,7 @@ pub(crate) struct Listeners {
     pub(crate) endpoint: EndpointListener,
 }
 
-impl Bound {
+impl BoundListeners {
     /// Registers the listeners with the async runtime of the calling task.
     pub(in crate::sandbox) fn watch(self) -> io::Result<Listeners> {
         let watch = |listener| tokio::net::TcpListener::from_std(listener).map(NetnsListener);
@@ -49,12 +49,12 @@ impl Bound {
 
 /// Keeps namespaces ready. A separate thread creates them, because it moves from each new namespace
 /// into the next. It never returns to the host's namespace.
-pub(crate) fn prebuilt(size: usize) -> io::Result<Prebuilt<Netns>> {
-    Prebuilt::start("netns", size, make)
+pub(crate) fn prebuilt(size: usize) -> io::Result<PrebuiltPool<Netns>> {
+    PrebuiltPool::start("netns", size, create)
 }
 
 /// Creates a namespace and leaves the calling thread in it.
-pub(in crate::sandbox) fn make() -> io::Result<Netns> {
+pub(in crate::sandbox) fn create() -> io::Result<Netns> {
     unshare(CloneFlags::CLONE_NEWNET)?;
     let descriptor = File::open("/proc/thread-self/ns/net")?;
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None)?;
@@ -63,7 +63,7 @@ pub(in crate::sandbox) fn make() -> io::Result<Netns> {
     // fast runtime is never refused.
     Ok(Netns {
         descriptor,
-        listeners: Bound {
+        listeners: BoundListeners {
             runtime_api: listen(RUNTIME_API_ADDRESS)?,
             endpoint: [listen(ENDPOINT_ADDRESS)?, listen(HTTPS_ADDRESS)?],
         },
@@ -85,7 +85,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// Whether the error is transient: the peer closed this connection, or resources are temporarily
 /// short.
-fn is_passing(error: &io::Error) -> bool {
+fn is_transient(error: &io::Error) -> bool {
     matches!(
         error.raw_os_error(),
         Some(
@@ -116,7 +116,7 @@ impl RuntimeApiListener for NetnsListener {
                     let _ = stream.set_nodelay(true);
                     return Ok(Box::new(stream));
                 }
-                Err(error) if is_passing(&error) => tokio::time::sleep(PAUSE).await,
+                Err(error) if is_transient(&error) => tokio::time::sleep(PAUSE).await,
                 Err(error) => return Err(error),
             }
         }
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn only_what_lasts_ends_a_listener() {
-        let passing = |errno| is_passing(&io::Error::from_raw_os_error(errno));
+        let passing = |errno| is_transient(&io::Error::from_raw_os_error(errno));
         assert!(passing(libc::EMFILE) && passing(libc::ECONNABORTED));
         assert!(!passing(libc::EBADF) && !passing(libc::EINVAL));
     }

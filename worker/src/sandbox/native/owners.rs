@@ -12,9 +12,9 @@ use std::os::unix::net::UnixStream;
 use nix::unistd::Pid;
 
 use super::config::ID_RANGE;
-use super::step::{Named as _, StepError};
+use super::step::{StepContext as _, StepError};
 use crate::sandbox::sys::mount::map_owners;
-use crate::sandbox::sys::process::{Cloned, clone_process, exit_now, wait_for};
+use crate::sandbox::sys::process::{CloneSide, clone_process, exit_now, wait_for};
 
 /// Maps the host ids starting at `uid_base` into a process's user namespace.
 pub(super) fn write_id_maps(process: Pid, uid_base: u32) -> Result<(), StepError> {
@@ -27,33 +27,33 @@ pub(super) fn write_id_maps(process: Pid, uid_base: u32) -> Result<(), StepError
 
 /// Creates a user namespace with the ids of a sandbox that has no namespace of its own yet. The
 /// caller must be single-threaded.
-pub(in crate::sandbox) fn make_users(uid_base: u32) -> Result<File, StepError> {
+pub(in crate::sandbox) fn create_user_namespace(uid_base: u32) -> Result<File, StepError> {
     let (ours, mut inside) = UnixStream::pair().step(|| "make a socket pair".to_owned())?;
     let cloned = clone_process(libc::CLONE_NEWUSER, None).step(|| "clone3".to_owned())?;
-    let Cloned::Parent(process, _) = cloned else {
+    let CloneSide::Parent(process, _) = cloned else {
         // The read returns when the other end of the socket closes.
         drop(ours);
         let _ = inside.read(&mut [0]);
         exit_now(0)
     };
     let users = write_id_maps(process, uid_base)
-        .and_then(|()| users_of(process).step(|| "open a user namespace".to_owned()));
+        .and_then(|()| user_namespace_of(process).step(|| "open a user namespace".to_owned()));
     drop(ours);
     wait_for(Some(process)).step(|| "reap a process".to_owned())?;
     users
 }
 
 /// Opens the user namespace of a process. Its id maps must be written already.
-pub(super) fn users_of(process: Pid) -> io::Result<File> {
+pub(super) fn user_namespace_of(process: Pid) -> io::Result<File> {
     File::open(format!("/proc/{process}/ns/user"))
 }
 
 /// Opens the user namespace of the process behind a pidfd.
-pub(super) fn users_of_descriptor(process: BorrowedFd<'_>) -> io::Result<File> {
+pub(super) fn user_namespace_of_pidfd(process: BorrowedFd<'_>) -> io::Result<File> {
     let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", process.as_raw_fd()))?;
     let pid = info.lines().find_map(|line| line.strip_prefix("Pid:"));
     let pid = pid.and_then(|pid| pid.trim().parse().ok());
-    users_of(Pid::from_raw(pid.ok_or(io::ErrorKind::InvalidData)?))
+    user_namespace_of(Pid::from_raw(pid.ok_or(io::ErrorKind::InvalidData)?))
 }
 
 /// Maps the owners of a detached tree through a user namespace. Kernels cannot do this for every

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use futures::future::BoxFuture;
 use hearth_core::vpc::{Interface, Subnet};
 
-use super::cgroup::Entrance;
+use super::cgroup::JoinDescriptors;
 use super::cleaner::{Cleaner, OwnedGroup, OwnedScratch};
 use super::driver::{limits, setup};
 use super::netns::Netns;
 use super::network::{Egress, PrivateRouter};
-use super::prebuilt::Prebuilt;
+use super::prebuilt::PrebuiltPool;
 use super::scratch::ScratchPool;
 use super::wire::{MountRequest, StartRequest};
 use crate::sandbox::driver::{DriverError, SandboxSpec};
@@ -23,28 +23,28 @@ const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// The pools of parts.
 #[derive(Debug)]
-pub(super) struct Parts {
-    pub(super) netns: Prebuilt<Netns>,
+pub(super) struct PartPools {
+    pub(super) netns: PrebuiltPool<Netns>,
     /// The egress path to the outside network. `None` where sandboxes have only the loopback
     /// device.
     pub(super) egress: Option<Egress>,
     /// The pool of cgroups. `None` on a host without cgroups.
-    pub(super) groups: Option<Prebuilt<OwnedGroup>>,
+    pub(super) groups: Option<PrebuiltPool<OwnedGroup>>,
     /// The pool of images. `None` when `/tmp` is a tmpfs.
     pub(super) scratch: Option<ScratchPool>,
     pub(super) cleaner: Cleaner,
 }
 
-impl Parts {
+impl PartPools {
     /// Returns a group with its limits set, and the descriptors to join it. Adds the group to the
     /// request, so that the sandbox sees it.
     pub(super) async fn group(
         &self,
         spec: &SandboxSpec,
         request: &mut StartRequest,
-    ) -> Result<(Option<OwnedGroup>, Entrance), DriverError> {
+    ) -> Result<(Option<OwnedGroup>, JoinDescriptors), DriverError> {
         let Some(groups) = &self.groups else {
-            return Ok((None, Entrance::default()));
+            return Ok((None, JoinDescriptors::default()));
         };
         let owned = groups.take().await.map_err(setup("make a cgroup"))?;
         owned
@@ -79,7 +79,7 @@ impl Parts {
         };
         let made = pool.take().await;
         let netns = made.map_err(setup("make a network namespace"))?;
-        join_private(spec, (&netns.descriptor, None), request)
+        join_private(spec, &netns.descriptor, None, request)
             .await?
             .await?;
         Ok(netns)
@@ -98,7 +98,7 @@ impl Parts {
             (None, None) => (&self.netns, Vec::new()),
         };
         let namespace = pool.take().await?.descriptor;
-        PrivateRouter::open(namespace, (interface, subnet), (dns, bandwidth_bytes), dir).await
+        PrivateRouter::open(namespace, interface, subnet, dns, bandwidth_bytes, dir).await
     }
 
     /// Returns a file system for `/tmp`.
@@ -123,7 +123,8 @@ impl Parts {
 /// already. The sandbox must not run before the returned future has completed.
 pub(super) async fn join_private(
     spec: &SandboxSpec,
-    (namespace, link): (&File, Option<Box<dyn PrivateLink>>),
+    namespace: &File,
+    link: Option<Box<dyn PrivateLink>>,
     request: &mut StartRequest,
 ) -> Result<BoxFuture<'static, Result<(), DriverError>>, DriverError> {
     const STEP: &str = "join a private network";

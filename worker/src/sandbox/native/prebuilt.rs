@@ -8,20 +8,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Mutex, mpsc};
 
 /// A bounded store of ready parts. The thread that fills the store exits when the store is dropped.
-pub(crate) struct Prebuilt<T> {
+pub(crate) struct PrebuiltPool<T> {
     /// The results of the attempts, with their numbers.
     ready: Mutex<mpsc::Receiver<(u64, io::Result<T>)>>,
     /// The number of attempts started.
     attempts: Arc<AtomicU64>,
 }
 
-impl<T> fmt::Debug for Prebuilt<T> {
+impl<T> fmt::Debug for PrebuiltPool<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Prebuilt").finish_non_exhaustive()
+        f.debug_struct("PrebuiltPool").finish_non_exhaustive()
     }
 }
 
-impl<T: Send + 'static> Prebuilt<T> {
+impl<T: Send + 'static> PrebuiltPool<T> {
     /// Keeps `size` parts ready, and one more that waits for room in the store. A failure is stored
     /// like a part. The next attempt follows when the failure is taken, so failed attempts repeat
     /// only as often as parts are requested.
@@ -76,7 +76,7 @@ mod tests {
                 Err(io::ErrorKind::StorageFull.into())
             }
         };
-        let parts = Prebuilt::start("parts", SIZE, make).unwrap();
+        let parts = PrebuiltPool::start("parts", SIZE, make).unwrap();
         // The store is full of failures, and one more waits for room.
         while parts.attempts.load(Ordering::SeqCst) <= SIZE as u64 {
             tokio::task::yield_now().await;

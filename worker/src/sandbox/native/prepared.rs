@@ -13,17 +13,17 @@ use tokio::io::unix::AsyncFd;
 use tokio::net::unix::pipe::Receiver;
 
 use super::cgroup::Limits;
-use super::config::{checked, request};
+use super::config::{request, request_with_optional_program};
 use super::control::{LinuxControl, Sandbox};
-use super::driver::{NativeDriver, Provided, limits, setup};
+use super::driver::{NativeDriver, SandboxParts, limits, setup};
 use super::netns::Listeners;
 use super::owners;
 use super::parts::join_private;
 use super::rootfs::c_string;
 use super::wire::{
-    Failure, INIT_REPORT_MAX, MESSAGE_MAX, MountRequest, Order, OrderReport, encode,
+    AssignOrder, INIT_REPORT_MAX, MESSAGE_MAX, MountRequest, OrderReport, StartFailure, encode,
 };
-use crate::sandbox::driver::{DriverError, Prepared, SandboxSpec, StartedSandbox};
+use crate::sandbox::driver::{DriverError, PreparedSandbox, SandboxSpec, StartedSandbox};
 use crate::sandbox::private::{PrivateInterface, PrivateLink};
 use crate::sandbox::sys;
 use crate::sandbox::sys::mount::{ATTR_NODEV, ATTR_NOSUID, ATTR_RDONLY, clone_tree};
@@ -32,9 +32,9 @@ use crate::sandbox::sys::mount::{ATTR_NODEV, ATTR_NOSUID, ATTR_RDONLY, clone_tre
 /// this long is not usable.
 const ORDER_DEADLINE: Duration = Duration::from_secs(10);
 
-/// A [`Prepared`] sandbox of the native driver.
+/// A [`PreparedSandbox`] sandbox of the native driver.
 #[derive(Debug)]
-struct NativePrepared {
+struct NativePreparedSandbox {
     listeners: Listeners,
     output: Receiver,
     control: LinuxControl,
@@ -54,9 +54,11 @@ impl NativeDriver {
     pub(super) async fn prepare_held(
         &self,
         spec: &SandboxSpec,
-    ) -> Result<Box<dyn Prepared>, DriverError> {
+    ) -> Result<Box<dyn PreparedSandbox>, DriverError> {
         let client = self.client().await?;
-        let mut provided = self.provide_as(checked(spec)?, spec, None).await?;
+        let mut provided = self
+            .provide_as(request_with_optional_program(spec)?, spec, None)
+            .await?;
         provided.request.held = true;
         provided.request.tasks = provided.entrance.tasks.len();
         provided.request.cgroup_dir = provided.entrance.directory.is_some();
@@ -66,8 +68,8 @@ impl NativeDriver {
                 .set_background()
                 .map_err(setup("set a share of CPU"))?;
         }
-        let (orders, inside) = orders().map_err(setup("make the socket of orders"))?;
-        let Provided {
+        let (orders, inside) = order_socket_pair().map_err(setup("make the socket of orders"))?;
+        let SandboxParts {
             request,
             slot,
             netns,
@@ -88,8 +90,10 @@ impl NativeDriver {
         descriptors.extend(entrances.chain(&mount).chain([&inside]).map(AsFd::as_fd));
         let sandbox = Sandbox::new(group, scratch);
         let control = client.start(request, &descriptors, sandbox, slot).await?;
-        let users = control.users().map_err(setup("open a user namespace"))?;
-        Ok(Box::new(NativePrepared {
+        let users = control
+            .user_namespace()
+            .map_err(setup("open a user namespace"))?;
+        Ok(Box::new(NativePreparedSandbox {
             users,
             network: netns.descriptor,
             link: None,
@@ -103,7 +107,7 @@ impl NativeDriver {
 }
 
 /// Creates the socket pair for orders. Returns the worker's end and init's end.
-fn orders() -> io::Result<(AsyncFd<OwnedFd>, OwnedFd)> {
+fn order_socket_pair() -> io::Result<(AsyncFd<OwnedFd>, OwnedFd)> {
     let kind = SockType::SeqPacket;
     let (ours, inside) = socketpair(AddressFamily::Unix, kind, None, SockFlag::SOCK_CLOEXEC)?;
     fcntl(&ours, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
@@ -111,7 +115,7 @@ fn orders() -> io::Result<(AsyncFd<OwnedFd>, OwnedFd)> {
 }
 
 #[async_trait]
-impl Prepared for NativePrepared {
+impl PreparedSandbox for NativePreparedSandbox {
     fn is_alive(&self) -> bool {
         !self.control.has_ended()
     }
@@ -124,7 +128,7 @@ impl Prepared for NativePrepared {
 
     async fn start(mut self: Box<Self>, spec: SandboxSpec) -> Result<StartedSandbox, DriverError> {
         let mut request = request(&spec)?;
-        let joined = join_private(&spec, (&self.network, self.link.take()), &mut request).await?;
+        let joined = join_private(&spec, &self.network, self.link.take(), &mut request).await?;
         self.control
             .set_limits(limits(&spec), self.limits)
             .map_err(setup("set limits"))?;
@@ -133,7 +137,7 @@ impl Prepared for NativePrepared {
             .collect::<Result<_, _>>()
             .map_err(setup("clone a tree"))?;
         let descriptors: Vec<_> = trees.iter().map(AsFd::as_fd).collect();
-        let message = encode(&Order {
+        let message = encode(&AssignOrder {
             argv: request.argv,
             env: request.env,
             cwd: request.cwd,
@@ -152,10 +156,10 @@ impl Prepared for NativePrepared {
         // The socket is empty, so it has room for the message.
         sys::net::send(self.orders.get_ref(), &message, &descriptors)
             .map_err(|_| DriverError::Closed)?;
-        let answer = tokio::time::timeout(ORDER_DEADLINE, answer(&self.orders)).await;
-        let answer =
-            answer.map_err(|_| setup("wait for the start")(io::ErrorKind::TimedOut.into()))?;
-        match answer {
+        let response = tokio::time::timeout(ORDER_DEADLINE, receive_report(&self.orders)).await;
+        let response =
+            response.map_err(|_| setup("wait for the start")(io::ErrorKind::TimedOut.into()))?;
+        match response {
             Some(OrderReport::Started) => {}
             Some(OrderReport::Failed(failure)) => return Err(error(failure, &spec)),
             None => return Err(DriverError::Closed),
@@ -170,13 +174,13 @@ impl Prepared for NativePrepared {
     }
 }
 
-fn error(failure: Failure, spec: &SandboxSpec) -> DriverError {
+fn error(failure: StartFailure, spec: &SandboxSpec) -> DriverError {
     match failure {
-        Failure::Exec { errno } => DriverError::Exec {
+        StartFailure::Exec { errno } => DriverError::Exec {
             program: spec.argv.first().cloned().unwrap_or_default(),
             source: io::Error::from_raw_os_error(errno),
         },
-        Failure::Setup { step, errno } => DriverError::Setup {
+        StartFailure::Setup { step, errno } => DriverError::Setup {
             step,
             source: io::Error::from_raw_os_error(errno),
         },
@@ -197,7 +201,7 @@ fn clone(mount: &MountRequest, users: &File) -> io::Result<OwnedFd> {
 /// Returns the response to an order, or `None` when the sandbox has exited. The loader sends
 /// `Started`. The socket closes once the program was executed. If a step fails, the response is
 /// that failure.
-async fn answer(orders: &AsyncFd<OwnedFd>) -> Option<OrderReport> {
+async fn receive_report(orders: &AsyncFd<OwnedFd>) -> Option<OrderReport> {
     let mut buffer = [0; INIT_REPORT_MAX];
     let mut started = None;
     loop {

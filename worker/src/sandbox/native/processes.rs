@@ -10,17 +10,17 @@ use nix::unistd::pipe2;
 use tokio::io::unix::AsyncFd;
 use tokio::net::unix::pipe::Receiver;
 
-use super::wire::{Command, INIT_REPORT_MAX, ProcessReport, ProgramEnd, encode};
-use crate::sandbox::driver::{ExitStatus, ProcessEvent, Processes, StartedExtensions};
+use super::wire::{INIT_REPORT_MAX, InitCommand, ProcessReport, ProgramExit, encode};
+use crate::sandbox::driver::{ExitStatus, ProcessControl, ProcessEvent, StartedExtensions};
 use crate::sandbox::sys;
 
-/// The [`Processes`] of the native driver.
+/// The [`ProcessControl`] of the native driver.
 #[derive(Debug)]
 struct NativeProcesses(AsyncFd<OwnedFd>);
 
 impl NativeProcesses {
     /// Creates the socket pair. Returns the worker's end and init's end.
-    fn make() -> io::Result<(Self, OwnedFd)> {
+    fn create() -> io::Result<(Self, OwnedFd)> {
         let (ours, inside) = socketpair(
             AddressFamily::Unix,
             SockType::SeqPacket,
@@ -33,13 +33,13 @@ impl NativeProcesses {
 
     /// Sends a command. Never waits: init reads the few commands that it gets, so a full socket
     /// means that init does not read.
-    fn send(&self, command: Command) -> io::Result<()> {
+    fn send(&self, command: InitCommand) -> io::Result<()> {
         sys::net::send(self.0.get_ref(), &encode(&command), &[])
     }
 }
 
 #[async_trait]
-impl Processes for NativeProcesses {
+impl ProcessControl for NativeProcesses {
     async fn next(&self) -> Option<ProcessEvent> {
         let mut buffer = [0; INIT_REPORT_MAX];
         loop {
@@ -53,10 +53,10 @@ impl Processes for NativeProcesses {
                 ProcessReport::ExecFailed(process, errno) => {
                     ProcessEvent::ExecFailed(process, errno)
                 }
-                ProcessReport::Ended(process, ProgramEnd::Exited(code)) => {
+                ProcessReport::Ended(process, ProgramExit::Exited(code)) => {
                     ProcessEvent::Ended(process, ExitStatus::Exited(code))
                 }
-                ProcessReport::Ended(process, ProgramEnd::Signaled(signal)) => {
+                ProcessReport::Ended(process, ProgramExit::Signaled(signal)) => {
                     ProcessEvent::Ended(process, ExitStatus::Signaled(signal))
                 }
             });
@@ -64,11 +64,11 @@ impl Processes for NativeProcesses {
     }
 
     fn start_runtime(&self) -> io::Result<()> {
-        self.send(Command::StartRuntime)
+        self.send(InitCommand::StartRuntime)
     }
 
     fn kill_runtime(&self) -> io::Result<()> {
-        self.send(Command::KillRuntime)
+        self.send(InitCommand::KillRuntime)
     }
 }
 
@@ -91,7 +91,7 @@ pub(super) struct Supervision {
 impl Supervision {
     pub(super) fn make() -> io::Result<Self> {
         let (output, write) = output_pipe()?;
-        let (processes, inside) = NativeProcesses::make()?;
+        let (processes, inside) = NativeProcesses::create()?;
         Ok(Self {
             output,
             write,

@@ -21,7 +21,7 @@ use nix::unistd::{Pid, chdir, pivot_root};
 use super::cgroup;
 use super::config::CERTIFICATE_FILE;
 use super::owners;
-use super::step::{Named, StepError};
+use super::step::{StepContext, StepError};
 use super::wire::{MountRequest, StartRequest};
 use crate::sandbox::driver::CERTIFICATE;
 use crate::sandbox::sys::mount::{
@@ -92,7 +92,7 @@ pub(crate) fn c_string(text: &str) -> Result<CString, StepError> {
 
 /// The directories that the spawner prepares for all sandboxes.
 #[derive(Debug)]
-pub(crate) struct Places {
+pub(crate) struct SharedMountDirs {
     /// A directory with the device files, on a tmpfs that all sandboxes share.
     dev: CString,
     /// The directory beside `dev` that becomes `/sys`, in which a sandbox sees its control groups.
@@ -103,10 +103,10 @@ pub(crate) struct Places {
     masks: Rc<[(&'static CStr, &'static CStr)]>,
 }
 
-impl Places {
+impl SharedMountDirs {
     /// Mounts the shared trees below `state_dir`. They are visible in the spawner's mount namespace
     /// only.
-    pub(crate) fn make(state_dir: &Path) -> Result<Self, StepError> {
+    pub(crate) fn create(state_dir: &Path) -> Result<Self, StepError> {
         let (shared, stage) = (state_dir.join("dev"), state_dir.join("stage"));
         for place in [&shared, &stage] {
             fs::create_dir_all(place).step(|| format!("create {}", place.display()))?;
@@ -121,7 +121,7 @@ impl Places {
         )
         .step(|| "mount the device tree".to_owned())?;
         let (dev, sys) = (shared.join("dev"), shared.join("sys"));
-        make_directory(&dev)?;
+        create_directory(&dev)?;
         for (name, major, minor) in DEVICES {
             let path = dev.join(name);
             let mode = Mode::from_bits_truncate(0o666);
@@ -140,13 +140,13 @@ impl Places {
             symlink(to, dev.join(name)).step(|| format!("make link {name}"))?;
         }
         for directory in ["shm", "empty"] {
-            make_directory(&dev.join(directory))?;
+            create_directory(&dev.join(directory))?;
         }
         let certificate = shared.join(CERTIFICATE.trim_start_matches('/'));
         fs::copy(state_dir.join(CERTIFICATE_FILE), &certificate)
             .and_then(|_| fs::set_permissions(&certificate, fs::Permissions::from_mode(0o444)))
             .step(|| "copy the certificate".to_owned())?;
-        make_sys(&sys, &dev.join("empty"))?;
+        create_sys(&sys, &dev.join("empty"))?;
         let text = |path: PathBuf| c_string(&path.to_string_lossy());
         Ok(Self {
             dev: text(dev)?,
@@ -158,25 +158,26 @@ impl Places {
 }
 
 /// Creates a directory that every user can traverse, independent of the umask.
-fn make_directory(path: &Path) -> Result<(), StepError> {
+fn create_directory(path: &Path) -> Result<(), StepError> {
     fs::create_dir(path)
         .and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(0o755)))
         .step(|| format!("create {}", path.display()))
 }
 
 /// Creates the directories for control groups. Some exist only for a JVM
-/// ([`cgroup::only_mounted`]). They show the groups of others, so an empty directory masks them.
-fn make_sys(sys: &Path, empty: &Path) -> Result<(), StepError> {
+/// ([`cgroup::mount_only_hierarchies`]). They show the groups of others, so an empty directory
+/// masks them.
+fn create_sys(sys: &Path, empty: &Path) -> Result<(), StepError> {
     let groups = sys.join("fs/cgroup");
     for directory in [sys, sys.join("fs").as_path(), groups.as_path()] {
-        make_directory(directory)?;
+        create_directory(directory)?;
     }
     for name in cgroup::SHOWN {
-        make_directory(&groups.join(name))?;
+        create_directory(&groups.join(name))?;
     }
-    for (name, root) in cgroup::only_mounted() {
+    for (name, root) in cgroup::mount_only_hierarchies() {
         let place = groups.join(name);
-        make_directory(&place)?;
+        create_directory(&place)?;
         for source in [root.as_path(), empty] {
             let (none, flags) = (None::<&str>, MsFlags::MS_BIND);
             mount(Some(source), &place, none, flags, none)
@@ -199,14 +200,14 @@ fn masks() -> impl Iterator<Item = (&'static CStr, &'static CStr)> {
 
 /// All trees that init needs to build the root, cloned by the spawner.
 #[derive(Debug)]
-pub(crate) struct Trees {
+pub(crate) struct MountTrees {
     root: OwnedFd,
     dev: OwnedFd,
     /// The tree for `/sys`. `None` if the sandbox sees no control groups.
     sys: Option<OwnedFd>,
     /// The control groups with their targets. They are mounted before the other trees.
     groups: Vec<(OwnedFd, CString)>,
-    mounts: Vec<Shown>,
+    mounts: Vec<BindMount>,
     stage: CString,
     masks: Rc<[(&'static CStr, &'static CStr)]>,
     tmp_mib: u32,
@@ -216,13 +217,13 @@ pub(crate) struct Trees {
 
 /// A host directory tree, with its path in the sandbox.
 #[derive(Debug)]
-struct Shown {
+struct BindMount {
     tree: OwnedFd,
     target: CString,
     is_writable: bool,
 }
 
-impl Trees {
+impl MountTrees {
     /// Returns the writable paths of the sandbox, besides `/tmp` and `/dev/shm`.
     pub(crate) fn writable(&self) -> impl Iterator<Item = &Path> {
         let writable = self.mounts.iter().filter(|mount| mount.is_writable);
@@ -232,7 +233,8 @@ impl Trees {
     /// Maps the files owned by the host's root user to the root user of the sandbox with this init.
     /// Call it before the trees are attached.
     pub(super) fn map_owners(&self, init: Pid) -> Result<(), StepError> {
-        let users = owners::users_of(init).step(|| "open the user namespace".to_owned())?;
+        let users =
+            owners::user_namespace_of(init).step(|| "open the user namespace".to_owned())?;
         let read_only = self.mounts.iter().filter(|mount| !mount.is_writable);
         let trees = [&self.root, &self.dev].into_iter();
         for tree in trees.chain(read_only.map(|mount| &mount.tree)) {
@@ -244,10 +246,10 @@ impl Trees {
 
 /// Clones the trees of a sandbox, with the host's privileges.
 pub(crate) fn prepare(
-    places: &Places,
+    places: &SharedMountDirs,
     request: &StartRequest,
     scratch: Option<OwnedFd>,
-) -> Result<Trees, StepError> {
+) -> Result<MountTrees, StepError> {
     let clone = |path: &CStr, attributes| {
         clone_tree(path, attributes).step(|| format!("clone the tree {}", path.to_string_lossy()))
     };
@@ -260,7 +262,7 @@ pub(crate) fn prepare(
     let groups = groups.map(|group| show(group, ATTR_RDONLY | ATTR_NOEXEC));
     let mounts = request.mounts.iter().map(|wanted| {
         let (tree, target) = show(wanted, if wanted.writable { 0 } else { ATTR_RDONLY })?;
-        Ok(Shown {
+        Ok(BindMount {
             tree,
             target,
             is_writable: wanted.writable,
@@ -273,7 +275,7 @@ pub(crate) fn prepare(
         let tree = clone_whole_tree(&places.sys, attributes);
         Some(tree.step(|| "clone the tree of control groups".to_owned())?)
     };
-    Ok(Trees {
+    Ok(MountTrees {
         root: clone(
             &c_string(&request.root)?,
             ATTR_RDONLY | ATTR_NOSUID | ATTR_NODEV,
@@ -290,7 +292,7 @@ pub(crate) fn prepare(
 }
 
 /// Makes the trees the root of the calling process. Call it in a new mount namespace.
-pub(crate) fn assemble(trees: &Trees) -> Result<(), StepError> {
+pub(crate) fn assemble(trees: &MountTrees) -> Result<(), StepError> {
     // /proc is created now and attached later. The kernel gives a user namespace a proc only while
     // a fully visible one is mounted, which is the host's. It must not be attached before the old
     // root is detached: `..` at the new root leads into an old root stacked on it.

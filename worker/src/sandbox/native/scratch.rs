@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use nix::errno::Errno;
 use nix::unistd::{Whence, lseek};
 
-use super::prebuilt::Prebuilt;
+use super::prebuilt::PrebuiltPool;
 use crate::sandbox::sys;
 use crate::sandbox::sys::mount::{ATTR_NODEV, ATTR_NOSUID};
 
@@ -41,7 +41,7 @@ const LOOP_ATTEMPTS: u32 = 32;
 #[derive(Debug)]
 pub(in crate::sandbox) struct ScratchPool {
     builder: Arc<ImageBuilder>,
-    common: Prebuilt<Scratch>,
+    common: PrebuiltPool<ScratchMount>,
 }
 
 impl ScratchPool {
@@ -50,7 +50,7 @@ impl ScratchPool {
         let builder = Arc::new(ImageBuilder::open(directory)?);
         drop(builder.make(COMMON_MIB)?);
         let shared = Arc::clone(&builder);
-        let common = Prebuilt::start("scratch", size, move || shared.make(COMMON_MIB))?;
+        let common = PrebuiltPool::start("scratch", size, move || shared.make(COMMON_MIB))?;
         Ok(Self { builder, common })
     }
 
@@ -60,7 +60,7 @@ impl ScratchPool {
         &self,
         size_mib: u32,
         uid_base: u32,
-    ) -> io::Result<Scratch> {
+    ) -> io::Result<ScratchMount> {
         let scratch = if size_mib == COMMON_MIB {
             self.common.take().await?
         } else {
@@ -103,7 +103,7 @@ impl ImageBuilder {
         fs::create_dir_all(directory)?;
         remove_leftovers(directory)?;
         let path = directory.join(format!("template.{EXTENSION}"));
-        let template = unnamed(&path, COMMON_MIB, format)?;
+        let template = create_unnamed(&path, COMMON_MIB, format)?;
         Ok(Self {
             directory: directory.to_owned(),
             serial: AtomicU64::new(0),
@@ -111,22 +111,22 @@ impl ImageBuilder {
         })
     }
 
-    fn make(&self, size_mib: u32) -> io::Result<Scratch> {
+    fn make(&self, size_mib: u32) -> io::Result<ScratchMount> {
         let serial = self.serial.fetch_add(1, Ordering::Relaxed);
         let path = self.directory.join(format!("{serial}.{EXTENSION}"));
         let file = if size_mib == COMMON_MIB {
-            let file = unnamed(&path, size_mib, |_| Ok(()))?;
+            let file = create_unnamed(&path, size_mib, |_| Ok(()))?;
             copy_blocks(&self.template, &file)?;
             file
         } else {
-            unnamed(&path, size_mib, format)?
+            create_unnamed(&path, size_mib, format)?
         };
         let (device, name) = attach(&file)?;
         let attributes = ATTR_NOSUID | ATTR_NODEV;
         let mount = sys::mount::new_block_file_system(c"ext4", &name, attributes)?;
         // The file system keeps the device open from here on.
         drop(device);
-        let scratch = Scratch { mount };
+        let scratch = ScratchMount { mount };
         fs::set_permissions(scratch.path(), Permissions::from_mode(0o1777))?;
         fs::remove_dir(scratch.path().join("lost+found"))?;
         Ok(scratch)
@@ -134,7 +134,7 @@ impl ImageBuilder {
 }
 
 /// Creates a sparse file that keeps its name only until `prepare` returns.
-fn unnamed(
+fn create_unnamed(
     path: &Path,
     size_mib: u32,
     prepare: impl FnOnce(&Path) -> io::Result<()>,
@@ -220,11 +220,11 @@ fn attach(file: &File) -> io::Result<(File, std::ffi::CString)> {
 
 /// A detached mount of an empty file system.
 #[derive(Debug)]
-pub(in crate::sandbox) struct Scratch {
+pub(in crate::sandbox) struct ScratchMount {
     mount: OwnedFd,
 }
 
-impl Scratch {
+impl ScratchMount {
     /// Returns the mount's descriptor, for the spawner.
     pub(in crate::sandbox) fn descriptor(&self) -> BorrowedFd<'_> {
         self.mount.as_fd()

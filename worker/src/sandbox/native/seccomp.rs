@@ -62,7 +62,7 @@ const ARGUMENT: [u32; 3] = [16, 24, 32];
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Verdict {
     Allow,
-    Refuse(i32),
+    Reject(i32),
     /// Allows `clone` without new namespaces.
     Clone,
     /// Reports success without performing the call.
@@ -85,14 +85,14 @@ fn verdict_of_each_listed_call() -> BTreeMap<u32, Verdict> {
         set(*call, Verdict::Allow);
     }
     for call in DENIED.iter().chain(DENIED_HERE) {
-        set(*call, Verdict::Refuse(libc::EPERM));
+        set(*call, Verdict::Reject(libc::EPERM));
     }
     for call in PRETENDED {
         set(*call, Verdict::Pretend);
     }
     // The flags of `clone3` are behind a pointer, which BPF cannot read. C libraries then use
     // `clone`.
-    set(libc::SYS_clone3, Verdict::Refuse(libc::ENOSYS));
+    set(libc::SYS_clone3, Verdict::Reject(libc::ENOSYS));
     set(libc::SYS_clone, Verdict::Clone);
     set(libc::SYS_socket, Verdict::Socket);
     set(libc::SYS_socketpair, Verdict::Socket);
@@ -106,7 +106,7 @@ fn ranges() -> Vec<(u32, Verdict)> {
     let listed = verdict_of_each_listed_call();
     let mut ranges: Vec<(u32, Verdict)> = Vec::new();
     for number in 0..=LAST_KNOWN + 1 {
-        let unknown = Verdict::Refuse(libc::ENOSYS);
+        let unknown = Verdict::Reject(libc::ENOSYS);
         let verdict = listed.get(&number).copied().unwrap_or(unknown);
         if ranges.last().is_none_or(|(_, last)| *last != verdict) {
             ranges.push((number, verdict));
@@ -128,7 +128,7 @@ fn branch(code: u16, k: u32, jt: u8, jf: u8) -> sock_filter {
     sock_filter { code, jt, jf, k }
 }
 
-fn refuse(errno: i32) -> sock_filter {
+fn reject(errno: i32) -> sock_filter {
     statement(RETURN, ERRNO | errno.cast_unsigned())
 }
 
@@ -136,14 +136,14 @@ fn leaf(verdict: Verdict) -> Vec<sock_filter> {
     let allow = statement(RETURN, ALLOW);
     match verdict {
         Verdict::Allow => vec![allow],
-        Verdict::Refuse(errno) => vec![refuse(errno)],
+        Verdict::Reject(errno) => vec![reject(errno)],
         Verdict::Clone => vec![
             statement(LOAD, ARGUMENT[0]),
             branch(JUMP_IF_ANY_BIT, NAMESPACE_FLAGS, 1, 0),
             allow,
-            refuse(libc::EPERM),
+            reject(libc::EPERM),
         ],
-        Verdict::Pretend => vec![refuse(0)],
+        Verdict::Pretend => vec![reject(0)],
         Verdict::Socket => vec![
             statement(LOAD, ARGUMENT[0]),
             branch(JUMP_IF_EQUAL, FAMILIES[0].cast_unsigned(), 6, 0),
@@ -152,7 +152,7 @@ fn leaf(verdict: Verdict) -> Vec<sock_filter> {
             branch(JUMP_IF_EQUAL, libc::AF_NETLINK.cast_unsigned(), 0, 2),
             statement(LOAD, ARGUMENT[2]),
             branch(JUMP_IF_EQUAL, libc::NETLINK_ROUTE.cast_unsigned(), 1, 0),
-            refuse(libc::EAFNOSUPPORT),
+            reject(libc::EAFNOSUPPORT),
             allow,
         ],
         Verdict::Ioctl => vec![
@@ -160,7 +160,7 @@ fn leaf(verdict: Verdict) -> Vec<sock_filter> {
             branch(JUMP_IF_EQUAL, 0x5412, 2, 0), // TIOCSTI
             branch(JUMP_IF_EQUAL, 0x541C, 1, 0), // TIOCLINUX
             allow,
-            refuse(libc::EPERM),
+            reject(libc::EPERM),
         ],
     }
 }
@@ -237,7 +237,7 @@ mod tests {
         for number in 0..2000 {
             let expected = match listed.get(&number) {
                 None => ERRNO | libc::ENOSYS.cast_unsigned(),
-                Some(Verdict::Refuse(errno)) => ERRNO | errno.cast_unsigned(),
+                Some(Verdict::Reject(errno)) => ERRNO | errno.cast_unsigned(),
                 Some(Verdict::Pretend) => ERRNO,
                 // Argument 0 is 2, which means AF_INET or harmless clone flags. Argument 1 is not a
                 // terminal request.
@@ -262,10 +262,10 @@ mod tests {
                 arguments,
             )
         };
-        let refused = |errno: i32| ERRNO | errno.cast_unsigned();
+        let rejected = |errno: i32| ERRNO | errno.cast_unsigned();
         assert_eq!(
             call(libc::SYS_clone, [libc::CLONE_NEWUSER.cast_unsigned(), 0, 0]),
-            refused(libc::EPERM)
+            rejected(libc::EPERM)
         );
         assert_eq!(
             call(libc::SYS_clone, [libc::CLONE_VM.cast_unsigned(), 0, 0]),
@@ -273,7 +273,7 @@ mod tests {
         );
         assert_eq!(
             call(libc::SYS_socket, [libc::AF_PACKET.cast_unsigned(), 0, 0]),
-            refused(libc::EAFNOSUPPORT)
+            rejected(libc::EAFNOSUPPORT)
         );
         assert_eq!(
             call(libc::SYS_socket, [libc::AF_UNIX.cast_unsigned(), 0, 0]),
@@ -289,10 +289,10 @@ mod tests {
         ] {
             assert_eq!(
                 call(libc::SYS_socket, family(other)),
-                refused(libc::EAFNOSUPPORT)
+                rejected(libc::EAFNOSUPPORT)
             );
         }
-        assert_eq!(call(libc::SYS_ioctl, [0, 0x5412, 0]), refused(libc::EPERM));
+        assert_eq!(call(libc::SYS_ioctl, [0, 0x5412, 0]), rejected(libc::EPERM));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// All slots of a driver.
 #[derive(Debug, Clone)]
-pub(in crate::sandbox) struct Slots(Arc<Mutex<State>>);
+pub(in crate::sandbox) struct SlotPool(Arc<Mutex<State>>);
 
 #[derive(Debug)]
 struct State {
@@ -20,10 +20,10 @@ struct State {
 #[derive(Debug)]
 pub(in crate::sandbox) struct Slot {
     pub(in crate::sandbox) number: u32,
-    slots: Slots,
+    slots: SlotPool,
 }
 
-impl Slots {
+impl SlotPool {
     pub(in crate::sandbox) fn new(limit: u32) -> Self {
         Self(Arc::new(Mutex::new(State {
             limit,
@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn slots_are_unique_bounded_and_recycled() {
-        let slots = Slots::new(2);
+        let slots = SlotPool::new(2);
         let (one, two) = (slots.take().unwrap(), slots.take().unwrap());
         assert_eq!((one.number, two.number), (0, 1));
         assert!(slots.take().is_none());

@@ -31,19 +31,19 @@ use nix::unistd::{Gid, Pid, Uid, dup2_stdin, fchown, setsid};
 
 use super::clone::clone_init;
 use super::config::CORE_BYTES;
-use super::init::{self, Plan};
+use super::init::{self, InitPlan};
 use super::owners;
-use super::rootfs::{self, Places, Trees, c_string};
+use super::rootfs::{self, MountTrees, SharedMountDirs, c_string};
 use super::seccomp;
-use super::step::{Named, StepError};
-use super::supervise::Supervised;
+use super::step::{StepContext, StepError};
+use super::supervise::SupervisionPlan;
 use super::wire::{
-    Failure, INIT_REPORT_MAX, InitReport, MESSAGE_MAX, ProgramEnd, Reply, Request, StartRequest,
-    encode,
+    INIT_REPORT_MAX, InitReport, MESSAGE_MAX, ProgramExit, Reply, Request, StartFailure,
+    StartRequest, encode,
 };
 use crate::sandbox::driver::{SANDBOX_GID, SANDBOX_UID};
 use crate::sandbox::sys;
-use crate::sandbox::sys::process::Cloned;
+use crate::sandbox::sys::process::CloneSide;
 
 /// The event number of the worker's socket. Sandboxes are numbered from 1.
 const WORKER: u64 = 0;
@@ -156,7 +156,7 @@ fn prepare(worker: &OwnedFd) -> Result<Option<Spawner>, StepError> {
         fs::read_to_string("/proc/self/oom_score_adj").step(|| "read oom_score_adj".to_owned())?;
     Ok(Some(Spawner {
         is_protected: oom_score_adj.starts_with('-'),
-        places: Places::make(Path::new(&state_dir))?,
+        places: SharedMountDirs::create(Path::new(&state_dir))?,
         worker: worker
             .try_clone()
             .step(|| "duplicate the socket".to_owned())?,
@@ -171,7 +171,7 @@ fn prepare(worker: &OwnedFd) -> Result<Option<Spawner>, StepError> {
 
 /// Transfers ownership of the output pipe to the sandbox's user. A program may open its own output
 /// again as /dev/stderr, and the kernel then checks the pipe's owner.
-fn give_away(output: &OwnedFd, uid_base: u32) -> Result<(), StepError> {
+fn chown_output(output: &OwnedFd, uid_base: u32) -> Result<(), StepError> {
     let (uid, gid) = (uid_base + SANDBOX_UID, uid_base + SANDBOX_GID);
     fchown(output, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))
         .step(|| "give the output pipe away".to_owned())
@@ -181,7 +181,7 @@ fn give_away(output: &OwnedFd, uid_base: u32) -> Result<(), StepError> {
 struct Spawner {
     worker: OwnedFd,
     epoll: Epoll,
-    places: Places,
+    places: SharedMountDirs,
     /// The spawner's own network namespace, to which it returns after each clone.
     netns: File,
     is_protected: bool,
@@ -197,7 +197,7 @@ struct Child {
     pid: Pid,
     pidfd: OwnedFd,
     socket: OwnedFd,
-    phase: Phase,
+    phase: ChildPhase,
     /// Whether init closed its socket and its exit is awaited.
     closing: bool,
 }
@@ -205,10 +205,10 @@ struct Child {
 /// The phase of a sandbox: `Starting -> Running(None) -> Running(Some)` or `Starting -> Failed`.
 /// Init's exit ends every phase.
 #[derive(Debug)]
-enum Phase {
+enum ChildPhase {
     Starting,
-    Failed(Failure),
-    Running(Option<ProgramEnd>),
+    Failed(StartFailure),
+    Running(Option<ProgramExit>),
 }
 
 impl Spawner {
@@ -251,7 +251,7 @@ impl Spawner {
         match request {
             Ok(Request::Start(request)) => {
                 if let Err(error) = self.start(&request, descriptors) {
-                    let failure = Failure::Setup {
+                    let failure = StartFailure::Setup {
                         step: error.step,
                         errno: error.errno,
                     };
@@ -288,7 +288,7 @@ impl Spawner {
         setns(&netns, CloneFlags::CLONE_NEWNET)
             .step(|| "enter the network namespace".to_owned())?;
         let cloned = clone_init(request.uid_base, cgroup.as_ref().map(AsFd::as_fd));
-        if let Ok(Cloned::Child) = cloned {
+        if let Ok(CloneSide::Child) = cloned {
             // Init must not hold the spawner's end itself, or it would never notice that the
             // spawner has exited.
             drop(socket);
@@ -296,7 +296,7 @@ impl Spawner {
         }
         setns(&self.netns, CloneFlags::CLONE_NEWNET)
             .step(|| "leave the network namespace".to_owned())?;
-        let Cloned::Parent(pid, pidfd) = cloned.step(|| "clone3".to_owned())? else {
+        let CloneSide::Parent(pid, pidfd) = cloned.step(|| "clone3".to_owned())? else {
             unreachable!("the child never returns")
         };
         drop(inside);
@@ -305,7 +305,7 @@ impl Spawner {
             pid,
             pidfd,
             socket,
-            phase: Phase::Starting,
+            phase: ChildPhase::Starting,
             closing: false,
         };
         if let Err(error) = self.release(&child, &plan.trees, request.uid_base) {
@@ -319,7 +319,12 @@ impl Spawner {
 
     /// Writes the id maps, which determine the owners of files. Then watches the child and lets it
     /// continue.
-    fn release(&mut self, child: &Child, trees: &Trees, uid_base: u32) -> Result<(), StepError> {
+    fn release(
+        &mut self,
+        child: &Child,
+        trees: &MountTrees,
+        uid_base: u32,
+    ) -> Result<(), StepError> {
         owners::write_id_maps(child.pid, uid_base)?;
         trees.map_owners(child.pid)?;
         self.serial += 1;
@@ -334,7 +339,7 @@ impl Spawner {
         &self,
         request: &StartRequest,
         descriptors: Vec<OwnedFd>,
-    ) -> Result<(Plan, OwnedFd, Option<OwnedFd>), StepError> {
+    ) -> Result<(InitPlan, OwnedFd, Option<OwnedFd>), StepError> {
         let missing = || StepError {
             step: "take the descriptors".to_owned(),
             errno: Errno::EPROTO as i32,
@@ -342,7 +347,7 @@ impl Spawner {
         let mut descriptors = descriptors.into_iter();
         let netns = descriptors.next().ok_or_else(missing)?;
         let output = descriptors.next().ok_or_else(missing)?;
-        give_away(&output, request.uid_base)?;
+        chown_output(&output, request.uid_base)?;
         let tasks: Vec<OwnedFd> = descriptors.by_ref().take(request.tasks).collect();
         let cgroup = if request.cgroup_dir {
             Some(descriptors.next().ok_or_else(missing)?)
@@ -358,7 +363,7 @@ impl Spawner {
             None
         } else {
             let output = descriptors.next().ok_or_else(missing)?;
-            give_away(&output, request.uid_base)?;
+            chown_output(&output, request.uid_base)?;
             Some((output, descriptors.next().ok_or_else(missing)?))
         };
         let held = if request.held {
@@ -371,7 +376,7 @@ impl Spawner {
                 .map(|text| c_string(text))
                 .collect::<Result<Vec<_>, StepError>>()
         };
-        let plan = Plan {
+        let plan = InitPlan {
             trees: rootfs::prepare(&self.places, request, scratch)?,
             tasks,
             output,
@@ -384,7 +389,7 @@ impl Spawner {
             held,
             supervised: match supervised {
                 None => None,
-                Some((output, worker)) => Some(Supervised {
+                Some((output, worker)) => Some(SupervisionPlan {
                     programs: strings(&request.extensions)?,
                     env: strings(&request.extension_env)?,
                     output,
@@ -401,18 +406,18 @@ impl Spawner {
             return Ok(());
         };
         if child.closing {
-            return self.on_end(serial);
+            return self.on_exit(serial);
         }
         let mut buffer = [0; INIT_REPORT_MAX];
         // An error here (a truncated message) can only come from a broken init, and is treated as
         // its exit.
         let length = sys::net::receive(&child.socket, &mut buffer).map_or(0, |(length, _)| length);
         if length == 0 {
-            return Self::await_end(&self.epoll, child, serial);
+            return Self::await_exit(&self.epoll, child, serial);
         }
         match (serde_json::from_slice(&buffer[..length]), &child.phase) {
-            (Ok(InitReport::Started), Phase::Starting) => {
-                child.phase = Phase::Running(None);
+            (Ok(InitReport::Started), ChildPhase::Starting) => {
+                child.phase = ChildPhase::Running(None);
                 let key = child.key;
                 let pidfd = child
                     .pidfd
@@ -420,12 +425,12 @@ impl Spawner {
                     .step(|| "duplicate a pid descriptor".to_owned())?;
                 self.reply(&Reply::Started { key }, Some(pidfd.as_fd()))
             }
-            (Ok(InitReport::Failed(failure)), Phase::Starting) => {
-                child.phase = Phase::Failed(failure);
+            (Ok(InitReport::Failed(failure)), ChildPhase::Starting) => {
+                child.phase = ChildPhase::Failed(failure);
                 Ok(())
             }
-            (Ok(InitReport::Ended(end)), Phase::Running(None)) => {
-                child.phase = Phase::Running(Some(end));
+            (Ok(InitReport::Ended(end)), ChildPhase::Running(None)) => {
+                child.phase = ChildPhase::Running(Some(end));
                 Ok(())
             }
             // After a failure init still sends its usual reports, but the worker needs none of
@@ -437,7 +442,7 @@ impl Spawner {
     /// Waits for the exit of init, which closed its socket. Init is dying, and with it everything
     /// in its pid namespace. That takes a while when much memory is to be freed, so the exit is
     /// awaited together with all other events.
-    fn await_end(epoll: &Epoll, child: &mut Child, serial: u64) -> Result<(), StepError> {
+    fn await_exit(epoll: &Epoll, child: &mut Child, serial: u64) -> Result<(), StepError> {
         // The signal is not needed when init exits by itself, but it guarantees termination.
         sys::process::signal_process(&child.pidfd, libc::SIGKILL)
             .step(|| "kill init".to_owned())?;
@@ -452,7 +457,7 @@ impl Spawner {
     }
 
     /// Handles the exit of init, which is a zombie now. The sandbox has no other process.
-    fn on_end(&mut self, serial: u64) -> Result<(), StepError> {
+    fn on_exit(&mut self, serial: u64) -> Result<(), StepError> {
         let Some(child) = self.children.remove(&serial) else {
             return Ok(());
         };
@@ -466,18 +471,18 @@ impl Spawner {
         drop((child.pidfd, child.socket));
         let key = child.key;
         let reply = match child.phase {
-            Phase::Starting => {
+            ChildPhase::Starting => {
                 let step = format!("init ended early, wait status {status:#x}");
                 Reply::Failed {
                     key,
-                    failure: Failure::Setup {
+                    failure: StartFailure::Setup {
                         step,
                         errno: Errno::ECHILD as i32,
                     },
                 }
             }
-            Phase::Failed(failure) => Reply::Failed { key, failure },
-            Phase::Running(end) => Reply::Exited { key, end },
+            ChildPhase::Failed(failure) => Reply::Failed { key, failure },
+            ChildPhase::Running(end) => Reply::Exited { key, end },
         };
         self.reply(&reply, None)
     }

@@ -13,12 +13,12 @@ pub(crate) struct StepError {
 }
 
 /// An extension trait that adds the name of the failed step to an error.
-pub(crate) trait Named<T> {
+pub(crate) trait StepContext<T> {
     /// Names the step. The text is built only on failure.
     fn step(self, name: impl FnOnce() -> String) -> Result<T, StepError>;
 }
 
-impl<T> Named<T> for nix::Result<T> {
+impl<T> StepContext<T> for nix::Result<T> {
     fn step(self, name: impl FnOnce() -> String) -> Result<T, StepError> {
         self.map_err(|errno| StepError {
             step: name(),
@@ -27,7 +27,7 @@ impl<T> Named<T> for nix::Result<T> {
     }
 }
 
-impl<T> Named<T> for io::Result<T> {
+impl<T> StepContext<T> for io::Result<T> {
     fn step(self, name: impl FnOnce() -> String) -> Result<T, StepError> {
         self.map_err(|error| StepError {
             step: name(),

@@ -13,14 +13,16 @@ use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::unistd::{Pid, dup2_stderr, dup2_stdout};
 
-use super::init::{Plan, confine, end_of, fail, prepare_program, report, surrender};
-use super::wire::{Command, INIT_REPORT_MAX, InitReport, ProcessReport, encode};
-use crate::sandbox::driver::Process;
+use super::init::{
+    InitPlan, confine, drop_privileges, fail, from_wait_status, prepare_program, report,
+};
+use super::wire::{INIT_REPORT_MAX, InitCommand, InitReport, ProcessReport, encode};
+use crate::sandbox::driver::SandboxProcess;
 use crate::sandbox::sys;
 
 /// The additional input for a sandbox with extensions, prepared by the spawner before the clone.
 #[derive(Debug)]
-pub(crate) struct Supervised {
+pub(crate) struct SupervisionPlan {
     pub(crate) programs: Vec<CString>,
     pub(crate) env: Vec<CString>,
     pub(crate) output: OwnedFd,
@@ -29,15 +31,15 @@ pub(crate) struct Supervised {
 }
 
 struct Supervisor<'a> {
-    plan: &'a Plan,
+    plan: &'a InitPlan,
     socket: OwnedFd,
     worker: OwnedFd,
-    running: Vec<(Pid, Process)>,
+    running: Vec<(Pid, SandboxProcess)>,
 }
 
 /// Runs this init once the sandbox is built. `socket` leads to the spawner.
-pub(super) fn run(plan: &Plan, supervised: Supervised, socket: OwnedFd) -> ! {
-    let Supervised {
+pub(super) fn run(plan: &InitPlan, supervised: SupervisionPlan, socket: OwnedFd) -> ! {
+    let SupervisionPlan {
         programs,
         env,
         output,
@@ -49,7 +51,7 @@ pub(super) fn run(plan: &Plan, supervised: Supervised, socket: OwnedFd) -> ! {
     // The privileges are dropped only now. `keep_only` first copies the descriptors that it keeps.
     // With the many descriptors of the spawner, a function's limit would leave no room for the
     // copies.
-    if let Err(error) = surrender(plan, &socket) {
+    if let Err(error) = drop_privileges(plan, &socket) {
         fail(&socket, error.step, error.errno)
     }
     let mut children = SigSet::empty();
@@ -69,7 +71,7 @@ pub(super) fn run(plan: &Plan, supervised: Supervised, socket: OwnedFd) -> ! {
         running: Vec::with_capacity(programs.len() + 1),
     };
     for (place, program) in programs.iter().enumerate() {
-        supervisor.start(Process::Extension(place), || {
+        supervisor.start(SandboxProcess::Extension(place), || {
             dup2_stdout(&output)?;
             dup2_stderr(&output)?;
             prepare_program(c"/")?;
@@ -88,7 +90,11 @@ pub(super) fn run(plan: &Plan, supervised: Supervised, socket: OwnedFd) -> ! {
 
 impl Supervisor<'_> {
     /// Starts a process. `become_it` returns only on failure.
-    fn start(&mut self, process: Process, become_it: impl FnOnce() -> nix::Result<std::io::Error>) {
+    fn start(
+        &mut self,
+        process: SandboxProcess,
+        become_it: impl FnOnce() -> nix::Result<std::io::Error>,
+    ) {
         match sys::process::fork_and_hold() {
             Ok(None) => {
                 let errno = match become_it() {
@@ -142,26 +148,26 @@ impl Supervisor<'_> {
         let runtime = self
             .running
             .iter()
-            .find(|(_, process)| *process == Process::Runtime);
+            .find(|(_, process)| *process == SandboxProcess::Runtime);
         match (serde_json::from_slice(&buffer[..length]), runtime) {
-            (Ok(Command::StartRuntime), None) => {
+            (Ok(InitCommand::StartRuntime), None) => {
                 let plan = self.plan;
-                self.start(Process::Runtime, || {
+                self.start(SandboxProcess::Runtime, || {
                     prepare_program(&plan.cwd)?;
                     Ok(sys::process::execute(&plan.argv[0], &plan.argv, &plan.env))
                 });
-                if let Some((pid, Process::Runtime)) = self.running.last() {
-                    sys::process::hand_on_terminations(*pid);
+                if let Some((pid, SandboxProcess::Runtime)) = self.running.last() {
+                    sys::process::forward_sigterm(*pid);
                 }
             }
-            (Ok(Command::KillRuntime), Some((pid, _))) => {
+            (Ok(InitCommand::KillRuntime), Some((pid, _))) => {
                 // The signal goes to the process group that the runtime leads. The group may
                 // already be exiting.
                 let _ = kill(Pid::from_raw(-pid.as_raw()), Signal::SIGKILL);
             }
             // The runtime is already running, or has exited. There is nothing to do.
-            (Ok(Command::StartRuntime), Some(_))
-            | (Ok(Command::KillRuntime), None)
+            (Ok(InitCommand::StartRuntime), Some(_))
+            | (Ok(InitCommand::KillRuntime), None)
             | (Err(_), _) => {}
         }
     }
@@ -173,10 +179,10 @@ impl Supervisor<'_> {
                 continue;
             };
             let (_, process) = self.running.swap_remove(place);
-            let end = end_of(status);
-            if process == Process::Runtime {
+            let end = from_wait_status(status);
+            if process == SandboxProcess::Runtime {
                 // The kernel may soon give this process id to another process.
-                sys::process::hand_on_terminations(Pid::from_raw(0));
+                sys::process::forward_sigterm(Pid::from_raw(0));
                 report(&self.socket, &InitReport::Ended(end));
             }
             self.report(&ProcessReport::Ended(process, end));

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::sandbox::driver::Process;
+use crate::sandbox::driver::SandboxProcess;
 
 /// The maximum message size in bytes. The environment of a function is at most 4 KiB, and a layer
 /// list is short. The value is below the default send buffer of a unix socket (208 KiB), into which
@@ -25,8 +25,8 @@ pub(crate) enum Request {
     /// - the `tasks` files to join
     /// - if `cgroup_dir`: the version 2 group in which init starts
     /// - if `scratch`: the mount for `/tmp`
-    /// - if there are `extensions`: the pipe for their output, and the socket for [`Command`]s
-    /// - if `held`: the socket for the [`Order`]
+    /// - if there are `extensions`: the pipe for their output, and the socket for [`InitCommand`]s
+    /// - if `held`: the socket for the [`AssignOrder`]
     Start(Box<StartRequest>),
 }
 
@@ -54,19 +54,19 @@ pub(crate) struct StartRequest {
     pub(crate) cgroup_dir: bool,
     /// Whether a detached mount for `/tmp` follows.
     pub(crate) scratch: bool,
-    /// The programs that start first. `argv` then waits for [`Command::StartRuntime`].
+    /// The programs that start first. `argv` then waits for [`InitCommand::StartRuntime`].
     pub(crate) extensions: Vec<String>,
     /// The environment of the extensions as `NAME=value`.
     pub(crate) extension_env: Vec<String>,
-    /// Whether the sandbox waits for an [`Order`]. `argv`, if any, is then the program that waits
-    /// in it.
+    /// Whether the sandbox waits for an [`AssignOrder`]. `argv`, if any, is then the program that
+    /// waits in it.
     pub(crate) held: bool,
 }
 
 /// The order that gives a held sandbox its owner. The worker sends it directly, not through the
 /// spawner, together with the trees for `targets`.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Order {
+pub(crate) struct AssignOrder {
     pub(crate) argv: Vec<String>,
     /// The environment as `NAME=value`.
     pub(crate) env: Vec<String>,
@@ -74,12 +74,12 @@ pub(crate) struct Order {
     pub(crate) targets: Vec<String>,
 }
 
-/// The response to an [`Order`]. The loader responds with `Started` when its part is done, or the
-/// failure of its part. The program's failure follows if it cannot be executed.
+/// The response to an [`AssignOrder`]. The loader responds with `Started` when its part is done, or
+/// the failure of its part. The program's failure follows if it cannot be executed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum OrderReport {
     Started,
-    Failed(Failure),
+    Failed(StartFailure),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -110,15 +110,15 @@ pub(crate) enum Reply {
     /// The program was executed. The init's pid descriptor is attached.
     Started { key: u64 },
     /// The start failed. No process runs and nothing is left.
-    Failed { key: u64, failure: Failure },
+    Failed { key: u64, failure: StartFailure },
     /// A started sandbox has exited. `None` means that init was killed and could not report the
     /// program's exit.
-    Exited { key: u64, end: Option<ProgramEnd> },
+    Exited { key: u64, end: Option<ProgramExit> },
 }
 
 /// The reason why a start failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Failure {
+pub(crate) enum StartFailure {
     /// The program could not be executed.
     Exec { errno: i32 },
     /// A step before the execution failed.
@@ -127,7 +127,7 @@ pub(crate) enum Failure {
 
 /// How the program exited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum ProgramEnd {
+pub(crate) enum ProgramExit {
     Exited(i32),
     Signaled(i32),
 }
@@ -136,14 +136,14 @@ pub(crate) enum ProgramEnd {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum InitReport {
     Started,
-    Failed(Failure),
-    Ended(ProgramEnd),
+    Failed(StartFailure),
+    Ended(ProgramExit),
 }
 
 /// A command from the worker to the init of a sandbox with extensions. It does not pass through the
 /// spawner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Command {
+pub(crate) enum InitCommand {
     StartRuntime,
     KillRuntime,
 }
@@ -151,12 +151,12 @@ pub(crate) enum Command {
 /// A message from the init of a sandbox with extensions to the worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ProcessReport {
-    ExecFailed(Process, i32),
-    Ended(Process, ProgramEnd),
+    ExecFailed(SandboxProcess, i32),
+    Ended(SandboxProcess, ProgramExit),
 }
 
-/// The maximum size of an [`InitReport`], [`Command`] and [`ProcessReport`] in bytes. Step names
-/// are short.
+/// The maximum size of an [`InitReport`], [`InitCommand`] and [`ProcessReport`] in bytes. Step
+/// names are short.
 pub(crate) const INIT_REPORT_MAX: usize = 1024;
 
 /// Serialises a message.

@@ -13,14 +13,14 @@ use crate::sandbox::driver::{SANDBOX_GID, SANDBOX_UID};
 use crate::sandbox::native::config::{CORE_BYTES, ID_RANGE};
 use crate::sandbox::native::rootfs::{MASKED_DIRECTORIES, MASKED_FILES, SHM_MIB};
 use crate::sandbox::native::seccomp::oci_profile;
-use crate::sandbox::native::wire::Failure;
+use crate::sandbox::native::wire::StartFailure;
 
 /// The version of the specification in the file. Every recent runtime reads it.
 const OCI_VERSION: &str = "1.0.2";
 
 /// The paths of a sandbox's parts on the host, inside the shim's mount namespace.
 #[derive(Debug)]
-pub(super) struct Places {
+pub(super) struct BundlePaths {
     pub(super) root: PathBuf,
     /// The paths for the mounts of the request, in the same order.
     pub(super) mounts: Vec<PathBuf>,
@@ -31,7 +31,7 @@ pub(super) struct Places {
 }
 
 /// Returns the contents of `config.json`.
-pub(super) fn config(request: &ShimRequest, places: &Places) -> Value {
+pub(super) fn config(request: &ShimRequest, places: &BundlePaths) -> Value {
     let start = &request.start;
     let nothing: [&str; 0] = [];
     let mut namespaces = vec![
@@ -81,7 +81,7 @@ pub(super) fn config(request: &ShimRequest, places: &Places) -> Value {
     })
 }
 
-fn mounts(request: &ShimRequest, places: &Places) -> Vec<Value> {
+fn mounts(request: &ShimRequest, places: &BundlePaths) -> Vec<Value> {
     let tmpfs = |target: &str, options: &[&str]| json!({"destination": target, "type": "tmpfs", "source": "tmpfs", "options": options});
     let bind = |source: &Path, target: &str, options: &[&str]| json!({"destination": target, "type": "bind", "source": source, "options": options});
     let shm = format!("size={SHM_MIB}m");
@@ -123,7 +123,7 @@ fn mounts(request: &ShimRequest, places: &Places) -> Vec<Value> {
 /// Returns the failure that a runtime's log describes. Runtimes have no error code for a program
 /// that cannot be executed. They only forward the message from the kernel or of Go's
 /// `exec.LookPath`.
-pub(super) fn failure(step: &str, log: &str, program: &str) -> Failure {
+pub(super) fn failure(step: &str, log: &str, program: &str) -> StartFailure {
     let messages = errors(log);
     let is_about_program = |message: &&String| {
         let words = ["exec", "stat", "executable", "load"];
@@ -131,12 +131,12 @@ pub(super) fn failure(step: &str, log: &str, program: &str) -> Failure {
     };
     let about_program = messages.iter().find(is_about_program);
     if let Some(errno) = about_program.and_then(|message| errno_in(message)) {
-        return Failure::Exec {
+        return StartFailure::Exec {
             errno: errno as i32,
         };
     }
     let message = messages.last().map_or("it said nothing", String::as_str);
-    Failure::Setup {
+    StartFailure::Setup {
         step: format!(
             "{step}: {}",
             message.chars().take(MESSAGE_MAX).collect::<String>()
@@ -236,8 +236,8 @@ mod tests {
         }
     }
 
-    fn places() -> Places {
-        Places {
+    fn places() -> BundlePaths {
+        BundlePaths {
             root: "/run/x/root".into(),
             mounts: vec!["/run/x/m0".into()],
             tmp: None,
@@ -299,13 +299,13 @@ mod tests {
         let runc = r#"{"level":"error","msg":"runc create failed: unable to start container process: exec: \"/var/task/bootstrap\": stat /var/task/bootstrap: no such file or directory"}"#;
         let denied = r#"{"level":"error","msg":"unable to start container process: exec: \"/var/task/bootstrap\": permission denied"}"#;
         let crun = r#"{"msg":"executable file `/var/task/bootstrap` not found: No such file or directory","level":"error"}"#;
-        assert_eq!(exec(runc), Failure::Exec { errno: 2 });
-        assert_eq!(exec(denied), Failure::Exec { errno: 13 });
-        assert_eq!(exec(crun), Failure::Exec { errno: 2 });
+        assert_eq!(exec(runc), StartFailure::Exec { errno: 2 });
+        assert_eq!(exec(denied), StartFailure::Exec { errno: 13 });
+        assert_eq!(exec(crun), StartFailure::Exec { errno: 2 });
         let runsc = r#"{"msg":"creating process: failed to load /var/task/bootstrap: no such file or directory","level":"error"}{"msg":"destroying container: timeout","level":"error"}"#;
-        assert_eq!(exec(runsc), Failure::Exec { errno: 2 });
+        assert_eq!(exec(runsc), StartFailure::Exec { errno: 2 });
         let host = r#"{"level":"error","msg":"mkdir /run/x/state: permission denied"}"#;
-        assert!(matches!(exec(host), Failure::Setup { errno: 13, .. }));
-        assert!(matches!(exec(""), Failure::Setup { .. }));
+        assert!(matches!(exec(host), StartFailure::Setup { errno: 13, .. }));
+        assert!(matches!(exec(""), StartFailure::Setup { .. }));
     }
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use crate::sandbox::native::owners;
 use crate::sandbox::native::rootfs::c_string;
-use crate::sandbox::native::step::{Named as _, StepError};
+use crate::sandbox::native::step::{StepContext as _, StepError};
 use crate::sandbox::sys::mount::{attach_tree, clone_tree};
 
 /// The file that lists the mounts that the calling thread sees.
@@ -16,18 +16,18 @@ const MOUNTS: &str = "/proc/thread-self/mountinfo";
 
 /// Creates a directory that only root can list. The users of sandboxes have no account on the host,
 /// and can only traverse it to reach their roots.
-pub(super) fn make(directory: &Path) -> io::Result<()> {
+pub(super) fn create_container_directory(directory: &Path) -> io::Result<()> {
     fs::create_dir_all(directory)?;
     fs::set_permissions(directory, Permissions::from_mode(0o711))
 }
 
-/// Does the same as [`make`], and removes the directory's contents. A worker that is killed
-/// together with its shims leaves behind the bundles of its sandboxes.
+/// Does the same as [`create_container_directory`], and removes the directory's contents. A worker
+/// that is killed together with its shims leaves behind the bundles of its sandboxes.
 ///
 /// Only the shims could see the mounts in these bundles. If something is still mounted there,
 /// nothing is removed. Blocks.
-pub(super) fn make_empty(directory: &Path) -> io::Result<()> {
-    make(directory)?;
+pub(super) fn create_empty(directory: &Path) -> io::Result<()> {
+    create_container_directory(directory)?;
     // The kernel lists canonical paths.
     let directory = directory.canonicalize()?;
     if has_mounts(&fs::read_to_string(MOUNTS)?, &directory) {
@@ -45,7 +45,7 @@ pub(super) fn make_empty(directory: &Path) -> io::Result<()> {
 
 /// Mounts a directory (or file) at `place`, which is created. There, files owned by the host's root
 /// user belong to the root user of `users`.
-pub(super) fn show(
+pub(super) fn bind_mount(
     source: &Path,
     place: &Path,
     attributes: u64,
@@ -122,7 +122,7 @@ mod tests {
         fs::create_dir_all(bundles.join("1-2/root")).unwrap();
         fs::create_dir_all(bundles.join("1-2/state/1-2")).unwrap();
         fs::write(bundles.join("1-2/config.json"), "{}").unwrap();
-        make_empty(&bundles).unwrap();
+        create_empty(&bundles).unwrap();
         assert_eq!(fs::read_dir(&bundles).unwrap().count(), 0);
         assert_eq!(mode(&bundles), 0o711);
     }
@@ -162,10 +162,10 @@ mod tests {
             fs::write(&kept, "").unwrap();
             let bind = MsFlags::MS_BIND;
             mount(Some(pack.path()), &root, None::<&str>, bind, None::<&str>).unwrap();
-            make_empty(home.path()).unwrap_err();
+            create_empty(home.path()).unwrap_err();
             assert!(kept.exists());
             umount(&root).unwrap();
-            make_empty(home.path()).unwrap();
+            create_empty(home.path()).unwrap();
             assert!(kept.exists() && !root.exists());
         };
         std::thread::spawn(alone).join().unwrap();

@@ -21,10 +21,10 @@ use crate::sandbox::driver::{CERTIFICATE, DriverError, SandboxSpec, StartedSandb
 use crate::sandbox::native::SpawnerCommand;
 use crate::sandbox::native::cgroup;
 use crate::sandbox::native::control::{Killer, LinuxControl, Sandbox};
-use crate::sandbox::native::driver::{NativeDriver, Provided};
+use crate::sandbox::native::driver::{NativeDriver, SandboxParts};
 use crate::sandbox::native::slots::Slot;
 use crate::sandbox::native::wire::{
-    Failure, INIT_REPORT_MAX, InitReport, ProgramEnd, StartRequest, encode,
+    INIT_REPORT_MAX, InitReport, ProgramExit, StartFailure, StartRequest, encode,
 };
 use crate::sandbox::sys;
 
@@ -69,7 +69,7 @@ impl OciDriver {
                 runtime.program.display()
             )));
         }
-        if let Err(error) = directory::make_empty(&state_dir) {
+        if let Err(error) = directory::create_empty(&state_dir) {
             let directory = state_dir.display();
             tracing::warn!(%error, %directory, "the bundles of earlier sandboxes cannot be removed; they contain environment variables of functions");
         }
@@ -83,7 +83,7 @@ impl OciDriver {
 
     /// Mounts the certificate of the endpoint. A runtime with a kernel of its own has a `/dev` in
     /// which no file can be mounted, so its functions are not given the certificate.
-    fn give_certificate(&self, request: &mut StartRequest) {
+    fn mount_certificate(&self, request: &mut StartRequest) {
         if self.runtime.exit_status == ExitSource::Process {
             request.mounts.push(self.native.certificate());
         } else {
@@ -109,7 +109,7 @@ impl OciDriver {
         let mut spec = spec;
         spec.pids_max = self.runtime.host_pids(spec.pids_max);
         let provided = self.native.provide(&spec, uid_base).await?;
-        let Provided {
+        let SandboxParts {
             mut request,
             slot,
             netns,
@@ -119,7 +119,7 @@ impl OciDriver {
             output_write,
             ..
         } = provided;
-        self.give_certificate(&mut request);
+        self.mount_certificate(&mut request);
         let listeners = netns.listeners.watch();
         let listeners = listeners.map_err(setup("watch the listeners"))?;
         let request = ShimRequest {
@@ -147,16 +147,16 @@ impl OciDriver {
         sys::net::send(socket.get_ref(), &encode(&request), &descriptors)
             .map_err(setup("ask the shim"))?;
         drop(output_write);
-        let started = Started {
+        let started = ShimSandbox {
             shim,
             socket: Arc::new(socket),
             sandbox,
             slot,
         };
-        let (answer, answered) = oneshot::channel();
+        let (response, answered) = oneshot::channel();
         // A separate task runs until the shim exits. If the caller stops waiting, the task still
         // shuts the new sandbox down cleanly.
-        tokio::spawn(started.run(program, answer));
+        tokio::spawn(started.run(program, response));
         let control = answered.await.map_err(|_| DriverError::Closed)??;
         Ok(StartedSandbox {
             runtime_api: Box::new(listeners.runtime_api),
@@ -193,7 +193,7 @@ fn setup(step: &str) -> impl FnOnce(io::Error) -> DriverError {
 }
 
 /// A sandbox that is being created, and later runs.
-struct Started {
+struct ShimSandbox {
     shim: Child,
     socket: Arc<AsyncFd<OwnedFd>>,
     sandbox: Arc<Sandbox>,
@@ -201,24 +201,24 @@ struct Started {
     slot: Slot,
 }
 
-impl Started {
+impl ShimSandbox {
     /// Runs the sandbox. Responds once the program was executed, and returns when nothing is left.
     async fn run(
         self,
         program: String,
-        answer: oneshot::Sender<Result<LinuxControl, DriverError>>,
+        response: oneshot::Sender<Result<LinuxControl, DriverError>>,
     ) {
         match self.started(program).await {
             Ok(()) => {
-                let killer = Shim(Arc::clone(&self.socket));
+                let killer = ShimKiller(Arc::clone(&self.socket));
                 let control = self.sandbox.on_started(Box::new(killer));
                 // The caller may have stopped waiting. The control handle is then dropped, which
                 // kills the sandbox.
-                let _ = answer.send(Ok(control));
+                let _ = response.send(Ok(control));
                 self.keep().await;
             }
             Err(error) => {
-                let _ = answer.send(Err(error));
+                let _ = response.send(Err(error));
                 self.end(None).await;
             }
         }
@@ -228,11 +228,13 @@ impl Started {
         let report = tokio::time::timeout(START_DEADLINE, receive(&self.socket)).await;
         match report {
             Ok(Ok(Some(InitReport::Started))) => Ok(()),
-            Ok(Ok(Some(InitReport::Failed(Failure::Exec { errno })))) => Err(DriverError::Exec {
-                program,
-                source: io::Error::from_raw_os_error(errno),
-            }),
-            Ok(Ok(Some(InitReport::Failed(Failure::Setup { step, errno })))) => {
+            Ok(Ok(Some(InitReport::Failed(StartFailure::Exec { errno })))) => {
+                Err(DriverError::Exec {
+                    program,
+                    source: io::Error::from_raw_os_error(errno),
+                })
+            }
+            Ok(Ok(Some(InitReport::Failed(StartFailure::Setup { step, errno })))) => {
                 Err(setup(&step)(io::Error::from_raw_os_error(errno)))
             }
             Ok(Ok(Some(InitReport::Ended(_)) | None)) => Err(DriverError::Closed),
@@ -251,8 +253,8 @@ impl Started {
     }
 
     /// Records the sandbox's exit, then makes the shim clean up.
-    async fn end(mut self, end: Option<ProgramEnd>) {
-        let group = self.sandbox.on_end(end);
+    async fn end(mut self, end: Option<ProgramExit>) {
+        let group = self.sandbox.on_exit(end);
         // The killer can hold the socket for as long as the control handle lives. So this shuts
         // down the connection instead of dropping it.
         let raw = std::os::fd::AsRawFd::as_raw_fd(self.socket.get_ref());
@@ -294,9 +296,9 @@ async fn receive(socket: &AsyncFd<OwnedFd>) -> io::Result<Option<InitReport>> {
 
 /// A killer that sends a message to the shim.
 #[derive(Debug)]
-struct Shim(Arc<AsyncFd<OwnedFd>>);
+struct ShimKiller(Arc<AsyncFd<OwnedFd>>);
 
-impl Killer for Shim {
+impl Killer for ShimKiller {
     fn needs_thawed(&self) -> bool {
         // The runtime kills through the sandbox's own kernel, which is frozen too.
         true

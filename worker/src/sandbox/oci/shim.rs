@@ -26,14 +26,14 @@ use nix::sys::prctl;
 use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::{Pid, setsid};
 
-use super::bundle::{self, Places};
+use super::bundle::{self, BundlePaths};
 use super::config::ExitSource;
 use super::directory;
 use super::wire::ShimRequest;
 use crate::sandbox::native::owners;
 use crate::sandbox::native::rootfs::c_string;
-use crate::sandbox::native::step::{Named, StepError};
-use crate::sandbox::native::wire::{Failure, InitReport, MESSAGE_MAX, ProgramEnd, encode};
+use crate::sandbox::native::step::{StepContext, StepError};
+use crate::sandbox::native::wire::{InitReport, MESSAGE_MAX, ProgramExit, StartFailure, encode};
 use crate::sandbox::sys;
 use crate::sandbox::sys::mount::{ATTR_NODEV, ATTR_NOSUID, ATTR_RDONLY, attach_tree};
 
@@ -121,15 +121,15 @@ fn listen(socket: Arc<OwnedFd>, shim: Arc<Shim>) -> Result<Receiver<()>, StepErr
     Ok(is_closed)
 }
 
-fn setup(error: StepError) -> Failure {
-    Failure::Setup {
+fn setup(error: StepError) -> StartFailure {
+    StartFailure::Setup {
         step: error.step,
         errno: error.errno,
     }
 }
 
 /// The process that Hearth waits for to detect the program's exit.
-enum Waiter {
+enum WaitTarget {
     Process(Pid),
     Run(Child),
 }
@@ -192,21 +192,21 @@ impl Shim {
         self.request.start.argv.first().map_or("", String::as_str)
     }
 
-    fn start(&mut self) -> Result<Waiter, Failure> {
+    fn start(&mut self) -> Result<WaitTarget, StartFailure> {
         let places = self.mount().map_err(setup)?;
         let config = bundle::config(&self.request, &places).to_string();
         directory::write_secret(&self.directory().join("config.json"), &config)
             .step(|| "write config.json".to_owned())
             .map_err(setup)?;
         let waiter = match self.request.runtime.exit_status {
-            ExitSource::Process => Waiter::Process(self.create_and_start()?),
-            ExitSource::Run => Waiter::Run(self.run()?),
+            ExitSource::Process => WaitTarget::Process(self.create_and_start()?),
+            ExitSource::Run => WaitTarget::Run(self.run()?),
         };
         Ok(waiter)
     }
 
     /// Returns a call that creates the sandbox. The program inherits the output.
-    fn making(&mut self, subcommand: &str) -> Result<Command, Failure> {
+    fn create_command(&mut self, subcommand: &str) -> Result<Command, StartFailure> {
         let mut making = self.runtime(subcommand);
         making.arg("--bundle").arg(self.directory());
         making.arg("--pid-file").arg(self.pid_file());
@@ -219,11 +219,11 @@ impl Shim {
 
     /// Creates and starts a sandbox with a runtime that leaves the program as an ordinary process.
     /// This process becomes a child of the shim.
-    fn create_and_start(&mut self) -> Result<Pid, Failure> {
+    fn create_and_start(&mut self) -> Result<Pid, StartFailure> {
         prctl::set_child_subreaper(true)
             .step(|| "become the parent of what a runtime leaves".to_owned())
             .map_err(setup)?;
-        let create = self.making("create")?;
+        let create = self.create_command("create")?;
         self.call("create", create)?;
         let pid = read_pid(&self.pid_file()).map_err(setup)?;
         // This comes before the program is executed, so that the program starts in its groups.
@@ -233,8 +233,8 @@ impl Shim {
     }
 
     /// Runs a sandbox with a runtime that reports a program's exit only to its own caller.
-    fn run(&mut self) -> Result<Child, Failure> {
-        let mut run = self.making("run")?;
+    fn run(&mut self) -> Result<Child, StartFailure> {
+        let mut run = self.create_command("run")?;
         let mut child = run
             .arg(&self.request.id)
             .spawn()
@@ -265,7 +265,7 @@ impl Shim {
             if waited >= CALL_DEADLINE {
                 let _ = child.kill();
                 let _ = child.wait();
-                return Err(Failure::Setup {
+                return Err(StartFailure::Setup {
                     step: "wait for run".to_owned(),
                     errno: Errno::ETIMEDOUT as i32,
                 });
@@ -304,9 +304,10 @@ impl Shim {
     }
 
     /// Mounts the parts where the runtime finds them. The mounts are visible only to the shim.
-    fn mount(&self) -> Result<Places, StepError> {
+    fn mount(&self) -> Result<BundlePaths, StepError> {
         let directory = self.directory();
-        directory::make(directory).step(|| format!("create {}", directory.display()))?;
+        directory::create_container_directory(directory)
+            .step(|| format!("create {}", directory.display()))?;
         unshare(CloneFlags::CLONE_NEWNS).step(|| "unshare the mount namespace".to_owned())?;
         let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
         mount(None::<&str>, "/", None::<&str>, private, None::<&str>)
@@ -315,9 +316,9 @@ impl Shim {
         let start = &self.request.start;
         let root = directory.join("root");
         let has_users = self.request.runtime.user_namespace;
-        let users = has_users.then(|| owners::make_users(start.uid_base));
+        let users = has_users.then(|| owners::create_user_namespace(start.uid_base));
         let users = users.transpose()?;
-        directory::show(
+        directory::bind_mount(
             Path::new(&start.root),
             &root,
             plain | ATTR_RDONLY,
@@ -331,7 +332,7 @@ impl Shim {
             } else {
                 (ATTR_RDONLY, users.as_ref())
             };
-            directory::show(Path::new(&wanted.source), &place, plain | access, users)?;
+            directory::bind_mount(Path::new(&wanted.source), &place, plain | access, users)?;
             mounts.push(place);
         }
         let tmp = match &self.scratch {
@@ -349,7 +350,7 @@ impl Shim {
             std::process::id(),
             self.network.as_raw_fd()
         );
-        Ok(Places {
+        Ok(BundlePaths {
             root,
             mounts,
             tmp,
@@ -380,12 +381,12 @@ impl Shim {
     }
 
     /// Runs a runtime command for this sandbox, which must succeed.
-    fn call(&self, step: &str, mut command: Command) -> Result<(), Failure> {
+    fn call(&self, step: &str, mut command: Command) -> Result<(), StartFailure> {
         command.arg(&self.request.id);
         match Self::run_to_end(command) {
             Ok(true) => Ok(()),
             Ok(false) => Err(bundle::failure(step, &self.read_log(), self.program())),
-            Err(error) => Err(Failure::Setup {
+            Err(error) => Err(StartFailure::Setup {
                 step: format!("{step} with {}", self.request.runtime.program.display()),
                 errno: error.raw_os_error().unwrap_or(Errno::EIO as i32),
             }),
@@ -410,24 +411,24 @@ impl Shim {
         }
     }
 
-    fn await_end(&self, waiter: Waiter) -> ProgramEnd {
+    fn await_end(&self, waiter: WaitTarget) -> ProgramExit {
         match waiter {
-            Waiter::Process(pid) => loop {
+            WaitTarget::Process(pid) => loop {
                 match waitpid(pid, None) {
-                    Ok(WaitStatus::Exited(_, code)) => return ProgramEnd::Exited(code),
+                    Ok(WaitStatus::Exited(_, code)) => return ProgramExit::Exited(code),
                     Ok(WaitStatus::Signaled(_, signal, _)) => {
-                        return ProgramEnd::Signaled(signal as i32);
+                        return ProgramExit::Signaled(signal as i32);
                     }
                     Ok(_) | Err(Errno::EINTR) => {}
                     // The process is not a child of the shim. A runtime that keeps the process as
                     // its own child needs `exit_status = "wait"`.
-                    Err(_) => return ProgramEnd::Signaled(libc::SIGKILL),
+                    Err(_) => return ProgramExit::Signaled(libc::SIGKILL),
                 }
             },
-            Waiter::Run(mut child) => match child.wait().map(|status| status.code()) {
-                Ok(Some(code)) => ended(code),
+            WaitTarget::Run(mut child) => match child.wait().map(|status| status.code()) {
+                Ok(Some(code)) => from_exit_code(code),
                 // The call was killed, and it was the only source of the status.
-                Ok(None) | Err(_) => ProgramEnd::Signaled(libc::SIGKILL),
+                Ok(None) | Err(_) => ProgramExit::Signaled(libc::SIGKILL),
             },
         }
     }
@@ -484,10 +485,10 @@ fn read_pid(file: &Path) -> Result<Pid, StepError> {
 
 /// Returns the program exit that an exit status of `run` describes. Signals are encoded as shells
 /// do.
-fn ended(code: i32) -> ProgramEnd {
+fn from_exit_code(code: i32) -> ProgramExit {
     match code {
-        129..=192 => ProgramEnd::Signaled(code - 128),
-        code => ProgramEnd::Exited(code),
+        129..=192 => ProgramExit::Signaled(code - 128),
+        code => ProgramExit::Exited(code),
     }
 }
 
@@ -497,8 +498,8 @@ mod tests {
 
     #[test]
     fn exit_statuses_are_read_as_shells_write_them() {
-        assert_eq!(ended(7), ProgramEnd::Exited(7));
-        assert_eq!(ended(128), ProgramEnd::Exited(128));
-        assert_eq!(ended(139), ProgramEnd::Signaled(11));
+        assert_eq!(from_exit_code(7), ProgramExit::Exited(7));
+        assert_eq!(from_exit_code(128), ProgramExit::Exited(128));
+        assert_eq!(from_exit_code(139), ProgramExit::Signaled(11));
     }
 }

@@ -16,7 +16,7 @@ const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
 
 /// The side of a clone that the caller is on.
 #[derive(Debug)]
-pub(crate) enum Cloned {
+pub(crate) enum CloneSide {
     /// The new process.
     Child,
     /// The old process, with the new one's id and descriptor.
@@ -36,7 +36,7 @@ fn check(result: libc::c_long) -> io::Result<libc::c_long> {
 pub(crate) fn clone_process(
     namespaces: libc::c_int,
     cgroup: Option<BorrowedFd<'_>>,
-) -> io::Result<Cloned> {
+) -> io::Result<CloneSide> {
     let mut pidfd: RawFd = -1;
     // SAFETY: `clone_args` is plain data for which all zeroes is a valid value.
     let mut arguments: libc::clone_args = unsafe { std::mem::zeroed() };
@@ -58,11 +58,11 @@ pub(crate) fn clone_process(
         )
     })?;
     if pid == 0 {
-        return Ok(Cloned::Child);
+        return Ok(CloneSide::Child);
     }
     // SAFETY: CLONE_PIDFD stored a descriptor that only this function knows.
     let pidfd = unsafe { OwnedFd::from_raw_fd(pidfd) };
-    Ok(Cloned::Parent(
+    Ok(CloneSide::Parent(
         Pid::from_raw(i32::try_from(pid).map_err(io::Error::other)?),
         pidfd,
     ))
@@ -187,13 +187,13 @@ pub(crate) fn reap() -> io::Result<Option<(Pid, i32)>> {
     Ok((pid > 0).then(|| (Pid::from_raw(pid), status)))
 }
 
-/// The program to which [`hand_on_terminations`] forwards signals. 0 means none.
+/// The program to which [`forward_sigterm`] forwards signals. 0 means none.
 static PROGRAM: AtomicI32 = AtomicI32::new(0);
 
 /// Makes this process forward a SIGTERM from outside to `program`. This process must be the first
 /// of its pid namespace. A signal from inside is ignored as before, because the kernel names its
 /// sender.
-pub(crate) fn hand_on_terminations(program: Pid) {
+pub(crate) fn forward_sigterm(program: Pid) {
     extern "C" fn hand_on(signal: i32, info: *mut libc::siginfo_t, _context: *mut libc::c_void) {
         // SAFETY: the kernel passes a valid record to a handler installed with SA_SIGINFO, and
         // SIGTERM's has a sender.

@@ -17,32 +17,32 @@ const TARGET: &str = "x-amz-target";
 pub(super) const JSON: &str = "application/x-amz-json-";
 
 /// Returns the version of the protocol and the prefix of the service's targets.
-fn spoken(model: &Model) -> Option<(&'static str, &'static str)> {
+fn version_and_prefix(model: &Model) -> Option<(&'static str, &'static str)> {
     match model.protocol {
         Protocol::Json {
             version,
             target_prefix,
         } => Some((version, target_prefix)),
-        Protocol::Cbor { .. } => spoken(model.older.as_deref()?),
+        Protocol::Cbor { .. } => version_and_prefix(model.older.as_deref()?),
         Protocol::Query { .. } | Protocol::Ec2 { .. } | Protocol::RestJson => None,
     }
 }
 
 /// Returns the operation's name, if the target is one of the service's.
-fn name_of<'a>(model: &Model, headers: &'a HeaderMap) -> Option<&'a str> {
-    let (_, prefix) = spoken(model)?;
+fn operation_name<'a>(model: &Model, headers: &'a HeaderMap) -> Option<&'a str> {
+    let (_, prefix) = version_and_prefix(model)?;
     let target = headers.get(TARGET)?.to_str().ok()?;
     target.strip_prefix(prefix)?.strip_prefix('.')
 }
 
 /// Whether the target of a request is one of the service's.
-pub fn is_addressed(model: &Model, parts: &Parts) -> bool {
-    name_of(model, &parts.headers).is_some()
+pub fn targets_service(model: &Model, parts: &Parts) -> bool {
+    operation_name(model, &parts.headers).is_some()
 }
 
 /// Returns the operation that a request's head names.
 pub(crate) fn operation(model: &Model, parts: &Parts) -> Result<&'static Operation, ApiError> {
-    let name = name_of(model, &parts.headers)
+    let name = operation_name(model, &parts.headers)
         .filter(|_| parts.method == Method::POST)
         // Some clients of a service with an older protocol still send to a resource URL.
         .filter(|_| parts.uri.path() == "/" || model.older.is_some())
@@ -61,7 +61,7 @@ fn is_json(model: &Model, headers: &HeaderMap) -> bool {
         .get(CONTENT_TYPE)
         .and_then(|value| value.to_str().ok());
     let essence = value.and_then(|value| value.split(';').next());
-    let version = spoken(model).map_or("", |(version, _)| version);
+    let version = version_and_prefix(model).map_or("", |(version, _)| version);
     essence.is_some_and(|essence| {
         let essence = essence.trim().to_ascii_lowercase();
         essence.strip_prefix(JSON) == Some(version)

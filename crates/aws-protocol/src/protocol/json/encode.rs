@@ -10,8 +10,8 @@ use super::decode::JSON;
 use crate::error::ApiError;
 use crate::model::{Model, Operation, Protocol};
 use crate::protocol::query;
-use crate::shape::{Kind, Shape};
-use crate::wire::Answer;
+use crate::shape::{Shape, ShapeKind};
+use crate::wire::SerializedOutput;
 
 pub(crate) const QUERY_ERROR: HeaderName = HeaderName::from_static("x-amzn-query-error");
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
@@ -20,7 +20,7 @@ const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 pub(crate) fn encode(
     model: &Model,
     operation: &Operation,
-    output: &Answer,
+    output: &SerializedOutput,
     request_id: &str,
 ) -> Response<Bytes> {
     let body = match operation.output {
@@ -38,12 +38,12 @@ pub(crate) fn encode(
 /// Adds a fractional part to every timestamp.
 fn with_fractions(shape: &'static Shape, value: &mut Value) {
     match (&shape.kind, value) {
-        (Kind::Timestamp, value) => *value = value.as_f64().into(),
-        (Kind::List { member, .. }, Value::Array(all)) => {
+        (ShapeKind::Timestamp, value) => *value = value.as_f64().into(),
+        (ShapeKind::List { member, .. }, Value::Array(all)) => {
             all.iter_mut()
                 .for_each(|value| with_fractions(member, value));
         }
-        (Kind::Structure { members }, Value::Object(given)) => {
+        (ShapeKind::Structure { members }, Value::Object(given)) => {
             for member in *members {
                 if let Some(value) = given.get_mut(member.name) {
                     with_fractions(member.shape, value);
@@ -62,7 +62,7 @@ pub(crate) fn query_error(error: &ApiError) -> Option<HeaderValue> {
 
 /// An error response body. Services differ in whether they capitalize the message member.
 #[derive(Serialize)]
-struct Failure<'a> {
+struct JsonErrorBody<'a> {
     #[serde(rename = "__type")]
     code: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -78,7 +78,7 @@ pub(crate) fn encode_error(model: &Model, error: &ApiError, request_id: &str) ->
     let has_capital = error.code().body.has_capital;
     // AWS omits an empty message.
     let message = Some(error.message()).filter(|text| !text.is_empty());
-    let failure = Failure {
+    let failure = JsonErrorBody {
         code,
         message: message.filter(|_| !has_capital),
         capital: message.filter(|_| has_capital),

@@ -6,6 +6,6 @@ mod encode;
 #[cfg(test)]
 mod tests;
 
-pub use decode::is_addressed;
+pub use decode::targets_service;
 pub(crate) use decode::{members, operation};
 pub(crate) use encode::{QUERY_ERROR, encode, encode_error, query_error};

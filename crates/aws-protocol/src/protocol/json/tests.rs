@@ -5,14 +5,14 @@ use bytes::Bytes;
 use crate::codes;
 use crate::error::{ApiError, ErrorCode};
 use crate::tests::model;
-use crate::wire::Answer;
+use crate::wire::SerializedOutput;
 
 #[test]
 fn an_error_names_its_type_and_has_its_status() {
     let logs = model("logs");
     let missing = ErrorCode::new("ResourceNotFoundException", 400);
     let error = ApiError::new(missing, "The specified log group does not exist.");
-    let response = logs.failure(&error, "id-1");
+    let response = logs.error_response(&error, "id-1");
     assert_eq!(response.status(), 400);
     let headers = response.headers();
     assert_eq!(headers["content-type"], "application/x-amz-json-1.1");
@@ -22,9 +22,9 @@ fn an_error_names_its_type_and_has_its_status() {
         r#"{"__type":"ResourceNotFoundException","message":"The specified log group does not exist."}"#
     );
     // A wrong signature has the same status as any other client error.
-    let refused = logs.failure(&ApiError::new(codes::INVALID_SIGNATURE, ""), "id");
-    assert_eq!(refused.status(), 400);
-    assert_eq!(refused.body(), r#"{"__type":"InvalidSignatureException"}"#);
+    let rejected = logs.error_response(&ApiError::new(codes::INVALID_SIGNATURE, ""), "id");
+    assert_eq!(rejected.status(), 400);
+    assert_eq!(rejected.body(), r#"{"__type":"InvalidSignatureException"}"#);
 }
 
 #[test]
@@ -32,10 +32,10 @@ fn an_output_is_sent_as_it_is() {
     let logs = model("logs");
     let operation = logs.operation("DescribeLogGroups").unwrap();
     let json = Bytes::from_static(br#"{"logGroups":[]}"#);
-    let answer = Answer {
+    let reply = SerializedOutput {
         json: json.clone(),
         payload: None,
     };
-    let response = logs.success(operation, &answer, "id");
+    let response = logs.success(operation, &reply, "id");
     assert_eq!((response.status().as_u16(), response.body()), (200, &json));
 }

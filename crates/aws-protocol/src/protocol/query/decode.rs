@@ -9,10 +9,10 @@ use serde_json::{Map, Value};
 use super::ec2;
 use crate::codes;
 use crate::error::ApiError;
-use crate::model::{Flat, Model, Operation, Protocol};
+use crate::model::{FlattenedNames, Model, Operation, Protocol};
 use crate::protocol::rest_json::from_text;
 use crate::router::query_pairs;
-use crate::shape::{Kind, Shape};
+use crate::shape::{Shape, ShapeKind};
 
 /// The maximum number of form fields. No client sends this many.
 const FIELDS_MAX: usize = 4_096;
@@ -21,7 +21,7 @@ const FIELDS_MAX: usize = 4_096;
 #[derive(Debug)]
 pub struct Form {
     fields: BTreeMap<String, String>,
-    flat: Option<&'static Flat>,
+    flat: Option<&'static FlattenedNames>,
     /// The request URL, if it is a resource URL.
     address: Option<String>,
     /// Whether the names are those of EC2's protocol.
@@ -54,7 +54,11 @@ impl Form {
     }
 
     /// Reads a request for a service. A request without a body has its form in the URL.
-    pub(crate) fn of(model: &Model, parts: &Parts, body: &[u8]) -> Result<Self, ApiError> {
+    pub(crate) fn from_request(
+        model: &Model,
+        parts: &Parts,
+        body: &[u8],
+    ) -> Result<Self, ApiError> {
         let query = parts.uri.query().unwrap_or_default().as_bytes();
         let form = Self::parse(if body.is_empty() { query } else { body })?;
         let Protocol::Query {
@@ -138,17 +142,17 @@ impl Form {
                 path => format!("{path}.{name}"),
             };
             let value = match (self.flat, &member.shape.kind) {
-                (_, Kind::List { member: of, .. }) if self.is_ec2 => {
+                (_, ShapeKind::List { member: of, .. }) if self.is_ec2 => {
                     self.elements(of, &at(&ec2::field(member)))?
                 }
                 _ if self.is_ec2 => self.value(member.shape, &at(&ec2::field(member)))?,
-                (Some(flat), Kind::List { member: of, .. }) => {
+                (Some(flat), ShapeKind::List { member: of, .. }) => {
                     self.elements(of, &at(flat.name(member.name, of)))?
                 }
-                (Some(flat), Kind::Map { value, .. }) => {
+                (Some(flat), ShapeKind::Map { value, .. }) => {
                     let names = (flat.key(member.name), "Value");
                     // AWS accepts the member's own name too.
-                    match self.entries(value, &at(flat.named(member.name)), names)? {
+                    match self.entries(value, &at(flat.entry_name(member.name)), names)? {
                         None => self.entries(value, &at(member.name), names)?,
                         entries => entries,
                     }
@@ -164,22 +168,22 @@ impl Form {
 
     fn value(&self, shape: &'static Shape, path: &str) -> Result<Option<Value>, ApiError> {
         match shape.kind {
-            Kind::Structure { .. } => {
+            ShapeKind::Structure { .. } => {
                 let begin = format!("{path}.");
                 if !self.has(&begin) {
                     return Ok(None);
                 }
                 Ok(Some(Value::Object(self.structure(shape, path)?)))
             }
-            Kind::List { member, .. } => self.list(member, path),
-            Kind::Map { value, .. } => self.map(value, path),
-            Kind::String { .. }
-            | Kind::Integer { .. }
-            | Kind::Long { .. }
-            | Kind::Double { .. }
-            | Kind::Boolean
-            | Kind::Blob { .. }
-            | Kind::Timestamp => {
+            ShapeKind::List { member, .. } => self.list(member, path),
+            ShapeKind::Map { value, .. } => self.map(value, path),
+            ShapeKind::String { .. }
+            | ShapeKind::Integer { .. }
+            | ShapeKind::Long { .. }
+            | ShapeKind::Double { .. }
+            | ShapeKind::Boolean
+            | ShapeKind::Blob { .. }
+            | ShapeKind::Timestamp => {
                 let text = self.field(path);
                 text.map(|text| from_text(shape, text)).transpose()
             }

@@ -9,8 +9,8 @@ use serde_json::Value;
 use super::encode::{body, element, respond, text};
 use crate::error::ApiError;
 use crate::model::Operation;
-use crate::shape::{Kind, Member, Shape};
-use crate::wire::Answer;
+use crate::shape::{Member, Shape, ShapeKind};
+use crate::wire::SerializedOutput;
 
 /// Returns the name of a member in forms: its name in XML, with a capital first letter.
 pub(super) fn field(member: &Member) -> String {
@@ -23,7 +23,7 @@ pub(super) fn field(member: &Member) -> String {
 pub(crate) fn encode(
     namespace: &str,
     operation: &Operation,
-    output: &Answer,
+    output: &SerializedOutput,
     request_id: &str,
 ) -> Response<Bytes> {
     let name = operation.name;
@@ -51,14 +51,14 @@ pub(crate) fn encode_error(error: &ApiError, request_id: &str) -> Response<Bytes
 
 fn write(out: &mut String, shape: &'static Shape, value: &Value) {
     match (&shape.kind, value) {
-        (Kind::Structure { members }, Value::Object(given)) => {
+        (ShapeKind::Structure { members }, Value::Object(given)) => {
             for member in *members {
                 if let Some(value) = given.get(member.name).filter(|value| !value.is_null()) {
                     element(out, member.body_name, |out| write(out, member.shape, value));
                 }
             }
         }
-        (Kind::List { member, .. }, Value::Array(items)) => {
+        (ShapeKind::List { member, .. }, Value::Array(items)) => {
             for value in items {
                 element(out, "item", |out| write(out, member, value));
             }

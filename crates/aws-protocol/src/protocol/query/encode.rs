@@ -8,10 +8,10 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::codes;
 use crate::error::ApiError;
-use crate::model::{Flat, Model, Operation, Protocol};
-use crate::shape::{Kind, Member, Shape};
+use crate::model::{FlattenedNames, Model, Operation, Protocol};
+use crate::shape::{Member, Shape, ShapeKind};
 use crate::types::Timestamp;
-use crate::wire::Answer;
+use crate::wire::SerializedOutput;
 
 const XML: HeaderValue = HeaderValue::from_static("text/xml");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
@@ -21,7 +21,7 @@ const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 pub(crate) fn encode(
     model: &Model,
     operation: &Operation,
-    output: &Answer,
+    output: &SerializedOutput,
     request_id: &str,
 ) -> Response<Bytes> {
     let mut result = String::new();
@@ -30,24 +30,29 @@ pub(crate) fn encode(
         let name = format!("{}Result", operation.name);
         let mut inside = String::new();
         body(&mut inside, shape, &members, flat(model));
-        match inside.is_empty() && flat(model).is_some() {
+        if inside.is_empty() && flat(model).is_some() {
             // Old clients look for the short form.
-            true => result = format!("<{name}/>"),
-            false => element(&mut result, &name, |out| out.push_str(&inside)),
+            result = format!("<{name}/>")
+        } else {
+            element(&mut result, &name, |out| out.push_str(&inside))
         }
     }
     success(model, operation, &result, request_id)
 }
 
 /// Encodes a success response in JSON. STS sends it to clients that accept JSON.
-pub fn encode_json(operation: &Operation, output: &Answer, request_id: &str) -> Response<Bytes> {
-    let answer = json!({
+pub fn encode_json(
+    operation: &Operation,
+    output: &SerializedOutput,
+    request_id: &str,
+) -> Response<Bytes> {
+    let reply = json!({
         (format!("{}Response", operation.name)): {
             (format!("{}Result", operation.name)): output.members(),
             "ResponseMetadata": { "RequestId": request_id },
         },
     });
-    let mut response = respond(StatusCode::OK, answer.to_string(), request_id);
+    let mut response = respond(StatusCode::OK, reply.to_string(), request_id);
     response.headers_mut().insert(CONTENT_TYPE, JSON);
     response
 }
@@ -104,7 +109,7 @@ pub(crate) fn fault(status: StatusCode) -> &'static str {
     }
 }
 
-fn flat(model: &Model) -> Option<&'static Flat> {
+fn flat(model: &Model) -> Option<&'static FlattenedNames> {
     match model.protocol {
         Protocol::Query { flat, .. } => flat,
         Protocol::Cbor { .. }
@@ -150,24 +155,24 @@ pub(super) fn body(
     out: &mut String,
     shape: &'static Shape,
     value: &Value,
-    flat: Option<&'static Flat>,
+    flat: Option<&'static FlattenedNames>,
 ) {
     match (&shape.kind, value) {
-        (Kind::Structure { members }, Value::Object(given)) => {
+        (ShapeKind::Structure { members }, Value::Object(given)) => {
             for member in *members {
                 if let Some(value) = given.get(member.name).filter(|value| !value.is_null())
-                    && !flat.is_some_and(|flat| parts(out, member, value, flat))
+                    && !flat.is_some_and(|flat| write_flattened(out, member, value, flat))
                 {
                     element(out, member.name, |out| body(out, member.shape, value, flat));
                 }
             }
         }
-        (Kind::List { member, .. }, Value::Array(elements)) => {
+        (ShapeKind::List { member, .. }, Value::Array(elements)) => {
             for value in elements {
                 element(out, "member", |out| body(out, member, value, flat));
             }
         }
-        (Kind::Map { value: of, .. }, Value::Object(entries)) => {
+        (ShapeKind::Map { value: of, .. }, Value::Object(entries)) => {
             for (key, value) in entries {
                 element(out, "entry", |out| {
                     element(out, "key", |out| text(out, key));
@@ -175,7 +180,7 @@ pub(super) fn body(
                 });
             }
         }
-        (Kind::Timestamp, Value::Number(seconds)) => {
+        (ShapeKind::Timestamp, Value::Number(seconds)) => {
             let time = seconds.as_f64().and_then(Timestamp::from_seconds);
             text(out, &time.map(rfc3339).unwrap_or_default());
         }
@@ -185,17 +190,22 @@ pub(super) fn body(
 }
 
 /// Writes the elements of a flattened list or map. Returns false for any other member.
-fn parts(out: &mut String, member: &Member, value: &Value, flat: &'static Flat) -> bool {
+fn write_flattened(
+    out: &mut String,
+    member: &Member,
+    value: &Value,
+    flat: &'static FlattenedNames,
+) -> bool {
     match (&member.shape.kind, value) {
-        (Kind::List { member: of, .. }, Value::Array(elements)) => {
+        (ShapeKind::List { member: of, .. }, Value::Array(elements)) => {
             let name = flat.name(member.name, of);
             for value in elements {
                 element(out, name, |out| body(out, of, value, Some(flat)));
             }
         }
-        (Kind::Map { value: of, .. }, Value::Object(entries)) => {
+        (ShapeKind::Map { value: of, .. }, Value::Object(entries)) => {
             for (key, value) in entries {
-                element(out, flat.named(member.name), |out| {
+                element(out, flat.entry_name(member.name), |out| {
                     element(out, flat.key(member.name), |out| text(out, key));
                     element(out, "Value", |out| body(out, of, value, Some(flat)));
                 });

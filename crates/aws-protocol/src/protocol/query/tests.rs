@@ -10,7 +10,7 @@ use crate::codes;
 use crate::error::{ApiError, ErrorCode};
 use crate::model::Model;
 use crate::tests::model;
-use crate::wire::Answer;
+use crate::wire::SerializedOutput;
 
 fn head() -> Parts {
     Request::post("/").body(()).unwrap().into_parts().0
@@ -26,8 +26,8 @@ fn members(service: &str, form: &str) -> Result<Map<String, Value>, ApiError> {
     Ok(members.named)
 }
 
-fn answer(output: &Value) -> Answer {
-    Answer {
+fn answer(output: &Value) -> SerializedOutput {
+    SerializedOutput {
         json: output.to_string().into(),
         payload: None,
     }
@@ -53,10 +53,10 @@ fn a_form_becomes_members() {
 /// may.
 #[test]
 fn a_field_that_cannot_be_read_is_not_left_out() {
-    let asked = "Action=AssumeRole&RoleArn=r&&Policy=%7B%22Sid%22%3A%22f";
-    let policy = |umlaut: &str| Form::parse(format!("{asked}{umlaut}r%22%7D").as_bytes());
-    let refused = policy("%FC").unwrap_err();
-    assert_eq!(refused.code(), codes::MALFORMED_QUERY_STRING);
+    let request = "Action=AssumeRole&RoleArn=r&&Policy=%7B%22Sid%22%3A%22f";
+    let policy = |umlaut: &str| Form::parse(format!("{request}{umlaut}r%22%7D").as_bytes());
+    let rejected = policy("%FC").unwrap_err();
+    assert_eq!(rejected.code(), codes::MALFORMED_QUERY_STRING);
     assert!(policy("%C3%BC").is_ok());
 }
 
@@ -113,7 +113,11 @@ fn an_output_is_xml_in_the_models_order() {
          </GetRoleResult><ResponseMetadata><RequestId>id-1</RequestId></ResponseMetadata></GetRoleResponse>"
             .as_bytes()
     );
-    let empty = iam.success(iam.operation("TagRole").unwrap(), &Answer::default(), "i");
+    let empty = iam.success(
+        iam.operation("TagRole").unwrap(),
+        &SerializedOutput::default(),
+        "i",
+    );
     let empty = String::from_utf8_lossy(empty.body()).into_owned();
     assert!(
         empty.contains("2010-05-08/\"><ResponseMetadata>"),
@@ -139,7 +143,7 @@ fn an_output_in_json_has_the_names_of_the_xml() {
 #[test]
 fn an_error_of_the_client_has_the_type_sender() {
     let error = ApiError::new(ErrorCode::new("NoSuchEntity", 404), "gone");
-    let response = model("iam").failure(&error, "id");
+    let response = model("iam").error_response(&error, "id");
     assert_eq!(response.status(), 404);
     assert_eq!(
         response.body(),
@@ -185,7 +189,7 @@ fn ec2_has_other_names_and_flat_lists() {
     );
     let error = ApiError::new(ErrorCode::new("InvalidGroup.NotFound", 400), "a<b");
     assert_eq!(
-        ec2.failure(&error, "id").body(),
+        ec2.error_response(&error, "id").body(),
         "<Response><Errors><Error><Code>InvalidGroup.NotFound</Code><Message>a&lt;b</Message></Error>\
          </Errors><RequestID>id</RequestID></Response>"
     );

@@ -5,11 +5,11 @@ use bytes::Bytes;
 use http::request::Parts;
 use serde_json::{Map, Value};
 
-use super::names::{self, Towards};
+use super::names::{self, RenameDirection};
 use super::{jackson, types};
 use crate::error::{ApiError, ErrorCode};
 use crate::router::{Label, query_pairs};
-use crate::shape::{Kind, Location, Member, Shape};
+use crate::shape::{Location, Member, Shape, ShapeKind};
 
 /// Returns the members of an input, and its raw payload if the body is one.
 ///
@@ -17,7 +17,8 @@ use crate::shape::{Kind, Location, Member, Shape};
 pub(crate) fn assemble(
     shape: &'static Shape,
     labels: &[Label],
-    (parts, body): (&Parts, &Bytes),
+    parts: &Parts,
+    body: &Bytes,
     malformed: ErrorCode,
 ) -> Result<(Map<String, Value>, Option<Bytes>), ApiError> {
     let mut members = Map::new();
@@ -26,7 +27,7 @@ pub(crate) fn assemble(
         raw = Some(body.clone()).filter(|body| !body.is_empty());
     } else if let Some(member) = structured_payload(shape) {
         if let Some(mut value) = parse(body, malformed)? {
-            names::rename(member.shape, &mut value, Towards::Model);
+            names::rename(member.shape, &mut value, RenameDirection::Model);
             types::check(member.shape, &value)?;
             members.insert(member.name.to_owned(), value);
         }
@@ -35,11 +36,11 @@ pub(crate) fn assemble(
     }
     let query: Vec<(String, String)> = query_pairs(parts.uri.query().unwrap_or_default()).collect();
     for member in shape.members() {
-        if let (Location::Query(_), Kind::Map { .. }) = (member.location, &member.shape.kind) {
-            members.insert(member.name.to_owned(), others(shape, &query));
+        if let (Location::Query(_), ShapeKind::Map { .. }) = (member.location, &member.shape.kind) {
+            members.insert(member.name.to_owned(), unbound_parameters(shape, &query));
             continue;
         }
-        if let Some(value) = bound(member, labels, &query, parts)? {
+        if let Some(value) = bound_value(member, labels, &query, parts)? {
             members.insert(member.name.to_owned(), value);
         }
     }
@@ -70,7 +71,7 @@ fn body_members(
     let mut members = Map::new();
     for member in shape.members().iter().filter(in_body) {
         if let Some(mut value) = given.remove(member.body_name) {
-            names::rename(member.shape, &mut value, Towards::Model);
+            names::rename(member.shape, &mut value, RenameDirection::Model);
             types::check(member.shape, &value)?;
             members.insert(member.name.to_owned(), value);
         }
@@ -92,14 +93,14 @@ pub(crate) fn document(body: &[u8], malformed: ErrorCode) -> Result<Value, ApiEr
         if error.is_data() {
             return ApiError::too_many_values();
         }
-        let what = jackson::describe(body, jackson::Quote::Nothing);
+        let what = jackson::describe(body, jackson::QuotePolicy::Nothing);
         let text = format!("Could not parse request body into json: {what}");
         ApiError::new(malformed, text).with_source(error)
     })
 }
 
 /// Returns the query parameters that are not bound to another member. Clients send a map this way.
-fn others(shape: &'static Shape, query: &[(String, String)]) -> Value {
+fn unbound_parameters(shape: &'static Shape, query: &[(String, String)]) -> Value {
     let is_other = |name: &str| {
         let mut members = shape.members().iter();
         !members.any(|member| matches!(member.location, Location::Query(wire) if wire == name))
@@ -111,7 +112,7 @@ fn others(shape: &'static Shape, query: &[(String, String)]) -> Value {
 }
 
 /// Returns the value of a member that is bound to path, query or a header.
-fn bound(
+fn bound_value(
     member: &'static Member,
     labels: &[Label],
     query: &[(String, String)],
@@ -139,7 +140,7 @@ fn bound(
     let Some(first) = texts.first() else {
         return Ok(None);
     };
-    if let Kind::List {
+    if let ShapeKind::List {
         member: element, ..
     } = member.shape.kind
     {

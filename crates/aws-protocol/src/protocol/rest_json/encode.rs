@@ -7,18 +7,22 @@ use http::header::{CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use http::{Response, StatusCode};
 use serde_json::Value;
 
-use super::names::{self, Towards};
+use super::names::{self, RenameDirection};
 use crate::error::ApiError;
 use crate::model::Operation;
 use crate::shape::{Location, Member, Shape};
-use crate::wire::Answer;
+use crate::wire::SerializedOutput;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 const ERROR_TYPE: HeaderName = HeaderName::from_static("x-amzn-errortype");
 
 /// Encodes a success response. If the operation has no output, the body is empty.
-pub fn encode(operation: &Operation, output: &Answer, request_id: &str) -> Response<Bytes> {
+pub fn encode(
+    operation: &Operation,
+    output: &SerializedOutput,
+    request_id: &str,
+) -> Response<Bytes> {
     let status = StatusCode::from_u16(operation.success).unwrap_or(StatusCode::OK);
     let Some(shape) = operation.output else {
         return respond(status, request_id, Bytes::new());
@@ -33,7 +37,7 @@ pub fn encode(operation: &Operation, output: &Answer, request_id: &str) -> Respo
 
 fn encode_bound(
     shape: &Shape,
-    output: &Answer,
+    output: &SerializedOutput,
     mut status: StatusCode,
     request_id: &str,
 ) -> Result<Response<Bytes>, ApiError> {
@@ -47,7 +51,7 @@ fn encode_bound(
             Location::Payload => {
                 structured = members.remove(member.name);
                 if let Some(value) = &mut structured {
-                    names::rename(member.shape, value, Towards::Body);
+                    names::rename(member.shape, value, RenameDirection::Body);
                 }
             }
             Location::StatusCode => {
@@ -65,7 +69,7 @@ fn encode_bound(
             Location::Query(_) | Location::Uri(_) => {}
         }
     }
-    names::rename_all(shape.members(), &mut members, Towards::Body);
+    names::rename_all(shape.members(), &mut members, RenameDirection::Body);
     let body = match (payload, structured) {
         (Some(payload), _) => payload,
         (None, Some(value)) => value.to_string().into(),

@@ -3,11 +3,11 @@
 
 use serde_json::{Map, Value};
 
-use crate::shape::{Kind, Member, Shape};
+use crate::shape::{Member, Shape, ShapeKind};
 
 /// The direction of a translation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Towards {
+pub(super) enum RenameDirection {
     /// From the names of a body to those of the model.
     Model,
     /// From the names of the model to those of a body.
@@ -15,18 +15,20 @@ pub(super) enum Towards {
 }
 
 /// Renames the members in a value of a body. Members that the model does not know keep their names.
-pub(super) fn rename(shape: &Shape, value: &mut Value, towards: Towards) {
+pub(super) fn rename(shape: &Shape, value: &mut Value, towards: RenameDirection) {
     if !shape.is_renamed {
         return;
     }
     match (&shape.kind, value) {
-        (Kind::Structure { members }, Value::Object(given)) => rename_all(members, given, towards),
-        (Kind::List { member, .. }, Value::Array(elements)) => {
+        (ShapeKind::Structure { members }, Value::Object(given)) => {
+            rename_all(members, given, towards)
+        }
+        (ShapeKind::List { member, .. }, Value::Array(elements)) => {
             elements
                 .iter_mut()
                 .for_each(|element| rename(member, element, towards));
         }
-        (Kind::Map { value: of, .. }, Value::Object(entries)) => {
+        (ShapeKind::Map { value: of, .. }, Value::Object(entries)) => {
             entries
                 .values_mut()
                 .for_each(|entry| rename(of, entry, towards));
@@ -36,12 +38,16 @@ pub(super) fn rename(shape: &Shape, value: &mut Value, towards: Towards) {
 }
 
 /// Renames the members of a structure, and those inside them.
-pub(super) fn rename_all(members: &[Member], given: &mut Map<String, Value>, towards: Towards) {
+pub(super) fn rename_all(
+    members: &[Member],
+    given: &mut Map<String, Value>,
+    towards: RenameDirection,
+) {
     let mut renamed = Vec::new();
     for member in members {
         let (from, to) = match towards {
-            Towards::Model => (member.body_name, member.name),
-            Towards::Body => (member.name, member.body_name),
+            RenameDirection::Model => (member.body_name, member.name),
+            RenameDirection::Body => (member.name, member.body_name),
         };
         if from == to {
             if let Some(value) = given.get_mut(from) {

@@ -6,7 +6,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use crate::error::ApiError;
-use crate::shape::{Kind, Shape};
+use crate::shape::{Shape, ShapeKind};
 use crate::types::Timestamp;
 
 /// Checks a value of the body with all values inside it. Null stands for an absent member.
@@ -15,17 +15,17 @@ pub(crate) fn check(shape: &'static Shape, value: &Value) -> Result<(), ApiError
         return Ok(());
     }
     match (&shape.kind, value) {
-        (Kind::Structure { members }, Value::Object(given)) => members
+        (ShapeKind::Structure { members }, Value::Object(given)) => members
             .iter()
             .filter_map(|member| Some((member, given.get(member.name)?)))
             .try_for_each(|(member, value)| check(member.shape, value)),
-        (Kind::List { member, .. }, Value::Array(elements)) => {
+        (ShapeKind::List { member, .. }, Value::Array(elements)) => {
             elements.iter().try_for_each(|e| check(member, e))
         }
-        (Kind::Map { value: of, .. }, Value::Object(entries)) => {
+        (ShapeKind::Map { value: of, .. }, Value::Object(entries)) => {
             entries.values().try_for_each(|entry| check(of, entry))
         }
-        (Kind::Structure { .. } | Kind::List { .. } | Kind::Map { .. }, _) => {
+        (ShapeKind::Structure { .. } | ShapeKind::List { .. } | ShapeKind::Map { .. }, _) => {
             Err(ApiError::serialization("Unexpected field type"))
         }
         (_, Value::Object(_) | Value::Array(_)) => Err(unexpected_collection()),
@@ -39,18 +39,18 @@ pub(super) fn unexpected_collection() -> ApiError {
 
 fn check_scalar(shape: &'static Shape, value: &Value) -> Result<(), ApiError> {
     let fits = match (&shape.kind, value) {
-        (Kind::String { .. }, Value::String(_)) | (Kind::Boolean, Value::Bool(_)) => true,
-        (Kind::Integer { .. }, Value::Number(number)) => {
+        (ShapeKind::String { .. }, Value::String(_)) | (ShapeKind::Boolean, Value::Bool(_)) => true,
+        (ShapeKind::Integer { .. }, Value::Number(number)) => {
             number.as_i64().is_some_and(|v| i32::try_from(v).is_ok())
         }
-        (Kind::Long { .. }, Value::Number(number)) => number.as_i64().is_some(),
-        (Kind::Double { .. }, Value::Number(_)) => true,
-        (Kind::Timestamp, Value::Number(number)) => {
+        (ShapeKind::Long { .. }, Value::Number(number)) => number.as_i64().is_some(),
+        (ShapeKind::Double { .. }, Value::Number(_)) => true,
+        (ShapeKind::Timestamp, Value::Number(number)) => {
             number.as_f64().and_then(Timestamp::from_seconds).is_some()
         }
         // The text may still be invalid base64. That is detected when the typed input is built,
         // because a blob may be 50 MB.
-        (Kind::Blob { .. }, Value::String(_)) => true,
+        (ShapeKind::Blob { .. }, Value::String(_)) => true,
         _ => false,
     };
     if fits {
@@ -78,43 +78,43 @@ fn token(value: &Value) -> &'static str {
 
 fn java_type(shape: &Shape) -> &'static str {
     match shape.kind {
-        Kind::Structure { .. } => "a Structure",
-        Kind::List { .. } => "a List",
-        Kind::Map { .. } => "a Map",
-        Kind::String { .. } => "a String",
-        Kind::Integer { .. } => "an Integer",
-        Kind::Long { .. } => "a Long",
-        Kind::Double { .. } => "a Double",
-        Kind::Boolean => "a Boolean",
-        Kind::Blob { .. } => "a Blob",
-        Kind::Timestamp => "a Timestamp",
+        ShapeKind::Structure { .. } => "a Structure",
+        ShapeKind::List { .. } => "a List",
+        ShapeKind::Map { .. } => "a Map",
+        ShapeKind::String { .. } => "a String",
+        ShapeKind::Integer { .. } => "an Integer",
+        ShapeKind::Long { .. } => "a Long",
+        ShapeKind::Double { .. } => "a Double",
+        ShapeKind::Boolean => "a Boolean",
+        ShapeKind::Blob { .. } => "a Blob",
+        ShapeKind::Timestamp => "a Timestamp",
     }
 }
 
 /// Converts a value from the text in the path, the query or a header.
 pub(crate) fn from_text(shape: &'static Shape, text: &str) -> Result<Value, ApiError> {
     let value = match shape.kind {
-        Kind::Integer { .. } => text.parse::<i32>().ok().map(Value::from),
-        Kind::Long { .. } => text.parse::<i64>().ok().map(Value::from),
-        Kind::Double { .. } => text.parse::<f64>().ok().map(Value::from),
-        Kind::Boolean => match text {
+        ShapeKind::Integer { .. } => text.parse::<i32>().ok().map(Value::from),
+        ShapeKind::Long { .. } => text.parse::<i64>().ok().map(Value::from),
+        ShapeKind::Double { .. } => text.parse::<f64>().ok().map(Value::from),
+        ShapeKind::Boolean => match text {
             "true" => Some(Value::Bool(true)),
             "false" => Some(Value::Bool(false)),
             _ => None,
         },
         // In path and query the default format is RFC 3339. Seconds are accepted, too.
-        Kind::Timestamp => OffsetDateTime::parse(text, &Rfc3339)
+        ShapeKind::Timestamp => OffsetDateTime::parse(text, &Rfc3339)
             .ok()
             .and_then(|time| serde_json::to_value(Timestamp(time)).ok())
             .or_else(|| {
                 let seconds = text.parse::<f64>().ok()?;
                 Timestamp::from_seconds(seconds).map(|_| Value::from(seconds))
             }),
-        Kind::String { .. }
-        | Kind::Blob { .. }
-        | Kind::List { .. }
-        | Kind::Map { .. }
-        | Kind::Structure { .. } => Some(Value::String(text.to_owned())),
+        ShapeKind::String { .. }
+        | ShapeKind::Blob { .. }
+        | ShapeKind::List { .. }
+        | ShapeKind::Map { .. }
+        | ShapeKind::Structure { .. } => Some(Value::String(text.to_owned())),
     };
     value.ok_or_else(|| {
         ApiError::serialization(format!(

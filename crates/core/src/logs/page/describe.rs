@@ -1,10 +1,10 @@
 //! Pages of DescribeLogGroups and DescribeLogStreams.
 
-use super::{DESCRIBE_MAX, PageError, Scope, limit};
-use crate::logs::violation::Violation;
+use super::{DESCRIBE_MAX, PageError, TokenScope, limit};
+use crate::logs::violation::ConstraintViolation;
 
 /// The properties of a group or stream that pagination needs.
-pub trait Described {
+pub trait DescribeEntry {
     /// Returns the name.
     fn name(&self) -> &str;
     /// Returns the time of a stream's newest event. `None`: the stream has no event, or this is a
@@ -52,7 +52,7 @@ impl OrderBy {
         match sent {
             None | Some("LogStreamName") => Ok(Self::Name),
             Some("LastEventTime") => Ok(Self::LastEventTime),
-            Some(other) => Err(Violation {
+            Some(other) => Err(ConstraintViolation {
                 member: "orderBy",
                 value: other.to_owned(),
                 constraint: "Member must satisfy enum value set: [LogStreamName, LastEventTime]"
@@ -82,17 +82,17 @@ pub struct DescribeRequest<'a> {
 }
 
 /// The sort key: the time, if sorting by time, and the name.
-type Key = (u64, String);
+type SortKey = (u64, String);
 
 /// A validated request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribeQuery {
-    scope: Scope,
+    scope: TokenScope,
     filter: NameFilter,
     order: OrderBy,
     is_descending: bool,
     /// The key of the last entry on the previous page.
-    after: Option<Key>,
+    after: Option<SortKey>,
     limit: usize,
 }
 
@@ -107,7 +107,7 @@ pub struct DescribePage<'d, D> {
 
 impl DescribeQuery {
     /// Parses a request for an account's groups or a group's streams.
-    pub fn new(scope: Scope, request: &DescribeRequest<'_>) -> Result<Self, PageError> {
+    pub fn new(scope: TokenScope, request: &DescribeRequest<'_>) -> Result<Self, PageError> {
         let limit = limit(request.limit, DESCRIBE_MAX)?;
         if request.order == OrderBy::LastEventTime && request.prefix.is_some() {
             return Err(PageError::PrefixByTime);
@@ -131,7 +131,7 @@ impl DescribeQuery {
     }
 
     /// Returns the page. The entries may come in any order.
-    pub fn page<'d, D: Described>(
+    pub fn page<'d, D: DescribeEntry>(
         &self,
         entries: impl IntoIterator<Item = &'d D>,
     ) -> DescribePage<'d, D> {
@@ -167,7 +167,7 @@ impl DescribeQuery {
         }
     }
 
-    fn key<'d>(&self, entry: &'d impl Described) -> (u64, &'d str) {
+    fn key<'d>(&self, entry: &'d impl DescribeEntry) -> (u64, &'d str) {
         let time = match self.order {
             OrderBy::Name => 0,
             OrderBy::LastEventTime => entry.last_event_ms().unwrap_or(0),
@@ -183,11 +183,11 @@ impl DescribeQuery {
             (OrderBy::LastEventTime, true) => "td",
         };
         let text = format!("{time:016x}/{name}");
-        let check = self.scope.check(kind, text.as_bytes());
+        let check = self.scope.checksum(kind, text.as_bytes());
         format!("{check:012x}{text}")
     }
 
-    fn read(&self, token: &str) -> Result<Key, PageError> {
+    fn read(&self, token: &str) -> Result<SortKey, PageError> {
         let (head, name) = token.split_once('/').ok_or(PageError::Token)?;
         let time = head.get(12..).ok_or(PageError::Token)?;
         let time = u64::from_str_radix(time, 16).map_err(|_| PageError::Token)?;
@@ -207,7 +207,7 @@ mod tests {
     #[derive(Clone, Debug, PartialEq, Eq)]
     struct Entry(String, Option<u64>);
 
-    impl Described for Entry {
+    impl DescribeEntry for Entry {
         fn name(&self) -> &str {
             &self.0
         }
@@ -216,8 +216,8 @@ mod tests {
         }
     }
 
-    fn scope() -> Scope {
-        Scope::group(&"g".parse().unwrap())
+    fn scope() -> TokenScope {
+        TokenScope::group(&"g".parse().unwrap())
     }
 
     /// Returns the names on all pages, one page after another.
@@ -276,28 +276,28 @@ mod tests {
     }
 
     #[test]
-    fn incompatible_parameters_are_refused() {
-        let refused =
+    fn incompatible_parameters_are_rejected() {
+        let rejected =
             |request: DescribeRequest<'_>| DescribeQuery::new(scope(), &request).unwrap_err();
         let both = DescribeRequest {
             prefix: Some("a"),
             pattern: Some("a"),
             ..DescribeRequest::default()
         };
-        assert_eq!(refused(both), PageError::TwoFilters);
+        assert_eq!(rejected(both), PageError::TwoFilters);
         let by_time = DescribeRequest {
             prefix: Some("a"),
             order: OrderBy::LastEventTime,
             ..DescribeRequest::default()
         };
-        assert_eq!(refused(by_time), PageError::PrefixByTime);
+        assert_eq!(rejected(by_time), PageError::PrefixByTime);
         for limit in [0, 51, -1] {
             let limit = Some(limit);
             let request = DescribeRequest {
                 limit,
                 ..DescribeRequest::default()
             };
-            assert!(matches!(refused(request), PageError::Violation(_)));
+            assert!(matches!(rejected(request), PageError::Violation(_)));
         }
         assert!(OrderBy::parse(Some("Name")).is_err());
     }
@@ -327,7 +327,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn garbage_is_refused(token in any::<String>(), like in "[0-9a-f]{28}/[a-z]{0,3}") {
+        fn garbage_is_rejected(token in any::<String>(), like in "[0-9a-f]{28}/[a-z]{0,3}") {
             for token in [token, like] {
                 let request = DescribeRequest { token: Some(&token), ..DescribeRequest::default() };
                 prop_assert_eq!(DescribeQuery::new(scope(), &request).unwrap_err(), PageError::Token);

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use super::token::{Mark, Scope, read, write};
-use super::{Event, PAGE_MAX_EVENTS, PageError, Position, Room, limit};
+use super::token::{TokenKind, TokenScope, read, write};
+use super::{EventPosition, PAGE_MAX_EVENTS, PageBudget, PageError, PageEvent, limit};
 
 /// "Setting startFromHead to false is supported only when startTime is on or after Jan 1, 2024
 /// 00:00:00 UTC."
@@ -30,8 +30,8 @@ pub struct FilterRequest<'a> {
 /// A validated request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilterQuery {
-    scope: Scope,
-    bounds: Range<Position>,
+    scope: TokenScope,
+    bounds: Range<EventPosition>,
     is_ascending: bool,
     limit: usize,
 }
@@ -48,20 +48,22 @@ pub struct FilterPage<E> {
 
 impl FilterQuery {
     /// Parses a request for a group.
-    pub fn new(scope: Scope, request: &FilterRequest<'_>) -> Result<Self, PageError> {
+    pub fn new(scope: TokenScope, request: &FilterRequest<'_>) -> Result<Self, PageError> {
         let limit = limit(request.limit, PAGE_MAX_EVENTS)?;
-        let mut low = request.start_ms.map_or(Position::FIRST, Position::start_of);
-        let behind = |end_ms: u64| Position::start_of(end_ms.saturating_add(1));
-        let mut high = request.end_ms.map_or(Position::LAST, behind);
-        let marks = [Mark::Ascending, Mark::Descending];
+        let mut low = request
+            .start_ms
+            .map_or(EventPosition::FIRST, EventPosition::start_of);
+        let behind = |end_ms: u64| EventPosition::start_of(end_ms.saturating_add(1));
+        let mut high = request.end_ms.map_or(EventPosition::LAST, behind);
+        let marks = [TokenKind::Ascending, TokenKind::Descending];
         let token = request.token.map(|token| read(marks, scope, token));
         let is_ascending = match token.transpose()? {
             None => request.start_from_head.unwrap_or(true),
-            Some((Mark::Descending, at)) => {
+            Some((TokenKind::Descending, at)) => {
                 high = high.min(at);
                 false
             }
-            Some((Mark::Ascending | Mark::Forward | Mark::Backward, at)) => {
+            Some((TokenKind::Ascending | TokenKind::Forward | TokenKind::Backward, at)) => {
                 low = low.max(at);
                 true
             }
@@ -84,14 +86,14 @@ impl FilterQuery {
     #[must_use]
     pub fn until(mut self, now_ms: u64) -> Self {
         if self.is_ascending {
-            let behind = Position::start_of(now_ms.saturating_add(1));
+            let behind = EventPosition::start_of(now_ms.saturating_add(1));
             self.bounds.end = self.bounds.end.min(behind);
         }
         self
     }
 
     /// Returns the range of positions of the page's events.
-    pub fn bounds(&self) -> Range<Position> {
+    pub fn bounds(&self) -> Range<EventPosition> {
         self.bounds.clone()
     }
 
@@ -105,13 +107,13 @@ impl FilterQuery {
     /// within a log group." The page scans no more than `looked_at` events, but at least one, so a
     /// pattern with few matches does not make a request more expensive. The rest is left for the
     /// next page.
-    pub fn page<E: Event>(
+    pub fn page<E: PageEvent>(
         &self,
         events: impl IntoIterator<Item = E>,
         looked_at: usize,
         mut matches: impl FnMut(&E) -> bool,
     ) -> FilterPage<E> {
-        let mut room = Room::new(self.limit);
+        let mut room = PageBudget::new(self.limit);
         let mut page = FilterPage {
             events: Vec::new(),
             next: None,
@@ -131,11 +133,11 @@ impl FilterQuery {
     }
 
     /// Returns the token of the page that starts with the event at a position.
-    fn token_before(&self, at: Position) -> String {
+    fn token_before(&self, at: EventPosition) -> String {
         if self.is_ascending {
-            write(Mark::Ascending, self.scope, at)
+            write(TokenKind::Ascending, self.scope, at)
         } else {
-            write(Mark::Descending, self.scope, at.next())
+            write(TokenKind::Descending, self.scope, at.next())
         }
     }
 }

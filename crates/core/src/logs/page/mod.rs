@@ -1,9 +1,9 @@
 //! Pages of events, groups or streams, and the tokens that lead to the next page. A store passes
 //! its entries in order. This module stores nothing: a token is the only record of earlier pages.
 //!
-//! An event token is a boundary between two events ([`Position`]), not the number of events before
-//! it. So events that arrive or expire between two pages shift nothing. All pages together contain
-//! every event that existed the whole time, each once, in order.
+//! An event token is a boundary between two events ([`EventPosition`]), not the number of events
+//! before it. So events that arrive or expire between two pages shift nothing. All pages together
+//! contain every event that existed the whole time, each once, in order.
 
 mod describe;
 mod filter;
@@ -13,14 +13,16 @@ mod stream;
 mod tests;
 mod token;
 
-pub use describe::{DescribePage, DescribeQuery, DescribeRequest, Described, NameFilter, OrderBy};
+pub use describe::{
+    DescribeEntry, DescribePage, DescribeQuery, DescribeRequest, NameFilter, OrderBy,
+};
 pub use filter::{FilterPage, FilterQuery, FilterRequest};
-pub use position::Position;
+pub use position::EventPosition;
 pub use stream::{StreamPage, StreamQuery, StreamRequest};
-pub use token::{Scope, event_id};
+pub use token::{TokenScope, event_id};
 
 use super::size::counted_bytes;
-use super::violation::Violation;
+use super::violation::ConstraintViolation;
 use crate::error::{Error, ErrorCode};
 
 /// "Each page returned can contain up to 1 MB of log events or up to 10,000 log events."
@@ -37,7 +39,7 @@ pub const DESCRIBE_MAX: usize = 50;
 pub enum PageError {
     /// A limit is out of bounds.
     #[error(transparent)]
-    Violation(#[from] Violation),
+    Violation(#[from] ConstraintViolation),
     /// The token was not issued for this kind of request.
     #[error("The specified nextToken is invalid.")]
     Token,
@@ -65,15 +67,15 @@ impl From<PageError> for Error {
 }
 
 /// The properties of an event that pagination needs.
-pub trait Event {
+pub trait PageEvent {
     /// Returns the event's position. No two events of a group have the same one.
-    fn position(&self) -> Position;
+    fn position(&self) -> EventPosition;
     /// Returns the length of the event's message, bytes.
     fn message_bytes(&self) -> usize;
 }
 
-impl<E: Event> Event for &E {
-    fn position(&self) -> Position {
+impl<E: PageEvent> PageEvent for &E {
+    fn position(&self) -> EventPosition {
         (**self).position()
     }
     fn message_bytes(&self) -> usize {
@@ -82,21 +84,21 @@ impl<E: Event> Event for &E {
 }
 
 /// Returns the limit of the request, or the maximum if the request has none.
-fn limit(sent: Option<i64>, max: usize) -> Result<usize, Violation> {
+fn limit(sent: Option<i64>, max: usize) -> Result<usize, ConstraintViolation> {
     let Some(sent) = sent else { return Ok(max) };
     let bound = i64::try_from(max).unwrap_or(i64::MAX);
-    Violation::check_range("limit", sent, 1, bound)?;
+    ConstraintViolation::check_range("limit", sent, 1, bound)?;
     Ok(usize::try_from(sent).unwrap_or(max))
 }
 
 /// The remaining capacity of a page.
-struct Room {
+struct PageBudget {
     events: usize,
     bytes: usize,
     is_untouched: bool,
 }
 
-impl Room {
+impl PageBudget {
     fn new(events: usize) -> Self {
         Self {
             events,
@@ -107,7 +109,7 @@ impl Room {
 
     /// Reserves space for one more event. Returns whether it fits. The first event always fits, so
     /// that a large event does not block the events after it.
-    fn take(&mut self, event: &impl Event) -> bool {
+    fn take(&mut self, event: &impl PageEvent) -> bool {
         let counted = counted_bytes(event.message_bytes());
         let has_room = self.events > 0 && (counted <= self.bytes || self.is_untouched);
         if has_room {

@@ -3,7 +3,7 @@
 /// "The returned log events are sorted by event timestamp, the timestamp when the event was
 /// ingested by CloudWatch Logs, and the ID of the PutLogEvents request."
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Position {
+pub struct EventPosition {
     timestamp_ms: u64,
     ingested: u64,
     source: u32,
@@ -12,7 +12,7 @@ pub struct Position {
 /// The upper bound of valid timestamps, in milliseconds: the year 10889.
 const TIMESTAMP_END: u64 = 1 << 48;
 
-impl Position {
+impl EventPosition {
     /// The position before every event.
     pub const FIRST: Self = Self {
         timestamp_ms: 0,
@@ -96,31 +96,34 @@ mod tests {
 
     use super::*;
 
-    fn position() -> impl Strategy<Value = Position> {
+    fn position() -> impl Strategy<Value = EventPosition> {
         let edge = prop_oneof![Just(0_u64), Just(u64::MAX), any::<u64>(), 0..9_u64];
-        (edge.clone(), edge, any::<u32>()).prop_map(|(t, i, s)| Position::new(t, i, s))
+        (edge.clone(), edge, any::<u32>()).prop_map(|(t, i, s)| EventPosition::new(t, i, s))
     }
 
     proptest! {
         #[test]
         fn bytes_are_ordered_as_positions(a in position(), b in position()) {
-            prop_assert_eq!(Position::from_bytes(a.to_bytes()), a);
+            prop_assert_eq!(EventPosition::from_bytes(a.to_bytes()), a);
             prop_assert_eq!(a.cmp(&b), a.to_bytes().cmp(&b.to_bytes()));
         }
 
         #[test]
         fn nothing_is_between_a_position_and_the_next(a in position(), b in position()) {
-            prop_assert!(a < a.next() || a == Position::LAST);
+            prop_assert!(a < a.next() || a == EventPosition::LAST);
             prop_assert!(b <= a || b >= a.next());
         }
     }
 
     #[test]
     fn the_next_one_carries() {
-        let full = Position::new(5, u64::MAX, u32::MAX);
-        assert_eq!(full.next(), Position::start_of(6));
-        assert_eq!(Position::new(5, 1, u32::MAX).next(), Position::new(5, 2, 0));
-        assert_eq!(Position::LAST.next(), Position::LAST);
-        assert_eq!(Position::start_of(u64::MAX), Position::LAST);
+        let full = EventPosition::new(5, u64::MAX, u32::MAX);
+        assert_eq!(full.next(), EventPosition::start_of(6));
+        assert_eq!(
+            EventPosition::new(5, 1, u32::MAX).next(),
+            EventPosition::new(5, 2, 0)
+        );
+        assert_eq!(EventPosition::LAST.next(), EventPosition::LAST);
+        assert_eq!(EventPosition::start_of(u64::MAX), EventPosition::LAST);
     }
 }

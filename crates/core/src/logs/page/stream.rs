@@ -3,8 +3,8 @@
 
 use std::ops::Range;
 
-use super::token::{Mark, Scope, read, write};
-use super::{Event, PAGE_MAX_EVENTS, PageError, Position, Room, limit};
+use super::token::{TokenKind, TokenScope, read, write};
+use super::{EventPosition, PAGE_MAX_EVENTS, PageBudget, PageError, PageEvent, limit};
 
 /// The request fields that select events.
 #[derive(Clone, Copy, Debug, Default)]
@@ -27,10 +27,10 @@ pub struct StreamRequest<'a> {
 /// A validated request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamQuery {
-    scope: Scope,
-    bounds: Range<Position>,
+    scope: TokenScope,
+    bounds: Range<EventPosition>,
     is_forward: bool,
-    token: Option<Position>,
+    token: Option<EventPosition>,
     limit: usize,
 }
 
@@ -47,20 +47,24 @@ pub struct StreamPage<'e, E> {
 
 impl StreamQuery {
     /// Parses a request for a stream.
-    pub fn new(scope: Scope, request: &StreamRequest<'_>) -> Result<Self, PageError> {
+    pub fn new(scope: TokenScope, request: &StreamRequest<'_>) -> Result<Self, PageError> {
         let limit = limit(request.limit, PAGE_MAX_EVENTS)?;
-        let mut low = request.start_ms.map_or(Position::FIRST, Position::start_of);
-        let mut high = request.end_ms.map_or(Position::LAST, Position::start_of);
-        let marks = [Mark::Forward, Mark::Backward];
+        let mut low = request
+            .start_ms
+            .map_or(EventPosition::FIRST, EventPosition::start_of);
+        let mut high = request
+            .end_ms
+            .map_or(EventPosition::LAST, EventPosition::start_of);
+        let marks = [TokenKind::Forward, TokenKind::Backward];
         let token = request.token.map(|token| read(marks, scope, token));
         let token = token.transpose()?;
         let is_forward = match token {
             None => request.start_from_head,
-            Some((Mark::Backward, at)) => {
+            Some((TokenKind::Backward, at)) => {
                 high = high.min(at);
                 false
             }
-            Some((Mark::Forward | Mark::Ascending | Mark::Descending, at)) => {
+            Some((TokenKind::Forward | TokenKind::Ascending | TokenKind::Descending, at)) => {
                 low = low.max(at);
                 true
             }
@@ -77,7 +81,7 @@ impl StreamQuery {
     /// Returns the range of positions of the page's events. The page has the first events of the
     /// range if [`Self::is_forward`], else the last ones. A store need not read more of them than
     /// [`Self::limit`].
-    pub fn bounds(&self) -> Range<Position> {
+    pub fn bounds(&self) -> Range<EventPosition> {
         self.bounds.clone()
     }
 
@@ -93,11 +97,11 @@ impl StreamQuery {
 
     /// Returns the page. `events` are in the order of their positions, and may have events outside
     /// the bounds.
-    pub fn page<'e, E: Event>(&self, events: &'e [E]) -> StreamPage<'e, E> {
-        let before = |at: Position| events.partition_point(|event| event.position() < at);
+    pub fn page<'e, E: PageEvent>(&self, events: &'e [E]) -> StreamPage<'e, E> {
+        let before = |at: EventPosition| events.partition_point(|event| event.position() < at);
         let (from, to) = (before(self.bounds.start), before(self.bounds.end));
         let within = &events[from..to.max(from)];
-        let mut room = Room::new(self.limit);
+        let mut room = PageBudget::new(self.limit);
         let events = if self.is_forward {
             let taken = within.iter().take_while(|event| room.take(event)).count();
             &within[..taken]
@@ -107,12 +111,12 @@ impl StreamQuery {
         };
         // "If you have reached the end of the stream, it returns the same token you passed in."
         let here = self.token.unwrap_or(self.bounds.start);
-        let first = events.first().map_or(here, Event::position);
+        let first = events.first().map_or(here, PageEvent::position);
         let behind = events.last().map_or(here, |event| event.position().next());
         StreamPage {
             events,
-            forward: write(Mark::Forward, self.scope, behind),
-            backward: write(Mark::Backward, self.scope, first),
+            forward: write(TokenKind::Forward, self.scope, behind),
+            backward: write(TokenKind::Backward, self.scope, first),
         }
     }
 }

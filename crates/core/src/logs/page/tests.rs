@@ -6,12 +6,12 @@ use super::*;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Line {
-    at: Position,
+    at: EventPosition,
     bytes: usize,
 }
 
-impl Event for Line {
-    fn position(&self) -> Position {
+impl PageEvent for Line {
+    fn position(&self) -> EventPosition {
         self.at
     }
     fn message_bytes(&self) -> usize {
@@ -19,14 +19,14 @@ impl Event for Line {
     }
 }
 
-fn scope() -> Scope {
-    Scope::stream(&"g".parse().unwrap(), &"s".parse().unwrap())
+fn scope() -> TokenScope {
+    TokenScope::stream(&"g".parse().unwrap(), &"s".parse().unwrap())
 }
 
 /// Returns one event per millisecond, starting at 100.
 fn lines(count: u64) -> Vec<Line> {
     let line = |n| Line {
-        at: Position::new(100 + n, n, 0),
+        at: EventPosition::new(100 + n, n, 0),
         bytes: 10,
     };
     (0..count).map(line).collect()
@@ -182,7 +182,7 @@ fn a_filtered_page_ends_where_enough_was_looked_at() {
         ..FilterRequest::default()
     };
     let query = FilterQuery::new(scope(), &request).unwrap();
-    assert_eq!(query.bounds().start, Position::new(104, 4, 0));
+    assert_eq!(query.bounds().start, EventPosition::new(104, 4, 0));
     let page = query.page(within(&query, &events), 6, |line| {
         line.at.timestamp_ms() > 107
     });
@@ -213,10 +213,10 @@ fn the_oldest_first_end_with_the_present() {
         let query = FilterQuery::new(scope(), &request).unwrap();
         query.until(125).bounds().end
     };
-    assert_eq!(end(true, None), Position::start_of(126));
-    assert_eq!(end(true, Some(200)), Position::start_of(126));
-    assert_eq!(end(true, Some(110)), Position::start_of(111));
-    assert_eq!(end(false, None), Position::LAST);
+    assert_eq!(end(true, None), EventPosition::start_of(126));
+    assert_eq!(end(true, Some(200)), EventPosition::start_of(126));
+    assert_eq!(end(true, Some(110)), EventPosition::start_of(111));
+    assert_eq!(end(false, None), EventPosition::LAST);
 }
 
 /// Streams with few different timestamps, so that all parts of a position decide the order.
@@ -226,7 +226,7 @@ fn streams() -> impl Strategy<Value = Vec<Vec<Line>>> {
         let mut streams = vec![Vec::new(); 4];
         for (n, (time, stream, bytes)) in (0_u32..).zip(events) {
             let source = u32::try_from(stream).unwrap() * 100 + n % 3;
-            let at = Position::new(time, u64::from(n / 3), source);
+            let at = EventPosition::new(time, u64::from(n / 3), source);
             streams[stream].push(Line { at, bytes });
         }
         streams

@@ -6,12 +6,12 @@
 
 use std::fmt::Write;
 
-use super::{PageError, Position};
+use super::{EventPosition, PageError};
 use crate::logs::name::{GroupName, StreamName};
 
 /// The purpose of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Mark {
+pub(super) enum TokenKind {
     /// `nextForwardToken`: events from this position on.
     Forward,
     /// `nextBackwardToken`: events before this position.
@@ -22,7 +22,7 @@ pub(super) enum Mark {
     Descending,
 }
 
-impl Mark {
+impl TokenKind {
     fn prefix(self) -> &'static str {
         match self {
             Self::Forward => "f/",
@@ -35,9 +35,9 @@ impl Mark {
 
 /// The stream, group or account that a token is valid for. It is rejected for any other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Scope(u64);
+pub struct TokenScope(u64);
 
-impl Scope {
+impl TokenScope {
     /// Returns the scope of the events of one stream.
     pub fn stream(group: &GroupName, stream: &StreamName) -> Self {
         // Neither name has a colon.
@@ -59,7 +59,7 @@ impl Scope {
     }
 
     /// Returns a 48-bit checksum for a number in this scope.
-    pub(super) fn check(self, kind: &str, bytes: &[u8]) -> u64 {
+    pub(super) fn checksum(self, kind: &str, bytes: &[u8]) -> u64 {
         digest(digest(self.0, kind.as_bytes()), bytes) & 0xffff_ffff_ffff
     }
 }
@@ -77,23 +77,23 @@ fn digest(seed: u64, bytes: &[u8]) -> u64 {
 
 /// Returns an event's id: "The ID of the event." Ids have the order of the events, and are unique
 /// in the group of the scope.
-pub fn event_id(scope: Scope, at: Position) -> String {
+pub fn event_id(scope: TokenScope, at: EventPosition) -> String {
     numbered("e", scope, at)
 }
 
 /// Encodes a token.
-pub(super) fn write(mark: Mark, scope: Scope, at: Position) -> String {
+pub(super) fn write(mark: TokenKind, scope: TokenScope, at: EventPosition) -> String {
     let prefix = mark.prefix();
     format!("{prefix}{}", numbered(prefix, scope, at))
 }
 
 /// Decodes a token of one of these kinds.
 pub(super) fn read(
-    marks: [Mark; 2],
-    scope: Scope,
+    marks: [TokenKind; 2],
+    scope: TokenScope,
     text: &str,
-) -> Result<(Mark, Position), PageError> {
-    let stripped = |mark: Mark| Some((mark, text.strip_prefix(mark.prefix())?));
+) -> Result<(TokenKind, EventPosition), PageError> {
+    let stripped = |mark: TokenKind| Some((mark, text.strip_prefix(mark.prefix())?));
     let (mark, digits) = marks
         .into_iter()
         .find_map(stripped)
@@ -101,7 +101,7 @@ pub(super) fn read(
     let bytes = from_decimal(digits).ok_or(PageError::Token)?;
     let mut key = [0; 18];
     key.copy_from_slice(&bytes[..18]);
-    let at = Position::from_bytes(key);
+    let at = EventPosition::from_bytes(key);
     // A number with other leading zeros or another checksum was not generated here.
     if write(mark, scope, at) != text {
         return Err(PageError::Token);
@@ -109,9 +109,9 @@ pub(super) fn read(
     Ok((mark, at))
 }
 
-fn numbered(kind: &str, scope: Scope, at: Position) -> String {
+fn numbered(kind: &str, scope: TokenScope, at: EventPosition) -> String {
     let key = at.to_bytes();
-    let check = scope.check(kind, &key);
+    let check = scope.checksum(kind, &key);
     let mut bytes = [0; 24];
     bytes[..18].copy_from_slice(&key);
     bytes[18..].copy_from_slice(&check.to_be_bytes()[2..]);
@@ -194,32 +194,32 @@ mod tests {
 
     use super::*;
 
-    const MARKS: [Mark; 2] = [Mark::Forward, Mark::Backward];
+    const MARKS: [TokenKind; 2] = [TokenKind::Forward, TokenKind::Backward];
 
-    fn scope(stream: &str) -> Scope {
-        Scope::stream(&"g".parse().unwrap(), &stream.parse().unwrap())
+    fn scope(stream: &str) -> TokenScope {
+        TokenScope::stream(&"g".parse().unwrap(), &stream.parse().unwrap())
     }
 
     #[test]
     fn a_token_is_a_letter_and_56_digits() {
-        let at = Position::new(1_700_000_000_000, 1, 2);
-        for (mark, letter) in [(Mark::Forward, "f/"), (Mark::Backward, "b/")] {
+        let at = EventPosition::new(1_700_000_000_000, 1, 2);
+        for (mark, letter) in [(TokenKind::Forward, "f/"), (TokenKind::Backward, "b/")] {
             let token = write(mark, scope("s"), at);
             assert!(token.starts_with(letter) && token.len() == 58, "{token}");
             assert_eq!(read(MARKS, scope("s"), &token), Ok((mark, at)));
-            assert_eq!(write(mark, scope("s"), Position::FIRST).len(), 58);
+            assert_eq!(write(mark, scope("s"), EventPosition::FIRST).len(), 58);
         }
     }
 
     #[test]
     fn a_token_is_of_its_scope_and_kind_alone() {
-        let token = write(Mark::Forward, scope("s"), Position::new(9, 1, 2));
+        let token = write(TokenKind::Forward, scope("s"), EventPosition::new(9, 1, 2));
         assert_eq!(read(MARKS, scope("t"), &token), Err(PageError::Token));
-        let group = Scope::group(&"g".parse().unwrap());
+        let group = TokenScope::group(&"g".parse().unwrap());
         assert_eq!(read(MARKS, group, &token), Err(PageError::Token));
         let turned = token.replace("f/", "b/");
         assert_eq!(read(MARKS, scope("s"), &turned), Err(PageError::Token));
-        let filter = [Mark::Ascending, Mark::Descending];
+        let filter = [TokenKind::Ascending, TokenKind::Descending];
         assert_eq!(read(filter, scope("s"), &token), Err(PageError::Token));
     }
 
@@ -232,22 +232,22 @@ mod tests {
         #[test]
         fn ids_are_ordered_as_events(a in any::<(u32, u64, u32)>(), b in any::<(u32, u64, u32)>()) {
             // Present-day timestamps, in milliseconds: their ids all have the same length.
-            let at = |(t, i, s): (u32, u64, u32)| Position::new(1_700_000_000_000 + u64::from(t % 3), i, s);
+            let at = |(t, i, s): (u32, u64, u32)| EventPosition::new(1_700_000_000_000 + u64::from(t % 3), i, s);
             let id = |x| event_id(scope("s"), at(x));
             prop_assert_eq!(id(a).len(), 56);
             prop_assert_eq!(at(a).cmp(&at(b)), id(a).cmp(&id(b)));
         }
 
         #[test]
-        fn garbage_is_refused(text in any::<String>(), digits in "[fbad]/[0-9]{54,60}") {
+        fn garbage_is_rejected(text in any::<String>(), digits in "[fbad]/[0-9]{54,60}") {
             for text in [text, digits] {
                 prop_assert_eq!(read(MARKS, scope("s"), &text), Err(PageError::Token));
             }
         }
 
         #[test]
-        fn a_token_with_one_other_character_is_refused(t in 0_u64..1 << 44, at in 0_usize..58, c in "[0-9a-z/ ]") {
-            let token = write(Mark::Forward, scope("s"), Position::new(t, 7, 1));
+        fn a_token_with_one_other_character_is_rejected(t in 0_u64..1 << 44, at in 0_usize..58, c in "[0-9a-z/ ]") {
+            let token = write(TokenKind::Forward, scope("s"), EventPosition::new(t, 7, 1));
             let mut other = token.clone();
             other.replace_range(at..at + 1, &c);
             prop_assume!(other != token);

@@ -16,13 +16,13 @@ pub(super) enum Expression<T> {
 }
 
 /// The parser for one condition.
-type Leaf<'l, 'a, T> = &'l mut dyn FnMut(&mut Scanner<'a>) -> Result<T, PatternError>;
+type LeafParser<'l, 'a, T> = &'l mut dyn FnMut(&mut Scanner<'a>) -> Result<T, PatternError>;
 
 impl<T> Expression<T> {
     /// Parses the longest valid expression.
     pub(super) fn parse<'a>(
         scanner: &mut Scanner<'a>,
-        leaf: Leaf<'_, 'a, T>,
+        leaf: LeafParser<'_, 'a, T>,
     ) -> Result<Self, PatternError> {
         Self::any(scanner, 0, leaf)
     }
@@ -30,7 +30,7 @@ impl<T> Expression<T> {
     fn any<'a>(
         scanner: &mut Scanner<'a>,
         depth: usize,
-        leaf: Leaf<'_, 'a, T>,
+        leaf: LeafParser<'_, 'a, T>,
     ) -> Result<Self, PatternError> {
         let first = Self::all(scanner, depth, leaf)?;
         let mut parts = vec![first];
@@ -43,7 +43,7 @@ impl<T> Expression<T> {
     fn all<'a>(
         scanner: &mut Scanner<'a>,
         depth: usize,
-        leaf: Leaf<'_, 'a, T>,
+        leaf: LeafParser<'_, 'a, T>,
     ) -> Result<Self, PatternError> {
         let first = Self::unit(scanner, depth, leaf)?;
         let mut parts = vec![first];
@@ -56,7 +56,7 @@ impl<T> Expression<T> {
     fn unit<'a>(
         scanner: &mut Scanner<'a>,
         depth: usize,
-        leaf: Leaf<'_, 'a, T>,
+        leaf: LeafParser<'_, 'a, T>,
     ) -> Result<Self, PatternError> {
         scanner.skip_blanks();
         if !scanner.eat("(") {

@@ -6,24 +6,24 @@ use super::scanner::Scanner;
 use super::value::{Comparison, number};
 
 /// The conditions on one field; `None` if there are none.
-type Field = Option<Expression<Comparison>>;
+type FieldCondition = Option<Expression<Comparison>>;
 
 /// The fields in order.
 #[derive(Clone, Debug)]
-pub(super) struct Fields {
+pub(super) struct FieldsPattern {
     /// The fields from the first one on.
-    first: Vec<Field>,
+    first: Vec<FieldCondition>,
     /// The fields after an ellipsis, up to the last one: "Elipsis can reference as many fields as
     /// needed."
-    last: Option<Vec<Field>>,
+    last: Option<Vec<FieldCondition>>,
     /// The names of all fields. A field without a name has its number.
     names: Vec<String>,
 }
 
-impl Fields {
+impl FieldsPattern {
     /// Parses the text between the brackets. An empty text matches every line.
     pub(super) fn parse(scanner: &mut Scanner<'_>) -> Result<Self, PatternError> {
-        let (mut first, mut last) = (Vec::new(), None::<Vec<Field>>);
+        let (mut first, mut last) = (Vec::new(), None::<Vec<FieldCondition>>);
         let mut names: Vec<String> = Vec::new();
         if !scanner.skip_blanks() {
             let last = Some(Vec::new());
@@ -83,16 +83,17 @@ impl Fields {
                 return values.get(at).map(|value| (*value).to_owned());
             }
             // The final field takes the rest of the line.
-            match self.last.is_none() && at + 1 == self.first.len() {
-                true => values.get(at..).map(|rest| rest.join(" ")),
-                false => values.get(at).map(|value| (*value).to_owned()),
+            if self.last.is_none() && at + 1 == self.first.len() {
+                values.get(at..).map(|rest| rest.join(" "))
+            } else {
+                values.get(at).map(|value| (*value).to_owned())
             }
         };
         references.iter().map(value).collect()
     }
 }
 
-fn hold(fields: &[Field], values: &[&str]) -> bool {
+fn hold(fields: &[FieldCondition], values: &[&str]) -> bool {
     fields.iter().zip(values).all(|(field, value)| {
         let is = |comparison: &Comparison| comparison.holds(value, number(value));
         field.as_ref().is_none_or(|field| field.holds(&is))
@@ -101,7 +102,7 @@ fn hold(fields: &[Field], values: &[&str]) -> bool {
 
 /// Parses a field. It is a name, with or without conditions, or an empty text for a field without a
 /// name. All conditions of a field have its name.
-fn field<'a>(scanner: &mut Scanner<'a>) -> Result<(&'a str, Field), PatternError> {
+fn field<'a>(scanner: &mut Scanner<'a>) -> Result<(&'a str, FieldCondition), PatternError> {
     let mut ahead = scanner.clone();
     let plain = ahead.take_while(is_of_name);
     ahead.skip_blanks();

@@ -10,7 +10,7 @@ use super::selector::Selector;
 use super::value::Comparison;
 
 #[derive(Clone, Debug)]
-enum Test {
+enum ValueTest {
     Compare(Comparison),
     /// "The IS variable can match fields that contain the values NULL, TRUE, or FALSE."
     Is(Value),
@@ -20,21 +20,21 @@ enum Test {
 }
 
 #[derive(Clone, Debug)]
-struct Condition {
+struct JsonCondition {
     selector: Selector,
     /// The selector as written in the pattern.
     text: String,
-    test: Test,
+    test: ValueTest,
 }
 
 /// The conditions and the operators that join them.
 #[derive(Clone, Debug)]
-pub(super) struct Json(Expression<Condition>);
+pub(super) struct JsonPattern(Expression<JsonCondition>);
 
-impl Json {
+impl JsonPattern {
     /// Parses the text between the braces.
     pub(super) fn parse(scanner: &mut Scanner<'_>) -> Result<Self, PatternError> {
-        let expression = Expression::parse(scanner, &mut Condition::parse)?;
+        let expression = Expression::parse(scanner, &mut JsonCondition::parse)?;
         if scanner.skip_blanks() {
             return Err(scanner.expected("&& or ||"));
         }
@@ -56,7 +56,7 @@ impl Json {
     pub(super) fn references(&self) -> Vec<String> {
         let mut references = Vec::new();
         self.0
-            .each(&mut |condition: &Condition| references.push(condition.text.clone()));
+            .each(&mut |condition: &JsonCondition| references.push(condition.text.clone()));
         references
     }
 
@@ -70,14 +70,14 @@ impl Json {
     }
 }
 
-impl Condition {
+impl JsonCondition {
     fn parse(scanner: &mut Scanner<'_>) -> Result<Self, PatternError> {
         let start = scanner.clone();
         let selector = Selector::parse(scanner)?;
         let text = scanner.since(&start).to_owned();
         scanner.skip_blanks();
         let test = match Comparison::parse(scanner)? {
-            Some(comparison) => Test::Compare(comparison),
+            Some(comparison) => ValueTest::Compare(comparison),
             None => word_test(scanner)?,
         };
         Ok(Self {
@@ -89,11 +89,11 @@ impl Condition {
 
     fn holds(&self, root: &Value) -> bool {
         match &self.test {
-            Test::Compare(comparison) => {
+            ValueTest::Compare(comparison) => {
                 self.selector.any(root, &|node| compares(comparison, node))
             }
-            Test::Is(value) => self.selector.any(root, &|node| node == value),
-            Test::NotExists => !self.selector.any(root, &|_| true),
+            ValueTest::Is(value) => self.selector.any(root, &|node| node == value),
+            ValueTest::NotExists => !self.selector.any(root, &|_| true),
         }
     }
 }
@@ -111,7 +111,7 @@ fn compares(comparison: &Comparison, node: &Value) -> bool {
 
 /// Parses `IS NULL`, `IS TRUE`, `IS FALSE` or `NOT EXISTS`: "The variables IS NOT and EXISTS
 /// currently aren't supported."
-fn word_test(scanner: &mut Scanner<'_>) -> Result<Test, PatternError> {
+fn word_test(scanner: &mut Scanner<'_>) -> Result<ValueTest, PatternError> {
     const EXPECTED: &str = "a comparison, IS NULL, IS TRUE, IS FALSE or NOT EXISTS";
     let start = scanner.clone();
     let mut word = || {
@@ -119,10 +119,10 @@ fn word_test(scanner: &mut Scanner<'_>) -> Result<Test, PatternError> {
         scanner.take_while(char::is_alphabetic)
     };
     match (word(), word()) {
-        ("IS", "NULL") => Ok(Test::Is(Value::Null)),
-        ("IS", "TRUE") => Ok(Test::Is(Value::Bool(true))),
-        ("IS", "FALSE") => Ok(Test::Is(Value::Bool(false))),
-        ("NOT", "EXISTS") => Ok(Test::NotExists),
+        ("IS", "NULL") => Ok(ValueTest::Is(Value::Null)),
+        ("IS", "TRUE") => Ok(ValueTest::Is(Value::Bool(true))),
+        ("IS", "FALSE") => Ok(ValueTest::Is(Value::Bool(false))),
+        ("NOT", "EXISTS") => Ok(ValueTest::NotExists),
         (_, _) => Err(start.expected(EXPECTED)),
     }
 }

@@ -138,7 +138,7 @@ fn a_line_that_is_not_json_matches_nothing() {
 }
 
 #[test]
-fn patterns_that_are_none_are_refused() {
+fn patterns_that_are_none_are_rejected() {
     for pattern in [
         "{}",
         "{ }",

@@ -25,12 +25,12 @@ mod terms;
 mod tests;
 mod value;
 
-use self::fields::Fields;
-use self::json::Json;
+use self::fields::FieldsPattern;
+use self::json::JsonPattern;
 use self::scanner::Scanner;
 use self::selector::Selector;
-use self::terms::Terms;
-use super::violation::Violation;
+use self::terms::TermsPattern;
+use super::violation::ConstraintViolation;
 use crate::error::{Error, ErrorCode};
 
 /// Longest `FilterPattern` of the service model, characters.
@@ -52,7 +52,7 @@ pub const WILDCARDS_MAX: usize = 3;
 pub enum PatternError {
     /// The pattern is too long.
     #[error(transparent)]
-    Violation(#[from] Violation),
+    Violation(#[from] ConstraintViolation),
     /// The pattern opens as a JSON or space-delimited pattern, but is not closed.
     #[error("If a filter pattern starts with '{open}' it must end with '{close}'")]
     Unclosed {
@@ -81,7 +81,7 @@ pub enum PatternError {
     Regex {
         /// The text between the percent signs.
         text: String,
-        /// What is wrong with it.
+        /// The problem.
         reason: String,
     },
     /// The pattern has more than [`REGEXES_MAX`] regular expressions.
@@ -108,13 +108,13 @@ impl From<PatternError> for Error {
 
 /// A valid filter pattern.
 #[derive(Clone, Debug)]
-pub struct Pattern(Form);
+pub struct Pattern(PatternKind);
 
 #[derive(Clone, Debug)]
-enum Form {
-    Terms(Terms),
-    Json(Json),
-    Fields(Fields),
+enum PatternKind {
+    Terms(TermsPattern),
+    Json(JsonPattern),
+    Fields(FieldsPattern),
 }
 
 impl Pattern {
@@ -122,15 +122,15 @@ impl Pattern {
     /// matched."
     pub fn parse(text: &str) -> Result<Self, PatternError> {
         if text.chars().nth(PATTERN_MAX).is_some() {
-            return Err(Violation::too_long("filterPattern", text, PATTERN_MAX).into());
+            return Err(ConstraintViolation::too_long("filterPattern", text, PATTERN_MAX).into());
         }
         let text = text.trim();
         let form = if let Some(inner) = enclosed(text, '{', '}')? {
-            Form::Json(Json::parse(&mut Scanner::new(inner))?)
+            PatternKind::Json(JsonPattern::parse(&mut Scanner::new(inner))?)
         } else if let Some(inner) = enclosed(text, '[', ']')? {
-            Form::Fields(Fields::parse(&mut Scanner::new(inner))?)
+            PatternKind::Fields(FieldsPattern::parse(&mut Scanner::new(inner))?)
         } else {
-            Form::Terms(Terms::parse(&mut Scanner::new(text))?)
+            PatternKind::Terms(TermsPattern::parse(&mut Scanner::new(text))?)
         };
         Ok(Self(form))
     }
@@ -138,9 +138,9 @@ impl Pattern {
     /// Whether a line matches the pattern.
     pub fn matches(&self, line: &str) -> bool {
         match &self.0 {
-            Form::Terms(terms) => terms.matches(line),
-            Form::Json(json) => json.matches(line),
-            Form::Fields(fields) => fields.matches(line),
+            PatternKind::Terms(terms) => terms.matches(line),
+            PatternKind::Json(json) => json.matches(line),
+            PatternKind::Fields(fields) => fields.matches(line),
         }
     }
 
@@ -148,9 +148,9 @@ impl Pattern {
     /// lines that are JSON, `$name` for space-delimited lines.
     pub fn references(&self) -> Vec<String> {
         match &self.0 {
-            Form::Terms(_) => Vec::new(),
-            Form::Json(json) => json.references(),
-            Form::Fields(fields) => fields.references(),
+            PatternKind::Terms(_) => Vec::new(),
+            PatternKind::Json(json) => json.references(),
+            PatternKind::Fields(fields) => fields.references(),
         }
     }
 
@@ -158,26 +158,26 @@ impl Pattern {
     /// matching line. For JSON lines, any selector is a valid reference.
     pub fn can_extract(&self, reference: &str) -> bool {
         match &self.0 {
-            Form::Terms(_) => false,
-            Form::Json(_) => Selector::read(reference).is_some(),
-            Form::Fields(fields) => fields.references().iter().any(|own| own == reference),
+            PatternKind::Terms(_) => false,
+            PatternKind::Json(_) => Selector::read(reference).is_some(),
+            PatternKind::Fields(fields) => fields.references().iter().any(|own| own == reference),
         }
     }
 
     /// Returns the values that the references select in a matching line, as strings.
     pub fn extract(&self, line: &str, references: &[&str]) -> Vec<Option<String>> {
         match &self.0 {
-            Form::Terms(_) => vec![None; references.len()],
-            Form::Json(_) => Json::extract(line, references),
-            Form::Fields(fields) => fields.extract(line, references),
+            PatternKind::Terms(_) => vec![None; references.len()],
+            PatternKind::Json(_) => JsonPattern::extract(line, references),
+            PatternKind::Fields(fields) => fields.extract(line, references),
         }
     }
 
     /// Whether the pattern matches every line, so that no line need be checked.
-    pub fn is_everything(&self) -> bool {
+    pub fn matches_everything(&self) -> bool {
         match &self.0 {
-            Form::Terms(terms) => terms.is_everything(),
-            Form::Json(_) | Form::Fields(_) => false,
+            PatternKind::Terms(terms) => terms.is_everything(),
+            PatternKind::Json(_) | PatternKind::Fields(_) => false,
         }
     }
 }

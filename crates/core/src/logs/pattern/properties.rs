@@ -72,7 +72,7 @@ proptest! {
     }
 
     #[test]
-    fn any_text_is_read_or_refused(text in any::<String>(), line in any::<String>()) {
+    fn any_text_is_read_or_rejected(text in any::<String>(), line in any::<String>()) {
         if let Ok(pattern) = Pattern::parse(&text) {
             pattern.matches(&line);
         }

@@ -46,7 +46,7 @@ impl Regex {
 
     /// Whether the expression is found in a text. The end of the line is not part of the text, so
     /// `$` matches before it.
-    pub(super) fn is_in(&self, text: &str) -> bool {
+    pub(super) fn is_match(&self, text: &str) -> bool {
         self.0.is_match(text.trim_end_matches(['\n', '\r']))
     }
 }
@@ -198,16 +198,16 @@ mod tests {
         ] {
             let is = Regex::parse(regex).unwrap();
             for text in matching {
-                assert!(is.is_in(text), "{regex} {text}");
+                assert!(is.is_match(text), "{regex} {text}");
             }
             for text in other {
-                assert!(!is.is_in(text), "{regex} {text}");
+                assert!(!is.is_match(text), "{regex} {text}");
             }
         }
     }
 
     #[test]
-    fn unsupported_expressions_are_refused() {
+    fn unsupported_expressions_are_rejected() {
         for regex in [
             "",
             "something!",
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn expressions_that_grow_too_large_are_refused() {
+    fn expressions_that_grow_too_large_are_rejected() {
         let error = Regex::parse(".{1000}{1000}").map(|_| ()).unwrap_err();
         assert!(error.to_string().ends_with("it is too large"), "{error}");
     }

@@ -100,7 +100,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Reads a single-quoted string, if one is next.
-    pub(super) fn apostrophed(&mut self) -> Result<Option<&'a str>, PatternError> {
+    pub(super) fn single_quoted(&mut self) -> Result<Option<&'a str>, PatternError> {
         if !self.eat("'") {
             return Ok(None);
         }

@@ -8,7 +8,7 @@ use super::PatternError;
 use super::scanner::Scanner;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Step {
+enum SelectorStep {
     /// A member of an object.
     Member(String),
     /// "the first element in the array is element 0".
@@ -21,11 +21,11 @@ enum Step {
 
 /// The path of a value in a JSON document.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Selector(Vec<Step>);
+pub(super) struct Selector(Vec<SelectorStep>);
 
 /// "Property selectors are alphanumeric strings that support hyphen ("-") and underscore ("_")
 /// characters."
-fn is_of_name(c: char) -> bool {
+fn is_name_char(c: char) -> bool {
     c.is_alphanumeric() || matches!(c, '-' | '_')
 }
 
@@ -36,7 +36,7 @@ impl Selector {
         let mut steps = Vec::new();
         let mut has_wildcard = false;
         while let Some(step) = step(scanner)? {
-            if matches!(step, Step::AnyMember | Step::AnyElement) {
+            if matches!(step, SelectorStep::AnyMember | SelectorStep::AnyElement) {
                 // "You can only use up to one wildcard selector in a property selector".
                 if has_wildcard {
                     return Err(PatternError::ManyWildcards);
@@ -82,20 +82,26 @@ impl Selector {
     }
 }
 
-fn any(steps: &[Step], node: &Value, is_such: &impl Fn(&Value) -> bool) -> bool {
+fn any(steps: &[SelectorStep], node: &Value, is_such: &impl Fn(&Value) -> bool) -> bool {
     let mut node = node;
     for (at, step) in steps.iter().enumerate() {
         let below = &steps[at + 1..];
         let next = match (step, node) {
-            (Step::Member(name), Value::Object(members)) => members.get(name),
-            (Step::Element(index), Value::Array(elements)) => elements.get(*index),
-            (Step::AnyMember, Value::Object(members)) => {
+            (SelectorStep::Member(name), Value::Object(members)) => members.get(name),
+            (SelectorStep::Element(index), Value::Array(elements)) => elements.get(*index),
+            (SelectorStep::AnyMember, Value::Object(members)) => {
                 return members.values().any(|node| any(below, node, is_such));
             }
-            (Step::AnyElement, Value::Array(elements)) => {
+            (SelectorStep::AnyElement, Value::Array(elements)) => {
                 return elements.iter().any(|node| any(below, node, is_such));
             }
-            (Step::Member(_) | Step::AnyMember | Step::Element(_) | Step::AnyElement, _) => None,
+            (
+                SelectorStep::Member(_)
+                | SelectorStep::AnyMember
+                | SelectorStep::Element(_)
+                | SelectorStep::AnyElement,
+                _,
+            ) => None,
         };
         let Some(next) = next else { return false };
         node = next;
@@ -104,7 +110,7 @@ fn any(steps: &[Step], node: &Value, is_such: &impl Fn(&Value) -> bool) -> bool 
 }
 
 /// Reads the next step, if there is one.
-fn step(scanner: &mut Scanner<'_>) -> Result<Option<Step>, PatternError> {
+fn step(scanner: &mut Scanner<'_>) -> Result<Option<SelectorStep>, PatternError> {
     let has_period = scanner.eat(".");
     if scanner.eat("[") {
         return bracketed(scanner).map(Some);
@@ -113,31 +119,31 @@ fn step(scanner: &mut Scanner<'_>) -> Result<Option<Step>, PatternError> {
         return Ok(None);
     }
     if scanner.eat("*") {
-        return Ok(Some(Step::AnyMember));
+        return Ok(Some(SelectorStep::AnyMember));
     }
-    let name = scanner.take_while(is_of_name);
+    let name = scanner.take_while(is_name_char);
     if name.is_empty() {
         return Err(match scanner.peek() {
             None => scanner.expected("a property"),
             Some(c) => PatternError::Characters(format!("$.{c}")),
         });
     }
-    Ok(Some(Step::Member(name.to_owned())))
+    Ok(Some(SelectorStep::Member(name.to_owned())))
 }
 
 /// Reads an index or a name in brackets: "If the JSON property contains a period ("."), then the
 /// bracket notation may be used to select that property."
-fn bracketed(scanner: &mut Scanner<'_>) -> Result<Step, PatternError> {
+fn bracketed(scanner: &mut Scanner<'_>) -> Result<SelectorStep, PatternError> {
     let step = if scanner.eat("*") {
-        Step::AnyElement
-    } else if let Some(name) = scanner.apostrophed()? {
-        Step::Member(name.to_owned())
+        SelectorStep::AnyElement
+    } else if let Some(name) = scanner.single_quoted()? {
+        SelectorStep::Member(name.to_owned())
     } else if let Some(name) = scanner.quoted()? {
-        Step::Member(name)
+        SelectorStep::Member(name)
     } else {
         let digits = scanner.take_while(|c| c.is_ascii_digit());
         let index = digits.parse();
-        Step::Element(index.map_err(|_| scanner.expected("an index"))?)
+        SelectorStep::Element(index.map_err(|_| scanner.expected("an index"))?)
     };
     scanner.need("]")?;
     Ok(step)

@@ -14,14 +14,14 @@ impl Term {
     fn is_in(&self, line: &str) -> bool {
         match self {
             Self::Phrase(phrase) => phrase.is_empty() || line.contains(phrase),
-            Self::Regex(regex) => regex.is_in(line),
+            Self::Regex(regex) => regex.is_match(line),
         }
     }
 }
 
 /// The terms, grouped by their role.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Terms {
+pub(super) struct TermsPattern {
     /// "log events where messages contain the words ERROR and ARGUMENTS".
     all: Vec<Term>,
     /// `-`: "Place a minus symbol ("-") before the terms that you want to exclude."
@@ -30,7 +30,7 @@ pub(super) struct Terms {
     any: Vec<Term>,
 }
 
-impl Terms {
+impl TermsPattern {
     pub(super) fn parse(scanner: &mut Scanner<'_>) -> Result<Self, PatternError> {
         let mut terms = Self::default();
         while scanner.skip_blanks() {

@@ -26,7 +26,7 @@ fn is(pattern: &str, line: &str) -> bool {
 
 /// Returns the indices of the lines that match.
 #[track_caller]
-fn which(pattern: &str, lines: &[&str]) -> Vec<usize> {
+fn matching_indices(pattern: &str, lines: &[&str]) -> Vec<usize> {
     let pattern = Pattern::parse(pattern).unwrap();
     let lines = lines.iter().enumerate();
     lines
@@ -55,7 +55,11 @@ fn terms_of_the_guide_match_what_it_says() {
         ("-\"BAD REQUEST\" -MISSING", vec![1, 3]),
         ("?\"BAD REQUEST\" ?%4[12]%", vec![0, 2, 3]),
     ] {
-        assert_eq!(which(pattern, &UNSTRUCTURED), expected, "{pattern}");
+        assert_eq!(
+            matching_indices(pattern, &UNSTRUCTURED),
+            expected,
+            "{pattern}"
+        );
     }
     assert!(is(
         "\"INTERNAL SERVER ERROR\"",
@@ -72,8 +76,11 @@ fn optional_terms_are_ignored_beside_others() {
         "[ERROR] 400 BAD REQUEST",
         "ERROR",
     ];
-    assert_eq!(which("?ERROR ?ARGUMENTS REQUEST", &lines), [0, 1, 2]);
-    assert_eq!(which("?ERROR -REQUEST", &lines), [3]);
+    assert_eq!(
+        matching_indices("?ERROR ?ARGUMENTS REQUEST", &lines),
+        [0, 1, 2]
+    );
+    assert_eq!(matching_indices("?ERROR -REQUEST", &lines), [3]);
 }
 
 #[test]
@@ -102,7 +109,7 @@ fn a_pattern_of_everything_says_so() {
         ("[]", false),
     ] {
         let pattern = Pattern::parse(pattern).unwrap();
-        assert_eq!(pattern.is_everything(), expected, "{pattern:?}");
+        assert_eq!(pattern.matches_everything(), expected, "{pattern:?}");
     }
 }
 
@@ -132,7 +139,7 @@ fn other_characters_than_letters_digits_and_underscores_are_quoted() {
 }
 
 #[test]
-fn unfinished_patterns_are_refused() {
+fn unfinished_patterns_are_rejected() {
     for (pattern, message) in [
         (
             "{ $.a = 1",
@@ -237,7 +244,7 @@ fn words_of_the_guide_match_what_it_says() {
         ),
         ("[w1=ERROR]", vec![]),
     ] {
-        assert_eq!(which(pattern, &WORDS), expected, "{pattern}");
+        assert_eq!(matching_indices(pattern, &WORDS), expected, "{pattern}");
     }
     // The blank indicator needs a field that exists.
     assert!(!is("[w1=ERROR, w2]", "ERROR"));
@@ -245,7 +252,7 @@ fn words_of_the_guide_match_what_it_says() {
 }
 
 #[test]
-fn fields_that_are_none_are_refused() {
+fn fields_that_are_none_are_rejected() {
     for pattern in [
         "[a, ..., b, ...]",
         "[a = ]",

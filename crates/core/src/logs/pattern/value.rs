@@ -26,7 +26,7 @@ const OPERATORS: [(&str, Operator); 6] = [
 ];
 
 #[derive(Clone, Debug)]
-enum Expected {
+enum ExpectedValue {
     /// A text in quotation marks, or without them if it is not a number.
     Text(Glob),
     /// A number, with its text.
@@ -39,7 +39,7 @@ enum Expected {
 #[derive(Clone, Debug)]
 pub(super) struct Comparison {
     operator: Operator,
-    expected: Expected,
+    expected: ExpectedValue,
 }
 
 /// Parses a number. "You can use integers that contain plus ("+") or minus ("-") symbols and follow
@@ -57,7 +57,7 @@ pub(super) fn number(text: &str) -> Option<f64> {
 /// Whether a value without quotation marks may have this character. All characters without a
 /// special meaning are allowed. AWS's guide asks for quotation marks around all "types other than
 /// alphanumeric characters and the underscore symbol", but its own examples omit them.
-fn is_of_value(c: char) -> bool {
+fn is_value_char(c: char) -> bool {
     !c.is_whitespace() && !"\"%,()[]{}=<>!&|".contains(c)
 }
 
@@ -72,18 +72,18 @@ impl Comparison {
         scanner.skip_blanks();
         let is_equality = matches!(operator, Operator::Equal | Operator::NotEqual);
         if is_equality && let Some(regex) = scanner.regex()? {
-            let expected = Expected::Regex(regex);
+            let expected = ExpectedValue::Regex(regex);
             return Ok(Some(Self { operator, expected }));
         }
         if is_equality && let Some(text) = scanner.quoted()? {
-            let expected = Expected::Text(Glob::new(&text));
+            let expected = ExpectedValue::Text(Glob::new(&text));
             return Ok(Some(Self { operator, expected }));
         }
-        let text = scanner.take_while(is_of_value);
+        let text = scanner.take_while(is_value_char);
         let expected = match number(text) {
-            Some(number) => Expected::Number(number, Glob::new(text)),
+            Some(number) => ExpectedValue::Number(number, Glob::new(text)),
             None if text.is_empty() => return Err(scanner.expected("a value")),
-            None if is_equality => Expected::Text(Glob::new(text)),
+            None if is_equality => ExpectedValue::Text(Glob::new(text)),
             None => return Err(PatternError::NotANumber(text.to_owned())),
         };
         Ok(Some(Self { operator, expected }))
@@ -93,8 +93,9 @@ impl Comparison {
     /// number, if the text can be read as one.
     pub(super) fn holds(&self, text: &str, value: Option<f64>) -> bool {
         let order = |is: fn(&f64, &f64) -> bool| match (&self.expected, value) {
-            (Expected::Number(expected, _), Some(value)) => is(&value, expected),
-            (Expected::Number(..), None) | (Expected::Text(_) | Expected::Regex(_), _) => false,
+            (ExpectedValue::Number(expected, _), Some(value)) => is(&value, expected),
+            (ExpectedValue::Number(..), None)
+            | (ExpectedValue::Text(_) | ExpectedValue::Regex(_), _) => false,
         };
         match self.operator {
             Operator::Equal => self.is_equal(text, value),
@@ -108,9 +109,9 @@ impl Comparison {
 
     fn is_equal(&self, text: &str, value: Option<f64>) -> bool {
         match &self.expected {
-            Expected::Text(glob) => glob.matches(text),
-            Expected::Number(number, glob) => value == Some(*number) || glob.matches(text),
-            Expected::Regex(regex) => regex.is_in(text),
+            ExpectedValue::Text(glob) => glob.matches(text),
+            ExpectedValue::Number(number, glob) => value == Some(*number) || glob.matches(text),
+            ExpectedValue::Regex(regex) => regex.is_match(text),
         }
     }
 }

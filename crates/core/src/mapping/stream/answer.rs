@@ -11,7 +11,7 @@ use crate::mapping::queue::failed;
 
 /// The result of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum BatchOutcome {
     /// All records are processed.
     Done {
         /// The new state of the window, JSON. `None` if there is no window.
@@ -29,12 +29,12 @@ pub enum Verdict {
 }
 
 #[derive(Deserialize)]
-struct WindowAnswer<'a> {
+struct WindowResponse<'a> {
     #[serde(borrow)]
     state: &'a RawValue,
 }
 
-impl Verdict {
+impl BatchOutcome {
     /// The function failed, and no record is processed.
     pub const FAILED: Self = Self::Failed {
         done: 0,
@@ -45,9 +45,9 @@ impl Verdict {
     ///
     /// "If your response returns multiple `batchItemFailures`, Lambda uses the lowest sequence
     /// number as the checkpoint. Lambda then retries all records starting from that checkpoint."
-    pub fn of(response: &[u8], batch: &Batch, rules: &StreamRules) -> Self {
-        let answer: Result<WindowAnswer<'_>, _> = crate::json::from_slice(response);
-        let state = answer.ok().map(|answer| answer.state.get().to_owned());
+    pub fn from_response(response: &[u8], batch: &Batch, rules: &StreamRules) -> Self {
+        let reply: Result<WindowResponse<'_>, _> = crate::json::from_slice(response);
+        let state = reply.ok().map(|reply| reply.state.get().to_owned());
         // "If the response doesn't contain a state property, Lambda considers this a failed
         // invocation."
         if state.is_none() && rules.tumbling_ms.is_some() && batch.needs_state() {

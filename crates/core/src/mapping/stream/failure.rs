@@ -5,7 +5,7 @@
 use serde::Serialize;
 use serde_json::Value;
 
-use super::Origin;
+use super::RecordOrigin;
 use super::lanes::Batch;
 use super::topic::KafkaTopic;
 use super::tumbling::in_seconds;
@@ -14,7 +14,7 @@ use crate::ids::{UnixMs, timestamp};
 
 /// Why records are discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Condition {
+pub enum DiscardReason {
     /// The function failed on every allowed attempt.
     RetryAttemptsExhausted,
     /// The records are too old.
@@ -25,15 +25,15 @@ pub enum Condition {
 
 /// Records that are discarded.
 #[derive(Clone, Copy, Debug)]
-pub struct Failure<'a> {
+pub struct DiscardedBatch<'a> {
     /// The time of the decision.
     pub at: UnixMs,
     /// The reason.
-    pub condition: Condition,
+    pub condition: DiscardReason,
     /// The records.
     pub batch: &'a Batch,
     /// Their origin.
-    pub origin: Origin<'a>,
+    pub origin: RecordOrigin<'a>,
     /// The ARN of the function with the qualifier of the mapping, or the ARN of the pipe.
     pub receiver_arn: &'a str,
     /// The request id to report for records that were never sent in a request.
@@ -44,7 +44,7 @@ pub struct Failure<'a> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Document<'a> {
+struct FailureDocument<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     context: Option<PipeContext<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -100,7 +100,7 @@ struct BatchInfo<'a> {
     stream_arn: &'a str,
 }
 
-impl Failure<'_> {
+impl DiscardedBatch<'_> {
     /// Returns the document, JSON. `event` is the whole event, which only buckets get.
     pub fn document(&self, event: Option<&str>) -> String {
         let is_kinesis = Arn::parts(self.origin.source_arn).service == "kinesis";
@@ -129,11 +129,11 @@ impl Failure<'_> {
         } else {
             (None, info)
         };
-        let is_exhausted = self.condition == Condition::RetryAttemptsExhausted;
+        let is_exhausted = self.condition == DiscardReason::RetryAttemptsExhausted;
         let is_pipe = Arn::parts(self.receiver_arn).service == "pipes";
         let condition = format!("{:?}", self.condition);
         let last = self.batch.last.as_ref().filter(|_| !is_pipe);
-        let document = Document {
+        let document = FailureDocument {
             context: is_pipe.then(|| PipeContext {
                 partner_resource_arn: self.receiver_arn,
                 condition: condition.clone(),

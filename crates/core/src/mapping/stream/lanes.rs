@@ -14,8 +14,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::tumbling::{Part, STATE_MAX_BYTES, Window};
-use super::{Condition, Origin, Position, Progress, Record, StreamRules, Verdict};
+use super::tumbling::{STATE_MAX_BYTES, Window, WindowPart};
+use super::{
+    BatchOutcome, DiscardReason, Record, RecordOrigin, ShardPosition, ShardProgress, StreamRules,
+};
 use crate::ids::{MonotonicMs, UnixMs};
 use crate::limits::SYNC_REQUEST_MAX_BYTES;
 
@@ -32,11 +34,11 @@ const FRAME_BYTES: usize = 4_096;
 /// Minimum and maximum backoff after a function error. AWS documents none.
 const FAILED_MS: (u64, u64) = (500, 30_000);
 /// Minimum and maximum backoff after a batch was rejected.
-const REFUSED_MS: (u64, u64) = (100, 5_000);
+const REJECTED_MS: (u64, u64) = (100, 5_000);
 
 /// The current time on both clocks.
 #[derive(Clone, Copy, Debug)]
-pub struct Now {
+pub struct ClockReading {
     /// The time used for backoff.
     pub monotonic: MonotonicMs,
     /// The time used to compute record ages.
@@ -45,7 +47,7 @@ pub struct Now {
 
 /// The function's last response to a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answered {
+pub struct LastResponse {
     /// The id of the request.
     pub request_id: String,
     /// The version that ran.
@@ -55,7 +57,7 @@ pub struct Answered {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Entry {
+struct LaneEntry {
     /// The record's sequence index within the shard.
     number: u64,
     /// The time at which the record was read.
@@ -66,15 +68,15 @@ struct Entry {
 /// Records that a function gets together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Batch {
-    entries: VecDeque<Entry>,
-    part: Part,
+    entries: VecDeque<LaneEntry>,
+    part: WindowPart,
     /// Attempts that the function failed.
     attempts: u32,
     /// Consecutive attempts that were rejected.
     refusals: u32,
     due: MonotonicMs,
     /// The function's last response to these records.
-    pub last: Option<Answered>,
+    pub last: Option<LastResponse>,
 }
 
 impl Batch {
@@ -84,7 +86,7 @@ impl Batch {
     }
 
     /// Returns each record as a batch of its own, with the attempts of this one.
-    pub fn singles(&self) -> impl Iterator<Item = Self> + '_ {
+    pub fn split_into_single_records(&self) -> impl Iterator<Item = Self> + '_ {
         self.entries.iter().map(|entry| Self {
             entries: VecDeque::from([entry.clone()]),
             last: self.last.clone(),
@@ -99,7 +101,7 @@ impl Batch {
 
     /// Whether the function must return the state of the window.
     pub(super) fn needs_state(&self) -> bool {
-        self.part == Part::Records
+        self.part == WindowPart::Records
     }
 
     /// Splits the first `count` records off the batch. They keep the batch's attempts.
@@ -113,20 +115,20 @@ impl Batch {
     }
 }
 
-/// What to do with a batch.
+/// The decision about a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Task {
+pub enum BatchAction {
     /// Invoke the function with the records.
     Run,
     /// Send a document to the on-failure destination, then settle the records.
-    GiveUp(Condition),
+    GiveUp(DiscardReason),
 }
 
-/// A batch with its action. It is handed back through [`Lanes::over`].
+/// A batch with its action. It is handed back through [`ShardLanes::complete_job`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Job {
+pub struct BatchJob {
     /// The task.
-    pub task: Task,
+    pub task: BatchAction,
     /// The records.
     pub batch: Batch,
     lane: usize,
@@ -134,15 +136,15 @@ pub struct Job {
     window: Option<Window>,
 }
 
-impl Job {
+impl BatchJob {
     /// Returns the event, JSON.
-    pub fn event(&self, origin: Origin<'_>) -> String {
+    pub fn event(&self, origin: RecordOrigin<'_>) -> String {
         let records: Vec<&str> = self.batch.records().map(|one| one.json.as_str()).collect();
         let records = records.join(",");
         match &self.window {
             None => format!(r#"{{"Records":[{records}]}}"#),
             Some(window) => {
-                let members = window.members(self.batch.part, origin.source_arn, origin.shard);
+                let members = window.event_fields(self.batch.part, origin.source_arn, origin.shard);
                 format!(r#"{{"Records":[{records}],{members}"#)
             }
         }
@@ -151,7 +153,7 @@ impl Job {
 
 #[derive(Debug, Default)]
 struct Lane {
-    queue: VecDeque<Entry>,
+    queue: VecDeque<LaneEntry>,
     /// Batches to run before the records of the queue.
     batches: VecDeque<Batch>,
     is_running: bool,
@@ -159,7 +161,7 @@ struct Lane {
 
 /// The records of a shard, from the time at which they are read until they are settled.
 #[derive(Debug)]
-pub struct Lanes {
+pub struct ShardLanes {
     rules: Arc<StreamRules>,
     lanes: Vec<Lane>,
     /// The sequence numbers of the records that are not settled, and of settled ones between them.
@@ -169,16 +171,16 @@ pub struct Lanes {
     /// The size of all records in memory.
     bytes: usize,
     /// The position before `open`.
-    position: Position,
+    position: ShardPosition,
     /// The open window, with the position before its first record.
-    window: Option<(Window, Position)>,
+    window: Option<(Window, ShardPosition)>,
     is_ended: bool,
     is_ok: Option<bool>,
 }
 
-impl Lanes {
+impl ShardLanes {
     /// Returns the state of a shard that is read from this position.
-    pub fn new(rules: Arc<StreamRules>, progress: Progress) -> Self {
+    pub fn new(rules: Arc<StreamRules>, progress: ShardProgress) -> Self {
         Self {
             lanes: (0..rules.lanes).map(|_| Lane::default()).collect(),
             rules,
@@ -204,13 +206,13 @@ impl Lanes {
     }
 
     /// Returns the progress to store.
-    pub fn progress(&self) -> Progress {
+    pub fn progress(&self) -> ShardProgress {
         let position = match &self.window {
             Some((_, before)) => before,
-            None if self.is_finished() => &Position::End,
+            None if self.is_finished() => &ShardPosition::End,
             None => &self.position,
         };
-        Progress {
+        ShardProgress {
             position: position.clone(),
             is_ok: self.is_ok,
             problem: None,
@@ -223,7 +225,7 @@ impl Lanes {
     }
 
     /// Appends newly read records. Records without JSON did not pass the filters.
-    pub fn take(&mut self, records: Vec<Record>, now: Now) {
+    pub fn take(&mut self, records: Vec<Record>, now: ClockReading) {
         for record in records {
             let number = self.first + self.open.len() as u64;
             let is_dropped = record.json.is_empty() || self.is_before(&record);
@@ -232,7 +234,7 @@ impl Lanes {
                 self.bytes += record.json.len();
                 let lanes = self.lanes.len() as u64;
                 let lane = usize::try_from(record.key % lanes).unwrap_or_default();
-                self.lanes[lane].queue.push_back(Entry {
+                self.lanes[lane].queue.push_back(LaneEntry {
                     number,
                     since: now.monotonic,
                     record,
@@ -257,12 +259,12 @@ impl Lanes {
     /// Advances the position past settled records.
     fn advance(&mut self) {
         while let Some((sequence, _)) = self.open.pop_front_if(|(_, is_settled)| *is_settled) {
-            self.position = Position::After(sequence);
+            self.position = ShardPosition::After(sequence);
             self.first += 1;
         }
     }
 
-    fn settle(&mut self, entries: &VecDeque<Entry>) {
+    fn settle(&mut self, entries: &VecDeque<LaneEntry>) {
         for entry in entries {
             self.bytes -= entry.record.json.len();
             let index = usize::try_from(entry.number - self.first).unwrap_or(usize::MAX);
@@ -274,11 +276,11 @@ impl Lanes {
     }
 
     /// Returns the next batch that is due, if its lane is free.
-    pub fn next(&mut self, now: Now) -> Option<Job> {
+    pub fn next(&mut self, now: ClockReading) -> Option<BatchJob> {
         (0..self.lanes.len()).find_map(|lane| self.next_of(lane, now))
     }
 
-    fn next_of(&mut self, lane: usize, now: Now) -> Option<Job> {
+    fn next_of(&mut self, lane: usize, now: ClockReading) -> Option<BatchJob> {
         if self.lanes[lane].is_running {
             return None;
         }
@@ -299,18 +301,18 @@ impl Lanes {
         let (task, batch) = if old > 0 {
             let old = batch.take_first(old);
             batches.pop_front_if(|batch| batch.entries.is_empty());
-            (Task::GiveUp(Condition::RecordAgeExceeded), old)
-        } else if is_exhausted && batch.part == Part::Records {
-            let task = Task::GiveUp(Condition::RetryAttemptsExhausted);
+            (BatchAction::GiveUp(DiscardReason::RecordAgeExceeded), old)
+        } else if is_exhausted && batch.part == WindowPart::Records {
+            let task = BatchAction::GiveUp(DiscardReason::RetryAttemptsExhausted);
             (task, batches.pop_front()?)
         } else if batch.due <= now.monotonic {
-            (Task::Run, batches.pop_front()?)
+            (BatchAction::Run, batches.pop_front()?)
         } else {
             return None;
         };
         self.lanes[lane].is_running = true;
         let window = self.window.as_ref().map(|(window, _)| window.clone());
-        Some(Job {
+        Some(BatchJob {
             task,
             batch,
             lane,
@@ -319,7 +321,7 @@ impl Lanes {
     }
 
     /// Builds a batch of waiting records, if it is full or has waited long enough.
-    fn gather(&mut self, lane: usize, now: Now) -> Option<Batch> {
+    fn gather(&mut self, lane: usize, now: ClockReading) -> Option<Batch> {
         let queue = &mut self.lanes[lane].queue;
         let of_part = |part| {
             Some(Batch {
@@ -330,18 +332,18 @@ impl Lanes {
         if let Some(length_ms) = self.rules.tumbling_ms {
             if self.window.is_none() {
                 let at = queue.front()?.record.at;
-                self.window = Some((Window::of(at, length_ms), self.position.clone()));
+                self.window = Some((Window::containing(at, length_ms), self.position.clone()));
             }
             let (window, _) = self.window.as_ref()?;
             if window.is_full() {
-                return of_part(Part::Early);
+                return of_part(WindowPart::Early);
             }
             let is_over = match queue.front() {
                 Some(entry) => !window.has(entry.record.at),
                 None => self.is_ended || window.left_ms(now.unix) == 0,
             };
             if is_over {
-                return of_part(Part::Final);
+                return of_part(WindowPart::Final);
             }
         }
         let window = self.window.as_ref().map(|(window, _)| window);
@@ -373,7 +375,7 @@ impl Lanes {
     }
 
     /// Returns the time until [`Self::next`] may have something new, milliseconds.
-    pub fn wait_ms(&self, now: Now) -> Option<u64> {
+    pub fn wait_ms(&self, now: ClockReading) -> Option<u64> {
         let idle = self.lanes.iter().filter(|lane| !lane.is_running);
         let waits = idle.filter_map(|lane| {
             if let Some(batch) = lane.batches.front() {
@@ -390,29 +392,29 @@ impl Lanes {
     }
 
     /// Completes a batch with its result.
-    pub fn over(&mut self, job: Job, verdict: Verdict, now: Now) {
-        let Job {
+    pub fn complete_job(&mut self, job: BatchJob, verdict: BatchOutcome, now: ClockReading) {
+        let BatchJob {
             task,
             mut batch,
             lane,
             ..
         } = job;
         self.lanes[lane].is_running = false;
-        let is_run = task == Task::Run;
+        let is_run = task == BatchAction::Run;
         match verdict {
-            Verdict::Done { state } => {
+            BatchOutcome::Done { state } => {
                 if is_run {
                     self.is_ok = Some(true);
                     self.end_part(batch.part, state);
                 }
                 self.settle(&batch.entries);
             }
-            Verdict::Refused => {
-                batch.due = now.monotonic.plus(pause_ms(REFUSED_MS, batch.refusals));
+            BatchOutcome::Refused => {
+                batch.due = now.monotonic.plus(pause_ms(REJECTED_MS, batch.refusals));
                 batch.refusals = batch.refusals.saturating_add(1);
                 self.lanes[lane].batches.push_front(batch);
             }
-            Verdict::Failed { done, state } => {
+            BatchOutcome::Failed { done, state } => {
                 self.is_ok = Some(false);
                 batch.refusals = 0;
                 if done > 0 {
@@ -436,12 +438,12 @@ impl Lanes {
     }
 
     /// Stores the state that the function returned, or closes the window.
-    fn end_part(&mut self, part: Part, state: Option<String>) {
+    fn end_part(&mut self, part: WindowPart, state: Option<String>) {
         match (part, &mut self.window) {
-            (Part::Final, window) => *window = None,
-            (Part::Early, Some((window, _))) => window.set(None),
-            (Part::Records, Some((window, _))) => window.set(state),
-            (Part::Early | Part::Records, None) => {}
+            (WindowPart::Final, window) => *window = None,
+            (WindowPart::Early, Some((window, _))) => window.set(None),
+            (WindowPart::Records, Some((window, _))) => window.set(state),
+            (WindowPart::Early | WindowPart::Records, None) => {}
         }
     }
 }

@@ -5,34 +5,34 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::mapping::{Mapping, MappingMembers};
+use crate::mapping::{Mapping, MappingRequestFields};
 
-const ORIGIN: Origin<'_> = Origin {
+const ORIGIN: RecordOrigin<'_> = RecordOrigin {
     source_arn: "arn:aws:kinesis:eu-west-1:123456789012:stream/s",
     shard: "shard",
     role: "role",
 };
 
 fn rules(members: Value) -> Arc<StreamRules> {
-    let mut said = MappingMembers {
+    let mut said = MappingRequestFields {
         source_arn: Some(ORIGIN.source_arn.to_owned()),
-        ..MappingMembers::default()
+        ..MappingRequestFields::default()
     };
     said.members.put("StartingPosition", Some("TRIM_HORIZON"));
     for (name, value) in members.as_object().unwrap() {
         said.members.put(name, Some(value));
     }
     let mapping = Mapping::new("id", &"f".parse().unwrap(), &said, UnixMs(1));
-    Arc::new(StreamRules::of(&mapping.unwrap()))
+    Arc::new(StreamRules::from_mapping(&mapping.unwrap()))
 }
 
-fn lanes(members: Value) -> Lanes {
-    let begin = Progress {
-        position: Position::Oldest,
+fn lanes(members: Value) -> ShardLanes {
+    let begin = ShardProgress {
+        position: ShardPosition::Oldest,
         is_ok: None,
         problem: None,
     };
-    Lanes::new(rules(members), begin)
+    ShardLanes::new(rules(members), begin)
 }
 
 /// Records by their numbers, which are also their times in seconds and their keys.
@@ -46,8 +46,8 @@ fn records(numbers: impl IntoIterator<Item = u64>) -> Vec<Record> {
     numbers.into_iter().map(record).collect()
 }
 
-fn at(ms: u64) -> Now {
-    Now {
+fn at(ms: u64) -> ClockReading {
+    ClockReading {
         monotonic: MonotonicMs(ms),
         unix: UnixMs(ms),
     }
@@ -60,15 +60,15 @@ fn sequences(batch: &Batch) -> Vec<u64> {
         .collect()
 }
 
-fn after(number: u64) -> Position {
-    Position::After(number.to_string())
+fn after(number: u64) -> ShardPosition {
+    ShardPosition::After(number.to_string())
 }
 
 /// Runs the batches one after the other as soon as they are due, for at most a minute. Returns the
 /// records of each run, and those that were discarded.
 fn play(
-    lanes: &mut Lanes,
-    mut answer: impl FnMut(&[u64]) -> Verdict,
+    lanes: &mut ShardLanes,
+    mut response: impl FnMut(&[u64]) -> BatchOutcome,
 ) -> (Vec<Vec<u64>>, Vec<Vec<u64>>) {
     let (mut runs, mut given_up) = (Vec::new(), Vec::new());
     let mut now = 0;
@@ -81,26 +81,26 @@ fn play(
             continue;
         };
         let records = sequences(&job.batch);
-        let verdict = if job.task == Task::Run {
-            let verdict = answer(&records);
+        let verdict = if job.task == BatchAction::Run {
+            let verdict = response(&records);
             runs.push(records);
             verdict
         } else {
             given_up.push(records);
             DONE
         };
-        lanes.over(job, verdict, at(now));
+        lanes.complete_job(job, verdict, at(now));
     }
     (runs, given_up)
 }
 
-const DONE: Verdict = Verdict::Done { state: None };
+const DONE: BatchOutcome = BatchOutcome::Done { state: None };
 
 #[test]
 fn a_failing_batch_is_tried_again_halved_or_given_up() {
     let poison = |records: &[u64]| {
         if records.contains(&3) {
-            Verdict::FAILED
+            BatchOutcome::FAILED
         } else {
             DONE
         }
@@ -131,7 +131,7 @@ fn a_failing_batch_is_tried_again_halved_or_given_up() {
         assert_eq!(lanes.progress().position, after(4));
         assert_eq!((lanes.bytes(), lanes.is_finished()), (0, false));
         lanes.end();
-        assert_eq!(lanes.progress().position, Position::End);
+        assert_eq!(lanes.progress().position, ShardPosition::End);
     }
 }
 
@@ -142,13 +142,13 @@ fn records_after_a_reported_failure_get_attempts_of_their_own() {
     let mut job = lanes.next(at(0)).unwrap();
     let rules = rules(json!({"FunctionResponseTypes": ["ReportBatchItemFailures"]}));
     let response = br#"{"batchItemFailures":[{"itemIdentifier":"4"},{"itemIdentifier":"3"}]}"#;
-    let verdict = Verdict::of(response, &job.batch, &rules);
+    let verdict = BatchOutcome::from_response(response, &job.batch, &rules);
     let state = None;
-    assert_eq!(verdict, Verdict::Failed { done: 2, state });
+    assert_eq!(verdict, BatchOutcome::Failed { done: 2, state });
     job.batch.attempts = 1;
-    lanes.over(job, verdict, at(0));
+    lanes.complete_job(job, verdict, at(0));
     assert_eq!(lanes.progress().position, after(2));
-    let (runs, given_up) = play(&mut lanes, |_| Verdict::FAILED);
+    let (runs, given_up) = play(&mut lanes, |_| BatchOutcome::FAILED);
     assert_eq!((runs.len(), given_up), (2, vec![vec![3, 4]]));
 }
 
@@ -159,15 +159,15 @@ fn throttles_do_not_count_and_age_ends_them() {
     for pause in [100, 200, 400] {
         let now = at(lanes.wait_ms(at(0)).unwrap());
         let job = lanes.next(now).unwrap();
-        assert_eq!(job.task, Task::Run);
-        lanes.over(job, Verdict::Refused, now);
+        assert_eq!(job.task, BatchAction::Run);
+        lanes.complete_job(job, BatchOutcome::Refused, now);
         assert_eq!(lanes.wait_ms(now), Some(pause));
     }
     let job = lanes.next(at(62_001)).unwrap();
-    let task = Task::GiveUp(Condition::RecordAgeExceeded);
+    let task = BatchAction::GiveUp(DiscardReason::RecordAgeExceeded);
     assert_eq!((&job.task, sequences(&job.batch)), (&task, vec![1, 2]));
     assert!(lanes.next(at(62_001)).is_none(), "the lane is busy");
-    lanes.over(job, DONE, at(62_001));
+    lanes.complete_job(job, DONE, at(62_001));
     assert_eq!(sequences(&lanes.next(at(62_001)).unwrap().batch), [50]);
 }
 
@@ -180,7 +180,7 @@ fn a_batch_waits_for_more_records_as_long_as_its_window() {
     lanes.take(records([3, 4]), at(5_999));
     let job = lanes.next(at(5_999)).unwrap();
     assert_eq!(sequences(&job.batch), [1, 2, 3]);
-    lanes.over(job, DONE, at(6_000));
+    lanes.complete_job(job, DONE, at(6_000));
     assert!(lanes.next(at(6_000)).is_none());
     lanes.end();
     assert_eq!(sequences(&lanes.next(at(6_000)).unwrap().batch), [4]);
@@ -196,15 +196,15 @@ fn records_of_a_key_stay_in_order_while_other_keys_go_on() {
         [[2, 4], [1, 3]]
     );
     assert!(lanes.next(at(0)).is_none());
-    lanes.over(even, DONE, at(0));
+    lanes.complete_job(even, DONE, at(0));
     assert_eq!(
         lanes.progress().position,
-        Position::Oldest,
+        ShardPosition::Oldest,
         "1 is not settled"
     );
     let even = lanes.next(at(0)).unwrap();
     assert_eq!(sequences(&even.batch), [6, 8]);
-    lanes.over(odd, DONE, at(0));
+    lanes.complete_job(odd, DONE, at(0));
     assert_eq!(lanes.progress().position, after(4));
 }
 
@@ -218,7 +218,7 @@ fn records_that_do_not_pass_the_filters_are_settled_at_once() {
     assert_eq!(lanes.progress().position, after(1));
     let job = lanes.next(at(0)).unwrap();
     assert_eq!(job.event(ORIGIN), r#"{"Records":[2]}"#);
-    lanes.over(job, DONE, at(0));
+    lanes.complete_job(job, DONE, at(0));
     assert_eq!(lanes.progress().position, after(3));
 }
 
@@ -242,7 +242,7 @@ fn a_key_that_fails_does_not_fill_the_memory_with_others() {
             if job.lane == 0 {
                 stuck = Some(job);
             } else {
-                lanes.over(job, DONE, at(0));
+                lanes.complete_job(job, DONE, at(0));
             }
         }
     }
@@ -272,18 +272,18 @@ fn the_state_of_a_window_passes_on_until_its_end() {
         };
         assert_eq!(event["window"]["start"], start);
         assert_eq!(
-            Verdict::of(b"{}", &job.batch, &rules) == Verdict::FAILED,
+            BatchOutcome::from_response(b"{}", &job.batch, &rules) == BatchOutcome::FAILED,
             count > 0
         );
         let response = json!({"state": {"n": state}}).to_string();
-        let verdict = Verdict::of(response.as_bytes(), &job.batch, &rules);
+        let verdict = BatchOutcome::from_response(response.as_bytes(), &job.batch, &rules);
         let position = if seen.len() < 4 {
-            Position::Oldest
+            ShardPosition::Oldest
         } else {
             after(3)
         };
         assert_eq!(lanes.progress().position, position, "the window is open");
-        lanes.over(job, verdict, at(4_000));
+        lanes.complete_job(job, verdict, at(4_000));
     }
     assert_eq!(
         seen,
@@ -296,7 +296,7 @@ fn the_state_of_a_window_passes_on_until_its_end() {
         "late records may come"
     );
     let last = lanes.next(at(21_000)).unwrap();
-    lanes.over(last, DONE, at(21_000));
+    lanes.complete_job(last, DONE, at(21_000));
     assert_eq!(lanes.progress().position, after(11));
 }
 
@@ -306,7 +306,7 @@ fn a_state_that_is_too_large_ends_early() {
     lanes.take(records([1]), at(0));
     let job = lanes.next(at(0)).unwrap();
     let state = Some(format!("{:?}", "x".repeat(STATE_MAX_BYTES)));
-    lanes.over(job, Verdict::Done { state }, at(0));
+    lanes.complete_job(job, BatchOutcome::Done { state }, at(0));
     lanes.take(records([2]), at(0));
     let early = lanes.next(at(0)).unwrap().event(ORIGIN);
     assert!(early.contains(r#""isFinalInvokeForWindow":false,"isWindowTerminatedEarly":true"#));
@@ -317,19 +317,19 @@ fn the_record_of_a_failure_has_the_form_of_aws() {
     let mut lanes = lanes(json!({"MaximumRetryAttempts": 0}));
     lanes.take(records([1, 2]), at(0));
     let mut job = lanes.next(at(0)).unwrap();
-    job.batch.last = Some(Answered {
+    job.batch.last = Some(LastResponse {
         request_id: "r".to_owned(),
         executed_version: "$LATEST".to_owned(),
         function_error: None,
     });
-    lanes.over(job, Verdict::FAILED, at(0));
+    lanes.complete_job(job, BatchOutcome::FAILED, at(0));
     let job = lanes.next(at(500)).unwrap();
-    let singles = job.batch.singles();
+    let singles = job.batch.split_into_single_records();
     let singles = singles.map(|one| (one.records().count(), one.attempts()));
     assert_eq!(singles.collect::<Vec<_>>(), [(1, 1), (1, 1)]);
-    let mut failure = super::super::Failure {
+    let mut failure = super::super::DiscardedBatch {
         at: UnixMs(1_573_692_000_000),
-        condition: Condition::RetryAttemptsExhausted,
+        condition: DiscardReason::RetryAttemptsExhausted,
         batch: &job.batch,
         origin: ORIGIN,
         receiver_arn: "f",
@@ -351,7 +351,7 @@ fn the_record_of_a_failure_has_the_form_of_aws() {
     });
     assert_eq!(read(failure.document(None)), wanted);
     failure.origin.source_arn = "arn:aws:dynamodb:r:1:table/t/stream/s";
-    failure.condition = Condition::RecordAgeExceeded;
+    failure.condition = DiscardReason::RecordAgeExceeded;
     let document = read(failure.document(Some("{}")));
     let first = &document["DDBStreamBatchInfo"]["approximateArrivalOfFirstRecord"];
     assert_eq!(

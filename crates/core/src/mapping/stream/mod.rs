@@ -21,12 +21,12 @@ use super::kind::BROKER_WAIT_MS;
 use super::{Filters, Mapping, SourceKind};
 use crate::ids::UnixMs;
 
-pub use answer::Verdict;
-pub use failure::{Condition, Failure, object_key};
-pub use lanes::{Answered, Batch, Job, Lanes, Now, Task};
-pub use pace::Pace;
-pub use record::{DynamoDbRecord, KinesisRecord, Origin, Record};
-pub use shards::{Position, Progress, SOURCE, Shard, next};
+pub use answer::BatchOutcome;
+pub use failure::{DiscardReason, DiscardedBatch, object_key};
+pub use lanes::{Batch, BatchAction, BatchJob, ClockReading, LastResponse, ShardLanes};
+pub use pace::ReadPacer;
+pub use record::{DynamoDbRecord, KinesisRecord, Record, RecordOrigin};
+pub use shards::{SOURCE, Shard, ShardPosition, ShardProgress, next};
 pub use topic::{KafkaRecord, KafkaTopic};
 
 /// The default batch size.
@@ -65,7 +65,7 @@ pub struct StreamRules {
 
 impl StreamRules {
     /// Returns the settings of a stream mapping.
-    pub fn of(mapping: &Mapping) -> Self {
+    pub fn from_mapping(mapping: &Mapping) -> Self {
         let members = &mapping.members;
         let number = |name: &str| members.get::<i64>(name).and_then(|n| u64::try_from(n).ok());
         let seconds = |name: &str| number(name).map(|seconds| seconds * 1_000);
@@ -93,12 +93,15 @@ impl StreamRules {
             bisects: members.get("BisectBatchOnFunctionError").unwrap_or(false),
             reports_failures: types.iter().any(|kind| kind == "ReportBatchItemFailures"),
             tumbling_ms,
-            since: match Position::first(mapping) {
+            since: match ShardPosition::first(mapping) {
                 // Producers set the timestamps of a topic's records.
-                Position::Since(at) if !is_topic => Some(at),
-                Position::Since(_) | Position::Oldest | Position::After(_) | Position::End => None,
+                ShardPosition::Since(at) if !is_topic => Some(at),
+                ShardPosition::Since(_)
+                | ShardPosition::Oldest
+                | ShardPosition::After(_)
+                | ShardPosition::End => None,
             },
-            filters: Filters::of(members),
+            filters: Filters::from_fields(members),
             on_failure,
         }
     }
@@ -107,7 +110,7 @@ impl StreamRules {
 /// Returns the ARN of the stream that a mapping reads. A mapping may name a consumer of the stream,
 /// which is a part of the same ARN: `.../stream/name/consumer/name:time`.
 pub fn stream_arn(source_arn: &str) -> &str {
-    match SourceKind::of(Some(source_arn), &super::Members::default()) {
+    match SourceKind::from_source(Some(source_arn), &super::MappingFields::default()) {
         Ok(SourceKind::Kinesis) => source_arn.split("/consumer/").next().unwrap_or(source_arn),
         _ => source_arn,
     }

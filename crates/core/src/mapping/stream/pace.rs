@@ -9,7 +9,7 @@ const FULL: usize = 1_000;
 
 /// The read pacing of one shard's reader.
 #[derive(Clone, Copy, Debug)]
-pub struct Pace {
+pub struct ReadPacer {
     /// The shortest time of an empty read at a server that waits, in milliseconds.
     waited_ms: u64,
     /// Whether the server long-polls. Only an empty read reveals that, and a busy shard on such a
@@ -18,7 +18,7 @@ pub struct Pace {
     waits: bool,
 }
 
-impl Pace {
+impl ReadPacer {
     /// Returns the pace of a reader that asks its server to wait for `wait_ms` milliseconds.
     pub fn new(wait_ms: u64) -> Self {
         Self {
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     fn pauses<const N: usize>(wait_ms: u64, reads: [(usize, u64); N]) -> [u64; N] {
-        let mut pace = Pace::new(wait_ms);
+        let mut pace = ReadPacer::new(wait_ms);
         reads.map(|(records, took_ms)| pace.pause_ms(records, took_ms))
     }
 

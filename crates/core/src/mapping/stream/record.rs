@@ -28,7 +28,7 @@ pub struct Record {
 
 /// The source of records, which each record includes.
 #[derive(Clone, Copy, Debug)]
-pub struct Origin<'a> {
+pub struct RecordOrigin<'a> {
     /// The ARN that the mapping names.
     pub source_arn: &'a str,
     /// The id of the shard.
@@ -105,7 +105,7 @@ pub(super) fn text(value: &impl Serialize) -> String {
 impl KinesisRecord {
     /// Returns the record for a function. Filters see the fields of `kinesis`, with the data as
     /// JSON. "Lambda drops the record" if its data is not JSON and a filter inspects it.
-    pub fn record(&self, origin: Origin<'_>, filters: &Filters) -> Record {
+    pub fn record(&self, origin: RecordOrigin<'_>, filters: &Filters) -> Record {
         let part = KinesisPart {
             kinesis_schema_version: "1.0",
             partition_key: &self.partition_key,
@@ -144,7 +144,7 @@ impl KinesisRecord {
 
 impl DynamoDbRecord {
     /// Returns the record for a function.
-    pub fn record(mut self, origin: Origin<'_>, filters: &Filters) -> Record {
+    pub fn record(mut self, origin: RecordOrigin<'_>, filters: &Filters) -> Record {
         let part = self.0.get("dynamodb").unwrap_or(&Value::Null);
         let (sequence, keys) = (part["SequenceNumber"].as_str(), text(&part["Keys"]));
         let at = part["ApproximateCreationDateTime"].as_f64();
@@ -181,16 +181,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::mapping::Members;
+    use crate::mapping::MappingFields;
 
     fn filters(pattern: &str) -> Filters {
-        let mut members = Members::default();
+        let mut members = MappingFields::default();
         let criteria = json!({"Filters": [{"Pattern": pattern}]});
         members.put("FilterCriteria", Some(criteria));
-        Filters::of(&members)
+        Filters::from_fields(&members)
     }
 
-    const KINESIS: Origin<'_> = Origin {
+    const KINESIS: RecordOrigin<'_> = RecordOrigin {
         source_arn: "arn:aws:kinesis:eu-west-1:123456789012:stream/s",
         shard: "shardId-000000000001",
         role: "arn:aws:iam::123456789012:role/r",
@@ -240,7 +240,7 @@ mod tests {
     #[test]
     fn a_record_of_a_table_is_as_functions_know_it() {
         let source = "arn:aws:dynamodb:eu-west-1:123456789012:table/t/stream/x";
-        let origin = Origin {
+        let origin = RecordOrigin {
             source_arn: source,
             ..KINESIS
         };

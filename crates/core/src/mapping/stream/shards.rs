@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::record::time;
 use crate::ids::UnixMs;
 use crate::mapping::Mapping;
-use crate::store::Stored;
+use crate::store::DocumentType;
 
 /// A shard as its stream lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct Shard {
 
 /// The position in a shard from which a mapping resumes reading.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Position {
+pub enum ShardPosition {
     /// The oldest record.
     Oldest,
     /// The first record of this time or later.
@@ -34,9 +34,9 @@ pub enum Position {
 
 /// The progress of a mapping in a shard, as it is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Progress {
+pub struct ShardProgress {
     /// The position before which all records are processed.
-    pub position: Position,
+    pub position: ShardPosition,
     /// Whether the function processed the last batch. `None`: there was none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub is_ok: Option<bool>,
@@ -49,11 +49,11 @@ pub struct Progress {
 /// the mapping shows. It sorts first in a listing.
 pub const SOURCE: &str = "-";
 
-impl Stored for Progress {
+impl DocumentType for ShardProgress {
     const KIND: &'static str = "lambda/event-source-position";
 }
 
-impl Progress {
+impl ShardProgress {
     /// Returns the name of the document for a shard. It starts with the id of the mapping.
     pub fn name(mapping: &str, shard: &str) -> String {
         format!("{mapping}/{shard}")
@@ -62,7 +62,7 @@ impl Progress {
     /// Returns the result of a source that has no position, or of a connection to it.
     pub fn result(is_ok: Option<bool>, problem: Option<String>) -> Self {
         Self {
-            position: Position::Oldest,
+            position: ShardPosition::Oldest,
             is_ok,
             problem,
         }
@@ -73,15 +73,18 @@ impl Progress {
         if let Some(problem) = &self.problem {
             return Some(format!("PROBLEM: {problem}"));
         }
-        let text = |is_ok| match is_ok {
-            true => "OK".to_owned(),
-            false => "PROBLEM: Function call failed".to_owned(),
+        let text = |is_ok| {
+            if is_ok {
+                "OK".to_owned()
+            } else {
+                "PROBLEM: Function call failed".to_owned()
+            }
         };
         self.is_ok.map(text)
     }
 }
 
-impl Position {
+impl ShardPosition {
     /// Returns the position in a shard that was never read. A mapping that starts with the latest
     /// records gets all records since it was created. Otherwise the records before the first read
     /// would be lost.

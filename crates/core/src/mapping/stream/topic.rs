@@ -42,7 +42,7 @@ pub struct KafkaRecord {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Entry<'a> {
+struct KafkaEventRecord<'a> {
     topic: &'a str,
     partition: i32,
     offset: i64,
@@ -118,7 +118,7 @@ impl KafkaTopic {
     pub fn record(&self, record: &KafkaRecord, filters: &Filters) -> Record {
         let encode = |bytes: &Option<Vec<u8>>| bytes.as_ref().map(|bytes| STANDARD.encode(bytes));
         let headers = record.headers.iter();
-        let entry = Entry {
+        let entry = KafkaEventRecord {
             topic: &self.name,
             partition: record.partition,
             offset: record.offset,
@@ -155,14 +155,14 @@ mod tests {
     use super::*;
     use crate::mapping::queue::failed;
     use crate::mapping::stream::StreamRules;
-    use crate::mapping::{MappingMembers, Members};
+    use crate::mapping::{MappingFields, MappingRequestFields};
 
     const CLUSTER: &str = "arn:aws:kafka:eu-west-1:123456789012:cluster/c/1-2";
 
     fn mapping(arn: Option<&str>, members: Value) -> Mapping {
-        let mut said = MappingMembers {
+        let mut said = MappingRequestFields {
             source_arn: arn.map(str::to_owned),
-            ..MappingMembers::default()
+            ..MappingRequestFields::default()
         };
         if arn.is_none() {
             let servers = json!({"Endpoints": {"KAFKA_BOOTSTRAP_SERVERS": ["a:9092", "b:9092"]}});
@@ -217,10 +217,10 @@ mod tests {
 
     #[test]
     fn filters_look_into_the_value() {
-        let mut members = Members::default();
+        let mut members = MappingFields::default();
         let criteria = json!({"Filters": [{"Pattern": r#"{"value":{"n":[1]}}"#}]});
         members.put("FilterCriteria", Some(criteria));
-        let filters = Filters::of(&members);
+        let filters = Filters::from_fields(&members);
         for (value, wanted) in [(r#"{"n":1}"#, true), (r#"{"n":2}"#, false), ("text", false)] {
             let record = KafkaRecord {
                 value: Some(value.as_bytes().to_vec()),
@@ -233,8 +233,8 @@ mod tests {
 
     #[test]
     fn a_function_names_records_by_their_offsets() {
-        let answer = json!({"batchItemFailures": [{"itemIdentifier": {"partition": "orders-1", "offset": 16}}]});
-        let failed = failed(answer.to_string().as_bytes(), &["15", "16"].into());
+        let response = json!({"batchItemFailures": [{"itemIdentifier": {"partition": "orders-1", "offset": 16}}]});
+        let failed = failed(response.to_string().as_bytes(), &["15", "16"].into());
         assert_eq!(failed, ["16"].into());
     }
 
@@ -251,10 +251,10 @@ mod tests {
             ),
         ] {
             let mapping = mapping(None, members);
-            let rules = StreamRules::of(&mapping);
+            let rules = StreamRules::from_mapping(&mapping);
             assert_eq!((rules.retries_max, rules.wait_ms), (retries_max, wait_ms));
         }
         let latest = mapping(None, json!({"StartingPosition": "LATEST"}));
-        assert_eq!(StreamRules::of(&latest).since, None);
+        assert_eq!(StreamRules::from_mapping(&latest).since, None);
     }
 }

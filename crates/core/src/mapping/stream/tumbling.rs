@@ -19,7 +19,7 @@ const NO_STATE: &str = "{}";
 
 /// The part of a window that an invocation is for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Part {
+pub(super) enum WindowPart {
     /// Records of the window, or records without a window.
     #[default]
     Records,
@@ -40,8 +40,8 @@ pub(super) struct Window {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Members<'a> {
-    window: Bounds,
+struct WindowFields<'a> {
+    window: WindowBounds,
     state: Option<&'a RawValue>,
     shard_id: &'a str,
     #[serde(rename = "eventSourceARN")]
@@ -51,7 +51,7 @@ struct Members<'a> {
 }
 
 #[derive(Serialize)]
-struct Bounds {
+struct WindowBounds {
     start: String,
     end: String,
 }
@@ -66,7 +66,7 @@ pub(super) fn in_seconds(unix_ms: u64) -> String {
 
 impl Window {
     /// Opens the window of a record.
-    pub(super) fn of(at: UnixMs, length_ms: u64) -> Self {
+    pub(super) fn containing(at: UnixMs, length_ms: u64) -> Self {
         let start_ms = at.0 - at.0 % length_ms;
         Self {
             start_ms,
@@ -96,17 +96,17 @@ impl Window {
     }
 
     /// Returns the fields that an event has besides its records, as JSON without the opening brace.
-    pub(super) fn members(&self, part: Part, source_arn: &str, shard: &str) -> String {
-        let members = Members {
-            window: Bounds {
+    pub(super) fn event_fields(&self, part: WindowPart, source_arn: &str, shard: &str) -> String {
+        let members = WindowFields {
+            window: WindowBounds {
                 start: in_seconds(self.start_ms),
                 end: in_seconds(self.end_ms),
             },
             state: serde_json::from_str(&self.state).ok(),
             shard_id: shard,
             event_source_arn: source_arn,
-            is_final_invoke_for_window: part == Part::Final,
-            is_window_terminated_early: part == Part::Early,
+            is_final_invoke_for_window: part == WindowPart::Final,
+            is_window_terminated_early: part == WindowPart::Early,
         };
         let text = serde_json::to_string(&members).unwrap_or_default();
         text.trim_start_matches('{').to_owned()

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use hearth_core::ids::MonotonicMs;
 
 use super::super::worker::Worker;
-use super::{InvokeError, Row, State, VersionQueue};
-use crate::rules::overload::{WAIT_MAX_MS, in_time, may_wait};
+use super::{InvokeError, State, VersionQueue, WorkerRow};
+use crate::rules::overload::{WAIT_MAX_MS, max_waiting, servable_in_time};
 
 /// The time for which memory must be short before that counts as overload, in milliseconds.
 const SATURATED_AFTER_MS: u64 = 500;
@@ -19,7 +19,7 @@ const RETRY_AFTER_S: u32 = 1;
 impl VersionQueue {
     /// Records how many sandboxes of the version a worker has started in total. Sandboxes that
     /// other gateways requested count here too.
-    pub(crate) fn on_begun(&self, worker: &Arc<Worker>, begun: u64, now: MonotonicMs) {
+    pub(crate) fn on_sandboxes_started(&self, worker: &Arc<Worker>, begun: u64, now: MonotonicMs) {
         let mut state = self.state();
         let row = state.row(worker);
         let others = row.others_begun.on_report(begun, row.own_begun);
@@ -36,7 +36,7 @@ impl VersionQueue {
         let allowed = workers.iter().filter(|worker| state.terms.allow(worker));
         let free: u32 = allowed.map(|w| w.tables.permits_free(&pools)).sum();
         let kept = usize::try_from(free).unwrap_or(usize::MAX);
-        state.refuse_beyond(kept, || InvokeError::Throttled {
+        state.reject_beyond(kept, || InvokeError::Throttled {
             reason: reason.to_owned(),
         });
         // Permits that no invocation here waits for are left to the other functions of the pool,
@@ -47,13 +47,13 @@ impl VersionQueue {
         let free = slots.map(|slot| slot.free()).fold(0, u32::saturating_add);
         let waiting = u32::try_from(state.tickets.len()).unwrap_or(u32::MAX);
         let spare = free.saturating_sub(waiting);
-        state.terms.quota.on_refused(spare, now);
+        state.terms.quota.on_rejected(spare, now);
     }
 }
 
 impl State {
     /// Returns the reason why a new invocation cannot wait now.
-    pub(super) fn refusal(
+    pub(super) fn rejection(
         &mut self,
         deadline: MonotonicMs,
         now: MonotonicMs,
@@ -82,8 +82,8 @@ impl State {
 
     fn may_wait(&mut self, deadline: MonotonicMs, now: MonotonicMs) -> usize {
         let served = self.served.per_second(now);
-        let most = may_wait(self.under_way(), served, WAIT_MAX_MS);
-        most.min(in_time(served, deadline.since(now)))
+        let most = max_waiting(self.active_sandbox_count(), served, WAIT_MAX_MS);
+        most.min(servable_in_time(served, deadline.since(now)))
     }
 
     /// Rejects the invocations that will get no sandbox in time: no sandbox can be added, or not
@@ -92,14 +92,15 @@ impl State {
         if self.is_saturated(now) {
             let kept = self.may_wait(MonotonicMs(u64::MAX), now);
             let error = self.too_many();
-            self.refuse_beyond(kept, || error.clone());
+            self.reject_beyond(kept, || error.clone());
         }
-        if !self.terms.scale_out.is_open(now) || self.sandboxes_left(now) == 0 {
+        if !self.terms.scale_out.allows_start(now) || self.sandboxes_left(now) == 0 {
             // One invocation may wait for each sandbox that exists or is starting.
             let usable = self.terms.sandboxes_max.unwrap_or(u32::MAX);
-            let kept = usize::try_from(self.under_way().min(usable)).unwrap_or(usize::MAX);
+            let kept =
+                usize::try_from(self.active_sandbox_count().min(usable)).unwrap_or(usize::MAX);
             let reason = self.terms.quota.concurrency_reason();
-            self.refuse_beyond(kept, || InvokeError::Limited {
+            self.reject_beyond(kept, || InvokeError::Limited {
                 reason,
                 retry_after_s: RETRY_AFTER_S,
             });
@@ -107,13 +108,13 @@ impl State {
     }
 
     /// Returns the number of busy, free and starting sandboxes.
-    fn under_way(&self) -> u32 {
-        let all = self.rows.values().map(Row::sandboxes);
+    fn active_sandbox_count(&self) -> u32 {
+        let all = self.rows.values().map(WorkerRow::sandboxes);
         all.fold(0, u32::saturating_add)
     }
 
     /// Returns the rows of the workers with sandboxes that the version can use.
-    fn usable(&self) -> impl Iterator<Item = &Row> {
+    fn usable(&self) -> impl Iterator<Item = &WorkerRow> {
         let rows = self.rows.values();
         rows.filter(move |row| row.worker.tables.is_trusted() && self.terms.allow(&row.worker))
     }
@@ -160,7 +161,7 @@ impl State {
     /// Records how many sandboxes could not be placed. The queue is not saturated if a worker has
     /// memory for one more sandbox, or has not sent a report yet. The memory also counts if the
     /// worker can only start the sandbox later.
-    pub(super) fn note_saturation(&mut self, unplaced: u32, memory_mib: u32, now: MonotonicMs) {
+    pub(super) fn record_saturation(&mut self, unplaced: u32, memory_mib: u32, now: MonotonicMs) {
         let mut open = self
             .rows
             .values()
@@ -168,7 +169,7 @@ impl State {
             .peekable();
         let has_workers = open.peek().is_some();
         let has_hope = open.any(|row| {
-            let room = row.room(memory_mib);
+            let room = row.start_capacity(memory_mib);
             let memory_left = room.free_memory_mib.saturating_add(room.idle_memory_mib);
             memory_left >= u64::from(memory_mib) || !row.worker.tables.is_reported()
         });

@@ -16,19 +16,19 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hearth_core::ids::{MonotonicMs, NodeId, PoolKey, VersionKey};
 use hearth_core::limits::{MEMORY_DEFAULT_MIB, QUEUE_PER_FUNCTION};
-use hearth_core::provider::Place;
+use hearth_core::provider::WorkerPlacement;
 use hearth_core::versions::Pools;
 use tokio::sync::{Notify, oneshot};
 
-use self::row::Row;
+use self::row::WorkerRow;
 use super::InvokeError;
 use super::worker::Worker;
 use crate::rules::overload::ServiceRate;
 use crate::rules::queue::{SOON_MS, Ticket, WaitQueue};
 
-pub(crate) use self::row::Free;
-pub(crate) use self::slot::Slot;
-pub(crate) use self::terms::Terms;
+pub(crate) use self::row::FreeSandboxes;
+pub(crate) use self::slot::SandboxSlot;
+pub(crate) use self::terms::VersionSettings;
 
 /// The time after which a requested start that no report shows is considered lost, and requested
 /// again.
@@ -51,20 +51,20 @@ const REFRESH_EVERY_MS: u64 = 1_000;
 
 /// The reason why a worker does not start a sandbox of this version now.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum StartRefusal {
+pub(crate) enum StartRejection {
     NoMemory,
     UnknownVersion,
     NotRunnable(String),
 }
 
-type Waiter = oneshot::Sender<Result<Slot, InvokeError>>;
+type Waiter = oneshot::Sender<Result<SandboxSlot, InvokeError>>;
 
 #[derive(Debug)]
 struct State {
     tickets: WaitQueue,
     waiters: BTreeMap<Ticket, Waiter>,
-    rows: BTreeMap<NodeId, Row>,
-    terms: Terms,
+    rows: BTreeMap<NodeId, WorkerRow>,
+    terms: VersionSettings,
     /// Whether a task is managing the waiting invocations.
     has_task: bool,
     /// The time since which no sandbox can be added for the waiting invocations, because the memory
@@ -85,13 +85,13 @@ struct State {
 
 /// The result of an invocation's request for a sandbox.
 #[derive(Debug)]
-pub(crate) enum Acquired {
-    Slot(Slot),
+pub(crate) enum AcquireResult {
+    Slot(SandboxSlot),
     /// The invocation waits in the queue. `start_task` says that the caller must start the task
     /// that manages the queue.
     Waiting {
         ticket: Ticket,
-        slot: oneshot::Receiver<Result<Slot, InvokeError>>,
+        slot: oneshot::Receiver<Result<SandboxSlot, InvokeError>>,
         start_task: bool,
     },
     /// No invocation can wait now.
@@ -100,17 +100,17 @@ pub(crate) enum Acquired {
 
 /// The next steps for the task that manages the queue.
 #[derive(Debug, Default)]
-pub(crate) struct Plan {
+pub(crate) struct QueuePlan {
     pub(crate) starts: Vec<(Arc<Worker>, u32)>,
-    pub(crate) need: Option<Need>,
+    pub(crate) need: Option<PermitRequest>,
 }
 
 /// A request for missing permits.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Need {
+pub(crate) struct PermitRequest {
     pub(crate) pool: Arc<PoolKey>,
     /// The workers on which the permits are useful.
-    pub(crate) place: Option<Arc<Place>>,
+    pub(crate) place: Option<Arc<WorkerPlacement>>,
     pub(crate) wanted: u32,
     /// The memory of one sandbox.
     pub(crate) memory_mib: u32,
@@ -137,7 +137,7 @@ pub(crate) struct VersionQueue {
 
 impl VersionQueue {
     pub(crate) fn new(key: VersionKey) -> Self {
-        let terms = Terms {
+        let terms = VersionSettings {
             pools: Arc::new(Pools {
                 provisioned: None,
                 on_demand: PoolKey::unreserved(&key.account),
@@ -178,29 +178,29 @@ impl VersionQueue {
     /// queue, or the front for an invocation that has waited before.
     pub(crate) fn acquire(
         self: &Arc<Self>,
-        terms: &Terms,
+        terms: &VersionSettings,
         again: bool,
         deadline: MonotonicMs,
         now: MonotonicMs,
         draws: [u64; 2],
-    ) -> Acquired {
+    ) -> AcquireResult {
         let mut state = self.state();
         if !Arc::ptr_eq(&state.terms.pools, &terms.pools) {
             state.terms = terms.clone();
         }
         if (again || state.tickets.is_empty())
-            && let Some(picked) = state.take(&[], again && self.is_asking(), now, draws)
+            && let Some(picked) = state.reserve_best(&[], again && self.is_asking(), now, draws)
         {
-            return Acquired::Slot(picked.promise(self));
+            return AcquireResult::Slot(picked.promise(self));
         }
         let ticket = if again {
             state.tickets.enqueue_first(deadline)
-        } else if let Some(error) = state.refusal(deadline, now) {
-            return Acquired::Refused(error);
+        } else if let Some(error) = state.rejection(deadline, now) {
+            return AcquireResult::Refused(error);
         } else if let Ok(ticket) = state.tickets.enqueue(deadline) {
             ticket
         } else {
-            return Acquired::Refused(state.too_many());
+            return AcquireResult::Refused(state.too_many());
         };
         if state.tickets.len() == 1 {
             state.queued_at = Some(now);
@@ -213,7 +213,7 @@ impl VersionQueue {
             // A task that has just been started checks the queue at once.
             self.changed.notify_one();
         }
-        Acquired::Waiting {
+        AcquireResult::Waiting {
             ticket,
             slot,
             start_task,
@@ -221,13 +221,13 @@ impl VersionQueue {
     }
 
     /// Returns a free sandbox on a worker that was not tried, for an invocation that was rejected.
-    pub(crate) fn grab_other(
+    pub(crate) fn acquire_elsewhere(
         self: &Arc<Self>,
         tried: &[NodeId],
         now: MonotonicMs,
         draws: [u64; 2],
-    ) -> Option<Slot> {
-        let picked = self.state().take(tried, false, now, draws)?;
+    ) -> Option<SandboxSlot> {
+        let picked = self.state().reserve_best(tried, false, now, draws)?;
         Some(picked.promise(self))
     }
 
@@ -243,7 +243,7 @@ impl VersionQueue {
     pub(crate) fn on_report(
         self: &Arc<Self>,
         worker: &Arc<Worker>,
-        free: Free,
+        free: FreeSandboxes,
         starting_and_busy: [u32; 2],
         now: MonotonicMs,
     ) {
@@ -256,15 +256,20 @@ impl VersionQueue {
 
     /// Records that an invocation completed or was rejected on the worker, and how many sandboxes
     /// are free there now.
-    pub(crate) fn on_ended(self: &Arc<Self>, worker: &Arc<Worker>, free: Free, now: MonotonicMs) {
+    pub(crate) fn on_ended(
+        self: &Arc<Self>,
+        worker: &Arc<Worker>,
+        free: FreeSandboxes,
+        now: MonotonicMs,
+    ) {
         self.state().on_ended(self, worker, free, now);
     }
 
     /// Does the same for an invocation that ran.
-    pub(crate) fn on_answered(
+    pub(crate) fn on_response(
         self: &Arc<Self>,
         worker: &Arc<Worker>,
-        free: Free,
+        free: FreeSandboxes,
         now: MonotonicMs,
     ) {
         let mut state = self.state();
@@ -283,7 +288,7 @@ impl VersionQueue {
     }
 
     /// Releases the reservation of a sandbox that was not used.
-    pub(crate) fn take_back(&self, stream: u64) {
+    pub(crate) fn release_reservation(&self, stream: u64) {
         let mut state = self.state();
         if let Some(row) = state.rows.values_mut().find(|row| row.stream == stream) {
             row.sent = row.sent.saturating_sub(1);
@@ -295,23 +300,23 @@ impl VersionQueue {
 
     /// Records that the worker will not start a sandbox now. Returns whether to look the function
     /// up again, because a newer version may serve.
-    pub(crate) fn on_start_refused(
+    pub(crate) fn on_start_rejected(
         &self,
         worker: &Arc<Worker>,
-        why: StartRefusal,
+        why: StartRejection,
         now: MonotonicMs,
     ) -> bool {
         let mut state = self.state();
-        let is_doubtful = why == StartRefusal::UnknownVersion && state.is_refresh_due(now);
+        let is_doubtful = why == StartRejection::UnknownVersion && state.is_refresh_due(now);
         let row = state.row(worker);
-        let not_begun = row.forget_asked();
+        let not_begun = row.forget_requested_starts();
         let pause = match why {
-            StartRefusal::NoMemory => NO_MEMORY_PAUSE_MS,
-            StartRefusal::UnknownVersion => UNKNOWN_VERSION_PAUSE_MS,
-            StartRefusal::NotRunnable(_) => NOT_RUNNABLE_PAUSE_MS,
+            StartRejection::NoMemory => NO_MEMORY_PAUSE_MS,
+            StartRejection::UnknownVersion => UNKNOWN_VERSION_PAUSE_MS,
+            StartRejection::NotRunnable(_) => NOT_RUNNABLE_PAUSE_MS,
         };
         row.refused = Some((why, now.plus(pause)));
-        state.terms.scale_out.on_not_begun(not_begun);
+        state.terms.scale_out.on_not_started(not_begun);
         drop(state);
         self.changed.notify_one();
         is_doubtful
@@ -331,20 +336,20 @@ impl VersionQueue {
         workers: &[Arc<Worker>],
         nearby: &[Arc<Worker>],
         now: MonotonicMs,
-    ) -> Option<Plan> {
+    ) -> Option<QueuePlan> {
         let mut state = self.state();
         let lacking = state.lacking(workers, now);
         for ticket in state.tickets.expire(now) {
             let late = lacking.clone().map(InvokeError::NoProvider);
-            state.refuse(ticket, late.unwrap_or(InvokeError::WaitedTooLong));
+            state.reject(ticket, late.unwrap_or(InvokeError::WaitedTooLong));
         }
         state.remove_closed_waiters();
         state.serve(self, now);
-        if let Some(detail) = lacking.filter(|_| state.is_homeless(now)) {
-            state.refuse_all(|| InvokeError::NoProvider(detail.clone()));
+        if let Some(detail) = lacking.filter(|_| state.has_no_provider_worker(now)) {
+            state.reject_all(|| InvokeError::NoProvider(detail.clone()));
         }
         if let Some(detail) = state.not_runnable(workers, now) {
-            state.refuse_all(|| InvokeError::NotRunnable(detail.clone()));
+            state.reject_all(|| InvokeError::NotRunnable(detail.clone()));
         }
         if state.tickets.is_empty() {
             (state.has_task, state.saturated, state.unplaceable) = (false, None, None);
@@ -376,8 +381,8 @@ impl VersionQueue {
     }
 
     /// Rejects all waiting invocations.
-    pub(crate) fn refuse_all(&self, error: impl Fn() -> InvokeError) {
-        self.state().refuse_all(error);
+    pub(crate) fn reject_all(&self, error: impl Fn() -> InvokeError) {
+        self.state().reject_all(error);
     }
 
     /// Whether the queue can be dropped without loss.
@@ -404,13 +409,13 @@ impl VersionQueue {
 }
 
 impl State {
-    fn row(&mut self, worker: &Arc<Worker>) -> &mut Row {
+    fn row(&mut self, worker: &Arc<Worker>) -> &mut WorkerRow {
         // A new incarnation of the worker is another `Worker`, so the row of the old one is
         // invalid.
         let streams = &mut self.streams;
         let mut make = || {
             *streams += 1;
-            Row::new(Arc::clone(worker), *streams)
+            WorkerRow::new(Arc::clone(worker), *streams)
         };
         match self.rows.entry(worker.id) {
             Entry::Vacant(vacant) => vacant.insert(make()),
@@ -450,7 +455,7 @@ impl State {
         // The random draws only keep many gateways from choosing the same fresh sandbox. Here the
         // sandbox has just become free.
         while !self.tickets.is_empty() {
-            let Some(picked) = self.take(&[], sure, now, [0, 1]) else {
+            let Some(picked) = self.reserve_best(&[], sure, now, [0, 1]) else {
                 return;
             };
             if !self.give(picked.promise(queue), now) {
@@ -460,7 +465,7 @@ impl State {
     }
 
     /// Assigns the sandbox to the first invocation that still waits.
-    fn give(&mut self, mut slot: Slot, now: MonotonicMs) -> bool {
+    fn give(&mut self, mut slot: SandboxSlot, now: MonotonicMs) -> bool {
         while let Some(ticket) = self.tickets.bind(now) {
             let Some(waiter) = self.waiters.remove(&ticket) else {
                 continue;
@@ -480,7 +485,7 @@ impl State {
         false
     }
 
-    fn refuse(&mut self, ticket: Ticket, error: InvokeError) {
+    fn reject(&mut self, ticket: Ticket, error: InvokeError) {
         if let Some(waiter) = self.waiters.remove(&ticket) {
             // A caller that has left needs no response.
             let _ = waiter.send(Err(error));
@@ -488,11 +493,11 @@ impl State {
     }
 
     /// Rejects the last waiting invocations, so that only `kept` of them stay.
-    fn refuse_beyond(&mut self, kept: usize, error: impl Fn() -> InvokeError) {
+    fn reject_beyond(&mut self, kept: usize, error: impl Fn() -> InvokeError) {
         while self.tickets.len() > kept
             && let Some(last) = self.tickets.drop_last()
         {
-            self.refuse(last, error());
+            self.reject(last, error());
         }
     }
 
@@ -510,7 +515,7 @@ impl State {
         });
     }
 
-    fn refuse_all(&mut self, error: impl Fn() -> InvokeError) {
+    fn reject_all(&mut self, error: impl Fn() -> InvokeError) {
         for (ticket, waiter) in std::mem::take(&mut self.waiters) {
             self.tickets.cancel(ticket);
             let _ = waiter.send(Err(error()));

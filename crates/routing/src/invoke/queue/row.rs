@@ -6,14 +6,14 @@ use hearth_core::ids::MonotonicMs;
 use hearth_core::versions::Pools;
 
 use super::super::worker::Worker;
-use super::{START_ASK_TTL_MS, StartRefusal};
+use super::{START_ASK_TTL_MS, StartRejection};
 use crate::rules::choice::Candidate;
-use crate::rules::placement::Room;
-use crate::rules::rate::Others;
+use crate::rules::placement::StartCapacity;
+use crate::rules::rate::RemoteCountTracker;
 
 /// The free sandboxes of the version on a worker.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Free {
+pub(crate) struct FreeSandboxes {
     pub(crate) idle: u32,
     /// The number of the version's invokes that had arrived on the stream at the time of the count.
     pub(crate) received: u64,
@@ -21,7 +21,7 @@ pub(crate) struct Free {
 
 /// The known state of this version on one worker.
 #[derive(Debug)]
-pub(super) struct Row {
+pub(super) struct WorkerRow {
     pub(super) worker: Arc<Worker>,
     /// The number that distinguishes this row from one of an earlier stream to the worker.
     pub(super) stream: u64,
@@ -39,22 +39,22 @@ pub(super) struct Row {
     /// The number of all sandboxes in the last report. New ones beyond this number are requested
     /// starts.
     pub(super) shown: u32,
-    pub(super) requested: Requested,
+    pub(super) requested: RequestedStarts,
     /// The number of this gateway's starts that the worker has initiated or may have initiated.
     pub(super) own_begun: u64,
-    pub(super) others_begun: Others,
-    pub(super) refused: Option<(StartRefusal, MonotonicMs)>,
+    pub(super) others_begun: RemoteCountTracker,
+    pub(super) refused: Option<(StartRejection, MonotonicMs)>,
 }
 
 /// The requested starts that no report shows yet.
 #[derive(Debug, Default)]
-pub(super) struct Requested {
+pub(super) struct RequestedStarts {
     pub(super) starts: u32,
     /// The time of the last request.
     pub(super) at: MonotonicMs,
 }
 
-impl Row {
+impl WorkerRow {
     pub(super) fn new(worker: Arc<Worker>, stream: u64) -> Self {
         Self {
             worker,
@@ -65,9 +65,9 @@ impl Row {
             starting: 0,
             busy: 0,
             shown: 0,
-            requested: Requested::default(),
+            requested: RequestedStarts::default(),
             own_begun: 0,
-            others_begun: Others::default(),
+            others_begun: RemoteCountTracker::default(),
             refused: None,
         }
     }
@@ -98,7 +98,7 @@ impl Row {
     }
 
     /// Applies a report: the numbers of free, starting and busy sandboxes.
-    pub(super) fn on_report(&mut self, free: Free, [starting, busy]: [u32; 2]) {
+    pub(super) fn on_report(&mut self, free: FreeSandboxes, [starting, busy]: [u32; 2]) {
         let shown = free.idle.saturating_add(starting).saturating_add(busy);
         let more = shown.saturating_sub(self.shown);
         self.requested.starts = self.requested.starts.saturating_sub(more);
@@ -110,7 +110,7 @@ impl Row {
     }
 
     /// Applies a count, unless a newer one arrived before it.
-    pub(super) fn on_free(&mut self, free: Free) {
+    pub(super) fn on_free(&mut self, free: FreeSandboxes) {
         match self.received {
             // The counts of this queue start with the first report of the row.
             None => self.sent = self.sent.saturating_add(free.received),
@@ -141,19 +141,19 @@ impl Row {
 
     /// Abandons the requested starts that no report shows, and returns their number. If such a
     /// start appears later, it is counted like a start of another gateway.
-    pub(super) fn forget_asked(&mut self) -> u32 {
-        let asked = std::mem::take(&mut self.requested.starts);
-        self.own_begun = self.own_begun.saturating_sub(u64::from(asked));
-        asked
+    pub(super) fn forget_requested_starts(&mut self) -> u32 {
+        let request = std::mem::take(&mut self.requested.starts);
+        self.own_begun = self.own_begun.saturating_sub(u64::from(request));
+        request
     }
 
     /// Returns the capacity for one more sandbox. Idle sandboxes of this version are not evicted
     /// for another one of it.
-    pub(super) fn room(&self, memory_mib: u32) -> Room {
+    pub(super) fn start_capacity(&self, memory_mib: u32) -> StartCapacity {
         let has_code = self.idle() + self.busy + self.starting > 0;
-        let room = self.worker.tables.room(self.worker.id, has_code);
+        let room = self.worker.tables.start_capacity(self.worker.id, has_code);
         let own_idle = u64::from(self.reported) * u64::from(memory_mib);
-        Room {
+        StartCapacity {
             idle_memory_mib: room.idle_memory_mib.saturating_sub(own_idle),
             ..room
         }
@@ -167,8 +167,8 @@ impl Row {
     /// Whether the worker has no sandbox of the version, and recently reported that it cannot have
     /// one.
     pub(super) fn cannot_run(&self, now: MonotonicMs) -> bool {
-        let is_refused = |(why, until): &(StartRefusal, MonotonicMs)| {
-            matches!(why, StartRefusal::NotRunnable(_)) && now < *until
+        let is_refused = |(why, until): &(StartRejection, MonotonicMs)| {
+            matches!(why, StartRejection::NotRunnable(_)) && now < *until
         };
         self.sandboxes() == 0 && self.refused.as_ref().is_some_and(is_refused)
     }

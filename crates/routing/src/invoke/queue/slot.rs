@@ -6,9 +6,9 @@ use std::sync::Arc;
 use hearth_core::ids::{MonotonicMs, NodeId};
 
 use super::super::STALE_AFTER_MS;
-use super::super::holders::at;
+use super::super::holders::index_for_turn;
 use super::super::worker::Worker;
-use super::{Free, Row, State, VersionQueue};
+use super::{FreeSandboxes, State, VersionQueue, WorkerRow};
 use crate::rules::choice::{Candidate, pick_warm};
 use crate::rules::queue::may_run_more;
 
@@ -18,41 +18,41 @@ const CANDIDATES_MAX: usize = 16;
 
 /// A sandbox reserved for an invocation. Dropping an unused slot releases the reservation.
 #[derive(Debug)]
-pub(crate) struct Slot {
+pub(crate) struct SandboxSlot {
     pub(crate) worker: Arc<Worker>,
     pub(super) stream: u64,
     pub(super) queue: Option<Arc<VersionQueue>>,
 }
 
-impl Slot {
+impl SandboxSlot {
     /// Returns the number of the row that counts the sandbox.
     pub(crate) fn row(&self) -> u64 {
         self.stream
     }
 
     /// Records that the invocation was sent. From now on the worker's reports count it.
-    pub(crate) fn used(mut self) {
+    pub(crate) fn mark_used(mut self) {
         self.queue = None;
     }
 }
 
-impl Drop for Slot {
+impl Drop for SandboxSlot {
     fn drop(&mut self) {
         if let Some(queue) = self.queue.take() {
-            queue.take_back(self.stream);
+            queue.release_reservation(self.stream);
         }
     }
 }
 
-/// A worker picked under the lock, before it becomes a [`Slot`].
-pub(super) struct Picked {
+/// A worker picked under the lock, before it becomes a [`SandboxSlot`].
+pub(super) struct PickedWorker {
     pub(super) worker: Arc<Worker>,
     pub(super) stream: u64,
 }
 
-impl Picked {
-    pub(super) fn promise(self, queue: &Arc<VersionQueue>) -> Slot {
-        Slot {
+impl PickedWorker {
+    pub(super) fn promise(self, queue: &Arc<VersionQueue>) -> SandboxSlot {
+        SandboxSlot {
             worker: self.worker,
             stream: self.stream,
             queue: Some(Arc::clone(queue)),
@@ -66,7 +66,7 @@ impl State {
         &mut self,
         queue: &Arc<VersionQueue>,
         worker: &Arc<Worker>,
-        free: Free,
+        free: FreeSandboxes,
         now: MonotonicMs,
     ) {
         let row = self.row(worker);
@@ -77,20 +77,20 @@ impl State {
 
     /// Reserves the best free sandbox among the candidates. With `sure`, only a sandbox with a
     /// permit in the tables is chosen.
-    pub(super) fn take(
+    pub(super) fn reserve_best(
         &mut self,
         tried: &[NodeId],
         sure: bool,
         now: MonotonicMs,
         draws: [u64; 2],
-    ) -> Option<Picked> {
+    ) -> Option<PickedWorker> {
         if self.is_at_maximum() {
             return None;
         }
         let serves_soon = self.serves_soon(now);
         let pools = Arc::clone(&self.terms.pools);
         let (mut candidates, mut doubtful) = (Vec::new(), Vec::new());
-        for row in self.around(draws[0]) {
+        for row in self.rows_from_random_offset(draws[0]) {
             let is_open = row.idle() > 0 && row.worker.tables.is_connected();
             let cpus = row.worker.tables.saturated_cpus();
             if serves_soon && !may_run_more(row.busy, cpus) {
@@ -121,17 +121,17 @@ impl State {
         row.sent += 1;
         row.busy += 1;
         self.served.on_served(now);
-        Some(Picked {
+        Some(PickedWorker {
             worker: Arc::clone(&row.worker),
             stream: row.stream,
         })
     }
 
     /// Returns all rows. If there are many, the iteration starts at a random one.
-    fn around(&self, draw: u64) -> impl Iterator<Item = &Row> {
+    fn rows_from_random_offset(&self, draw: u64) -> impl Iterator<Item = &WorkerRow> {
         let first = if self.rows.len() > CANDIDATES_MAX {
             // The lower half of the draw picks among the candidates.
-            at(draw >> 32, self.rows.len())
+            index_for_turn(draw >> 32, self.rows.len())
         } else {
             0
         };

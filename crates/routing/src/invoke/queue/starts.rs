@@ -9,9 +9,9 @@ use hearth_core::ids::{MonotonicMs, NodeId};
 use hearth_core::versions::Pools;
 
 use super::super::worker::Worker;
-use super::{Need, Plan, Row, START_ASK_TTL_MS, StartRefusal, State};
-use crate::rules::placement::{Room, place, stalled};
-use crate::rules::queue::{Demand, is_served_soon, may_be_saturated};
+use super::{PermitRequest, QueuePlan, START_ASK_TTL_MS, StartRejection, State, WorkerRow};
+use crate::rules::placement::{StartCapacity, place, stalled};
+use crate::rules::queue::{SandboxDemand, is_served_soon, may_be_saturated};
 
 /// The time after which a version's invocations are rejected if no worker of its capacity provider
 /// is connected, in milliseconds. A worker that restarts is back by then.
@@ -23,7 +23,7 @@ impl State {
     pub(super) fn lacking(&mut self, workers: &[Arc<Worker>], now: MonotonicMs) -> Option<String> {
         let place = self.terms.place.as_ref();
         let place = place.filter(|_| !workers.iter().any(|w| w.tables.is_connected()));
-        let lacking = place.map(|place| place.lacking());
+        let lacking = place.map(|place| place.no_workers_message());
         match lacking {
             Some(_) => _ = self.unplaceable.get_or_insert(now),
             None => self.unplaceable = None,
@@ -32,7 +32,7 @@ impl State {
     }
 
     /// Whether the version has had no worker for long enough.
-    pub(super) fn is_homeless(&self, now: MonotonicMs) -> bool {
+    pub(super) fn has_no_provider_worker(&self, now: MonotonicMs) -> bool {
         let since = self.unplaceable;
         since.is_some_and(|since| now.since(since) >= HOMELESS_FOR_MS)
     }
@@ -49,7 +49,7 @@ impl State {
                 return None;
             }
             match &row.refused {
-                Some((StartRefusal::NotRunnable(text), until))
+                Some((StartRejection::NotRunnable(text), until))
                     if now < *until && row.idle() + row.starting == 0 =>
                 {
                     detail = Some(text.clone());
@@ -61,12 +61,14 @@ impl State {
     }
 
     /// Returns the requests to workers and to the leader for the waiting invocations.
-    pub(super) fn plan_starts(&mut self, now: MonotonicMs) -> Plan {
+    pub(super) fn plan_starts(&mut self, now: MonotonicMs) -> QueuePlan {
         let memory_mib = self.terms.memory_mib;
         let pools = Arc::clone(&self.terms.pools);
         for row in self.rows.values_mut() {
             if now.since(row.requested.at) >= START_ASK_TTL_MS {
-                self.terms.scale_out.on_not_begun(row.forget_asked());
+                self.terms
+                    .scale_out
+                    .on_not_started(row.forget_requested_starts());
             }
         }
         let stalled = self.stalled(now);
@@ -75,12 +77,12 @@ impl State {
         let mut starts: Vec<(Arc<Worker>, u32)> = Vec::new();
         let saturated = self.saturated(wanted, now);
         let mut rooms = if wanted > 0 {
-            self.rooms(&pools, &[stalled.as_slice(), &saturated].concat(), now)
+            self.start_candidates(&pools, &[stalled.as_slice(), &saturated].concat(), now)
         } else {
             Vec::new()
         };
         while wanted > 0
-            && self.terms.scale_out.is_open(now)
+            && self.terms.scale_out.allows_start(now)
             && let Some(worker) = self.place_one(&pools, &mut rooms, now)
         {
             wanted -= 1;
@@ -89,21 +91,24 @@ impl State {
                 None => starts.push((worker, 1)),
             }
         }
-        self.note_saturation(wanted, memory_mib, now);
+        self.record_saturation(wanted, memory_mib, now);
         // If CPUs are saturated, the busy sandboxes serve the other invocations.
         let unplaced = if saturated.is_empty() { wanted } else { 0 };
-        let need = self.need(&pools, &stalled, unplaced, now);
-        Plan { starts, need }
+        let need = self.permit_request(&pools, &stalled, unplaced, now);
+        QueuePlan { starts, need }
     }
 
     /// Returns the workers on which starts are not awaited, because their disks stall and other
     /// workers could take the starts.
     pub(super) fn stalled(&self, now: MonotonicMs) -> Vec<NodeId> {
         let memory_mib = self.terms.memory_mib;
-        let could = |row: &Row| {
+        let could = |row: &WorkerRow| {
             row.worker.tables.is_trusted() && row.may_start(now) && self.terms.allow(&row.worker)
         };
-        let rooms = self.rows.values().map(|row| (row, row.room(memory_mib)));
+        let rooms = self
+            .rows
+            .values()
+            .map(|row| (row, row.start_capacity(memory_mib)));
         let rooms = rooms.filter(|(row, room)| room.disk_stalls || could(row));
         let rooms: Vec<_> = rooms.map(|(_, room)| room).collect();
         stalled(&rooms, memory_mib)
@@ -117,7 +122,7 @@ impl State {
             return Vec::new();
         }
         let busy_ms = self.served.busy_ms(now);
-        let is_saturated = |row: &&Row| {
+        let is_saturated = |row: &&WorkerRow| {
             row.busy > 0 && may_be_saturated(row.worker.tables.saturated_cpus(), busy_ms)
         };
         let rows = || self.rows.values().filter(is_saturated);
@@ -135,8 +140,8 @@ impl State {
         is_served_soon(self.tickets.len(), expected.max(self.ended.per_second(now)))
     }
 
-    fn demand(&self, stalled: &[NodeId]) -> Demand {
-        let starting = |row: &Row| {
+    fn demand(&self, stalled: &[NodeId]) -> SandboxDemand {
+        let starting = |row: &WorkerRow| {
             if stalled.contains(&row.worker.id) {
                 0
             } else {
@@ -144,7 +149,7 @@ impl State {
             }
         };
         let rows = || self.rows.values();
-        Demand {
+        SandboxDemand {
             queued: u32::try_from(self.tickets.len()).unwrap_or(u32::MAX),
             starting: rows().map(starting).fold(0, u32::saturating_add),
             busy: rows().map(|row| row.busy).fold(0, u32::saturating_add),
@@ -154,13 +159,18 @@ impl State {
     }
 
     /// Returns the workers with a permit for one more sandbox, excluding those in `left_out`.
-    fn rooms(&self, pools: &Pools, left_out: &[NodeId], now: MonotonicMs) -> Vec<Room> {
+    fn start_candidates(
+        &self,
+        pools: &Pools,
+        left_out: &[NodeId],
+        now: MonotonicMs,
+    ) -> Vec<StartCapacity> {
         self.rows
             .values()
             .filter(|row| row.worker.tables.is_trusted() && row.may_start(now))
             .filter(|row| self.terms.allow(&row.worker) && !left_out.contains(&row.worker.id))
             .filter(|row| row.has_permit(pools))
-            .map(|row| row.room(self.terms.memory_mib))
+            .map(|row| row.start_capacity(self.terms.memory_mib))
             .collect()
     }
 
@@ -169,7 +179,7 @@ impl State {
     fn place_one(
         &mut self,
         pools: &Pools,
-        rooms: &mut Vec<Room>,
+        rooms: &mut Vec<StartCapacity>,
         now: MonotonicMs,
     ) -> Option<Arc<Worker>> {
         let memory_mib = self.terms.memory_mib;
@@ -178,45 +188,48 @@ impl State {
         row.requested.starts += 1;
         row.requested.at = now;
         row.own_begun += 1;
-        self.terms.scale_out.on_asked(now);
-        row.worker.tables.on_start_asked(memory_mib);
+        self.terms.scale_out.on_requested(now);
+        row.worker.tables.on_start_requested(memory_mib);
         rooms.retain(|room| room.worker != id);
         if row.has_permit(pools) {
-            rooms.push(row.room(memory_mib));
+            rooms.push(row.start_capacity(memory_mib));
         }
         Some(Arc::clone(&row.worker))
     }
 
     /// Returns the request for permits of the on-demand pool. Provisioned permits need no request.
     /// Permits are requested where sandboxes are idle, or could be started, but have no permit.
-    fn need(
+    fn permit_request(
         &self,
         pools: &Pools,
         stalled: &[NodeId],
         unplaced: u32,
         now: MonotonicMs,
-    ) -> Option<Need> {
+    ) -> Option<PermitRequest> {
         let memory_mib = self.terms.memory_mib;
         // A stalled disk does not slow down free sandboxes.
-        let is_stalled = |row: &Row| row.idle() == 0 && stalled.contains(&row.worker.id);
-        let lacks = |row: &&Row| !row.has_permit(pools);
-        let has_room = |row: &Row| place(&[row.room(memory_mib)], memory_mib).is_some();
-        let could = |row: &&Row| row.idle() > 0 || (!is_stalled(row) && has_room(row));
+        let is_stalled = |row: &WorkerRow| row.idle() == 0 && stalled.contains(&row.worker.id);
+        let lacks = |row: &&WorkerRow| !row.has_permit(pools);
+        let has_room =
+            |row: &WorkerRow| place(&[row.start_capacity(memory_mib)], memory_mib).is_some();
+        let could = |row: &&WorkerRow| row.idle() > 0 || (!is_stalled(row) && has_room(row));
         let reachable = || {
             self.rows
                 .values()
                 .filter(|row| row.worker.tables.is_connected() && self.terms.allow(&row.worker))
         };
         // A free sandbox does not count on a worker that gets no invocations.
-        let is_open = |row: &&Row| {
+        let is_open = |row: &&WorkerRow| {
             let tables = &row.worker.tables;
             row.idle() > 0 && tables.is_trusted() && !tables.is_draining()
         };
         // As long as memory is free anywhere, the leader grants permits to workers with free
         // memory.
-        let has_memory = |row: &&Row| row.room(memory_mib).free_memory_mib >= u64::from(memory_mib);
+        let has_memory = |row: &&WorkerRow| {
+            row.start_capacity(memory_mib).free_memory_mib >= u64::from(memory_mib)
+        };
         let is_short = !reachable().any(|row| has_memory(&row));
-        let mut free: Vec<&Row> = reachable()
+        let mut free: Vec<&WorkerRow> = reachable()
             .filter(|row| is_open(row) && lacks(row) && (is_short || has_memory(row)))
             .collect();
         if unplaced == 0 && free.is_empty() {
@@ -236,37 +249,37 @@ impl State {
         let idle = idle.fold(0, u32::saturating_add);
         let most = if idle > 0 { idle } else { u32::MAX };
         let free: BTreeSet<NodeId> = free.iter().map(|row| row.worker.id).collect();
-        let starts_only = |row: &Row| !free.is_empty() && !free.contains(&row.worker.id);
+        let starts_only = |row: &WorkerRow| !free.is_empty() && !free.contains(&row.worker.id);
         // Permits are useless on a worker that does not keep up or has a stalled disk, even if the
         // worker did not reject anything. The same is true for a worker that lacks what the version
         // needs: the leader would pick it again and again.
-        let is_unfit = |row: &Row| row.cannot_run(now) || starts_only(row);
+        let is_unfit = |row: &WorkerRow| row.cannot_run(now) || starts_only(row);
         let ejected =
-            |row: &&Row| !row.worker.tables.is_trusted() || is_stalled(row) || is_unfit(row);
-        let refused = |row: &&Row| {
+            |row: &&WorkerRow| !row.worker.tables.is_trusted() || is_stalled(row) || is_unfit(row);
+        let rejected = |row: &&WorkerRow| {
             let slot = row.worker.tables.pool(&pools.on_demand);
             ejected(row) || slot.is_some_and(|slot| slot.is_exhausted())
         };
-        let ids = |of: &dyn Fn(&&Row) -> bool| {
+        let ids = |of: &dyn Fn(&&WorkerRow) -> bool| {
             let rows = reachable().filter(of);
             rows.map(|row| row.worker.id).collect()
         };
-        Some(Need {
+        Some(PermitRequest {
             pool: Arc::new(pools.on_demand.clone()),
             place: self.terms.place.clone(),
             wanted: most.min(unplaced.max(1)),
             memory_mib,
-            refused_by: ids(&refused),
+            refused_by: ids(&rejected),
             ejected: ids(&ejected),
             free,
         })
     }
 }
 
-impl Need {
+impl PermitRequest {
     /// Adds all other workers on which permits are useless, because the queue has checked only some
     /// workers.
-    pub(crate) fn name_useless(&mut self, workers: &[Arc<Worker>], now: MonotonicMs) {
+    pub(crate) fn add_unusable_workers(&mut self, workers: &[Arc<Worker>], now: MonotonicMs) {
         let free = &self.free;
         let starts_only = |worker: &Worker| !free.is_empty() && !free.contains(&worker.id);
         let useless = workers

@@ -2,20 +2,20 @@
 
 use std::sync::Arc;
 
-use hearth_core::provider::Place;
+use hearth_core::provider::WorkerPlacement;
 use hearth_core::versions::Pools;
 
-use super::super::quota::{PoolQuota, ScaleOut};
+use super::super::quota::{PoolQuota, ScaleOutLimiter};
 use super::super::worker::Worker;
 
 /// The catalog data that a version's queue needs. A queue created from a load report gets it with
 /// the first invocation.
 #[derive(Clone, Debug)]
-pub(crate) struct Terms {
+pub(crate) struct VersionSettings {
     /// The pools that the version's invocations draw from.
     pub(crate) pools: Arc<Pools>,
     /// The workers on which the version may run.
-    pub(crate) place: Option<Arc<Place>>,
+    pub(crate) place: Option<Arc<WorkerPlacement>>,
     /// Memory of a sandbox, MB.
     pub(crate) memory_mib: u32,
     /// The maximum number of sandboxes, if there is one.
@@ -23,12 +23,12 @@ pub(crate) struct Terms {
     /// The rate limit of the pool, and the leader's last response about the pool.
     pub(crate) quota: Arc<PoolQuota>,
     /// The rate limit for new sandboxes.
-    pub(crate) scale_out: Arc<ScaleOut>,
+    pub(crate) scale_out: Arc<ScaleOutLimiter>,
 }
 
-impl Terms {
+impl VersionSettings {
     /// Whether the version may run on the worker.
     pub(super) fn allow(&self, worker: &Worker) -> bool {
-        Place::allows(self.place.as_deref(), &worker.labels)
+        WorkerPlacement::allows(self.place.as_deref(), &worker.labels)
     }
 }

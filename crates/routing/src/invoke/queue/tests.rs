@@ -6,9 +6,9 @@ mod starts;
 
 use std::slice::from_ref;
 
-use super::Acquired::Waiting;
+use super::AcquireResult::Waiting;
 use super::*;
-use crate::invoke::tables::Report;
+use crate::invoke::tables::WorkerLoadReport;
 use futures::FutureExt as _;
 use hearth_core::ids::{Incarnation, Version};
 use hearth_core::provider::Selector;
@@ -17,8 +17,8 @@ use hearth_core::versions::Pools;
 const NOW: MonotonicMs = MonotonicMs(1_000);
 const LATER: MonotonicMs = MonotonicMs(31_000);
 
-fn terms() -> Terms {
-    Terms {
+fn terms() -> VersionSettings {
+    VersionSettings {
         pools: Arc::new(Pools {
             provisioned: None,
             on_demand: PoolKey {
@@ -52,9 +52,9 @@ fn worker(id: u64, permits: u32, memory: u64) -> Arc<Worker> {
 fn labelled(id: u64, permits: u32, memory: u64, labels: &[&str]) -> Arc<Worker> {
     let labels = labels.iter().map(|name| ((*name).to_owned(), "yes".into()));
     let worker = Worker::new(NodeId(id), Incarnation(1), String::new());
-    let worker = Arc::new(worker.labelled(labels.collect()));
+    let worker = Arc::new(worker.with_labels(labels.collect()));
     worker.tables.set_connected(true, NOW);
-    worker.tables.on_report(Report {
+    worker.tables.on_report(WorkerLoadReport {
         free_memory_mib: memory,
         idle_memory_mib: 0,
         start_budget: 8,
@@ -65,10 +65,10 @@ fn labelled(id: u64, permits: u32, memory: u64, labels: &[&str]) -> Arc<Worker> 
     worker
 }
 
-type Receiver = oneshot::Receiver<Result<Slot, InvokeError>>;
+type Receiver = oneshot::Receiver<Result<SandboxSlot, InvokeError>>;
 
-fn free(idle: u32, received: u64) -> Free {
-    Free { idle, received }
+fn free(idle: u32, received: u64) -> FreeSandboxes {
+    FreeSandboxes { idle, received }
 }
 
 fn wait(queue: &Arc<VersionQueue>) -> (Ticket, Receiver) {
@@ -82,7 +82,7 @@ fn bound(receiver: &mut Receiver) -> Option<Result<u64, InvokeError>> {
     receiver.try_recv().ok().map(|result| {
         result.map(|slot| {
             let id = slot.worker.id.0;
-            slot.used();
+            slot.mark_used();
             id
         })
     })
@@ -103,7 +103,7 @@ fn requests_bind_late_to_the_first_sandbox_in_order() {
     assert_eq!(bound(&mut third), Some(Ok(1)));
     queue.on_ended(&a, free(1, 2), NOW);
     let next = queue.acquire(&terms(), false, LATER, NOW, [0, 0]);
-    assert!(matches!(next, Acquired::Slot(slot) if slot.worker.id.0 == 1));
+    assert!(matches!(next, AcquireResult::Slot(slot) if slot.worker.id.0 == 1));
 }
 
 #[test]
@@ -165,31 +165,31 @@ fn a_throttle_keeps_requests_with_a_free_permit() {
 }
 
 #[test]
-fn refused_starts_go_elsewhere_and_an_unrunnable_version_is_said() {
+fn rejected_starts_go_elsewhere_and_an_unrunnable_version_is_said() {
     let (queue, a, b) = (queue(), worker(1, 9, 8_192), worker(2, 9, 1_024));
     let mut waiting = wait(&queue);
     let workers = [Arc::clone(&a), Arc::clone(&b)];
     let first = queue.plan(&workers, &workers, NOW).unwrap();
     assert_eq!(first.starts[0].0.id.0, 1);
-    queue.on_start_refused(&a, StartRefusal::NotRunnable("install it".into()), NOW);
+    queue.on_start_rejected(&a, StartRejection::NotRunnable("install it".into()), NOW);
     let second = queue.plan(&workers, &workers, NOW).unwrap();
     assert_eq!(second.starts[0].0.id.0, 2);
-    queue.on_start_refused(&b, StartRefusal::NotRunnable("install it".into()), NOW);
+    queue.on_start_rejected(&b, StartRejection::NotRunnable("install it".into()), NOW);
     assert!(queue.plan(&workers, &workers, NOW).is_none());
-    let refused = Some(Err(InvokeError::NotRunnable("install it".into())));
-    assert_eq!(bound(&mut waiting.1), refused);
+    let rejected = Some(Err(InvokeError::NotRunnable("install it".into())));
+    assert_eq!(bound(&mut waiting.1), rejected);
 }
 
 #[test]
-fn a_version_with_a_provider_runs_on_its_workers_or_is_refused_soon() {
-    let place = Place {
+fn a_version_with_a_provider_runs_on_its_workers_or_is_rejected_soon() {
+    let place = WorkerPlacement {
         provider: "arn:p".into(),
         selector: Selector {
             labels: [("gpu".into(), "yes".into())].into(),
             ..Selector::default()
         },
     };
-    let terms = Terms {
+    let terms = VersionSettings {
         place: Some(Arc::new(place)),
         ..terms()
     };
@@ -208,13 +208,15 @@ fn a_version_with_a_provider_runs_on_its_workers_or_is_refused_soon() {
     assert!(queue.plan(&[], &[], NOW).is_some());
     assert!(queue.plan(&[], &[], NOW.plus(1_999)).is_some());
     assert!(queue.plan(&[], &[], NOW.plus(2_000)).is_none());
-    let refused = bound(&mut slot);
-    assert!(matches!(&refused, Some(Err(InvokeError::NoProvider(text))) if text.contains("arn:p")));
+    let rejected = bound(&mut slot);
+    assert!(
+        matches!(&rejected, Some(Err(InvokeError::NoProvider(text))) if text.contains("arn:p"))
+    );
 }
 
 #[test]
 fn a_version_has_no_more_sandboxes_than_it_may() {
-    let terms = Terms {
+    let terms = VersionSettings {
         sandboxes_max: Some(2),
         ..terms()
     };
@@ -230,13 +232,13 @@ fn a_version_has_no_more_sandboxes_than_it_may() {
     let plan = queue.plan(&workers, &workers, NOW).unwrap();
     assert_eq!(plan.starts.iter().map(|(_, n)| n).sum::<u32>(), 1);
     // One invocation may wait for each of the two sandboxes.
-    let refused = waiting.iter_mut().map(|slot| bound(slot).is_some());
-    assert_eq!(refused.collect::<Vec<_>>(), [false, false, true, true]);
+    let rejected = waiting.iter_mut().map(|slot| bound(slot).is_some());
+    assert_eq!(rejected.collect::<Vec<_>>(), [false, false, true, true]);
 }
 
 #[test]
-fn a_version_that_may_have_none_is_refused_at_once_whatever_is_left_of_it() {
-    let terms = Terms {
+fn a_version_that_may_have_none_is_rejected_at_once_whatever_is_left_of_it() {
+    let terms = VersionSettings {
         sandboxes_max: Some(0),
         ..terms()
     };
@@ -263,7 +265,7 @@ fn waiting_has_an_end_and_a_limit() {
     let acquire = queue.acquire(&terms(), false, LATER, NOW, [0, 0]);
     assert!(matches!(
         acquire,
-        Acquired::Refused(InvokeError::Limited { .. })
+        AcquireResult::Refused(InvokeError::Limited { .. })
     ));
 }
 
@@ -288,10 +290,10 @@ fn tables_that_lag_do_not_throttle_and_the_workers_word_does() {
     pool.on_sent();
     queue.on_report(&a, free(1, 0), [0, 0], NOW);
     let acquire = || queue.acquire(&terms(), false, LATER, NOW, [0, 0]);
-    let Acquired::Slot(slot) = acquire() else {
+    let AcquireResult::Slot(slot) = acquire() else {
         panic!("tried once")
     };
-    slot.used();
+    slot.mark_used();
     pool.on_exhausted();
     queue.on_ended(&a, free(1, 1), NOW);
     let waiting = acquire();
@@ -310,8 +312,8 @@ fn sandboxes_that_invokes_are_on_their_way_to_are_not_promised_again() {
     let (queue, a) = (queue(), worker(1, 9, 8_192));
     queue.on_report(&a, free(2, 0), [0, 0], NOW);
     let acquire = || queue.acquire(&terms(), false, LATER, NOW, [0, 0]);
-    let used = |acquire: Acquired| match acquire {
-        Acquired::Slot(slot) => slot.used(),
+    let used = |acquire: AcquireResult| match acquire {
+        AcquireResult::Slot(slot) => slot.mark_used(),
         other => panic!("{other:?}"),
     };
     used(acquire());
@@ -335,7 +337,7 @@ fn a_promise_that_is_not_used_is_taken_back() {
     drop(queue.acquire(&terms(), false, LATER, NOW, [0, 0]));
     assert!(matches!(
         queue.acquire(&terms(), false, LATER, NOW, [0, 0]),
-        Acquired::Slot(_)
+        AcquireResult::Slot(_)
     ));
 }
 
@@ -367,7 +369,7 @@ fn a_worker_full_of_idle_sandboxes_is_asked_to_start() {
             .starts
             .is_empty()
     );
-    a.tables.on_report(Report {
+    a.tables.on_report(WorkerLoadReport {
         free_memory_mib: 0,
         idle_memory_mib: 128,
         start_budget: 8,
@@ -379,7 +381,7 @@ fn a_worker_full_of_idle_sandboxes_is_asked_to_start() {
 }
 
 #[test]
-fn no_request_waits_after_the_leader_refused() {
+fn no_request_waits_after_the_leader_rejected() {
     let (queue, a, terms) = (queue(), worker(1, 1, 8_192), terms());
     let acquire = |now| queue.acquire(&terms, false, LATER, now, [0, 0]);
     let first = acquire(NOW);
@@ -388,7 +390,7 @@ fn no_request_waits_after_the_leader_refused() {
     assert!(
         matches!(
             acquire(NOW),
-            Acquired::Refused(InvokeError::Throttled { reason }) if reason == "ConcurrentInvocationLimitExceeded"
+            AcquireResult::Refused(InvokeError::Throttled { reason }) if reason == "ConcurrentInvocationLimitExceeded"
         ),
         "the one permit is for the first: {first:?}"
     );
@@ -410,7 +412,7 @@ fn only_so_many_wait_for_memory_that_is_at_work() {
     assert_eq!(queue.waiting(), 2, "one behind each sandbox");
     assert!(matches!(
         acquire(later),
-        Acquired::Refused(InvokeError::Limited {
+        AcquireResult::Refused(InvokeError::Limited {
             retry_after_s: 1,
             ..
         })
@@ -418,7 +420,9 @@ fn only_so_many_wait_for_memory_that_is_at_work() {
     // The sandboxes serve at least 100 invocations a second: one second's worth may wait.
     for n in 0..100 {
         queue.on_report(&a, free(1, n), [0, 2], later);
-        let _ = queue.grab_other(&[], later, [0, 0]).map(Slot::used);
+        let _ = queue
+            .acquire_elsewhere(&[], later, [0, 0])
+            .map(SandboxSlot::mark_used);
     }
     assert!(matches!(acquire(later), Waiting { .. }));
     drop(waiting);
@@ -427,7 +431,7 @@ fn only_so_many_wait_for_memory_that_is_at_work() {
 #[test]
 fn no_more_sandboxes_are_asked_for_than_a_function_may_add() {
     let (queue, a, terms) = (queue(), worker(1, 10_000, 1 << 30), terms());
-    a.tables.on_report(Report {
+    a.tables.on_report(WorkerLoadReport {
         free_memory_mib: 1 << 30,
         idle_memory_mib: 0,
         start_budget: 5_000,
@@ -448,8 +452,8 @@ fn no_more_sandboxes_are_asked_for_than_a_function_may_add() {
     );
     assert_eq!(queue.waiting(), 300, "the rest is told at once");
     // A tenth of a second later there is room for ten more. Starts for others count.
-    queue.on_begun(&a, 0, NOW);
-    queue.on_begun(&a, 305, NOW);
+    queue.on_sandboxes_started(&a, 0, NOW);
+    queue.on_sandboxes_started(&a, 305, NOW);
     let later = NOW.plus(100);
     let _more: Vec<_> = (0..50)
         .map(|_| queue.acquire(&terms, false, LATER, later, [0, 0]))
@@ -463,7 +467,7 @@ fn sandboxes_between_two_invocations_are_no_room_for_more_of_the_same() {
     let (queue, a) = (queue(), worker(1, 1_000, 0));
     let _waiting = (wait(&queue), wait(&queue), wait(&queue));
     // Both sandboxes that fit into memory become idle. Two waiting invocations get them.
-    a.tables.on_report(Report {
+    a.tables.on_report(WorkerLoadReport {
         free_memory_mib: 0,
         idle_memory_mib: 256,
         start_budget: 8,
@@ -480,7 +484,7 @@ fn sandboxes_between_two_invocations_are_no_room_for_more_of_the_same() {
             .starts
             .is_empty()
     );
-    a.tables.on_report(Report {
+    a.tables.on_report(WorkerLoadReport {
         free_memory_mib: 0,
         idle_memory_mib: 384,
         start_budget: 8,
@@ -515,7 +519,7 @@ fn rows_that_say_nothing_are_dropped_and_those_with_sandboxes_stay() {
     queue.plan(&many, &many[80..], NOW).unwrap();
     assert_eq!(queue.state().rows.len(), 0, "beyond what is kept");
     queue.on_report(&many[7], free(0, 0), [1, 0], NOW);
-    queue.on_start_refused(&many[8], StartRefusal::NoMemory, NOW);
+    queue.on_start_rejected(&many[8], StartRejection::NoMemory, NOW);
     queue.plan(&many, &many[..80], NOW).unwrap();
     queue.leave(ticket);
     assert!(queue.plan(&many, &many[..80], NOW).is_none());

@@ -17,7 +17,7 @@ use lapin::uri::{AMQPUri, AMQPUserInfo};
 use lapin::{BasicProperties, Channel, Connection, ConnectionProperties, Consumer};
 use serde_json::{Map, Value, json};
 
-use crate::sources::access::{AccessError, Secrets, authorities, explained};
+use crate::sources::access::{AccessError, SecretReader, describe_error, read_ca_certificates};
 use crate::sources::brokers::BrokerOptions;
 
 /// The interval of heartbeats, in seconds. A broker that is silent for twice as long is considered
@@ -29,10 +29,10 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The reason why a queue cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum QueueError {
-    #[error("{}", explained(.0))]
+    #[error("{}", describe_error(.0))]
     Client(#[from] lapin::Error),
-    #[error("{}", explained(&"The broker does not answer."))]
-    NoAnswer,
+    #[error("{}", describe_error(&"The broker does not answer."))]
+    NoResponse,
     #[error("The broker sends no more messages. The queue may have been deleted.")]
     Cancelled,
     #[error("The name of the queue is too long for RabbitMQ.")]
@@ -46,7 +46,7 @@ pub(super) enum QueueError {
 }
 
 /// The consumer of a queue. Messages that are not settled go back to the queue on drop.
-pub(super) struct Queue {
+pub(super) struct QueueConsumer {
     channel: Channel,
     name: ShortString,
     consumer: Consumer,
@@ -66,12 +66,12 @@ fn is_near(ahead: u16, wanted: u16) -> bool {
 }
 
 /// Waits for a response. The future is boxed, because the client's futures are large.
-fn timed<'a, T: 'a>(
-    answer: impl Future<Output = lapin::Result<T>> + Send + 'a,
+fn with_timeout<'a, T: 'a>(
+    response: impl Future<Output = lapin::Result<T>> + Send + 'a,
 ) -> BoxFuture<'a, Result<T, QueueError>> {
     Box::pin(async move {
-        let answer = tokio::time::timeout(TIMEOUT, answer).await;
-        Ok(answer.map_err(|_| QueueError::NoAnswer)??)
+        let response = tokio::time::timeout(TIMEOUT, response).await;
+        Ok(response.map_err(|_| QueueError::NoResponse)??)
     })
 }
 
@@ -80,7 +80,7 @@ async fn consume(
     name: &ShortString,
     ahead: u16,
 ) -> Result<Consumer, QueueError> {
-    timed(channel.basic_qos(ahead, BasicQosOptions::default())).await?;
+    with_timeout(channel.basic_qos(ahead, BasicQosOptions::default())).await?;
     let consuming = channel.basic_consume(
         name.clone(),
         // The broker gives the consumer a name.
@@ -88,15 +88,16 @@ async fn consume(
         BasicConsumeOptions::default(),
         FieldTable::default(),
     );
-    timed(consuming).await
+    with_timeout(consuming).await
 }
 
-impl Queue {
+impl QueueConsumer {
     /// Connects to the broker and starts receiving messages.
     pub(super) async fn open(
         rules: &RabbitRules,
-        (broker, access): (&BrokerOptions, &[(String, String)]),
-        secrets: Secrets<'_>,
+        broker: &BrokerOptions,
+        access: &[(String, String)],
+        secrets: SecretReader<'_>,
     ) -> Result<Self, QueueError> {
         let login = access.iter().find(|(kind, _)| kind == "BASIC_AUTH");
         let (_, arn) = login.ok_or(QueueError::NoLogin)?;
@@ -107,15 +108,15 @@ impl Queue {
         uri.query.heartbeat = Some(HEARTBEAT_S);
         let tls = OwnedTLSConfig {
             identity: None,
-            cert_chain: authorities(&broker.ca).await?,
+            cert_chain: read_ca_certificates(&broker.ca).await?,
         };
         let properties = ConnectionProperties::default().with_connection_name("hearth".into());
         let runtime = lapin::runtime::default_runtime()?;
         let connecting = Connection::connect_uri_with_config(uri, properties, tls, runtime);
-        let connection = timed(connecting).await?;
-        let channel = timed(connection.create_channel()).await?;
+        let connection = with_timeout(connecting).await?;
+        let channel = with_timeout(connection.create_channel()).await?;
         let name = ShortString::try_new(rules.queue.as_str()).map_err(|_| QueueError::BadName)?;
-        let ahead = rules.ahead(None);
+        let ahead = rules.prefetch_count(None);
         Ok(Self {
             consumer: consume(&channel, &name, ahead).await?,
             channel,
@@ -138,7 +139,7 @@ impl Queue {
 
     /// Changes the prefetch count, if the change is large. Messages from before the last change
     /// must have been received.
-    pub(super) async fn set_ahead(&mut self, ahead: u16) -> Result<(), QueueError> {
+    pub(super) async fn set_prefetch(&mut self, ahead: u16) -> Result<(), QueueError> {
         if is_near(self.ahead, ahead) || !self.waiting.is_empty() {
             return Ok(());
         }
@@ -146,7 +147,7 @@ impl Queue {
         let cancelling = self
             .channel
             .basic_cancel(self.consumer.tag(), BasicCancelOptions::default());
-        timed(cancelling).await?;
+        with_timeout(cancelling).await?;
         while let Some(delivery) = self.consumer.next().await {
             self.waiting.push_back(delivery?);
         }
@@ -159,17 +160,17 @@ impl Queue {
     pub(super) async fn acknowledge(&self, numbers: &[u64]) -> Result<(), QueueError> {
         let options = BasicAckOptions::default();
         let all = numbers.iter().map(|n| self.channel.basic_ack(*n, options));
-        timed(try_join_all(all)).await.map(drop)
+        with_timeout(try_join_all(all)).await.map(drop)
     }
 
     /// Requeues messages.
-    pub(super) async fn give_back(&self, numbers: &[u64]) -> Result<(), QueueError> {
+    pub(super) async fn requeue(&self, numbers: &[u64]) -> Result<(), QueueError> {
         let options = BasicNackOptions {
             multiple: false,
             requeue: true,
         };
         let all = numbers.iter().map(|n| self.channel.basic_nack(*n, options));
-        timed(try_join_all(all)).await.map(drop)
+        with_timeout(try_join_all(all)).await.map(drop)
     }
 }
 

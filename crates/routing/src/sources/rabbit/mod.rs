@@ -17,24 +17,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hearth_core::events::retry::AttemptEnd;
+use hearth_core::events::retry::AttemptOutcome;
 use hearth_core::ids::AccountId;
 use hearth_core::mapping::queue::failed;
-use hearth_core::mapping::rabbit::{Failures, RabbitRules};
-use hearth_core::mapping::stream::Progress;
+use hearth_core::mapping::rabbit::{FailureBackoff, RabbitRules};
+use hearth_core::mapping::stream::ShardProgress;
 use tokio::time::{Sleep, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use self::connection::{Queue, QueueError};
-use super::Source;
-use super::access::Secrets;
+use self::connection::{QueueConsumer, QueueError};
+use super::EventSource;
+use super::access::SecretReader;
 use super::brokers::BrokerOptions;
-use super::count::Count;
-use super::memory::Memory;
-use super::positions::Positions;
-use super::receiver::{Found, Receiver, Sent};
-use crate::events::Events;
+use super::count::AsyncCounter;
+use super::memory::BatchMemoryBudget;
+use super::positions::PositionStore;
+use super::receiver::{EventReceiver, OutgoingEvent, ResolvedReceiver};
+use crate::events::EventRunner;
 
 /// Bounds of the pause after a failure of the connection.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
@@ -46,14 +46,14 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 /// The reader of a queue.
 #[derive(Debug)]
 pub(super) struct Reader {
-    events: Arc<Events>,
-    receiver: Receiver,
+    events: Arc<EventRunner>,
+    receiver: EventReceiver,
     /// The id of the mapping.
     id: String,
     rules: RabbitRules,
     broker: BrokerOptions,
     access: Vec<(String, String)>,
-    memory: Arc<Memory>,
+    memory: Arc<BatchMemoryBudget>,
 }
 
 /// Messages that the function gets together.
@@ -67,9 +67,9 @@ struct Batch {
 }
 
 /// The messages of one connection.
-struct Incoming<'a> {
+struct IncomingMessages<'a> {
     reader: &'a Reader,
-    queue: Queue,
+    queue: QueueConsumer,
     /// A message that did not fit into the last batch.
     next: Option<(u64, String)>,
     /// The size of the largest message since the last batch.
@@ -78,7 +78,7 @@ struct Incoming<'a> {
     too_large: usize,
 }
 
-impl Incoming<'_> {
+impl IncomingMessages<'_> {
     /// Waits for the next message that passes the filters. Others are removed from the queue.
     /// Returns `None` after a message that is too large for an event.
     async fn receive(&mut self) -> Result<Option<(u64, String)>, QueueError> {
@@ -137,12 +137,12 @@ impl Incoming<'_> {
     }
 
     /// Sets the prefetch count as high as the size of recent messages allows.
-    async fn adapt(&mut self) -> Result<(), QueueError> {
+    async fn adapt_prefetch(&mut self) -> Result<(), QueueError> {
         match std::mem::take(&mut self.largest) {
             0 => Ok(()),
             largest => {
-                let ahead = self.reader.rules.ahead(Some(largest));
-                self.queue.set_ahead(ahead).await
+                let ahead = self.reader.rules.prefetch_count(Some(largest));
+                self.queue.set_prefetch(ahead).await
             }
         }
     }
@@ -158,17 +158,18 @@ impl Incoming<'_> {
 
 impl Reader {
     pub(super) fn new(
-        events: Arc<Events>,
+        events: Arc<EventRunner>,
         account: AccountId,
-        (source, broker): (&Source, BrokerOptions),
-        memory: Arc<Memory>,
+        source: &EventSource,
+        broker: BrokerOptions,
+        memory: Arc<BatchMemoryBudget>,
     ) -> Self {
         let mapping = &source.mapping;
         Self {
             events,
-            receiver: Receiver::new(account, source),
+            receiver: EventReceiver::new(account, source),
             id: mapping.id.clone(),
-            rules: RabbitRules::of(mapping),
+            rules: RabbitRules::from_mapping(mapping),
             broker,
             access: mapping.access(),
             memory,
@@ -176,7 +177,7 @@ impl Reader {
     }
 
     /// Reads the queue until `stop`, and until the batch running at that point has finished.
-    pub(super) async fn run(self, readers: Arc<Count>, stop: CancellationToken) {
+    pub(super) async fn run(self, readers: Arc<AsyncCounter>, stop: CancellationToken) {
         let Some(_only) = stop.run_until_cancelled(readers.add_below(1)).await else {
             return;
         };
@@ -196,17 +197,17 @@ impl Reader {
 
     async fn show(
         &self,
-        shown: &mut Option<Progress>,
+        shown: &mut Option<ShardProgress>,
         is_ok: Option<bool>,
         problem: Option<String>,
     ) {
-        let positions = Positions {
+        let positions = PositionStore {
             events: &self.events,
             receiver: &self.receiver,
             mapping: &self.id,
         };
-        let result = Progress::result(is_ok, problem);
-        positions.show(shown, result).await;
+        let result = ShardProgress::result(is_ok, problem);
+        positions.store_result(shown, result).await;
     }
 
     /// Reads the queue with one connection until `stop`.
@@ -214,22 +215,22 @@ impl Reader {
         &self,
         stop: &CancellationToken,
         pause: &mut Duration,
-        shown: &mut Option<Progress>,
+        shown: &mut Option<ShardProgress>,
     ) -> Result<(), QueueError> {
         let account = &self.receiver.key.account;
         let opening = async {
-            let found = self.invocable().await;
-            let secrets = Secrets {
+            let found = self.wait_until_invocable().await;
+            let secrets = SecretReader {
                 events: &self.events,
                 receiver: &self.receiver,
                 role: found.role(),
             };
-            Queue::open(&self.rules, (&self.broker, &self.access), secrets).await
+            QueueConsumer::open(&self.rules, &self.broker, &self.access, secrets).await
         };
         let Some(queue) = stop.run_until_cancelled(opening).await else {
             return Ok(());
         };
-        let mut incoming = Incoming {
+        let mut incoming = IncomingMessages {
             reader: self,
             queue: queue?,
             next: None,
@@ -238,7 +239,7 @@ impl Reader {
         };
         *pause = PAUSE_MIN;
         self.show(shown, None, None).await;
-        let mut failures = Failures::default();
+        let mut failures = FailureBackoff::default();
         loop {
             let size = failures.batch_size(&self.rules);
             let receiving = async {
@@ -251,7 +252,7 @@ impl Reader {
             let batch = batch?;
             if batch.records.is_empty() {
                 self.show(shown, None, incoming.problem()).await;
-                incoming.adapt().await?;
+                incoming.adapt_prefetch().await?;
                 continue;
             }
             room.fit(batch.bytes);
@@ -266,14 +267,14 @@ impl Reader {
             if !is_ok {
                 let pause = sleep(Duration::from_millis(pause_ms));
                 stop.run_until_cancelled(pause).await;
-                incoming.queue.give_back(&batch.numbers).await?;
+                incoming.queue.requeue(&batch.numbers).await?;
             }
-            incoming.adapt().await?;
+            incoming.adapt_prefetch().await?;
         }
     }
 
     /// Waits until the receiver can accept events.
-    async fn invocable(&self) -> Found {
+    async fn wait_until_invocable(&self) -> ResolvedReceiver {
         loop {
             match self.receiver.find(&self.events).await {
                 Ok(found) if found.is_invocable() => return found,
@@ -289,16 +290,16 @@ impl Reader {
         let mut pause = RETRY_MIN;
         loop {
             if let Ok(found) = self.receiver.find(&self.events).await {
-                let sent = Sent {
+                let sent = OutgoingEvent {
                     request_id: self.events.functions.seams.random.uuid(),
                     trace_id: self.events.functions.new_trace_id(),
                     event: event.clone(),
                 };
                 match self.receiver.run(&self.events, sent, &found).await {
-                    (AttemptEnd::Succeeded, Some(outcome)) => {
+                    (AttemptOutcome::Succeeded, Some(outcome)) => {
                         return Some(is_done(&found, &outcome.payload));
                     }
-                    (_, Some(_)) | (AttemptEnd::RecursiveLoop, None) => return Some(false),
+                    (_, Some(_)) | (AttemptOutcome::RecursiveLoop, None) => return Some(false),
                     (_, None) => {}
                 }
             }
@@ -310,9 +311,9 @@ impl Reader {
 
 /// Whether the receiver has processed a batch. A pipe names the events that must be redelivered.
 /// Functions cannot do that with broker messages.
-fn is_done(found: &Found, answer: &[u8]) -> bool {
+fn is_done(found: &ResolvedReceiver, response: &[u8]) -> bool {
     match found {
-        Found::Function(_) => true,
-        Found::Pipe(_) => failed(answer, &BTreeSet::from([""])).is_empty(),
+        ResolvedReceiver::Function(_) => true,
+        ResolvedReceiver::Pipe(_) => failed(response, &BTreeSet::from([""])).is_empty(),
     }
 }

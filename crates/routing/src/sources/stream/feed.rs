@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use hearth_aws_client::RECORDS_WAIT;
-use hearth_core::mapping::stream::{Pace, Position, Progress, Record};
+use hearth_core::mapping::stream::{ReadPacer, Record, ShardPosition, ShardProgress};
 use tracing::{debug, warn};
 
 use super::server::ReadError;
 use super::{PAUSE_MAX, PAUSE_MIN, Stream};
-use crate::sources::memory::Room;
+use crate::sources::memory::MemoryReservation;
 
 /// The log message when a position is too old.
 const NO_POSITION: &str =
@@ -18,12 +18,12 @@ const NO_POSITION: &str =
 
 /// The read cursor in a shard.
 #[derive(Debug)]
-pub(super) struct Feed {
+pub(super) struct ShardFeed {
     stream: Arc<Stream>,
     shard: Arc<str>,
-    position: Position,
+    position: ShardPosition,
     iterator: Option<String>,
-    pace: Pace,
+    pace: ReadPacer,
     /// The pause before the next request.
     pause: Duration,
     /// Whether no records of the shard are in memory.
@@ -32,21 +32,21 @@ pub(super) struct Feed {
 
 /// The next part of a shard.
 #[derive(Debug)]
-pub(super) enum Page {
+pub(super) enum FeedPage {
     /// Records, with their memory. There may be none.
-    Records(Vec<Record>, Room),
+    Records(Vec<Record>, MemoryReservation),
     /// No more records come after these.
-    Last(Vec<Record>, Room),
+    Last(Vec<Record>, MemoryReservation),
     /// The shard no longer exists.
     Missing,
 }
 
-impl Feed {
+impl ShardFeed {
     pub(super) fn new(
         stream: &Arc<Stream>,
         shard: &Arc<str>,
         is_idle: &Arc<AtomicBool>,
-        position: Position,
+        position: ShardPosition,
     ) -> Self {
         // Apache Kafka clusters always long-poll, however quickly they respond.
         let wait = stream
@@ -58,7 +58,7 @@ impl Feed {
             shard: Arc::clone(shard),
             position,
             iterator: None,
-            pace: Pace::new(u64::try_from(wait.as_millis()).unwrap_or(u64::MAX)),
+            pace: ReadPacer::new(u64::try_from(wait.as_millis()).unwrap_or(u64::MAX)),
             pause: Duration::ZERO,
             is_idle: Arc::clone(is_idle),
         }
@@ -66,7 +66,7 @@ impl Feed {
 
     /// Reads the next page, however long that takes. Nothing is read for a function that cannot be
     /// invoked.
-    pub(super) async fn next(mut self) -> (Self, Page) {
+    pub(super) async fn next(mut self) -> (Self, FeedPage) {
         let stream = Arc::clone(&self.stream);
         let (mut pause, mut shown) = (PAUSE_MIN, None);
         tokio::time::sleep(std::mem::take(&mut self.pause)).await;
@@ -87,24 +87,28 @@ impl Feed {
             let error = match self.read(found.role()).await {
                 Ok((records, is_last)) => {
                     if shown.is_some() {
-                        let works = Progress::result(None, None);
-                        stream.positions().show(&mut shown, works).await;
+                        let works = ShardProgress::result(None, None);
+                        stream.positions().store_result(&mut shown, works).await;
                     }
-                    let page = if is_last { Page::Last } else { Page::Records };
+                    let page = if is_last {
+                        FeedPage::Last
+                    } else {
+                        FeedPage::Records
+                    };
                     return (self, page(records, room));
                 }
                 Err(error) => error,
             };
             drop(room);
-            if error.names_no_resource() {
-                return (self, Page::Missing);
+            if error.is_resource_not_found() {
+                return (self, FeedPage::Missing);
             }
             stream.events.metrics.source_failures.inc();
             warn!(stream = stream.arn, shard = %self.shard, %error, "a shard cannot be read");
             if stream.topic.is_some() {
                 // The user may see the topic, and not be allowed to read it.
-                let problem = Progress::result(None, Some(error.to_string()));
-                stream.positions().show(&mut shown, problem).await;
+                let problem = ShardProgress::result(None, Some(error.to_string()));
+                stream.positions().store_result(&mut shown, problem).await;
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
@@ -126,14 +130,14 @@ impl Feed {
         let begun = stream.events.functions.now();
         let page = stream.records(place, &iterator).await;
         if let Err(error) = &page
-            && error.names_no_offset()
+            && error.is_offset_not_found()
         {
             warn!(stream = stream.arn, %shard, %error, "{NO_POSITION}");
-            self.position = Position::Oldest;
+            self.position = ShardPosition::Oldest;
         }
         let (records, next) = page?;
         if let Some(last) = records.last() {
-            self.position = Position::After(last.sequence.clone());
+            self.position = ShardPosition::After(last.sequence.clone());
         }
         let took_ms = stream.events.functions.now().since(begun);
         self.pause = Duration::from_millis(self.pace.pause_ms(records.len(), took_ms));
@@ -149,12 +153,14 @@ impl Feed {
 
     async fn iterator_at(&mut self, place: (&str, &str)) -> Result<Option<String>, ReadError> {
         match self.stream.iterator(place, &self.position).await {
-            Err(error) if error.names_no_position() && self.position != Position::Oldest => {
+            Err(error)
+                if error.is_position_not_found() && self.position != ShardPosition::Oldest =>
+            {
                 warn!(stream = self.stream.arn, shard = place.0, %error, "{NO_POSITION}");
-                self.position = Position::Oldest;
+                self.position = ShardPosition::Oldest;
                 self.stream.iterator(place, &self.position).await
             }
-            answer => answer,
+            response => response,
         }
     }
 }

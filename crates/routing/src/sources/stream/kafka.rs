@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use hearth_aws_client::{RECORDS_WAIT, RecordPage};
 use hearth_core::ids::UnixMs;
-use hearth_core::mapping::stream::{KafkaRecord, KafkaTopic, Position, Shard};
+use hearth_core::mapping::stream::{KafkaRecord, KafkaTopic, Shard, ShardPosition};
 use hearth_core::mapping::{Filters, Mapping};
 use rskafka::BackoffConfig;
 use rskafka::chrono::{DateTime, Utc};
@@ -24,7 +24,7 @@ use rustls::{ClientConfig, RootCertStore};
 use rustls_platform_verifier::BuilderVerifierExt as _;
 use tokio::sync::Mutex;
 
-use crate::sources::access::{AccessError, Secrets, authorities, explained};
+use crate::sources::access::{AccessError, SecretReader, describe_error, read_ca_certificates};
 use crate::sources::brokers::BrokerOptions;
 
 /// The response timeout.
@@ -34,7 +34,7 @@ const RETRY: Duration = Duration::from_secs(3);
 /// The maximum bytes per fetch. A larger record is returned alone.
 const FETCH_BYTES: i32 = 4 << 20;
 /// The response size limit. Kafka's own limit for a record is 1 MB unless the operator changed it.
-const ANSWER_MAX_BYTES: usize = 64 << 20;
+const RESPONSE_MAX_BYTES: usize = 64 << 20;
 /// The settings of connections that name secrets.
 const LOGINS: [&str; 5] = [
     "BASIC_AUTH",
@@ -47,10 +47,10 @@ const LOGINS: [&str; 5] = [
 /// The reason why a topic cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TopicError {
-    #[error("{}", explained(.0))]
+    #[error("{}", describe_error(.0))]
     Client(Box<ClientError>),
-    #[error("{}", explained(&"The cluster does not answer."))]
-    NoAnswer,
+    #[error("{}", describe_error(&"The cluster does not answer."))]
+    NoResponse,
     #[error("The cluster has no topic {0}, or the user may not see it.")]
     NoTopic(String),
     #[error("Hearth does not know the login {0} of Apache Kafka.")]
@@ -66,7 +66,7 @@ pub(super) enum TopicError {
 impl TopicError {
     /// Whether the partition does not have the offset that was asked for. It is too old, or a new
     /// topic has the name of the old one.
-    pub(super) fn names_no_position(&self) -> bool {
+    pub(super) fn is_position_not_found(&self) -> bool {
         let Self::Client(error) = self else {
             return false;
         };
@@ -80,7 +80,7 @@ impl TopicError {
     }
 
     /// Whether the connection still works despite the error.
-    fn is_answer(&self) -> bool {
+    fn is_connection_usable(&self) -> bool {
         matches!(self, Self::Client(error) if matches!(**error, ClientError::ServerError { .. }))
     }
 }
@@ -103,12 +103,12 @@ pub(super) struct Topic {
 }
 
 /// Waits for a response. The future is boxed, because the client's futures are large.
-fn timed<'a, T: 'a>(
-    answer: impl Future<Output = Result<T, ClientError>> + Send + 'a,
+fn with_timeout<'a, T: 'a>(
+    response: impl Future<Output = Result<T, ClientError>> + Send + 'a,
 ) -> BoxFuture<'a, Result<T, TopicError>> {
     Box::pin(async move {
-        let answer = tokio::time::timeout(TIMEOUT, answer).await;
-        Ok(answer.map_err(|_| TopicError::NoAnswer)??)
+        let response = tokio::time::timeout(TIMEOUT, response).await;
+        Ok(response.map_err(|_| TopicError::NoResponse)??)
     })
 }
 
@@ -126,10 +126,10 @@ impl Topic {
     }
 
     /// Returns the partitions.
-    pub(super) async fn shards(&self, secrets: Secrets<'_>) -> Result<Vec<Shard>, TopicError> {
+    pub(super) async fn shards(&self, secrets: SecretReader<'_>) -> Result<Vec<Shard>, TopicError> {
         let client = self.client(secrets).await?;
-        let topics = timed(client.list_topics()).await;
-        let topics = self.checked(topics).await?;
+        let topics = with_timeout(client.list_topics()).await;
+        let topics = self.disconnect_on_error(topics).await?;
         let name = &self.rules.name;
         let topic = topics.into_iter().find(|topic| topic.name == *name);
         let topic = topic.ok_or_else(|| TopicError::NoTopic(name.clone()))?;
@@ -143,15 +143,15 @@ impl Topic {
     /// Returns the offset of the next record at a position in a partition.
     pub(super) async fn offset(
         &self,
-        secrets: Secrets<'_>,
+        secrets: SecretReader<'_>,
         shard: &str,
-        position: &Position,
+        position: &ShardPosition,
     ) -> Result<Option<i64>, TopicError> {
         let offset = match position {
-            Position::End => return Ok(None),
-            Position::After(last) => last.parse::<i64>().unwrap_or(-1) + 1,
-            Position::Oldest => self.find(secrets, shard, OffsetAt::Earliest).await?,
-            Position::Since(at) => {
+            ShardPosition::End => return Ok(None),
+            ShardPosition::After(last) => last.parse::<i64>().unwrap_or(-1) + 1,
+            ShardPosition::Oldest => self.find(secrets, shard, OffsetAt::Earliest).await?,
+            ShardPosition::Since(at) => {
                 // A record that arrives between the two responses comes after this offset.
                 let end = self.find(secrets, shard, OffsetAt::Latest).await?;
                 let at = OffsetAt::Timestamp(time(*at));
@@ -167,33 +167,33 @@ impl Topic {
 
     async fn find(
         &self,
-        secrets: Secrets<'_>,
+        secrets: SecretReader<'_>,
         shard: &str,
         at: OffsetAt,
     ) -> Result<i64, TopicError> {
         let partition = self.partition(secrets, shard).await?;
-        let found = timed(partition.get_offset(at)).await;
-        self.checked(found).await
+        let found = with_timeout(partition.get_offset(at)).await;
+        self.disconnect_on_error(found).await
     }
 
     /// Returns the records from an offset on, and the end of the partition. The server waits a
     /// moment for the first record.
     async fn fetch(
         &self,
-        secrets: Secrets<'_>,
+        secrets: SecretReader<'_>,
         shard: &str,
         offset: i64,
     ) -> Result<(Vec<RecordAndOffset>, i64), TopicError> {
         let partition = self.partition(secrets, shard).await?;
         let wait_ms = i32::try_from(RECORDS_WAIT.as_millis()).unwrap_or_default();
-        let page = timed(partition.fetch_records(offset, 1..FETCH_BYTES, wait_ms)).await;
-        self.checked(page).await
+        let page = with_timeout(partition.fetch_records(offset, 1..FETCH_BYTES, wait_ms)).await;
+        self.disconnect_on_error(page).await
     }
 
     /// Returns the records from an offset on, and the next offset.
     pub(super) async fn records(
         &self,
-        secrets: Secrets<'_>,
+        secrets: SecretReader<'_>,
         (shard, filters): (&str, &Filters),
         offset: &str,
     ) -> Result<RecordPage, TopicError> {
@@ -212,7 +212,7 @@ impl Topic {
         let records = page.into_iter().map(|one| {
             next = one.offset + 1;
             let record = KafkaRecord {
-                partition: number(shard),
+                partition: partition_number(shard),
                 offset: one.offset,
                 unix_ms: one.record.timestamp.timestamp_millis(),
                 key: one.record.key,
@@ -229,14 +229,14 @@ impl Topic {
     /// not stop the others.
     pub(super) async fn write(
         &self,
-        secrets: Secrets<'_>,
+        secrets: SecretReader<'_>,
         topic: &str,
         (documents, at): (Vec<String>, UnixMs),
     ) -> Result<(), TopicError> {
         let client = self.client(secrets).await?;
         let made = client.partition_client(topic.to_owned(), 0, UnknownTopicHandling::Error);
-        let made = timed(made).await;
-        let partition = self.checked(made).await?;
+        let made = with_timeout(made).await;
+        let partition = self.disconnect_on_error(made).await?;
         let mut result = Ok(());
         for document in documents {
             let record = Record {
@@ -245,9 +245,13 @@ impl Topic {
                 headers: BTreeMap::new(),
                 timestamp: time(at),
             };
-            let written = timed(partition.produce(vec![record], Compression::NoCompression)).await;
-            let written = self.checked(written).await.map(drop);
-            if written.as_ref().is_err_and(|error| !error.is_answer()) {
+            let written =
+                with_timeout(partition.produce(vec![record], Compression::NoCompression)).await;
+            let written = self.disconnect_on_error(written).await.map(drop);
+            if written
+                .as_ref()
+                .is_err_and(|error| !error.is_connection_usable())
+            {
                 return written;
             }
             result = result.and(written);
@@ -256,8 +260,11 @@ impl Topic {
     }
 
     /// Drops the connection after a connection error.
-    async fn checked<T>(&self, result: Result<T, TopicError>) -> Result<T, TopicError> {
-        if result.as_ref().is_err_and(|error| !error.is_answer()) {
+    async fn disconnect_on_error<T>(&self, result: Result<T, TopicError>) -> Result<T, TopicError> {
+        if result
+            .as_ref()
+            .is_err_and(|error| !error.is_connection_usable())
+        {
             *self.client.lock().await = None;
             self.partitions.lock().await.clear();
         }
@@ -266,7 +273,7 @@ impl Topic {
 
     async fn partition(
         &self,
-        secrets: Secrets<'_>,
+        secrets: SecretReader<'_>,
         shard: &str,
     ) -> Result<Arc<PartitionClient>, TopicError> {
         if let Some(known) = self.partitions.lock().await.get(shard) {
@@ -274,15 +281,16 @@ impl Topic {
         }
         let client = self.client(secrets).await?;
         let unknown = UnknownTopicHandling::Error;
-        let made = client.partition_client(self.rules.name.clone(), number(shard), unknown);
-        let made = timed(made).await;
-        let made = Arc::new(self.checked(made).await?);
+        let made =
+            client.partition_client(self.rules.name.clone(), partition_number(shard), unknown);
+        let made = with_timeout(made).await;
+        let made = Arc::new(self.disconnect_on_error(made).await?);
         let mut partitions = self.partitions.lock().await;
         partitions.insert(shard.to_owned(), Arc::clone(&made));
         Ok(made)
     }
 
-    async fn client(&self, secrets: Secrets<'_>) -> Result<Arc<Client>, TopicError> {
+    async fn client(&self, secrets: SecretReader<'_>) -> Result<Arc<Client>, TopicError> {
         let mut known = self.client.lock().await;
         if let Some(client) = &*known {
             return Ok(Arc::clone(client));
@@ -292,7 +300,7 @@ impl Topic {
     }
 
     /// Connects to the cluster. A connection with any secret is encrypted, as at AWS.
-    async fn connect(&self, secrets: Secrets<'_>) -> Result<Client, TopicError> {
+    async fn connect(&self, secrets: SecretReader<'_>) -> Result<Client, TopicError> {
         if let Some(support) = secrets.events.support.get() {
             let checked = support.check_servers(&self.rules.servers).await;
             checked.map_err(TopicError::Denied)?;
@@ -303,10 +311,10 @@ impl Topic {
         };
         let mut builder = ClientBuilder::new(self.rules.servers.clone())
             .client_id("hearth")
-            .max_message_size(ANSWER_MAX_BYTES)
+            .max_message_size(RESPONSE_MAX_BYTES)
             .backoff_config(backoff);
         let mut certificates = Certificates {
-            roots: authorities(&self.broker.ca).await?,
+            roots: read_ca_certificates(&self.broker.ca).await?,
             own: None,
         };
         for (kind, arn) in &self.access {
@@ -334,7 +342,7 @@ impl Topic {
         if !self.access.is_empty() || certificates.roots.is_some() {
             builder = builder.tls_config(Arc::new(certificates.read()?));
         }
-        timed(builder.build()).await
+        with_timeout(builder.build()).await
     }
 }
 
@@ -344,7 +352,7 @@ fn time(at: UnixMs) -> DateTime<Utc> {
 }
 
 /// Returns the number of the partition with an id.
-fn number(shard: &str) -> i32 {
+fn partition_number(shard: &str) -> i32 {
     let number = shard.rsplit('-').next();
     number
         .and_then(|number| number.parse().ok())

@@ -1,11 +1,11 @@
 //! The servers of streams: DynamoDB and Kinesis by their clients, and clusters of Apache Kafka.
 
 use hearth_aws_client::{RecordPage, ServiceError};
-use hearth_core::mapping::stream::{Position, Shard};
+use hearth_core::mapping::stream::{Shard, ShardPosition};
 
 use super::Stream;
 use super::kafka::TopicError;
-use crate::sources::access::Secrets;
+use crate::sources::access::SecretReader;
 
 /// The error of a server.
 #[derive(Debug, thiserror::Error)]
@@ -18,27 +18,27 @@ pub(super) enum ReadError {
 
 impl ReadError {
     /// Whether the server no longer has the records of a position.
-    pub(super) fn names_no_position(&self) -> bool {
+    pub(super) fn is_position_not_found(&self) -> bool {
         match self {
-            Self::Service(error) => error.names_no_position(),
-            Self::Topic(error) => error.names_no_position(),
+            Self::Service(error) => error.is_position_not_found(),
+            Self::Topic(error) => error.is_position_not_found(),
         }
     }
 
     /// Whether the shard does not exist any more. A topic that was deleted may be recreated.
-    pub(super) fn names_no_resource(&self) -> bool {
-        matches!(self, Self::Service(error) if error.names_no_resource())
+    pub(super) fn is_resource_not_found(&self) -> bool {
+        matches!(self, Self::Service(error) if error.is_resource_not_found())
     }
 
     /// Whether a topic has no record at an offset. Services reject such a position earlier.
-    pub(super) fn names_no_offset(&self) -> bool {
-        matches!(self, Self::Topic(error) if error.names_no_position())
+    pub(super) fn is_offset_not_found(&self) -> bool {
+        matches!(self, Self::Topic(error) if error.is_position_not_found())
     }
 }
 
 impl Stream {
-    pub(super) fn secrets<'s>(&'s self, role: &'s str) -> Secrets<'s> {
-        Secrets {
+    pub(super) fn secrets<'s>(&'s self, role: &'s str) -> SecretReader<'s> {
+        SecretReader {
             events: &self.events,
             receiver: &self.receiver,
             role,
@@ -58,7 +58,7 @@ impl Stream {
     pub(super) async fn iterator(
         &self,
         (shard, role): (&str, &str),
-        position: &Position,
+        position: &ShardPosition,
     ) -> Result<Option<String>, ReadError> {
         if let Some(topic) = &self.topic {
             let offset = topic.offset(self.secrets(role), shard, position).await?;
@@ -89,13 +89,13 @@ impl Stream {
 
     /// Returns the position in a shard that was never read. Senders set the times of a topic's
     /// records, so the first record since a time may change later. Its offset is used.
-    pub(super) async fn first(&self, shard: &str, role: &str) -> Result<Position, ReadError> {
-        let first = Position::first(&self.mapping);
-        let (Some(topic), Position::Since(_)) = (&self.topic, &first) else {
+    pub(super) async fn first(&self, shard: &str, role: &str) -> Result<ShardPosition, ReadError> {
+        let first = ShardPosition::first(&self.mapping);
+        let (Some(topic), ShardPosition::Since(_)) = (&self.topic, &first) else {
             return Ok(first);
         };
         let offset = topic.offset(self.secrets(role), shard, &first).await?;
-        let before = offset.map(|offset| Position::After((offset - 1).to_string()));
+        let before = offset.map(|offset| ShardPosition::After((offset - 1).to_string()));
         Ok(before.unwrap_or(first))
     }
 }

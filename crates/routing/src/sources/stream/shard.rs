@@ -1,5 +1,5 @@
-//! The reader of one shard. `hearth_core::mapping::stream::Lanes` makes the decisions, and this
-//! loop executes them.
+//! The reader of one shard. `hearth_core::mapping::stream::ShardLanes` makes the decisions, and
+//! this loop executes them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -10,14 +10,14 @@ use futures::future::{BoxFuture, pending};
 use futures::stream::FuturesUnordered;
 use hearth_core::error::Result;
 use hearth_core::ids::MonotonicMs;
-use hearth_core::mapping::stream::{Job, Lanes, Progress, Verdict};
+use hearth_core::mapping::stream::{BatchJob, BatchOutcome, ShardLanes, ShardProgress};
 use hearth_core::store::Conflict;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::Stream;
-use super::feed::{Feed, Page};
-use crate::sources::memory::Room;
+use super::feed::{FeedPage, ShardFeed};
+use crate::sources::memory::MemoryReservation;
 
 /// The shortest interval between two writes of a position, milliseconds. The records of this
 /// interval may run again if this gateway dies.
@@ -27,7 +27,7 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Why a reader exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ended {
+pub(super) enum ReaderExit {
     /// All records of the shard are processed.
     Shard,
     /// The reader was stopped, the shard no longer exists, or another gateway reads it.
@@ -35,25 +35,26 @@ pub(super) enum Ended {
 }
 
 /// A write of a position. The outer error is that of the controllers.
-type Storing = BoxFuture<'static, (Progress, Result<std::result::Result<u64, Conflict>>)>;
+type StorePositionFuture =
+    BoxFuture<'static, (ShardProgress, Result<std::result::Result<u64, Conflict>>)>;
 
 /// The reader of a shard.
 pub(super) struct ShardReader {
     stream: Arc<Stream>,
     shard: Arc<str>,
-    lanes: Lanes,
+    lanes: ShardLanes,
     /// The stored position, and its revision.
-    stored: (Option<u64>, Progress),
+    stored: (Option<u64>, ShardProgress),
     stored_at: MonotonicMs,
-    storing: Option<Storing>,
-    reading: Option<BoxFuture<'static, (Feed, Page)>>,
+    storing: Option<StorePositionFuture>,
+    reading: Option<BoxFuture<'static, (ShardFeed, FeedPage)>>,
     /// The feed while it does not read.
-    feed: Option<Feed>,
+    feed: Option<ShardFeed>,
     /// Whether no records are in memory.
     is_idle: Arc<AtomicBool>,
     /// The memory of the records.
-    room: Option<Room>,
-    running: FuturesUnordered<BoxFuture<'static, (Job, Verdict)>>,
+    room: Option<MemoryReservation>,
+    running: FuturesUnordered<BoxFuture<'static, (BatchJob, BatchOutcome)>>,
     /// Whether the shard is no longer this reader's.
     is_lost: bool,
 }
@@ -63,15 +64,15 @@ impl ShardReader {
         stream: Arc<Stream>,
         shard: &str,
         revision: Option<u64>,
-        progress: Progress,
+        progress: ShardProgress,
     ) -> Self {
         let shard: Arc<str> = shard.into();
         let is_idle = Arc::new(AtomicBool::new(true));
-        let feed = Feed::new(&stream, &shard, &is_idle, progress.position.clone());
+        let feed = ShardFeed::new(&stream, &shard, &is_idle, progress.position.clone());
         Self {
             feed: Some(feed),
             is_idle,
-            lanes: Lanes::new(Arc::clone(&stream.rules), progress.clone()),
+            lanes: ShardLanes::new(Arc::clone(&stream.rules), progress.clone()),
             stored: (revision, progress),
             stored_at: stream.events.functions.now(),
             storing: None,
@@ -85,7 +86,7 @@ impl ShardReader {
     }
 
     /// Reads the shard until its end or until `stop`. The batches that run by then are finished.
-    pub(super) async fn run(mut self, stop: CancellationToken) -> (String, Ended) {
+    pub(super) async fn run(mut self, stop: CancellationToken) -> (String, ReaderExit) {
         loop {
             let is_stopped = stop.is_cancelled() || self.is_lost;
             if !is_stopped {
@@ -100,13 +101,13 @@ impl ShardReader {
             tokio::select! {
                 biased;
                 Some((job, verdict)) = self.running.next() => {
-                    self.lanes.over(job, verdict, self.stream.now());
+                    self.lanes.complete_job(job, verdict, self.stream.now());
                     self.fit();
                 }
-                (progress, result) = done(&mut self.storing) => {
+                (progress, result) = await_optional(&mut self.storing) => {
                     self.on_stored(progress, result);
                 }
-                (feed, page) = done(&mut self.reading), if !is_stopped => self.take(feed, page),
+                (feed, page) = await_optional(&mut self.reading), if !is_stopped => self.take(feed, page),
                 () = stop.cancelled(), if !is_stopped => {}
                 () = tokio::time::sleep(wait) => {}
             }
@@ -115,15 +116,15 @@ impl ShardReader {
         for _ in 0..2 {
             self.store(0);
             if self.storing.is_some() {
-                let (progress, result) = done(&mut self.storing).await;
+                let (progress, result) = await_optional(&mut self.storing).await;
                 self.on_stored(progress, result);
             }
         }
         let is_finished = self.lanes.is_finished() && !self.is_lost;
         let ended = if is_finished {
-            Ended::Shard
+            ReaderExit::Shard
         } else {
-            Ended::Reader
+            ReaderExit::Reader
         };
         debug!(stream = self.stream.arn, shard = %self.shard, ?ended, "a shard is no longer read");
         (self.shard.to_string(), ended)
@@ -142,11 +143,11 @@ impl ShardReader {
         }
     }
 
-    fn take(&mut self, feed: Feed, page: Page) {
+    fn take(&mut self, feed: ShardFeed, page: FeedPage) {
         let (records, room, is_last) = match page {
-            Page::Records(records, room) => (records, room, false),
-            Page::Last(records, room) => (records, room, true),
-            Page::Missing => {
+            FeedPage::Records(records, room) => (records, room, false),
+            FeedPage::Last(records, room) => (records, room, true),
+            FeedPage::Missing => {
                 warn!(stream = self.stream.arn, shard = %self.shard, "a shard no longer exists");
                 self.is_lost = true;
                 return;
@@ -189,7 +190,7 @@ impl ShardReader {
 
     fn on_stored(
         &mut self,
-        progress: Progress,
+        progress: ShardProgress,
         result: Result<std::result::Result<u64, Conflict>>,
     ) {
         self.stored_at = self.stream.events.functions.now();
@@ -220,7 +221,7 @@ impl ShardReader {
 }
 
 /// Waits for a future that may not be there, and removes it.
-async fn done<T>(future: &mut Option<BoxFuture<'static, T>>) -> T {
+async fn await_optional<T>(future: &mut Option<BoxFuture<'static, T>>) -> T {
     let result = match future {
         Some(future) => future.await,
         None => pending().await,

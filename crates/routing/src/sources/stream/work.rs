@@ -4,46 +4,57 @@
 use std::sync::Arc;
 
 use hearth_core::Arn;
-use hearth_core::events::document::sendable;
-use hearth_core::events::retry::AttemptEnd;
+use hearth_core::events::document::sanitize_for_message;
+use hearth_core::events::retry::AttemptOutcome;
 use hearth_core::ids::UnixMs;
 use hearth_core::limits::SYNC_REQUEST_MAX_BYTES;
-use hearth_core::mapping::stream::{Answered, Condition, Failure, Job, Task, Verdict, object_key};
+use hearth_core::mapping::stream::{
+    BatchAction, BatchJob, BatchOutcome, DiscardReason, DiscardedBatch, LastResponse, object_key,
+};
 use hearth_kit::TargetMessage;
 use tracing::{info, warn};
 
 use super::Stream;
 use super::server::ReadError;
-use crate::sources::receiver::{Found, Sent};
+use crate::sources::receiver::{OutgoingEvent, ResolvedReceiver};
 
 impl Stream {
     /// Executes a batch's job.
-    pub(super) async fn work(self: Arc<Self>, shard: Arc<str>, mut job: Job) -> (Job, Verdict) {
+    pub(super) async fn work(
+        self: Arc<Self>,
+        shard: Arc<str>,
+        mut job: BatchJob,
+    ) -> (BatchJob, BatchOutcome) {
         let Ok(found) = self.receiver.find(&self.events).await else {
-            return (job, Verdict::Refused);
+            return (job, BatchOutcome::Refused);
         };
         let verdict = match job.task {
-            Task::Run => self.invoke(&shard, &mut job, &found).await,
-            Task::GiveUp(condition) => {
+            BatchAction::Run => self.invoke(&shard, &mut job, &found).await,
+            BatchAction::GiveUp(condition) => {
                 self.give_up(&shard, &job, condition, &found).await;
-                Verdict::Done { state: None }
+                BatchOutcome::Done { state: None }
             }
         };
         (job, verdict)
     }
 
-    async fn invoke(&self, shard: &str, job: &mut Job, found: &Found) -> Verdict {
+    async fn invoke(
+        &self,
+        shard: &str,
+        job: &mut BatchJob,
+        found: &ResolvedReceiver,
+    ) -> BatchOutcome {
         let event = self.event(shard, job, found.role());
         if event.len() > SYNC_REQUEST_MAX_BYTES {
             if self.topic.is_none() {
-                return Verdict::FAILED;
+                return BatchOutcome::FAILED;
             }
-            let condition = Condition::MaximumPayloadSizeExceeded;
+            let condition = DiscardReason::MaximumPayloadSizeExceeded;
             self.give_up(shard, job, condition, found).await;
-            return Verdict::Done { state: None };
+            return BatchOutcome::Done { state: None };
         }
         let request_id = self.events.functions.seams.random.uuid();
-        let sent = Sent {
+        let sent = OutgoingEvent {
             request_id: request_id.clone(),
             trace_id: self.events.functions.new_trace_id(),
             event: event.into(),
@@ -51,24 +62,24 @@ impl Stream {
         let (end, outcome) = self.receiver.run(&self.events, sent, found).await;
         let Some(outcome) = outcome else {
             return match end {
-                AttemptEnd::RecursiveLoop => Verdict::FAILED,
-                _ => Verdict::Refused,
+                AttemptOutcome::RecursiveLoop => BatchOutcome::FAILED,
+                _ => BatchOutcome::Refused,
             };
         };
         let error = outcome.function_error;
-        job.batch.last = Some(Answered {
+        job.batch.last = Some(LastResponse {
             request_id,
             executed_version: outcome.executed_version.to_string(),
-            function_error: (end != AttemptEnd::Succeeded).then_some(error),
+            function_error: (end != AttemptOutcome::Succeeded).then_some(error),
         });
-        if end == AttemptEnd::Succeeded {
-            Verdict::of(&outcome.payload, &job.batch, &self.rules)
+        if end == AttemptOutcome::Succeeded {
+            BatchOutcome::from_response(&outcome.payload, &job.batch, &self.rules)
         } else {
-            Verdict::FAILED
+            BatchOutcome::FAILED
         }
     }
 
-    fn event(&self, shard: &str, job: &Job, role: &str) -> String {
+    fn event(&self, shard: &str, job: &BatchJob, role: &str) -> String {
         match &self.topic {
             Some(topic) => topic.rules.event(shard, &job.batch),
             None => job.event(self.origin(shard, role)),
@@ -77,14 +88,20 @@ impl Stream {
 
     /// Notifies the destination of records that are discarded. "If Lambda can't send a record to a
     /// destination", the records are lost all the same.
-    async fn give_up(&self, shard: &str, job: &Job, condition: Condition, found: &Found) {
+    async fn give_up(
+        &self,
+        shard: &str,
+        job: &BatchJob,
+        condition: DiscardReason,
+        found: &ResolvedReceiver,
+    ) {
         let (stream, function) = (&self.arn, &self.receiver.key.function);
         let records = job.batch.records().count();
         info!(stream, shard, %function, ?condition, records, "records of a stream are given up");
         let Some(arn) = &self.rules.on_failure else {
             return;
         };
-        if let Err(error) = self.tell(shard, job, condition, (arn, found)).await {
+        if let Err(error) = self.tell(shard, job, condition, arn, found).await {
             self.events.metrics.destination_failures.inc();
             warn!(%error, arn, stream, shard, %function, "the destination of a stream's failures could not be notified");
         }
@@ -93,16 +110,17 @@ impl Stream {
     async fn tell(
         &self,
         shard: &str,
-        job: &Job,
-        condition: Condition,
-        (arn, found): (&str, &Found),
+        job: &BatchJob,
+        condition: DiscardReason,
+        arn: &str,
+        found: &ResolvedReceiver,
     ) -> Result<(), ReadError> {
         let role = found.role();
         let sender = self.receiver.sender(&self.events, role);
         let random = self.events.functions.seams.random.uuid();
         let receiver_arn = found.arn(&self.receiver);
         let at = UnixMs(self.events.functions.unix_ms());
-        let failure = Failure {
+        let failure = DiscardedBatch {
             at,
             condition,
             batch: &job.batch,
@@ -114,9 +132,9 @@ impl Stream {
         // "Each message contains both metadata about the failure and the actual record content." A
         // topic accepts small messages only, so each record has its own.
         if let (Some(topic), Some(name)) = (&self.topic, arn.strip_prefix("kafka://")) {
-            let documents = job.batch.singles().map(|one| {
+            let documents = job.batch.split_into_single_records().map(|one| {
                 let event = topic.rules.event(shard, &one);
-                let failure = Failure {
+                let failure = DiscardedBatch {
                     batch: &one,
                     ..failure
                 };
@@ -136,7 +154,11 @@ impl Stream {
             _ => {
                 let text = failure.document(None);
                 services
-                    .send(&sender, arn, &TargetMessage::new(&*sendable(&text)))
+                    .send(
+                        &sender,
+                        arn,
+                        &TargetMessage::new(&*sanitize_for_message(&text)),
+                    )
                     .await
             }
         };

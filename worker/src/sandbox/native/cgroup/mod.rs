@@ -39,7 +39,7 @@ pub struct Limits {
 
 /// The descriptors that init needs to join a group.
 #[derive(Debug, Default)]
-pub struct Entrance {
+pub struct JoinDescriptors {
     /// The `tasks` files of version 1, open for writing.
     pub tasks: Vec<OwnedFd>,
     /// The directory of a version 2 group.
@@ -47,12 +47,12 @@ pub struct Entrance {
 }
 
 /// The location of a worker's cgroups.
-pub trait Hierarchy: Debug + Send + Sync {
+pub trait CgroupHierarchy: Debug + Send + Sync {
     /// Creates an empty group.
     ///
     /// # Errors
     /// The kernel's error.
-    fn create(&self, name: &str) -> io::Result<Box<dyn Group>>;
+    fn create(&self, name: &str) -> io::Result<Box<dyn Cgroup>>;
 
     /// Kills and removes the groups of an earlier incarnation of this worker. Returns their number.
     ///
@@ -66,7 +66,7 @@ pub trait Hierarchy: Debug + Send + Sync {
 }
 
 /// The groups of one sandbox.
-pub trait Group: Debug + Send + Sync {
+pub trait Cgroup: Debug + Send + Sync {
     /// Sets the limits, and the CPU share of the init phase. Call it before init joins.
     ///
     /// # Errors
@@ -100,7 +100,7 @@ pub trait Group: Debug + Send + Sync {
     ///
     /// # Errors
     /// The kernel's error.
-    fn entrance(&self) -> io::Result<Entrance>;
+    fn entrance(&self) -> io::Result<JoinDescriptors>;
     /// Returns the directories from which a sandbox reads its limits, each with its path inside the
     /// sandbox.
     fn shown(&self) -> Vec<(&Path, String)>;
@@ -142,7 +142,7 @@ pub trait Group: Debug + Send + Sync {
 ///
 /// # Errors
 /// A line for the operator that names the missing feature.
-pub fn detect(worker_id: &str) -> Result<Box<dyn Hierarchy>, String> {
+pub fn detect(worker_id: &str) -> Result<Box<dyn CgroupHierarchy>, String> {
     let text = fs::read_to_string("/proc/self/mountinfo")
         .map_err(|error| format!("read mountinfo: {error}"))?;
     let mounts = CgroupMounts::parse(&text);
@@ -157,13 +157,13 @@ pub fn detect(worker_id: &str) -> Result<Box<dyn Hierarchy>, String> {
                 .iter()
                 .all(|c| has.iter().any(|h| h == c)) =>
         {
-            let hierarchy = v2::Hierarchy2::with_limits(&root, &below);
+            let hierarchy = v2::HierarchyV2::with_limits(&root, &below);
             hierarchy
                 .map(|found| Box::new(found) as _)
                 .map_err(|error| unwritable(&root, &error))
         }
         (unified, _) => {
-            let hierarchy = v1::Hierarchy1::open(&mounts.v1, unified.as_deref(), &below)?;
+            let hierarchy = v1::HierarchyV1::open(&mounts.v1, unified.as_deref(), &below)?;
             Ok(Box::new(hierarchy))
         }
     }
@@ -174,10 +174,10 @@ pub fn detect(worker_id: &str) -> Result<Box<dyn Hierarchy>, String> {
 ///
 /// The list is empty unless this process is in the root group, because its sandboxes are then in
 /// the root group too. A JVM fails at a path that is not its own group's.
-pub(super) fn only_mounted() -> Vec<(&'static str, PathBuf)> {
+pub(super) fn mount_only_hierarchies() -> Vec<(&'static str, PathBuf)> {
     let text = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let own = std::process::id().to_string();
-    let mut found = CgroupMounts::parse(&text).beside_limits();
+    let mut found = CgroupMounts::parse(&text).other_jvm_hierarchies();
     found.retain(|(_, root)| read_words(&root.join("cgroup.procs")).contains(&own));
     found
 }
@@ -213,7 +213,7 @@ fn read_field(path: &Path, key: &str) -> Option<u64> {
 const DEPTH: usize = 3;
 
 /// Returns `/hearth/<worker id>/<group>` for a group's directory.
-fn place_of(directory: &Path) -> PathBuf {
+fn cgroup_path(directory: &Path) -> PathBuf {
     let parts: Vec<_> = directory.iter().collect();
     let below = parts.iter().skip(parts.len().saturating_sub(DEPTH));
     std::iter::once(std::ffi::OsStr::new("/"))
@@ -282,7 +282,7 @@ fn groups_in(base: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Creates a group directory that the function can read, independent of the umask.
-fn make_directory(path: &Path) -> io::Result<()> {
+fn create_directory(path: &Path) -> io::Result<()> {
     fs::create_dir(path)?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o755))
 }
@@ -314,7 +314,7 @@ fn kill_listed(list: &Path) -> bool {
 
 /// Kills all remaining processes of a group in any state. Returns whether the group is empty.
 /// Blocks for half a second at most.
-pub(in crate::sandbox) fn clear(group: &dyn Group) -> bool {
+pub(in crate::sandbox) fn clear(group: &dyn Cgroup) -> bool {
     let list = group.processes();
     for _ in 0..SWEEP_ATTEMPTS {
         if !kill_listed(&list) {
@@ -402,7 +402,7 @@ mod tests {
         let expected = Path::new("/hearth/c-1/77-0");
         for root in ["/sys/fs/cgroup", "/sys/fs/cgroup/memory", "/x/y/z"] {
             let directory = Path::new(root).join("hearth/c-1/77-0");
-            assert_eq!(place_of(&directory), expected);
+            assert_eq!(cgroup_path(&directory), expected);
         }
     }
 

@@ -42,7 +42,7 @@ impl CgroupMounts {
     /// Returns the other hierarchies that a JVM expects to see, by controller. This concerns hosts
     /// with the memory limit in version 1. Hierarchies that are mounted together with the CPU
     /// limits are omitted.
-    pub(super) fn beside_limits(&self) -> Vec<(&'static str, PathBuf)> {
+    pub(super) fn other_jvm_hierarchies(&self) -> Vec<(&'static str, PathBuf)> {
         if !self.v1.contains_key("memory") {
             return Vec::new();
         }
@@ -77,7 +77,7 @@ mod tests {
         let beside = |controllers: &[&str]| {
             let line = |name: &&str| format!("1 2 0:3 / /c/{name} rw - cgroup cgroup rw,{name}\n");
             let text: String = controllers.iter().map(line).collect();
-            let found = CgroupMounts::parse(&text).beside_limits();
+            let found = CgroupMounts::parse(&text).other_jvm_hierarchies();
             found.into_iter().map(|(name, _)| name).collect::<Vec<_>>()
         };
         let apart = ["memory", "cpu", "cpuacct", "cpuset", "pids"];

@@ -6,16 +6,16 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::v2::{Group2, Hierarchy2};
+use super::v2::{CgroupV2, HierarchyV2};
 use super::{
-    CPU_PERIOD_US, Entrance, Group, Hierarchy, INIT_SHARES, Limits, SHOWN, SHOWN_AT, StatNames,
-    cpu_quota_us, cpu_shares, groups_in, make_directory, peak_without_cache, place_of, read_field,
-    read_number, remove_directory, sweep_group, unwritable, write,
+    CPU_PERIOD_US, Cgroup, CgroupHierarchy, INIT_SHARES, JoinDescriptors, Limits, SHOWN, SHOWN_AT,
+    StatNames, cgroup_path, cpu_quota_us, cpu_shares, create_directory, groups_in,
+    peak_without_cache, read_field, read_number, remove_directory, sweep_group, unwritable, write,
 };
 
 /// The worker's directories.
 #[derive(Debug)]
-pub(super) struct Hierarchy1 {
+pub(super) struct HierarchyV1 {
     memory: PathBuf,
     cpu: PathBuf,
     pids: PathBuf,
@@ -25,12 +25,12 @@ pub(super) struct Hierarchy1 {
     /// The freezer of version 1 is not used, because a process frozen by it cannot be killed. A
     /// worker can be the first process of a container. When such a worker is killed, it waits for
     /// every other process of the container. No process is then left to thaw a frozen one.
-    unified: Option<Hierarchy2>,
+    unified: Option<HierarchyV2>,
     /// The groups of releases that used the freezer of version 1, if there are any.
     old_freezer: Option<PathBuf>,
 }
 
-impl Hierarchy1 {
+impl HierarchyV1 {
     pub(super) fn open(
         mounts: &BTreeMap<String, PathBuf>,
         unified: Option<&Path>,
@@ -44,13 +44,13 @@ impl Hierarchy1 {
             fs::create_dir_all(&base).map_err(|error| unwritable(root, &error))?;
             Ok::<_, String>(base)
         };
-        let mounted = unified.and_then(|root| Hierarchy2::without_limits(root, below).ok());
+        let mounted = unified.and_then(|root| HierarchyV2::without_limits(root, below).ok());
         let old_freezer = mounts.get("freezer").map(|root| root.join(below));
         Ok(Self {
             memory: base("memory")?,
             cpu: base("cpu")?,
             pids: base("pids")?,
-            unified: mounted.or_else(|| Hierarchy2::mount(below).ok()),
+            unified: mounted.or_else(|| HierarchyV2::mount(below).ok()),
             old_freezer: old_freezer.filter(|base| base.is_dir()),
         })
     }
@@ -75,17 +75,17 @@ impl Hierarchy1 {
     }
 }
 
-impl Hierarchy for Hierarchy1 {
-    fn create(&self, name: &str) -> io::Result<Box<dyn Group>> {
+impl CgroupHierarchy for HierarchyV1 {
+    fn create(&self, name: &str) -> io::Result<Box<dyn Cgroup>> {
         let unified = self.unified.as_ref();
-        let group = Group1 {
+        let group = CgroupV1 {
             memory: self.memory.join(name),
             cpu: self.cpu.join(name),
             pids: self.pids.join(name),
             unified: unified.map(|base| base.create_group(name)).transpose()?,
         };
         for directory in group.directories() {
-            if let Err(error) = make_directory(directory) {
+            if let Err(error) = create_directory(directory) {
                 let _ = group.remove();
                 return Err(error);
             }
@@ -129,20 +129,20 @@ const STAT_NAMES: StatNames = StatNames {
 
 /// The directories of one sandbox.
 #[derive(Debug)]
-struct Group1 {
+struct CgroupV1 {
     memory: PathBuf,
     cpu: PathBuf,
     pids: PathBuf,
-    unified: Option<Group2>,
+    unified: Option<CgroupV2>,
 }
 
-impl Group1 {
+impl CgroupV1 {
     fn directories(&self) -> BTreeSet<&PathBuf> {
         BTreeSet::from([&self.memory, &self.cpu, &self.pids])
     }
 }
 
-impl Group for Group1 {
+impl Cgroup for CgroupV1 {
     fn set_limits(&self, limits: Limits) -> io::Result<()> {
         let bytes = (u64::from(limits.memory_mib) << 20).to_string();
         // This limit is for memory and swap together, and is never below the limit of memory alone.
@@ -170,8 +170,8 @@ impl Group for Group1 {
         write(&self.cpu, "cpu.shares", "2")
     }
 
-    fn entrance(&self) -> io::Result<Entrance> {
-        let unified = self.unified.as_ref().map(Group::entrance);
+    fn entrance(&self) -> io::Result<JoinDescriptors> {
+        let unified = self.unified.as_ref().map(Cgroup::entrance);
         let mut entrance = unified.transpose()?.unwrap_or_default();
         for directory in self.directories() {
             let tasks = fs::OpenOptions::new()
@@ -190,11 +190,11 @@ impl Group for Group1 {
     }
 
     fn place(&self) -> PathBuf {
-        place_of(&self.memory)
+        cgroup_path(&self.memory)
     }
 
     fn thaw(&self) -> Option<(PathBuf, &'static str)> {
-        self.unified.as_ref().and_then(Group::thaw)
+        self.unified.as_ref().and_then(Cgroup::thaw)
     }
 
     fn processes(&self) -> PathBuf {
@@ -224,7 +224,7 @@ impl Group for Group1 {
 
     fn starved_us(&self) -> i64 {
         let throttled_ns = read_field(&self.cpu.join("cpu.stat"), "throttled_time ").unwrap_or(0);
-        let starved_us = self.unified.as_ref().map_or(0, Group::starved_us);
+        let starved_us = self.unified.as_ref().map_or(0, Cgroup::starved_us);
         starved_us.saturating_sub_unsigned(throttled_ns / 1_000)
     }
 
@@ -269,7 +269,7 @@ mod tests {
         for file in files {
             fs::write(path.join(file), "").unwrap();
         }
-        let group = Group1 {
+        let group = CgroupV1 {
             memory: path.to_owned(),
             cpu: path.to_owned(),
             pids: path.to_owned(),

@@ -11,29 +11,29 @@ use std::sync::OnceLock;
 use nix::sched::{CloneFlags, unshare};
 
 use super::{
-    CPU_PERIOD_US, Entrance, Group, Hierarchy, INIT_SHARES, Limits, SHOWN_AT, StatNames,
-    cpu_quota_us, cpu_shares, groups_in, make_directory, peak_without_cache, place_of, read_field,
-    read_number, read_words, remove_directory, sweep_group, write,
+    CPU_PERIOD_US, Cgroup, CgroupHierarchy, INIT_SHARES, JoinDescriptors, Limits, SHOWN_AT,
+    StatNames, cgroup_path, cpu_quota_us, cpu_shares, create_directory, groups_in,
+    peak_without_cache, read_field, read_number, read_words, remove_directory, sweep_group, write,
 };
 use crate::sandbox::sys::mount::{ATTR_NODEV, ATTR_NOEXEC, ATTR_NOSUID, new_file_system};
 
 /// The worker's directory in the unified hierarchy.
 #[derive(Debug)]
-pub(super) struct Hierarchy2 {
+pub(super) struct HierarchyV2 {
     base: PathBuf,
     /// The worker's own mount of the hierarchy, if there is no other. It is released when this
     /// process exits.
     _mount: Option<OwnedFd>,
 }
 
-impl Hierarchy2 {
+impl HierarchyV2 {
     /// Opens the worker's directory and enables the controllers in it.
     pub(super) fn with_limits(root: &Path, below: &Path) -> io::Result<Self> {
         let base = root.join(below);
         fs::create_dir_all(&base)?;
         // A controller must be enabled on every level above the groups.
         let mut level = root.to_owned();
-        hand_down_from_root(root)?;
+        enable_root_controllers(root)?;
         for part in below {
             level.push(part);
             write(&level, "cgroup.subtree_control", CONTROLLERS)?;
@@ -51,7 +51,7 @@ impl Hierarchy2 {
     /// Does the same as [`Self::without_limits`] where the hierarchy is not mounted. Most
     /// containers on hosts with version 1 lack the mount, but the kernel always has the hierarchy.
     pub(super) fn mount(below: &Path) -> io::Result<Self> {
-        let mount = mount_apart()?;
+        let mount = detached_mount()?;
         // The path does not use `/proc/self`, because the shim of an OCI runtime opens it too.
         let root = format!("/proc/{}/fd/{}", std::process::id(), mount.as_raw_fd());
         let hierarchy = Self::without_limits(Path::new(&root), below)?;
@@ -61,10 +61,10 @@ impl Hierarchy2 {
         })
     }
 
-    pub(super) fn create_group(&self, name: &str) -> io::Result<Group2> {
+    pub(super) fn create_group(&self, name: &str) -> io::Result<CgroupV2> {
         let path = self.base.join(name);
-        make_directory(&path)?;
-        Ok(Group2 {
+        create_directory(&path)?;
+        Ok(CgroupV2 {
             path,
             freezer: OnceLock::new(),
         })
@@ -76,7 +76,7 @@ impl Hierarchy2 {
 /// A mount from the host's cgroup namespace would reset the options of the hierarchy, such as
 /// `nsdelegate`, for the whole host. So a thread creates the mount in another cgroup namespace. The
 /// namespace is destroyed with the thread.
-fn mount_apart() -> io::Result<OwnedFd> {
+fn detached_mount() -> io::Result<OwnedFd> {
     let mount = || {
         unshare(CloneFlags::CLONE_NEWCGROUP)?;
         new_file_system(c"cgroup2", ATTR_NOSUID | ATTR_NODEV | ATTR_NOEXEC)
@@ -101,7 +101,7 @@ const MOVE_ROUNDS: usize = 16;
 /// In a container with its own cgroup namespace, the visible root is not the real root. It enables
 /// nothing while processes are in it (cgroups(7), "no internal processes"). So all its processes,
 /// this one among them, move into a group beside those of the sandboxes.
-fn hand_down_from_root(root: &Path) -> io::Result<()> {
+fn enable_root_controllers(root: &Path) -> io::Result<()> {
     let hand_down = || write(root, "cgroup.subtree_control", CONTROLLERS);
     let mut handed = hand_down();
     for _ in 0..MOVE_ROUNDS {
@@ -122,8 +122,8 @@ fn hand_down_from_root(root: &Path) -> io::Result<()> {
     handed
 }
 
-impl Hierarchy for Hierarchy2 {
-    fn create(&self, name: &str) -> io::Result<Box<dyn Group>> {
+impl CgroupHierarchy for HierarchyV2 {
+    fn create(&self, name: &str) -> io::Result<Box<dyn Cgroup>> {
         Ok(Box::new(self.create_group(name)?))
     }
 
@@ -158,20 +158,20 @@ fn weight(shares: u64) -> u64 {
 
 /// The directory of one sandbox.
 #[derive(Debug)]
-pub(super) struct Group2 {
+pub(super) struct CgroupV2 {
     path: PathBuf,
     /// The open file `cgroup.freeze`. It is written before and after each pause of a sandbox.
     freezer: OnceLock<File>,
 }
 
-impl Group2 {
+impl CgroupV2 {
     /// Returns the file that moves a process into the group when its id is written there.
     pub(super) fn procs(&self) -> PathBuf {
         self.path.join("cgroup.procs")
     }
 }
 
-impl Group for Group2 {
+impl Cgroup for CgroupV2 {
     fn set_limits(&self, limits: Limits) -> io::Result<()> {
         write(
             &self.path,
@@ -194,8 +194,8 @@ impl Group for Group2 {
         write(&self.path, "cpu.weight", "1")
     }
 
-    fn entrance(&self) -> io::Result<Entrance> {
-        Ok(Entrance {
+    fn entrance(&self) -> io::Result<JoinDescriptors> {
+        Ok(JoinDescriptors {
             tasks: Vec::new(),
             directory: Some(File::open(&self.path)?.into()),
         })
@@ -206,7 +206,7 @@ impl Group for Group2 {
     }
 
     fn place(&self) -> PathBuf {
-        place_of(&self.path)
+        cgroup_path(&self.path)
     }
 
     fn thaw(&self) -> Option<(PathBuf, &'static str)> {
@@ -295,7 +295,7 @@ mod tests {
         for level in ["", "hearth", "hearth/w1"] {
             kernel(&root.path().join(level), &["cgroup.subtree_control"]);
         }
-        let hierarchy = Hierarchy2::with_limits(root.path(), below).unwrap();
+        let hierarchy = HierarchyV2::with_limits(root.path(), below).unwrap();
         let group = hierarchy.create_group("g").unwrap();
         let path = root.path().join("hearth/w1/g");
         let files = [

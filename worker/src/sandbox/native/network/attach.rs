@@ -8,8 +8,8 @@ use rtnetlink::packet_route::link::{InfoData, InfoVeth};
 use rtnetlink::packet_route::route::RouteScope;
 use rtnetlink::{Handle, LinkMessageBuilder, LinkUnspec, LinkVeth, RouteMessageBuilder};
 
-use super::named;
 use super::router::{Router, connect, io_error, up};
+use super::with_step;
 
 /// The first address of the sandboxes' network, the upper half of 198.18.0.0/15. Only their router
 /// sees these addresses, so all workers use the same ones.
@@ -28,7 +28,7 @@ pub(super) const INSIDE: u32 = 2;
 const TRIES_MAX: u32 = 4_096;
 
 /// The two ends of the link between a sandbox and a router.
-pub(super) struct Ends {
+pub(super) struct LinkEnds {
     /// The name and the index of the sandbox's interface.
     pub(super) inside: (&'static str, u32),
     /// The number of the router's interface, unique in the router.
@@ -37,7 +37,7 @@ pub(super) struct Ends {
     pub(super) gateway: Ipv4Addr,
 }
 
-impl Ends {
+impl LinkEnds {
     /// Returns the index of the router's interface. The kernel accepts numbers that the caller
     /// chooses, so no lookup is needed.
     fn outside(&self) -> u32 {
@@ -51,20 +51,20 @@ pub(super) fn attach(router: &Router, serial: &mut u32) -> io::Result<()> {
     router.runtime.block_on(async {
         for _ in 0..TRIES_MAX {
             *serial = (*serial + 1) % ADDRESSES;
-            let ends = Ends {
+            let ends = LinkEnds {
                 inside: ("eth0", INSIDE),
                 serial: *serial,
                 gateway: GATEWAY,
             };
             let address = Ipv4Addr::from_bits(BASE + 2 + *serial);
             let attaching = async {
-                pair(router, &inside, &ends).await?;
+                create_pair(router, &inside, &ends).await?;
                 assign(router, &inside, &ends, address).await
             };
             match attaching.await {
                 Ok(()) => return Ok(()),
                 Err(error) if matches!(error.raw_os_error(), Some(libc::EEXIST | libc::EBUSY)) => {}
-                Err(error) => return Err(named("attach a sandbox to the network")(error)),
+                Err(error) => return Err(with_step("attach a sandbox to the network")(error)),
             }
         }
         Err(io::Error::other("every address for sandboxes is in use"))
@@ -72,7 +72,11 @@ pub(super) fn attach(router: &Router, serial: &mut u32) -> io::Result<()> {
 }
 
 /// Creates the link, with the router's address.
-pub(super) async fn pair(router: &Router, inside: &Handle, ends: &Ends) -> io::Result<()> {
+pub(super) async fn create_pair(
+    router: &Router,
+    inside: &Handle,
+    ends: &LinkEnds,
+) -> io::Result<()> {
     let ((name, index), serial, outside) = (ends.inside, ends.serial, ends.outside());
     let peer = LinkUnspec::new_with_name(&format!("s{serial}"))
         .setns_by_fd(router.namespace.as_raw_fd())
@@ -95,7 +99,7 @@ pub(super) async fn pair(router: &Router, inside: &Handle, ends: &Ends) -> io::R
 pub(super) async fn assign(
     router: &Router,
     inside: &Handle,
-    ends: &Ends,
+    ends: &LinkEnds,
     address: Ipv4Addr,
 ) -> io::Result<()> {
     let ((_, index), outside) = (ends.inside, ends.outside());

@@ -6,39 +6,39 @@
 
 use std::fmt::Write as _;
 
-use hearth_core::vpc::{Firewall, Permit, Subnet, Traffic};
+use hearth_core::vpc::{Firewall, FirewallRule, Subnet, Traffic};
 
-use super::rules::{DENIED, Policy};
+use super::rules::{DENIED, NetworkPolicy};
 
 /// The name of the uplink in the router.
 pub(super) const UPLINK: &str = "eth0";
 
 /// Rejects explicitly, so that a function learns immediately that its connection is forbidden.
-const REFUSE: &str = "reject with icmp admin-prohibited";
+const REJECT: &str = "reject with icmp admin-prohibited";
 
 /// Returns the router's table. It allows DNS lookups and nothing else. A prepared sandbox still has
 /// its earlier address, so the table checks the source.
-pub(super) fn table(policy: &Policy, subnet: &Subnet) -> String {
+pub(super) fn table(policy: &NetworkPolicy, subnet: &Subnet) -> String {
     let (declarations, rates) = (policy.declarations(), policy.rates(UPLINK));
-    let (counted, range, denied) = (policy.counted(), subnet.range, DENIED.join(", "));
+    let (counted, range, denied) = (policy.flow_count_rules(), subnet.range, DENIED.join(", "));
     // The addresses of the default VPC exist only on this worker.
     let (unreachable, translate) = match subnet.link {
         Some(_) => (String::new(), String::new()),
         None => (
-            format!("oifname != \"{UPLINK}\" {REFUSE}"),
+            format!("oifname != \"{UPLINK}\" {REJECT}"),
             "chain postrouting { type nat hook postrouting priority 100; masquerade; }".to_owned(),
         ),
     };
     // The worker's router rejects these addresses for the default VPC, unless they are allowed.
     let denied = match subnet.link {
-        Some(_) => format!("ip daddr != {range} ip daddr {{ {denied} }} {REFUSE}"),
+        Some(_) => format!("ip daddr != {range} ip daddr {{ {denied} }} {REJECT}"),
         None => String::new(),
     };
     format!(
         r#"table ip hearth {{
 {declarations}
 chain inbound {{ drop; }}
-chain outbound {{ {REFUSE}; }}
+chain outbound {{ {REJECT}; }}
 chain from_sandbox {{
 ip saddr != {range} drop
 {unreachable}
@@ -56,7 +56,7 @@ iifname "{UPLINK}" oifname "{UPLINK}" drop
 accept
 }}
 chain input {{ type filter hook input priority 0; policy drop;
-iifname != "{UPLINK}" {REFUSE}
+iifname != "{UPLINK}" {REJECT}
 }}
 {translate}
 }}
@@ -69,7 +69,7 @@ pub(super) fn groups(firewall: &Firewall) -> String {
     let mut text = String::new();
     for (chain, peer, permits, otherwise) in [
         ("inbound", "saddr", &firewall.ingress, "drop"),
-        ("outbound", "daddr", &firewall.egress, REFUSE),
+        ("outbound", "daddr", &firewall.egress, REJECT),
     ] {
         let _ = writeln!(text, "flush chain ip hearth {chain}");
         for permit in permits {
@@ -81,7 +81,7 @@ pub(super) fn groups(firewall: &Firewall) -> String {
     text
 }
 
-fn matching(permit: &Permit, peer: &str) -> String {
+fn matching(permit: &FirewallRule, peer: &str) -> String {
     let peers: Vec<String> = permit.peers.iter().map(ToString::to_string).collect();
     let traffic = match permit.traffic {
         Traffic::All => String::new(),
@@ -97,7 +97,7 @@ fn matching(permit: &Permit, peer: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use hearth_core::vpc::{AddressRange, Cidr, Link};
+    use hearth_core::vpc::{AddressRange, Cidr, NetworkLink};
     use nix::sched::{CloneFlags, unshare};
 
     use super::super::router::run_nft;
@@ -121,7 +121,7 @@ mod tests {
         let hosts = ["10.1.0.4/32", "10.1.0.5/32"].map(|text| text.parse().unwrap());
         let permits = |peers: &[Cidr]| {
             let peers = || peers.to_vec();
-            let permit = |traffic| Permit {
+            let permit = |traffic| FirewallRule {
                 traffic,
                 peers: peers(),
             };
@@ -131,7 +131,7 @@ mod tests {
             ingress: permits(&hosts),
             egress: permits(&[Cidr::ALL]),
         };
-        let link = Link {
+        let link = NetworkLink {
             device: "eth1".to_owned(),
             routes: Vec::new(),
             dns: Vec::new(),
@@ -144,7 +144,7 @@ mod tests {
                 zone: 'a',
                 link,
             };
-            let rules = [table(&Policy::example(), &subnet), groups(&firewall)];
+            let rules = [table(&NetworkPolicy::example(), &subnet), groups(&firewall)];
             let load = move || {
                 unshare(CloneFlags::CLONE_NEWNET).unwrap();
                 rules.iter().try_for_each(|rules| run_nft(rules))

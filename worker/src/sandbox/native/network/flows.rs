@@ -28,7 +28,7 @@ fn enlarged(entries: u64, needed: u64) -> u64 {
 
 /// Enlarges the table of a host with `memory_mib` to the size that it needs, up to [`RAISED_MAX`].
 /// Logs a message if the table stays too small. Blocks.
-pub(super) fn make_room(memory_mib: u64) {
+pub(super) fn ensure_table_size(memory_mib: u64) {
     let needed = needed(memory_mib);
     match enlarge(needed) {
         Ok(entries) if entries >= needed => {}

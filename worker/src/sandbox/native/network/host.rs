@@ -4,9 +4,9 @@
 use std::fs::{self, File};
 use std::io;
 
-use super::named;
 use super::router::{nft, run_nft};
-use super::rules::{GUARD, emptied, guard, has_table, is_guard_alone};
+use super::rules::{GUARD, delete_table_rules, guard, has_table, is_guard_alone};
+use super::with_step;
 
 pub(super) const FORWARDING: &str = "/proc/sys/net/ipv4/ip_forward";
 
@@ -31,14 +31,14 @@ impl HostTable {
             rules,
             is_guarded: has_table(&tables()?, GUARD),
         };
-        table.put()?;
+        table.load_tables()?;
         Ok(table)
     }
 
     /// Loads the table again if it was deleted. Returns whether it was.
     pub(super) fn restore(&mut self) -> io::Result<bool> {
         let _lock = lock()?;
-        self.put_back()
+        self.restore_tables()
     }
 
     /// Removes the table. If the host did not forward before the first worker, the last worker
@@ -47,11 +47,11 @@ impl HostTable {
         let _lock = lock()?;
         // The guard shows whether the host forwards for others too. So it must be restored first if
         // it was deleted by accident.
-        self.put_back()?;
-        run_nft(&emptied(&self.name))?;
+        self.restore_tables()?;
+        run_nft(&delete_table_rules(&self.name))?;
         if is_guard_alone(&tables()?) {
-            fs::write(FORWARDING, "0").map_err(named("end the host's forwarding"))?;
-            run_nft(&emptied(GUARD))?;
+            fs::write(FORWARDING, "0").map_err(with_step("end the host's forwarding"))?;
+            run_nft(&delete_table_rules(GUARD))?;
         }
         Ok(())
     }
@@ -60,13 +60,13 @@ impl HostTable {
     ///
     /// If all tables were deleted, the operator did not mean Hearth's. If only the guard was
     /// deleted, the operator wants the host to forward for others.
-    fn put_back(&mut self) -> io::Result<bool> {
+    fn restore_tables(&mut self) -> io::Result<bool> {
         let tables = tables()?;
         if has_table(&tables, &self.name) {
             self.is_guarded = has_table(&tables, GUARD);
             return Ok(false);
         }
-        self.put()?;
+        self.load_tables()?;
         Ok(true)
     }
 
@@ -75,8 +75,8 @@ impl HostTable {
     /// The guard is loaded before forwarding is enabled, so that such a host never forwards for
     /// others. Both tables are loaded or none, because a kernel may lack a feature that the
     /// worker's table needs.
-    fn put(&mut self) -> io::Result<()> {
-        let load = |rules: &str| run_nft(rules).map_err(named("load the host's rules"));
+    fn load_tables(&mut self) -> io::Result<()> {
+        let load = |rules: &str| run_nft(rules).map_err(with_step("load the host's rules"));
         let is_forwarding = fs::read_to_string(FORWARDING)?.trim() != "0";
         if is_forwarding && !self.is_guarded {
             return load(&self.rules);
@@ -84,7 +84,7 @@ impl HostTable {
         load(&(guard() + &self.rules))?;
         self.is_guarded = true;
         if !is_forwarding {
-            fs::write(FORWARDING, "1").map_err(named("let the host forward"))?;
+            fs::write(FORWARDING, "1").map_err(with_step("let the host forward"))?;
         }
         Ok(())
     }
@@ -106,14 +106,14 @@ mod tests {
     use nix::sched::{CloneFlags, setns, unshare};
 
     use super::super::current_namespace;
-    use super::super::router::{Router, make};
-    use super::super::rules::Policy;
-    use super::super::watch::Watched;
+    use super::super::router::{Router, create_router};
+    use super::super::rules::NetworkPolicy;
+    use super::super::watch::WatchedRules;
     use super::*;
 
     /// Runs a test in a namespace that simulates a host without forwarding. Only root can create
     /// one. The test gets a function that starts a worker.
-    fn on_a_host(test: impl FnOnce(&dyn Fn() -> (Router, Watched)) + Send + 'static) {
+    fn on_a_host(test: impl FnOnce(&dyn Fn() -> (Router, WatchedRules)) + Send + 'static) {
         if !nix::unistd::geteuid().is_root() {
             return;
         }
@@ -122,7 +122,7 @@ mod tests {
             fs::write(FORWARDING, "0").unwrap();
             let namespace = current_namespace().unwrap();
             test(&|| {
-                let made = make(&Policy::example()).unwrap();
+                let made = create_router(&NetworkPolicy::example()).unwrap();
                 setns(&namespace, CloneFlags::CLONE_NEWNET).unwrap();
                 made
             });
@@ -180,7 +180,7 @@ mod tests {
     fn a_guard_that_the_operator_deleted_stays_away() {
         on_a_host(|start| {
             let (_router, mut worker) = start();
-            run_nft(&emptied(GUARD)).unwrap();
+            run_nft(&delete_table_rules(GUARD)).unwrap();
             assert!(!worker.table.restore().unwrap());
             run_nft("flush ruleset\n").unwrap();
             assert!(worker.table.restore().unwrap());

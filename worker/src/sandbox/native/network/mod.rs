@@ -35,10 +35,10 @@ pub(crate) use private::PrivateRouter;
 pub use rules::{Destination, DestinationError};
 
 use super::netns::{self, Netns};
-use super::prebuilt::Prebuilt;
+use super::prebuilt::PrebuiltPool;
 use crate::options::host_memory_mib;
-use rules::Policy;
-use watch::Watch;
+use rules::NetworkPolicy;
+use watch::RuleWatcher;
 
 /// The addresses that functions can reach, and their bandwidth.
 #[derive(Debug, Clone)]
@@ -58,15 +58,15 @@ pub struct NetworkConfig {
 /// `/etc/resolv.conf` for sandboxes with a network.
 #[derive(Debug)]
 pub(crate) struct Egress {
-    pub(crate) netns: Prebuilt<Netns>,
+    pub(crate) netns: PrebuiltPool<Netns>,
     pub(crate) resolv_conf: PathBuf,
     /// The name servers in that file.
     pub(crate) dns: Vec<Ipv4Addr>,
-    watch: Watch,
+    watch: RuleWatcher,
 }
 
 /// Adds the name of the failed step to an error, as one line.
-fn named(step: impl std::fmt::Display) -> impl FnOnce(io::Error) -> io::Error {
+fn with_step(step: impl std::fmt::Display) -> impl FnOnce(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{step}: {error}"))
 }
 
@@ -75,14 +75,15 @@ impl Egress {
     /// `resolv.conf` that sandboxes mount. Blocks.
     pub(crate) fn start(config: &NetworkConfig, state_dir: &Path, size: usize) -> io::Result<Self> {
         let dns = if config.dns.is_empty() {
-            resolv::of_host()?
+            resolv::host_servers()?
         } else {
             config.dns.clone()
         };
-        std::fs::create_dir_all(state_dir).map_err(named(state_dir.display()))?;
+        std::fs::create_dir_all(state_dir).map_err(with_step(state_dir.display()))?;
         let resolv_conf = state_dir.join("resolv.conf");
-        std::fs::write(&resolv_conf, resolv::text(&dns)).map_err(named(resolv_conf.display()))?;
-        let policy = Policy {
+        std::fs::write(&resolv_conf, resolv::text(&dns))
+            .map_err(with_step(resolv_conf.display()))?;
+        let policy = NetworkPolicy {
             dns: dns.clone(),
             allow: config.allow.clone(),
             deny: config.deny.clone(),
@@ -94,9 +95,9 @@ impl Egress {
         let (sender, receiver) = mpsc::channel();
         let mut router = None;
         let mut serial = 0;
-        let netns = Prebuilt::start("egress", size, move || {
+        let netns = PrebuiltPool::start("egress", size, move || {
             if router.is_none() {
-                match router::make(&policy) {
+                match router::create_router(&policy) {
                     Ok((made, watched)) => {
                         // The receiver is closed if the start was abandoned.
                         let _ = sender.send(Ok(watched));
@@ -110,7 +111,7 @@ impl Egress {
                 }
             }
             let router = router.as_ref().ok_or(io::ErrorKind::NotFound)?;
-            let netns = netns::make()?;
+            let netns = netns::create()?;
             attach::attach(router, &mut serial)?;
             Ok(netns)
         })?;
@@ -118,19 +119,19 @@ impl Egress {
             .recv()
             .map_err(|_| io::Error::other("the thread that makes networks has ended"))??;
         // The kernel is only guaranteed to have the table after the router has started.
-        flows::make_room(host_memory_mib());
+        flows::ensure_table_size(host_memory_mib());
         Ok(Self {
             netns,
             resolv_conf,
             dns,
-            watch: Watch::start(watched)?,
+            watch: RuleWatcher::start(watched)?,
         })
     }
 
     /// Removes the host's table and the file. The interface disappears with the last descriptor.
     /// Blocks.
     pub(crate) fn remove(self) {
-        if let Err(error) = self.watch.end() {
+        if let Err(error) = self.watch.stop() {
             tracing::warn!(%error, "an unused nftables table cannot be deleted from the host");
         }
         // The next start rewrites it.

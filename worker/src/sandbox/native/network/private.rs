@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;
-use hearth_core::vpc::{Firewall, Interface, Link, Subnet};
+use hearth_core::vpc::{Firewall, Interface, NetworkLink, Subnet};
 use nix::sched::{CloneFlags, setns};
 use nix::sys::socket::{self, AddressFamily, MsgFlags, SockFlag, SockType};
 use rtnetlink::packet_route::link::MacVlanMode;
@@ -27,12 +27,12 @@ use rtnetlink::{Handle, LinkMacVlan, LinkUnspec, RouteMessageBuilder};
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::attach::{self, Ends, INSIDE};
+use super::attach::{self, INSIDE, LinkEnds};
 use super::firewall::{self, UPLINK};
 use super::host::FORWARDING;
 use super::router::{Router, connect, io_error, run_nft, up};
-use super::rules::Policy;
-use super::{named, resolv};
+use super::rules::NetworkPolicy;
+use super::{resolv, with_step};
 use crate::sandbox::private::{PrivateInterface, PrivateLink};
 
 /// The number of serial numbers for the links to sandboxes. Links of exited sandboxes stay for a
@@ -42,7 +42,7 @@ const SERIALS: u32 = 1 << 30;
 /// The router of one interface.
 #[derive(Debug)]
 pub(crate) struct PrivateRouter {
-    kernel: Arc<Kernel>,
+    kernel: Arc<RouterResources>,
     resolv_conf: PathBuf,
     serial: AtomicU32,
     /// The guard that stops the threads of waiting links. They would keep the namespace alive, and
@@ -52,7 +52,7 @@ pub(crate) struct PrivateRouter {
 
 /// The kernel resources of a router.
 #[derive(Debug)]
-struct Kernel {
+struct RouterResources {
     namespace: File,
     primary: Ipv4Addr,
     /// The socket for ARP, and the MAC address of the uplink. `None` in the default VPC.
@@ -80,15 +80,17 @@ impl PrivateRouter {
     /// Creates a router in an unused namespace. `dir` gets the file with the name servers.
     pub(crate) async fn open(
         namespace: File,
-        (interface, subnet): (&Interface, &Subnet),
-        (dns, bandwidth_bytes): (Vec<Ipv4Addr>, u64),
+        interface: &Interface,
+        subnet: &Subnet,
+        dns: Vec<Ipv4Addr>,
+        bandwidth_bytes: u64,
         dir: PathBuf,
     ) -> io::Result<Self> {
         let (primary, subnet) = (interface.primary, subnet.clone());
         on_own_thread(move || {
-            let resolv_conf = resolv::write(&dir, &dns).map_err(named(dir.display()))?;
-            let policy = Policy::of_private(dns, bandwidth_bytes);
-            let kernel = Kernel::make(namespace, primary, &subnet, &policy)?;
+            let resolv_conf = resolv::write(&dir, &dns).map_err(with_step(dir.display()))?;
+            let policy = NetworkPolicy::for_private_network(dns, bandwidth_bytes);
+            let kernel = RouterResources::build(namespace, primary, &subnet, &policy)?;
             Ok(Self {
                 kernel: Arc::new(kernel),
                 resolv_conf,
@@ -100,23 +102,23 @@ impl PrivateRouter {
     }
 }
 
-impl Kernel {
+impl RouterResources {
     /// Builds the router. The calling thread starts in the host's namespace.
-    fn make(
+    fn build(
         namespace: File,
         primary: Ipv4Addr,
         subnet: &Subnet,
-        policy: &Policy,
+        policy: &NetworkPolicy,
     ) -> io::Result<Self> {
-        let host = Router::here()?;
+        let host = Router::for_current_namespace()?;
         if let Some(link) = &subnet.link {
             let made = host
                 .runtime
                 .block_on(macvlan(&host.handle, link, &namespace));
-            made.map_err(named(format!("join the network of {}", link.device)))?;
+            made.map_err(with_step(format!("join the network of {}", link.device)))?;
         }
         setns(&namespace, CloneFlags::CLONE_NEWNET)?;
-        run_nft(&firewall::table(policy, subnet)).map_err(named("load the firewall"))?;
+        run_nft(&firewall::table(policy, subnet)).map_err(with_step("load the firewall"))?;
         fs::write(FORWARDING, "1")?;
         let mut announcer = None;
         if let Some(link) = &subnet.link {
@@ -126,10 +128,10 @@ impl Kernel {
             // A kernel without IPv6 has no such file.
             let _ = fs::write(settings.join("ipv6/conf/eth0/disable_ipv6"), "1");
             let router = connect(&host.runtime)?;
-            let routed = route(&router, (primary, subnet.range.prefix()), link);
+            let routed = route(&router, primary, subnet.range.prefix(), link);
             host.runtime
                 .block_on(routed)
-                .map_err(named("set the routes"))?;
+                .map_err(with_step("set the routes"))?;
             announcer = Some(arp_socket()?);
         }
         Ok(Self {
@@ -140,15 +142,15 @@ impl Kernel {
     }
 
     /// Links a sandbox's namespace to the router. Returns the connections to both namespaces.
-    fn link(&self, sandbox: &File, ends: &Ends) -> io::Result<(Router, Handle)> {
+    fn link(&self, sandbox: &File, ends: &LinkEnds) -> io::Result<(Router, Handle)> {
         setns(&self.namespace, CloneFlags::CLONE_NEWNET)?;
-        let router = Router::here()?;
+        let router = Router::for_current_namespace()?;
         setns(sandbox, CloneFlags::CLONE_NEWNET)?;
         let inside = connect(&router.runtime)?;
         router.runtime.block_on(async {
             // A prepared sandbox has the worker's network, which it must lose.
             down(&inside).await?;
-            attach::pair(&router, &inside, ends).await
+            attach::create_pair(&router, &inside, ends).await
         })?;
         Ok((router, inside))
     }
@@ -190,7 +192,7 @@ async fn down(handle: &Handle) -> io::Result<()> {
 }
 
 /// Gives the router's namespace a device with its own MAC address on the operator's device.
-async fn macvlan(host: &Handle, link: &Link, namespace: &File) -> io::Result<()> {
+async fn macvlan(host: &Handle, link: &NetworkLink, namespace: &File) -> io::Result<()> {
     let parent = nix::net::if_::if_nametoindex(link.device.as_str())?;
     let device = LinkMacVlan::new(UPLINK, parent, MacVlanMode::Bridge)
         .setns_by_fd(namespace.as_raw_fd())
@@ -200,7 +202,12 @@ async fn macvlan(host: &Handle, link: &Link, namespace: &File) -> io::Result<()>
 }
 
 /// Gives the uplink its address and the routes of the network.
-async fn route(router: &Handle, (primary, prefix): (Ipv4Addr, u8), link: &Link) -> io::Result<()> {
+async fn route(
+    router: &Handle,
+    primary: Ipv4Addr,
+    prefix: u8,
+    link: &NetworkLink,
+) -> io::Result<()> {
     up(router, INSIDE).await?;
     let added = router.address().add(INSIDE, IpAddr::V4(primary), prefix);
     added.execute().await.map_err(io_error)?;
@@ -250,7 +257,7 @@ impl PrivateInterface for PrivateRouter {
 
     async fn link(&self, namespace: &File) -> io::Result<Box<dyn PrivateLink>> {
         let (kernel, sandbox) = (Arc::clone(&self.kernel), namespace.try_clone()?);
-        let ends = Ends {
+        let ends = LinkEnds {
             inside: ("eth1", INSIDE + 1),
             serial: self.serial.fetch_add(1, Ordering::Relaxed) % SERIALS,
             gateway: kernel.primary,
@@ -283,7 +290,7 @@ impl PrivateInterface for PrivateRouter {
         let kernel = Arc::clone(&self.kernel);
         on_own_thread(move || {
             setns(&kernel.namespace, CloneFlags::CLONE_NEWNET)?;
-            let router = Router::here()?;
+            let router = Router::for_current_namespace()?;
             router.runtime.block_on(down(&router.handle))
         })
         .await

@@ -25,12 +25,12 @@ fn servers(text: &str) -> Vec<Ipv4Addr> {
 }
 
 /// Returns the servers of this host that other machines can reach too. The list can be empty.
-pub(super) fn of_host() -> io::Result<Vec<Ipv4Addr>> {
+pub(super) fn host_servers() -> io::Result<Vec<Ipv4Addr>> {
     for file in FILES {
         let text = match fs::read_to_string(file) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            Err(error) => return Err(super::named(file)(error)),
+            Err(error) => return Err(super::with_step(file)(error)),
         };
         let found = servers(&text);
         if !found.is_empty() {

@@ -13,9 +13,9 @@ use rtnetlink::{Handle, LinkMessageBuilder, LinkUnspec, LinkVeth, RouteMessageBu
 use tokio::runtime::Runtime;
 
 use super::host::{FORWARDING, HostTable};
-use super::rules::{PREFIX, Policy, UPLINK, host_addresses};
-use super::watch::{Watched, addresses_here};
-use super::{current_namespace, named};
+use super::rules::{NetworkPolicy, PREFIX, UPLINK, host_addresses};
+use super::watch::{WatchedRules, addresses_here};
+use super::{current_namespace, with_step};
 
 /// The number of uplinks, with four addresses each. They have the lower half of 198.18.0.0/15. RFC
 /// 2544 reserves this range for device benchmarking, so no network uses it.
@@ -36,13 +36,13 @@ pub(super) struct Router {
 
 impl Router {
     /// Returns a connection to the namespace that the calling thread is in.
-    pub(super) fn here() -> io::Result<Self> {
+    pub(super) fn for_current_namespace() -> io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_io()
             .build()?;
         Ok(Self {
             namespace: current_namespace()?,
-            handle: connect(&runtime).map_err(named("speak to the kernel"))?,
+            handle: connect(&runtime).map_err(with_step("speak to the kernel"))?,
             runtime,
         })
     }
@@ -66,19 +66,19 @@ pub(super) fn connect(runtime: &Runtime) -> io::Result<Handle> {
 
 /// Creates the router, and leaves the calling thread in its namespace. Also returns the rules that
 /// [`super::watch`] must maintain.
-pub(super) fn make(policy: &Policy) -> io::Result<(Router, Watched)> {
+pub(super) fn create_router(policy: &NetworkPolicy) -> io::Result<(Router, WatchedRules)> {
     let Router {
         runtime,
         namespace: host_namespace,
         handle: host,
-    } = Router::here()?;
+    } = Router::for_current_namespace()?;
     let addresses = addresses_here()?;
     unshare(CloneFlags::CLONE_NEWNET)?;
     let namespace = current_namespace()?;
     let handle = connect(&runtime)?;
-    fs::write(FORWARDING, "1").map_err(named("let the router forward"))?;
+    fs::write(FORWARDING, "1").map_err(with_step("let the router forward"))?;
     run_nft(&(policy.router() + &host_addresses(&addresses)))
-        .map_err(named("load the router's rules"))?;
+        .map_err(with_step("load the router's rules"))?;
     let number = runtime.block_on(uplink(&host, &handle, &namespace))?;
     setns(&host_namespace, CloneFlags::CLONE_NEWNET)?;
     let (name, network) = (interface(number), format!("{}/30", address(number, 0)));
@@ -89,7 +89,7 @@ pub(super) fn make(policy: &Policy) -> io::Result<(Router, Watched)> {
         network,
         "functions connect to the outside through this host"
     );
-    let watched = Watched {
+    let watched = WatchedRules {
         table,
         host: host_namespace,
         router: namespace.try_clone()?,
@@ -138,7 +138,7 @@ async fn uplink(host: &Handle, router: &Handle, namespace: &File) -> io::Result<
             Err(error) if matches!(error.raw_os_error(), Some(libc::EEXIST | libc::EBUSY)) => {
                 continue;
             }
-            Err(error) => return Err(named("make the uplink")(error)),
+            Err(error) => return Err(with_step("make the uplink")(error)),
         }
         up(router, index(number)).await?;
         let (own, theirs) = (address(number, 1), address(number, 2));
@@ -150,7 +150,7 @@ async fn uplink(host: &Handle, router: &Handle, namespace: &File) -> io::Result<
         let added = router.route().add(out).execute().await;
         added
             .map_err(io_error)
-            .map_err(named("route to the host"))?;
+            .map_err(with_step("route to the host"))?;
         return Ok(number);
     }
     Err(io::Error::other(format!(

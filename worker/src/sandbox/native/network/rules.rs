@@ -144,7 +144,7 @@ impl Destination {
 
 /// The input for the rules.
 #[derive(Debug, Clone)]
-pub(super) struct Policy {
+pub(super) struct NetworkPolicy {
     pub(super) dns: Vec<Ipv4Addr>,
     pub(super) allow: Vec<Destination>,
     pub(super) deny: Vec<Destination>,
@@ -154,9 +154,9 @@ pub(super) struct Policy {
     pub(super) has_brief_lookups: bool,
 }
 
-impl Policy {
+impl NetworkPolicy {
     /// Returns the policy of a router in a private network. Security groups decide the rest there.
-    pub(super) fn of_private(dns: Vec<Ipv4Addr>, bandwidth_bytes: u64) -> Self {
+    pub(super) fn for_private_network(dns: Vec<Ipv4Addr>, bandwidth_bytes: u64) -> Self {
         Self {
             dns,
             allow: Vec::new(),
@@ -210,7 +210,7 @@ impl Policy {
     /// Returns the rules that count a sandbox's new flows, and then accept those of
     /// [`Self::accepted`]. The packet still has the sandbox's own address, and the sandbox cannot
     /// send from another.
-    pub(super) fn counted(&self) -> String {
+    pub(super) fn flow_count_rules(&self) -> String {
         let mut rules = Vec::from(FLOWS.map(|(flows, set, max)| {
             format!("{flows} ct state new add @{set} {{ ip saddr ct count over {max} }} reject with icmp admin-prohibited")
         }));
@@ -240,7 +240,7 @@ impl Policy {
         line(&format!(
             "oifname != \"{UPLINK}\" reject with icmp admin-prohibited"
         ));
-        line(&self.counted());
+        line(&self.flow_count_rules());
         // The host rejects these packets itself, but not while its rules are deleted.
         line(&format!(
             "ip daddr @{HOST} reject with icmp admin-prohibited"
@@ -272,7 +272,7 @@ impl Policy {
 
     /// Returns the host's table for one worker. The worker's uplink is the interface `name`.
     pub(super) fn host(&self, name: &str, network: &str) -> String {
-        let mut rules = emptied(name);
+        let mut rules = delete_table_rules(name);
         let mut line = |text: &str| {
             rules.push_str(text);
             rules.push('\n');
@@ -365,7 +365,7 @@ pub(super) const GUARD: &str = "hearth";
 
 /// Returns rules that delete a table. Rules that replace a table begin with these. The table is
 /// added first, so that its deletion is not an error where it does not exist.
-pub(super) fn emptied(table: &str) -> String {
+pub(super) fn delete_table_rules(table: &str) -> String {
     format!("table ip {table} {{}}\ndelete table ip {table}\n")
 }
 
@@ -374,7 +374,7 @@ pub(super) fn guard() -> String {
     format!(
         "{}table ip {GUARD} {{\nchain forward {{ type filter hook forward priority -10; policy accept;\n\
          iifname != \"{PREFIX}*\" oifname != \"{PREFIX}*\" drop\n}}\n}}\n",
-        emptied(GUARD)
+        delete_table_rules(GUARD)
     )
 }
 
@@ -430,7 +430,7 @@ mod tests {
             .unwrap_or_else(|| panic!("{text} is not in\n{rules}"))
     }
 
-    impl Policy {
+    impl NetworkPolicy {
         /// Returns a policy with an example of each option.
         pub(in super::super) fn example() -> Self {
             Self {
@@ -445,7 +445,7 @@ mod tests {
 
     #[test]
     fn allow_rules_win_over_deny_rules_and_both_over_the_defaults() {
-        let policy = Policy::example();
+        let policy = NetworkPolicy::example();
         let rules = policy.router();
         let order = [
             "1000000 bytes/second burst 125000 bytes",
@@ -464,21 +464,21 @@ mod tests {
         assert!(places.is_sorted(), "{places:?}\n{rules}");
         let host = policy.host("hearth7", "198.18.0.28/30");
         let (before, input) = host.split_at(position(&host, "chain input"));
-        for (chain, refusal) in [(before, "fib daddr type local reject"), (input, "reject")] {
-            let refusal = position(chain, &format!("iifname \"hearth7\" {refusal}"));
-            assert!(position(chain, "dport 53 accept") < refusal, "{chain}");
-            assert!(position(chain, "dport 80 accept") < refusal, "{chain}");
+        for (chain, rejection) in [(before, "fib daddr type local reject"), (input, "reject")] {
+            let rejection = position(chain, &format!("iifname \"hearth7\" {rejection}"));
+            assert!(position(chain, "dport 53 accept") < rejection, "{chain}");
+            assert!(position(chain, "dport 80 accept") < rejection, "{chain}");
         }
         let forward = &host[position(&host, "chain forward")..];
         assert!(position(forward, "set rt mtu") < position(forward, "accept\n"));
     }
 
     #[test]
-    fn metadata_services_are_refused_except_a_name_server() {
+    fn metadata_services_are_rejected_except_a_name_server() {
         let azure = Ipv4Addr::new(168, 63, 129, 16);
-        let policy = Policy {
+        let policy = NetworkPolicy {
             dns: vec![azure],
-            ..Policy::example()
+            ..NetworkPolicy::example()
         };
         let rules = policy.router();
         let (before, denied) = rules.split_at(position(&rules, "ip daddr { 0.0.0.0/8"));
@@ -494,9 +494,9 @@ mod tests {
     #[test]
     fn a_kernel_that_cannot_forget_lookups_sooner_is_not_asked_to() {
         for has_brief_lookups in [true, false] {
-            let policy = Policy {
+            let policy = NetworkPolicy {
                 has_brief_lookups,
-                ..Policy::example()
+                ..NetworkPolicy::example()
             };
             for rules in [policy.router(), policy.host("hearth7", "198.18.0.28/30")] {
                 assert_eq!(rules.contains("ct timeout"), has_brief_lookups, "{rules}");

@@ -24,7 +24,7 @@ const PERIOD: Duration = Duration::from_secs(5);
 
 /// The rules and addresses that the thread checks.
 #[derive(Debug)]
-pub(super) struct Watched {
+pub(super) struct WatchedRules {
     pub(super) table: HostTable,
     /// The host's namespace.
     pub(super) host: File,
@@ -34,9 +34,9 @@ pub(super) struct Watched {
     pub(super) addresses: BTreeSet<Ipv4Addr>,
 }
 
-impl Watched {
+impl WatchedRules {
     /// Checks the rules once. Leaves the calling thread in either namespace.
-    fn look(&mut self) -> io::Result<()> {
+    fn check(&mut self) -> io::Result<()> {
         setns(&self.host, CloneFlags::CLONE_NEWNET)?;
         let restored = self.table.restore();
         // If the restore fails, only the router's rules protect the host.
@@ -65,20 +65,20 @@ pub(super) fn addresses_here() -> io::Result<BTreeSet<Ipv4Addr>> {
 
 /// The thread that checks the rules. It exits when this value is dropped.
 #[derive(Debug)]
-pub(super) struct Watch {
+pub(super) struct RuleWatcher {
     /// A channel without messages. The thread exits when it closes.
     alive: mpsc::Sender<()>,
     thread: JoinHandle<HostTable>,
 }
 
-impl Watch {
-    pub(super) fn start(mut watched: Watched) -> io::Result<Self> {
+impl RuleWatcher {
+    pub(super) fn start(mut watched: WatchedRules) -> io::Result<Self> {
         let (alive, ended) = mpsc::channel();
         let thread = std::thread::Builder::new()
             .name("network-rules".to_owned())
             .spawn(move || {
                 while ended.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout) {
-                    if let Err(error) = watched.look() {
+                    if let Err(error) = watched.check() {
                         tracing::warn!(%error, "the rules for functions cannot be checked");
                     }
                 }
@@ -89,7 +89,7 @@ impl Watch {
 
     /// Stops the thread and removes the host's table. The calling thread is in the host's
     /// namespace. Blocks.
-    pub(super) fn end(self) -> io::Result<()> {
+    pub(super) fn stop(self) -> io::Result<()> {
         drop(self.alive);
         let ended = self.thread.join();
         let mut table =
@@ -102,8 +102,8 @@ impl Watch {
 mod tests {
     use nix::sched::unshare;
 
-    use super::super::router::{make, nft};
-    use super::super::rules::Policy;
+    use super::super::router::{create_router, nft};
+    use super::super::rules::NetworkPolicy;
     use super::*;
 
     /// The test needs root, because it creates a namespace that simulates the host.
@@ -114,11 +114,11 @@ mod tests {
         }
         let host = || {
             unshare(CloneFlags::CLONE_NEWNET).unwrap();
-            let (_router, mut watched) = make(&Policy::example()).unwrap();
+            let (_router, mut watched) = create_router(&NetworkPolicy::example()).unwrap();
             let known = || nft(&["list", "set", "ip", "hearth", "host"], "").unwrap();
             // The host's end of the uplink is created after the router's rules.
             assert!(!known().contains("198.18.0.1"), "{}", known());
-            watched.look().unwrap();
+            watched.check().unwrap();
             setns(&watched.router, CloneFlags::CLONE_NEWNET).unwrap();
             assert!(known().contains("198.18.0.1"), "{}", known());
         };

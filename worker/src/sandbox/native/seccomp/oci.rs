@@ -19,7 +19,8 @@ const TIOCSTI: u32 = 0x5412;
 pub(crate) fn oci_profile() -> Value {
     let mut rules = Vec::new();
     let (mut allowed, mut pretended) = (Vec::new(), Vec::new());
-    let mut refused: std::collections::BTreeMap<i32, Vec<&str>> = std::collections::BTreeMap::new();
+    let mut rejected: std::collections::BTreeMap<i32, Vec<&str>> =
+        std::collections::BTreeMap::new();
     for (number, verdict) in verdict_of_each_listed_call() {
         let Some(name) = Sysno::new(number as usize).map(|call| call.name()) else {
             continue;
@@ -27,7 +28,7 @@ pub(crate) fn oci_profile() -> Value {
         match verdict {
             Verdict::Allow => allowed.push(name),
             Verdict::Pretend => pretended.push(name),
-            Verdict::Refuse(errno) => refused.entry(errno).or_default().push(name),
+            Verdict::Reject(errno) => rejected.entry(errno).or_default().push(name),
             Verdict::Clone => rules.push(when(
                 name,
                 &[json!({"index": 0, "op": "SCMP_CMP_MASKED_EQ", "value": NAMESPACE_FLAGS, "valueTwo": 0})],
@@ -45,7 +46,7 @@ pub(crate) fn oci_profile() -> Value {
     }
     rules.push(json!({"names": allowed, "action": "SCMP_ACT_ALLOW"}));
     rules.push(json!({"names": pretended, "action": "SCMP_ACT_ERRNO", "errnoRet": 0}));
-    rules.extend(refused.into_iter().filter(|(errno, _)| *errno != libc::ENOSYS).map(
+    rules.extend(rejected.into_iter().filter(|(errno, _)| *errno != libc::ENOSYS).map(
         |(errno, names)| json!({"names": names, "action": "SCMP_ACT_ERRNO", "errnoRet": errno}),
     ));
     json!({

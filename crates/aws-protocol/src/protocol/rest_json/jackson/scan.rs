@@ -1,7 +1,7 @@
 //! A scanner that reads a document as Jackson's byte parser (`UTF8StreamJsonParser`, 2.10 to 2.14)
 //! does, until it finds the error. Only documents that another parser rejected are scanned.
 
-use super::Quote;
+use super::QuotePolicy;
 
 const VALUES: &str = "(JSON String, Number, Array, Object or token 'null', 'true' or 'false')";
 
@@ -13,44 +13,48 @@ const NESTING_MAX: usize = 1_000;
 /// The position of the parser, counted from 1. The column is the one after the last byte that was
 /// read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct SourcePosition {
     pub(super) line: usize,
     pub(super) column: usize,
 }
 
 /// An array or object that has not been closed yet.
-struct Open {
+struct OpenContainer {
     is_object: bool,
-    at: Place,
+    at: SourcePosition,
     has_entries: bool,
 }
 
-impl Open {
+impl OpenContainer {
     fn kind(&self) -> &'static str {
         if self.is_object { "Object" } else { "Array" }
     }
 }
 
 /// A scan of one document.
-pub(super) struct Scan<'a> {
+pub(super) struct Scanner<'a> {
     text: &'a [u8],
     /// The number of bytes that were read.
     read: usize,
     line: usize,
     /// The offset at which the line starts.
     line_start: usize,
-    open: Vec<Open>,
+    open: Vec<OpenContainer>,
     /// Whether tokens from the document may be shown.
-    quote: Quote,
+    quote: QuotePolicy,
     /// Formats a position for use in a message.
-    shown: &'a dyn Fn(Place) -> String,
+    shown: &'a dyn Fn(SourcePosition) -> String,
 }
 
 /// The result of a step. The error describes the syntax error.
-type Step<T = ()> = Result<T, String>;
+type ScanResult<T = ()> = Result<T, String>;
 
-impl<'a> Scan<'a> {
-    pub(super) fn new(text: &'a [u8], quote: Quote, shown: &'a dyn Fn(Place) -> String) -> Self {
+impl<'a> Scanner<'a> {
+    pub(super) fn new(
+        text: &'a [u8],
+        quote: QuotePolicy,
+        shown: &'a dyn Fn(SourcePosition) -> String,
+    ) -> Self {
         Self {
             text,
             read: 0,
@@ -63,9 +67,9 @@ impl<'a> Scan<'a> {
     }
 
     /// Returns the first error, and the position at which it was detected.
-    pub(super) fn first_error(mut self) -> (String, Place) {
+    pub(super) fn first_error(mut self) -> (String, SourcePosition) {
         if self.text.iter().all(u8::is_ascii_whitespace) {
-            let place = Place { line: 1, column: 0 };
+            let place = SourcePosition { line: 1, column: 0 };
             return ("No content to map due to end-of-input".to_owned(), place);
         }
         let what = loop {
@@ -79,8 +83,8 @@ impl<'a> Scan<'a> {
         (what, self.place())
     }
 
-    fn place(&self) -> Place {
-        Place {
+    fn place(&self) -> SourcePosition {
+        SourcePosition {
             line: self.line,
             column: self.read - self.line_start + 1,
         }
@@ -93,7 +97,7 @@ impl<'a> Scan<'a> {
     }
 
     /// Returns the next byte that is not a space.
-    fn skip_space(&mut self) -> Step<Option<u8>> {
+    fn skip_space(&mut self) -> ScanResult<Option<u8>> {
         while let Some(byte) = self.take() {
             match byte {
                 b'\n' => {
@@ -114,14 +118,14 @@ impl<'a> Scan<'a> {
     }
 
     /// Returns the next byte that is not a space. The end of the document is an error here.
-    fn must_follow(&mut self) -> Step<u8> {
-        let kind = self.open.last().map_or("root", Open::kind);
+    fn expect_byte(&mut self) -> ScanResult<u8> {
+        let kind = self.open.last().map_or("root", OpenContainer::kind);
         let found = self.skip_space()?;
         found.ok_or_else(|| format!("Unexpected end-of-input within/between {kind} entries"))
     }
 
     /// Reads one value, one name with its value, or one end marker. Returns whether there was any.
-    fn next(&mut self) -> Step<bool> {
+    fn next(&mut self) -> ScanResult<bool> {
         let Some(mut byte) = self.skip_space()? else {
             return match self.open.last() {
                 None => Ok(false),
@@ -145,7 +149,7 @@ impl<'a> Scan<'a> {
                 let what = format!("was expecting comma to separate {kind} entries");
                 return Err(unexpected(byte, &what));
             }
-            byte = self.must_follow()?;
+            byte = self.expect_byte()?;
         }
         if is_object {
             if byte != b'"' {
@@ -155,19 +159,19 @@ impl<'a> Scan<'a> {
                 ));
             }
             self.name()?;
-            if self.must_follow()? != b':' {
+            if self.expect_byte()? != b':' {
                 let found = self.text[self.read - 1];
                 return Err(unexpected(
                     found,
                     "was expecting a colon to separate field name and value",
                 ));
             }
-            byte = self.must_follow()?;
+            byte = self.expect_byte()?;
         }
         self.value(byte).map(|()| true)
     }
 
-    fn close(&mut self, byte: u8) -> Step {
+    fn close(&mut self, byte: u8) -> ScanResult {
         match self.open.pop() {
             Some(open) if open.is_object == (byte == b'}') => Ok(()),
             Some(open) => Err(format!(
@@ -187,7 +191,7 @@ impl<'a> Scan<'a> {
         }
     }
 
-    fn value(&mut self, byte: u8) -> Step {
+    fn value(&mut self, byte: u8) -> ScanResult {
         match byte {
             b'"' => self.string("VALUE_STRING"),
             b'{' | b'[' if self.open.len() == NESTING_MAX => Err(format!(
@@ -197,7 +201,7 @@ impl<'a> Scan<'a> {
             b'{' | b'[' => {
                 let mut at = self.place();
                 at.column -= 1;
-                self.open.push(Open {
+                self.open.push(OpenContainer {
                     is_object: byte == b'{',
                     at,
                     has_entries: false,
@@ -209,7 +213,7 @@ impl<'a> Scan<'a> {
             b'f' => self.word("false"),
             b'n' => self.word("null"),
             b',' | b'}' | b']' => Err(unexpected(byte, "expected a value")),
-            _ if is_of_token(char::from(byte)) => Err(self.token(char::from(byte).to_string())),
+            _ if is_token_char(char::from(byte)) => Err(self.token(char::from(byte).to_string())),
             _ => Err(unexpected(
                 byte,
                 &format!("expected a valid value {VALUES}"),
@@ -218,7 +222,7 @@ impl<'a> Scan<'a> {
     }
 
     /// Reads the rest of a word. Its first letter was read before.
-    fn word(&mut self, word: &str) -> Step {
+    fn word(&mut self, word: &str) -> ScanResult {
         for (index, letter) in word.bytes().enumerate().skip(1) {
             if self.text.get(self.read) != Some(&letter) {
                 return Err(self.token(word[..index].to_owned()));
@@ -227,7 +231,7 @@ impl<'a> Scan<'a> {
         }
         let next = self.text.get(self.read).map(|byte| char::from(*byte));
         match next {
-            Some(next) if is_of_token(next) => Err(self.token(word.to_owned())),
+            Some(next) if is_token_char(next) => Err(self.token(word.to_owned())),
             Some(_) | None => Ok(()),
         }
     }
@@ -238,7 +242,7 @@ impl<'a> Scan<'a> {
             if !byte.is_ascii() {
                 return format!("Invalid UTF-8 start byte 0x{byte:x}");
             }
-            if !is_of_token(char::from(byte)) {
+            if !is_token_char(char::from(byte)) {
                 break;
             }
             if begun.len() == TOKEN_MAX_CHARS {
@@ -248,12 +252,14 @@ impl<'a> Scan<'a> {
             begun.push(char::from(byte));
         }
         match self.quote {
-            Quote::Document => format!("Unrecognized token '{begun}': was expecting {VALUES}"),
-            Quote::Nothing => format!("Unrecognized token: was expecting {VALUES}"),
+            QuotePolicy::Document => {
+                format!("Unrecognized token '{begun}': was expecting {VALUES}")
+            }
+            QuotePolicy::Nothing => format!("Unrecognized token: was expecting {VALUES}"),
         }
     }
 
-    fn name(&mut self) -> Step {
+    fn name(&mut self) -> ScanResult {
         if self.read == self.text.len() {
             return Err("Unexpected end-of-input: was expecting closing '\"' for name".to_owned());
         }
@@ -262,7 +268,7 @@ impl<'a> Scan<'a> {
 
     /// Reads up to the closing quote. `what` names the text in the message if there is no closing
     /// quote.
-    fn string(&mut self, what: &str) -> Step {
+    fn string(&mut self, what: &str) -> ScanResult {
         loop {
             let byte = self.take();
             match byte.ok_or_else(|| format!("Unexpected end-of-input in {what}"))? {
@@ -285,7 +291,7 @@ impl<'a> Scan<'a> {
         }
     }
 
-    fn escape(&mut self) -> Step {
+    fn escape(&mut self) -> ScanResult {
         let end = || "Unexpected end-of-input in character escape sequence".to_owned();
         match self.take().ok_or_else(end)? {
             b'"' | b'\\' | b'/' | b'b' | b'f' | b'n' | b'r' | b't' => Ok(()),
@@ -307,7 +313,7 @@ impl<'a> Scan<'a> {
     }
 
     /// Reads the rest of a multi-byte character.
-    fn character(&mut self, first: u8) -> Step {
+    fn character(&mut self, first: u8) -> ScanResult {
         let more = match first {
             0xC0..=0xDF => 1,
             0xE0..=0xEF => 2,
@@ -329,7 +335,7 @@ impl<'a> Scan<'a> {
         }
     }
 
-    fn number(&mut self, first: u8) -> Step {
+    fn number(&mut self, first: u8) -> ScanResult {
         let misplaced = |byte: Option<u8>, what: &str| match byte {
             Some(byte) => {
                 let byte = described(byte.into());
@@ -387,7 +393,7 @@ impl<'a> Scan<'a> {
 
 /// Whether a character may be part of a word. This is Java's `isJavaIdentifierPart` for characters
 /// of one byte.
-fn is_of_token(c: char) -> bool {
+fn is_token_char(c: char) -> bool {
     c.is_alphanumeric() || c == '_' || c == '$'
 }
 

@@ -3,8 +3,8 @@
 use super::*;
 
 /// Returns Jackson's description without the document, and the position of the parser.
-fn said(document: &[u8]) -> (String, String) {
-    let text = tell(document, "(byte[])", Quote::Document);
+fn message_and_position(document: &[u8]) -> (String, String) {
+    let text = tell(document, "(byte[])", QuotePolicy::Document);
     let (what, place) = text.rsplit_once("\n at [Source: (byte[]); ").unwrap();
     (what.to_owned(), place.trim_end_matches(']').to_owned())
 }
@@ -44,7 +44,7 @@ fn error_texts_are_those_that_users_saw_at_aws() {
         ),
     ];
     for (document, what, place) in table {
-        assert_eq!(said(document), (what, place.to_owned()));
+        assert_eq!(message_and_position(document), (what, place.to_owned()));
     }
 }
 
@@ -76,7 +76,7 @@ fn an_early_end_is_reported_with_the_open_element() {
         (b"  ", "No content to map due to end-of-input"),
     ];
     for (document, what) in table {
-        assert_eq!(said(document).0, what);
+        assert_eq!(message_and_position(document).0, what);
     }
 }
 
@@ -120,7 +120,7 @@ fn smaller_mistakes_have_their_own_words() {
         (b"\"\xff\"", "Invalid UTF-8 start byte 0xff"),
     ];
     for (document, what) in table {
-        let (said, _) = said(document);
+        let (said, _) = message_and_position(document);
         assert!(said.starts_with(what), "{said}");
     }
 }
@@ -128,7 +128,7 @@ fn smaller_mistakes_have_their_own_words() {
 #[test]
 fn a_long_document_is_quoted_in_part() {
     let document = format!("x{}", " ".repeat(600));
-    let text = describe(document.as_bytes(), Quote::Document);
+    let text = describe(document.as_bytes(), QuotePolicy::Document);
     let quoted = format!("\"x{}\"[truncated 101 bytes]; line: 1", " ".repeat(499));
     assert!(text.contains(&quoted), "{text}");
 }
@@ -143,7 +143,7 @@ fn every_invalid_document_has_a_description() {
         let digits = (0..4).map(|place| number / pieces.len().pow(place) % pieces.len());
         let document: Vec<u8> = digits.flat_map(|digit| pieces[digit].to_vec()).collect();
         if serde_json::from_slice::<serde::de::IgnoredAny>(&document).is_err() {
-            assert!(!describe(&document, Quote::Document).is_empty());
+            assert!(!describe(&document, QuotePolicy::Document).is_empty());
         }
     }
 }
@@ -151,11 +151,15 @@ fn every_invalid_document_has_a_description() {
 #[test]
 fn descriptions_have_a_limit_and_no_secrets() {
     let long = [b'a'; 1_000];
-    assert!(said(&long).0.contains(&format!("'{}...'", "a".repeat(256))));
+    assert!(
+        message_and_position(&long)
+            .0
+            .contains(&format!("'{}...'", "a".repeat(256)))
+    );
     let deep = [b'['; 10_000];
-    let (what, place) = said(&deep);
+    let (what, place) = message_and_position(&deep);
     assert!(what.starts_with("Document nesting depth (1001)"), "{what}");
     assert_eq!(place, "line: 1, column: 1002");
-    let secret = describe(br#"{"PASSWORD": hunter2}"#, Quote::Nothing);
+    let secret = describe(br#"{"PASSWORD": hunter2}"#, QuotePolicy::Nothing);
     assert!(secret.starts_with("Unrecognized token: was"), "{secret}");
 }

@@ -10,7 +10,7 @@ fn of_many_workers_some_are_looked_at_beginning_anywhere() {
         queue.on_report(worker, free(1, 0), [0, 0], NOW);
     }
     let picked = |first: u64| match queue.acquire(&terms(), false, LATER, NOW, [first << 32, 0]) {
-        Acquired::Slot(slot) => slot.worker.id.0,
+        AcquireResult::Slot(slot) => slot.worker.id.0,
         other => panic!("{other:?}"),
     };
     assert_eq!([picked(0), picked(50), picked(99)], [1, 51, 1]);

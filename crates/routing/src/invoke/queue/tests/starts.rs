@@ -9,10 +9,10 @@ use super::*;
 fn a_start_that_a_report_shows_is_not_awaited_any_more() {
     let (queue, a) = (queue(), worker(1, 10, 8_192));
     queue.on_report(&a, free(1, 0), [0, 0], NOW);
-    let Acquired::Slot(slot) = queue.acquire(&terms(), false, LATER, NOW, [0, 0]) else {
+    let AcquireResult::Slot(slot) = queue.acquire(&terms(), false, LATER, NOW, [0, 0]) else {
         panic!("one is free");
     };
-    slot.used();
+    slot.mark_used();
     let workers = [Arc::clone(&a)];
     let _first = wait(&queue);
     assert_eq!(queue.plan(&workers, &workers, NOW).unwrap().starts[0].1, 1);
@@ -41,23 +41,23 @@ fn a_sandbox_that_an_invoke_is_on_its_way_to_counts_once() {
 }
 
 #[test]
-fn starts_that_a_worker_refused_or_lost_are_no_part_of_the_rate() {
+fn starts_that_a_worker_rejected_or_lost_are_no_part_of_the_rate() {
     let (queue, a, terms) = (queue(), worker(1, 10, 8_192), terms());
     terms.scale_out.on_others(999, NOW);
     let _waiting = queue.acquire(&terms, false, LATER, NOW, [0, 0]);
     let workers = [Arc::clone(&a)];
     let starts = |now| queue.plan(&workers, &workers, now).unwrap().starts.len();
     assert_eq!(starts(NOW), 1);
-    assert!(!terms.scale_out.is_open(NOW));
-    queue.on_start_refused(&a, StartRefusal::NoMemory, NOW);
-    assert!(terms.scale_out.is_open(NOW));
+    assert!(!terms.scale_out.allows_start(NOW));
+    queue.on_start_rejected(&a, StartRejection::NoMemory, NOW);
+    assert!(terms.scale_out.allows_start(NOW));
     let later = NOW.plus(NO_MEMORY_PAUSE_MS);
     assert_eq!(starts(later), 1);
     // A start that no report shows does not count twice when it is requested again. 125 starts are
     // available by then, and other gateways take them.
     let lost = later.plus(START_ASK_TTL_MS);
     terms.scale_out.on_others(125, lost);
-    assert!(!terms.scale_out.is_open(lost));
+    assert!(!terms.scale_out.allows_start(lost));
     assert_eq!(starts(lost), 1);
 }
 
@@ -73,7 +73,7 @@ fn a_sandbox_without_a_known_permit_is_not_tried_while_the_leader_is_asked() {
     queue.on_report(&a, free(1, 0), [0, 0], NOW);
     assert_eq!(bound(&mut waiting), None);
     let again = queue.acquire(&terms(), true, LATER, NOW, [0, 0]);
-    assert!(matches!(again, Acquired::Waiting { .. }));
+    assert!(matches!(again, AcquireResult::Waiting { .. }));
     drop(again);
     pool.on_ended();
     queue.on_report(&a, free(1, 0), [0, 0], NOW);
@@ -89,8 +89,8 @@ fn a_permit_moves_away_from_where_the_version_cannot_run() {
     let _waiting = wait(&queue);
     let plan = |now| queue.plan(&workers, &workers, now).unwrap();
     assert_eq!(plan(NOW).starts[0].0.id, a.id);
-    let foreign = StartRefusal::NotRunnable("for another machine".into());
-    queue.on_start_refused(&a, foreign, NOW);
+    let foreign = StartRejection::NotRunnable("for another machine".into());
+    queue.on_start_rejected(&a, foreign, NOW);
     let need = plan(NOW).need.unwrap();
     assert_eq!((need.ejected, need.refused_by), (vec![a.id], vec![a.id]));
     let later = plan(NOW.plus(NOT_RUNNABLE_PAUSE_MS));
@@ -99,10 +99,10 @@ fn a_permit_moves_away_from_where_the_version_cannot_run() {
 
 /// An invocation that a worker rejected has the highest number, but has waited longest.
 #[test]
-fn one_that_waits_again_is_the_last_to_be_refused() {
+fn one_that_waits_again_is_the_last_to_be_rejected() {
     let (queue, a) = (queue(), worker(1, 1, 8_192));
     let (_, mut waiting) = wait(&queue);
-    let Acquired::Waiting { mut slot, .. } = queue.acquire(&terms(), true, LATER, NOW, [0, 0])
+    let AcquireResult::Waiting { mut slot, .. } = queue.acquire(&terms(), true, LATER, NOW, [0, 0])
     else {
         panic!("nothing is free");
     };
@@ -117,13 +117,15 @@ fn one_that_waits_again_is_the_last_to_be_refused() {
 /// The new queue knows no worker yet. Without spare permits, its invocations are rejected at once,
 /// as in all queues.
 #[test]
-fn a_new_queue_waits_for_spare_permits_after_a_refusal() {
+fn a_new_queue_waits_for_spare_permits_after_a_rejection() {
     let (busy, new, a, terms) = (queue(), queue(), worker(1, 3, 8_192), terms());
     let acquire = |queue: &Arc<VersionQueue>| queue.acquire(&terms, false, LATER, NOW, [0, 0]);
     let first = acquire(&busy);
     busy.throttle(&[a], "Reason", NOW);
     let others: Vec<_> = (0..3).map(|_| acquire(&new)).collect();
-    let waits = others.iter().map(|g| matches!(g, Acquired::Waiting { .. }));
+    let waits = others
+        .iter()
+        .map(|g| matches!(g, AcquireResult::Waiting { .. }));
     assert_eq!(
         waits.collect::<Vec<_>>(),
         [true, true, false],
@@ -135,14 +137,14 @@ fn a_new_queue_waits_for_spare_permits_after_a_refusal() {
 /// busy on a worker that does not keep up.
 #[test]
 fn sandboxes_that_are_of_no_use_leave_room_for_one_that_is() {
-    let terms = Terms {
+    let terms = VersionSettings {
         sandboxes_max: Some(1),
         ..terms()
     };
     let (queue, a, b) = (queue(), worker(1, 0, 8_192), worker(2, 9, 8_192));
     queue.on_report(&a, free(1, 0), [0, 0], NOW);
     let waiting = queue.acquire(&terms, false, LATER, NOW, [0, 0]);
-    let Acquired::Waiting { mut slot, .. } = waiting else {
+    let AcquireResult::Waiting { mut slot, .. } = waiting else {
         panic!("no permit is there");
     };
     let workers = [Arc::clone(&a), Arc::clone(&b)];
@@ -181,12 +183,12 @@ fn starts_go_to_another_worker_while_a_disk_stalls() {
 /// The version may have one sandbox, and has one permit.
 #[test]
 fn where_the_disk_stalls_permits_of_starts_may_move_and_a_free_sandbox_is_used() {
-    let terms = Terms {
+    let terms = VersionSettings {
         sandboxes_max: Some(1),
         ..terms()
     };
     let (queue, a, b) = (queue(), worker(1, 1, 8_192), worker(2, 0, 8_192));
-    let Acquired::Waiting { mut slot, .. } = queue.acquire(&terms, false, LATER, NOW, [0, 0])
+    let AcquireResult::Waiting { mut slot, .. } = queue.acquire(&terms, false, LATER, NOW, [0, 0])
     else {
         panic!("nothing is free");
     };
@@ -232,7 +234,7 @@ fn while_a_free_sandbox_lacks_a_permit_all_others_are_named() {
     let named = || {
         let plan = queue.plan(&workers, &workers[..24], NOW).unwrap();
         let mut need = plan.need.unwrap();
-        need.name_useless(&workers, NOW);
+        need.add_unusable_workers(&workers, NOW);
         assert_eq!(need.refused_by, need.ejected);
         (
             need.wanted,
@@ -242,7 +244,7 @@ fn while_a_free_sandbox_lacks_a_permit_all_others_are_named() {
     };
     assert_eq!(named(), (1, 99, false));
     // The leader would not give this worker a permit.
-    a.tables.on_report(Report {
+    a.tables.on_report(WorkerLoadReport {
         free_memory_mib: 0,
         idle_memory_mib: 8_192,
         start_budget: 8,
@@ -263,7 +265,7 @@ fn workers_of_no_use_are_named_though_the_queue_does_not_look_at_them() {
     let named = |now| {
         let plan = queue.plan(&workers, &workers[..24], NOW).unwrap();
         let mut need = plan.need.unwrap();
-        need.name_useless(&workers, now);
+        need.add_unusable_workers(&workers, now);
         assert_eq!(need.refused_by, need.ejected);
         need.ejected
     };
@@ -303,14 +305,17 @@ fn starts_go_where_room_and_permits_are_left_by_those_before() {
 #[test]
 fn a_function_whose_version_workers_do_not_know_is_asked_for_anew_once_a_second() {
     let (queue, a) = (queue(), worker(1, 9, 8_192));
-    let refused = |why, now| queue.on_start_refused(&a, why, now);
-    assert!(!refused(StartRefusal::UnknownVersion, NOW), "nobody waits");
+    let rejected = |why, now| queue.on_start_rejected(&a, why, now);
+    assert!(
+        !rejected(StartRejection::UnknownVersion, NOW),
+        "nobody waits"
+    );
     let _waiting = wait(&queue);
-    assert!(!refused(StartRefusal::NoMemory, NOW));
+    assert!(!rejected(StartRejection::NoMemory, NOW));
     for (after_ms, is_asked) in [(0, true), (999, false), (1_000, true), (1_999, false)] {
         let now = NOW.plus(after_ms);
         assert_eq!(
-            refused(StartRefusal::UnknownVersion, now),
+            rejected(StartRejection::UnknownVersion, now),
             is_asked,
             "{after_ms}"
         );
@@ -324,7 +329,7 @@ fn busy(worker: &Arc<Worker>) -> (Arc<VersionQueue>, Vec<(Ticket, Receiver)>) {
     for sent in 0..600 {
         queue.on_report(worker, free(1, sent), [0, 7], NOW);
         match queue.acquire(&terms(), false, LATER, NOW, [0, 0]) {
-            Acquired::Slot(slot) => slot.used(),
+            AcquireResult::Slot(slot) => slot.mark_used(),
             other => panic!("{other:?}"),
         }
     }
@@ -401,10 +406,10 @@ fn the_speed_of_a_burst_is_known_as_soon_as_invocations_end() {
         for sent in 0..ended {
             queue.on_report(&a, free(1, sent), [0, 7], NOW);
             match queue.acquire(&terms(), false, LATER, NOW, [0, 0]) {
-                Acquired::Slot(slot) => slot.used(),
+                AcquireResult::Slot(slot) => slot.mark_used(),
                 other => panic!("{other:?}"),
             }
-            queue.on_answered(&a, free(1, sent + 1), NOW);
+            queue.on_response(&a, free(1, sent + 1), NOW);
         }
         queue.on_report(&a, free(0, ended), [0, 8], NOW);
         let _waiting: Vec<_> = (0..20).map(|_| wait(&queue)).collect();
