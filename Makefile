@@ -99,15 +99,6 @@ test-v2: setup
 	  | tee /dev/stderr | sed -n 's/^ *Executable .*(\(.*\))$$/\1/p'); \
 	scripts/v2/run $(V2_SECONDS) scripts/v2/tests $$(realpath $$programs)
 
-# Kills, stops and restarts under load take minutes and measure times: apart from what every change must pass.
-FAULTS = event_faults failover operators quotas rolling slow_workers source_faults stack_faults
-# 16 minutes, 13 GB of memory and 14 GB of disk.
-EXTREMES = extremes
-# Real brokers, in Java and Erlang, and real servers of S3 and Kinesis.
-BROKERS = brokers servers
-# Official SDKs, of which that for Rust takes minutes to build, and Terraform, where it and its provider are installed.
-SDKS = sdks powertools terraform tools
-
 # Packages of clients that only some runtimes need, the packs, the functions that are compiled.
 define install_runtimes
 	scripts/setup $(if $(shell command -v npm),,npm) $(if $(filter dotnet%,$(1)),mono-mcs) $(if $(filter java% python3.12,$(1)),$(if $(shell command -v mvn),,maven)) $(if $(filter java%,$(1)),$(if $(shell command -v javac),,default-jdk-headless))
@@ -118,12 +109,12 @@ endef
 # Every runtime that there is a recipe of: minutes to install the first time, so apart from what every change must pass.
 test-runtimes: runtimes
 	$(call install_runtimes,$(EVERY))
-	HEARTH_TEST_RUNTIMES="$(EVERY)" $(PYTEST) tests/e2e/test_runtimes.py
+	HEARTH_TEST_RUNTIMES="$(EVERY)" $(PYTEST) tests/e2e/sandbox/test_runtimes.py
 
 # Tests mostly wait: two files at a time take half as long, each with clusters of its own.
 SIDE_BY_SIDE = --numprocesses 2 --dist loadfile
 
-# The last four are a registry and what builds and pushes images, for tests/e2e/test_images.py.
+# The last four are a registry and what builds and pushes images, for tests/e2e/lambda/test_images.py.
 TEST_PACKAGES = runc runsc postgresql prometheus awscli docker-registry umoci skopeo openssl
 
 # The files that the end-to-end tests need besides the build. `make test` prepares them while the
@@ -134,29 +125,29 @@ test-packs: runtimes
 	$(call install_runtimes,$(TESTED))
 
 test-e2e: test-packs
-	HEARTH_TEST_RUNTIMES="$(TESTED)" $(PYTEST) $(SIDE_BY_SIDE) tests/e2e $(patsubst %,--ignore=tests/e2e/test_%.py,$(FAULTS) $(EXTREMES) $(BROKERS) $(SDKS))
+	HEARTH_TEST_RUNTIMES="$(TESTED)" $(PYTEST) $(SIDE_BY_SIDE) tests/e2e $(patsubst %,--ignore=tests/e2e/%,extremes brokers sdks)
 
 # Minutes: events while nodes are killed and a disk fills.
 EVENTS ?= 50000
 soak-events: runtimes
-	EVENTS=$(EVENTS) $(PYTEST) -s tests/e2e/test_event_faults.py tests/e2e/test_source_faults.py
+	EVENTS=$(EVENTS) $(PYTEST) -s tests/faults/test_event_faults.py tests/faults/test_source_faults.py
 
 fuzz: runtimes
-	HEARTH_FUZZ_REQUESTS=$(or $(REQUESTS),100000) $(PYTEST) -s tests/e2e/test_fuzz.py
+	HEARTH_FUZZ_REQUESTS=$(or $(REQUESTS),100000) $(PYTEST) -s tests/e2e/gateway/test_fuzz.py
 
 fuzz-parsers: setup
 	scripts/setup g++
 	tests/fuzz/run $(or $(SECONDS),600) $(TARGETS)
 
 test-extremes: runtimes
-	$(PYTEST) -s $(EXTREMES:%=tests/e2e/test_%.py)
+	$(PYTEST) -s tests/e2e/extremes
 
 # RabbitMQ comes from Debian, Apache Kafka from Maven.
 test-brokers: runtimes
 	scripts/setup rabbitmq-server default-jre-headless openssl $(if $(shell command -v mvn),,maven)
 	mvn --batch-mode --quiet --file tests/brokers/pom.xml dependency:copy-dependencies -DoutputDirectory=$(CURDIR)/target/kafka
 	.venv/bin/pip install -q --disable-pip-version-check kafka-python==2.3.3 pika==1.5.2
-	$(PYTEST) $(BROKERS:%=tests/e2e/test_%.py)
+	$(PYTEST) tests/e2e/brokers
 
 # The applications name these runtimes.
 test-apps: runtimes
@@ -165,7 +156,7 @@ test-apps: runtimes
 
 test-sdks: runtimes
 	$(call install_runtimes,nodejs22.x)
-	$(PYTEST) $(SDKS:%=tests/e2e/test_%.py)
+	$(PYTEST) tests/e2e/sdks
 
 # `make test` has only four resource types.
 test-app-updates: runtimes
@@ -173,11 +164,11 @@ test-app-updates: runtimes
 	HEARTH_PROFILE=$(PROFILE) .venv/bin/python tests/apps/updates.py $(or $(APPS),../shared/apps) $(SEQUENCES)
 
 test-stacks: runtimes
-	HEARTH_STACK_TYPES="$${HEARTH_STACK_TYPES:-.}" $(PYTEST) -s tests/e2e/test_stack_updates.py
+	HEARTH_STACK_TYPES="$${HEARTH_STACK_TYPES:-.}" $(PYTEST) -s tests/e2e/cloudformation/test_stack_updates.py
 
 test-faults: runtimes
 	scripts/build-examples
-	$(PYTEST) $(FAULTS:%=tests/e2e/test_%.py)
+	$(PYTEST) tests/faults
 
 # The executable of an earlier commit is built in a worktree, which stays for the next time.
 OLD ?= $(or $(BASE),HEAD~1)
@@ -189,7 +180,7 @@ old: setup
 	cd $(OLD_TREE) && cargo build --locked $(if $(filter release,$(PROFILE)),--release) --package hearth
 
 test-upgrade: runtimes old
-	HEARTH_OLD=$(OLD_TREE)/target/$(PROFILE)/hearth $(PYTEST) -s tests/e2e/test_upgrade.py
+	HEARTH_OLD=$(OLD_TREE)/target/$(PROFILE)/hearth $(PYTEST) -s tests/e2e/cluster/test_upgrade.py
 
 # The chart on a real cluster, with an image that its nodes can pull: nothing is built here.
 test-k8s: setup

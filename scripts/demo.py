@@ -10,11 +10,11 @@ import tempfile
 import time
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
-sys.path.insert(0, str(ROOT / "tests/e2e"))
+sys.path.insert(0, str(ROOT / "tests"))
 import os
 
 os.environ.setdefault("HEARTH_PROFILE", "demo")
-from harness import Cluster, active, hearth, invoke, until, zipped  # noqa: E402
+from support.harness import Cluster, active, hearth, invoke, until, zipped  # noqa: E402
 
 
 def say(text):

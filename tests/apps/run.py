@@ -5,9 +5,9 @@ import pathlib
 import subprocess
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "e2e"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
-from harness import running
+from support.harness import running
 
 if __name__ == "__main__":
     folder, *arguments = sys.argv[1:]

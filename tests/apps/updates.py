@@ -17,11 +17,11 @@ import threading
 import time
 import types
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "e2e"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
-from harness import running
-from stack_cases import CASES, resource
-from test_stack_updates import Services, Stack, create_shared, is_replacing, normalized, poison_of
+from support.harness import running
+from support.stack_cases import CASES, resource
+from support.stacks import Services, Stack, create_shared, is_replacing, normalized, poison_of
 
 UPDATES = 10
 # The types whose state can be read without knowing the rest of the application.

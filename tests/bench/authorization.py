@@ -6,13 +6,13 @@ import statistics
 import sys
 
 HERE = pathlib.Path(__file__).resolve().parent
-sys.path[:0] = [str(HERE.parent / "e2e"), str(HERE / "peers")]
+sys.path[:0] = [str(HERE.parent), str(HERE / "peers")]
 
 import load
 import measure
 import servers
-from harness import ROOT, until
-from principals import allow, create_role, create_user, deny, is_denied
+from support.harness import ROOT, until
+from support.principals import allow, create_role, create_user, deny, is_denied
 
 ROUNDS = int(os.environ.get("ROUNDS", "30"))
 STATEMENTS = [

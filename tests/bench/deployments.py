@@ -6,9 +6,9 @@ import statistics
 import sys
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "e2e"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
-from harness import ROLE, create, invoke, running, until, zipped
+from support.harness import ROLE, create, invoke, running, until, zipped
 
 CODE = "def handler(event, context):\n    return {}\n"
 # `sam deploy` sends such a template after it has uploaded the code.

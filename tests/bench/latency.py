@@ -7,9 +7,9 @@ import re
 import sys
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "e2e"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
-from harness import ROLE, create, running, until
+from support.harness import ROLE, create, running, until
 
 EVENTS = 200
 # The function reads the same clock as the client.

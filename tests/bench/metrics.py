@@ -17,9 +17,9 @@ import botocore.auth
 import botocore.awsrequest
 import botocore.credentials
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "e2e"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from harness import running
+from support.harness import running
 
 FUNCTIONS, WORKERS, DAY_S, ROUNDS = 1_000, 3, 86_400, 9
 # AWS's limit of the queries in one request.

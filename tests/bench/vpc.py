@@ -6,10 +6,10 @@ import sys
 import tempfile
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "e2e"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
-from harness import ROOT, Cluster, create, hearth, invoke
-from namespaces import inside, linked
+from support.harness import ROOT, Cluster, create, hearth, invoke
+from support.namespaces import inside, linked
 
 ROUNDS = 25
 APP = {"app.py": "def handler(event, context): pass"}

@@ -2,9 +2,7 @@
 
 import concurrent.futures
 import json
-import pathlib
 import socket
-import sys
 import types
 
 import boto3
@@ -12,10 +10,8 @@ import pytest
 from net import Net, sh
 from nodes import ACCESS_KEY, HEARTH, SECRET_KEY, Cluster
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "e2e"))
-
-from harness import create, invoke, until  # noqa: E402
-from namespaces import inside  # noqa: E402
+from support.harness import create, invoke, until
+from support.namespaces import inside
 
 HOST = "10.1.0.5"
 APP = f"""

@@ -1,29 +1,26 @@
-"""One cluster of one process for the API tests; the cluster tests start their own."""
+"""Fixtures that several test files of different services share."""
 
-import uuid
-
+import shutil
 import pytest
-
-from harness import Cluster
-
-
-def pytest_configure(config):
-    # Else a client that ends with an exception in its thread is load that is missing, and nobody's failure.
-    config.addinivalue_line("filterwarnings", "error::pytest.PytestUnhandledThreadExceptionWarning")
+from support.sdks import BUILD_SECONDS, NODE, OUT, SOURCES, needed, run
 
 
-@pytest.fixture(scope="session")
-def cluster(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("one")).start()
-    yield cluster
-    cluster.stop()
-
-
-@pytest.fixture(scope="session")
-def client(cluster):
-    return cluster.client()
-
-
-@pytest.fixture
-def name():
-    return f"f-{uuid.uuid4().hex[:12]}"
+@pytest.fixture(scope="module")
+def javascript():
+    """A folder with the programs and the packages that they import: those are looked for beside them alone."""
+    needed("node", "npm")
+    version = run(["node", "--version"], 60).strip()
+    if int(version.lstrip("v").split(".")[0]) < NODE:
+        pytest.skip(f"node {version}, and the SDK asks for {NODE}")
+    out = OUT / "js"
+    out.mkdir(parents=True, exist_ok=True)
+    lock = (SOURCES / "js" / "package-lock.json").read_bytes()
+    stamp = out / ".installed"
+    for old in out.glob("*.mjs"):
+        old.unlink()
+    for source in (SOURCES / "js").iterdir():
+        shutil.copy(source, out)
+    if not stamp.exists() or stamp.read_bytes() != lock:
+        run(["npm", "ci", "--no-audit", "--no-fund"], BUILD_SECONDS, cwd=out)
+        stamp.write_bytes(lock)
+    return out

@@ -7,17 +7,13 @@ for it. PEER is the HOST:PORT of a server in that network.
 import base64
 import contextlib
 import os
-import pathlib
 import re
 import subprocess
-import sys
 
 import boto3
 import pytest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "e2e"))
-
-from harness import create, invoke, until  # noqa: E402
+from support.harness import create, invoke, until  # noqa: E402
 
 pytestmark = pytest.mark.skipif(not (os.environ.get("NETWORK") and os.environ.get("PEER")), reason="NETWORK and PEER are not set")
 

@@ -9,7 +9,7 @@ import subprocess
 import tempfile
 import time
 
-from harness import ROOT
+from support.harness import ROOT
 
 TOOLS = ROOT / "target" / "peers"
 # wrk sends the files of a folder in the order of their numbers in the file `order`.

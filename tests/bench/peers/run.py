@@ -11,13 +11,13 @@ import subprocess
 import sys
 
 HERE = pathlib.Path(__file__).resolve().parent
-sys.path.insert(0, str(HERE.parents[1] / "e2e"))
+sys.path.insert(0, str(HERE.parents[1]))
 
 import measure
 import report
 import servers
-from harness import ROOT
-from namespaces import inside, linked
+from support.harness import ROOT
+from support.namespaces import inside, linked
 
 
 def arguments():

@@ -17,7 +17,7 @@ import boto3
 import botocore.auth
 import botocore.awsrequest
 import botocore.credentials
-from harness import BOOTSTRAP, ROOT, Cluster, create, free_port, until
+from support.harness import BOOTSTRAP, ROOT, Cluster, create, free_port, until
 from load import TOOLS, Request, family
 
 HANDLER = {"app.py": "def handler(event, context):\n    return event\n"}

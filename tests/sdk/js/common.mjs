@@ -12,7 +12,7 @@ export const client = new LambdaClient({});
 after(() => client.destroy());
 export const SOON = { client, maxWaitTime: 60, minDelay: 1, maxDelay: 1 };
 
-/** The package NAME.zip, which tests/e2e/test_sdks.py wrote. */
+/** The package NAME.zip, which tests/e2e/sdks/test_sdks.py wrote. */
 export const packaged = (name) => readFileSync(`${process.env.HEARTH_SDK_ZIPS}/${name}.zip`);
 export const unique = (what) => `${what}-${randomBytes(6).toString("hex")}`;
 export const arn = (name) => `arn:aws:lambda:us-east-1:000000000000:function:${name}`;

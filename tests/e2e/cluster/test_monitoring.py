@@ -1,0 +1,64 @@
+"""The dashboards and alert rules of deploy/monitoring, in a real Prometheus that scrapes a cluster."""
+
+import json
+import re
+import subprocess
+import urllib.parse
+import urllib.request
+
+import pytest
+from support.harness import ROOT, create, free_port, invoke, until
+
+FOLDER = ROOT / "deploy/monitoring"
+NAME = r"hearth_[a-z_]+"
+
+
+def panels():
+    """The queries of all dashboards."""
+    boards = [json.loads(file.read_text()) for file in FOLDER.glob("*.json")]
+    queries = [target["expr"] for board in boards for panel in board["panels"] for target in panel["targets"]]
+    return [query.replace("$__rate_interval", "1m") for query in queries]
+
+
+@pytest.fixture(scope="module")
+def ask(cluster, client, tmp_path_factory):
+    create(client, "monitored", {"app.py": "def handler(event, context): pass"})
+    invoke(client, "monitored")
+    directory, address = tmp_path_factory.mktemp("prometheus"), f"127.0.0.1:{free_port()}"
+    targets = [node["admin_addr"] for node in cluster.info["nodes"]]
+    (directory / "options.yaml").write_text(json.dumps({
+        "global": {"scrape_interval": "1s", "evaluation_interval": "1s"}, "rule_files": [str(FOLDER / "alerts.yaml")],
+        "scrape_configs": [{"job_name": "hearth", "static_configs": [{"targets": targets}]}]}))
+    server = subprocess.Popen(["prometheus", f"--config.file={directory}/options.yaml", f"--storage.tsdb.path={directory}/data",
+                               f"--web.listen-address={address}", "--log.level=warn"])
+
+    def ask(path, **query):
+        with urllib.request.urlopen(f"http://{address}/api/v1/{path}?{urllib.parse.urlencode(query)}", timeout=10) as answer:
+            return json.load(answer)["data"]
+
+    try:
+        until(lambda: len(ask("query", query="rate(hearth_process_cpu_seconds_total[1m])")["result"]) == len(targets), "two scrapes")
+        yield ask
+    finally:
+        server.kill()
+        server.wait()
+
+
+def test_dashboards_alerts_and_documents_name_only_metrics_that_exist(ask):
+    texts = [file.read_text() for file in (*FOLDER.iterdir(), ROOT / "docs/operate/operations.md")]
+    named = {name for text in texts for name in re.findall(NAME, text)}
+    assert len(named) > 30 and named - set(ask("label/__name__/values")) == set()
+
+
+def test_every_panel_has_values(ask):
+    # A healthy cluster has no server errors.
+    queries = [query for query in panels() if '"5.."' not in query]
+    assert len(queries) > 30
+    for query in queries:
+        until(lambda: ask("query", query=query)["result"], f"values of {query}")
+
+
+def test_every_rule_is_evaluated_and_the_cluster_has_a_leader(ask):
+    rules = lambda: {rule["name"]: rule for rule in ask("rules")["groups"][0]["rules"]}
+    until(lambda: all(rule["health"] == "ok" for rule in rules().values()), "all rules are evaluated")
+    until(lambda: {rules()[name]["state"] for name in ("HearthNoLeader", "HearthWorkerLost")} == {"inactive"}, "no alert about nodes")

@@ -1,0 +1,99 @@
+"""The bill is the sum of the REPORT lines to the millisecond, also after a worker was killed."""
+
+import csv
+import datetime
+import io
+import re
+import subprocess
+import threading
+
+import botocore.exceptions
+import pytest
+
+from support.harness import HEARTH, Cluster, Threads, create, invoke, until
+
+APP = "import time\ndef handler(event, context):\n    time.sleep(event['ms'] / 1000)\n"
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    cluster = Cluster(tmp_path_factory.mktemp("usage"), controllers=1, workers=2, gateways=1).start()
+    yield cluster
+    cluster.stop()
+
+
+def reported(cluster, name):
+    """The number of REPORT lines, and their billed time multiplied by the memory, in MB-milliseconds."""
+    pages = cluster.client(service="logs").get_paginator("filter_log_events").paginate(
+        logGroupName=f"/aws/lambda/{name}", filterPattern='"REPORT RequestId"'
+    )
+    lines = [event["message"] for page in pages for event in page["events"]]
+    found = [re.search(r"Billed Duration: (\d+) ms\tMemory Size: (\d+) MB", line) for line in lines]
+    return len(lines), sum(int(one[1]) * int(one[2]) for one in found)
+
+
+def billed(cluster, name):
+    """The same numbers of Cost Explorer."""
+    start = datetime.datetime.now(datetime.timezone.utc).date().replace(day=1)
+    end = (start + datetime.timedelta(days=32)).replace(day=1)
+    answer = cluster.client(service="ce").get_cost_and_usage(
+        TimePeriod={"Start": str(start), "End": str(end)}, Granularity="MONTHLY", Metrics=["UsageQuantity"],
+        Filter={"Tags": {"Key": "name", "Values": [name]}}, GroupBy=[{"Type": "DIMENSION", "Key": "USAGE_TYPE"}],
+    )
+    groups = answer["ResultsByTime"][0]["Groups"]
+    amounts = {group["Keys"][0]: float(group["Metrics"]["UsageQuantity"]["Amount"]) for group in groups}
+    return round(amounts["Request"]), round(amounts["Lambda-GB-Second"] * 1_024_000)
+
+
+def test_the_bill_is_the_sum_of_the_report_lines(cluster, name):
+    client = cluster.client()
+    create(client, name, {"app.py": APP}, Architectures=["x86_64"], MemorySize=192, Tags={"name": name})
+
+    def settled(count):
+        until(lambda: reported(cluster, name)[0] == count, f"{count} REPORT lines")
+        assert until(lambda: billed(cluster, name), "the bill") == reported(cluster, name)
+
+    for ms in (1, 5, 20):
+        invoke(client, name, {"ms": ms})
+    settled(3)
+    for worker in cluster.nodes("worker"):
+        cluster.kill(worker)
+        cluster.wait_restarted(worker)
+    until(lambda: invoke(client, name, {"ms": 3}), "an invocation after the kills")
+    settled(4)
+
+    shown = subprocess.run([HEARTH, "usage", "--function", name, "--csv"], env=cluster.env(), capture_output=True, text=True, timeout=30)
+    assert shown.returncode == 0, shown.stderr
+    rows = {row["SkuId"]: row for row in csv.DictReader(io.StringIO(shown.stdout))}
+    assert round(float(rows["AWS Lambda/Lambda-GB-Second"]["ConsumedQuantity"]) * 1_024_000) == billed(cluster, name)[1]
+    assert rows["AWS Lambda/Request"]["Tags"] == f'{{"name":"{name}"}}'
+
+
+def test_a_line_on_disk_has_its_usage_when_a_worker_dies_under_load(cluster, name):
+    create(cluster.client(), name, {"app.py": APP}, Architectures=["x86_64"], Tags={"name": name})
+    load = Threads()
+
+    def run():
+        client = cluster.client()
+        while not load.stopping.is_set():
+            try:
+                invoke(client, name, {"ms": 1})
+            except (botocore.exceptions.ClientError, botocore.exceptions.HTTPClientError):
+                pass  # the worker was killed
+
+    load.threads = [threading.Thread(target=run) for _ in range(4)]
+    with load:
+        until(lambda: reported(cluster, name)[0] > 50, "load")
+        for worker in cluster.nodes("worker"):
+            cluster.kill(worker)
+            cluster.wait_restarted(worker)
+
+    def agree():
+        lines, usage = reported(cluster, name), billed(cluster, name)
+        # A crash may cost a line that was not written yet. Its usage may be there.
+        assert usage[0] >= lines[0] > 50 and usage[1] >= lines[1], (usage, lines)
+        assert usage[0] - lines[0] < 200, (usage, lines)
+        return True
+
+    # Answers lack a restarted worker until the gateway is connected to it again.
+    until(agree, "the bill has the lines of both workers")

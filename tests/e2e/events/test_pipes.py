@@ -1,0 +1,105 @@
+"""EventBridge Pipes: from queues and streams through filters and enrichments to targets."""
+
+import json
+
+import pytest
+from support.harness import Cluster, create, until
+
+APP = """
+import json
+def handler(event, context):
+    print("GOT " + json.dumps(event))
+    if "poison" in json.dumps(event):
+        raise ValueError("as it should")
+    return [{"order": json.loads(one["body"])["id"], "price": 7} for one in event if "body" in one]
+"""
+TRUST = {"Version": "2012-10-17", "Statement": [
+    {"Effect": "Allow", "Principal": {"Service": "pipes.amazonaws.com"}, "Action": "sts:AssumeRole"}]}
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    cluster = Cluster(tmp_path_factory.mktemp("pipes")).start()
+    yield cluster
+    cluster.stop()
+
+
+@pytest.fixture(scope="module")
+def function(cluster):
+    return create(cluster.client(), "prices", {"app.py": APP})["FunctionArn"]
+
+
+def role(cluster, name, *actions):
+    """A role that may do these things and nothing else."""
+    iam = cluster.client(service="iam")
+    arn = iam.create_role(RoleName=name, AssumeRolePolicyDocument=json.dumps(TRUST))["Role"]["Arn"]
+    policy = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": list(actions), "Resource": "*"}]}
+    iam.put_role_policy(RoleName=name, PolicyName="p", PolicyDocument=json.dumps(policy))
+    return arn
+
+
+def queue(cluster, name):
+    sqs = cluster.client(service="sqs")
+    url = sqs.create_queue(QueueName=name, Attributes={"VisibilityTimeout": "5"})["QueueUrl"]
+    return sqs, url, sqs.get_queue_attributes(QueueUrl=url, AttributeNames=["QueueArn"])["Attributes"]["QueueArn"]
+
+
+def received(sqs, url):
+    got = sqs.receive_message(QueueUrl=url, WaitTimeSeconds=2, MaxNumberOfMessages=10).get("Messages", [])
+    for message in got:
+        sqs.delete_message(QueueUrl=url, ReceiptHandle=message["ReceiptHandle"])
+    return [message["Body"] for message in got]
+
+
+def test_messages_are_filtered_enriched_and_sent_on(cluster, function):
+    pipes = cluster.client(service="pipes")
+    sqs, source, source_arn = queue(cluster, "orders")
+    _, target, target_arn = queue(cluster, "priced")
+    made = pipes.create_pipe(
+        Name="orders", Source=source_arn, Enrichment=function, Target=target_arn,
+        RoleArn=role(cluster, "orders-pipe", "sqs:*", "lambda:InvokeFunction"),
+        SourceParameters={"FilterCriteria": {"Filters": [{"Pattern": '{"body": {"paid": [true]}}'}]}},
+        TargetParameters={"InputTemplate": '{"order": <$.order>, "text": "costs <$.price>"}'})
+    assert made["CurrentState"] == "CREATING"
+    for number, paid in ((1, True), (2, False), (3, True)):
+        sqs.send_message(QueueUrl=source, MessageBody=json.dumps({"id": number, "paid": paid}))
+    got = []
+    until(lambda: got.extend(received(sqs, target)) or len(got) >= 2, "the target has both orders")
+    assert sorted(json.loads(body)["order"] for body in got) == [1, 3]
+    assert json.loads(got[0])["text"] == "costs 7"
+    left = ["ApproximateNumberOfMessages", "ApproximateNumberOfMessagesNotVisible"]
+    counts = lambda: sqs.get_queue_attributes(QueueUrl=source, AttributeNames=left)["Attributes"].values()
+    until(lambda: set(counts()) == {"0"}, "the source is empty")
+
+    pipes.stop_pipe(Name="orders")
+    assert pipes.describe_pipe(Name="orders")["CurrentState"] == "STOPPED"
+    pipes.delete_pipe(Name="orders")
+    with pytest.raises(pipes.exceptions.NotFoundException):
+        pipes.describe_pipe(Name="orders")
+
+
+def test_failed_records_of_a_pipe_reach_the_dead_letter_queue(cluster, function):
+    tables, pipes = cluster.client(service="dynamodb", retries=5), cluster.client(service="pipes")
+    table = tables.create_table(
+        TableName="items", BillingMode="PAY_PER_REQUEST", KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
+        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
+        StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"})["TableDescription"]
+    sqs, letters, letters_arn = queue(cluster, "letters")
+    arn = pipes.create_pipe(
+        Name="items", Source=table["LatestStreamArn"], Target=function,
+        RoleArn=role(cluster, "items-pipe", "dynamodb:*", "lambda:InvokeFunction", "sqs:SendMessage"),
+        SourceParameters={"DynamoDBStreamParameters": {
+            "StartingPosition": "TRIM_HORIZON", "BatchSize": 1, "MaximumRetryAttempts": 0,
+            "DeadLetterConfig": {"Arn": letters_arn}}})["Arn"]
+    for key in ("one", "poison", "two"):
+        tables.put_item(TableName="items", Item={"id": {"S": key}})
+    got = []
+    until(lambda: got.extend(received(sqs, letters)) or got, "the dead-letter queue has the failure")
+    letter = json.loads(got[0])
+    assert letter["context"] == {"partnerResourceArn": arn, "condition": "RetryAttemptsExhausted"}
+    assert letter["DDBStreamBatchInfo"]["batchSize"] == 1
+
+    logs = cluster.client(service="logs")
+    seen = lambda: [event["message"] for event in logs.filter_log_events(
+        logGroupName="/aws/lambda/prices", filterPattern="GOT")["events"]]
+    until(lambda: any('"two"' in line for line in seen()), "the function has the records behind the failure")

@@ -1,0 +1,122 @@
+"""Streams as event sources: those of the embedded DynamoDB, and Kinesis by a stand-in."""
+
+import collections
+import json
+
+import pytest
+from support.harness import Cluster, create, until
+from support.stand_in import ACCOUNT, Queue, StandIn
+from support.streams import APP, batches, read, wait
+
+
+@pytest.fixture(scope="module")
+def services(tmp_path_factory):
+    stand_in = StandIn(tmp_path_factory.mktemp("services"))
+    yield stand_in
+    stand_in.stop()
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory, services):
+    path = tmp_path_factory.mktemp("streams")
+    options = path / "options.toml"
+    options.write_text("".join(
+        f'[gateway.endpoints.{service}]\nurl = "{services.url}"\naccess_key_id = "{ACCOUNT}"\nsecret_access_key = "secret"\n'
+        for service in ("sqs", "kinesis")))
+    cluster = Cluster(path, gateways=2, extra=["--options", str(options)]).start().with_role()
+    yield cluster
+    cluster.stop()
+
+
+@pytest.fixture(scope="module")
+def client(cluster):
+    return cluster.client()
+
+
+class Table:
+    """A table with a stream."""
+
+    def __init__(self, cluster, name):
+        self.client, self.name = cluster.client(service="dynamodb", retries=5), name
+        keys = {"KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}],
+                "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}]}
+        stream = {"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"}
+        made = self.client.create_table(TableName=name, BillingMode="PAY_PER_REQUEST", StreamSpecification=stream, **keys)
+        self.arn = made["TableDescription"]["LatestStreamArn"]
+
+    def put(self, *ids, **more):
+        for id in ids:
+            self.client.put_item(TableName=self.name, Item={"id": {"S": id}, **more})
+
+
+def test_a_poisoned_record_is_found_by_halving_and_reported(cluster, client, services, name):
+    create(client, name, {"app.py": APP})
+    table, queue = Table(cluster, name), Queue(services, name)
+    table.put("a", "b", "poison", "c", "left-out")
+    pattern = json.dumps({"dynamodb": {"Keys": {"id": {"S": [{"anything-but": "left-out"}]}}}})
+    uuid = read(client, name, table.arn, MaximumRetryAttempts=1, BisectBatchOnFunctionError=True,
+                DestinationConfig={"OnFailure": {"Destination": queue.arn}}, FilterCriteria={"Filters": [{"Pattern": pattern}]})
+    [failure] = queue.records()
+    assert (failure["requestContext"]["condition"], failure["requestContext"]["approximateInvokeCount"]) == ("RetryAttemptsExhausted", 2)
+    assert (failure["DDBStreamBatchInfo"]["batchSize"], failure["DDBStreamBatchInfo"]["streamArn"]) == (1, table.arn)
+    # The last batch runs after the failure is reported.
+    until(lambda: ["c"] in batches(cluster, name), "the record behind the failure")
+    assert batches(cluster, name) == [["a", "b", "poison", "c"], ["a", "b"], ["poison", "c"], ["poison"], ["poison"], ["c"]]
+    until(lambda: client.get_event_source_mapping(UUID=uuid)["LastProcessingResult"] == "OK", "the last result")
+
+
+def test_records_that_are_reported_come_again_with_those_behind(cluster, client, name):
+    create(client, name, {"app.py": APP})
+    table = Table(cluster, name)
+    table.put("a", "report", "b")
+    read(client, name, table.arn, MaximumRetryAttempts=0, FunctionResponseTypes=["ReportBatchItemFailures"])
+    until(lambda: batches(cluster, name) == [["a", "report", "b"], ["report", "b"]], "a batch from the reported record on")
+
+
+def test_a_stream_that_is_not_there_is_refused(cluster, client, name):
+    create(client, name, {"app.py": APP})
+    arn = f"arn:aws:dynamodb:us-east-1:{ACCOUNT}:table/none/stream/2025-02-22T03:03:25.490"
+    with pytest.raises(client.exceptions.InvalidParameterValueException, match=f"Stream not found: {arn}"):
+        read(client, name, arn)
+
+
+def test_keys_of_kinesis_keep_their_order_in_all_shards(cluster, client, services, name):
+    kinesis = services.client("kinesis")
+    kinesis.create_stream(StreamName=name, ShardCount=2)
+    until(lambda: kinesis.describe_stream(StreamName=name)["StreamDescription"]["StreamStatus"] == "ACTIVE", "a stream")
+    create(client, name, {"app.py": APP})
+    read(client, name, f"arn:aws:kinesis:us-east-1:{ACCOUNT}:stream/{name}", StartingPosition="LATEST", ParallelizationFactor=2, BatchSize=10)
+    texts = [f"{key}:{number:02}" for number in range(20) for key in "abcd"]
+    for text in texts:
+        kinesis.put_record(StreamName=name, Data=text.encode(), PartitionKey=text[0])
+    seen = collections.defaultdict(list)
+    for text in (text for batch in wait(cluster, name, texts, "all records") for text in batch):
+        seen[text[0]].append(text)
+    assert all(found == sorted(found) and len(found) == 20 for found in seen.values()), seen
+
+
+def test_another_gateway_reads_on_without_a_gap(cluster, client, name):
+    create(client, name, {"app.py": APP})
+    table = Table(cluster, name)
+    uuid = read(client, name, table.arn, StartingPosition="LATEST", BatchSize=5)
+    texts = [f"{number:03}" for number in range(60)]
+    table.put(*texts[:20])
+    wait(cluster, name, texts[:20], "the first records")
+
+    def reader():
+        logs = (cluster.data_dir / "data" / "logs").glob("gateway-*.log")
+        lines = [line for log in logs for line in log.read_text().splitlines() if table.arn in line]
+        found = [json.loads(line) for line in lines]
+        return next(one["node"] for one in found if one["message"] == "this gateway reads a stream")
+
+    gateway = next(node for node in cluster.nodes("gateway") if node["id"] == reader())
+    # The writer uses the gateway that stays: its retries end sooner than a slow restart.
+    other = next(node for node in cluster.nodes("gateway") if node["id"] != gateway["id"])
+    table.client = cluster.client(f"http://{other['addr']}", service="dynamodb", retries=5)
+    table.put(*texts[20:40])
+    cluster.kill(gateway)
+    table.put(*texts[40:])
+    wait(cluster, name, texts, "the records from before and after the loss")
+    first = list(dict.fromkeys(text for batch in batches(cluster, name) for text in batch))
+    assert first == texts, "each record comes first in its order"
+    client.delete_event_source_mapping(UUID=uuid)

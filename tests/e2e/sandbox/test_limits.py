@@ -1,0 +1,316 @@
+"""What a function may use, and what happens at each limit: memory, CPU, time, disk, and nothing at all while it is idle."""
+
+import glob
+import os
+import pathlib
+import re
+import signal
+import statistics
+import time
+
+import pytest
+from support.harness import Cluster, create, invoke, is_frozen, processes, until
+
+# The function's own view; `e` says what to do.
+APP = """
+import json, os, signal, subprocess, threading, time
+BORN = time.time()
+BOOT_CPU = 0.0
+if "MARKER" in os.environ:
+    open(f"/tmp/{os.environ['MARKER']}", "w").close()
+if "BURN_AT_INIT" in os.environ:
+    end, began = time.monotonic() + float(os.environ["BURN_AT_INIT"]), time.process_time()
+    while time.monotonic() < end:
+        pass
+    BOOT_CPU = time.process_time() - began
+if "READY_AT" in os.environ:
+    time.sleep(max(0, float(os.environ["READY_AT"]) - time.time()))
+ticks = []
+
+def tick():
+    while True:
+        ticks.append(time.monotonic())
+        time.sleep(0.001)
+
+def use(mib):
+    block = bytearray(mib << 20)
+    for at in range(0, len(block), 4096):
+        block[at] = 1
+    return len(block) >> 20
+
+def burn(seconds):
+    end, began = time.monotonic() + seconds, time.process_time()
+    while time.monotonic() < end:
+        pass
+    return time.process_time() - began
+
+def fill(mib):
+    chunk, written = os.urandom(1 << 20), 0
+    fd = os.open("/tmp/fill", os.O_CREAT | os.O_TRUNC | os.O_WRONLY)
+    try:
+        while written < mib:
+            if os.write(fd, chunk) < len(chunk):
+                return "full", written
+            written += 1
+    except OSError as error:
+        return error.strerror, written
+    finally:
+        os.close(fd)
+    return "filled", written
+
+def inodes():
+    made = 0
+    try:
+        while made < 1 << 20:
+            os.close(os.open(f"/tmp/{made}", os.O_CREAT | os.O_WRONLY))
+            made += 1
+    except OSError as error:
+        return error.strerror, made
+    return "all", made
+
+def family():
+    # A child, a daemon in a session of its own, and both deaf to what can be ignored.
+    for _ in range(2):
+        if os.fork() == 0:
+            os.setsid()
+            signal.signal(signal.SIGTERM, signal.SIG_IGN)
+            while True:
+                time.sleep(1)
+    while True:
+        pass
+
+def handler(e, c):
+    do, *rest = e
+    if do == "use":
+        return use(*rest)
+    if do == "burn":
+        return burn(*rest), BOOT_CPU
+    if do == "fill":
+        return fill(*rest)
+    if do == "inodes":
+        return inodes()
+    if do == "family":
+        family()
+    if do == "start ticking":
+        threading.Thread(target=tick, daemon=True).start()
+        while len(ticks) <= 5:
+            time.sleep(0.001)
+        return len(ticks)
+    if do == "ticks":
+        # The first tick after the pause tells how long it was; the thread may not have had its turn yet.
+        before = len(ticks)
+        while len(ticks) == before:
+            time.sleep(0.001)
+        gaps = [b - a for a, b in zip(ticks, ticks[1:])]
+        return len(ticks), max(gaps)
+    return BORN
+"""
+
+
+@pytest.fixture(scope="module")
+def function(client):
+    """Makes functions of the code above."""
+    names = []
+
+    def make(memory=128, timeout=20, disk=512, **environment):
+        name = f"limits-{len(names)}-{os.getpid()}"
+        create(client, name, {"app.py": APP}, MemorySize=memory, Timeout=timeout, EphemeralStorage={"Size": disk},
+               Environment={"Variables": environment})
+        names.append(name)
+        return name
+
+    yield make
+    for name in names:
+        client.delete_function(FunctionName=name)
+
+
+# An invocation that comes before the last one's sandbox is idle may get a new one. Its REPORT line then has this too.
+MAYBE_INIT = r"(\tInit Duration: [\d.]+ ms)?"
+
+
+def used(answer):
+    """What the REPORT line says was used, MB."""
+    return int(re.search(r"Max Memory Used: (\d+) MB", answer["Log"])[1])
+
+
+@pytest.mark.parametrize("memory", [128, 512, 2048])
+def test_memory_is_there_up_to_the_limit_and_not_beyond(client, function, memory):
+    name = function(memory)
+    fits = memory * 7 // 10
+    answer, got = invoke(client, name, ["use", fits], LogType="Tail")
+    assert got == fits and fits <= used(answer) <= memory, answer["Log"]
+    answer, got = invoke(client, name, ["use", memory + 64], LogType="Tail")
+    request_id = answer["ResponseMetadata"]["RequestId"]
+    assert answer["StatusCode"] == 200 and answer["FunctionError"] == "Unhandled"
+    assert got == {"errorType": "Runtime.OutOfMemory",
+                   "errorMessage": f"RequestId: {request_id} Error: Runtime exited with error: signal: killed"}
+    assert re.search(rf"REPORT RequestId: {request_id}\tDuration: [\d.]+ ms\tBilled Duration: \d+ ms\tMemory Size: {memory} MB"
+                     rf"\tMax Memory Used: {memory} MB{MAYBE_INIT}\tStatus: error\tError Type: Runtime.OutOfMemory\n",
+                     answer["Log"]), answer["Log"]
+    # The next one finds a new sandbox.
+    assert invoke(client, name, ["use", 8])[1] == 8
+
+
+@pytest.mark.parametrize("disk", [512, 1024])
+def test_a_disk_is_full_at_its_size_and_takes_nothing_from_memory(client, function, disk):
+    name = function(128, timeout=60, disk=disk)
+    assert invoke(client, name, ["use", 40])[1] == 40
+    answer, (how, written) = invoke(client, name, ["fill", disk + 100], LogType="Tail")
+    assert how in ("No space left on device", "full") and disk * 0.93 <= written <= disk, (how, written)
+    # Far more was written than the function has memory; its cache is not the function's.
+    assert used(answer) < 90, answer["Log"]
+    assert invoke(client, name, ["use", 40])[1] == 40
+
+
+def test_files_without_number_end_with_the_disk(client, function):
+    how, made = invoke(client, function(1769, timeout=60), ["inodes"])[1]
+    assert how == "No space left on device" and 10_000 < made < 200_000, (how, made)
+
+
+def test_cpu_goes_with_memory_and_an_init_has_more(client, function):
+    """At 128 MB a function has 7 % of a CPU, at 1,769 MB a whole one; its init has a whole one, whatever its memory."""
+    large, seen = function(1769), []
+    invoke(client, large, ["burn", 0.1])
+
+    def follows_memory():
+        small = function(128, BURN_AT_INIT="0.5")
+        boosted, at_init = invoke(client, small, ["burn", 1.5])[1]
+        cpu = invoke(client, small, ["burn", 1.5])[1][0]
+        whole = invoke(client, large, ["burn", 1.0])[1][0]
+        seen.append((boosted, at_init, cpu, whole))
+        print("boosted {:.3f}, at init {:.3f}, then {:.3f}, whole {:.3f}".format(*seen[-1]))
+        # What its init had it keeps until its first answer, for 100 ms at most.
+        is_boosted = at_init > 2.5 * 0.5 * 128 / 1769 and boosted <= 0.1 + 1.4 * 128 / 1769 + 0.04
+        return is_boosted and whole > 0.25 and whole / 1.0 > 3 * cpu / 1.5
+
+    # A busy host may leave less than that, and let the worker, which ends the boost, come late: then once more.
+    until(follows_memory, "CPU as the memory says, and more for the init")
+    # These bounds are the kernel's to keep, each time.
+    assert all(cpu <= 1.5 * 128 / 1769 + 0.02 and whole <= 1.02 for _, _, cpu, whole in seen), seen
+
+
+def test_at_its_deadline_everything_of_a_sandbox_is_killed(client, function):
+    marker = f"marker-{os.urandom(8).hex()}"
+    name = function(1769, timeout=1, MARKER=marker)
+    # On a slow machine even this may take longer than a second, and end the sandbox.
+    until(lambda: invoke(client, name, ["age"]) and processes(marker), "a sandbox that waits")
+    began = time.monotonic()
+    answer, got = invoke(client, name, ["family"], LogType="Tail")
+    took = time.monotonic() - began
+    request_id = answer["ResponseMetadata"]["RequestId"]
+    assert 1 <= took < 8 and answer["FunctionError"] == "Unhandled"
+    assert got == {"errorType": "Sandbox.Timedout",
+                   "errorMessage": f"RequestId: {request_id} Error: Task timed out after 1.00 seconds"}
+    assert re.search(rf"Max Memory Used: \d+ MB{MAYBE_INIT}\tStatus: timeout\n", answer["Log"]), answer["Log"]
+    until(lambda: not processes(marker), "child and daemon gone with the runtime")
+
+
+def test_an_init_over_ten_seconds_runs_again_in_the_invocation(client, function):
+    def made():
+        ready_at = time.time() + 14
+        name = function(512, timeout=20, READY_AT=str(ready_at))
+        # Else the first init would be ready in time.
+        return ready_at - time.time() > 12 and (ready_at, name)
+
+    ready_at, name = until(made, "made within two seconds")
+    began = time.time()
+    answer, born = invoke(client, name, ["age"], LogType="Tail")
+    assert "FunctionError" not in answer, born
+    # The first init began with the invocation and was given up after ten seconds; this one began then.
+    assert 9.5 < born - began < 20 and time.time() >= ready_at, (born - began)
+    # It is a part of the invocation, as on AWS: that took at least as long as this init slept.
+    duration = re.search(r"\tDuration: ([\d.]+) ms.*\n", answer["Log"])
+    assert float(duration[1]) > 1_000 * (ready_at - born) - 50 and "Init Duration" not in answer["Log"], answer["Log"]
+
+
+def test_nothing_runs_between_two_invocations(client, function):
+    name = function(1769)
+    assert invoke(client, name, ["start ticking"])[1] > 5
+
+    def paused():
+        # The freeze may come late on a busy host: then the next one is looked at.
+        time.sleep(1)
+        return invoke(client, name, ["ticks"])[1][1] > 0.8
+
+    until(paused, "a second in which nothing ran", 20)
+
+    def ran():
+        before = invoke(client, name, ["ticks"])[1][0]
+        invoke(client, name, ["burn", 0.2])
+        return invoke(client, name, ["ticks"])[1][0] - before > 5
+
+    # A try that meets a second sandbox, which does not tick, takes the function's whole timeout and ends that sandbox.
+    until(ran, "while an invocation runs, so does the rest of the function")
+
+
+def test_a_daemon_of_an_idle_function_is_frozen_in_its_group(client, function):
+    marker = f"marker-{os.urandom(8).hex()}"
+    name = function(128, MARKER=marker)
+    invoke(client, name, ["age"])
+
+    def frozen():
+        return is_frozen(processes(marker)[0])
+
+    until(frozen, "the idle sandbox is frozen")
+    assert invoke(client, name, ["age"])[1] > 0
+    until(frozen, "frozen again")
+
+
+class InContainer(Cluster):
+    """`hearth up` as the first process of a container.
+
+    On hosts with cgroups of version 1, containers have no mount of version 2.
+    """
+
+    def command(self):
+        hide = 'if [ -d /sys/fs/cgroup/memory ]; then umount -a -t cgroup2; fi; exec "$@"'
+        return ["unshare", "--pid", "--fork", "--mount-proc", "sh", "-c", hide, "sh", *super().command()]
+
+    def end(self, number):
+        """Sends a signal to the first process; the container is over when `unshare` is."""
+        pid = self.process.pid
+        os.kill(int(pathlib.Path(f"/proc/{pid}/task/{pid}/children").read_text()), number)
+
+
+def test_a_killed_worker_ends_at_once_though_its_sandboxes_are_frozen(tmp_path):
+    """The first process of a container ends only when every other process in there is gone."""
+    marker = f"marker-{os.urandom(8).hex()}"
+    cluster = InContainer(tmp_path).start()
+    try:
+        create(cluster.client(), "f", {"app.py": APP}, Environment={"Variables": {"MARKER": marker}})
+        invoke(cluster.client(), "f", ["age"])
+        until(lambda: is_frozen(processes(marker)[0]), "the idle sandbox is frozen")
+        place = pathlib.Path(f"/proc/{processes(marker)[0]}/cgroup").read_text()
+        worker = re.search("/hearth/([^/]+)/", place)[1]
+        cluster.end(signal.SIGKILL)
+        cluster.process.wait(10)
+        assert processes(marker) == []
+        cluster.start()
+        assert invoke(cluster.client(), "f", ["age"])[1] > 0, "its successor serves"
+    finally:
+        cluster.end(signal.SIGINT)
+        cluster.process.wait(60)
+        cluster.log.close()
+    assert glob.glob(f"/sys/fs/cgroup/**/hearth/{worker}", recursive=True) == []
+
+
+def test_a_thaw_costs_little(client, function):
+    """The first invocation after a pause thaws; the next one at once does not. Measured at the client, in pairs."""
+    name = function(1769)
+
+    def costs_little():
+        thawed, running = [], []
+        for _ in range(60):
+            # Longer than the 50 ms after which an idle sandbox is frozen.
+            time.sleep(0.08)
+            for times in (thawed, running):
+                began = time.perf_counter()
+                invoke(client, name, ["age"])
+                times.append(time.perf_counter() - began)
+        cost = statistics.median(thawed) - statistics.median(running)
+        print(f"warm {statistics.median(running) * 1e6:.0f} us, after a thaw {cost * 1e6:+.0f} us")
+        # Caches are cold after a pause also without a freeze, and this is the debug build on a shared machine.
+        return cost < 0.004
+
+    # What it costs it costs each time; what others take of the machine they do not.
+    until(costs_little, "a thaw of less than 4 ms")

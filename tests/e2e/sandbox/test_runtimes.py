@@ -1,0 +1,451 @@
+"""One function (tests/functions) on every runtime: event, context, log, state, errors, timeout, exit.
+
+HEARTH_TEST_RUNTIMES names the runtimes, by spaces; their packs must be installed and compiled functions built
+(scripts/build-functions). `go` is Go's client on provided.al2023."""
+
+import base64
+import itertools
+import json
+import os
+import re
+import subprocess
+
+import pytest
+from support.harness import HEARTH, ROOT, RUNTIMES, create, invoke, until
+from support.layers import publish
+from support.runtimes import NAMES
+
+FUNCTIONS = ROOT / "tests" / "functions"
+BUILT = ROOT / "target" / "functions"
+TRACE = "Root=1-5759e988-bd862e3fe1be46a994272793;Parent=53995c3f42cd8ad8;Sampled=1"
+# If a runtime needs over 100 ms to ask for its next event, another sandbox runs that event.
+TRIES = 10
+
+
+class Language:
+    """What differs: the files, the handler, and the error of `raise` as the official client words it."""
+
+    def __init__(self, runtime=None):
+        self.runtime = runtime
+
+    memory = 256
+
+    def files(self):
+        raise NotImplementedError
+
+    def check_raised(self, got, request_id):
+        raise NotImplementedError
+
+
+class Python(Language):
+    handler = "app.handler"
+    missing = [("app.nope", "Runtime.HandlerNotFound", "Handler 'nope' missing on module 'app'"),
+               ("nope.handler", "Runtime.ImportModuleError", "Unable to import module 'nope'")]
+
+    def files(self):
+        return {"app.py": (FUNCTIONS / "python/app.py").read_text()}
+
+    def check_raised(self, got, request_id):
+        assert list(got) == ["errorMessage", "errorType", "requestId", "stackTrace"], got
+        assert (got["errorType"], got["requestId"]) == ("ValueError", request_id)
+        assert re.fullmatch(r'  File "/var/task/app.py", line \d+, in handler\n    raise ValueError\("no way é"\)\n',
+                            got["stackTrace"][0])
+
+
+class Node(Language):
+    handler = "index.handler"
+    missing = [("index.nope", "Runtime.HandlerNotFound", "index.nope is undefined or not exported"),
+               ("nope.handler", "Runtime.ImportModuleError", "Cannot find module 'nope'")]
+
+    def files(self):
+        return {"index.mjs": (FUNCTIONS / "nodejs/index.mjs").read_text()}
+
+    def check_raised(self, got, request_id):
+        assert list(got) == ["errorType", "errorMessage", "trace"], got
+        assert got["errorType"] == "RangeError"
+        assert got["trace"][0] == "RangeError: no way é"
+        assert re.fullmatch(r"    at .*handler \(file:///var/task/index.mjs:\d+:\d+\)", got["trace"][1]), got
+
+
+class Ruby(Language):
+    handler = "app.handler"
+    missing = [("nope.handler", "Init<LoadError>", "cannot load such file -- nope"),
+               ("app", "Init<ArgumentError>", "Invalid handler app")]
+
+    def files(self):
+        return {"app.rb": (FUNCTIONS / "ruby/app.rb").read_text()}
+
+    def check_raised(self, got, request_id):
+        assert list(got) == ["errorMessage", "errorType", "stackTrace"], got
+        assert got["errorType"] == "Function<ArgumentError>"
+        assert re.fullmatch(r"/var/task/app.rb:\d+:in .*handler'", got["stackTrace"][0]), got
+        assert len(got["stackTrace"]) == 1, "frames of the runtime itself are not told"
+
+
+class Java(Language):
+    handler = "App::handleRequest"
+    memory = 512
+    missing = [("Nope::handleRequest", "java.lang.ClassNotFoundException", "Class not found: Nope")]
+
+    def files(self):
+        return {path.name: path.read_bytes() for path in (BUILT / "java").glob("*.class")}
+
+    def check_raised(self, got, request_id):
+        assert list(got) == ["errorMessage", "errorType", "stackTrace"], got
+        assert got["errorType"] == "java.lang.IllegalArgumentException"
+        assert re.fullmatch(r"App.handleRequest\(App.java:\d+\)", got["stackTrace"][0]), got
+
+
+class Bootstrap(Language):
+    """A program of the user's: there is no handler to be missing, only the program."""
+
+    handler = "any"
+    missing = []
+
+    def __init__(self, runtime, built):
+        super().__init__(runtime)
+        self.built = built
+
+    def files(self):
+        return {"bootstrap": (BUILT / self.built / "bootstrap").read_bytes()}
+
+
+class Rust(Bootstrap):
+    def check_raised(self, got, request_id):
+        assert sorted(got) == ["errorMessage", "errorType"] and got["errorType"], got
+
+
+class Go(Bootstrap):
+    def check_raised(self, got, request_id):
+        assert got == {"errorMessage": "no way é", "errorType": "errorString"}
+
+
+class DotNet(Language):
+    handler = "App::Functions.App::Handle"
+    missing = [("App::Functions.Nope::Handle", "LambdaValidationException", "Functions.Nope"),
+               ("Nope::Functions.App::Handle", "LambdaValidationException", "Nope")]
+
+    def files(self):
+        return {path.name: path.read_bytes() for path in (BUILT / "dotnet").iterdir()}
+
+    def check_raised(self, got, request_id):
+        assert list(got) == ["errorType", "errorMessage", "stackTrace"], got
+        assert got["errorType"] == "ArgumentException"
+        assert got["stackTrace"][0].startswith("at Functions.App.Handle("), got
+
+
+def language(name):
+    if name == "go":
+        return Go("provided.al2023", "go")
+    if name.startswith("provided"):
+        return Rust(name, "rust")
+    for prefix, kind in (("python", Python), ("nodejs", Node), ("ruby", Ruby), ("java", Java), ("dotnet", DotNet)):
+        if name.startswith(prefix):
+            return kind(name)
+    raise AssertionError(f"no function for runtime {name}")
+
+
+@pytest.fixture(scope="module", params=NAMES)
+def what(request):
+    return language(request.param)
+
+
+@pytest.fixture(scope="module")
+def function(client, what):
+    """The function of this runtime; its timeout is long enough for any start."""
+    name = "all-" + what.runtime.replace(".", "-") + "-" + type(what).__name__.lower()
+    create(client, name, what.files(), runtime=what.runtime, handler=what.handler, Timeout=20, MemorySize=what.memory)
+    return name
+
+
+def traced(client, name, payload, **members):
+    """An invocation with a trace header, as an upstream service sends it."""
+    def add(request, **_):
+        request.headers["X-Amzn-Trace-Id"] = TRACE
+    client.meta.events.register("before-sign.lambda.Invoke", add)
+    try:
+        return invoke(client, name, payload, **members)
+    finally:
+        client.meta.events.unregister("before-sign.lambda.Invoke", add)
+
+
+def test_event_context_and_log_arrive(client, what, function):
+    version = client.publish_version(FunctionName=function)["Version"]
+    custom = {"custom": {"key": "välue"}}
+    context = base64.b64encode(json.dumps(custom).encode()).decode()
+    event = {"do": "echo", "text": "é\u2028\U0001F525", "list": [1, 2.5, None, {"deep": True}]}
+    answer, got = traced(client, function, event, Qualifier=version, LogType="Tail", ClientContext=context)
+    assert "FunctionError" not in answer, got
+    assert got["event"] == event
+    assert got["id"] == answer["ResponseMetadata"]["RequestId"]
+    assert 0 < got["left"] <= 20_000
+    assert (got["name"], got["version"], got["memory"]) == (function, version, what.memory)
+    assert got["arn"].endswith(f":function:{function}:{version}")
+    assert got["custom"] == custom["custom"]
+    assert re.fullmatch(re.escape(TRACE) + ";Lineage=[0-9a-f]{8}:1", got["trace"])
+    assert got["group"] == f"/aws/lambda/{function}"
+    assert "a line from the function é\n" in answer["Log"]
+
+
+def test_a_connection_lives_from_one_invocation_to_the_next(client, function):
+    def counts_on():
+        first = invoke(client, function, {"do": "echo"})[1]["count"]
+        return [invoke(client, function, {"do": "echo"})[1]["count"] for _ in range(3)] == [first + n for n in (1, 2, 3)]
+
+    assert any(counts_on() for _ in range(TRIES))
+
+
+# For runtimes whose processes are begun before a function needs them: whether this one was, which its command line or its first environment shows.
+WAITED = {
+    "python": {"app.py": """def handler(event, context):
+    return "_HANDLER=" not in open("/proc/self/environ").read()
+"""},
+    "nodejs": {"app.mjs": """import { readFileSync } from "node:fs";
+export const handler = async () => readFileSync("/proc/self/cmdline", "utf8").includes("stem.mjs");
+"""},
+}
+
+
+def test_a_process_that_waited_becomes_a_function(client, what, name):
+    source = next((files for prefix, files in WAITED.items() if what.runtime.startswith(prefix)), None)
+    if source is None:
+        pytest.skip("processes of this runtime begin with their function")
+    numbers = itertools.count()
+
+    def has_waited():
+        new = f"{name}-{next(numbers)}"
+        create(client, new, source, runtime=what.runtime)
+        answer, got = invoke(client, new, {})
+        assert "FunctionError" not in answer, got
+        return got
+
+    until(has_waited, f"a function of {what.runtime} from a process that waited")
+
+
+# A record of two lines, which AWS's clients write as one.
+RECORDS = {
+    "python": {"app.py": """import logging
+def handler(event, context):
+    print("before")
+    logging.getLogger().error("first\\nsecond")
+    print("after")
+"""},
+    "nodejs": {"app.js": """exports.handler = async () => {
+    process.stdout.write("before\\n");
+    console.error("first\\nsecond");
+    process.stdout.write("after\\n");
+};
+"""},
+}
+
+
+def test_a_record_of_several_lines_is_one_event(cluster, client, what, name):
+    source = next((files for prefix, files in RECORDS.items() if what.runtime.startswith(prefix)), None)
+    if source is None:
+        pytest.skip("what this runtime's client writes are lines")
+    create(client, name, source, runtime=what.runtime)
+    answer, got = invoke(client, name, {}, LogType="Tail")
+    assert "FunctionError" not in answer, got
+    assert "first\nsecond" in answer["Log"] and "\0" not in answer["Log"]
+    logs = cluster.client(service="logs")
+    read = lambda: [event["message"] for event in logs.filter_log_events(logGroupName=f"/aws/lambda/{name}")["events"]]
+    messages = until(lambda: read() if any("after" in message for message in read()) else None, "what it printed is in its log group")
+    printed = [message for message in messages if re.search("before|first|second|after", message)]
+    assert (printed[0], printed[2]) == ("before\n", "after\n") and "first\nsecond" in printed[1] and len(printed) == 3, messages
+
+
+CALLBACK = "exports.handler = (event, context, callback) => { context.callbackWaitsForEmptyEventLoop = false; callback(null, event); };"
+
+
+def test_handlers_of_node_js_may_call_back_up_to_22(client, what, name):
+    if what.runtime not in ("nodejs18.x", "nodejs20.x", "nodejs22.x"):
+        pytest.skip("not a runtime with callbacks")
+    create(client, name, {"app.js": CALLBACK}, runtime=what.runtime)
+    assert invoke(client, name, {"a": 1})[1] == {"a": 1}
+
+
+# A signature takes no server.
+PRESIGNED = """{load}
+const client = new S3Client({{ credentials: {{ accessKeyId: "key", secretAccessKey: "secret" }} }});
+{export} = (event) => getSignedUrl(client, new GetObjectCommand(event));
+"""
+REQUIRED = PRESIGNED.format(export="exports.handler", load="""const { GetObjectCommand, S3Client } = require("@aws-sdk/client-s3");
+const { getSignedUrl } = require("@aws-sdk/s3-request-presigner");""")
+IMPORTED = PRESIGNED.format(export="export const handler", load="""import { GetObjectCommand, S3Client } from "@aws-sdk/client-s3";
+import { getSignedUrl } from "@aws-sdk/s3-request-presigner";""")
+
+
+@pytest.mark.parametrize("files", [{"app.js": REQUIRED}, {"app.mjs": IMPORTED}, {"app.js": IMPORTED, "package.json": '{"type": "module"}'}],
+                         ids=["CommonJS", "mjs", "module"])
+def test_the_sdk_of_node_js_is_there(client, what, name, files):
+    if not what.runtime.startswith("nodejs"):
+        pytest.skip("not a runtime of Node.js")
+    create(client, name, files, runtime=what.runtime, Timeout=20, MemorySize=what.memory)
+    answer, got = invoke(client, name, {"Bucket": "photos", "Key": "a.png"})
+    assert "FunctionError" not in answer, got
+    assert "photos" in got and "/a.png?" in got and "X-Amz-Signature=" in got, got
+
+
+# What `import` and `require` find: as at AWS, both look among the function's own packages, then in layers, then in the runtime.
+FOUND = """import { createRequire } from "node:module";
+const require = createRequire(import.meta.url);
+const names = ["@aws-sdk/client-s3", "@aws-sdk/client-sqs"];
+const imported = async (name) => (await import(name)).default;
+export const handler = async () => [await imported(names[0]), await imported(names[1]), ...names.map(require), require("@aws-sdk/client-sns")];
+"""
+
+
+def test_packages_of_functions_and_layers_precede_the_runtimes(client, what, name):
+    if not what.runtime.startswith("nodejs"):
+        pytest.skip("not a runtime of Node.js")
+
+    def package(name, text):
+        return {f"node_modules/{name}/package.json": '{"main": "main.js"}', f"node_modules/{name}/main.js": f'module.exports = "{text}";'}
+
+    files = {**package("@aws-sdk/client-s3", "layer"), **package("@aws-sdk/client-sqs", "layer")}
+    files = {f"nodejs/{path}": text for path, text in files.items()}
+    version = what.runtime.removesuffix(".x").removeprefix("nodejs")
+    files |= {f"nodejs/node{version}/{path}": text for path, text in package("@aws-sdk/client-sns", "layer for the version").items()}
+    layer = publish(client, name, files)["LayerVersionArn"]
+    create(client, name, {"app.mjs": FOUND, **package("@aws-sdk/client-s3", "function")}, runtime=what.runtime, Layers=[layer])
+    assert invoke(client, name, {})[1] == ["function", "layer"] * 2 + ["layer for the version"]
+
+
+def test_an_error_has_the_shape_of_the_official_client(client, what, function):
+    def keeps_its_sandbox():
+        before = invoke(client, function, {"do": "echo"})[1]["count"]
+        answer, got = invoke(client, function, {"do": "raise"})
+        assert answer["FunctionError"] == "Unhandled"
+        assert got["errorMessage"] == "no way é", got
+        what.check_raised(got, answer["ResponseMetadata"]["RequestId"])
+        return invoke(client, function, {"do": "echo"})[1]["count"] == before + 1
+
+    assert any(keeps_its_sandbox() for _ in range(TRIES))
+
+
+def test_a_missing_handler_is_reported(client, what, name):
+    for number, (handler, error_type, message) in enumerate(what.missing):
+        create(client, f"{name}-{number}", what.files(), runtime=what.runtime, handler=handler, Timeout=20,
+               MemorySize=what.memory)
+        answer, got = invoke(client, f"{name}-{number}", {})
+        assert answer["FunctionError"] == "Unhandled", got
+        assert (got["errorType"], message in got["errorMessage"]) == (error_type, True), got
+
+
+def test_a_timeout_ends_the_invocation_and_the_next_one_works(client, what, name):
+    create(client, name, what.files(), runtime=what.runtime, handler=what.handler, Timeout=5, MemorySize=what.memory)
+    assert invoke(client, name, {"do": "echo"})[1]["count"] == 1
+
+    def starts_anew():
+        answer, got = invoke(client, name, {"do": "sleep"})
+        request_id = answer["ResponseMetadata"]["RequestId"]
+        assert answer["FunctionError"] == "Unhandled"
+        assert got["errorMessage"] == f"RequestId: {request_id} Error: Task timed out after 5.00 seconds", got
+        return invoke(client, name, {"do": "echo"})[1]["count"] == 1
+
+    assert any(starts_anew() for _ in range(TRIES))
+
+
+def test_an_exit_is_reported_and_the_next_invocation_works(client, function):
+    def starts_anew():
+        answer, got = invoke(client, function, {"do": "exit"})
+        request_id = answer["ResponseMetadata"]["RequestId"]
+        assert got == {"errorType": "Runtime.ExitError",
+                       "errorMessage": f"RequestId: {request_id} Error: Runtime exited with error: exit status 3"}
+        return invoke(client, function, {"do": "echo"})[1]["count"] == 1
+
+    # Earlier tests may have left more than one sandbox.
+    assert any(starts_anew() for _ in range(TRIES))
+
+
+def test_a_shell_is_there_and_what_scripts_call(what):
+    for tool in ("sh", "awk", "curl", "find", "grep", "sed"):
+        assert (RUNTIMES / what.runtime / "root/usr/bin" / tool).exists(), tool
+
+
+@pytest.mark.skipif("go" not in NAMES, reason="the Go function is not built")
+def test_a_panic_of_go_has_a_stack(client, name):
+    go = language("go")
+    create(client, name, go.files(), runtime=go.runtime, handler=go.handler)
+    answer, got = invoke(client, name, {"do": "panic"})
+    assert (got["errorMessage"], got["errorType"]) == ("no way é", "string"), got
+    assert {"path", "line", "label"} == set(got["stackTrace"][0]), got
+    assert any(frame["label"] == "handler" for frame in got["stackTrace"]), got
+
+
+@pytest.mark.skipif("ruby3.3" not in NAMES, reason="Ruby is not installed")
+def test_a_ruby_handler_may_be_a_method_of_a_class(client, name):
+    ruby = language("ruby3.3")
+    create(client, name, ruby.files(), runtime="ruby3.3", handler="app.Things::Echo.process")
+    assert invoke(client, name, {"do": "echo"})[1]["count"] == 1
+
+
+@pytest.mark.skipif("ruby3.3" not in NAMES, reason="Ruby is not installed")
+def test_an_exception_of_ruby_is_reported_with_any_message(client, name):
+    code = """require 'aws-sdk-s3'
+def handler(event:, context:)
+  raise ArgumentError, [event['bytes'].pack('C*'), event['bytes'].pack('C*').force_encoding('UTF-8')][event['as']]
+end
+"""
+    create(client, name, {"app.rb": code}, runtime="ruby3.3", Timeout=20, MemorySize=256)
+    for octets, message in (("é".encode(), "é"), (b"caf\xe9", "caf\ufffd")):
+        for encoding in (0, 1):
+            got = invoke(client, name, {"bytes": list(octets), "as": encoding})[1]
+            assert (got["errorType"], got["errorMessage"]) == ("Function<ArgumentError>", message), got
+
+
+@pytest.mark.skipif("dotnet8" not in NAMES, reason="the .NET function is not built")
+def test_a_handler_of_dotnet_may_be_a_program(client, name):
+    options = {"framework": {"name": "Microsoft.NETCore.App", "version": "8.0.0"}, "configProperties": {"Told": "by the configuration"}}
+    files = {"Program.dll": (BUILT / "dotnet-program/Program.dll").read_bytes(),
+             "Program.runtimeconfig.json": json.dumps({"runtimeOptions": options})}
+    create(client, name, files, runtime="dotnet8", handler="Program", Timeout=20, MemorySize=256)
+    for event in (1, {"a": 2}):
+        assert invoke(client, name, event)[1] == [event, "by the configuration"]
+
+
+@pytest.mark.skipif("dotnet8" not in NAMES, reason="the .NET function is not built")
+def test_the_logger_of_dotnet_tells_values_and_exceptions(client, name):
+    dotnet = language("dotnet8")
+    create(client, name, dotnet.files(), runtime="dotnet8", handler=dotnet.handler, Timeout=20, MemorySize=256)
+    answer, _ = invoke(client, name, {"do": "log"}, LogType="Tail")
+    assert "order 7 failed\nSystem.InvalidOperationException: broken\n" in answer["Log"]
+
+
+def install(runtimes_dir, *names, **env):
+    return subprocess.run([str(HEARTH), "runtime", "install", *names, "--runtimes-dir", str(runtimes_dir)],
+                          capture_output=True, text=True, timeout=300, env={**os.environ, **env})
+
+
+def test_an_unreachable_registry_is_reported_in_one_line(tmp_path):
+    # Nothing listens on port 9; a suite that the host does not run has lists of its own, so that nothing is cached.
+    done = install(tmp_path, "python3.13", http_proxy="http://127.0.0.1:9", https_proxy="http://127.0.0.1:9")
+    assert done.returncode != 0
+    assert len(done.stderr.strip().splitlines()) == 1, done.stderr
+    assert "cannot get the package lists from Debian's package archive: " in done.stderr, done.stderr
+    assert "127.0.0.1" in done.stderr and "check the network" in done.stderr, done.stderr
+    assert not list(tmp_path.glob(".building-*")) and not (tmp_path / "python3.13").exists()
+
+
+def test_the_list_has_all_runtimes_that_can_be_installed(tmp_path):
+    done = install(tmp_path, "--list")
+    assert re.search(r"^python3\.11 +not installed +CPython", done.stdout, re.M), done.stdout
+    done = install(RUNTIMES, "--list")
+    assert re.search(r"^python3\.11 +installed +CPython", done.stdout, re.M), done.stdout
+    done = install(tmp_path, "cobol74")
+    assert done.returncode != 0 and "there is no recipe for runtime cobol74" in done.stderr
+
+
+def test_a_pack_goes_to_another_machine_as_one_file(tmp_path):
+    def hearth(*command):
+        return subprocess.run([str(HEARTH), "runtime", *map(str, command)], capture_output=True, text=True, timeout=300)
+
+    file = tmp_path / "pack.tar.gz"
+    assert hearth("export", "provided.al2023", file, "--runtimes-dir", RUNTIMES).returncode == 0
+    done = hearth("import", file, "--runtimes-dir", tmp_path / "there")
+    assert done.returncode == 0, done.stderr
+    done = install(tmp_path / "there", "provided.al2023")
+    assert done.stdout == "provided.al2023 is installed already\n", (done.stdout, done.stderr)
+    here, there = (subprocess.check_output(["find", ".", "-printf", "%p %m %s %l\n"], cwd=base / "provided.al2023")
+                   for base in (RUNTIMES, tmp_path / "there"))
+    assert sorted(here.splitlines()) == sorted(there.splitlines())

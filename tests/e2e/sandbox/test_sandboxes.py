@@ -1,0 +1,164 @@
+"""OCI runtimes as sandbox drivers, asked for by a function's tag: Debian's runc, and gVisor, which is a kernel of its own."""
+
+import collections
+import glob
+import os
+import pathlib
+
+import pytest
+from support.harness import Cluster, alive, create, invoke, is_frozen, until
+
+RUNTIMES = {"runc": "/usr/sbin/runc", "gvisor": "/usr/bin/runsc"}
+
+OPTIONS = """
+[worker.oci.runc]
+program = "/usr/sbin/runc"
+[worker.oci.gvisor]
+program = "/usr/bin/runsc"
+args = ["--platform=ptrace", "--network=host"]
+user_namespace = false
+exit_status = "run"
+"""
+
+APP = """
+import os, time
+warm = 0
+def handler(event, context):
+    global warm
+    warm += 1
+    if event.get("sleep"):
+        time.sleep(event["sleep"])
+    if event.get("exit"):
+        os._exit(event["exit"])
+    if event.get("fill"):
+        x = bytearray(event["fill"] << 20)
+        for i in range(0, len(x), 4096): x[i] = 1
+    with open("/tmp/x", "w") as out: out.write("y")
+    try:
+        open("/var/task/x", "w"); wrote = True
+    except OSError:
+        wrote = False
+    return {"warm": warm, "kernel": open("/proc/version").read(), "uid": os.getuid(), "wrote": wrote, "memory": context.memory_limit_in_mb}
+"""
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    for program in RUNTIMES.values():
+        assert os.path.exists(program), f"{program} is not here: make test installs it"
+    directory = tmp_path_factory.mktemp("sandboxes")
+    options = directory / "options.toml"
+    options.write_text(OPTIONS)
+    # Two gateways: each node is a process of its own.
+    cluster = Cluster(directory, gateways=2, extra=["--options", str(options)]).start()
+    yield cluster
+    cluster.stop()
+
+
+@pytest.fixture(scope="module")
+def client(cluster):
+    return cluster.client()
+
+
+@pytest.mark.parametrize("driver", RUNTIMES)
+def test_a_function_runs_in_the_sandbox_that_its_tag_asks_for(client, driver):
+    create(client, driver, {"app.py": APP}, Tags={"hearth:sandbox": driver}, MemorySize=256, Timeout=30)
+    answer, got = invoke(client, driver, {}, LogType="Tail")
+    assert "FunctionError" not in answer, got
+    assert (got["warm"], got["uid"], got["wrote"], got["memory"]) == (1, 993, False, "256")
+    is_hosts = got["kernel"] == open("/proc/version").read()
+    assert is_hosts == (driver != "gvisor"), got["kernel"]
+    assert "Max Memory Used: " in answer["Log"]
+    # It is free only once its runtime has asked for the next event: on a busy machine another one may run that.
+    until(lambda: invoke(client, driver, {})[1]["warm"] > 1, "a sandbox that is kept")
+
+
+@pytest.mark.parametrize("driver", RUNTIMES)
+def test_limits_and_ends_are_reported_as_by_the_native_sandbox(client, driver):
+    name = f"{driver}-ends"
+    create(client, name, {"app.py": APP}, Tags={"hearth:sandbox": driver}, Timeout=8)
+    answer, got = invoke(client, name, {"sleep": 30})
+    assert "Task timed out after 8.00 seconds" in got["errorMessage"]
+    answer, got = invoke(client, name, {"exit": 3})
+    assert (got["errorType"], answer["FunctionError"]) == ("Runtime.ExitError", "Unhandled")
+    assert "exit status 3" in got["errorMessage"]
+    # Memory is filled slowly behind some walls, on a busy host above all.
+    client.update_function_configuration(FunctionName=name, Timeout=60)
+    until(lambda: client.get_function_configuration(FunctionName=name)["LastUpdateStatus"] == "Successful", "updated")
+    answer, got = invoke(client, name, {"fill": 500})
+    assert got["errorType"] == "Runtime.OutOfMemory", got
+    assert invoke(client, name, {})[1]["warm"] == 1
+
+
+def test_the_error_for_an_unknown_tag_names_the_known_ones(client):
+    create(client, "unknown", {"app.py": APP}, Tags={"hearth:sandbox": "gvisr"})
+    with pytest.raises(client.exceptions.ClientError) as refused:
+        invoke(client, "unknown", {})
+    assert "gvisr" in str(refused.value) and "native, gvisor, runc" in str(refused.value)
+    arn = client.get_function_configuration(FunctionName="unknown")["FunctionArn"]
+    client.tag_resource(Resource=arn, Tags={"hearth:sandbox": "native"})
+
+    def answers():
+        return invoke(client, "unknown", {})[1]["warm"] >= 1
+
+    until(answers, "the function to run once its tag is mended")
+
+
+def family(pid):
+    """The process, and all that descend from it."""
+    children = collections.defaultdict(list)
+    for file in glob.glob("/proc/[0-9]*/stat"):
+        try:
+            parent = pathlib.Path(file).read_text().rsplit(")", 1)[1].split()[1]
+        except (FileNotFoundError, ProcessLookupError):
+            continue
+        children[int(parent)].append(int(file.split("/")[2]))
+    found = [pid]
+    for one in found:
+        found += children[one]
+    return found
+
+
+def shims(cluster):
+    """Ids of the processes that keep a sandbox of an OCI runtime each, of this cluster's worker alone."""
+    (worker,) = cluster.nodes("worker")
+    found = []
+    for pid in family(worker["pid"]):
+        try:
+            if b"__oci-shim" in pathlib.Path(f"/proc/{pid}/cmdline").read_bytes():
+                found.append(pid)
+        except (FileNotFoundError, ProcessLookupError):
+            pass
+    return found
+
+
+@pytest.mark.parametrize("driver", RUNTIMES)
+def test_sandboxes_end_with_their_worker_however_it_ends(cluster, client, driver):
+    name = f"{driver}-orphan"
+    before = shims(cluster)
+    create(client, name, {"app.py": APP}, Tags={"hearth:sandbox": driver}, Timeout=30)
+    assert invoke(client, name, {})[1]["warm"] == 1
+    assert set(shims(cluster)) - set(before), "the sandbox's own"
+    sandboxes = [pid for shim in shims(cluster) for pid in family(shim)]
+    (worker,) = cluster.nodes("worker")
+    cluster.kill(worker)
+    until(lambda: not any(map(alive, sandboxes)), "no process of a sandbox left")
+    cluster.wait_restarted(worker)
+    until(lambda: invoke(client, name, {})[1]["warm"] == 1, "a new sandbox")
+
+
+def test_frozen_sandboxes_end_when_nobody_starts_their_worker_again(cluster, client):
+    before = shims(cluster)
+    for driver in RUNTIMES:
+        create(client, f"{driver}-last", {"app.py": APP}, Tags={"hearth:sandbox": driver}, Timeout=30)
+        assert invoke(client, f"{driver}-last", {})[1]["warm"] == 1
+    last = set(shims(cluster)) - set(before)
+    assert len(last) >= len(RUNTIMES)
+    # The shim itself is not frozen: it ends the sandbox.
+    until(lambda: all(any(map(is_frozen, family(shim))) for shim in last), "idle sandboxes to be frozen")
+    sandboxes = [pid for shim in last for pid in family(shim)]
+    cluster.kill_everything()
+    try:
+        until(lambda: not any(map(alive, sandboxes)), "no process of a sandbox left")
+    finally:
+        cluster.start()

@@ -1,0 +1,330 @@
+"""The S3, DynamoDB and Kinesis servers of `hearth up`, through the gateway's one endpoint, by clients that know nothing of them."""
+
+import hashlib
+import json
+import socket
+import urllib.error
+import urllib.request
+
+import boto3
+import botocore.config
+import pytest
+from botocore.exceptions import ClientError
+from support.harness import Cluster, until
+
+PART = 8 << 20
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    cluster = Cluster(tmp_path_factory.mktemp("embedded"), extra=["--region", "eu-central-1", "--account-id", "123456789012"]).start()
+    yield cluster
+    cluster.stop()
+
+
+@pytest.fixture(scope="module")
+def s3(cluster):
+    return cluster.client(service="s3")
+
+
+def code(call, **members):
+    """The error of a call: its code and the status."""
+    with pytest.raises(ClientError) as caught:
+        call(**members)
+    answer = caught.value.response
+    return answer["Error"]["Code"], answer["ResponseMetadata"]["HTTPStatusCode"]
+
+
+def make(s3, name):
+    s3.create_bucket(Bucket=name, CreateBucketConfiguration={"LocationConstraint": "eu-central-1"})
+
+
+def bucket_policy(effect, principal, action, resource):
+    statement = {"Effect": effect, "Principal": {"AWS": principal}, "Action": action, "Resource": resource}
+    return json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+
+
+def test_objects_are_written_read_listed_and_deleted(s3):
+    make(s3, "objects")
+    assert code(s3.create_bucket, Bucket="objects") == ("BucketAlreadyOwnedByYou", 409)
+    assert s3.get_bucket_location(Bucket="objects")["LocationConstraint"] == "eu-central-1"
+    keys = ["a/1", "a/2", "a/ü +&?#%.txt", "b", "c/d/e"]
+    for key in keys:
+        s3.put_object(Bucket="objects", Key=key, Body=key.encode(), ContentType="text/plain", Metadata={"who": "me"}, Tagging="x=1&y=2")
+    read = s3.get_object(Bucket="objects", Key=keys[2])
+    assert read["Body"].read().decode() == keys[2]
+    assert (read["ContentType"], read["Metadata"], read["TagCount"]) == ("text/plain", {"who": "me"}, 2)
+    assert read["ETag"] == f'"{hashlib.md5(keys[2].encode()).hexdigest()}"'
+    part = s3.get_object(Bucket="objects", Key="c/d/e", Range="bytes=2-3")
+    assert (part["Body"].read(), part["ContentRange"]) == (b"d/", "bytes 2-3/5")
+    assert code(s3.get_object, Bucket="objects", Key="b", IfNoneMatch=s3.head_object(Bucket="objects", Key="b")["ETag"])[1] == 304
+    assert code(s3.put_object, Bucket="objects", Key="b", Body=b"", IfNoneMatch="*") == ("PreconditionFailed", 412)
+    assert code(s3.get_object, Bucket="objects", Key="none") == ("NoSuchKey", 404)
+    assert code(s3.head_object, Bucket="none-such", Key="none")[1] == 404
+
+    pages = s3.get_paginator("list_objects_v2").paginate(Bucket="objects", PaginationConfig={"PageSize": 2})
+    assert [found["Key"] for page in pages for found in page["Contents"]] == keys
+    for listed in (s3.list_objects_v2, s3.list_objects):
+        page = listed(Bucket="objects", Delimiter="/", MaxKeys=2)
+        assert [prefix["Prefix"] for prefix in page["CommonPrefixes"]] == ["a/"]
+        assert [found["Key"] for found in page["Contents"]] == ["b"]
+        assert page["IsTruncated"]
+    rest = s3.list_objects(Bucket="objects", Delimiter="/", Marker="a/")
+    assert [prefix["Prefix"] for prefix in rest["CommonPrefixes"]] == ["c/"]
+
+    s3.copy_object(Bucket="objects", Key="copy", CopySource={"Bucket": "objects", "Key": keys[2]})
+    assert s3.get_object_tagging(Bucket="objects", Key="copy")["TagSet"] == [{"Key": "x", "Value": "1"}, {"Key": "y", "Value": "2"}]
+    copy = {"Bucket": "objects", "Key": "copy", "CopySource": {"Bucket": "objects", "Key": keys[0]}}
+    assert code(s3.copy_object, IfNoneMatch="*", **copy) == ("PreconditionFailed", 412)
+    assert s3.head_object(Bucket="objects", Key="copy")["TagCount"] == 2
+    with pytest.raises(s3.exceptions.ClientError) as refused:
+        s3.put_object(Bucket="objects", Key="class", StorageClass="OUTPOSTS")
+    assert refused.value.response["Error"]["StorageClassRequested"] == "OUTPOSTS"
+    assert code(s3.delete_bucket, Bucket="objects") == ("BucketNotEmpty", 409)
+    deleted = s3.delete_objects(Bucket="objects", Delete={"Objects": [{"Key": key} for key in [*keys, "copy", "none"]]})
+    assert len(deleted["Deleted"]) == 7 and "Errors" not in deleted
+    s3.delete_bucket(Bucket="objects")
+    assert "objects" not in [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]]
+
+
+def test_a_large_object_is_sent_in_parts_and_read_by_a_presigned_url(cluster, s3, tmp_path):
+    make(s3, "large")
+    content = hashlib.shake_128(b"x").digest(1 << 20) * 50
+    (tmp_path / "sent").write_bytes(content)
+    config = boto3.s3.transfer.TransferConfig(multipart_threshold=PART, multipart_chunksize=PART)
+    s3.upload_file(str(tmp_path / "sent"), "large", "dir/object", Config=config)
+    assert s3.head_object(Bucket="large", Key="dir/object")["ETag"].endswith('-7"')
+    url = s3.generate_presigned_url("get_object", {"Bucket": "large", "Key": "dir/object"}, ExpiresIn=60)
+    with urllib.request.urlopen(url) as answer:
+        assert answer.read() == content
+    url = s3.generate_presigned_url("put_object", {"Bucket": "large", "Key": "put"}, ExpiresIn=60)
+    urllib.request.urlopen(urllib.request.Request(url, data=b"by URL", method="PUT")).close()
+    assert s3.get_object(Bucket="large", Key="put")["Body"].read() == b"by URL"
+
+    upload = s3.create_multipart_upload(Bucket="large", Key="left")["UploadId"]
+    s3.upload_part(Bucket="large", Key="left", UploadId=upload, PartNumber=1, Body=b"part")
+    assert [found["Key"] for found in s3.list_multipart_uploads(Bucket="large")["Uploads"]] == ["left"]
+    s3.abort_multipart_upload(Bucket="large", Key="left", UploadId=upload)
+    assert code(s3.list_parts, Bucket="large", Key="left", UploadId=upload) == ("NoSuchUpload", 404)
+
+
+def test_a_bucket_may_be_part_of_the_host(cluster, s3, monkeypatch):
+    make(s3, "by-host")
+    # Not every resolver knows the names below localhost.
+    resolve = socket.getaddrinfo
+    monkeypatch.setattr(socket, "getaddrinfo", lambda host, *more, **named: resolve(host.removeprefix("by-host."), *more, **named))
+    port = cluster.info["endpoint"].rsplit(":", 1)[1]
+    by_host = cluster.client(f"http://localhost:{port}", "s3", s3={"addressing_style": "virtual"})
+    by_host.put_object(Bucket="by-host", Key="k", Body=b"v")
+    assert s3.get_object(Bucket="by-host", Key="k")["Body"].read() == b"v"
+
+
+def test_a_page_may_send_what_the_rules_of_the_bucket_allow(s3):
+    make(s3, "pages")
+    rule = {"AllowedMethods": ["PUT"], "AllowedOrigins": ["https://*.example"], "AllowedHeaders": ["content-type"]}
+    s3.put_bucket_cors(Bucket="pages", CORSConfiguration={"CORSRules": [rule]})
+    url = s3.generate_presigned_url("put_object", {"Bucket": "pages", "Key": "k"}, ExpiresIn=60)
+
+    def send(method, origin, **headers):
+        request = urllib.request.Request(url, method=method, headers={"Origin": origin, **headers})
+        try:
+            with urllib.request.urlopen(request) as answer:
+                return answer.status, answer.headers["Access-Control-Allow-Origin"]
+        except urllib.error.HTTPError as error:
+            return error.code, error.headers["Access-Control-Allow-Origin"]
+
+    page = "https://a.example"
+    asks = {"Access-Control-Request-Method": "PUT", "Access-Control-Request-Headers": "content-type"}
+    assert send("OPTIONS", page, **asks) == (200, page)
+    assert send("OPTIONS", "https://elsewhere", **asks) == (403, None)
+    assert send("PUT", page) == (200, page)
+
+
+def test_versions_are_kept_where_a_bucket_has_them(s3):
+    make(s3, "versions")
+    s3.put_object(Bucket="versions", Key="k", Body=b"0")
+    s3.put_bucket_versioning(Bucket="versions", VersioningConfiguration={"Status": "Enabled"})
+    first = s3.put_object(Bucket="versions", Key="k", Body=b"1")["VersionId"]
+    s3.put_object(Bucket="versions", Key="k", Body=b"2")
+    marker = s3.delete_object(Bucket="versions", Key="k")
+    assert marker["DeleteMarker"]
+    assert code(s3.get_object, Bucket="versions", Key="k") == ("NoSuchKey", 404)
+    assert "Contents" not in s3.list_objects_v2(Bucket="versions")
+    read = {version: s3.get_object(Bucket="versions", Key="k", VersionId=version)["Body"].read() for version in (first, "null")}
+    assert read == {first: b"1", "null": b"0"}
+    pages = s3.get_paginator("list_object_versions").paginate(Bucket="versions", PaginationConfig={"PageSize": 1})
+    pages = list(pages)
+    assert [found["IsLatest"] for page in pages for found in page.get("DeleteMarkers", [])] == [True]
+    found = [found["VersionId"] for page in pages for found in page.get("Versions", [])]
+    assert len(found) == 3 and found[1:] == [first, "null"]
+    s3.delete_object(Bucket="versions", Key="k", VersionId=marker["VersionId"])
+    assert s3.get_object(Bucket="versions", Key="k")["Body"].read() == b"2"
+    # The place where a page ended is known after its versions are gone.
+    for page in s3.get_paginator("list_object_versions").paginate(Bucket="versions", PaginationConfig={"PageSize": 1}):
+        for version in page["Versions"]:
+            s3.delete_object(Bucket="versions", Key="k", VersionId=version["VersionId"])
+    s3.delete_bucket(Bucket="versions")
+
+
+def test_a_customers_key_and_a_lock_protect_an_object(s3):
+    region = {"LocationConstraint": "eu-central-1"}
+    s3.create_bucket(Bucket="locked", CreateBucketConfiguration=region, ObjectLockEnabledForBucket=True)
+    place, key = {"Bucket": "locked", "Key": "k"}, {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32}
+    put = s3.put_object(**place, **key, Body=b"secret", ObjectLockLegalHoldStatus="ON")
+    assert put["SSECustomerAlgorithm"] == "AES256" and "ServerSideEncryption" not in put
+    assert s3.get_object(**place, **key, Range="bytes=1-2")["Body"].read() == b"ec"
+    assert code(s3.get_object, **place) == ("InvalidRequest", 400)
+    version = {**place, "VersionId": put["VersionId"]}
+    assert code(s3.delete_object, **version) == ("AccessDenied", 403)
+    s3.put_object_legal_hold(**version, LegalHold={"Status": "OFF"})
+    s3.delete_object(**version)
+    assert s3.put_object(**place, Body=b"")["ServerSideEncryption"] == "AES256"
+
+
+def test_settings_of_buckets_are_read_back(s3):
+    make(s3, "settings")
+    place = {"Bucket": "settings"}
+    assert s3.get_public_access_block(**place)["PublicAccessBlockConfiguration"]["BlockPublicAcls"]
+    assert s3.get_bucket_ownership_controls(**place)["OwnershipControls"]["Rules"] == [{"ObjectOwnership": "BucketOwnerEnforced"}]
+    assert s3.get_bucket_acl(**place)["Grants"][0]["Permission"] == "FULL_CONTROL"
+    [encryption] = s3.get_bucket_encryption(**place)["ServerSideEncryptionConfiguration"]["Rules"]
+    assert encryption["ApplyServerSideEncryptionByDefault"] == {"SSEAlgorithm": "AES256"}
+    for read, missing in [
+        (s3.get_bucket_policy, "NoSuchBucketPolicy"), (s3.get_bucket_cors, "NoSuchCORSConfiguration"),
+        (s3.get_bucket_lifecycle_configuration, "NoSuchLifecycleConfiguration"), (s3.get_bucket_tagging, "NoSuchTagSet"),
+        (s3.get_bucket_website, "NoSuchWebsiteConfiguration"), (s3.get_bucket_replication, "ReplicationConfigurationNotFoundError"),
+    ]:
+        assert code(read, **place) == (missing, 404)
+    rules = [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]
+    s3.put_bucket_cors(**place, CORSConfiguration={"CORSRules": rules})
+    assert s3.get_bucket_cors(**place)["CORSRules"] == rules
+    tags = [{"Key": "stage", "Value": "test"}]
+    s3.put_bucket_tagging(**place, Tagging={"TagSet": tags})
+    assert s3.get_bucket_tagging(**place)["TagSet"] == tags
+    lifecycle = [{"ID": "old", "Status": "Enabled", "Filter": {"Prefix": ""}, "Expiration": {"Days": 3}}]
+    s3.put_bucket_lifecycle_configuration(**place, LifecycleConfiguration={"Rules": lifecycle})
+    assert s3.get_bucket_lifecycle_configuration(**place)["Rules"] == lifecycle
+    policy = bucket_policy("Allow", "arn:aws:iam::123456789012:root", "s3:GetObject", "arn:aws:s3:::settings/*")
+    s3.put_bucket_policy(**place, Policy=policy)
+    assert s3.get_bucket_policy(**place)["Policy"] == policy
+    assert code(s3.put_bucket_policy, **place, Policy="no JSON") == ("MalformedPolicy", 400)
+    assert s3.get_bucket_notification_configuration(**place).keys() == {"ResponseMetadata"}
+    s3.delete_bucket_cors(**place)
+    assert code(s3.get_bucket_cors, **place) == ("NoSuchCORSConfiguration", 404)
+
+
+def test_a_user_reaches_the_bucket_of_its_policy_alone(cluster, s3):
+    for name in ("mine", "theirs"):
+        make(s3, name)
+    iam = cluster.client(service="iam")
+    iam.create_user(UserName="reader")
+    arns = ["arn:aws:s3:::mine", "arn:aws:s3:::mine/*"]
+    policy = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:*", "Resource": arns}]}
+    iam.put_user_policy(UserName="reader", PolicyName="mine", PolicyDocument=json.dumps(policy))
+    key = iam.create_access_key(UserName="reader")["AccessKey"]
+    user = boto3.client(
+        "s3", endpoint_url=cluster.info["endpoint"], region_name="eu-central-1", aws_access_key_id=key["AccessKeyId"],
+        aws_secret_access_key=key["SecretAccessKey"], config=botocore.config.Config(retries={"max_attempts": 0}),
+    )
+    until(lambda: user.put_object(Bucket="mine", Key="k", Body=b"v"), "the policy is known")
+    assert user.list_objects_v2(Bucket="mine")["KeyCount"] == 1
+    assert code(user.put_object, Bucket="theirs", Key="k", Body=b"v") == ("AccessDenied", 403)
+    assert code(user.list_objects_v2, Bucket="theirs") == ("AccessDenied", 403)
+
+    # The policy of a bucket allows more than those of the user, and denies what they allow.
+    reader = "arn:aws:iam::123456789012:user/reader"
+    s3.put_bucket_policy(Bucket="theirs", Policy=bucket_policy("Allow", reader, "s3:PutObject", "arn:aws:s3:::theirs/*"))
+    user.put_object(Bucket="theirs", Key="k", Body=b"v")
+    assert code(user.list_objects_v2, Bucket="theirs") == ("AccessDenied", 403)
+    s3.put_bucket_policy(Bucket="mine", Policy=bucket_policy("Deny", "*", "s3:PutObject", "arn:aws:s3:::mine/*"))
+    assert code(user.put_object, Bucket="mine", Key="k", Body=b"v") == ("AccessDenied", 403)
+    s3.delete_bucket_policy(Bucket="mine")
+    user.put_object(Bucket="mine", Key="k", Body=b"v")
+
+
+def test_tables_have_this_clusters_arns_and_a_stream(cluster):
+    tables = cluster.client(service="dynamodb")
+    key = [{"AttributeName": "id", "KeyType": "HASH"}, {"AttributeName": "at", "KeyType": "RANGE"}]
+    tables.create_table(
+        TableName="orders", KeySchema=key, BillingMode="PAY_PER_REQUEST",
+        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}, {"AttributeName": "at", "AttributeType": "N"}],
+        StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_AND_OLD_IMAGES"},
+    )
+    tables.get_waiter("table_exists").wait(TableName="orders", WaiterConfig={"Delay": 1})
+    table = tables.describe_table(TableName="orders")["Table"]
+    assert table["TableArn"] == "arn:aws:dynamodb:eu-central-1:123456789012:table/orders"
+    tables.tag_resource(ResourceArn=table["TableArn"], Tags=[{"Key": "stage", "Value": "test"}])
+    assert tables.list_tags_of_resource(ResourceArn=table["TableArn"])["Tags"] == [{"Key": "stage", "Value": "test"}]
+
+    def item(at):
+        return {"id": {"S": "a"}, "at": {"N": str(at)}, "TableArn": {"S": table["TableArn"]}}
+
+    for at in range(3):
+        tables.put_item(TableName="orders", Item=item(at))
+    assert tables.get_item(TableName="orders", Key={"id": {"S": "a"}, "at": {"N": "1"}})["Item"] == item(1)
+    found = tables.query(
+        TableName="orders", KeyConditionExpression="id = :id AND #at > :at", ExpressionAttributeNames={"#at": "at"},
+        ExpressionAttributeValues={":id": {"S": "a"}, ":at": {"N": "0"}},
+    )
+    assert found["Items"] == [item(1), item(2)]
+    put = {"TableName": "orders", "Item": item(1), "ConditionExpression": "attribute_not_exists(id)"}
+    assert code(tables.put_item, **put) == ("ConditionalCheckFailedException", 400)
+
+    streams = cluster.client(service="dynamodbstreams")
+    arn = table["LatestStreamArn"]
+    assert arn.startswith(table["TableArn"] + "/stream/")
+    assert [stream["StreamArn"] for stream in streams.list_streams(TableName="orders")["Streams"]] == [arn]
+    [shard] = streams.describe_stream(StreamArn=arn)["StreamDescription"]["Shards"]
+    iterator = streams.get_shard_iterator(StreamArn=arn, ShardId=shard["ShardId"], ShardIteratorType="TRIM_HORIZON")["ShardIterator"]
+    records = streams.get_records(ShardIterator=iterator)["Records"]
+    assert [record["dynamodb"]["NewImage"] for record in records] == [item(at) for at in range(3)]
+    assert {record["awsRegion"] for record in records} == {"eu-central-1"}
+
+
+def test_records_of_kinesis_are_read_in_the_order_of_their_keys(cluster):
+    kinesis = cluster.client(service="kinesis")
+    kinesis.create_stream(StreamName="clicks", ShardCount=2)
+    kinesis.get_waiter("stream_exists").wait(StreamName="clicks")
+    put = kinesis.put_records(StreamName="clicks", Records=[{"Data": f"{at}".encode(), "PartitionKey": "a"} for at in range(3)])
+    assert put["FailedRecordCount"] == 0
+    [shard] = {record["ShardId"] for record in put["Records"]}
+    iterator = kinesis.get_shard_iterator(StreamName="clicks", ShardId=shard, ShardIteratorType="TRIM_HORIZON")["ShardIterator"]
+    found = kinesis.get_records(ShardIterator=iterator, Limit=2)
+    assert [record["Data"] for record in found["Records"]] == [b"0", b"1"]
+    rest = kinesis.get_records(ShardIterator=found["NextShardIterator"])["Records"]
+    assert [(record["Data"], record["SequenceNumber"]) for record in rest] == [(b"2", put["Records"][2]["SequenceNumber"])]
+    arn = kinesis.describe_stream_summary(StreamName="clicks")["StreamDescriptionSummary"]["StreamARN"]
+    assert arn == "arn:aws:kinesis:eu-central-1:123456789012:stream/clicks"
+    consumer = kinesis.register_stream_consumer(StreamARN=arn, ConsumerName="c")["Consumer"]["ConsumerARN"]
+    events = kinesis.subscribe_to_shard(ConsumerARN=consumer, ShardId=shard, StartingPosition={"Type": "LATEST"})["EventStream"]
+    kinesis.put_record(StreamName="clicks", Data=b"3", PartitionKey="a")
+    assert next(record["Data"] for event in events for record in event["SubscribeToShardEvent"]["Records"]) == b"3"
+    events.close()
+
+
+def test_records_of_firehose_become_an_object(cluster, s3):
+    make(s3, "logs")
+    iam = cluster.client(service="iam")
+    trust = {"Effect": "Allow", "Principal": {"Service": "firehose.amazonaws.com"}, "Action": "sts:AssumeRole"}
+    role = iam.create_role(RoleName="firehose", AssumeRolePolicyDocument=json.dumps({"Version": "2012-10-17", "Statement": trust}))["Role"]
+    write = {"Effect": "Allow", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::logs/*"}
+    iam.put_role_policy(RoleName="firehose", PolicyName="p", PolicyDocument=json.dumps({"Version": "2012-10-17", "Statement": write}))
+    firehose = cluster.client(service="firehose")
+    destination = {"RoleARN": role["Arn"], "BucketARN": "arn:aws:s3:::logs", "BufferingHints": {"IntervalInSeconds": 1, "SizeInMBs": 1}}
+    firehose.create_delivery_stream(DeliveryStreamName="logs", ExtendedS3DestinationConfiguration=destination)
+    firehose.put_record_batch(DeliveryStreamName="logs", Records=[{"Data": b"one\n"}, {"Data": b"two\n"}])
+    [found] = until(lambda: s3.list_objects_v2(Bucket="logs").get("Contents"), "an object")
+    assert s3.get_object(Bucket="logs", Key=found["Key"])["Body"].read() == b"one\ntwo\n"
+
+
+def test_everything_is_there_after_a_restart(cluster, s3):
+    make(s3, "kept")
+    s3.put_object(Bucket="kept", Key="k", Body=b"kept")
+    tables = cluster.client(service="dynamodb")
+    key = {"id": {"S": "a"}, "at": {"N": "1"}}
+    before = tables.get_item(TableName="orders", Key=key)["Item"]
+    cluster.kill_everything()
+    cluster.start()
+    assert cluster.client(service="s3").get_object(Bucket="kept", Key="k")["Body"].read() == b"kept"
+    assert cluster.client(service="dynamodb").get_item(TableName="orders", Key=key)["Item"] == before
+    assert cluster.client(service="kinesis").list_streams()["StreamNames"] == ["clicks"]

@@ -1,0 +1,100 @@
+"""How long metadata writes pause when the leader is killed or stopped: from the fault to the next write that is
+acknowledged, through a gateway that talked to that leader or to another controller, as it comes."""
+
+import http.client
+import os
+import signal
+import subprocess
+import sys
+import time
+
+import botocore.exceptions
+import pytest
+from support.harness import Cluster, active, create, until
+
+ROUNDS = int(os.environ.get("HEARTH_FAILOVERS", "3"))
+ARN = "arn:aws:lambda:us-east-1:000000000000:function:moved"
+
+
+@pytest.fixture(scope="module")
+def three(tmp_path_factory):
+    cluster = Cluster(tmp_path_factory.mktemp("failover"), controllers=3, workers=1, gateways=1).start()
+    create(cluster.client(), "moved", {"app.py": "def handler(event, context):\n    return 1\n"})
+    yield cluster
+    cluster.stop()
+
+
+def settled(cluster):
+    """All controllers ready, and a write goes through."""
+    until(lambda: all(node["ready"] for node in cluster.info["nodes"]), "all nodes ready", 60)
+    active(cluster.client(), "moved")
+
+
+def next_write(client, number):
+    """Seconds until an update is acknowledged, and how many tries failed before."""
+    begin, failed = time.monotonic(), []
+    while time.monotonic() < begin + 20:
+        try:
+            client.update_function_configuration(FunctionName="moved", Description=str(number))
+            return time.monotonic() - begin, failed
+        except (botocore.exceptions.BotoCoreError, botocore.exceptions.ClientError) as error:
+            failed.append(str(error))
+    raise AssertionError(f"no write within 20 s: {failed[-1:]}")
+
+
+@pytest.mark.parametrize("fault", ["killed", "stopped"])
+def test_a_lost_leader_costs_metadata_writes_about_a_second_and_fails_none(three, fault):
+    client, took, failures = three.client(), [], []
+    for number in range(ROUNDS):
+        settled(three)
+        node = until(three.leader, "a leader")
+        os.kill(node["pid"], signal.SIGKILL if fault == "killed" else signal.SIGSTOP)
+        try:
+            seconds, failed = next_write(client, number)
+        finally:
+            if fault == "stopped":
+                os.kill(node["pid"], signal.SIGCONT)
+        took.append(seconds)
+        failures += failed
+        if fault == "killed":
+            three.wait_restarted(node)
+    took.sort()
+    print(f"{fault}: n {len(took)}, p50 {took[len(took) // 2]:.2f} s, max {took[-1]:.2f} s, "
+          f"failed writes before it {len(failures)} {failures[:2]}")
+    assert took[len(took) // 2] < 1.5, took
+    assert took[-1] < 2.0, took
+    assert not failures, failures[:3]
+
+
+def term(node):
+    connection = http.client.HTTPConnection(node["admin_addr"], timeout=5)
+    connection.request("GET", "/metrics")
+    for line in connection.getresponse().read().decode().splitlines():
+        if line.startswith("hearth_raft_term"):
+            return int(float(line.split()[-1]))
+    raise AssertionError("no term among the metrics")
+
+
+def test_a_machine_with_too_much_to_do_elects_nobody(three, tmp_path):
+    """Twice as many busy loops as processors and one that syncs a file without a pause, for 20 s, while writes go on."""
+    settled(three)
+    client, nodes = three.client(), three.nodes("controller")
+    before = max(term(node) for node in nodes)
+    sync = f"import os\nf = open({str(tmp_path / 'sync')!r}, 'wb')\nwhile 1:\n f.write(bytes(65536)); f.flush(); os.fsync(f.fileno()); f.seek(0)"
+    words = ["while 1: pass"] * (2 * os.cpu_count()) + [sync]
+    burners = [subprocess.Popen([sys.executable, "-c", text]) for text in words]
+    writes, slowest = 0, 0.0
+    try:
+        end = time.monotonic() + 20
+        while time.monotonic() < end:
+            begin = time.monotonic()
+            # A tag is a write that another one under way does not refuse.
+            client.tag_resource(Resource=ARN, Tags={"beat": str(writes)})
+            writes, slowest = writes + 1, max(slowest, time.monotonic() - begin)
+    finally:
+        for burner in burners:
+            burner.kill()
+            burner.wait()
+    elections = max(term(node) for node in nodes) - before
+    print(f"overloaded machine: {elections} elections in 20 s, {writes} writes, the slowest {slowest:.2f} s")
+    assert elections == 0

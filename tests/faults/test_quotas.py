@@ -1,0 +1,222 @@
+"""Quotas on real clusters: how soon a changed limit counts, what a lost worker costs, and what each throttle says.
+
+In flight is counted in the function itself: it answers with when it began and ended, on the machine's one clock.
+"""
+
+import concurrent.futures
+import os
+import signal
+import time
+
+import botocore.exceptions
+import pytest
+from support.harness import create, invoke, nodes, until
+from support.quotas import Load, TIMED, now, start
+
+TTL, MARGIN, TIMEOUT = 3.0, 0.5, 3
+OPTIONS = f"""
+[controller.workers]
+lease = "{TTL:.0f}s"
+margin = "500ms"
+silent_after = "1s"
+[worker]
+lease = "{TTL:.0f}s"
+"""
+CONCURRENCY = "ReservedFunctionConcurrentInvocationLimitExceeded"
+RATE = "ReservedFunctionInvocationRateLimitExceeded"
+
+
+@pytest.fixture(scope="module")
+def pair(tmp_path_factory):
+    cluster = start(tmp_path_factory.mktemp("quotas"), OPTIONS, workers=2, gateways=2)
+    yield cluster
+    cluster.stop()
+
+
+def peak(spans, since=0.0, until_=float("inf")):
+    """The most in flight at once at the moment when one began, of those that began in a span of time."""
+    return max((sum(b <= t < e for b, e in spans) for t, _ in spans if since <= t < until_), default=0)
+
+
+def reached(load, n, since, within):
+    """When so many were in flight for the first time after `since`, in seconds after it."""
+    def found():
+        spans = load.all_spans()
+        times = sorted(t for t, _ in spans if t >= since and sum(b <= t < e for b, e in spans) >= n)
+        return times and times[0] - since + 1e-9
+
+    return until(found, f"{n} in flight; now {peak(load.all_spans(), since)}, {load.errors[-2:]}", within + 5)
+
+
+def timed(cluster, name, reserved):
+    client = cluster.client()
+    create(client, name, {"app.py": TIMED}, Timeout=TIMEOUT)
+    reserve(client, name, reserved)
+    return client
+
+
+def reserve(client, name, n):
+    client.put_function_concurrency(FunctionName=name, ReservedConcurrentExecutions=n)
+    return now()
+
+
+def test_reserved_zero_stops_a_function_at_once(pair, name):
+    client = timed(pair, name, 6)
+    with Load(pair, name, 8, sleep=0.05) as load:
+        reached(load, 6, now(), 30)
+        changed = reserve(client, name, 0)
+        until(lambda: load.throttles and load.throttles[-1][0] > changed + 1, "throttles")
+    last = max(begin for begin, _ in load.spans) - changed
+    print(f"the last invocation began {last * 1000:.0f} ms after the answer to the change")
+    assert last < 0.2
+    assert {reason for at, reason in load.throttles if at > changed + 0.2} == {CONCURRENCY}
+    assert not load.errors, load.errors[:3]
+
+
+def test_a_changed_limit_counts_within_a_second(pair, name):
+    client = timed(pair, name, 2)
+    with Load(pair, name, 12) as load:
+        reached(load, 2, now(), 30)
+        # Sandboxes for all exist, so that what is measured is the limit and not the starts.
+        reserve(client, name, 8)
+        reached(load, 8, now(), 30)
+        down = reserve(client, name, 2)
+        until(lambda: load.all_spans()[-1][0] > down + 4, "invocations")
+        up = reserve(client, name, 8)
+        took = reached(load, 8, up, 10)
+    spans = load.all_spans()
+    late = [t for t, _ in spans if down <= t < up and sum(b <= t < e for b, e in spans) > 2]
+    print(f"8 in flight {took * 1000:.0f} ms after the limit was raised; last start above 2: "
+          f"{(max(late, default=down) - down) * 1000:.0f} ms after it was lowered")
+    assert took < 1.0
+    assert peak(spans, down + 1.0, up) == 2
+    assert peak(spans) <= 8
+    assert {reason for _, reason in load.throttles} <= {CONCURRENCY, RATE}
+    assert not load.errors, load.errors[:3]
+
+
+def test_a_killed_worker_costs_its_share_until_it_is_back(pair, name):
+    timed(pair, name, 4)
+    worker = pair.nodes("worker")[0]
+    with Load(pair, name, 12) as load:
+        reached(load, 4, now(), 30)
+        killed = now()
+        pair.kill(worker)
+        pair.wait_restarted(worker)
+        back = now()
+        took = reached(load, 4, back, 5)
+    spans = load.all_spans()
+    print(f"back after {back - killed:.2f} s, all four again {took * 1000:.0f} ms later; most in flight meanwhile: "
+          f"{peak(spans, killed + 0.3, back)}")
+    # Well before TTL_w, margin and timeout: the new life of the worker has freed the share of the old one.
+    assert took < 1.5
+    assert peak(spans, killed + 0.3, max(back, killed + 1.0)) >= 1, "no worker alone holds a pool of four"
+    assert peak(spans) <= 4
+
+
+def test_a_silent_worker_costs_its_share_for_ttl_margin_and_timeout(pair, name):
+    timed(pair, name, 4)
+    worker = pair.nodes("worker")[1]
+    with Load(pair, name, 16) as load:
+        reached(load, 4, now(), 30)
+        stopped = now()
+        os.kill(worker["pid"], signal.SIGSTOP)
+        try:
+            limit = 1.05 * (TTL + TIMEOUT) + MARGIN
+            took = reached(load, 4, stopped + 1.0, limit + 10) + 1.0
+        finally:
+            os.kill(worker["pid"], signal.SIGCONT)
+        resumed = now()
+        until(lambda: load.all_spans()[-1][0] > resumed + 3, "invocations after it came back")
+    spans = load.all_spans()
+    print(f"all four again {took:.2f} s after the worker fell silent; the rule says {limit:.2f} s")
+    # A tick of the leader, a grant, and a start on the other worker come on top.
+    assert took < limit + 2.5
+    assert peak(spans, stopped + 0.5, stopped + limit) >= 1, "the other worker's share serves on"
+    assert peak(spans) <= 4, "nothing above the limit, also when the silent one speaks again"
+
+
+def test_requests_come_at_ten_a_second_for_each_unit_over_all_gateways(pair, name):
+    timed(pair, name, 1)
+    clients = [pair.client(endpoint) for endpoint in pair.info["endpoints"]]
+    until(lambda: invoke(clients[0], name, {"sleep": 0}), "a first answer")
+    begin, served, throttled, n = now(), 0, [], 0
+    while now() - begin < 6:
+        n += 1
+        try:
+            invoke(clients[n % 2], name, {"sleep": 0})
+            served += 1
+        except botocore.exceptions.ClientError as error:
+            throttled.append(error.response)
+            time.sleep(0.005)
+    took = now() - begin
+    reasons = {answer.get("Reason") for answer in throttled}
+    print(f"{served} served in {took:.2f} s at a rate of 10 a second, {len(throttled)} throttled: {reasons}")
+    assert RATE in reasons and reasons <= {RATE, CONCURRENCY}
+    limited = [a for a in throttled if a["Reason"] == RATE]
+    assert all(int(a["ResponseMetadata"]["HTTPHeaders"]["retry-after"]) >= 1 for a in limited)
+    assert all(a["ResponseMetadata"]["HTTPStatusCode"] == 429 for a in throttled)
+    # Each of two gateways may let one burst through before it hears of the other's.
+    assert 0.8 * 10 * took <= served <= 10 * took + 2 * 10 + 2
+
+
+def test_a_function_adds_no_more_sandboxes_than_the_operator_says(tmp_path, name):
+    cluster = start(tmp_path, "[controller.accounts]\nscale_out = 5\n")
+    try:
+        create(cluster.client(), name, {"app.py": TIMED}, Timeout=TIMEOUT)
+        client = cluster.client(max_pool_connections=40)
+        begin = now()
+
+        def one(_):
+            try:
+                return invoke(client, name, {"sleep": 1.0})[1][2], None
+            except botocore.exceptions.ClientError as error:
+                return None, error.response
+
+        with concurrent.futures.ThreadPoolExecutor(40) as pool:
+            answers = list(pool.map(one, range(40)))
+        took = now() - begin
+        sandboxes = {sandbox for sandbox, _ in answers if sandbox}
+        refused = [response for _, response in answers if response]
+        print(f"{len(sandboxes)} sandboxes in {took:.2f} s, {len(refused)} of 40 throttled")
+        assert 5 <= len(sandboxes) <= 5 + took * 0.5 + 1
+        assert refused and {r["Reason"] for r in refused} == {"ConcurrentInvocationLimitExceeded"}
+        assert all(int(r["ResponseMetadata"]["HTTPHeaders"]["retry-after"]) >= 1 for r in refused)
+    finally:
+        cluster.stop()
+
+
+def test_functions_share_the_unreserved_concurrency(tmp_path, name):
+    """The smallest account there can be: 100 at a time, all unreserved. Each is at work for 30 s, so that all are at once."""
+    units = 100
+    memory = ["--memory-mib", str(2 * units * 128)]
+    cluster = start(tmp_path, f"[controller.accounts]\nconcurrency = {units}\nrequests_per_unit = 1\n", memory)
+    try:
+        client, other = cluster.client(), f"{name}-other"
+        for function in (name, other):
+            create(client, function, {"app.py": TIMED}, Timeout=60)
+
+        def in_flight():
+            return sum(node["in_flight"] for (role, _), node in nodes(cluster).items() if role == "worker")
+
+        def refused():
+            try:
+                invoke(client, other, {"sleep": 0})
+            except botocore.exceptions.ClientError as error:
+                return error.response
+
+        with Load(cluster, name, units + 4, sleep=30) as load:
+            until(lambda: in_flight() == units, "as many as the account may have", 120)
+            answer = until(refused, "another function finds no room")
+        assert (answer["ResponseMetadata"]["HTTPStatusCode"], answer["Reason"]) == (429, "ConcurrentInvocationLimitExceeded")
+        assert peak(load.spans) == units
+        assert "ConcurrentInvocationLimitExceeded" in {reason for _, reason in load.throttles}
+        assert not load.errors, load.errors[:3]
+        assert until(lambda: invoke(client, other, {"sleep": 0}), "room again")
+
+        # Requests come too fast long before as many are at work.
+        with Load(cluster, other, 8, sleep=0) as load:
+            until(lambda: load.throttles, "more than 100 requests a second")
+        assert {reason for _, reason in load.throttles} == {"FunctionInvocationRateLimitExceeded"}
+    finally:
+        cluster.stop()

@@ -1,0 +1,1 @@
+"""Helpers that tests and benchmarks share. Test files import from here, never from each other."""

@@ -1,0 +1,17 @@
+"""Asynchronous invocations and their destinations."""
+
+from support.harness import invoke
+
+
+def destinations(client, name, retries=2, **by_end):
+    client.put_function_event_invoke_config(
+        FunctionName=name, MaximumRetryAttempts=retries,
+        DestinationConfig={end: {"Destination": arn} for end, arn in by_end.items()})
+
+
+def send(client, name, payload=None, **members):
+    """The request id of an accepted event."""
+    answer, _ = invoke(client, name, payload, InvocationType="Event", **members)
+    assert (answer["StatusCode"], answer["Raw"]) == (202, b"")
+    assert "ExecutedVersion" not in answer and "FunctionError" not in answer
+    return answer["ResponseMetadata"]["RequestId"]

@@ -1,0 +1,12 @@
+"""Waits for provisioned concurrency."""
+
+from support.harness import until
+
+
+def wait_ready(client, name, qualifier, timeout=60):
+    def ready():
+        now = client.get_provisioned_concurrency_config(FunctionName=name, Qualifier=qualifier)
+        assert now["Status"] != "FAILED", now
+        return now["Status"] == "READY" and now
+
+    return until(ready, f"{name}:{qualifier} ready", timeout)

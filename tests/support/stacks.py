@@ -1,0 +1,124 @@
+"""Deploys CloudFormation stacks, waits for them, and compares the state of their resources."""
+
+import json
+import datetime
+import re
+import threading
+from support.harness import ROOT, until, zipped
+from support.stack_cases import LAYER_KEY, shared_template
+
+
+def ended(stacks, name, status, timeout=90):
+    """The stack once it has a status that stays."""
+
+    def settled():
+        stack = stacks.describe_stacks(StackName=name)["Stacks"][0]
+        return not stack["StackStatus"].endswith("_IN_PROGRESS") and stack
+
+    stack = until(settled, f"{name} settled", timeout)
+    events = stacks.describe_stack_events(StackName=name)["StackEvents"]
+    failures = [event.get("ResourceStatusReason") for event in events if event["ResourceStatus"].endswith("FAILED")]
+    assert stack["StackStatus"] == status, (stack.get("StackStatusReason"), failures)
+    return stack
+
+
+SCHEMAS, RULES = ({kind: facts for file in ROOT.glob(f"services/*/resource-{name}.json") for kind, facts in json.loads(file.read_text()).items()}
+                  for name in ("schemas", "rules"))
+# The members of responses that differ between two equal resources.
+VOLATILE = re.compile(r"ResponseMetadata|RevisionId|Last(Modifi|Update|Changed|Accessed|Processing|Decrease|Increase)|Creat(ed|ion|e)(Date|Time|At)"
+                      r"|ItemCount|SizeBytes|KeyMaterialId|UpdatedTimestamp|TransitionedTimestamp|LastAuthorized|NextRotation|NumberOfDecreases|StateTransitionReason", re.IGNORECASE)
+
+
+class Services:
+    """One client for each service, for all threads."""
+
+    def __init__(self, cluster, retries=3):
+        self.cluster, self.retries, self.lock, self.clients = cluster, retries, threading.Lock(), {}
+
+    def __call__(self, service):
+        with self.lock:
+            if service not in self.clients:
+                self.clients[service] = self.cluster.client(service=service, retries=self.retries, max_pool_connections=32)
+            return self.clients[service]
+
+
+class Stack:
+    def __init__(self, api, name):
+        self.calls, self.name, self.id = api("cloudformation"), name, None
+
+    def deploy(self, template):
+        call = self.calls.update_stack if self.id else self.calls.create_stack
+        self.id = call(StackName=self.name, TemplateBody=json.dumps(template), Capabilities=["CAPABILITY_NAMED_IAM", "CAPABILITY_AUTO_EXPAND"])["StackId"]
+        return self.settled()
+
+    def delete(self):
+        self.calls.delete_stack(StackName=self.name)
+        return self.settled()
+
+    def settled(self):
+        def status():
+            found = self.calls.describe_stacks(StackName=self.id)["Stacks"][0]["StackStatus"]
+            return not found.endswith("_IN_PROGRESS") and found
+        return until(status, f"{self.name} settled", 240, every=0.15)
+
+    def failures(self):
+        """The failures of the last operation."""
+        found = []
+        for page in self.calls.get_paginator("describe_stack_events").paginate(StackName=self.id):
+            for event in page["StackEvents"]:
+                reason = event.get("ResourceStatusReason", "")
+                if reason == "User Initiated":
+                    return found
+                if event["ResourceStatus"].endswith("FAILED"):
+                    found.append(f"{event['LogicalResourceId']} {event['ResourceStatus']}: {reason}")
+        return found
+
+    def expect(self, template, status):
+        found = self.deploy(template)
+        assert found == status, " | ".join([self.name, found, *self.failures()])
+
+    def drift(self):
+        """The resources that differ from the template, with their status and their differences."""
+        self.calls.detect_stack_drift(StackName=self.name)
+        statuses = ["DELETED", "MODIFIED", "UNKNOWN"]
+        found = self.calls.describe_stack_resource_drifts(StackName=self.name, StackResourceDriftStatusFilters=statuses)["StackResourceDrifts"]
+        return {one["LogicalResourceId"]: (one["StackResourceDriftStatus"], one["PropertyDifferences"] or one.get("DriftStatusReason")) for one in found}
+
+    def ids(self):
+        pages = self.calls.get_paginator("list_stack_resources").paginate(StackName=self.id)
+        return {one["LogicalResourceId"]: one.get("PhysicalResourceId") for page in pages for one in page["StackResourceSummaries"]}
+
+
+def normalized(value):
+    """A response without volatile members, and without empty ones: services report an unset value in several ways."""
+    if isinstance(value, dict):
+        members = {name: normalized(member) for name, member in value.items() if not VOLATILE.search(name)}
+        # The presence of this empty structure is the setting.
+        members.update({"EventBridgeConfiguration": True} if "EventBridgeConfiguration" in value else {})
+        return {name: member for name, member in members.items() if member is not None} or None
+    if isinstance(value, (list, tuple)):
+        items = [normalized(item) for item in value]
+        return items if any(item is not None for item in items) else None
+    if isinstance(value, datetime.datetime):
+        return value.isoformat()
+    return None if value is False or value == "" else value
+
+
+def poison_of(case):
+    schema = SCHEMAS[f"AWS::{case.kind}"]
+    if case.poison is not None or "Tags" not in case.values:
+        return case.poison
+    is_map = isinstance(case.values["Tags"][0], dict) or schema.get("has_tag_map")
+    return {"Tags": {"aws:" + "k" * 200: "v"} if is_map else [{"Key": "aws:" + "k" * 200, "Value": "v"}]}
+
+
+def is_replacing(case, name):
+    rules = RULES.get(f"AWS::{case.kind}", {})
+    lists = [SCHEMAS[f"AWS::{case.kind}"].get("create_only", []), *(rules.get(key, []) for key in ("replacing", "replacing_on_presence", "in_place"))]
+    return any(name in names for names in lists)
+
+
+def create_shared(api):
+    stack = Stack(api, "shared")
+    stack.expect(shared_template(), "CREATE_COMPLETE")
+    api("s3").put_object(Bucket=stack.ids()["Bucket1"], Key=LAYER_KEY, Body=zipped({"python/a.py": ""}))
