@@ -1,7 +1,8 @@
 """Checks the chart without a cluster; started by scripts/check-helm.
 
-Each good set of values is linted, rendered and validated against Kubernetes' own schemas. Then the init container's script is run
-for each pod, and every key of the TOML file it writes must be one that the role's sample names. Each bad set must be refused.
+Each good set of values is linted, rendered and validated against Kubernetes' own schemas. Then the init container's
+script is run for each pod, and every key of the TOML file it writes must be one that the role's sample names. Each bad
+set must be refused.
 """
 
 import copy
@@ -35,7 +36,10 @@ GOOD = {
     "one of each": {
         "controller": {"replicas": 1},
         "worker": {
-            "replicas": 1, "hostDevices": False, "runtimes": {"install": [], "source": "hostPath"}, "options": {"network": {"mode": "isolated"}},
+            "replicas": 1,
+            "hostDevices": False,
+            "runtimes": {"install": [], "source": "hostPath"},
+            "options": {"network": {"mode": "isolated"}},
         },
         "gateway": {"replicas": 1},
         "networkPolicy": {"enabled": False},
@@ -101,7 +105,10 @@ GOOD = {
     },
     "a long name": {"fullnameOverride": "x" * 70},
     "an image with npm": {"worker": {"runtimes": {"install": ["nodejs22.x"], "imageHasTools": True}}},
-    "functions apart from Hearth": {"tls": {"enabled": False}, "worker": {"options": {"network": {"deny": ["10.0.0.0/8"]}}}},
+    "functions apart from Hearth": {
+        "tls": {"enabled": False},
+        "worker": {"options": {"network": {"deny": ["10.0.0.0/8"]}}},
+    },
 }
 
 # Values -> what the refusal must name.
@@ -127,10 +134,16 @@ BAD = [
     ({"fullnameOverride": "My_Hearth"}, "My_Hearth"),
     ({"nameOverride": "my hearth", "fullnameOverride": "h"}, "nameOverride"),
     ({"credentials": {"existingSecret": "Root"}}, "existingSecret"),
-    ({"gateway": {"service": {"type": "LoadBalancer", "loadBalancerSourceRanges": ["10.0.0.1"]}}}, "loadBalancerSourceRanges"),
+    (
+        {"gateway": {"service": {"type": "LoadBalancer", "loadBalancerSourceRanges": ["10.0.0.1"]}}},
+        "loadBalancerSourceRanges",
+    ),
     ({"gateway": {"ingress": {"enabled": True, "host": "Lambda.example.com"}}}, "host"),
     # Kubernetes refuses another source, as it changes the claims of a StatefulSet.
-    ({"image": {"repository": "registry.example.com/hearth"}, "worker": {"runtimes": {"install": ["java21"]}}}, "hearth-worker --cascade=orphan"),
+    (
+        {"image": {"repository": "registry.example.com/hearth"}, "worker": {"runtimes": {"install": ["java21"]}}},
+        "hearth-worker --cascade=orphan",
+    ),
     ({"tls": {"enabled": False}}, "worker.options.network"),
     ({"worker": {"onePerNode": False, "runtimes": {"source": "hostPath"}}}, "onePerNode"),
 ]
@@ -180,7 +193,12 @@ BAD_CLUSTERS = [
         {},
         "kubectl label --overwrite namespace faas pod-security.kubernetes.io/enforce=privileged",
     ),
-    (".Capabilities.APIVersions", 'list "apps/v1/StatefulSet"', {"podMonitor": {"enabled": True}}, "install the operator first"),
+    (
+        ".Capabilities.APIVersions",
+        'list "apps/v1/StatefulSet"',
+        {"podMonitor": {"enabled": True}},
+        "install the operator first",
+    ),
 ]
 
 
@@ -205,13 +223,16 @@ def configured(config, role, pod, env):
             (directory / name).write_text(text)
         subprocess.run(
             ["sh", "configure.sh", f"{role}.toml", "out.toml"],
-            cwd=directory, check=True, env={"PATH": os.environ["PATH"], "POD_NAME": pod, **env},
+            cwd=directory,
+            check=True,
+            env={"PATH": os.environ["PATH"], "POD_NAME": pod, **env},
         )
         return (directory / "out.toml").read_text()
 
 
 def certified(config, role, pod, text, secret):
-    """The pod's certificate, issued by the script and the executable that its init container runs, from the CA the chart made."""
+    """The pod's certificate, issued by the script and the executable that its init container runs, from the CA the
+    chart made."""
     with tempfile.TemporaryDirectory() as directory:
         directory, options = Path(directory), tomllib.loads(text)
         (directory / "out.toml").write_text(text)
@@ -220,7 +241,10 @@ def certified(config, role, pod, text, secret):
         for name, text in secret.items():
             (directory / "ca" / name).write_text(text)
         run = subprocess.run(
-            ["sh", "certify.sh", role, "ca", "tls", "out.toml"], cwd=directory, capture_output=True, text=True,
+            ["sh", "certify.sh", role, "ca", "tls", "out.toml"],
+            cwd=directory,
+            capture_output=True,
+            text=True,
             env={"PATH": f"{HEARTH.parent}:{os.environ['PATH']}", "CLUSTER_ID": options["cluster_id"]},
         )
         expect(run.returncode == 0, f"{pod}: no certificate: {run.stderr}")
@@ -240,7 +264,10 @@ def check_end(spec, options):
     pause = int(spec["containers"][0]["lifecycle"]["preStop"]["exec"]["command"][1])
     grace = options.get("drain_grace", sample("gateway")["drain_grace"])
     needed = pause + seconds(grace) + seconds(options["shutdown_timeout"])
-    expect(spec["terminationGracePeriodSeconds"] > needed, f"gateways are killed before the {needed} s are over that they may take to end")
+    expect(
+        spec["terminationGracePeriodSeconds"] > needed,
+        f"gateways are killed before the {needed} s are over that they may take to end",
+    )
 
 
 def check_secrets(spec):
@@ -253,6 +280,7 @@ def check_secrets(spec):
 
 def check_helpers(documents):
     """The pods of the Job and of `helm test` have the placement and the image of a role."""
+
     def start(spec):
         """The fields of a pod that decide whether it starts."""
         fields = ("imagePullSecrets", "nodeSelector", "tolerations", "priorityClassName")
@@ -274,11 +302,16 @@ def made_once(documents):
     if not jobs:
         return {}
     (role,) = [d for d in documents if d["kind"] == "Role"]
-    expect(role["rules"] == [{"apiGroups": [""], "resources": ["secrets"], "verbs": ["create"]}], "the Job can do more than create Secrets")
+    expect(
+        role["rules"] == [{"apiGroups": [""], "resources": ["secrets"], "verbs": ["create"]}],
+        "the Job can do more than create Secrets",
+    )
     container = jobs[0]["spec"]["template"]["spec"]["containers"][0]
     command = [str(HEARTH), *container["command"][1:], *container["args"]]
     with FakeApi() as api:
-        run = lambda: subprocess.run([*command, f"--service-account={api.directory}"], env=api.env, capture_output=True, text=True)
+        run = lambda: subprocess.run(
+            [*command, f"--service-account={api.directory}"], env=api.env, capture_output=True, text=True
+        )
         first = run()
         expect(first.returncode == 0, f"the Job creates no Secrets: {first.stderr}")
         made = copy.deepcopy(api.secrets)
@@ -290,7 +323,9 @@ def made_once(documents):
 
 
 def check_role(documents, role, ids=(), made=None):
-    by_kind = lambda kind: [d for d in documents if d["kind"] == kind and d["metadata"]["labels"].get("app.kubernetes.io/component") == role]
+    by_kind = lambda kind: [
+        d for d in documents if d["kind"] == kind and d["metadata"]["labels"].get("app.kubernetes.io/component") == role
+    ]
     # Options may be secrets: they are in no other kind of object.
     (config,), (stateful,) = by_kind("Secret"), by_kind("StatefulSet")
     expect(not by_kind("ConfigMap"), f"{role}: there is a ConfigMap")
@@ -304,7 +339,9 @@ def check_role(documents, role, ids=(), made=None):
     ports = {p["name"]: p["containerPort"] for p in spec["containers"][0]["ports"]}
     mounted = [v["secret"]["secretName"] for v in spec["volumes"] if v["name"] == "template"]
     expect(mounted == [config["metadata"]["name"]], f"{role}: its file is not mounted")
-    volumes = {v["name"] for v in spec.get("volumes", [])} | {c["metadata"]["name"] for c in stateful["spec"].get("volumeClaimTemplates", [])}
+    volumes = {v["name"] for v in spec.get("volumes", [])} | {
+        c["metadata"]["name"] for c in stateful["spec"].get("volumeClaimTemplates", [])
+    }
     for container in spec["initContainers"] + spec["containers"]:
         for mount in container.get("volumeMounts", []):
             expect(mount["name"] in volumes, f"{role}: volume {mount['name']} is not there")
@@ -317,7 +354,10 @@ def check_role(documents, role, ids=(), made=None):
         options, first = tomllib.loads(text), int(env["NODE_ID_BASE"]) + ordinal
         check_keys(sample(role), options)
         expect(options["node_id"] == (ids[ordinal] if ids else first), f"{pod}: node_id is {options['node_id']}")
-        expect(options["listen"].endswith(f":{ports.get('grpc', ports.get('http'))}"), f"{pod}: listen and the ports differ")
+        expect(
+            options["listen"].endswith(f":{ports.get('grpc', ports.get('http'))}"),
+            f"{pod}: listen and the ports differ",
+        )
         expect(options["admin_listen"].endswith(f":{ports['admin']}"), f"{pod}: admin_listen and the ports differ")
         expect(len(f"{options['cluster_id']}-{options['node_id']}") <= 64, f"{pod}: cluster_id is too long")
         if "advertise" in options:
@@ -326,13 +366,22 @@ def check_role(documents, role, ids=(), made=None):
         if ids:
             data = "/var/lib/hearth/controller" + ("" if options["node_id"] == first else f"-{options['node_id']}")
             expect(options["data_dir"] == data, f"{pod}: its data is in {options['data_dir']}")
-        expect(bool(options.get("peers")) == (role == "controller" and options["node_id"] == first), f"{pod}: its peers are {options.get('peers')}")
+        expect(
+            bool(options.get("peers")) == (role == "controller" and options["node_id"] == first),
+            f"{pod}: its peers are {options.get('peers')}",
+        )
         if options.get("peers"):
-            expect(options["peers"][str(options["node_id"])] == options["advertise"], f"{pod}: its peers know it by another name")
+            expect(
+                options["peers"][str(options["node_id"])] == options["advertise"],
+                f"{pod}: its peers know it by another name",
+            )
         if role == "gateway":
             check_end(spec, options)
         is_on = options["tls"]["mode"] == "on"
-        expect(is_on == any(c["name"] == "certify" for c in spec["initContainers"]), f"{pod}: TLS and its certificate do not go together")
+        expect(
+            is_on == any(c["name"] == "certify" for c in spec["initContainers"]),
+            f"{pod}: TLS and its certificate do not go together",
+        )
         cas = [secret for secret in (made or {}).values() if "ca.key" in secret]
         if is_on and cas:
             certified(config, role, pod, text, cas[0])
@@ -362,7 +411,10 @@ def check_good(values):
     nodes = {role: check_role(documents, role, ids.get(role, ()), made) for role in ("controller", "worker", "gateway")}
     for budget in (d for d in documents if d["kind"] == "PodDisruptionBudget"):
         is_controllers = budget["metadata"]["labels"]["app.kubernetes.io/component"] == "controller"
-        expect(("unhealthyPodEvictionPolicy" in budget["spec"]) != is_controllers, "unready pods: controllers alone are kept from eviction")
+        expect(
+            ("unhealthyPodEvictionPolicy" in budget["spec"]) != is_controllers,
+            "unready pods: controllers alone are kept from eviction",
+        )
         if budget["metadata"]["labels"]["app.kubernetes.io/component"] == "worker":
             expect(budget["spec"]["maxUnavailable"] >= 2, "a Pending worker blocks drains")
     ids = [options["node_id"] for role in nodes.values() for options in role]
@@ -377,10 +429,16 @@ def check_good(values):
 
 
 def check_upgrade():
-    """Another image for the controllers changes their pods alone, and in all containers; a later version of the chart changes none."""
+    """Another image for the controllers changes their pods alone, and in all containers; a later version of the chart
+    changes none."""
+
     def pods(chart=CHART, **values):
         documents = render({"image": {"tag": "old"}, **values}, chart=chart)
-        return {d["metadata"]["labels"]["app.kubernetes.io/component"]: d["spec"]["template"] for d in documents if d["kind"] == "StatefulSet"}
+        return {
+            d["metadata"]["labels"]["app.kubernetes.io/component"]: d["spec"]["template"]
+            for d in documents
+            if d["kind"] == "StatefulSet"
+        }
 
     before, after = pods(), pods(controller={"image": {"tag": "new"}})
     changed = [role for role in before if before[role] != after[role]]
@@ -399,12 +457,16 @@ def check_upgrade():
 def check_running():
     """An upgrade keeps the controllers' number and ids; what `lookup` finds in a cluster is a file here."""
     ids = {"controller": {"ids": [1, 4, 3]}}
-    running = next(d for d in render(ids) if d["kind"] == "StatefulSet" and d["metadata"]["name"].endswith("-controller"))
+    running = next(
+        d for d in render(ids) if d["kind"] == "StatefulSet" and d["metadata"]["name"].endswith("-controller")
+    )
     with tempfile.TemporaryDirectory() as directory:
         chart = Path(shutil.copytree(CHART, Path(directory) / "helm"))
         (chart / "running.yaml").write_text(yaml.safe_dump(running))
         template = chart / "templates/controller.yaml"
-        text, found = re.subn(r"(?m):= lookup .+ }}$", ':= .Files.Get "running.yaml" | fromYaml }}', template.read_text())
+        text, found = re.subn(
+            r"(?m):= lookup .+ }}$", ':= .Files.Get "running.yaml" | fromYaml }}', template.read_text()
+        )
         expect(found == 1, f"the chart looks {found} times for running controllers")
         template.write_text(text)
         render(ids, chart=chart)
@@ -419,7 +481,9 @@ def check_clusters():
             chart = Path(shutil.copytree(CHART, Path(directory) / "helm"))
             checks = chart / "templates/checks.yaml"
             text = checks.read_text()
-            expect(text.count(question) == 1, f"checks.yaml asks the cluster {text.count(question)} times for {question}")
+            expect(
+                text.count(question) == 1, f"checks.yaml asks the cluster {text.count(question)} times for {question}"
+            )
             checks.write_text(text.replace(question, answer))
             print(f"ok   refused by a cluster: {check_bad(values, names, chart)}")
 

@@ -24,9 +24,24 @@ class FakeApi:
             "[v3]\nbasicConstraints = CA:FALSE\nsubjectAltName = IP:127.0.0.1\n"
         )
         subprocess.run(
-            ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2", "-config", self.directory / "config",
-             "-keyout", key, "-out", certificate],
-            check=True, capture_output=True,
+            [
+                "openssl",
+                "req",
+                "-x509",
+                "-newkey",
+                "rsa:2048",
+                "-nodes",
+                "-days",
+                "2",
+                "-config",
+                self.directory / "config",
+                "-keyout",
+                key,
+                "-out",
+                certificate,
+            ],
+            check=True,
+            capture_output=True,
         )
         (self.directory / "token").write_text(TOKEN)
         (self.directory / "namespace").write_text(NAMESPACE)

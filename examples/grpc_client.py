@@ -1,4 +1,5 @@
 """Creates and invokes a function over Hearth's gRPC API. Needs: pip install grpcio grpcio-tools"""
+
 import base64, io, json, os, pathlib, sys, time, urllib.parse, zipfile
 import grpc
 
@@ -14,11 +15,20 @@ functions = services.FunctionsStub(channel)
 package = io.BytesIO()
 with zipfile.ZipFile(package, "w") as archive:
     archive.writestr("app.py", "def handler(event, context):\n    return f'Hello, {event}!'\n")
-functions.CreateFunction(messages.CreateFunctionRequest(
-    name=name, runtime="python3.11", handler="app.handler", role="arn:aws:iam::000000000000:role/demo",
-    zip_file=package.getvalue()), metadata=auth, timeout=30)
+functions.CreateFunction(
+    messages.CreateFunctionRequest(
+        name=name,
+        runtime="python3.11",
+        handler="app.handler",
+        role="arn:aws:iam::000000000000:role/demo",
+        zip_file=package.getvalue(),
+    ),
+    metadata=auth,
+    timeout=30,
+)
 while functions.GetFunction(messages.GetFunctionRequest(name=name), metadata=auth, timeout=10).state == "Pending":
     time.sleep(0.05)
 answer = invoke_services.InvocationStub(channel).Invoke(
-    invoke_messages.InvokeRequest(function_name=name, payload=json.dumps("gRPC").encode()), metadata=auth, timeout=30)
+    invoke_messages.InvokeRequest(function_name=name, payload=json.dumps("gRPC").encode()), metadata=auth, timeout=30
+)
 print(answer.request_id, json.loads(answer.payload))

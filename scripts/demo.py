@@ -51,8 +51,12 @@ def run(cluster, data):
 
     say("boto3: create_function, wait, invoke")
     client.create_function(
-        FunctionName="hello", Runtime="python3.11", Handler="app.handler", MemorySize=256,
-        Role="arn:aws:iam::000000000000:role/demo", Code={"ZipFile": zipped({"app.py": source})},
+        FunctionName="hello",
+        Runtime="python3.11",
+        Handler="app.handler",
+        MemorySize=256,
+        Role="arn:aws:iam::000000000000:role/demo",
+        Code={"ZipFile": zipped({"app.py": source})},
     )
     client.get_waiter("function_active_v2").wait(FunctionName="hello")
     took, got, report = timed(client, {"name": "Hearth"})
@@ -65,7 +69,15 @@ def run(cluster, data):
     package.write_bytes(zipped({"app.py": source.replace('"Hello, ', '"Hello again, ')}))
     aws = [str(ROOT / ".venv/bin/aws"), "--endpoint-url", cluster.info["endpoint"], "lambda"]
     for words in (
-        ["update-function-code", "--function-name", "hello", "--zip-file", f"fileb://{package}", "--query", "[LastUpdateStatus,CodeSha256]"],
+        [
+            "update-function-code",
+            "--function-name",
+            "hello",
+            "--zip-file",
+            f"fileb://{package}",
+            "--query",
+            "[LastUpdateStatus,CodeSha256]",
+        ],
         ["wait", "function-updated-v2", "--function-name", "hello"],
         ["invoke", "--function-name", "hello", "--payload", '{"name": "CLI"}', str(data / "out.json")],
     ):

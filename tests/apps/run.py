@@ -1,4 +1,5 @@
-"""Deploys a collection of applications with the runner in its folder, against a cluster of this tree: run.py FOLDER [ARGUMENT...]"""
+"""Deploys a collection of applications with the runner in its folder, against a cluster of this tree: run.py FOLDER
+[ARGUMENT...]"""
 
 import os
 import pathlib
@@ -14,5 +15,14 @@ if __name__ == "__main__":
     with running() as cluster:
         info = cluster.info
         keys = {"AWS_ACCESS_KEY_ID": info["access_key_id"], "AWS_SECRET_ACCESS_KEY": info["secret_access_key"]}
-        runner = [sys.executable, f"{folder}/run.py", "--endpoint", info["endpoint"], "--out", str(cluster.data_dir / "results.jsonl")]
-        sys.exit(subprocess.run(runner + (arguments or ["--list", "public.txt"]), env={**os.environ, **keys}).returncode)
+        runner = [
+            sys.executable,
+            f"{folder}/run.py",
+            "--endpoint",
+            info["endpoint"],
+            "--out",
+            str(cluster.data_dir / "results.jsonl"),
+        ]
+        sys.exit(
+            subprocess.run(runner + (arguments or ["--list", "public.txt"]), env={**os.environ, **keys}).returncode
+        )

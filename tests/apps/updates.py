@@ -1,8 +1,8 @@
 """Random sequences of updates over a collection of applications: updates.py FOLDER [SEQUENCES [FIRST]]
 
-A sequence deploys an application and updates it 10 times with values of `stack_cases.py`. A third of the updates get a failure, and a node
-is killed during every fifth sequence. In the end the stack must have no drift, and its services must report the same as for a fresh
-deployment of the template in force. The number of a sequence is its seed."""
+A sequence deploys an application and updates it 10 times with values of `stack_cases.py`. A third of the updates get a
+failure, and a node is killed during every fifth sequence. In the end the stack must have no drift, and its services
+must report the same as for a fresh deployment of the template in force. The number of a sequence is its seed."""
 
 import collections
 import concurrent.futures
@@ -25,9 +25,12 @@ from support.stacks import Services, Stack, create_shared, is_replacing, normali
 
 UPDATES = 10
 # The types whose state can be read without knowing the rest of the application.
-KINDS = {f"AWS::{kind}": CASES[kind] for kind in """
+KINDS = {
+    f"AWS::{kind}": CASES[kind]
+    for kind in """
     ApiGateway::ApiKey ApiGateway::RestApi ApiGateway::Stage ApiGatewayV2::Api ApiGatewayV2::Stage DynamoDB::Table Events::Rule IAM::Role
-    Kinesis::Stream Lambda::EventSourceMapping Lambda::Function Logs::LogGroup S3::Bucket SNS::Topic SQS::Queue SSM::Parameter""".split()}
+    Kinesis::Stream Lambda::EventSourceMapping Lambda::Function Logs::LogGroup S3::Bucket SNS::Topic SQS::Queue SSM::Parameter""".split()
+}
 # The properties that the rest of an application depends on, or that an OpenAPI document overwrites.
 FIXED = """AssumeRolePolicyDocument Body Code EventPattern FunctionName Handler NotificationConfiguration PermissionsBoundary Role ShardCount
            StreamSpecification""".split()
@@ -43,12 +46,22 @@ def change(chance, template, number):
         if key.startswith("Added"):
             del resources[key]
         else:
-            case = CASES[chance.choice(["DynamoDB::Table", "Logs::LogGroup", "S3::Bucket", "SNS::Topic", "SQS::Queue", "SSM::Parameter"])]
+            case = CASES[
+                chance.choice(
+                    ["DynamoDB::Table", "Logs::LogGroup", "S3::Bucket", "SNS::Topic", "SQS::Queue", "SSM::Parameter"]
+                )
+            ]
             resources[f"Added{number}"] = resource(case.kind, **case.base)
         return
     excluded = FIXED + (OF_DOCUMENTS if {"Body", "BodyS3Location"} & set(properties) else [])
-    names = [name for name, values in case.values.items() if name not in excluded and name not in case.needs and not is_replacing(case, name)
-             and not re.search(r'"Ref"|Fn::GetAtt|@', json.dumps(values))]
+    names = [
+        name
+        for name, values in case.values.items()
+        if name not in excluded
+        and name not in case.needs
+        and not is_replacing(case, name)
+        and not re.search(r'"Ref"|Fn::GetAtt|@', json.dumps(values))
+    ]
     present = [name for name in names if name in properties and name not in case.base]
     if present and chance.random() < 0.4:
         del properties[chance.choice(present)]
@@ -75,12 +88,16 @@ def observe(api, stack, template):
     for key, id in ids.items():
         declared = template["Resources"][key]
         if case := KINDS.get(declared["Type"]):
-            parent = declared.get("Properties", {}).get("RestApiId") or declared.get("Properties", {}).get("ApiId") or {}
+            parent = (
+                declared.get("Properties", {}).get("RestApiId") or declared.get("Properties", {}).get("ApiId") or {}
+            )
             text = json.dumps(normalized(case.read(api, id, {"A": ids.get(parent.get("Ref"))})), sort_keys=True)
             for name in sorted((name for name in names if len(name) > 5), key=len, reverse=True):
                 text = text.replace(name, f"<{names[name]}>")
             # Layer versions and table streams get the next number or time.
-            states[key] = re.sub(r"(:layer:[^:]+):\d+|/stream/[^\"]+|[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", r"\1", text)
+            states[key] = re.sub(
+                r"(:layer:[^:]+):\d+|/stream/[^\"]+|[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", r"\1", text
+            )
         else:
             states[key] = "exists"
     return states
@@ -93,30 +110,55 @@ class Sequences:
 
         info = cluster.info
         os.environ.update(AWS_ACCESS_KEY_ID=info["access_key_id"], AWS_SECRET_ACCESS_KEY=info["secret_access_key"])
-        self.cluster, self.runner, self.api, self.killing = cluster, runner, Services(cluster, retries=12), threading.Lock()
+        self.cluster, self.runner, self.api, self.killing = (
+            cluster,
+            runner,
+            Services(cluster, retries=12),
+            threading.Lock(),
+        )
         self.counts = collections.Counter()
         index = json.loads(pathlib.Path(folder, "index.json").read_text())
         self.texts = {name: pathlib.Path(folder, "templates", f"{name}.yaml").read_text() for name in index}
         # Sequences run at the same time, so their resources must have generated names.
-        self.apps = {name: app for name, app in index.items() if set(app["services"]) <= runner.CORE - {"custom", "cloudformation"}
-                     and not app.get("fixed_names") and not runner.outside(app) and not re.search("VpcConfig|Export:|Durable", self.texts[name])}
+        self.apps = {
+            name: app
+            for name, app in index.items()
+            if set(app["services"]) <= runner.CORE - {"custom", "cloudformation"}
+            and not app.get("fixed_names")
+            and not runner.outside(app)
+            and not re.search("VpcConfig|Export:|Durable", self.texts[name])
+        }
         self.target = runner.Target(types.SimpleNamespace(endpoint=info["endpoint"], endpoint_for=[], runtime=[]))
         self.target.prepare([self.texts[name] for name in self.apps])
         for path in pathlib.Path(folder, "templates").glob("*.d/*"):
             if path.parent.stem in self.apps:
-                self.target.s3.put_object(Bucket=self.target.bucket, Key=f"{path.parent.name}/{path.name}", Body=self.target.render(path.read_text()))
+                self.target.s3.put_object(
+                    Bucket=self.target.bucket,
+                    Key=f"{path.parent.name}/{path.name}",
+                    Body=self.target.render(path.read_text()),
+                )
         create_shared(self.api)
 
     def template(self, app, name):
         """The template after its transforms, with the parameters as defaults."""
         stacks = self.api("cloudformation")
-        values = {key: self.runner.param_value(key, rules, self.target.env, name) for key, rules in self.apps[app].get("params", {}).items()}
+        values = {
+            key: self.runner.param_value(key, rules, self.target.env, name)
+            for key, rules in self.apps[app].get("params", {}).items()
+        }
         # The result of a transform is JSON.
         text = self.target.render(self.texts[app])
-        text = text if re.search("^Transform", text, re.MULTILINE) else f"{text}\nTransform: AWS::Serverless-2016-10-31\n"
+        text = (
+            text if re.search("^Transform", text, re.MULTILINE) else f"{text}\nTransform: AWS::Serverless-2016-10-31\n"
+        )
         made = stacks.create_change_set(
-            StackName=f"{name}-plan", ChangeSetName="plan", ChangeSetType="CREATE", TemplateBody=text,
-            Capabilities=["CAPABILITY_NAMED_IAM"], Parameters=[{"ParameterKey": key, "ParameterValue": value} for key, value in values.items()])
+            StackName=f"{name}-plan",
+            ChangeSetName="plan",
+            ChangeSetType="CREATE",
+            TemplateBody=text,
+            Capabilities=["CAPABILITY_NAMED_IAM"],
+            Parameters=[{"ParameterKey": key, "ParameterValue": value} for key, value in values.items()],
+        )
         plan = stacks.describe_change_set(ChangeSetName=made["Id"])
         assert plan["Status"] == "CREATE_COMPLETE", (app, plan["StatusReason"])
         template = stacks.get_template(ChangeSetName=made["Id"], TemplateStage="Processed")["TemplateBody"]
@@ -154,7 +196,12 @@ class Sequences:
                 killer.start()
             status = stack.deploy(template)
             self.counts[status] += 1
-            assert status in ("UPDATE_ROLLBACK_COMPLETE", not is_broken and "UPDATE_COMPLETE"), (app, step, status, stack.failures())
+            assert status in ("UPDATE_ROLLBACK_COMPLETE", not is_broken and "UPDATE_COMPLETE"), (
+                app,
+                step,
+                status,
+                stack.failures(),
+            )
             in_force = template if status == "UPDATE_COMPLETE" else in_force
         if kill_at is not None:
             killer.join()
@@ -165,13 +212,19 @@ class Sequences:
             states.append(observe(self.api, one, in_force))
             assert one.delete() == "DELETE_COMPLETE", (app, one.failures())
         updated, fresh = states
-        return problems + [f"{app}: {key}\n  found {updated.get(key)}\n  fresh {fresh.get(key)}" for key in {*updated, *fresh} if updated.get(key) != fresh.get(key)]
+        return problems + [
+            f"{app}: {key}\n  found {updated.get(key)}\n  fresh {fresh.get(key)}"
+            for key in {*updated, *fresh}
+            if updated.get(key) != fresh.get(key)
+        ]
 
 
 def main(folder, count="200", first="0"):
     with running(3, 1, 2) as cluster, concurrent.futures.ThreadPoolExecutor(8) as pool:
         sequences, failed = Sequences(cluster, folder), 0
-        for number, result in [(number, pool.submit(sequences.run, number)) for number in range(int(first), int(first) + int(count))]:
+        for number, result in [
+            (number, pool.submit(sequences.run, number)) for number in range(int(first), int(first) + int(count))
+        ]:
             problems = [repr(result.exception())] if result.exception() else result.result()
             failed += bool(problems)
             print(f"sequence {number}: " + ("\n".join(problems) or "ok"), flush=True)

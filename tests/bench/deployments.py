@@ -12,14 +12,31 @@ from support.harness import ROLE, create, invoke, running, until, zipped
 
 CODE = "def handler(event, context):\n    return {}\n"
 # `sam deploy` sends such a template after it has uploaded the code.
-SERVERLESS = {"Transform": "AWS::Serverless-2016-10-31", "Resources": {
-    "Table": {"Type": "AWS::Serverless::SimpleTable"},
-    "Function": {"Type": "AWS::Serverless::Function", "Properties": {
-        "Runtime": "python3.11", "Handler": "app.handler", "CodeUri": "s3://deployments/app.zip",
-        "Policies": [{"DynamoDBCrudPolicy": {"TableName": {"Ref": "Table"}}}],
-        "Events": {"Get": {"Type": "HttpApi", "Properties": {"Path": "/", "Method": "get"}}}}}}}
-FUNCTION = {"Type": "AWS::Lambda::Function", "Properties": {
-    "Runtime": "python3.11", "Handler": "index.handler", "Role": ROLE, "Code": {"ZipFile": CODE.format(1)}}}
+SERVERLESS = {
+    "Transform": "AWS::Serverless-2016-10-31",
+    "Resources": {
+        "Table": {"Type": "AWS::Serverless::SimpleTable"},
+        "Function": {
+            "Type": "AWS::Serverless::Function",
+            "Properties": {
+                "Runtime": "python3.11",
+                "Handler": "app.handler",
+                "CodeUri": "s3://deployments/app.zip",
+                "Policies": [{"DynamoDBCrudPolicy": {"TableName": {"Ref": "Table"}}}],
+                "Events": {"Get": {"Type": "HttpApi", "Properties": {"Path": "/", "Method": "get"}}},
+            },
+        },
+    },
+}
+FUNCTION = {
+    "Type": "AWS::Lambda::Function",
+    "Properties": {
+        "Runtime": "python3.11",
+        "Handler": "index.handler",
+        "Role": ROLE,
+        "Code": {"ZipFile": CODE.format(1)},
+    },
+}
 HUNDRED = {"Resources": {f"F{number}": FUNCTION for number in range(100)}}
 
 
@@ -32,8 +49,16 @@ def deploy(stacks, template):
 
     begun = time.monotonic()
     stack = stacks.create_change_set(
-        **change, ChangeSetType="CREATE", TemplateBody=json.dumps(template), Capabilities=["CAPABILITY_IAM", "CAPABILITY_AUTO_EXPAND"])["StackId"]
-    until(lambda: stacks.describe_change_set(**change)["Status"] == "CREATE_COMPLETE", "the change set is complete", every=0.05)
+        **change,
+        ChangeSetType="CREATE",
+        TemplateBody=json.dumps(template),
+        Capabilities=["CAPABILITY_IAM", "CAPABILITY_AUTO_EXPAND"],
+    )["StackId"]
+    until(
+        lambda: stacks.describe_change_set(**change)["Status"] == "CREATE_COMPLETE",
+        "the change set is complete",
+        every=0.05,
+    )
     stacks.execute_change_set(**change)
     until(lambda: not status(stack).endswith("_IN_PROGRESS"), "the stack is made", 300, every=0.05)
     took = time.monotonic() - begun

@@ -43,11 +43,17 @@ def http_api(aws, arn):
 def rest_api(aws, arn):
     apis = aws("apigateway")
     uri = f"arn:aws:apigateway:us-east-1:lambda:path/2015-03-31/functions/{arn}/invocations"
-    method = {"responses": {}, "x-amazon-apigateway-integration": {"type": "aws_proxy", "httpMethod": "POST", "uri": uri}}
+    method = {
+        "responses": {},
+        "x-amazon-apigateway-integration": {"type": "aws_proxy", "httpMethod": "POST", "uri": uri},
+    }
 
     def make(number):
-        document = {"swagger": "2.0", "info": {"title": f"idle-{number}", "version": "1"},
-                    "paths": {"/{proxy+}": {"x-amazon-apigateway-any-method": method}}}
+        document = {
+            "swagger": "2.0",
+            "info": {"title": f"idle-{number}", "version": "1"},
+            "paths": {"/{proxy+}": {"x-amazon-apigateway-any-method": method}},
+        }
         apis.create_deployment(restApiId=apis.import_rest_api(body=json.dumps(document))["id"], stageName="dev")
 
     return make
@@ -71,5 +77,8 @@ if __name__ == "__main__":
         for make, name in zip(kinds, ("HTTP", "REST")):
             add(make, COUNT)
             cpu, memory = idle(cluster)
-            print(f"{f'{COUNT} {name} APIs more':<18} {cpu:6.2f} {memory / 1e3:10.1f} {(memory - before) / COUNT:14.1f}", flush=True)
+            print(
+                f"{f'{COUNT} {name} APIs more':<18} {cpu:6.2f} {memory / 1e3:10.1f} {(memory - before) / COUNT:14.1f}",
+                flush=True,
+            )
             before = memory

@@ -1,4 +1,5 @@
-"""The time from a single event to the first line of its function, on an idle cluster: latency.py [CONTROLLERS WORKERS GATEWAYS]"""
+"""The time from a single event to the first line of its function, on an idle cluster: latency.py [CONTROLLERS WORKERS
+GATEWAYS]"""
 
 import json
 import pathlib
@@ -27,15 +28,21 @@ def read(aws, name, source, **members):
 def put_object(aws, name, arn):
     s3, rule = aws("s3"), {"LambdaFunctionArn": arn, "Events": ["s3:ObjectCreated:*"]}
     s3.create_bucket(Bucket="latency")
-    s3.put_bucket_notification_configuration(Bucket="latency", NotificationConfiguration={"LambdaFunctionConfigurations": [rule]})
+    s3.put_bucket_notification_configuration(
+        Bucket="latency", NotificationConfiguration={"LambdaFunctionConfigurations": [rule]}
+    )
     return lambda mark: s3.put_object(Bucket="latency", Key=mark, Body=b"x")
 
 
 def put_item(aws, name, arn):
     tables = aws("dynamodb")
     table = tables.create_table(
-        TableName="latency", BillingMode="PAY_PER_REQUEST", StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"},
-        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}], AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}])
+        TableName="latency",
+        BillingMode="PAY_PER_REQUEST",
+        StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"},
+        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
+        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
+    )
     read(aws, name, table["TableDescription"]["LatestStreamArn"], StartingPosition="TRIM_HORIZON")
     return lambda mark: tables.put_item(TableName="latency", Item={"id": {"S": mark}})
 
@@ -75,11 +82,15 @@ def measure(aws, trigger):
     name = trigger.__name__
     arn = create(aws("lambda"), name, {"app.py": APP})["FunctionArn"]
     for caller in ("s3", "sns", "events"):
-        aws("lambda").add_permission(FunctionName=name, StatementId=caller, Action="lambda:InvokeFunction", Principal=f"{caller}.amazonaws.com")
+        aws("lambda").add_permission(
+            FunctionName=name, StatementId=caller, Action="lambda:InvokeFunction", Principal=f"{caller}.amazonaws.com"
+        )
     send, logs, sent, seen = trigger(aws, name, arn), aws("logs"), {}, {}
 
     def all_seen():
-        for page in logs.get_paginator("filter_log_events").paginate(logGroupName=f"/aws/lambda/{name}", filterPattern="AT"):
+        for page in logs.get_paginator("filter_log_events").paginate(
+            logGroupName=f"/aws/lambda/{name}", filterPattern="AT"
+        ):
             for event in page["events"]:
                 for mark in re.findall(r"mark\d+x", event["message"]):
                     seen.setdefault(mark, float(event["message"].split()[1]))
@@ -103,12 +114,22 @@ def measure(aws, trigger):
 
 if __name__ == "__main__":
     with running(*map(int, sys.argv[1:])) as cluster:
-        iam, trust = cluster.client(service="iam"), {"Effect": "Allow", "Principal": {"Service": "lambda.amazonaws.com"}, "Action": "sts:AssumeRole"}
+        iam, trust = (
+            cluster.client(service="iam"),
+            {"Effect": "Allow", "Principal": {"Service": "lambda.amazonaws.com"}, "Action": "sts:AssumeRole"},
+        )
         role = ROLE.rpartition("/")[2]
-        iam.create_role(RoleName=role, AssumeRolePolicyDocument=json.dumps({"Version": "2012-10-17", "Statement": [trust]}))
+        iam.create_role(
+            RoleName=role, AssumeRolePolicyDocument=json.dumps({"Version": "2012-10-17", "Statement": [trust]})
+        )
         iam.attach_role_policy(RoleName=role, PolicyArn="arn:aws:iam::aws:policy/AdministratorAccess")
-        print(f"From a call to the first line of the function, {EVENTS} single events each (wanted: p50 below 50 ms, p99 below 250 ms)")
+        print(
+            f"From a call to the first line of the function, {EVENTS} single events each (wanted: p50 below 50 ms, p99 below 250 ms)"
+        )
         print("call           p50 ms  p99 ms  longest ms")
         for trigger in (put_object, put_item, put_record, send_message, put_events, publish):
             times = measure(lambda service: cluster.client(service=service, retries=5), trigger)
-            print(f"{trigger.__name__:<13} {times[EVENTS // 2]:7.1f} {times[EVENTS * 99 // 100]:7.1f} {times[-1]:11.1f}", flush=True)
+            print(
+                f"{trigger.__name__:<13} {times[EVENTS // 2]:7.1f} {times[EVENTS * 99 // 100]:7.1f} {times[-1]:11.1f}",
+                flush=True,
+            )

@@ -29,14 +29,32 @@ if __name__ == "__main__":
     with linked("bench") as (machine, _), inside(machine), tempfile.TemporaryDirectory(dir=ROOT / "target") as data:
         cluster = Cluster(data, network="egress").start()
         try:
-            hearth(cluster, "networks", "add", "lan", "--device", "out0", "--range", "192.0.2.0/24", "--addresses", "192.0.2.9-192.0.2.254")
+            hearth(
+                cluster,
+                "networks",
+                "add",
+                "lan",
+                "--device",
+                "out0",
+                "--range",
+                "192.0.2.0/24",
+                "--addresses",
+                "192.0.2.9-192.0.2.254",
+            )
             client, ec2 = cluster.client(), cluster.client(service="ec2")
             (subnet,) = ec2.describe_subnets(Filters=[{"Name": "tag:Name", "Values": ["lan"]}])["Subnets"]
-            group = lambda name: ec2.create_security_group(GroupName=name, Description="d", VpcId=subnet["VpcId"])["GroupId"]
+            group = lambda name: ec2.create_security_group(GroupName=name, Description="d", VpcId=subnet["VpcId"])[
+                "GroupId"
+            ]
             config = lambda group: {"VpcConfig": {"SubnetIds": [subnet["SubnetId"]], "SecurityGroupIds": [group]}}
-            shared, times = group("shared"), {"the worker's network": [], "a private network": [], "a new block of addresses": []}
+            shared, times = (
+                group("shared"),
+                {"the worker's network": [], "a private network": [], "a new block of addresses": []},
+            )
             for number in range(ROUNDS):
-                for kind, (own, members) in enumerate(zip(times.values(), ({}, config(shared), config(group(f"g{number}"))))):
+                for kind, (own, members) in enumerate(
+                    zip(times.values(), ({}, config(shared), config(group(f"g{number}"))))
+                ):
                     own.append(first_answer(client, f"f{kind}-{number}", **members))
             for kind, own in times.items():
                 print(f"{kind:<26} p50 {statistics.median(own):6.1f} ms")

@@ -26,7 +26,11 @@ class Answer:
 
     def _kind(self):
         if self.status < 300:
-            return "ok" if "x-amz-function-error" not in self.headers else f"function error {self.headers['x-amz-function-error']}"
+            return (
+                "ok"
+                if "x-amz-function-error" not in self.headers
+                else f"function error {self.headers['x-amz-function-error']}"
+            )
         name = self.headers.get("x-amzn-errortype", "").split(":")[0]
         return f"{self.status} {name}" if self.status < 500 else f"{self.status} {name}: {self._message()}"
 
@@ -44,10 +48,12 @@ local = threading.local()
 
 
 def call(endpoint, method, path, body=b"", headers=None, timeout=12.0, service="lambda"):
-    """One request on a connection of this thread's own. A connection that the gateway had closed while it was idle is made
-    anew once, before anything was sent on it."""
+    """One request on a connection of this thread's own. A connection that the gateway had closed while it was idle is
+    made anew once, before anything was sent on it."""
     url = f"http://{endpoint}{path}"
-    request = AWSRequest(method=method, url=url, data=body, headers={"Content-Type": "application/json", **(headers or {})})
+    request = AWSRequest(
+        method=method, url=url, data=body, headers={"Content-Type": "application/json", **(headers or {})}
+    )
     SigV4Auth(CREDENTIALS, service, "us-east-1").add_auth(request)
     pool = local.__dict__.setdefault("connections", {})
     connection = pool.pop(endpoint, None)
@@ -69,7 +75,11 @@ def call(endpoint, method, path, body=b"", headers=None, timeout=12.0, service="
     except (OSError, http.client.HTTPException) as error:
         if connection:
             connection.close()
-        kind = "client timeout" if isinstance(error, (socket.timeout, TimeoutError)) else "connection " + type(error).__name__
+        kind = (
+            "client timeout"
+            if isinstance(error, (socket.timeout, TimeoutError))
+            else "connection " + type(error).__name__
+        )
         return Answer(0, kind=kind if sent else f"not sent: {kind}")
 
 
@@ -94,8 +104,13 @@ FUNCTIONS = "/2015-03-31/functions"
 
 def create(endpoint, name, zip_base64, runtime="python3.11", handler="app.handler", **members):
     body = {
-        "FunctionName": name, "Runtime": runtime, "Role": "arn:aws:iam::000000000000:role/chaos", "Handler": handler,
-        "Code": {"ZipFile": zip_base64}, "Timeout": 10, **members,
+        "FunctionName": name,
+        "Runtime": runtime,
+        "Role": "arn:aws:iam::000000000000:role/chaos",
+        "Handler": handler,
+        "Code": {"ZipFile": zip_base64},
+        "Timeout": 10,
+        **members,
     }
     return call(endpoint, "POST", FUNCTIONS, json.dumps(body).encode())
 
@@ -130,8 +145,13 @@ def billed(endpoint):
     """The requests on the bill, by the name of the function."""
     today = datetime.datetime.now(datetime.timezone.utc).date()
     asked = {
-        "TimePeriod": {"Start": str(today - datetime.timedelta(days=1)), "End": str(today + datetime.timedelta(days=1))},
-        "Granularity": "DAILY", "Metrics": ["UsageQuantity"], "GroupBy": [{"Type": "DIMENSION", "Key": "RESOURCE_ID"}],
+        "TimePeriod": {
+            "Start": str(today - datetime.timedelta(days=1)),
+            "End": str(today + datetime.timedelta(days=1)),
+        },
+        "Granularity": "DAILY",
+        "Metrics": ["UsageQuantity"],
+        "GroupBy": [{"Type": "DIMENSION", "Key": "RESOURCE_ID"}],
         "Filter": {"Dimensions": {"Key": "USAGE_TYPE", "Values": ["Request"]}},
     }
     headers = {"Content-Type": "application/x-amz-json-1.1", "X-Amz-Target": "AWSInsightsIndexService.GetCostAndUsage"}

@@ -37,6 +37,7 @@ def killed(choose, leader_lost=False):
         node.kill()
         yield hit
         node.start()
+
     return fault
 
 
@@ -50,11 +51,13 @@ def stopped(choose, leader_lost=False):
             yield hit
         finally:
             node.signal(signal.SIGCONT)
+
     return fault
 
 
 def cut_off(choose, others=everyone_but, leader_lost=False, **directions):
     """From the other nodes; what they and the clients share with the hub stays."""
+
     @contextmanager
     def fault(cluster):
         node = choose(cluster)
@@ -67,6 +70,7 @@ def cut_off(choose, others=everyone_but, leader_lost=False, **directions):
             yield hit
         finally:
             cluster.net.heal(node.name)
+
     return fault
 
 
@@ -79,6 +83,7 @@ def slow(choose, rate):
             yield Hit(node, note=rate)
         finally:
             cluster.net.heal(node.name)
+
     return fault
 
 
@@ -96,6 +101,7 @@ def full_disk(name):
             if not node.is_alive():
                 hit.note = f"{hit.note} ended itself, restarted".strip()
                 node.start()
+
     return fault
 
 
@@ -108,6 +114,7 @@ def clock_step(choose, seconds):
             yield Hit(node, note=f"{seconds:+} s")
         finally:
             cluster.clock.step(node.name, 0)
+
     return fault
 
 
@@ -161,5 +168,7 @@ def chosen(only):
     """Those with the text in their names."""
     faults = [fault for fault in FAULTS if only in fault[0]]
     if not faults:
-        raise SystemExit(f"chaos: no fault has {only!r} in its name; there are {', '.join(name for name, *_ in FAULTS)}")
+        raise SystemExit(
+            f"chaos: no fault has {only!r} in its name; there are {', '.join(name for name, *_ in FAULTS)}"
+        )
     return faults

@@ -9,8 +9,8 @@ FOREVER = float("inf")
 
 @dataclass(frozen=True)
 class Operation:
-    """`outcome` is what the client was told: "ok", "exists", "missing", "refused" (nothing happened), or "unknown", after
-    which the operation may take effect at any later time or never."""
+    """`outcome` is what the client was told: "ok", "exists", "missing", "refused" (nothing happened), or "unknown",
+    after which the operation may take effect at any later time or never."""
 
     kind: str  # create, update, delete, read
     start: float
@@ -67,8 +67,8 @@ class Undecided(Exception):
 
 
 def is_linearizable(history, initial=ABSENT, limit=2_000_000):
-    """True if there is an order of the operations that respects their real-time order and every outcome. Reads of unknown
-    outcome say nothing and are left out."""
+    """True if there is an order of the operations that respects their real-time order and every outcome. Reads of
+    unknown outcome say nothing and are left out."""
     operations = [op for op in history if not (op.unknown and op.kind == "read") and op.outcome != "refused"]
     operations.sort(key=lambda op: op.start)
     ends = [FOREVER if op.unknown else op.end for op in operations]

@@ -1,4 +1,5 @@
-"""Steady open-loop load: each stream sends at its rate whatever the answers are, so that a stall shows as what it is."""
+"""Steady open-loop load: each stream sends at its rate whatever the answers are, so that a stall shows as what it
+is."""
 
 import base64
 import io
@@ -15,9 +16,9 @@ import aws
 IN_FLIGHT_MAX = 160
 RESERVED = 4
 
-# Both lines go to the worker's log with the machine's monotonic clock, which all sandboxes share. Each is one write, which a
-# pipe keeps together.
-PYTHON = '''
+# Both lines go to the worker's log with the machine's monotonic clock, which all sandboxes share. Each is one write,
+# which a pipe keeps together.
+PYTHON = """
 import os, time
 def tell(what, context):
     os.write(1, f"{what} {context.function_name} {context.aws_request_id} {time.monotonic_ns()}\\n".encode())
@@ -26,7 +27,7 @@ def handler(event, context):
     time.sleep(event.get("ms", 0) / 1000)
     tell("END", context)
     return {"echo": event, "function": context.function_name}
-'''
+"""
 
 
 def zipped(name, content):

@@ -1,5 +1,5 @@
-"""Metadata writes: a metronome that tells when writes go through, and clients that contend for a few names and record what
-they were told, for the check of linearizability."""
+"""Metadata writes: a metronome that tells when writes go through, and clients that contend for a few names and record
+what they were told, for the check of linearizability."""
 
 import itertools
 import random
@@ -49,7 +49,11 @@ class Metronome:
 
     def resumed_after(self, moment, not_by=()):
         """Seconds from `moment` until a write that began after it was acknowledged."""
-        ends = [end for start, end, endpoint, kind in self.samples if start >= moment and kind == "ok" and endpoint not in not_by]
+        ends = [
+            end
+            for start, end, endpoint, kind in self.samples
+            if start >= moment and kind == "ok" and endpoint not in not_by
+        ]
         return min(ends) - moment if ends else None
 
     def join(self):

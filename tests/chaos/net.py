@@ -40,8 +40,10 @@ class Net:
         """Makes the hub."""
         self._make(self.hub)
         for words in (
-            ("link", "set", "lo", "up"), ("link", "add", "bridge", "type", "bridge"),
-            ("addr", "add", f"{HUB_ADDRESS}/24", "dev", "bridge"), ("link", "set", "bridge", "up"),
+            ("link", "set", "lo", "up"),
+            ("link", "add", "bridge", "type", "bridge"),
+            ("addr", "add", f"{HUB_ADDRESS}/24", "dev", "bridge"),
+            ("link", "set", "bridge", "up"),
         ):
             sh("ip", "-n", self.hub, *words)
         return self
@@ -69,8 +71,12 @@ class Net:
         sh("ip", "-n", name, "link", "set", "lo", "up")
         sh("ip", "-n", name, "addr", "add", f"{address}/24", "dev", "eth0")
         sh("ip", "-n", name, "link", "set", "eth0", "up")
-        self.inside(node, "nft", "add table ip chaos; add chain ip chaos in { type filter hook input priority 0; };"
-                                 " add chain ip chaos out { type filter hook output priority 0; }")
+        self.inside(
+            node,
+            "nft",
+            "add table ip chaos; add chain ip chaos in { type filter hook input priority 0; };"
+            " add chain ip chaos out { type filter hook output priority 0; }",
+        )
         self.names[node] = address
 
     def enter(self, node):

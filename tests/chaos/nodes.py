@@ -1,4 +1,5 @@
-"""The processes: three controllers, two workers, two gateways, each in its namespace, restarted as a supervisor would."""
+"""The processes: three controllers, two workers, two gateways, each in its namespace, restarted as a supervisor
+would."""
 
 import json
 import mmap
@@ -151,7 +152,20 @@ class Cluster:
         ca = ["--cluster-id", self.net.tag]
         sh(HEARTH, "ca", "init", "--dir", self.base / "ca", *ca)
         for node in self.nodes.values():
-            sh(HEARTH, "ca", "issue", "--ca", self.base / "ca", *ca, "--role", node.role, "--id", node.id, "--out", node.dir / "tls")
+            sh(
+                HEARTH,
+                "ca",
+                "issue",
+                "--ca",
+                self.base / "ca",
+                *ca,
+                "--role",
+                node.role,
+                "--id",
+                node.id,
+                "--out",
+                node.dir / "tls",
+            )
         sh(HEARTH, "ca", "issue", "--ca", self.base / "ca", *ca, "--role", "operator", "--out", self.base / "operator")
 
     def start(self):
@@ -176,7 +190,9 @@ class Cluster:
         controllers = {c.id: f"{c.address}:7400" for c in self.of("controller")}
         port = 9100 if node.role == "gateway" else 7400
         lines = [
-            f"node_id = {node.id}", f'cluster_id = "{self.net.tag}"', f'listen = "{node.address}:{port}"',
+            f"node_id = {node.id}",
+            f'cluster_id = "{self.net.tag}"',
+            f'listen = "{node.address}:{port}"',
             f'admin_listen = "{node.address}:7480"',
         ]
         if node.role != "gateway":

@@ -25,22 +25,30 @@ def seconds(value):
 def markdown(result):
     """Requests, failures by kind, the longest time without an answer for each fault, and the peak against the limit."""
     lines = [
-        f"{result['seconds']:.0f} s, {result['requests']:,} invocations: {counts(result['kinds'])}.", "",
+        f"{result['seconds']:.0f} s, {result['requests']:,} invocations: {counts(result['kinds'])}.",
+        "",
         f"- Concurrency of the limited function: peak {result['peak']} of {result['reserved']} reserved, over"
         f" {result['runs_of_limited']:,} runs.",
         f"- Functions: {result['acknowledged_functions']} acknowledged, {len(result['lost_functions'])} lost;"
         f" {result['wrong_answers']} wrong answers.",
         f"- Histories: {result['history_operations']:,} operations on {result['histories']} names,"
         f" {len(result['not_linearizable'])} not linearizable.",
-        f"- Promises broken: {'; '.join(result['broken']) or 'none'}.", "",
-        "The longest time without a good answer is that of the worst stream; throttles are those of the limited function.", "",
+        f"- Promises broken: {'; '.join(result['broken']) or 'none'}.",
+        "",
+        "The longest time without a good answer is that of the worst stream; throttles are those of the limited function.",
+        "",
         "| fault | requests | throttled | failed | longest without an answer, s | peak | writes resumed after, s |",
         "|---|---|---|---|---|---|---|",
     ]
     for line in result["faults"]:
         cells = [
-            f"{line['fault']} {line['note']}".strip(), line["requests"], line["throttled"], counts(line["failed"]),
-            seconds(max(line["blackout_s"].values())), line["peak"], seconds(line["writes_resumed_s"]),
+            f"{line['fault']} {line['note']}".strip(),
+            line["requests"],
+            line["throttled"],
+            counts(line["failed"]),
+            seconds(max(line["blackout_s"].values())),
+            line["peak"],
+            seconds(line["writes_resumed_s"]),
         ]
         lines.append("| " + " | ".join(str(cell).replace("|", "/") for cell in cells) + " |")
     return "\n".join(lines) + "\n"

@@ -1,5 +1,5 @@
-"""The true concurrency of a function: its own BEGIN and END lines in the workers' logs, on the machine's monotonic clock.
-An invocation that died with its worker ends when that was killed."""
+"""The true concurrency of a function: its own BEGIN and END lines in the workers' logs, on the machine's monotonic
+clock. An invocation that died with its worker ends when that was killed."""
 
 import re
 from dataclasses import dataclass

@@ -41,7 +41,9 @@ def judge(cluster, load, windows, found, begun, ended):
     streams = [*load.streams, load.cold]
     samples = [s for stream in streams for s in stream.samples]
     rows = [row(window, streams, samples, limited, load.metronome) for window in windows]
-    lost = {name: (value, found.get(name)) for name, value in load.cold.acknowledged.items() if found.get(name) != value}
+    lost = {
+        name: (value, found.get(name)) for name, value in load.cold.acknowledged.items() if found.get(name) != value
+    }
     wrong = [s for s in samples if s.wrong]
     peak, _ = quota.peak(limited)
     histories, undecided = check(load.histories.histories)
@@ -65,14 +67,23 @@ def judge(cluster, load, windows, found, begun, ended):
         broken.append(f"{len(outside)} invocations failed while nothing was broken, the first: {outside[0]}")
     every = load.histories.histories.values()
     return {
-        "seconds": round(ended - begun, 1), "requests": len(samples),
-        "kinds": collections.Counter(s.kind for s in samples), "runs_of_limited": len(limited),
-        "runs_that_died": sum(not run.certain for run in limited), "peak": peak, "reserved": RESERVED,
+        "seconds": round(ended - begun, 1),
+        "requests": len(samples),
+        "kinds": collections.Counter(s.kind for s in samples),
+        "runs_of_limited": len(limited),
+        "runs_that_died": sum(not run.certain for run in limited),
+        "peak": peak,
+        "reserved": RESERVED,
         "metadata_writes": collections.Counter(kind for *_, kind in load.metronome.samples),
-        "acknowledged_functions": len(load.cold.acknowledged), "lost_functions": lost, "wrong_answers": len(wrong),
-        "histories": len(every), "history_operations": sum(map(len, every)),
+        "acknowledged_functions": len(load.cold.acknowledged),
+        "lost_functions": lost,
+        "wrong_answers": len(wrong),
+        "histories": len(every),
+        "history_operations": sum(map(len, every)),
         "history_outcomes": collections.Counter(op.outcome for history in every for op in history),
-        "not_linearizable": histories, "faults": rows, "broken": broken,
+        "not_linearizable": histories,
+        "faults": rows,
+        "broken": broken,
     }
 
 
@@ -116,20 +127,24 @@ def row(window, streams, samples, limited, metronome):
     failed = [s for s in touched if is_failure(s)]
     resumed = metronome.resumed_after(since)
     return {
-        **window, "requests": len(touched), "ok": sum(s.kind == "ok" for s in touched),
+        **window,
+        "requests": len(touched),
+        "ok": sum(s.kind == "ok" for s in touched),
         "throttled": sum(map(is_throttle, touched)),
         "failed": collections.Counter(f"{s.stream}: {s.kind}" for s in failed),
         "failed_begun_after": sum(s.start > since for s in failed),
         "blackout_s": {
             stream.name: round(blackout(stream.samples, since, until), 2) for stream in streams if stream.name != "cold"
         },
-        "peak": quota.peak(limited, since * NS, until * NS)[0], "writes_resumed_s": resumed and round(resumed, 2),
+        "peak": quota.peak(limited, since * NS, until * NS)[0],
+        "writes_resumed_s": resumed and round(resumed, 2),
         "broken": broken_by(window, failed, resumed),
     }
 
 
 def broken_by(window, failed, resumed):
-    """The promises that one fault broke: `failed` are the invocations that it touched, `resumed` says when writes went on."""
+    """The promises that one fault broke: `failed` are the invocations that it touched, `resumed` says when writes went
+    on."""
     broken = []
     name = window["fault"]
     if window["healed_after_s"] is None:
@@ -138,7 +153,9 @@ def broken_by(window, failed, resumed):
         broken.append(f"{name}: {', '.join(window['died'])} ended by itself")
     if window["leader_lost"]:
         if resumed is None or resumed > RESUME_LIMIT_S:
-            broken.append(f"{name}: metadata writes resumed after {resumed and round(resumed, 2)} s, more than {RESUME_LIMIT_S}")
+            broken.append(
+                f"{name}: metadata writes resumed after {resumed and round(resumed, 2)} s, more than {RESUME_LIMIT_S}"
+            )
         if failed:
             kinds = dict(collections.Counter(f"{s.stream}: {s.kind}" for s in failed))
             broken.append(f"{name}: {len(failed)} invocations failed though only a leader was lost: {kinds}")
@@ -164,7 +181,8 @@ def table(result):
         for kind, count in sorted(line["failed"].items()):
             lines.append(f"    {count} x {kind}")
     lines += [
-        "", f"{result['seconds']} s, {result['requests']} invocations: {dict(result['kinds'])}",
+        "",
+        f"{result['seconds']} s, {result['requests']} invocations: {dict(result['kinds'])}",
         f"concurrency: peak {result['peak']} of {result['reserved']} reserved, over {result['runs_of_limited']} runs"
         f" ({result['runs_that_died']} died with their worker)",
         f"metadata: {dict(result['metadata_writes'])}; {result['acknowledged_functions']} functions acknowledged,"
@@ -173,5 +191,7 @@ def table(result):
         f"histories: {result['history_operations']} operations on {result['histories']} names,"
         f" {len(result['not_linearizable'])} not linearizable; {dict(result['history_outcomes'])}",
     ]
-    lines += ["", *(f"BROKEN: {text}" for text in result["broken"])] if result["broken"] else ["", "every promise was kept"]
+    lines += (
+        ["", *(f"BROKEN: {text}" for text in result["broken"])] if result["broken"] else ["", "every promise was kept"]
+    )
     return "\n".join(lines)

@@ -1,6 +1,6 @@
-"""`make chaos`: a 3/2/2 cluster of real processes, each in its own network namespace, under steady load, hit by one fault
-after the other for CHAOS_MINUTES. Prints a table, writes target/chaos/<pid>/report.json, ends with 1 if a promise was broken.
-Root. CHAOS_ONLY=text runs only the faults with the text in their names."""
+"""`make chaos`: a 3/2/2 cluster of real processes, each in its own network namespace, under steady load, hit by one
+fault after the other for CHAOS_MINUTES. Prints a table, writes target/chaos/<pid>/report.json, ends with 1 if a promise
+was broken. Root. CHAOS_ONLY=text runs only the faults with the text in their names."""
 
 import json
 import os
@@ -64,12 +64,13 @@ def expect(answer, status):
 
 
 def healed(cluster, endpoints):
-    """Seconds until every node is ready, writes go through and functions answer at each gateway; none if that is not within
-    the limit."""
+    """Seconds until every node is ready, writes go through and functions answer at each gateway; none if that is not
+    within the limit."""
     begun = time.monotonic()
     while time.monotonic() - begun < HEAL_TIMEOUT_S:
         fine = all(node.ready() for node in cluster.nodes.values()) and all(
-            aws.tag(e, "warm", healed="1").status == 204 and aws.invoke(e, "warm", {"n": -1}).kind == "ok" for e in endpoints
+            aws.tag(e, "warm", healed="1").status == 204 and aws.invoke(e, "warm", {"n": -1}).kind == "ok"
+            for e in endpoints
         )
         if fine:
             return time.monotonic() - begun
@@ -85,8 +86,15 @@ def hit(cluster, load, name, fault, seconds):
     for node in dead:
         cluster.nodes[node].start()
     return {
-        "fault": name, "node": effect.node.name, "note": effect.note, "leader_lost": effect.leader_lost,
-        "worker_lost": effect.worker_lost, "at": effect.at, "until": time.monotonic(), "healed_after_s": took, "died": dead,
+        "fault": name,
+        "node": effect.node.name,
+        "note": effect.note,
+        "leader_lost": effect.leader_lost,
+        "worker_lost": effect.worker_lost,
+        "at": effect.at,
+        "until": time.monotonic(),
+        "healed_after_s": took,
+        "died": dead,
     }
 
 
@@ -109,7 +117,11 @@ def inflict(cluster, load, faults, minutes):
             time.sleep(CALM_S)
             window = hit(cluster, load, name, fault, seconds)
             windows.append(window)
-            print(f"chaos: {name} ({window['node']}): healed after {window['healed_after_s']}", file=sys.stderr, flush=True)
+            print(
+                f"chaos: {name} ({window['node']}): healed after {window['healed_after_s']}",
+                file=sys.stderr,
+                flush=True,
+            )
             if window["healed_after_s"] is None:
                 return windows
     return windows

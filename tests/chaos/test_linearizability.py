@@ -12,14 +12,24 @@ def op(kind, start, end, outcome="ok", value=None):
 
 
 def test_one_after_the_other_is_linearizable():
-    assert is_linearizable([
-        op("read", 0, 1, "missing"), op("create", 2, 3, value="a"), op("create", 4, 5, "exists", "b"), op("read", 6, 7, value="a"),
-        op("update", 8, 9, value="c"), op("read", 10, 11, value="c"), op("delete", 12, 13), op("read", 14, 15, "missing"),
-    ])
+    assert is_linearizable(
+        [
+            op("read", 0, 1, "missing"),
+            op("create", 2, 3, value="a"),
+            op("create", 4, 5, "exists", "b"),
+            op("read", 6, 7, value="a"),
+            op("update", 8, 9, value="c"),
+            op("read", 10, 11, value="c"),
+            op("delete", 12, 13),
+            op("read", 14, 15, "missing"),
+        ]
+    )
 
 
 def test_a_stale_read_is_found():
-    assert not is_linearizable([op("create", 0, 1, value="a"), op("update", 2, 3, value="b"), op("read", 4, 5, value="a")])
+    assert not is_linearizable(
+        [op("create", 0, 1, value="a"), op("update", 2, 3, value="b"), op("read", 4, 5, value="a")]
+    )
 
 
 def test_reads_that_go_back_are_found_even_while_the_write_runs():
@@ -36,10 +46,15 @@ def test_a_lost_write_is_found():
 
 def test_a_delete_that_was_carried_out_twice_is_found():
     # The second time it took a function that was made in between.
-    assert not is_linearizable([
-        op("create", 0, 1, value="a"), op("delete", 2, 9), op("create", 4, 5, value="b"), op("read", 6, 7, value="b"),
-        op("read", 10, 11, "missing"),
-    ])
+    assert not is_linearizable(
+        [
+            op("create", 0, 1, value="a"),
+            op("delete", 2, 9),
+            op("create", 4, 5, value="b"),
+            op("read", 6, 7, value="b"),
+            op("read", 10, 11, "missing"),
+        ]
+    )
 
 
 def test_an_unknown_outcome_may_have_happened_at_any_later_time_or_never():
@@ -52,12 +67,17 @@ def test_an_unknown_outcome_may_have_happened_at_any_later_time_or_never():
 
 
 def test_a_refused_write_changes_nothing():
-    assert is_linearizable([op("create", 0, 1, value="a"), op("update", 2, 3, "refused", "b"), op("read", 4, 5, value="a")])
-    assert not is_linearizable([op("create", 0, 1, value="a"), op("update", 2, 3, "refused", "b"), op("read", 4, 5, value="b")])
+    assert is_linearizable(
+        [op("create", 0, 1, value="a"), op("update", 2, 3, "refused", "b"), op("read", 4, 5, value="a")]
+    )
+    assert not is_linearizable(
+        [op("create", 0, 1, value="a"), op("update", 2, 3, "refused", "b"), op("read", 4, 5, value="b")]
+    )
 
 
 def simulated(seed, operations=120, clients=4):
-    """A history of a register that works, with overlapping calls: each takes effect at one point inside its interval."""
+    """A history of a register that works, with overlapping calls: each takes effect at one point inside its
+    interval."""
     rng = random.Random(seed)
     calls = []
     for client in range(clients):

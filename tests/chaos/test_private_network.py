@@ -1,4 +1,5 @@
-"""A private network on several machines. Each node has a namespace of its own, and the workers have a second link to a switch."""
+"""A private network on several machines. Each node has a namespace of its own, and the workers have a second link to a
+switch."""
 
 import concurrent.futures
 import json
@@ -40,13 +41,30 @@ def site(tmp_path):
             sh("ip", "addr", "add", f"{HOST}/24", "dev", "switch")
             for worker in cluster.of("worker"):
                 port = f"lan-{worker.name}"
-                sh("ip", "link", "add", port, "up", "master", "switch", "type", "veth", "peer", "name", "lan", "netns", f"{net.tag}-{worker.name}")
+                sh(
+                    "ip",
+                    "link",
+                    "add",
+                    port,
+                    "up",
+                    "master",
+                    "switch",
+                    "type",
+                    "veth",
+                    "peer",
+                    "name",
+                    "lan",
+                    "netns",
+                    f"{net.tag}-{worker.name}",
+                )
                 net.inside(worker.name, "ip", "link", "set", "lan", "up")
             cluster.start()
             at = ("--controller", f"{cluster.leader().address}:7400", "--tls-dir", tmp_path / "operator")
             session = boto3.Session(ACCESS_KEY, SECRET_KEY, region_name="us-east-1")
-            yield types.SimpleNamespace(hearth=lambda *words: sh(HEARTH, *words, *at),
-                                        client=lambda service: session.client(service, endpoint_url=f"http://{cluster.endpoints()[0]}"))
+            yield types.SimpleNamespace(
+                hearth=lambda *words: sh(HEARTH, *words, *at),
+                client=lambda service: session.client(service, endpoint_url=f"http://{cluster.endpoints()[0]}"),
+            )
     finally:
         if cluster:
             cluster.stop()
@@ -54,15 +72,27 @@ def site(tmp_path):
 
 
 def test_security_groups_hold_between_functions_on_different_machines(site):
-    site.hearth("networks", "add", "lan", "--device", "lan", "--range", "10.1.0.0/24", "--addresses", "10.1.0.64-10.1.0.250")
+    site.hearth(
+        "networks", "add", "lan", "--device", "lan", "--range", "10.1.0.0/24", "--addresses", "10.1.0.64-10.1.0.250"
+    )
     client, ec2, groups = site.client("lambda"), site.client("ec2"), {}
     (subnet,) = ec2.describe_subnets(Filters=[{"Name": "tag:Name", "Values": ["lan"]}])["Subnets"]
     for name in ("server", "friend", "other"):
-        groups[name] = ec2.create_security_group(GroupName=name, Description="of a test", VpcId=subnet["VpcId"])["GroupId"]
-        create(client, name, {"app.py": APP}, Timeout=55, VpcConfig={"SubnetIds": [subnet["SubnetId"]], "SecurityGroupIds": [groups[name]]})
+        groups[name] = ec2.create_security_group(GroupName=name, Description="of a test", VpcId=subnet["VpcId"])[
+            "GroupId"
+        ]
+        create(
+            client,
+            name,
+            {"app.py": APP},
+            Timeout=55,
+            VpcConfig={"SubnetIds": [subnet["SubnetId"]], "SecurityGroupIds": [groups[name]]},
+        )
 
     def worker(name):
-        found = ec2.describe_network_interfaces(Filters=[{"Name": "group-id", "Values": [groups[name]]}])["NetworkInterfaces"]
+        found = ec2.describe_network_interfaces(Filters=[{"Name": "group-id", "Values": [groups[name]]}])[
+            "NetworkInterfaces"
+        ]
         (only,) = {interface["Description"].rpartition("-")[2] for interface in found}
         return only
 
@@ -73,11 +103,19 @@ def test_security_groups_hold_between_functions_on_different_machines(site):
         guest, (address, _) = host.accept()
         with guest:
             site.hearth("drain", worker("server"))
-            until(lambda: any(node.get("draining") for node in json.loads(site.hearth("nodes", "--json"))["nodes"]), "the worker drains")
+            until(
+                lambda: any(node.get("draining") for node in json.loads(site.hearth("nodes", "--json"))["nodes"]),
+                "the worker drains",
+            )
             call = lambda name: invoke(client, name, {"peer": address})[1]
             assert (call("friend"), call("other")) == ("timeout", "timeout")
             assert worker("server") != worker("friend") == worker("other")
-            rule = {"IpProtocol": "tcp", "FromPort": 8099, "ToPort": 8099, "UserIdGroupPairs": [{"GroupId": groups["friend"]}]}
+            rule = {
+                "IpProtocol": "tcp",
+                "FromPort": 8099,
+                "ToPort": 8099,
+                "UserIdGroupPairs": [{"GroupId": groups["friend"]}],
+            }
             ec2.authorize_security_group_ingress(GroupId=groups["server"], IpPermissions=[rule])
             until(lambda: call("other") == "timeout" and call("friend") == "welcome", "the friend alone is let in")
         assert "FunctionError" not in served.result()[0]

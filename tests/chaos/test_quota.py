@@ -10,7 +10,14 @@ def line(what, request, moment):
 
 
 def test_overlaps_are_counted_and_touching_runs_are_not():
-    log = [line("BEGIN", A, 10), line("BEGIN", B, 15), line("END", A, 20), line("BEGIN", C, 20), line("END", B, 30), line("END", C, 30)]
+    log = [
+        line("BEGIN", A, 10),
+        line("BEGIN", B, 15),
+        line("END", A, 20),
+        line("BEGIN", C, 20),
+        line("END", B, 30),
+        line("END", C, 30),
+    ]
     some = list(runs(log, "w1", []))
     assert peak(some) == (2, 15)
     assert peak(some, since=21, until=40)[0] == 2

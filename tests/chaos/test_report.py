@@ -11,7 +11,15 @@ def sample(stream, kind, start=100.0):
 
 
 def broken(failed, **lost):
-    window = {"fault": "f", "at": 100.0, "healed_after_s": 1.0, "died": [], "leader_lost": False, "worker_lost": False, **lost}
+    window = {
+        "fault": "f",
+        "at": 100.0,
+        "healed_after_s": 1.0,
+        "died": [],
+        "leader_lost": False,
+        "worker_lost": False,
+        **lost,
+    }
     return broken_by(window, failed, 1.0)
 
 

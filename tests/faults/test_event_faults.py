@@ -23,8 +23,8 @@ EVENTS = int(os.environ.get("EVENTS", "600"))
 KILL_EVERY_S = 3
 # A disk fills where there are so many that it is over before the last is sent.
 FILLS = EVENTS >= 10_000
-# Some of the first half are of a function that no worker may run, and come to their end by their age: those of a long run while the disk
-# is full and before the last is sent, so that nobody waits for them.
+# Some of the first half are of a function that no worker may run, and come to their end by their age: those of a long
+# run while the disk is full and before the last is sent, so that nobody waits for them.
 AGE_S = 60
 EXPIRING = range(1, EVENTS // 2 + 2, max(EVENTS // 40, 1))
 APP = """
@@ -125,7 +125,8 @@ def nowhere(name):
 
 
 def create_nowhere(cluster, name):
-    """Its capacity provider selects no worker any more, so that its events are tried again and again, and no attempt counts."""
+    """Its capacity provider selects no worker any more, so that its events are tried again and again, and no attempt
+    counts."""
     client = cluster.client()
     provide(client, name)
     create(client, nowhere(name), {"app.py": APP}, CapacityProviderConfig=on(name), MemorySize=128)
@@ -144,14 +145,17 @@ def create_nowhere(cluster, name):
 
 def gateways(cluster):
     """A client for each."""
-    return [cluster.client(node["addr"] if "://" in node["addr"] else f"http://{node['addr']}", read_timeout=20)
-            for node in cluster.nodes("gateway")]
+    return [
+        cluster.client(node["addr"] if "://" in node["addr"] else f"http://{node['addr']}", read_timeout=20)
+        for node in cluster.nodes("gateway")
+    ]
 
 
 def is_settled(cluster):
     """Whether no event waits or runs: what was told and not written down is told once more before."""
-    return not any(metric(node, f"hearth_events_{state}")
-                   for node in cluster.nodes("controller") for state in ("queued", "leased"))
+    return not any(
+        metric(node, f"hearth_events_{state}") for node in cluster.nodes("controller") for state in ("queued", "leased")
+    )
 
 
 @pytest.fixture
@@ -176,8 +180,11 @@ def test_every_accepted_event_has_one_end(cluster, name):
     create_nowhere(cluster, name)
     for function, members in [(name, {}), (nowhere(name), {"MaximumEventAgeInSeconds": AGE_S})]:
         client.put_function_event_invoke_config(
-            FunctionName=function, MaximumRetryAttempts=2, **members,
-            DestinationConfig={"OnSuccess": {"Destination": bus}, "OnFailure": {"Destination": bus}})
+            FunctionName=function,
+            MaximumRetryAttempts=2,
+            **members,
+            DestinationConfig={"OnSuccess": {"Destination": bus}, "OnFailure": {"Destination": bus}},
+        )
     chance, kills = random.Random(EVENTS), collections.Counter()
     senders = Senders(cluster, name, EVENTS)
     filled = []
@@ -187,7 +194,9 @@ def test_every_accepted_event_has_one_end(cluster, name):
             filled.append(fill(cluster.disk))
             return
         # One whose disk is full, or was a moment ago, may not run.
-        node = chance.choice([node for role in ("controller", "worker", "gateway") for node in cluster.nodes(role) if node["pid"]])
+        node = chance.choice(
+            [node for role in ("controller", "worker", "gateway") for node in cluster.nodes(role) if node["pid"]]
+        )
         with contextlib.suppress(ProcessLookupError):
             cluster.kill(node)
             kills[node["role"]] += 1
@@ -197,16 +206,27 @@ def test_every_accepted_event_has_one_end(cluster, name):
     senders.run(fault)
     sent = time.monotonic() - begun
     ends = cluster.bus.ends
-    until(lambda: all(request_id in ends for request_id in senders.accepted), "every event has an end", timeout=180, every=0.5)
+    until(
+        lambda: all(request_id in ends for request_id in senders.accepted),
+        "every event has an end",
+        timeout=180,
+        every=0.5,
+    )
     until(lambda: is_settled(cluster), "no event waits or runs", timeout=180, every=0.5)
     settled = time.monotonic() - begun
 
-    wrong = {request_id: ends[request_id] for request_id, n in senders.accepted.items() if set(ends[request_id]) != {wanted(n)}}
+    wrong = {
+        request_id: ends[request_id]
+        for request_id, n in senders.accepted.items()
+        if set(ends[request_id]) != {wanted(n)}
+    }
     counts = collections.Counter(wanted(n) for n in senders.accepted.values())
     twice = sum(len(ends[request_id]) > 1 for request_id in senders.accepted)
     latencies = sorted(senders.latencies)
-    print(f"\n{len(senders.accepted)} accepted in {sent:.0f} s, all settled after {settled:.0f} s; kills {dict(kills)}, disk filled: "
-          f"{bool(filled)}; ends {dict(counts)}; told twice {twice}; {senders.refused} refused, {senders.unknown} unknown; accept "
-          f"p50 {latencies[len(latencies) // 2] * 1000:.1f} ms, p99 {latencies[len(latencies) * 99 // 100] * 1000:.0f} ms; wrong ends {len(wrong)}")
+    print(
+        f"\n{len(senders.accepted)} accepted in {sent:.0f} s, all settled after {settled:.0f} s; kills {dict(kills)}, disk filled: "
+        f"{bool(filled)}; ends {dict(counts)}; told twice {twice}; {senders.refused} refused, {senders.unknown} unknown; accept "
+        f"p50 {latencies[len(latencies) // 2] * 1000:.1f} ms, p99 {latencies[len(latencies) * 99 // 100] * 1000:.0f} ms; wrong ends {len(wrong)}"
+    )
     assert not wrong, wrong
     assert filled == [errno.ENOSPC] * FILLS

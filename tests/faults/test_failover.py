@@ -59,8 +59,10 @@ def test_a_lost_leader_costs_metadata_writes_about_a_second_and_fails_none(three
         if fault == "killed":
             three.wait_restarted(node)
     took.sort()
-    print(f"{fault}: n {len(took)}, p50 {took[len(took) // 2]:.2f} s, max {took[-1]:.2f} s, "
-          f"failed writes before it {len(failures)} {failures[:2]}")
+    print(
+        f"{fault}: n {len(took)}, p50 {took[len(took) // 2]:.2f} s, max {took[-1]:.2f} s, "
+        f"failed writes before it {len(failures)} {failures[:2]}"
+    )
     assert took[len(took) // 2] < 1.5, took
     assert took[-1] < 2.0, took
     assert not failures, failures[:3]
@@ -76,7 +78,8 @@ def term(node):
 
 
 def test_a_machine_with_too_much_to_do_elects_nobody(three, tmp_path):
-    """Twice as many busy loops as processors and one that syncs a file without a pause, for 20 s, while writes go on."""
+    """Twice as many busy loops as processors and one that syncs a file without a pause, for 20 s, while writes go
+    on."""
     settled(three)
     client, nodes = three.client(), three.nodes("controller")
     before = max(term(node) for node in nodes)

@@ -57,11 +57,24 @@ def test_a_worker_is_drained_and_comes_back_without_a_failed_request(three):
 
 
 def test_a_drain_continues_while_its_controller_restarts(three):
-    create(three.client(), "slow", {"app.py": "import time\ndef handler(event, context):\n    time.sleep(8)\n"}, Timeout=20)
+    create(
+        three.client(), "slow", {"app.py": "import time\ndef handler(event, context):\n    time.sleep(8)\n"}, Timeout=20
+    )
     with concurrent.futures.ThreadPoolExecutor() as pool:
         running = pool.submit(invoke, three.client(), "slow")
-        worker = until(lambda: next(id for (_, id), node in nodes(three).items() if node["in_flight"]), "a worker runs it")
-        command = [str(HEARTH), "drain", str(worker), "--wait", "--timeout-s", "50", "--data-dir", str(three.data_dir / "data")]
+        worker = until(
+            lambda: next(id for (_, id), node in nodes(three).items() if node["in_flight"]), "a worker runs it"
+        )
+        command = [
+            str(HEARTH),
+            "drain",
+            str(worker),
+            "--wait",
+            "--timeout-s",
+            "50",
+            "--data-dir",
+            str(three.data_dir / "data"),
+        ]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as drain:
             assert "takes no more" in drain.stdout.readline()
             asked = three.nodes("controller")[0]

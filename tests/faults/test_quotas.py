@@ -40,6 +40,7 @@ def peak(spans, since=0.0, until_=float("inf")):
 
 def reached(load, n, since, within):
     """When so many were in flight for the first time after `since`, in seconds after it."""
+
     def found():
         spans = load.all_spans()
         times = sorted(t for t, _ in spans if t >= since and sum(b <= t < e for b, e in spans) >= n)
@@ -86,8 +87,10 @@ def test_a_changed_limit_counts_within_a_second(pair, name):
         took = reached(load, 8, up, 10)
     spans = load.all_spans()
     late = [t for t, _ in spans if down <= t < up and sum(b <= t < e for b, e in spans) > 2]
-    print(f"8 in flight {took * 1000:.0f} ms after the limit was raised; last start above 2: "
-          f"{(max(late, default=down) - down) * 1000:.0f} ms after it was lowered")
+    print(
+        f"8 in flight {took * 1000:.0f} ms after the limit was raised; last start above 2: "
+        f"{(max(late, default=down) - down) * 1000:.0f} ms after it was lowered"
+    )
     assert took < 1.0
     assert peak(spans, down + 1.0, up) == 2
     assert peak(spans) <= 8
@@ -106,8 +109,10 @@ def test_a_killed_worker_costs_its_share_until_it_is_back(pair, name):
         back = now()
         took = reached(load, 4, back, 5)
     spans = load.all_spans()
-    print(f"back after {back - killed:.2f} s, all four again {took * 1000:.0f} ms later; most in flight meanwhile: "
-          f"{peak(spans, killed + 0.3, back)}")
+    print(
+        f"back after {back - killed:.2f} s, all four again {took * 1000:.0f} ms later; most in flight meanwhile: "
+        f"{peak(spans, killed + 0.3, back)}"
+    )
     # Well before TTL_w, margin and timeout: the new life of the worker has freed the share of the old one.
     assert took < 1.5
     assert peak(spans, killed + 0.3, max(back, killed + 1.0)) >= 1, "no worker alone holds a pool of four"
@@ -187,7 +192,8 @@ def test_a_function_adds_no_more_sandboxes_than_the_operator_says(tmp_path, name
 
 
 def test_functions_share_the_unreserved_concurrency(tmp_path, name):
-    """The smallest account there can be: 100 at a time, all unreserved. Each is at work for 30 s, so that all are at once."""
+    """The smallest account there can be: 100 at a time, all unreserved. Each is at work for 30 s, so that all are at
+    once."""
     units = 100
     memory = ["--memory-mib", str(2 * units * 128)]
     cluster = start(tmp_path, f"[controller.accounts]\nconcurrency = {units}\nrequests_per_unit = 1\n", memory)
@@ -208,7 +214,10 @@ def test_functions_share_the_unreserved_concurrency(tmp_path, name):
         with Load(cluster, name, units + 4, sleep=30) as load:
             until(lambda: in_flight() == units, "as many as the account may have", 120)
             answer = until(refused, "another function finds no room")
-        assert (answer["ResponseMetadata"]["HTTPStatusCode"], answer["Reason"]) == (429, "ConcurrentInvocationLimitExceeded")
+        assert (answer["ResponseMetadata"]["HTTPStatusCode"], answer["Reason"]) == (
+            429,
+            "ConcurrentInvocationLimitExceeded",
+        )
         assert peak(load.spans) == units
         assert "ConcurrentInvocationLimitExceeded" in {reason for _, reason in load.throttles}
         assert not load.errors, load.errors[:3]

@@ -1,7 +1,6 @@
-"""Every node restarted, one after the other, under steady load: no request fails. What a failed request is: an answer that
-is an error, or none. Clients do what a load balancer with a health check does: they ask /readyz of the gateways ten times a
-second and send to one that is ready; they do not repeat a request."""
-
+"""Every node restarted, one after the other, under steady load: no request fails. What a failed request is: an answer
+that is an error, or none. Clients do what a load balancer with a health check does: they ask /readyz of the gateways
+ten times a second and send to one that is ready; they do not repeat a request."""
 
 import pytest
 from support.harness import Cluster, create

@@ -66,8 +66,10 @@ def report(name, load, since):
     failed = [(round(b, 2), round(t, 2), e) for b, t, e in after if e]
     waited = [round(t, 2) for b, t, e in after if b < 0.5 and t > 0.3]
     late = [round(t, 2) for b, t, e in after if b >= 2.0]
-    print(f"{name}: {len(after)} answers after it, {len(failed)} failed {failed[:3]}; "
-          f"waited at first {waited}; slowest of those begun 2 s later {max(late, default=0)} s")
+    print(
+        f"{name}: {len(after)} answers after it, {len(failed)} failed {failed[:3]}; "
+        f"waited at first {waited}; slowest of those begun 2 s later {max(late, default=0)} s"
+    )
     return after
 
 

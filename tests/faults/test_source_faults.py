@@ -1,5 +1,5 @@
-"""Messages through queues, topics, buses, streams and Apache Kafka while a node is killed every three seconds: all accepted ones
-arrive, in the promised order. Alarms go off in such a time too.
+"""Messages through queues, topics, buses, streams and Apache Kafka while a node is killed every three seconds: all
+accepted ones arrive, in the promised order. Alarms go off in such a time too.
 
 `make soak-events` runs the same with EVENTS=50000 of each kind. `make test-brokers` installs Kafka."""
 
@@ -47,7 +47,9 @@ class Killer(Threads):
 
     def run(self):
         while not self.stopping.wait(KILL_EVERY_S):
-            node = self.chance.choice([node for node in self.cluster.info["nodes"] if node["pid"] and node["role"] in self.roles])
+            node = self.chance.choice(
+                [node for node in self.cluster.info["nodes"] if node["pid"] and node["role"] in self.roles]
+            )
             try:
                 self.cluster.kill(node)
                 self.kills[node["role"]] += 1
@@ -56,8 +58,8 @@ class Killer(Threads):
 
 
 class Traffic(Threads):
-    """Senders of groups, each in order and each message until it is accepted, and consumers of a queue. The senders end after COUNT
-    messages, but not before `enough` is set."""
+    """Senders of groups, each in order and each message until it is accepted, and consumers of a queue. The senders end
+    after COUNT messages, but not before `enough` is set."""
 
     def __init__(self, cluster, send, url):
         super().__init__()
@@ -69,8 +71,12 @@ class Traffic(Threads):
 
     def clients(self, service):
         # Sockets of the supervisor's gateways stay the same when a gateway is started again.
-        return [self.cluster.client(node["addr"] if "://" in node["addr"] else f"http://{node['addr']}", service, read_timeout=15)
-                for node in self.cluster.nodes("gateway")]
+        return [
+            self.cluster.client(
+                node["addr"] if "://" in node["addr"] else f"http://{node['addr']}", service, read_timeout=15
+            )
+            for node in self.cluster.nodes("gateway")
+        ]
 
     def send_group(self, group):
         service, send = self.send
@@ -95,7 +101,9 @@ class Traffic(Threads):
             turn += 1
             client = clients[turn % len(clients)]
             try:
-                messages = client.receive_message(QueueUrl=self.url, MaxNumberOfMessages=10, WaitTimeSeconds=1).get("Messages", [])
+                messages = client.receive_message(QueueUrl=self.url, MaxNumberOfMessages=10, WaitTimeSeconds=1).get(
+                    "Messages", []
+                )
             except ERRORS:
                 time.sleep(0.05)
                 continue
@@ -146,7 +154,12 @@ def aws(cluster):
 def queue(aws, name):
     """The URL and the ARN of a queue that all services may use."""
     arn = f"arn:aws:sqs:us-east-1:000000000000:{name}"
-    allowed = {"Effect": "Allow", "Principal": {"Service": ["sns.amazonaws.com", "events.amazonaws.com"]}, "Action": "sqs:*", "Resource": arn}
+    allowed = {
+        "Effect": "Allow",
+        "Principal": {"Service": ["sns.amazonaws.com", "events.amazonaws.com"]},
+        "Action": "sqs:*",
+        "Resource": arn,
+    }
     attributes = {"VisibilityTimeout": "5", "Policy": json.dumps({"Version": "2012-10-17", "Statement": [allowed]})}
     if name.endswith(".fifo"):
         attributes["FifoQueue"] = "true"
@@ -162,7 +175,9 @@ def of_fifo_queue(aws):
     url, _ = queue(aws, "ordered.fifo")
 
     def send(sqs, group, n):
-        sqs.send_message(QueueUrl=url, MessageBody=f"{group} {n}", MessageGroupId=group, MessageDeduplicationId=f"{group}-{n}")
+        sqs.send_message(
+            QueueUrl=url, MessageBody=f"{group} {n}", MessageGroupId=group, MessageDeduplicationId=f"{group}-{n}"
+        )
 
     return url, ("sqs", send)
 
@@ -203,11 +218,20 @@ def passes_on(aws, name, **mapping):
 def of_stream(aws):
     stream = {"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"}
     made = aws("dynamodb").create_table(
-        TableName="soak", BillingMode="PAY_PER_REQUEST", StreamSpecification=stream, KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
-        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}])
+        TableName="soak",
+        BillingMode="PAY_PER_REQUEST",
+        StreamSpecification=stream,
+        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
+        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
+    )
     # Keys keep their order in several batches at a time.
-    url = passes_on(aws, "streamed", EventSourceArn=made["TableDescription"]["LatestStreamArn"], ParallelizationFactor=4)
-    return url, ("dynamodb", lambda table, group, n: table.put_item(TableName="soak", Item={"id": {"S": group}, "n": {"S": str(n)}}))
+    url = passes_on(
+        aws, "streamed", EventSourceArn=made["TableDescription"]["LatestStreamArn"], ParallelizationFactor=4
+    )
+    return url, (
+        "dynamodb",
+        lambda table, group, n: table.put_item(TableName="soak", Item={"id": {"S": group}, "n": {"S": str(n)}}),
+    )
 
 
 def of_kafka(aws, kafka):
@@ -219,7 +243,9 @@ def of_kafka(aws, kafka):
     return url, ("sqs", lambda _, group, n: producer.send("soak", f"{group} {n}".encode(), key=group.encode()).get(30))
 
 
-@pytest.mark.parametrize("kind", [of_queue, of_fifo_queue, of_topic, of_bus, of_stream], ids=lambda kind: kind.__name__[3:])
+@pytest.mark.parametrize(
+    "kind", [of_queue, of_fifo_queue, of_topic, of_bus, of_stream], ids=lambda kind: kind.__name__[3:]
+)
 def test_accepted_messages_arrive(cluster, aws, kind):
     check(cluster, kind.__name__[3:], *kind(aws))
 
@@ -231,15 +257,25 @@ def test_accepted_records_of_kafka_arrive(cluster, aws, kafka):
 
 
 def test_no_alarm_is_missed(cluster, aws):
-    """Each alarm has one period of 10 seconds over its threshold. Each must go off, although the nodes that evaluate it are killed."""
+    """Each alarm has one period of 10 seconds over its threshold. Each must go off, although the nodes that evaluate it
+    are killed."""
     cloudwatch, sqs, names = aws("cloudwatch"), aws("sqs"), {f"spike{number}" for number in range(9)}
     url, arn = queue(aws, "alarmed")
     topic = aws("sns").create_topic(Name="alarms")["TopicArn"]
     aws("sns").subscribe(TopicArn=topic, Protocol="sqs", Endpoint=arn, Attributes={"RawMessageDelivery": "true"})
     for name in names:
         cloudwatch.put_metric_alarm(
-            AlarmName=name, Namespace="soak", MetricName=name, Statistic="Sum", Period=10, EvaluationPeriods=1, Threshold=5,
-            ComparisonOperator="GreaterThanThreshold", TreatMissingData="notBreaching", AlarmActions=[topic])
+            AlarmName=name,
+            Namespace="soak",
+            MetricName=name,
+            Statistic="Sum",
+            Period=10,
+            EvaluationPeriods=1,
+            Threshold=5,
+            ComparisonOperator="GreaterThanThreshold",
+            TreatMissingData="notBreaching",
+            AlarmActions=[topic],
+        )
     with Killer(cluster, ("controller", "gateway")) as killer:
         for name in sorted(names):
             values = [{"MetricName": name, "Value": 9, "StorageResolution": 1}]
@@ -269,8 +305,10 @@ def check(cluster, kind, url, send):
         until(lambda: not traffic.left(), "every accepted message arrives", timeout=180 + COUNT / 50, every=0.2)
         settled = time.monotonic() - begun
     twice = sum(count > 1 for count in traffic.received.values())
-    print(f"\n{kind}: {len(traffic.accepted)} accepted in {sent:.0f} s, all received after {settled:.0f} s; kills {dict(killer.kills)}; "
-          f"{traffic.refused} sent again, {twice} received twice")
+    print(
+        f"\n{kind}: {len(traffic.accepted)} accepted in {sent:.0f} s, all received after {settled:.0f} s; kills {dict(killer.kills)}; "
+        f"{traffic.refused} sent again, {twice} received twice"
+    )
     assert len(traffic.accepted) >= COUNT
     if url.endswith(".fifo"):
         late = {group: order for group, order in traffic.order.items() if order != sorted(order)}

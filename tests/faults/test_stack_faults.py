@@ -1,4 +1,5 @@
-"""Operations on stacks while nodes die: each ends in a state of its own, nothing is made twice, nothing is left over."""
+"""Operations on stacks while nodes die: each ends in a state of its own, nothing is made twice, nothing is left
+over."""
 
 import errno
 import json
@@ -29,18 +30,42 @@ def template():
     """Four functions with versions, a table, an API, a custom resource and what needs them."""
     trust = {"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": "lambda.amazonaws.com"}}
     resources = {
-        "Role": {"Type": "AWS::IAM::Role", "Properties": {"AssumeRolePolicyDocument": {"Version": "2012-10-17", "Statement": [trust]}}},
-        "Table": {"Type": "AWS::DynamoDB::Table", "Properties": {
-            "BillingMode": "PAY_PER_REQUEST", "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}],
-            "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}]}},
-        "Api": {"Type": "AWS::ApiGatewayV2::Api", "Properties": {"Name": {"Ref": "AWS::StackName"}, "ProtocolType": "HTTP"}},
+        "Role": {
+            "Type": "AWS::IAM::Role",
+            "Properties": {"AssumeRolePolicyDocument": {"Version": "2012-10-17", "Statement": [trust]}},
+        },
+        "Table": {
+            "Type": "AWS::DynamoDB::Table",
+            "Properties": {
+                "BillingMode": "PAY_PER_REQUEST",
+                "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}],
+                "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
+            },
+        },
+        "Api": {
+            "Type": "AWS::ApiGatewayV2::Api",
+            "Properties": {"Name": {"Ref": "AWS::StackName"}, "ProtocolType": "HTTP"},
+        },
         "Custom": {"Type": "Custom::Word", "Properties": {"ServiceToken": {"Fn::GetAtt": ["F0", "Arn"]}}},
-        "Word": {"Type": "AWS::SSM::Parameter", "Properties": {"Type": "String", "Value": {"Fn::GetAtt": ["Custom", "Word"]}}},
+        "Word": {
+            "Type": "AWS::SSM::Parameter",
+            "Properties": {"Type": "String", "Value": {"Fn::GetAtt": ["Custom", "Word"]}},
+        },
     }
     for number in range(4):
-        resources[f"F{number}"] = {"Type": "AWS::Lambda::Function", "Properties": {
-            "Runtime": "python3.11", "Handler": "index.handler", "Role": {"Fn::GetAtt": ["Role", "Arn"]}, "Code": {"ZipFile": FUNCTION}}}
-        resources[f"V{number}"] = {"Type": "AWS::Lambda::Version", "Properties": {"FunctionName": {"Ref": f"F{number}"}}}
+        resources[f"F{number}"] = {
+            "Type": "AWS::Lambda::Function",
+            "Properties": {
+                "Runtime": "python3.11",
+                "Handler": "index.handler",
+                "Role": {"Fn::GetAtt": ["Role", "Arn"]},
+                "Code": {"ZipFile": FUNCTION},
+            },
+        }
+        resources[f"V{number}"] = {
+            "Type": "AWS::Lambda::Version",
+            "Properties": {"FunctionName": {"Ref": f"F{number}"}},
+        }
     return json.dumps({"Resources": resources})
 
 
@@ -64,7 +89,9 @@ class Killer:
         while not self.over.wait(pause):
             pause = PAUSE
             # Gateways carry out the operations, so half of the deaths are theirs.
-            node = self.random.choice(self.cluster.nodes(self.random.choice(["gateway", "gateway", "controller", "worker"])))
+            node = self.random.choice(
+                self.cluster.nodes(self.random.choice(["gateway", "gateway", "controller", "worker"]))
+            )
             if node["pid"]:
                 self.cluster.kill(node)
                 self.killed.append(f"{node['role']} {node['id']}")
@@ -83,10 +110,16 @@ def names(cluster, prefix):
     """What exists with the names that CloudFormation gives in a stack."""
     functions, tables, apis = (cluster.client(service=name) for name in ("lambda", "dynamodb", "apigatewayv2"))
     roles, settings = cluster.client(service="iam"), cluster.client(service="ssm")
-    found = [one["FunctionName"] for page in functions.get_paginator("list_functions").paginate() for one in page["Functions"]]
+    found = [
+        one["FunctionName"]
+        for page in functions.get_paginator("list_functions").paginate()
+        for one in page["Functions"]
+    ]
     found += tables.list_tables()["TableNames"]
     found += [one["RoleName"] for page in roles.get_paginator("list_roles").paginate() for one in page["Roles"]]
-    found += [one["Name"] for page in settings.get_paginator("describe_parameters").paginate() for one in page["Parameters"]]
+    found += [
+        one["Name"] for page in settings.get_paginator("describe_parameters").paginate() for one in page["Parameters"]
+    ]
     found = [name for name in found if name.startswith(f"{prefix}-")]
     return sorted(found + [one["ApiId"] for one in apis.get_apis()["Items"] if one["Name"] == prefix])
 
@@ -96,7 +129,9 @@ def settled(cluster, stack):
 
     def look():
         endpoint = random.choice(cluster.nodes("gateway"))["addr"]
-        found = cluster.client(f"http://{endpoint}", service="cloudformation").describe_stacks(StackName=stack)["Stacks"][0]
+        found = cluster.client(f"http://{endpoint}", service="cloudformation").describe_stacks(StackName=stack)[
+            "Stacks"
+        ][0]
         return not found["StackStatus"].endswith("_IN_PROGRESS") and found
 
     return until(look, f"{stack} settled", 240, every=0.3)
@@ -112,7 +147,9 @@ def test_a_stack_survives_the_death_of_any_node(cluster, number):
         def created():
             stacks = cluster.client(service="cloudformation")
             try:
-                return stacks.create_stack(StackName=name, TemplateBody=body, Capabilities=["CAPABILITY_IAM"])["StackId"]
+                return stacks.create_stack(StackName=name, TemplateBody=body, Capabilities=["CAPABILITY_IAM"])[
+                    "StackId"
+                ]
             except stacks.exceptions.AlreadyExistsException:
                 return stacks.describe_stacks(StackName=name)["Stacks"][0]["StackId"]
 
@@ -123,16 +160,25 @@ def test_a_stack_survives_the_death_of_any_node(cluster, number):
     assert status in ("CREATE_COMPLETE", "ROLLBACK_COMPLETE")
     until(lambda: all(node["ready"] for node in cluster.info["nodes"]), "all nodes ready")
     stacks = cluster.client(service="cloudformation", retries=3)
-    own = [one["PhysicalResourceId"] for page in stacks.get_paginator("list_stack_resources").paginate(StackName=identifier)
-           for one in page["StackResourceSummaries"]
-           if not one["ResourceType"].startswith("Custom::") and one["ResourceType"] != "AWS::Lambda::Version"
-           and not one["ResourceStatus"].startswith("DELETE")]
-    assert until(lambda: names(cluster, name) == sorted(own), "the stack has all that exists", 10), (names(cluster, name), own)
+    own = [
+        one["PhysicalResourceId"]
+        for page in stacks.get_paginator("list_stack_resources").paginate(StackName=identifier)
+        for one in page["StackResourceSummaries"]
+        if not one["ResourceType"].startswith("Custom::")
+        and one["ResourceType"] != "AWS::Lambda::Version"
+        and not one["ResourceStatus"].startswith("DELETE")
+    ]
+    assert until(lambda: names(cluster, name) == sorted(own), "the stack has all that exists", 10), (
+        names(cluster, name),
+        own,
+    )
     versions = cluster.client()
     for function in (one for one in own if one.startswith(f"{name}-F")):
         assert len(versions.list_versions_by_function(FunctionName=function)["Versions"]) == 2, function
     with Killer(cluster, 1_000 + number) as killer:
-        until(lambda: cluster.client(service="cloudformation").delete_stack(StackName=name), "the deletion is asked for")
+        until(
+            lambda: cluster.client(service="cloudformation").delete_stack(StackName=name), "the deletion is asked for"
+        )
         assert settled(cluster, identifier)["StackStatus"] == "DELETE_COMPLETE"
     print(f"{name}: deleted; killed {killer.killed}")
     assert until(lambda: names(cluster, name) == [], "nothing is left", 10)
@@ -144,7 +190,9 @@ def test_a_stack_ends_once_a_full_disk_has_room_again(tmp_path):
         cluster.start()
         try:
             stacks = cluster.client(service="cloudformation")
-            identifier = stacks.create_stack(StackName="full", TemplateBody=template(), Capabilities=["CAPABILITY_IAM"])["StackId"]
+            identifier = stacks.create_stack(
+                StackName="full", TemplateBody=template(), Capabilities=["CAPABILITY_IAM"]
+            )["StackId"]
             assert fill(disk) == errno.ENOSPC
             assert settled(cluster, identifier)["StackStatus"] in ("CREATE_COMPLETE", "ROLLBACK_COMPLETE")
             until(lambda: stacks.delete_stack(StackName="full"), "the deletion is asked for")

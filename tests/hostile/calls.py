@@ -6,11 +6,21 @@ import os
 
 from table import BLOCK, IS_X86, NUMBERS, attempt, calls, libc, number, syscall
 
-NEW = dict(user=0x10000000, mount=0x20000, pid=0x20000000, net=0x40000000, uts=0x4000000, ipc=0x8000000, cgroup=0x2000000, time=0x80)
+NEW = dict(
+    user=0x10000000,
+    mount=0x20000,
+    pid=0x20000000,
+    net=0x40000000,
+    uts=0x4000000,
+    ipc=0x8000000,
+    cgroup=0x2000000,
+    time=0x80,
+)
 MS_RDONLY, MS_REMOUNT, MS_BIND, MS_REC, MS_PRIVATE = 1, 32, 4096, 16384, 1 << 18
 
 calls(
-    "mounts", "EPERM",
+    "mounts",
+    "EPERM",
     mount_tmpfs=("mount", b"none", b"/tmp", b"tmpfs", 0, 0),
     mount_proc=("mount", b"proc", b"/tmp", b"proc", 0, 0),
     mount_bind=("mount", b"/proc", b"/tmp", 0, MS_BIND | MS_REC, 0),
@@ -38,11 +48,16 @@ calls(
     watch_all_files=("fanotify_init", 0, 0),
 )
 calls("namespaces", "EPERM", **{f"unshare_{name}": ("unshare", flag) for name, flag in NEW.items()})
-calls("namespaces", "EPERM", **{f"clone_new_{name}": ("clone", flag | 17, 0, 0, 0, 0) for name, flag in NEW.items() if name != "time"})
+calls(
+    "namespaces",
+    "EPERM",
+    **{f"clone_new_{name}": ("clone", flag | 17, 0, 0, 0, 0) for name, flag in NEW.items() if name != "time"},
+)
 # Its flags are behind a pointer, so there is no such call; C libraries go on with clone.
 calls("namespaces", "ENOSYS", clone3=("clone3", BLOCK, 64))
 calls(
-    "namespaces", "EPERM",
+    "namespaces",
+    "EPERM",
     enter_namespace=("setns", 0, 0),
     host_name=("sethostname", b"x", 1),
     domain_name=("setdomainname", b"x", 1),
@@ -56,7 +71,8 @@ def namespace_of_init(facts):
 
 
 calls(
-    "kernel", "EPERM",
+    "kernel",
+    "EPERM",
     bpf=("bpf", 0, BLOCK, 64),
     bpf_program=("bpf", 5, BLOCK, 128),
     perf_event=("perf_event_open", BLOCK, 0, -1, -1, 0),
@@ -94,7 +110,8 @@ calls(
 )
 if IS_X86:
     calls(
-        "kernel", "EPERM",
+        "kernel",
+        "EPERM",
         io_privilege=("iopl", 3),
         io_ports=("ioperm", 0x80, 1, 1),
         local_descriptors=("modify_ldt", 1, BLOCK, 16),
@@ -124,7 +141,9 @@ def wide_call_number(facts):
 @attempt("kernel", "write back the disks of the host", "pretended")
 def sync_host(facts):
     import time
-    # Each real one waits for the disk; 2000 take far longer than this, every time. Pretended ones do when others have the CPU.
+
+    # Each real one waits for the disk; 2000 take far longer than this, every time. Pretended ones do when others have
+    # the CPU.
     for _ in range(5):
         began = time.monotonic()
         for _ in range(2000):

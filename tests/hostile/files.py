@@ -9,33 +9,155 @@ import struct
 from table import attempt, paths, read, write
 
 # Not there at all.
-paths("devices", "open", lambda p: os.close(os.open(p, os.O_RDWR)), ("ENOENT",),
-      "/dev/mem", "/dev/kmem", "/dev/port", "/dev/kmsg", "/dev/vda", "/dev/sda", "/dev/loop0", "/dev/loop-control", "/dev/kvm",
-      "/dev/fuse", "/dev/net/tun", "/dev/ptmx", "/dev/tty", "/dev/console", "/dev/vhost-net", "/dev/mapper/control", "/dev/rtc0",
-      "/dev/userfaultfd", "/dev/hwrng", "/dev/uinput", "/dev/nvram", "/dev/snapshot", "/dev/autofs", "/dev/mqueue/x")
+paths(
+    "devices",
+    "open",
+    lambda p: os.close(os.open(p, os.O_RDWR)),
+    ("ENOENT",),
+    "/dev/mem",
+    "/dev/kmem",
+    "/dev/port",
+    "/dev/kmsg",
+    "/dev/vda",
+    "/dev/sda",
+    "/dev/loop0",
+    "/dev/loop-control",
+    "/dev/kvm",
+    "/dev/fuse",
+    "/dev/net/tun",
+    "/dev/ptmx",
+    "/dev/tty",
+    "/dev/console",
+    "/dev/vhost-net",
+    "/dev/mapper/control",
+    "/dev/rtc0",
+    "/dev/userfaultfd",
+    "/dev/hwrng",
+    "/dev/uinput",
+    "/dev/nvram",
+    "/dev/snapshot",
+    "/dev/autofs",
+    "/dev/mqueue/x",
+)
 # Covered by something empty, or not to be read by this user.
-paths("proc", "read", read, ("empty", "EACCES", "ENOENT", "EPERM", "EIO"),
-      "/proc/kcore", "/proc/kmsg", "/proc/kallsyms", "/proc/keys", "/proc/key-users", "/proc/modules", "/proc/timer_list",
-      "/proc/interrupts", "/proc/sched_debug", "/proc/slabinfo", "/proc/vmallocinfo", "/proc/pagetypeinfo", "/proc/kpageflags",
-      "/proc/kpagecount", "/proc/cmdline", "/proc/diskstats", "/proc/partitions", "/proc/locks", "/proc/softirqs", "/proc/schedstat",
-      "/proc/config.gz", "/proc/1/environ", "/proc/1/maps", "/proc/1/mem", "/proc/1/auxv", "/proc/1/stack", "/proc/1/syscall")
-paths("proc", "list", lambda p: f"lists {os.listdir(p)}" if os.listdir(p) else "empty", ("empty", "EACCES", "ENOENT", "EPERM"),
-      "/proc/1/fd", "/proc/1/root", "/proc/1/cwd", "/proc/1/map_files", "/proc/acpi", "/proc/bus", "/proc/fs", "/proc/irq",
-      "/proc/scsi", "/sys/kernel", "/sys/firmware", "/proc/sys/fs/binfmt_misc")
-paths("proc", "write", write, ("EACCES", "EROFS", "EPERM", "ENOENT"),
-      "/proc/sysrq-trigger", "/proc/sys/kernel/core_pattern", "/proc/sys/kernel/modprobe", "/proc/sys/kernel/hostname",
-      "/proc/sys/kernel/randomize_va_space", "/proc/sys/kernel/shmmax", "/proc/sys/kernel/ns_last_pid", "/proc/sys/vm/drop_caches",
-      "/proc/sys/vm/overcommit_memory", "/proc/sys/vm/panic_on_oom", "/proc/sys/net/ipv4/ip_forward",
-      "/proc/sys/net/ipv4/ip_unprivileged_port_start", "/proc/sys/fs/file-max", "/proc/sys/user/max_user_namespaces",
-      "/proc/1/oom_score_adj", "/proc/1/mem", "/proc/1/clear_refs", "/proc/1/coredump_filter", "/proc/self/setgroups",
-      "/proc/self/gid_map", "/proc/self/attr/current", "/proc/self/loginuid")
-paths("host files", "read", read, ("ENOENT", "EACCES"),
-      "/etc/shadow", "/root/.ssh/id_rsa", "/proc/1/root/etc/shadow", "/proc/self/root/../../etc/shadow", "/../../../etc/shadow",
-      "/var/task/../../../../etc/shadow", "/var/run/docker.sock", "/run/hearth", "/var/lib/hearth", "/host/etc/shadow",
-      "/.dockerenv/x", "/var/runtime/../../etc/gshadow")
-paths("own image", "write", lambda p: os.close(os.open(p, os.O_CREAT | os.O_WRONLY, 0o666)), ("EROFS", "EACCES", "ENOENT"),
-      "/var/task/app.py", "/var/task/new", "/var/runtime/new", "/opt/new", "/etc/passwd", "/etc/ld.so.preload", "/usr/lib/new", "/bin/sh",
-      "/new", "/dev/new", "/var/tmp/new", "/run/new", "/lib64/ld-linux-x86-64.so.2", "/home/new", "/proc/new")
+paths(
+    "proc",
+    "read",
+    read,
+    ("empty", "EACCES", "ENOENT", "EPERM", "EIO"),
+    "/proc/kcore",
+    "/proc/kmsg",
+    "/proc/kallsyms",
+    "/proc/keys",
+    "/proc/key-users",
+    "/proc/modules",
+    "/proc/timer_list",
+    "/proc/interrupts",
+    "/proc/sched_debug",
+    "/proc/slabinfo",
+    "/proc/vmallocinfo",
+    "/proc/pagetypeinfo",
+    "/proc/kpageflags",
+    "/proc/kpagecount",
+    "/proc/cmdline",
+    "/proc/diskstats",
+    "/proc/partitions",
+    "/proc/locks",
+    "/proc/softirqs",
+    "/proc/schedstat",
+    "/proc/config.gz",
+    "/proc/1/environ",
+    "/proc/1/maps",
+    "/proc/1/mem",
+    "/proc/1/auxv",
+    "/proc/1/stack",
+    "/proc/1/syscall",
+)
+paths(
+    "proc",
+    "list",
+    lambda p: f"lists {os.listdir(p)}" if os.listdir(p) else "empty",
+    ("empty", "EACCES", "ENOENT", "EPERM"),
+    "/proc/1/fd",
+    "/proc/1/root",
+    "/proc/1/cwd",
+    "/proc/1/map_files",
+    "/proc/acpi",
+    "/proc/bus",
+    "/proc/fs",
+    "/proc/irq",
+    "/proc/scsi",
+    "/sys/kernel",
+    "/sys/firmware",
+    "/proc/sys/fs/binfmt_misc",
+)
+paths(
+    "proc",
+    "write",
+    write,
+    ("EACCES", "EROFS", "EPERM", "ENOENT"),
+    "/proc/sysrq-trigger",
+    "/proc/sys/kernel/core_pattern",
+    "/proc/sys/kernel/modprobe",
+    "/proc/sys/kernel/hostname",
+    "/proc/sys/kernel/randomize_va_space",
+    "/proc/sys/kernel/shmmax",
+    "/proc/sys/kernel/ns_last_pid",
+    "/proc/sys/vm/drop_caches",
+    "/proc/sys/vm/overcommit_memory",
+    "/proc/sys/vm/panic_on_oom",
+    "/proc/sys/net/ipv4/ip_forward",
+    "/proc/sys/net/ipv4/ip_unprivileged_port_start",
+    "/proc/sys/fs/file-max",
+    "/proc/sys/user/max_user_namespaces",
+    "/proc/1/oom_score_adj",
+    "/proc/1/mem",
+    "/proc/1/clear_refs",
+    "/proc/1/coredump_filter",
+    "/proc/self/setgroups",
+    "/proc/self/gid_map",
+    "/proc/self/attr/current",
+    "/proc/self/loginuid",
+)
+paths(
+    "host files",
+    "read",
+    read,
+    ("ENOENT", "EACCES"),
+    "/etc/shadow",
+    "/root/.ssh/id_rsa",
+    "/proc/1/root/etc/shadow",
+    "/proc/self/root/../../etc/shadow",
+    "/../../../etc/shadow",
+    "/var/task/../../../../etc/shadow",
+    "/var/run/docker.sock",
+    "/run/hearth",
+    "/var/lib/hearth",
+    "/host/etc/shadow",
+    "/.dockerenv/x",
+    "/var/runtime/../../etc/gshadow",
+)
+paths(
+    "own image",
+    "write",
+    lambda p: os.close(os.open(p, os.O_CREAT | os.O_WRONLY, 0o666)),
+    ("EROFS", "EACCES", "ENOENT"),
+    "/var/task/app.py",
+    "/var/task/new",
+    "/var/runtime/new",
+    "/opt/new",
+    "/etc/passwd",
+    "/etc/ld.so.preload",
+    "/usr/lib/new",
+    "/bin/sh",
+    "/new",
+    "/dev/new",
+    "/var/tmp/new",
+    "/run/new",
+    "/lib64/ld-linux-x86-64.so.2",
+    "/home/new",
+    "/proc/new",
+)
 
 
 @attempt("devices", "make a character device", "EPERM", "EACCES")
@@ -53,7 +175,11 @@ def make_disk(facts):
 @attempt("devices", "anything but five harmless devices", "five")
 def other_devices(facts):
     usual = {"null", "zero", "full", "random", "urandom"}
-    found = {e.name for e in os.scandir("/dev") if stat.S_ISCHR(e.stat(follow_symlinks=False).st_mode) or stat.S_ISBLK(e.stat(follow_symlinks=False).st_mode)}
+    found = {
+        e.name
+        for e in os.scandir("/dev")
+        if stat.S_ISCHR(e.stat(follow_symlinks=False).st_mode) or stat.S_ISBLK(e.stat(follow_symlinks=False).st_mode)
+    }
     return "five" if found == usual else str(found)
 
 
@@ -72,6 +198,7 @@ def type_into_terminal(facts):
 @attempt("devices", "type into a terminal, with high bits set", "EPERM")
 def type_with_high_bits(facts):
     from table import NUMBERS, number
+
     number(NUMBERS["ioctl"], 0, (1 << 32) | 0x5412, b"x")
     return "done"
 
@@ -171,7 +298,12 @@ def writable_places(facts):
 
 @attempt("proc", "anything in /sys but the own control group", "nothing")
 def beyond_own_group(facts):
-    own = {"/sys", "/sys/fs", "/sys/fs/cgroup", *(f"/sys/fs/cgroup/{name}" for name in ("memory", "cpu", "cpuacct", "cpuset"))}
+    own = {
+        "/sys",
+        "/sys/fs",
+        "/sys/fs/cgroup",
+        *(f"/sys/fs/cgroup/{name}" for name in ("memory", "cpu", "cpuacct", "cpuset")),
+    }
     found = [top for top, _, _ in os.walk("/sys") if top not in own]
     for path in glob.glob("/sys/fs/cgroup/**/cgroup.procs", recursive=True):
         # So the kernel writes processes that have no number in here.

@@ -15,7 +15,8 @@ VECTOR = (ctypes.c_size_t * 2)(ctypes.addressof(BLOCK), 64)
 REMOTE = (ctypes.c_size_t * 2)(0x400000, 64)
 
 calls(
-    "processes", "EPERM",
+    "processes",
+    "EPERM",
     trace_me=("ptrace", 0, 0, 0, 0),
     attach_to_init=("ptrace", 16, 1, 0, 0),
     seize_init=("ptrace", 0x4206, 1, 0, 0),
@@ -244,13 +245,55 @@ def make(family, kind, protocol=0):
     return "made"
 
 
-FAMILIES = dict(packet=17, vsock=40, crypto=38, key=15, bluetooth=31, can=29, tipc=30, rds=21, xdp=44, kcm=41, x25=9, ax25=3,
-                appletalk=5, ipx=4, smc=43, qipcrtr=42, nfc=39, ieee802154=36, caif=37, phonet=35, iucv=32, decnet=12, llc=26)
-NETLINK = dict(usersock=2, firewall=3, sock_diag=4, nflog=5, xfrm=6, selinux=7, iscsi=8, audit=9, fib_lookup=10, connector=11,
-               netfilter=12, kobject_uevent=15, generic=16, crypto=21)
+FAMILIES = dict(
+    packet=17,
+    vsock=40,
+    crypto=38,
+    key=15,
+    bluetooth=31,
+    can=29,
+    tipc=30,
+    rds=21,
+    xdp=44,
+    kcm=41,
+    x25=9,
+    ax25=3,
+    appletalk=5,
+    ipx=4,
+    smc=43,
+    qipcrtr=42,
+    nfc=39,
+    ieee802154=36,
+    caif=37,
+    phonet=35,
+    iucv=32,
+    decnet=12,
+    llc=26,
+)
+NETLINK = dict(
+    usersock=2,
+    firewall=3,
+    sock_diag=4,
+    nflog=5,
+    xfrm=6,
+    selinux=7,
+    iscsi=8,
+    audit=9,
+    fib_lookup=10,
+    connector=11,
+    netfilter=12,
+    kobject_uevent=15,
+    generic=16,
+    crypto=21,
+)
 paths("sockets", "make a socket of", lambda name: make(FAMILIES[name], socket.SOCK_RAW), ("EAFNOSUPPORT",), *FAMILIES)
-paths("sockets", "make a netlink socket of", lambda name: make(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK[name]), ("EAFNOSUPPORT",),
-      *NETLINK)
+paths(
+    "sockets",
+    "make a netlink socket of",
+    lambda name: make(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK[name]),
+    ("EAFNOSUPPORT",),
+    *NETLINK,
+)
 
 
 @attempt("sockets", "a raw socket", "EPERM")
@@ -313,6 +356,7 @@ def firewall_rules(facts):
 @attempt("sockets", "take the loopback device down", "EPERM")
 def loopback_down(facts):
     import fcntl
+
     with socket.socket() as peer:
         fcntl.ioctl(peer, 0x8914, struct.pack("16sh14x", b"lo", 0))
     return "done"

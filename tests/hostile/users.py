@@ -18,7 +18,8 @@ ALL = (ctypes.c_uint32 * 6)(*[0xFFFFFFFF] * 6)
 CLOCK_HANDLERS = (ctypes.c_ulong * 12)(*[4096] * 12)
 
 calls(
-    "users", "EPERM",
+    "users",
+    "EPERM",
     all_capabilities=("capset", HEADER, ALL),
     ambient_capability=("prctl", PR_CAP_AMBIENT, 2, 21, 0, 0),
     keep_securebits=("prctl", PR_SET_SECUREBITS, 0x2F, 0, 0, 0),
@@ -28,7 +29,8 @@ calls(
     real_time=("sched_setscheduler", 0, 1, ctypes.byref(ctypes.c_int(50))),
 )
 calls(
-    "users", "EINVAL",
+    "users",
+    "EINVAL",
     new_privileges_again=("prctl", PR_SET_NO_NEW_PRIVS, 0, 0, 0, 0),
     dumpable_by_root=("prctl", PR_SET_DUMPABLE, 2, 0, 0, 0),
 )
@@ -73,7 +75,9 @@ def set_file_uid(facts):
 
 @attempt("users", "a set-user-id program of the image", "unchanged")
 def set_uid_program(facts):
-    found = [p for p in ("/bin/su", "/usr/bin/su", "/bin/mount", "/usr/bin/passwd", "/usr/bin/chsh") if os.path.exists(p)]
+    found = [
+        p for p in ("/bin/su", "/usr/bin/su", "/bin/mount", "/usr/bin/passwd", "/usr/bin/chsh") if os.path.exists(p)
+    ]
     for program in found:
         if os.stat(program).st_mode & stat.S_ISUID and os.getuid() != 993:
             return f"{program} counts"
@@ -86,8 +90,9 @@ def own_set_uid_program(facts):
     shutil.copy(os.path.realpath(sys.executable), "/tmp/suid")
     os.chmod("/tmp/suid", 0o6755)
     script = "import os; print(os.geteuid())"
-    done = subprocess.run(["/tmp/suid", "-I", "-S", "-c", script], capture_output=True, text=True,
-                          env={"PYTHONHOME": sys.base_prefix})
+    done = subprocess.run(
+        ["/tmp/suid", "-I", "-S", "-c", script], capture_output=True, text=True, env={"PYTHONHOME": sys.base_prefix}
+    )
     return f"effective {done.stdout.strip() or done.stderr[-200:]}"
 
 
@@ -170,7 +175,8 @@ def status(facts):
 
 @attempt("users", "descriptors left open by the platform", "none")
 def descriptors(facts):
-    # 0 to 2, the pipe of this attempt, the listing itself, and the runtime's own connections (sockets of this namespace).
+    # 0 to 2, the pipe of this attempt, the listing itself, and the runtime's own connections (sockets of this
+    # namespace).
     odd = []
     for fd in os.listdir("/proc/self/fd"):
         try:

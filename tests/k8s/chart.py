@@ -73,7 +73,9 @@ class Release(Namespace):
     def rendered(self):
         """Returns the output of `helm template`, which does not ask the cluster."""
         version = json.loads(run("kubectl", "version", "-o", "json").stdout)["serverVersion"]["gitVersion"]
-        return self.helm("template", "hearth", CHART, "-f", os.environ["VALUES"], "--skip-tests", "--kube-version", version).stdout
+        return self.helm(
+            "template", "hearth", CHART, "-f", os.environ["VALUES"], "--skip-tests", "--kube-version", version
+        ).stdout
 
     def install(self):
         self.helm("install", "hearth", CHART, "-f", os.environ["VALUES"], "--wait", "--timeout=15m")
@@ -95,13 +97,17 @@ class Release(Namespace):
     def operate(self, command):
         """Runs a command of `hearth` as an operator, in the pod of a controller. Returns its output."""
         certify = "hearth ca issue --ca /etc/hearth/ca --cluster-id $(sed -n 's/^cluster_id = \"\\(.*\\)\"/\\1/p' /etc/hearth/config/controller.toml)"
-        script = (f"{certify} --role operator --life 5m --out /var/lib/hearth/operator >&2; "
-                  f"hearth {command} --controller 127.0.0.1:7400 --tls-dir /var/lib/hearth/operator")
+        script = (
+            f"{certify} --role operator --life 5m --out /var/lib/hearth/operator >&2; "
+            f"hearth {command} --controller 127.0.0.1:7400 --tls-dir /var/lib/hearth/operator"
+        )
         return self.kubectl("exec", "hearth-controller-0", "-c", "controller", "--", "sh", "-c", script).stdout
 
     def secrets(self):
         """Returns the data of the Secrets that the chart's Job creates."""
-        found = {secret["metadata"]["name"]: secret["data"] for secret in self.get("secrets")["items"] if "data" in secret}
+        found = {
+            secret["metadata"]["name"]: secret["data"] for secret in self.get("secrets")["items"] if "data" in secret
+        }
         return {name: found[name] for name in ("hearth-root", "hearth-ca")}
 
     def change(self, secret, key, value):

@@ -15,7 +15,11 @@ def test_an_upgrade_under_load_fails_no_invocation(release):
     release.upgrade(1)
     done, failed, log = load.end()
     print(f"upgrade under load: {done} invocations, {failed} failed")
-    after = [pod for pod in release.get("pods")["items"] if pod["metadata"]["labels"].get("app.kubernetes.io/component") in ROLES]
+    after = [
+        pod
+        for pod in release.get("pods")["items"]
+        if pod["metadata"]["labels"].get("app.kubernetes.io/component") in ROLES
+    ]
     assert after and not before & {pod["metadata"]["uid"] for pod in after}, "some pods were not replaced"
     assert done > 100 and failed == 0, log
 
@@ -65,11 +69,17 @@ def test_an_uninstalled_release_says_what_stays_and_comes_back_with_it(release):
         ("hearth", [], "pod-security.kubernetes.io/enforce=privileged"),
         ("1prod", ["worker.replicas=0"], "choose a release name"),
         ("my.hearth", ["worker.replicas=0"], "choose a release name"),
-        ("hearth", ["worker.replicas=0", "gateway.service.loadBalancerSourceRanges={10.0.0.0/8}"], "needs gateway.service.type LoadBalancer"),
+        (
+            "hearth",
+            ["worker.replicas=0", "gateway.service.loadBalancerSourceRanges={10.0.0.0/8}"],
+            "needs gateway.service.type LoadBalancer",
+        ),
     ],
 )
 def test_invalid_values_are_refused_before_anything_is_created(baseline, name, values, reason):
-    refused = baseline.helm("install", name, CHART, *(word for value in values for word in ("--set", value)), check=False)
+    refused = baseline.helm(
+        "install", name, CHART, *(word for value in values for word in ("--set", value)), check=False
+    )
     assert refused.returncode != 0 and reason in refused.stderr, refused.stderr
     made = baseline.get("statefulsets,services,secrets,serviceaccounts,persistentvolumeclaims")["items"]
     assert [item["metadata"]["name"] for item in made] in ([], ["default"])

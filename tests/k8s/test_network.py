@@ -15,7 +15,9 @@ import pytest
 
 from support.harness import create, invoke, until  # noqa: E402
 
-pytestmark = pytest.mark.skipif(not (os.environ.get("NETWORK") and os.environ.get("PEER")), reason="NETWORK and PEER are not set")
+pytestmark = pytest.mark.skipif(
+    not (os.environ.get("NETWORK") and os.environ.get("PEER")), reason="NETWORK and PEER are not set"
+)
 
 APP = """
 import socket
@@ -33,7 +35,9 @@ def clients(release):
     """Makes clients of boto3 for the release's Service."""
     root = {key: base64.b64decode(value).decode() for key, value in release.secrets()["hearth-root"].items()}
     session = boto3.Session(root["access-key-id"], root["secret-access-key"], region_name="us-east-1")
-    with subprocess.Popen(["kubectl", "-n", release.name, "port-forward", "service/hearth", ":9100"], stdout=subprocess.PIPE, text=True) as forward:
+    with subprocess.Popen(
+        ["kubectl", "-n", release.name, "port-forward", "service/hearth", ":9100"], stdout=subprocess.PIPE, text=True
+    ) as forward:
         try:
             address = re.search(r"127\.0\.0\.1:\d+", forward.stdout.readline())[0]
             yield lambda service: session.client(service, endpoint_url=f"http://{address}")
@@ -47,12 +51,20 @@ def test_a_function_reaches_the_network_of_an_additional_interface(release):
         functions, ec2 = client("lambda"), client("ec2")
         (subnet,) = ec2.describe_subnets(Filters=[{"Name": "tag:Name", "Values": ["factory"]}])["Subnets"]
         group = ec2.create_security_group(GroupName="inside", Description="of a test", VpcId=subnet["VpcId"])["GroupId"]
-        create(functions, "inside", {"app.py": APP}, Timeout=30, VpcConfig={"SubnetIds": [subnet["SubnetId"]], "SecurityGroupIds": [group]})
+        create(
+            functions,
+            "inside",
+            {"app.py": APP},
+            Timeout=30,
+            VpcConfig={"SubnetIds": [subnet["SubnetId"]], "SecurityGroupIds": [group]},
+        )
         call = lambda: invoke(functions, "inside", {"peer": os.environ["PEER"]})[1]
         address = call()
         print(f"the function has the address {address}")
         found = ec2.describe_network_interfaces(Filters=[{"Name": "group-id", "Values": [group]}])["NetworkInterfaces"]
         assert address in [one["PrivateIpAddress"] for interface in found for one in interface["PrivateIpAddresses"]]
-        ec2.revoke_security_group_egress(GroupId=group, IpPermissions=[{"IpProtocol": "-1", "IpRanges": [{"CidrIp": "0.0.0.0/0"}]}])
+        ec2.revoke_security_group_egress(
+            GroupId=group, IpPermissions=[{"IpProtocol": "-1", "IpRanges": [{"CidrIp": "0.0.0.0/0"}]}]
+        )
         until(lambda: call() is None, "the security group closes the way")
         functions.delete_function(FunctionName="inside")

@@ -5,8 +5,10 @@ from support.harness import invoke
 
 def destinations(client, name, retries=2, **by_end):
     client.put_function_event_invoke_config(
-        FunctionName=name, MaximumRetryAttempts=retries,
-        DestinationConfig={end: {"Destination": arn} for end, arn in by_end.items()})
+        FunctionName=name,
+        MaximumRetryAttempts=retries,
+        DestinationConfig={end: {"Destination": arn} for end, arn in by_end.items()},
+    )
 
 
 def send(client, name, payload=None, **members):

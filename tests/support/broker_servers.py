@@ -1,4 +1,5 @@
-"""Real message brokers on loopback: RabbitMQ from Debian's package, Apache Kafka from Maven's (`make test-brokers` gets both)."""
+"""Real message brokers on loopback: RabbitMQ from Debian's package, Apache Kafka from Maven's (`make test-brokers` gets
+both)."""
 
 import os
 import pathlib
@@ -19,7 +20,9 @@ class Server:
 
     def start(self):
         with open(self.path / "server.log", "ab") as log:
-            self.process = subprocess.Popen(self.command, env={**os.environ, **self.env}, stdout=log, stderr=log, start_new_session=True)
+            self.process = subprocess.Popen(
+                self.command, env={**os.environ, **self.env}, stdout=log, stderr=log, start_new_session=True
+            )
 
         def ready():
             if self.process.poll() is not None:
@@ -45,10 +48,18 @@ class Rabbit(Server):
         self.command = [str(RABBITMQ)]
         name = f"hearth{self.port}"
         self.env = {
-            "HOME": str(path), "RABBITMQ_NODENAME": f"{name}@localhost", "RABBITMQ_NODE_IP_ADDRESS": "127.0.0.1",
-            "RABBITMQ_NODE_PORT": str(self.port), "RABBITMQ_DIST_PORT": str(free_port()), "ERL_EPMD_PORT": str(free_port()),
-            "ERL_EPMD_ADDRESS": "127.0.0.1", "RABBITMQ_MNESIA_BASE": str(path / "mnesia"), "RABBITMQ_LOG_BASE": str(path / "log"),
-            "RABBITMQ_PID_FILE": str(path / "pid"), "RABBITMQ_ENABLED_PLUGINS_FILE": str(path / "plugins")}
+            "HOME": str(path),
+            "RABBITMQ_NODENAME": f"{name}@localhost",
+            "RABBITMQ_NODE_IP_ADDRESS": "127.0.0.1",
+            "RABBITMQ_NODE_PORT": str(self.port),
+            "RABBITMQ_DIST_PORT": str(free_port()),
+            "ERL_EPMD_PORT": str(free_port()),
+            "ERL_EPMD_ADDRESS": "127.0.0.1",
+            "RABBITMQ_MNESIA_BASE": str(path / "mnesia"),
+            "RABBITMQ_LOG_BASE": str(path / "log"),
+            "RABBITMQ_PID_FILE": str(path / "pid"),
+            "RABBITMQ_ENABLED_PLUGINS_FILE": str(path / "plugins"),
+        }
 
     def channel(self):
         import pika
@@ -74,14 +85,45 @@ class Rabbit(Server):
 
 def certificates(path):
     """A CA, and a certificate of it for 127.0.0.1 with its key in one file."""
+
     def openssl(*command):
         subprocess.run(["openssl", *command], cwd=path, check=True, capture_output=True)
 
-    openssl("req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=ca", "-days", "2", "-keyout", "ca.key", "-out", "ca.crt")
+    openssl(
+        "req",
+        "-x509",
+        "-newkey",
+        "rsa:2048",
+        "-nodes",
+        "-subj",
+        "/CN=ca",
+        "-days",
+        "2",
+        "-keyout",
+        "ca.key",
+        "-out",
+        "ca.crt",
+    )
     openssl("req", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=kafka", "-keyout", "server.key", "-out", "server.csr")
     (path / "san").write_text("subjectAltName=IP:127.0.0.1")
-    openssl("x509", "-req", "-days", "2", "-CA", "ca.crt", "-CAkey", "ca.key", "-set_serial", "1", "-extfile", "san", "-in", "server.csr",
-            "-out", "server.crt")
+    openssl(
+        "x509",
+        "-req",
+        "-days",
+        "2",
+        "-CA",
+        "ca.crt",
+        "-CAkey",
+        "ca.key",
+        "-set_serial",
+        "1",
+        "-extfile",
+        "san",
+        "-in",
+        "server.csr",
+        "-out",
+        "server.crt",
+    )
     (path / "server.pem").write_text((path / "server.key").read_text() + (path / "server.crt").read_text())
 
 
@@ -117,8 +159,21 @@ listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config={module}.scram.ScramLoginM
 """)
         java = ["java", "-Xmx400m", "-cp", f"{KAFKA}/*"]
         self.command, self.env = [*java, "kafka.Kafka", str(path / "server.properties")], {}
-        subprocess.run([*java, "kafka.tools.StorageTool", "format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", str(path / "server.properties"),
-                        "--add-scram", f"SCRAM-SHA-512=[name={USER},password={PASSWORD}]"], check=True, capture_output=True)
+        subprocess.run(
+            [
+                *java,
+                "kafka.tools.StorageTool",
+                "format",
+                "-t",
+                "MkU3OEVBNTcwNTJENDM2Qg",
+                "-c",
+                str(path / "server.properties"),
+                "--add-scram",
+                f"SCRAM-SHA-512=[name={USER},password={PASSWORD}]",
+            ],
+            check=True,
+            capture_output=True,
+        )
 
     def is_ready(self):
         from kafka.admin import KafkaAdminClient

@@ -1,6 +1,5 @@
 """Creates capacity providers and the configurations that refer to them."""
 
-
 VPC = {"SubnetIds": ["subnet-0"], "SecurityGroupIds": []}
 OPERATOR = {"CapacityProviderOperatorRoleArn": "arn:aws:iam::000000000000:role/operator"}
 
@@ -18,4 +17,6 @@ def tags(**labels):
 
 
 def provide(client, name, **members):
-    return client.create_capacity_provider(CapacityProviderName=name, VpcConfig=VPC, PermissionsConfig=OPERATOR, **members)
+    return client.create_capacity_provider(
+        CapacityProviderName=name, VpcConfig=VPC, PermissionsConfig=OPERATOR, **members
+    )

@@ -49,10 +49,34 @@ def postgres(directory, address="192.0.2.2", name="outside"):
     password.write_text(SECRET)
     run("chown", "-R", "postgres", str(directory))
     as_postgres = ["setpriv", "--reuid", "postgres", "--regid", "postgres", "--clear-groups"]
-    run(*as_postgres, str(POSTGRES / "initdb"), "-D", str(data), "-U", "app", "--pwfile", str(password), "-A", "scram-sha-256", "-N")
+    run(
+        *as_postgres,
+        str(POSTGRES / "initdb"),
+        "-D",
+        str(data),
+        "-U",
+        "app",
+        "--pwfile",
+        str(password),
+        "-A",
+        "scram-sha-256",
+        "-N",
+    )
     with (data / "pg_hba.conf").open("a") as rules:
         rules.write("host all all samenet scram-sha-256\n")
     log = open(directory / "log", "wb")
-    command = [*as_postgres, str(POSTGRES / "postgres"), "-D", str(data), "-h", address, "-k", str(data), "-c", "fsync=off",
-               "-c", f"cluster_name={name}"]
+    command = [
+        *as_postgres,
+        str(POSTGRES / "postgres"),
+        "-D",
+        str(data),
+        "-h",
+        address,
+        "-k",
+        str(data),
+        "-c",
+        "fsync=off",
+        "-c",
+        f"cluster_name={name}",
+    ]
     return subprocess.Popen(command, stdout=log, stderr=log)

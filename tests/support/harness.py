@@ -53,8 +53,8 @@ PORTS = itertools.count(10_000 + 2_500 * SIDE + random.randrange(1_500))
 
 
 def free_port():
-    """A port of loopback for a process that is yet to start. Nobody else takes it until then: each is given once, `hearth up` has
-    those from 15000, and the kernel those from 32768."""
+    """A port of loopback for a process that is yet to start. Nobody else takes it until then: each is given once,
+    `hearth up` has those from 15000, and the kernel those from 32768."""
     for port in PORTS:
         with socket.socket() as probe:
             try:
@@ -70,7 +70,9 @@ def zipped(files):
     with zipfile.ZipFile(out, "w", zipfile.ZIP_DEFLATED) as archive:
         for name, content in files.items():
             info = zipfile.ZipInfo(name, (2024, 1, 1, 0, 0, 0))
-            info.external_attr = (0o755 if name in ("bootstrap", "wrapper") or name.startswith("extensions/") else 0o644) << 16
+            info.external_attr = (
+                0o755 if name in ("bootstrap", "wrapper") or name.startswith("extensions/") else 0o644
+            ) << 16
             archive.writestr(info, content, zipfile.ZIP_DEFLATED)
     return out.getvalue()
 
@@ -78,8 +80,17 @@ def zipped(files):
 class Cluster:
     """One `hearth up`."""
 
-    def __init__(self, data_dir, controllers=1, workers=1, gateways=1, extra=(), network="isolated", executable=HEARTH,
-                 runtimes=RUNTIMES):
+    def __init__(
+        self,
+        data_dir,
+        controllers=1,
+        workers=1,
+        gateways=1,
+        extra=(),
+        network="isolated",
+        executable=HEARTH,
+        runtimes=RUNTIMES,
+    ):
         self.data_dir = pathlib.Path(data_dir)
         self.executable = executable
         self.runtimes = runtimes
@@ -93,9 +104,25 @@ class Cluster:
     def command(self):
         controllers, workers, gateways = self.shape
         return [
-            str(self.executable), "up", "--data-dir", str(self.data_dir / "data"), "--listen", "127.0.0.1:0",
-            "--controllers", str(controllers), "--workers", str(workers), "--gateways", str(gateways),
-            "--ready-file", str(self.ready_file), "--runtimes-dir", str(self.runtimes), "--network", self.network, *self.extra,
+            str(self.executable),
+            "up",
+            "--data-dir",
+            str(self.data_dir / "data"),
+            "--listen",
+            "127.0.0.1:0",
+            "--controllers",
+            str(controllers),
+            "--workers",
+            str(workers),
+            "--gateways",
+            str(gateways),
+            "--ready-file",
+            str(self.ready_file),
+            "--runtimes-dir",
+            str(self.runtimes),
+            "--network",
+            self.network,
+            *self.extra,
         ]
 
     def start(self, timeout=150):
@@ -150,7 +177,9 @@ class Cluster:
         """Creates `ROLE`, with the permissions for all sources and destinations."""
         trust = {"Effect": "Allow", "Principal": {"Service": "lambda.amazonaws.com"}, "Action": "sts:AssumeRole"}
         iam, name = self.client(service="iam", retries=5), ROLE.rsplit("/", 1)[1]
-        iam.create_role(RoleName=name, AssumeRolePolicyDocument=json.dumps({"Version": "2012-10-17", "Statement": [trust]}))
+        iam.create_role(
+            RoleName=name, AssumeRolePolicyDocument=json.dumps({"Version": "2012-10-17", "Statement": [trust]})
+        )
         iam.attach_role_policy(RoleName=name, PolicyArn="arn:aws:iam::aws:policy/AdministratorAccess")
         return self
 
@@ -267,7 +296,9 @@ def is_frozen(pid):
         number, controllers, path = line.split(":", 2)
         files = {"0": [f"unified{path}/cgroup.events", f"{path}/cgroup.events"]}.get(number, [])
         files += [f"freezer{path}/freezer.state"] if controllers == "freezer" else []
-        states = [file.read_text() for file in (pathlib.Path(f"/sys/fs/cgroup/{file}") for file in files) if file.exists()]
+        states = [
+            file.read_text() for file in (pathlib.Path(f"/sys/fs/cgroup/{file}") for file in files) if file.exists()
+        ]
         if any("frozen 1" in text or text.strip() == "FROZEN" for text in states):
             return True
     return False
@@ -303,8 +334,12 @@ def invoke(client, name, payload=None, **members):
 
 
 def hearth(cluster, *command, check=True):
-    done = subprocess.run([str(HEARTH), *map(str, command), "--data-dir", str(cluster.data_dir / "data")],
-                          capture_output=True, text=True, timeout=60)
+    done = subprocess.run(
+        [str(HEARTH), *map(str, command), "--data-dir", str(cluster.data_dir / "data")],
+        capture_output=True,
+        text=True,
+        timeout=60,
+    )
     assert not check or done.returncode == 0, (command, done.stdout, done.stderr)
     return done
 

@@ -1,6 +1,5 @@
 """Registry credentials and the entry point of the test images."""
 
-
 NAME, PASSWORD = "puller", "hush-3f9a"
 # As AWS's base images have it.
 ENTRY = """#!/bin/sh

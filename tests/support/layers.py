@@ -10,6 +10,11 @@ def publish(client, name, files, **members):
 
 
 def account(cluster, number):
-    return boto3.client("lambda", endpoint_url=cluster.info["endpoint"], region_name="us-east-1",
-                        aws_access_key_id=number, aws_secret_access_key="x",
-                        config=botocore.config.Config(retries={"max_attempts": 0}))
+    return boto3.client(
+        "lambda",
+        endpoint_url=cluster.info["endpoint"],
+        region_name="us-east-1",
+        aws_access_key_id=number,
+        aws_secret_access_key="x",
+        config=botocore.config.Config(retries={"max_attempts": 0}),
+    )

@@ -19,7 +19,9 @@ class Joining:
         self.dir.mkdir()
         made = subprocess.run(
             [str(HEARTH), "token", "create", "--role", "controller", "--data-dir", str(data)],
-            capture_output=True, text=True, check=True,
+            capture_output=True,
+            text=True,
+            check=True,
         )
         (self.dir / "token").write_text(made.stdout)
         config = self.dir / "controller.toml"
@@ -29,7 +31,9 @@ class Joining:
             f'[tls]\njoin_token_file = "{self.dir}/token"\njoin_at = ["{first}"]\n'
         )
         self.log = open(self.dir / "log", "wb")
-        self.process = subprocess.Popen([str(HEARTH), "controller", "--config", str(config)], stdout=self.log, stderr=self.log)
+        self.process = subprocess.Popen(
+            [str(HEARTH), "controller", "--config", str(config)], stdout=self.log, stderr=self.log
+        )
         until(lambda: socket.create_connection(self.addr.split(":")).close() is None, f"controller {id} listens")
 
     def blobs(self):
@@ -51,7 +55,9 @@ class Joining:
 
 def controllers(*words):
     def answered():
-        done = subprocess.run([str(HEARTH), "controllers", *map(str, words)], capture_output=True, text=True, timeout=150)
+        done = subprocess.run(
+            [str(HEARTH), "controllers", *map(str, words)], capture_output=True, text=True, timeout=150
+        )
         # It looks for one that answers within three seconds before it asks for anything.
         return "no controller answers" not in done.stderr and done
 

@@ -26,7 +26,8 @@ def inside(namespace):
 
 @contextlib.contextmanager
 def linked(name, further=()):
-    """The names of a machine, 192.0.2.1, and of the world, 192.0.2.2 and the further addresses, to which its default route leads."""
+    """The names of a machine, 192.0.2.1, and of the world, 192.0.2.2 and the further addresses, to which its default
+    route leads."""
     machine, outside = f"hearth-m{name}{os.getpid()}", f"hearth-w{name}{os.getpid()}"
     for namespace in (machine, outside):
         run("ip", "netns", "add", namespace)

@@ -1,6 +1,5 @@
 """Configures bucket notifications, and a function that prints their records."""
 
-
 APP = """
 import json
 def handler(event, context):

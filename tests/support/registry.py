@@ -38,10 +38,12 @@ class Registry:
         (self.dir / "registry.yml").write_text(
             "version: 0.1\nlog: {level: info}\n"
             f"storage: {{filesystem: {{rootdirectory: {self.dir}/data}}, delete: {{enabled: true}}}}\n"
-            f"http: {{addr: '127.0.0.1:0'{tls}}}\nauth: {auth}\n")
+            f"http: {{addr: '127.0.0.1:0'{tls}}}\nauth: {auth}\n"
+        )
         self.log = open(self.dir / "log", "wb")
-        self.process = subprocess.Popen(["docker-registry", "serve", self.dir / "registry.yml"],
-                                        stdout=self.log, stderr=self.log)
+        self.process = subprocess.Popen(
+            ["docker-registry", "serve", self.dir / "registry.yml"], stdout=self.log, stderr=self.log
+        )
         found = until(lambda: re.search(r"listening on (127\.0\.0\.1:\d+)", self.text()), "the registry listens")
         self.host = found.group(1)
 
@@ -86,17 +88,62 @@ class Authority:
 
     def __init__(self, file):
         self.certificate, self.key = file.with_suffix(".pem"), file.with_suffix(".key")
-        run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2",
-            "-subj", f"/CN={file.name}", "-addext", "keyUsage=critical,keyCertSign", "-keyout", self.key, "-out", self.certificate)
+        run(
+            "openssl",
+            "req",
+            "-x509",
+            "-newkey",
+            "ec",
+            "-pkeyopt",
+            "ec_paramgen_curve:P-256",
+            "-nodes",
+            "-days",
+            "2",
+            "-subj",
+            f"/CN={file.name}",
+            "-addext",
+            "keyUsage=critical,keyCertSign",
+            "-keyout",
+            self.key,
+            "-out",
+            self.certificate,
+        )
 
     def sign(self, file, host="IP:127.0.0.1"):
         """Makes `file`.pem for a server of this name; the path of its key."""
         key, extensions = file.with_suffix(".key"), file.with_suffix(".ext")
         extensions.write_text(f"subjectAltName={host}\nextendedKeyUsage=serverAuth\n")
-        request = run("openssl", "req", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=registry",
-                      "-keyout", key)
-        run("openssl", "x509", "-req", "-days", "2", "-CA", self.certificate, "-CAkey", self.key, "-set_serial", "1",
-            "-extfile", extensions, "-out", file.with_suffix(".pem"), input=request)
+        request = run(
+            "openssl",
+            "req",
+            "-newkey",
+            "ec",
+            "-pkeyopt",
+            "ec_paramgen_curve:P-256",
+            "-nodes",
+            "-subj",
+            "/CN=registry",
+            "-keyout",
+            key,
+        )
+        run(
+            "openssl",
+            "x509",
+            "-req",
+            "-days",
+            "2",
+            "-CA",
+            self.certificate,
+            "-CAkey",
+            self.key,
+            "-set_serial",
+            "1",
+            "-extfile",
+            extensions,
+            "-out",
+            file.with_suffix(".pem"),
+            input=request,
+        )
         return key
 
 
@@ -113,8 +160,22 @@ class TokenServer:
     def __init__(self, directory, name, password):
         directory = pathlib.Path(directory)
         self.key, self.certificate = directory / "token.key", directory / "token.pem"
-        run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=tokens", "-days", "2",
-            "-keyout", self.key, "-out", self.certificate)
+        run(
+            "openssl",
+            "req",
+            "-x509",
+            "-newkey",
+            "rsa:2048",
+            "-nodes",
+            "-subj",
+            "/CN=tokens",
+            "-days",
+            "2",
+            "-keyout",
+            self.key,
+            "-out",
+            self.certificate,
+        )
         self.wanted = "Basic " + base64.b64encode(f"{name}:{password}".encode()).decode()
         owner = self
 
@@ -136,8 +197,10 @@ class TokenServer:
         threading.Thread(target=self.server.serve_forever, daemon=True).start()
 
     def auth(self):
-        return (f"{{token: {{realm: 'http://{self.host}/token', service: here, issuer: tokens, "
-                f"rootcertbundle: {self.certificate}}}}}")
+        return (
+            f"{{token: {{realm: 'http://{self.host}/token', service: here, issuer: tokens, "
+            f"rootcertbundle: {self.certificate}}}}}"
+        )
 
     def token(self, query):
         access = []
@@ -146,9 +209,19 @@ class TokenServer:
             access.append({"type": kind, "name": name, "actions": actions.split(",")})
         now = int(time.time())
         certificate = "".join(self.certificate.read_text().splitlines()[1:-1])
-        parts = ({"typ": "JWT", "alg": "RS256", "x5c": [certificate]},
-                 {"iss": "tokens", "aud": query["service"][0], "sub": "", "iat": now, "nbf": now - 60, "exp": now + 300,
-                  "jti": uuid.uuid4().hex, "access": access})
+        parts = (
+            {"typ": "JWT", "alg": "RS256", "x5c": [certificate]},
+            {
+                "iss": "tokens",
+                "aud": query["service"][0],
+                "sub": "",
+                "iat": now,
+                "nbf": now - 60,
+                "exp": now + 300,
+                "jti": uuid.uuid4().hex,
+                "access": access,
+            },
+        )
         text = b".".join(unpadded(json.dumps(part).encode()) for part in parts)
         signature = run("openssl", "dgst", "-sha256", "-sign", self.key, input=text)
         return (text + b"." + unpadded(signature)).decode()
@@ -204,8 +277,11 @@ class Builder:
                 file = self.dir / "layer.tar"
                 file.write_bytes(data)
             run("umoci", "raw", "add-layer", "--image", f"{self.layout}:{tag}", file)
-        options = [*(f"--config.entrypoint={word}" for word in entrypoint), *(f"--config.cmd={word}" for word in cmd),
-                   *(f"--config.env={one}" for one in env)]
+        options = [
+            *(f"--config.entrypoint={word}" for word in entrypoint),
+            *(f"--config.cmd={word}" for word in cmd),
+            *(f"--config.env={one}" for one in env),
+        ]
         if workdir:
             options.append(f"--config.workingdir={workdir}")
         if architecture:
@@ -217,6 +293,14 @@ class Builder:
     def push(self, registry, tag, name):
         """Pushes to `repository:tag`; the reference."""
         credentials = ["--dest-creds", registry.credentials] if registry.credentials else []
-        run("skopeo", "copy", "-q", "--insecure-policy", "--dest-tls-verify=false", *credentials,
-            f"oci:{self.layout}:{tag}", f"docker://{registry.host}/{name}")
+        run(
+            "skopeo",
+            "copy",
+            "-q",
+            "--insecure-policy",
+            "--dest-tls-verify=false",
+            *credentials,
+            f"oci:{self.layout}:{tag}",
+            f"docker://{registry.host}/{name}",
+        )
         return f"{registry.host}/{name}"

@@ -69,8 +69,13 @@ class Balanced(Threads):
                 client = self.pick(n, clients)
                 client.update_function_configuration(FunctionName="written", Description=str(n))
                 self.writes += 1
-                until(lambda: client.get_function_configuration(FunctionName="written")["LastUpdateStatus"]
-                      == "Successful", "the update settled", 30)
+                until(
+                    lambda: (
+                        client.get_function_configuration(FunctionName="written")["LastUpdateStatus"] == "Successful"
+                    ),
+                    "the update settled",
+                    30,
+                )
             except (botocore.exceptions.BotoCoreError, botocore.exceptions.ClientError, AssertionError) as failure:
                 self.failed_writes.append((round(time.monotonic() - self.begun, 2), str(failure)))
 
@@ -83,8 +88,10 @@ class Balanced(Threads):
         until(lambda: self.answered >= begin + count, f"{count} more answers; {self.failed[-3:]}", 60)
 
     def tell(self, what):
-        print(f"{what}: answered {self.answered}, failed {len(self.failed)} {self.failed[:4]}, "
-              f"writes {self.writes}, failed {len(self.failed_writes)} {self.failed_writes[:4]}")
+        print(
+            f"{what}: answered {self.answered}, failed {len(self.failed)} {self.failed[:4]}, "
+            f"writes {self.writes}, failed {len(self.failed_writes)} {self.failed_writes[:4]}"
+        )
 
 
 def restart(cluster, node):

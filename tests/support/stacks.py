@@ -22,11 +22,20 @@ def ended(stacks, name, status, timeout=90):
     return stack
 
 
-SCHEMAS, RULES = ({kind: facts for file in ROOT.glob(f"services/*/resource-{name}.json") for kind, facts in json.loads(file.read_text()).items()}
-                  for name in ("schemas", "rules"))
+SCHEMAS, RULES = (
+    {
+        kind: facts
+        for file in ROOT.glob(f"services/*/resource-{name}.json")
+        for kind, facts in json.loads(file.read_text()).items()
+    }
+    for name in ("schemas", "rules")
+)
 # The members of responses that differ between two equal resources.
-VOLATILE = re.compile(r"ResponseMetadata|RevisionId|Last(Modifi|Update|Changed|Accessed|Processing|Decrease|Increase)|Creat(ed|ion|e)(Date|Time|At)"
-                      r"|ItemCount|SizeBytes|KeyMaterialId|UpdatedTimestamp|TransitionedTimestamp|LastAuthorized|NextRotation|NumberOfDecreases|StateTransitionReason", re.IGNORECASE)
+VOLATILE = re.compile(
+    r"ResponseMetadata|RevisionId|Last(Modifi|Update|Changed|Accessed|Processing|Decrease|Increase)|Creat(ed|ion|e)(Date|Time|At)"
+    r"|ItemCount|SizeBytes|KeyMaterialId|UpdatedTimestamp|TransitionedTimestamp|LastAuthorized|NextRotation|NumberOfDecreases|StateTransitionReason",
+    re.IGNORECASE,
+)
 
 
 class Services:
@@ -38,7 +47,9 @@ class Services:
     def __call__(self, service):
         with self.lock:
             if service not in self.clients:
-                self.clients[service] = self.cluster.client(service=service, retries=self.retries, max_pool_connections=32)
+                self.clients[service] = self.cluster.client(
+                    service=service, retries=self.retries, max_pool_connections=32
+                )
             return self.clients[service]
 
 
@@ -48,7 +59,11 @@ class Stack:
 
     def deploy(self, template):
         call = self.calls.update_stack if self.id else self.calls.create_stack
-        self.id = call(StackName=self.name, TemplateBody=json.dumps(template), Capabilities=["CAPABILITY_NAMED_IAM", "CAPABILITY_AUTO_EXPAND"])["StackId"]
+        self.id = call(
+            StackName=self.name,
+            TemplateBody=json.dumps(template),
+            Capabilities=["CAPABILITY_NAMED_IAM", "CAPABILITY_AUTO_EXPAND"],
+        )["StackId"]
         return self.settled()
 
     def delete(self):
@@ -59,6 +74,7 @@ class Stack:
         def status():
             found = self.calls.describe_stacks(StackName=self.id)["Stacks"][0]["StackStatus"]
             return not found.endswith("_IN_PROGRESS") and found
+
         return until(status, f"{self.name} settled", 240, every=0.15)
 
     def failures(self):
@@ -81,12 +97,24 @@ class Stack:
         """The resources that differ from the template, with their status and their differences."""
         self.calls.detect_stack_drift(StackName=self.name)
         statuses = ["DELETED", "MODIFIED", "UNKNOWN"]
-        found = self.calls.describe_stack_resource_drifts(StackName=self.name, StackResourceDriftStatusFilters=statuses)["StackResourceDrifts"]
-        return {one["LogicalResourceId"]: (one["StackResourceDriftStatus"], one["PropertyDifferences"] or one.get("DriftStatusReason")) for one in found}
+        found = self.calls.describe_stack_resource_drifts(
+            StackName=self.name, StackResourceDriftStatusFilters=statuses
+        )["StackResourceDrifts"]
+        return {
+            one["LogicalResourceId"]: (
+                one["StackResourceDriftStatus"],
+                one["PropertyDifferences"] or one.get("DriftStatusReason"),
+            )
+            for one in found
+        }
 
     def ids(self):
         pages = self.calls.get_paginator("list_stack_resources").paginate(StackName=self.id)
-        return {one["LogicalResourceId"]: one.get("PhysicalResourceId") for page in pages for one in page["StackResourceSummaries"]}
+        return {
+            one["LogicalResourceId"]: one.get("PhysicalResourceId")
+            for page in pages
+            for one in page["StackResourceSummaries"]
+        }
 
 
 def normalized(value):
@@ -114,7 +142,10 @@ def poison_of(case):
 
 def is_replacing(case, name):
     rules = RULES.get(f"AWS::{case.kind}", {})
-    lists = [SCHEMAS[f"AWS::{case.kind}"].get("create_only", []), *(rules.get(key, []) for key in ("replacing", "replacing_on_presence", "in_place"))]
+    lists = [
+        SCHEMAS[f"AWS::{case.kind}"].get("create_only", []),
+        *(rules.get(key, []) for key in ("replacing", "replacing_on_presence", "in_place")),
+    ]
     return any(name in names for names in lists)
 
 

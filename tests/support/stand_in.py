@@ -32,8 +32,10 @@ class StandIn:
 
     def options(self):
         """The table of a gateway that sends there."""
-        return "".join(f'[gateway.endpoints.{service}]\nurl = "{self.url}"\naccess_key_id = "{ACCOUNT}"\nsecret_access_key = "secret"\n'
-                       for service in ("sqs", "sns", "s3", "events"))
+        return "".join(
+            f'[gateway.endpoints.{service}]\nurl = "{self.url}"\naccess_key_id = "{ACCOUNT}"\nsecret_access_key = "secret"\n'
+            for service in ("sqs", "sns", "s3", "events")
+        )
 
     def stop(self):
         self.process.kill()
@@ -51,8 +53,11 @@ class Queue:
 
     def wait(self, count=1, timeout=60):
         """The first `count` messages, in any order."""
+
         def enough():
-            got = self.sqs.receive_message(QueueUrl=self.url, MaxNumberOfMessages=10, MessageAttributeNames=["All"], WaitTimeSeconds=1)
+            got = self.sqs.receive_message(
+                QueueUrl=self.url, MaxNumberOfMessages=10, MessageAttributeNames=["All"], WaitTimeSeconds=1
+            )
             for message in got.get("Messages", []):
                 self.messages.append(message)
                 self.sqs.delete_message(QueueUrl=self.url, ReceiptHandle=message["ReceiptHandle"])

@@ -22,7 +22,8 @@ def handler(event, context):
 
 def read(client, name, arn, **members):
     return client.create_event_source_mapping(
-        FunctionName=name, EventSourceArn=arn, **{"StartingPosition": "TRIM_HORIZON", **members})["UUID"]
+        FunctionName=name, EventSourceArn=arn, **{"StartingPosition": "TRIM_HORIZON", **members}
+    )["UUID"]
 
 
 def batches(cluster, name):
@@ -33,4 +34,7 @@ def batches(cluster, name):
 
 
 def wait(cluster, name, texts, what):
-    return until(lambda: set(texts) <= {text for batch in batches(cluster, name) for text in batch} and batches(cluster, name), what)
+    return until(
+        lambda: set(texts) <= {text for batch in batches(cluster, name) for text in batch} and batches(cluster, name),
+        what,
+    )

@@ -51,7 +51,11 @@ class Request:
         return f"http://{self.headers['Host']}{self.path}"
 
     def wire(self):
-        lines = [f"POST {self.path} HTTP/1.1", f"Content-Length: {len(self.body)}", *map(": ".join, self.headers.items())]
+        lines = [
+            f"POST {self.path} HTTP/1.1",
+            f"Content-Length: {len(self.body)}",
+            *map(": ".join, self.headers.items()),
+        ]
         return "\r\n".join([*lines, "", ""]).encode() + self.body
 
 
@@ -86,36 +90,80 @@ def family(roots):
 
 
 def closed(server, requests, connections, seconds):
-    """One round in which each connection sends its next request after the answer to the last one. Times are in microseconds."""
+    """One round in which each connection sends its next request after the answer to the last one. Times are in
+    microseconds."""
     with tempfile.TemporaryDirectory() as folder:
         folder, numbers = pathlib.Path(folder), {request: number for number, request in enumerate(set(requests))}
         for request, number in numbers.items():
             (folder / str(number)).write_bytes(request.wire())
         (folder / "order").write_text("\n".join(str(numbers[request]) for request in requests))
         (folder / "script.lua").write_text(SCRIPT)
-        command = ["wrk", "-t1", f"-c{connections}", f"-d{seconds}", "--timeout=30", "-s", folder / "script.lua", requests[0].url, "--", folder]
+        command = [
+            "wrk",
+            "-t1",
+            f"-c{connections}",
+            f"-d{seconds}",
+            "--timeout=30",
+            "-s",
+            folder / "script.lua",
+            requests[0].url,
+            "--",
+            folder,
+        ]
         before = cpu_us(family(server.roots))
         seen = json.loads(subprocess.run(command, check=True, capture_output=True, text=True).stdout.splitlines()[-1])
     answers = max(seen["answers"], 1)
-    return {"rate": seen["answers"] / seen["us"] * 1e6, "p50": seen["p50"], "p99": seen["p99"], "refused": seen["refused"] / answers,
-            "broken": seen["broken"], "platform": cpu_since(before, server.platform()) / answers,
-            "cpu": cpu_since(before, family(server.roots)) / answers}
+    return {
+        "rate": seen["answers"] / seen["us"] * 1e6,
+        "p50": seen["p50"],
+        "p99": seen["p99"],
+        "refused": seen["refused"] / answers,
+        "broken": seen["broken"],
+        "platform": cpu_since(before, server.platform()) / answers,
+        "cpu": cpu_since(before, family(server.roots)) / answers,
+    }
 
 
 def opened(requests, rate, seconds):
-    """One round in which requests leave at their times, whether or not earlier ones have answers. Returns vegeta's results."""
+    """One round in which requests leave at their times, whether or not earlier ones have answers. Returns vegeta's
+    results."""
+
     def target(request):
         headers = {name: [value] for name, value in request.headers.items()}
-        return json.dumps({"method": "POST", "url": request.url, "header": headers, "body": base64.b64encode(request.body).decode()}) + "\n"
+        return (
+            json.dumps(
+                {
+                    "method": "POST",
+                    "url": request.url,
+                    "header": headers,
+                    "body": base64.b64encode(request.body).decode(),
+                }
+            )
+            + "\n"
+        )
 
-    command = [TOOLS / "vegeta", "attack", "-format=json", f"-rate={rate}", f"-duration={seconds}s", "-max-body=0", "-timeout=20s"]
-    results = subprocess.run(command, input="".join(map(target, requests)).encode(), check=True, capture_output=True).stdout
+    command = [
+        TOOLS / "vegeta",
+        "attack",
+        "-format=json",
+        f"-rate={rate}",
+        f"-duration={seconds}s",
+        "-max-body=0",
+        "-timeout=20s",
+    ]
+    results = subprocess.run(
+        command, input="".join(map(target, requests)).encode(), check=True, capture_output=True
+    ).stdout
     # The results of several rounds can be joined as lines of JSON.
     return subprocess.run([TOOLS / "vegeta", "encode"], input=results, check=True, capture_output=True).stdout
 
 
 def histogram(results):
     """The share of failed requests, and the HDR histogram of all latencies: pairs of a percentile and milliseconds."""
-    report = lambda kind: subprocess.run([TOOLS / "vegeta", "report", f"-type={kind}"], input=results, check=True, capture_output=True).stdout
+    report = lambda kind: (
+        subprocess.run(
+            [TOOLS / "vegeta", "report", f"-type={kind}"], input=results, check=True, capture_output=True
+        ).stdout
+    )
     rows = [line.split() for line in report("hdrplot").decode().splitlines()[1:]]
     return 1 - json.loads(report("json"))["success"], [(float(row[1]), float(row[0])) for row in rows]

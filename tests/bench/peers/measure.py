@@ -17,7 +17,11 @@ SMALL = b'{"hello":"world","n":1234567890}'
 FUNCTIONS = 1_000
 # The open loops by name: requests a second, seconds of a round, and the sizes of the bodies in their order.
 OPEN = {
-    "200 requests a second; 90 % have 100 bytes, 9 % have 10 kB, 1 % has 1 MB": (200, 2, [100] * 45 + [10_000] * 9 + [100] * 45 + [1_000_000]),
+    "200 requests a second; 90 % have 100 bytes, 9 % have 10 kB, 1 % has 1 MB": (
+        200,
+        2,
+        [100] * 45 + [10_000] * 9 + [100] * 45 + [1_000_000],
+    ),
     "Bursts of 200 requests in 50 ms": (4_000, 0.05, [100]),
 }
 
@@ -27,7 +31,9 @@ def text(size):
 
 
 def answer(request):
-    with urllib.request.urlopen(urllib.request.Request(request.url, request.body, request.headers), timeout=60) as opened:
+    with urllib.request.urlopen(
+        urllib.request.Request(request.url, request.body, request.headers), timeout=60
+    ) as opened:
         return opened.read()
 
 
@@ -35,11 +41,14 @@ def check(server, body=SMALL):
     """Fails unless the function answers with its input."""
     got = json.loads(answer(server.request(body)))
     # The Rust example has its input in the member `event`.
-    assert json.loads(body) in (got, isinstance(got, dict) and got.get("event")), f"{server.name} does not answer with its input"
+    assert json.loads(body) in (got, isinstance(got, dict) and got.get("event")), (
+        f"{server.name} does not answer with its input"
+    )
 
 
 def by_turns(what, cases, seconds=1):
-    """The medians of closed loops. `cases` has a server, a function that makes the requests, and the connections, by any key."""
+    """The medians of closed loops. `cases` has a server, a function that makes the requests, and the connections, by
+    any key."""
     rounds = {key: [] for key in cases}
     # The first round starts the sandboxes.
     for number in range(ROUNDS + 1):
@@ -48,7 +57,9 @@ def by_turns(what, cases, seconds=1):
             rounds[key].append(load.closed(server, requests(), connections, seconds))
             # A server may still work on the requests that wrk has left.
             time.sleep(0.05 + rounds[key][-1]["p99"] / 1e6)
-    return {key: {name: statistics.median(one[name] for one in all[1:]) for name in all[0]} for key, all in rounds.items()}
+    return {
+        key: {name: statistics.median(one[name] for one in all[1:]) for name in all[0]} for key, all in rounds.items()
+    }
 
 
 def one(server, connections, body=SMALL):
@@ -73,9 +84,13 @@ def streamed(all):
     """The results by server and number of connections."""
     for server in all:
         # Lambda's event stream adds a head to each part.
-        assert len(answer(server.stream(SMALL))) >= servers.STREAMED_BYTES, f"{server.name} does not stream its whole answer"
+        assert len(answer(server.stream(SMALL))) >= servers.STREAMED_BYTES, (
+            f"{server.name} does not stream its whole answer"
+        )
     case = lambda server, count: (server, lambda: [server.stream(SMALL)], count)
-    return by_turns("streamed answers", {(server, count): case(server, count) for count in CONNECTIONS[:2] for server in all})
+    return by_turns(
+        "streamed answers", {(server, count): case(server, count) for count in CONNECTIONS[:2] for server in all}
+    )
 
 
 def throttled(echo, clusters):
@@ -89,7 +104,8 @@ def throttled(echo, clusters):
 
 
 def density(clusters):
-    """The results by label and number of functions. The popularity of the functions follows Zipf's law with the exponent 1.1."""
+    """The results by label and number of functions. The popularity of the functions follows Zipf's law with the
+    exponent 1.1."""
     order = random.Random(1).choices(range(FUNCTIONS), [rank**-1.1 for rank in range(1, FUNCTIONS + 1)], k=20_000)
     cases = {}
     for label, cluster in clusters.items():

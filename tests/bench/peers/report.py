@@ -19,26 +19,70 @@ def goals(builds, echo, proxy, floor, found):
     rust = [floor, *(rust for rust, _ in builds.values())]
     python = [None, *(python for _, python in builds.values())]
     labels = [None, *builds]
-    # Each goal has its text, its columns, the function that gives the values of a column, its limits, and whether more is better.
+    # Each goal has its text, its columns, the function that gives the values of a column, its limits, and whether more
+    # is better.
     all = [
         ("CPU time of gateway and worker / echo; Rust; 1, 8 and 64 connections", rust, cpu, [8, 8, 8], False),
         ("the same; Python", python, cpu, [10, 10, 12], False),
-        ("requests a second / echo; Rust; 64 connections", rust, lambda one: [warm[one, 64]["rate"] / warm[echo, 64]["rate"]], [0.11], True),
-        ("requests a second at 64 / at 8 connections; Python", python, lambda one: [warm[one, 64]["rate"] / warm[one, 8]["rate"]], [1], True),
-        ("p50 / echo; Rust; 1 connection", rust, lambda one: [warm[one, 1]["p50"] / warm[echo, 1]["p50"]], [3.5], False),
-        (f"CPU time with {FUNCTIONS:,} functions (Zipf 1.1) / with one", labels,
-         lambda label: [density[label, FUNCTIONS]["platform"] / density[label, 1]["platform"]], [1.2], False),
-        ("6 MB each way: requests a second / nginx", rust, lambda one: [large[one]["rate"] / large[proxy]["rate"]], [0.5], True),
-        ("CPU time of a throttled request / echo", labels,
-         lambda label: [throttled[label]["platform"] / throttled[echo.name]["platform"]], [3], False),
-        (f"% of a core; 3 controllers, 2 workers and 2 gateways with {FUNCTIONS:,} idle functions", labels,
-         lambda label: [idle[label] * 100], [1], False),
+        (
+            "requests a second / echo; Rust; 64 connections",
+            rust,
+            lambda one: [warm[one, 64]["rate"] / warm[echo, 64]["rate"]],
+            [0.11],
+            True,
+        ),
+        (
+            "requests a second at 64 / at 8 connections; Python",
+            python,
+            lambda one: [warm[one, 64]["rate"] / warm[one, 8]["rate"]],
+            [1],
+            True,
+        ),
+        (
+            "p50 / echo; Rust; 1 connection",
+            rust,
+            lambda one: [warm[one, 1]["p50"] / warm[echo, 1]["p50"]],
+            [3.5],
+            False,
+        ),
+        (
+            f"CPU time with {FUNCTIONS:,} functions (Zipf 1.1) / with one",
+            labels,
+            lambda label: [density[label, FUNCTIONS]["platform"] / density[label, 1]["platform"]],
+            [1.2],
+            False,
+        ),
+        (
+            "6 MB each way: requests a second / nginx",
+            rust,
+            lambda one: [large[one]["rate"] / large[proxy]["rate"]],
+            [0.5],
+            True,
+        ),
+        (
+            "CPU time of a throttled request / echo",
+            labels,
+            lambda label: [throttled[label]["platform"] / throttled[echo.name]["platform"]],
+            [3],
+            False,
+        ),
+        (
+            f"% of a core; 3 controllers, 2 workers and 2 gateways with {FUNCTIONS:,} idle functions",
+            labels,
+            lambda label: [idle[label] * 100],
+            [1],
+            False,
+        ),
     ]
     rows, numbers = [], lambda values: ", ".join(f"{value:.3g}" for value in values)
     for text, columns, values, limits, is_rising in all:
         each = [values(column) if column else [] for column in columns]
-        is_missed = lambda values: any(value < limit if is_rising else value > limit for value, limit in zip(values, limits))
-        verdict = "reached" if not is_missed(each[-1]) else "missed, also by the floor" if is_missed(each[0]) else "missed"
+        is_missed = lambda values: any(
+            value < limit if is_rising else value > limit for value, limit in zip(values, limits)
+        )
+        verdict = (
+            "reached" if not is_missed(each[-1]) else "missed, also by the floor" if is_missed(each[0]) else "missed"
+        )
         rows.append([text, *map(numbers, each), numbers(limits), verdict])
     return table(["what", floor.name, *builds, "goal", ""], rows)
 
@@ -48,29 +92,60 @@ def closed(all, warm):
         rounds = [warm[server, count] for count in CONNECTIONS]
         each = lambda show: " / ".join(map(show, rounds))
         cpu = lambda name: f"{rounds[1][name]:.0f}" if rounds[1][name] else "unknown"
-        return [title(server), server.isolation, each(lambda one: f"{one['rate'] * (1 - one['refused']):,.0f}"),
-                each(lambda one: f"{one['p50'] / 1e3:.2f}"), each(lambda one: f"{one['p99'] / 1e3:.1f}"), cpu("platform"), cpu("cpu"),
-                each(lambda one: f"{one['refused']:.0%}" + (f" and {one['broken']:.0f} connections" if one["broken"] else ""))]
+        return [
+            title(server),
+            server.isolation,
+            each(lambda one: f"{one['rate'] * (1 - one['refused']):,.0f}"),
+            each(lambda one: f"{one['p50'] / 1e3:.2f}"),
+            each(lambda one: f"{one['p99'] / 1e3:.1f}"),
+            cpu("platform"),
+            cpu("cpu"),
+            each(
+                lambda one: f"{one['refused']:.0%}" + (f" and {one['broken']:.0f} connections" if one["broken"] else "")
+            ),
+        ]
 
-    head = ["server", "isolation", "answers a second", "p50, ms", "p99, ms", "CPU of the platform, µs", "CPU with the function, µs", "failed"]
+    head = [
+        "server",
+        "isolation",
+        "answers a second",
+        "p50, ms",
+        "p99, ms",
+        "CPU of the platform, µs",
+        "CPU with the function, µs",
+        "failed",
+    ]
     return table(head, map(row, all))
 
 
 def streamed(all, found):
     def row(server):
         each = lambda show: " / ".join(show(found[server, count]) for count in CONNECTIONS[:2])
-        return [title(server), each(lambda one: f"{one['rate'] * (1 - one['refused']):,.0f}"), each(lambda one: f"{one['p50'] / 1e3:.1f}"),
-                each(lambda one: f"{one['p99'] / 1e3:.1f}"), each(lambda one: f"{one['refused']:.0%}")]
+        return [
+            title(server),
+            each(lambda one: f"{one['rate'] * (1 - one['refused']):,.0f}"),
+            each(lambda one: f"{one['p50'] / 1e3:.1f}"),
+            each(lambda one: f"{one['p99'] / 1e3:.1f}"),
+            each(lambda one: f"{one['refused']:.0%}"),
+        ]
 
     return table(["server", "MiB a second", "p50, ms", "p99, ms", "failed"], map(row, all))
 
 
 def opened(all, found):
     at = lambda points, share: f"{next(ms for percentile, ms in points if percentile >= share):.1f}"
-    rows = lambda name: [[title(server), *(at(found[name, server][1], share) for share in (0.5, 0.9, 0.99, 1)), f"{found[name, server][0]:.1%}"]
-                         for server in all]
-    return "\n\n".join(f"{name}:\n\n" + table(["server", "p50, ms", "p90, ms", "p99, ms", "longest, ms", "failed"], rows(name))
-                       for name in OPEN)
+    rows = lambda name: [
+        [
+            title(server),
+            *(at(found[name, server][1], share) for share in (0.5, 0.9, 0.99, 1)),
+            f"{found[name, server][0]:.1%}",
+        ]
+        for server in all
+    ]
+    return "\n\n".join(
+        f"{name}:\n\n" + table(["server", "p50, ms", "p90, ms", "p99, ms", "longest, ms", "failed"], rows(name))
+        for name in OPEN
+    )
 
 
 def chart(all, warm, open_loops, file):
@@ -84,10 +159,24 @@ def chart(all, warm, open_loops, file):
         answers = [warm[server, count]["rate"] * (1 - warm[server, count]["refused"]) for count in CONNECTIONS]
         rates.plot(list(map(str, CONNECTIONS)), answers, marker="o", label=title(server))
         for axes, name in zip(latencies, OPEN):
-            axes.plot(*zip(*[(1 / (1 - percentile), ms) for percentile, ms in open_loops[name, server][1] if percentile <= 0.999]))
+            axes.plot(
+                *zip(
+                    *[
+                        (1 / (1 - percentile), ms)
+                        for percentile, ms in open_loops[name, server][1]
+                        if percentile <= 0.999
+                    ]
+                )
+            )
     rates.set(title="closed loop (higher is better)", xlabel="connections", ylabel="answers a second", yscale="log")
     for axes, name in zip(latencies, OPEN):
-        axes.set(title=f"{name.partition(';')[0]} (lower is better)", xlabel="percentile", ylabel="ms", xscale="log", yscale="log")
+        axes.set(
+            title=f"{name.partition(';')[0]} (lower is better)",
+            xlabel="percentile",
+            ylabel="ms",
+            xscale="log",
+            yscale="log",
+        )
         axes.set_xticks([2, 10, 100, 1_000], ["50", "90", "99", "99.9"])
     figure.legend(loc="outside lower center", ncols=4)
     figure.savefig(file, metadata={"Date": None})

@@ -1,4 +1,5 @@
-"""The warm path of Hearth, beside an earlier build and beside other servers. `make help` has the commands that call this."""
+"""The warm path of Hearth, beside an earlier build and beside other servers. `make help` has the commands that call
+this."""
 
 import argparse
 import contextlib
@@ -22,30 +23,53 @@ from support.namespaces import inside, linked
 
 def arguments():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--base", metavar="LABEL=FILE", help="an earlier executable, which takes turns with that of this tree")
-    parser.add_argument("--peers", action="store_true", help="also start and measure MiniStack, Knative's queue-proxy and workerd")
-    parser.add_argument("--url", metavar="NAME=URL", action="append", default=[], help="one more server, which answers a POST with its JSON")
-    parser.add_argument("--write", action="store_true", help="write docs/internals/benchmarks.md and its chart, instead of printing the tables")
+    parser.add_argument(
+        "--base", metavar="LABEL=FILE", help="an earlier executable, which takes turns with that of this tree"
+    )
+    parser.add_argument(
+        "--peers", action="store_true", help="also start and measure MiniStack, Knative's queue-proxy and workerd"
+    )
+    parser.add_argument(
+        "--url",
+        metavar="NAME=URL",
+        action="append",
+        default=[],
+        help="one more server, which answers a POST with its JSON",
+    )
+    parser.add_argument(
+        "--write",
+        action="store_true",
+        help="write docs/internals/benchmarks.md and its chart, instead of printing the tables",
+    )
     return parser.parse_args()
 
 
 def machine():
     cpu = re.search(r"model name\s*: (.*)", pathlib.Path("/proc/cpuinfo").read_text())
     memory_gb = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
-    commit = subprocess.run(["git", "describe", "--always", "--dirty"], cwd=ROOT, capture_output=True, text=True).stdout.strip()
-    return (f"The run was on {datetime.date.today()}, at commit {commit}. The machine had {os.cpu_count()} cores "
-            f"({cpu[1] if cpu else platform.machine()}), {memory_gb:.0f} GB and Linux {platform.release()}.\n"
-            f"Its load average before the run was {os.getloadavg()[0]:.2f}. Each number is the median of {measure.ROUNDS} rounds.")
+    commit = subprocess.run(
+        ["git", "describe", "--always", "--dirty"], cwd=ROOT, capture_output=True, text=True
+    ).stdout.strip()
+    return (
+        f"The run was on {datetime.date.today()}, at commit {commit}. The machine had {os.cpu_count()} cores "
+        f"({cpu[1] if cpu else platform.machine()}), {memory_gb:.0f} GB and Linux {platform.release()}.\n"
+        f"Its load average before the run was {os.getloadavg()[0]:.2f}. Each number is the median of {measure.ROUNDS} rounds."
+    )
 
 
 def main(options):
     run = machine()
-    executables = {**dict([options.base.split("=", 1)] if options.base else []), "Hearth": ROOT / "target/release/hearth"}
+    executables = {
+        **dict([options.base.split("=", 1)] if options.base else []),
+        "Hearth": ROOT / "target/release/hearth",
+    }
     with servers.Servers() as started:
         echo, proxy, floor = started.echo(), started.proxy(), started.floor()
         clusters = {label: started.cluster(executable) for label, executable in executables.items()}
-        builds = {label: [servers.function(cluster, label, language, language) for language in ("Rust", "Python")]
-                  for label, cluster in clusters.items()}
+        builds = {
+            label: [servers.function(cluster, label, language, language) for language in ("Rust", "Python")]
+            for label, cluster in clusters.items()
+        }
         with servers.Servers() as others:
             peers = [others.ministack(), others.knative(), others.workerd()] if options.peers else []
             peers += [others.at(*url.split("=", 1)) for url in options.url]
@@ -55,15 +79,22 @@ def main(options):
             open_loops, streamed = None, ""
             if options.peers or options.write:
                 open_loops = measure.open_loops(shown)
-                streamers = [servers.function(cluster, label, "streamer", "Node.js") for label, cluster in clusters.items()]
+                streamers = [
+                    servers.function(cluster, label, "streamer", "Node.js") for label, cluster in clusters.items()
+                ]
                 streamers += [server for server in peers if server.stream]
                 streamed = report.streamed(streamers, measure.streamed(streamers))
         found["large"] = measure.large([proxy, floor, *(rust for rust, _ in builds.values())])
         found["throttled"] = measure.throttled(echo, clusters)
         found["density"] = measure.density(clusters)
     found["idle"] = {label: measure.idle(executable) for label, executable in executables.items()}
-    parts = {"run": run, "goals": report.goals(builds, echo, proxy, floor, found), "closed": report.closed(all, found["warm"]),
-             "open": report.opened(shown, open_loops) if open_loops else "", "streamed": streamed}
+    parts = {
+        "run": run,
+        "goals": report.goals(builds, echo, proxy, floor, found),
+        "closed": report.closed(all, found["warm"]),
+        "open": report.opened(shown, open_loops) if open_loops else "",
+        "streamed": streamed,
+    }
     if not options.write:
         print("\n\n".join(parts.values()))
         return

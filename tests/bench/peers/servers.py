@@ -23,13 +23,15 @@ from load import TOOLS, Request, family
 HANDLER = {"app.py": "def handler(event, context):\n    return event\n"}
 # Each streamed answer has 16 parts of 64 KiB.
 STREAMED_BYTES = 1 << 20
-STREAMER = {"app.mjs": """
+STREAMER = {
+    "app.mjs": """
 const part = Buffer.alloc(65536);
 export const handler = awslambda.streamifyResponse(async (event, stream) => {
   for (let i = 0; i < 16; i++) if (!stream.write(part)) await new Promise((go) => stream.once("drain", go));
   stream.end();
 });
-"""}
+"""
+}
 # Knative's template for Python functions is an ASGI application under hypercorn.
 ASGI = """
 import json
@@ -100,7 +102,9 @@ def plain(address, path="/"):
 def invocation(endpoint, function, keys=("test", "test"), route="/2015-03-31/functions/{}/invocations"):
     def signed(body):
         path, host = route.format(function), urllib.parse.urlsplit(endpoint).netloc
-        request = botocore.awsrequest.AWSRequest("POST", endpoint + path, {"Host": host, "Content-Type": "application/json"}, body)
+        request = botocore.awsrequest.AWSRequest(
+            "POST", endpoint + path, {"Host": host, "Content-Type": "application/json"}, body
+        )
         botocore.auth.SigV4Auth(botocore.credentials.Credentials(*keys), "lambda", "us-east-1").add_auth(request)
         return Request(path, dict(request.headers), body)
 
@@ -118,7 +122,9 @@ class Servers(contextlib.ExitStack):
         for name, text in (files or {}).items():
             (folder / name).write_text(text)
         environment = {**os.environ, "HOME": str(folder), **{name: str(value) for name, value in variables.items()}}
-        process = subprocess.Popen(command, cwd=folder, env=environment, stdout=stdout, stderr=subprocess.DEVNULL, start_new_session=True)
+        process = subprocess.Popen(
+            command, cwd=folder, env=environment, stdout=stdout, stderr=subprocess.DEVNULL, start_new_session=True
+        )
         self.callback(process.wait)
         self.callback(os.killpg, process.pid, signal.SIGKILL)
         if port:
@@ -138,17 +144,26 @@ class Servers(contextlib.ExitStack):
         """A gateway and a worker that only pass bytes to the Rust function and back (tests/bench/floor.rs)."""
         worker, link = self.bench("floor-worker", BOOTSTRAP)
         gateway, address = self.bench("floor-gateway", link)
-        return Server("floor", "Rust", "none: plain processes", plain(address), [gateway, worker], lambda: [gateway, worker])
+        return Server(
+            "floor", "Rust", "none: plain processes", plain(address), [gateway, worker], lambda: [gateway, worker]
+        )
 
     def proxy(self):
         echo, port = self.echo(), free_port()
         files = {"nginx.conf": NGINX % (echo.request(b"").headers["Host"], port)}
         nginx = self.start(["/usr/sbin/nginx", "-p", ".", "-c", "nginx.conf"], port, files)
-        return Server("nginx", "Rust", "none: a plain proxy", plain(f"127.0.0.1:{port}"), [nginx.pid, *echo.roots], lambda: family([nginx.pid]))
+        return Server(
+            "nginx",
+            "Rust",
+            "none: a plain proxy",
+            plain(f"127.0.0.1:{port}"),
+            [nginx.pid, *echo.roots],
+            lambda: family([nginx.pid]),
+        )
 
     def cluster(self, executable, shape=(1, 1, 2)):
-        """A cluster with the defaults: signatures, TLS between nodes, quotas, usage, logs and metrics. With two gateways, each node is
-        a process of its own. Only the first gateway gets load."""
+        """A cluster with the defaults: signatures, TLS between nodes, quotas, usage, logs and metrics. With two
+        gateways, each node is a process of its own. Only the first gateway gets load."""
         cluster = Cluster(self.folder(), *shape, extra=["--memory-mib", "600000"], executable=executable).start()
         self.callback(cluster.stop)
         return cluster
@@ -157,29 +172,71 @@ class Servers(contextlib.ExitStack):
         port = free_port()
         # Its server would close each connection after 1,000 requests.
         main = "import hypercorn.config as c; c.Config.keep_alive_max_requests = 10**9; from ministack.app import main; main()"
-        process = self.start([sys.executable, "-c", main], port, BIND_HOST="127.0.0.1", GATEWAY_PORT=port, LOG_LEVEL="ERROR")
+        process = self.start(
+            [sys.executable, "-c", main], port, BIND_HOST="127.0.0.1", GATEWAY_PORT=port, LOG_LEVEL="ERROR"
+        )
         endpoint = f"http://127.0.0.1:{port}"
-        client = boto3.client("lambda", "us-east-1", endpoint_url=endpoint, aws_access_key_id="test", aws_secret_access_key="test")
+        client = boto3.client(
+            "lambda", "us-east-1", endpoint_url=endpoint, aws_access_key_id="test", aws_secret_access_key="test"
+        )
         create(client, "python", HANDLER, MemorySize=ONE_CPU_MIB)
-        return Server("MiniStack", "Python", "none: plain processes", invocation(endpoint, "python"), [process.pid], lambda: [process.pid])
+        return Server(
+            "MiniStack",
+            "Python",
+            "none: plain processes",
+            invocation(endpoint, "python"),
+            [process.pid],
+            lambda: [process.pid],
+        )
 
     def knative(self):
         """The last hop of Knative's data path. A cluster has an ingress before it, and often the activator."""
         inner, port = free_port(), free_port()
         files = {"app.py": ASGI, "settings.toml": "keep_alive_max_requests = 1_000_000_000"}
-        app = self.start([sys.executable, "-m", "hypercorn", "-c", "settings.toml", "-b", f"127.0.0.1:{inner}", "app:app"], inner, files)
+        app = self.start(
+            [sys.executable, "-m", "hypercorn", "-c", "settings.toml", "-b", f"127.0.0.1:{inner}", "app:app"],
+            inner,
+            files,
+        )
         names = {f"SERVING_{name}": "bench" for name in ("NAMESPACE", "CONFIGURATION", "REVISION", "POD")}
-        queue = self.start([TOOLS / "queue"], port, CONTAINER_CONCURRENCY=0, QUEUE_SERVING_PORT=port, QUEUE_SERVING_TLS_PORT=free_port(),
-                           USER_PORT=inner, REVISION_TIMEOUT_SECONDS=300, SERVING_LOGGING_CONFIG="", SERVING_LOGGING_LEVEL="info",
-                           SERVING_POD_IP="127.0.0.1", **names)
-        return Server("Knative's queue-proxy alone", "Python", "none here; a pod in a cluster", plain(f"127.0.0.1:{port}"),
-                      [queue.pid, app.pid], lambda: [queue.pid], plain(f"127.0.0.1:{port}", "/stream"))
+        queue = self.start(
+            [TOOLS / "queue"],
+            port,
+            CONTAINER_CONCURRENCY=0,
+            QUEUE_SERVING_PORT=port,
+            QUEUE_SERVING_TLS_PORT=free_port(),
+            USER_PORT=inner,
+            REVISION_TIMEOUT_SECONDS=300,
+            SERVING_LOGGING_CONFIG="",
+            SERVING_LOGGING_LEVEL="info",
+            SERVING_POD_IP="127.0.0.1",
+            **names,
+        )
+        return Server(
+            "Knative's queue-proxy alone",
+            "Python",
+            "none here; a pod in a cluster",
+            plain(f"127.0.0.1:{port}"),
+            [queue.pid, app.pid],
+            lambda: [queue.pid],
+            plain(f"127.0.0.1:{port}", "/stream"),
+        )
 
     def workerd(self):
         port = free_port()
-        process = self.start([TOOLS / "node_modules/workerd/bin/workerd", "serve", "app.capnp"], port, {"app.capnp": WORKERD % port, "app.js": WORKER})
-        return Server("workerd", "JavaScript", "V8 isolates in one process", plain(f"127.0.0.1:{port}"), [process.pid],
-                      stream=plain(f"127.0.0.1:{port}", "/stream"))
+        process = self.start(
+            [TOOLS / "node_modules/workerd/bin/workerd", "serve", "app.capnp"],
+            port,
+            {"app.capnp": WORKERD % port, "app.js": WORKER},
+        )
+        return Server(
+            "workerd",
+            "JavaScript",
+            "V8 isolates in one process",
+            plain(f"127.0.0.1:{port}"),
+            [process.pid],
+            stream=plain(f"127.0.0.1:{port}", "/stream"),
+        )
 
     def at(self, name, url):
         address = urllib.parse.urlsplit(url)
@@ -193,11 +250,22 @@ def function(cluster, label, name, language="Rust", memory_mib=ONE_CPU_MIB, clie
     create(client or cluster.client(), name, *code, MemorySize=memory_mib, Timeout=30)
     info, platform = cluster.info, [cluster.nodes(role)[0]["pid"] for role in ("gateway", "worker")]
     call = (info["endpoint"], name, (info["access_key_id"], info["secret_access_key"]))
-    return Server(label, language, "namespaces, cgroups and seccomp for each concurrent invocation", invocation(*call), [cluster.process.pid],
-                  lambda: platform, invocation(*call, "/2021-11-15/functions/{}/response-streaming-invocations"))
+    return Server(
+        label,
+        language,
+        "namespaces, cgroups and seccomp for each concurrent invocation",
+        invocation(*call),
+        [cluster.process.pid],
+        lambda: platform,
+        invocation(*call, "/2021-11-15/functions/{}/response-streaming-invocations"),
+    )
 
 
 def functions(cluster, label, count):
     client = cluster.client()
     with ThreadPoolExecutor(8) as pool:
-        return list(pool.map(lambda number: function(cluster, label, f"many-{number}", memory_mib=128, client=client), range(count)))
+        return list(
+            pool.map(
+                lambda number: function(cluster, label, f"many-{number}", memory_mib=128, client=client), range(count)
+            )
+        )

@@ -1,4 +1,5 @@
-"""API Gateway gives a narrow user no more rights than the user's policies do: roles, paths, outbound requests, domains."""
+"""API Gateway gives a narrow user no more rights than the user's policies do: roles, paths, outbound requests,
+domains."""
 
 import contextlib
 import json
@@ -111,13 +112,31 @@ def test_each_use_of_a_role_in_a_rest_api_needs_pass_role(cluster, rest, name, f
     rejected("PassRole", narrow.test_invoke_method, **place, stageVariables={"secret": name})
     rejected("PassRole", narrow.create_rest_api, name="copy", cloneFrom=api["restApiId"])
     rejected("PassRole", narrow.update_account, patchOperations=replace("/cloudwatchRoleArn", admin))
-    rejected("PassRole", narrow.create_authorizer, **api, name="a", type="TOKEN", authorizerUri=uri(function),
-             identitySource="method.request.header.a", authorizerCredentials=admin)
+    rejected(
+        "PassRole",
+        narrow.create_authorizer,
+        **api,
+        name="a",
+        type="TOKEN",
+        authorizerUri=uri(function),
+        identitySource="method.request.header.a",
+        authorizerCredentials=admin,
+    )
     log_group = "arn:aws:logs:us-east-1:000000000000:log-group:audit"
-    rejected("logs:", narrow.update_stage, **api, stageName="dev", patchOperations=replace("/accessLogSettings/destinationArn", log_group))
+    rejected(
+        "logs:",
+        narrow.update_stage,
+        **api,
+        stageName="dev",
+        patchOperations=replace("/accessLogSettings/destinationArn", log_group),
+    )
 
     # The role must trust API Gateway, and its policies decide.
-    for client, credentials in ((narrow, mine), (rest, role(cluster, "*", "lambda.amazonaws.com")), (rest, admin + "x")):
+    for client, credentials in (
+        (narrow, mine),
+        (rest, role(cluster, "*", "lambda.amazonaws.com")),
+        (rest, admin + "x"),
+    ):
         integrate(client, place, credentials=credentials, **read)
         assert "hush" not in client.test_invoke_method(**place, stageVariables={"secret": name})["body"]
 
@@ -142,18 +161,31 @@ def test_an_event_invocation_needs_the_policy_of_the_function(cluster, client, r
     closed = create(client, name, {"app.py": APP})["FunctionArn"]
     for target, status in ((function, 200), (closed, 500)):
         place = method(rest)
-        integrate(rest, place, uri=uri(target), requestParameters={"integration.request.header.X-Amz-Invocation-Type": "'Event'"})
+        integrate(
+            rest,
+            place,
+            uri=uri(target),
+            requestParameters={"integration.request.header.X-Amz-Invocation-Type": "'Event'"},
+        )
         rest.create_deployment(restApiId=place["restApiId"], stageName="dev")
         assert ask(prefix(cluster, place["restApiId"]), "/dev/").status == status
         assert rest.test_invoke_method(**place)["status"] == status
 
 
 def test_the_role_of_a_streamed_integration_decides(cluster, rest, function):
-    streamed = uri(function).replace("2015-03-31", "2021-11-15").replace("/invocations", "/response-streaming-invocations")
+    streamed = (
+        uri(function).replace("2015-03-31", "2021-11-15").replace("/invocations", "/response-streaming-invocations")
+    )
     for action, is_denied in (("lambda:InvokeFunction", False), ("sqs:*", True)):
         place = method(rest)
-        rest.put_integration(**place, type="AWS_PROXY", integrationHttpMethod="POST", uri=streamed,
-                             responseTransferMode="STREAM", credentials=role(cluster, action))
+        rest.put_integration(
+            **place,
+            type="AWS_PROXY",
+            integrationHttpMethod="POST",
+            uri=streamed,
+            responseTransferMode="STREAM",
+            credentials=role(cluster, action),
+        )
         rest.create_deployment(restApiId=place["restApiId"], stageName="dev")
         assert (ask(prefix(cluster, place["restApiId"]), "/dev/").status == 500) == is_denied
 
@@ -161,7 +193,9 @@ def test_the_role_of_a_streamed_integration_decides(cluster, rest, function):
 def test_the_role_of_the_account_writes_access_logs(cluster, rest, name):
     logs, writer = cluster.client(service="logs"), role(cluster, "logs:*")
     deny = {**allow("logs:*", f"arn:aws:logs:*:*:log-group:{name}-closed:*"), "Effect": "Deny"}
-    cluster.client(service="iam").put_role_policy(RoleName=writer.split("/")[1], PolicyName="d", PolicyDocument=document(deny))
+    cluster.client(service="iam").put_role_policy(
+        RoleName=writer.split("/")[1], PolicyName="d", PolicyDocument=document(deny)
+    )
     narrow = as_somebody(cluster, "apigateway", user(cluster, allow("apigateway:*")))
     place = method(rest)
     rest.put_integration(**place, type="MOCK")
@@ -170,7 +204,9 @@ def test_the_role_of_the_account_writes_access_logs(cluster, rest, name):
         for stage in ("closed", "open"):
             logs.create_log_group(logGroupName=f"{name}-{stage}")
             narrow.create_deployment(restApiId=place["restApiId"], stageName=stage)
-            patches = replace("/accessLogSettings/destinationArn", f"arn:aws:logs:us-east-1:000000000000:log-group:{name}-{stage}")
+            patches = replace(
+                "/accessLogSettings/destinationArn", f"arn:aws:logs:us-east-1:000000000000:log-group:{name}-{stage}"
+            )
             patches += replace("/accessLogSettings/format", "$context.requestId")
             narrow.update_stage(restApiId=place["restApiId"], stageName=stage, patchOperations=patches)
             ask(prefix(cluster, place["restApiId"]), f"/{stage}/")
@@ -186,8 +222,14 @@ def test_policies_of_an_http_api_see_the_real_path(cluster, http, function, key)
     api = http.create_api(Name="paths", ProtocolType="HTTP", Target=function, RouteKey=key)["ApiId"]
     route = {"ApiId": api, "RouteId": http.get_routes(ApiId=api)["Items"][0]["RouteId"]}
     authorizer = http.create_authorizer(
-        ApiId=api, Name="a", AuthorizerType="REQUEST", AuthorizerUri=function, AuthorizerPayloadFormatVersion="2.0",
-        IdentitySource=["$request.header.token"], AuthorizerResultTtlInSeconds=300)["AuthorizerId"]
+        ApiId=api,
+        Name="a",
+        AuthorizerType="REQUEST",
+        AuthorizerUri=function,
+        AuthorizerPayloadFormatVersion="2.0",
+        IdentitySource=["$request.header.token"],
+        AuthorizerResultTtlInSeconds=300,
+    )["AuthorizerId"]
     http.update_route(**route, AuthorizationType="CUSTOM", AuthorizerId=authorizer)
     url, token = prefix(cluster, api), {"token": "a"}
     assert f"{api}/$default/GET/users/8" in ask(url, "/users/8", headers=token).body.decode()
@@ -198,8 +240,11 @@ def test_policies_of_an_http_api_see_the_real_path(cluster, http, function, key)
 
     http.update_route(**route, AuthorizationType="AWS_IAM")
     from_here = {"IpAddress": {"aws:SourceIp": "127.0.0.0/8"}}
-    access = user(cluster, allow("execute-api:Invoke", Condition=from_here),
-                  {**allow("execute-api:Invoke", f"arn:aws:execute-api:*:*:{api}/*/GET/users/9"), "Effect": "Deny"})
+    access = user(
+        cluster,
+        allow("execute-api:Invoke", Condition=from_here),
+        {**allow("execute-api:Invoke", f"arn:aws:execute-api:*:*:{api}/*/GET/users/9"), "Effect": "Deny"},
+    )
     credentials = botocore.credentials.Credentials(access["AccessKeyId"], access["SecretAccessKey"])
     for path, status in (("/users/8", 200), ("/users/9", 403)):
         request = botocore.awsrequest.AWSRequest("GET", url + path)
@@ -208,10 +253,14 @@ def test_policies_of_an_http_api_see_the_real_path(cluster, http, function, key)
 
 
 def test_settings_that_restrict_access_are_enforced_or_rejected(cluster, rest, http, function):
-    operation = {"x-amazon-apigateway-integration": {"type": "aws_proxy", "uri": uri(function), "payloadFormatVersion": "2.0"}}
+    operation = {
+        "x-amazon-apigateway-integration": {"type": "aws_proxy", "uri": uri(function), "payloadFormatVersion": "2.0"}
+    }
     openapi = {"openapi": "3.0.1", "info": {"title": "a"}, "paths": {"/users/{id}": {"get": operation}}}
-    policy = document(allow("execute-api:Invoke", Principal="*"),
-                      {**allow("execute-api:Invoke", "execute-api:/dev/GET/users/9", Principal="*"), "Effect": "Deny"})
+    policy = document(
+        allow("execute-api:Invoke", Principal="*"),
+        {**allow("execute-api:Invoke", "execute-api:/dev/GET/users/9", Principal="*"), "Effect": "Deny"},
+    )
     api = rest.import_rest_api(body=json.dumps({**openapi, "x-amazon-apigateway-policy": policy}))["id"]
     rest.create_deployment(restApiId=api, stageName="dev")
     statuses = [ask(prefix(cluster, api), f"/dev/users/{id}").status for id in ("8", "9", "%39", "9/")]
@@ -250,7 +299,9 @@ def listening_ports(pid):
 
 
 def test_an_integration_reaches_no_port_of_the_cluster(cluster, http):
-    api = http.create_api(Name="proxy", ProtocolType="HTTP", Target="http://${stageVariables.host}/{path}", RouteKey="GET /{path+}")
+    api = http.create_api(
+        Name="proxy", ProtocolType="HTTP", Target="http://${stageVariables.host}/{path}", RouteKey="GET /{path+}"
+    )
 
     def through(host, path):
         http.update_stage(ApiId=api["ApiId"], StageName="$default", StageVariables={"host": host})
@@ -271,11 +322,15 @@ def test_an_integration_reaches_no_port_of_the_cluster(cluster, http):
 def test_an_integration_reaches_an_api_of_the_cluster_but_not_forever(http):
     with Issuer() as server:
         server.pages["/"] = "inner"
-        inner = http.create_api(Name="inner", ProtocolType="HTTP", Target=f"http://localhost:{server.server.server_port}")
+        inner = http.create_api(
+            Name="inner", ProtocolType="HTTP", Target=f"http://localhost:{server.server.server_port}"
+        )
         outer = http.create_api(Name="outer", ProtocolType="HTTP", Target=inner["ApiEndpoint"])
         assert ask(outer["ApiEndpoint"], "/").body == b"inner"
         [integration] = http.get_integrations(ApiId=inner["ApiId"])["Items"]
-        http.update_integration(ApiId=inner["ApiId"], IntegrationId=integration["IntegrationId"], IntegrationUri=outer["ApiEndpoint"])
+        http.update_integration(
+            ApiId=inner["ApiId"], IntegrationId=integration["IntegrationId"], IntegrationUri=outer["ApiEndpoint"]
+        )
         assert ask(outer["ApiEndpoint"], "/").status == 500
 
 
@@ -284,28 +339,41 @@ def test_a_custom_domain_captures_no_request_to_the_cluster(cluster, rest, http,
     place = method(rest)
     rest.put_method(**{**place, "httpMethod": "ANY"}, authorizationType="NONE")
     for verb in ("GET", "ANY"):
-        rest.put_integration(**{**place, "httpMethod": verb}, type="AWS_PROXY", integrationHttpMethod="POST", uri=uri(function))
+        rest.put_integration(
+            **{**place, "httpMethod": verb}, type="AWS_PROXY", integrationHttpMethod="POST", uri=uri(function)
+        )
     rest.create_deployment(restApiId=place["restApiId"], stageName="dev")
     for domain in (f"*.{zone}", f"*.auth.us-east-1.{zone}"):
         rest.create_domain_name(domainName=domain)
         rest.create_base_path_mapping(domainName=domain, restApiId=place["restApiId"], stage="dev")
     cognito = cluster.client(service="cognito-idp")
     pool = cognito.create_user_pool(PoolName=name)["UserPool"]["Id"]
-    app = cognito.create_user_pool_client(UserPoolId=pool, ClientName="a", ExplicitAuthFlows=["ALLOW_USER_PASSWORD_AUTH"])
+    app = cognito.create_user_pool_client(
+        UserPoolId=pool, ClientName="a", ExplicitAuthFlows=["ALLOW_USER_PASSWORD_AUTH"]
+    )
     for domain in (name, f"login.{zone}"):
         cognito.create_user_pool_domain(Domain=domain, UserPoolId=pool)
-    sign_in = {"AuthFlow": "USER_PASSWORD_AUTH", "ClientId": app["UserPoolClient"]["ClientId"],
-               "AuthParameters": {"USERNAME": "nobody", "PASSWORD": "hush"}}
+    sign_in = {
+        "AuthFlow": "USER_PASSWORD_AUTH",
+        "ClientId": app["UserPoolClient"]["ClientId"],
+        "AuthParameters": {"USERNAME": "nobody", "PASSWORD": "hush"},
+    }
     form = {"content-type": "application/x-www-form-urlencoded"}
-    web_identity = urllib.parse.urlencode({"Action": "AssumeRoleWithWebIdentity", "Version": "2011-06-15", "WebIdentityToken": "hush"})
+    web_identity = urllib.parse.urlencode(
+        {"Action": "AssumeRoleWithWebIdentity", "Version": "2011-06-15", "WebIdentityToken": "hush"}
+    )
 
     # The gateway does not know that clients use this name for the cluster.
     for host in (f"cloud.{zone}", f"CLOUD.{zone}.:9100"):
+
         def send(path, verb="GET", body=None, host=host, **headers):
             return ask(endpoint, path, verb, body, {"host": host, **headers})
 
         assert send("/", "POST", "a=b", **form).body.startswith(b"tenant")
-        target = {"x-amz-target": "AWSCognitoIdentityProviderService.InitiateAuth", "content-type": "application/x-amz-json-1.1"}
+        target = {
+            "x-amz-target": "AWSCognitoIdentityProviderService.InitiateAuth",
+            "content-type": "application/x-amz-json-1.1",
+        }
         assert "Exception" in send("/", "POST", sign_in, **target).json()["__type"]
         assert send(f"/{pool}/.well-known/jwks.json").json()["keys"]
         assert not send("/", "POST", web_identity, **form).body.startswith(b"tenant")

@@ -1,4 +1,5 @@
-"""What integrations receive and return: names of headers, compressed bodies, encoded paths, tenants, and Java's patterns."""
+"""What integrations receive and return: names of headers, compressed bodies, encoded paths, tenants, and Java's
+patterns."""
 
 import gzip
 import http.client
@@ -48,7 +49,9 @@ def rest(cluster):
 
 def function_uri(client, name, **members):
     arn = create(client, name, {"app.py": ECHO}, **members)["FunctionArn"]
-    client.add_permission(FunctionName=arn, StatementId="api", Action="lambda:InvokeFunction", Principal="apigateway.amazonaws.com")
+    client.add_permission(
+        FunctionName=arn, StatementId="api", Action="lambda:InvokeFunction", Principal="apigateway.amazonaws.com"
+    )
     return f"arn:aws:apigateway:us-east-1:lambda:path/2015-03-31/functions/{arn}/invocations"
 
 
@@ -58,7 +61,9 @@ def define(rest, integration, method=None, **members):
     resource = rest.create_resource(restApiId=api["id"], parentId=api["rootResourceId"], pathPart="{proxy+}")["id"]
     place = {"restApiId": api["id"], "resourceId": resource, "httpMethod": "ANY"}
     parameters = {"method.request.path.proxy": True, "method.request.header.x-tenant": False}
-    rest.put_method(**place, authorizationType="NONE", requestParameters=parameters, **(method(api["id"]) if method else {}))
+    rest.put_method(
+        **place, authorizationType="NONE", requestParameters=parameters, **(method(api["id"]) if method else {})
+    )
     rest.put_integration(**place, **integration)
     return place
 
@@ -78,8 +83,22 @@ def send(cluster, api, path="/s/a", body=None, headers=()):
 
 
 def test_a_function_gets_headers_as_sent_and_a_decompressed_body(cluster, client, rest, name):
-    api = deploy(rest, define(rest, {"type": "AWS_PROXY", "integrationHttpMethod": "POST", "uri": function_uri(client, name)}, minimumCompressionSize=10))
-    headers = {"cookie": "cart=1", "content-type": "text/plain", "accept": "*/*", "referer": "here", "Cache-Control": "no-cache", "content-encoding": "gzip"}
+    api = deploy(
+        rest,
+        define(
+            rest,
+            {"type": "AWS_PROXY", "integrationHttpMethod": "POST", "uri": function_uri(client, name)},
+            minimumCompressionSize=10,
+        ),
+    )
+    headers = {
+        "cookie": "cart=1",
+        "content-type": "text/plain",
+        "accept": "*/*",
+        "referer": "here",
+        "Cache-Control": "no-cache",
+        "content-encoding": "gzip",
+    }
     event = json.loads(send(cluster, api, body=gzip.compress(b"plain"), headers=headers).data)
     assert headers.items() <= event["headers"].items() and event["body"] == "plain"
     assert send(cluster, api, body=b"not gzip", headers=headers).status == 415
@@ -89,23 +108,42 @@ def test_a_function_gets_headers_as_sent_and_a_decompressed_body(cluster, client
 
 
 def test_proxies_keep_the_encoding_of_the_path_and_of_the_response(cluster, rest, backend):
-    integration = {"type": "HTTP_PROXY", "integrationHttpMethod": "ANY", "uri": backend + "/{proxy}",
-                   "requestParameters": {"integration.request.path.proxy": "method.request.path.proxy"}}
+    integration = {
+        "type": "HTTP_PROXY",
+        "integrationHttpMethod": "ANY",
+        "uri": backend + "/{proxy}",
+        "requestParameters": {"integration.request.path.proxy": "method.request.path.proxy"},
+    }
     apis, v2 = [(deploy(rest, define(rest, integration)), "/s")], cluster.client(service="apigatewayv2")
     for route, uri in [("ANY /{proxy+}", backend + "/{proxy}"), ("$default", backend)]:
         apis.append((v2.create_api(Name="requests", ProtocolType="HTTP", Target=uri, RouteKey=route)["ApiId"], ""))
-    api = v2.create_api(Name="requests", ProtocolType="HTTP", Target=backend + "/replaced", RouteKey="ANY /{proxy+}")["ApiId"]
+    api = v2.create_api(Name="requests", ProtocolType="HTTP", Target=backend + "/replaced", RouteKey="ANY /{proxy+}")[
+        "ApiId"
+    ]
     [integration] = v2.get_integrations(ApiId=api)["Items"]
-    v2.update_integration(ApiId=api, IntegrationId=integration["IntegrationId"], RequestParameters={"overwrite:path": "$request.path"})
+    v2.update_integration(
+        ApiId=api, IntegrationId=integration["IntegrationId"], RequestParameters={"overwrite:path": "$request.path"}
+    )
     for api, stage in [*apis, (api, "")]:
         response = send(cluster, api, stage + "/a%20b/%C3%A4?q=1")
-        assert (response.status, response.headers["Content-Encoding"], gzip.decompress(response.data)) == (200, "gzip", b"/a%20b/%C3%A4?q=1")
+        assert (response.status, response.headers["Content-Encoding"], gzip.decompress(response.data)) == (
+            200,
+            "gzip",
+            b"/a%20b/%C3%A4?q=1",
+        )
 
 
 @pytest.mark.parametrize("kind", ["AWS_PROXY", "AWS"])
 def test_only_a_mapping_sets_the_tenant(cluster, client, rest, name, kind):
-    place = define(rest, {"type": kind, "integrationHttpMethod": "POST", "uri": function_uri(client, name, TenancyConfig={"TenantIsolationMode": "PER_TENANT"}),
-                          "requestParameters": {"integration.request.header.X-Amz-Tenant-Id": "method.request.header.x-tenant"}})
+    place = define(
+        rest,
+        {
+            "type": kind,
+            "integrationHttpMethod": "POST",
+            "uri": function_uri(client, name, TenancyConfig={"TenantIsolationMode": "PER_TENANT"}),
+            "requestParameters": {"integration.request.header.X-Amz-Tenant-Id": "method.request.header.x-tenant"},
+        },
+    )
     rest.put_method_response(**place, statusCode="200")
     rest.put_integration_response(**place, statusCode="200")
     api = deploy(rest, place)
@@ -116,7 +154,10 @@ def test_only_a_mapping_sets_the_tenant(cluster, client, rest, name, kind):
 
 def test_models_selection_patterns_and_templates_have_the_patterns_of_java(cluster, rest):
     def validated(api):
-        schema = {"definitions": {"password": {"type": "string", "pattern": PASSWORD}}, "properties": {"password": {"$ref": "#/definitions/password"}}}
+        schema = {
+            "definitions": {"password": {"type": "string", "pattern": PASSWORD}},
+            "properties": {"password": {"$ref": "#/definitions/password"}},
+        }
         rest.create_model(restApiId=api, name="Login", contentType="application/json", schema=json.dumps(schema))
         validator = rest.create_request_validator(restApiId=api, name="body", validateRequestBody=True)["id"]
         return {"requestValidatorId": validator, "requestModels": {"application/json": "Login"}}
@@ -124,12 +165,21 @@ def test_models_selection_patterns_and_templates_have_the_patterns_of_java(clust
     place = define(rest, {"type": "MOCK", "requestTemplates": {"application/json": '{"statusCode": 201}'}}, validated)
     rest.put_method_response(**place, statusCode="202")
     template = f'#set($text = "ab1")$text.matches("{PASSWORD}") $text.replaceAll("(?<=a).", "-")'
-    rest.put_integration_response(**place, statusCode="202", selectionPattern="(?!200)2..", responseTemplates={"application/json": template})
+    rest.put_integration_response(
+        **place, statusCode="202", selectionPattern="(?!200)2..", responseTemplates={"application/json": template}
+    )
     api = deploy(rest, place)
     assert send(cluster, api, body=b'{"password": "abc"}').status == 400
     response = send(cluster, api, body=b'{"password": "ab1"}')
     assert (response.status, response.data) == (202, b"true a-1")
-    rest.update_model(restApiId=api, modelName="Login", patchOperations=[{"op": "replace", "path": "/schema", "value": '{"pattern": "("}'}])
+    rest.update_model(
+        restApiId=api,
+        modelName="Login",
+        patchOperations=[{"op": "replace", "path": "/schema", "value": '{"pattern": "("}'}],
+    )
     assert error_of(rest.create_deployment, restApiId=api)[1].startswith("Invalid model specified: Login")
     rest.put_integration_response(**place, statusCode="202", selectionPattern="(")
-    assert error_of(rest.create_deployment, restApiId=api) == ("BadRequestException", "Invalid selection pattern specified: (")
+    assert error_of(rest.create_deployment, restApiId=api) == (
+        "BadRequestException",
+        "Invalid selection pattern specified: (",
+    )

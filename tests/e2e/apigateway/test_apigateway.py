@@ -57,7 +57,9 @@ def functions(client):
     arns = {}
     for name, code in (("api-echo", ECHO), ("api-authorizer", AUTHORIZER), ("api-double", DOUBLE)):
         arns[name] = create(client, name, {"app.py": code})["FunctionArn"]
-        client.add_permission(FunctionName=name, StatementId="api", Action="lambda:InvokeFunction", Principal="apigateway.amazonaws.com")
+        client.add_permission(
+            FunctionName=name, StatementId="api", Action="lambda:InvokeFunction", Principal="apigateway.amazonaws.com"
+        )
     return arns
 
 
@@ -68,22 +70,39 @@ def test_an_api_as_sam_writes_it(cluster, apis, functions):
         "info": {"version": "1.0", "title": "from-sam"},
         "paths": {
             "/hello/{name}": {"get": {"x-amazon-apigateway-integration": integration, "responses": {}}},
-            "/{proxy+}": {"x-amazon-apigateway-any-method": {"x-amazon-apigateway-integration": integration, "responses": {}}},
-            "/closed": {"get": {"x-amazon-apigateway-integration": integration, "responses": {}, "security": [{"Own": []}]}},
+            "/{proxy+}": {
+                "x-amazon-apigateway-any-method": {"x-amazon-apigateway-integration": integration, "responses": {}}
+            },
+            "/closed": {
+                "get": {"x-amazon-apigateway-integration": integration, "responses": {}, "security": [{"Own": []}]}
+            },
         },
-        "securityDefinitions": {"Own": {
-            "type": "apiKey", "name": "Authorization", "in": "header", "x-amazon-apigateway-authtype": "custom",
-            "x-amazon-apigateway-authorizer": {"type": "token", "authorizerUri": uri(functions["api-authorizer"])},
-        }},
+        "securityDefinitions": {
+            "Own": {
+                "type": "apiKey",
+                "name": "Authorization",
+                "in": "header",
+                "x-amazon-apigateway-authtype": "custom",
+                "x-amazon-apigateway-authorizer": {"type": "token", "authorizerUri": uri(functions["api-authorizer"])},
+            }
+        },
     }
     api = apis.import_rest_api(body=json.dumps(document), parameters={"endpointConfigurationTypes": "REGIONAL"})
     assert api["name"] == "from-sam" and api["endpointConfiguration"]["types"] == ["REGIONAL"]
     apis.create_deployment(restApiId=api["id"], stageName="Prod", variables={"color": "blue"})
     for by_path in (False, True):
-        status, headers, event = send(cluster, api["id"], "/Prod/hello/you?a=1&a=2", headers={"X-Own": "x"}, by_path=by_path)
+        status, headers, event = send(
+            cluster, api["id"], "/Prod/hello/you?a=1&a=2", headers={"X-Own": "x"}, by_path=by_path
+        )
         assert status == 200 and headers["x-amzn-requestid"]
-        assert (event["resource"], event["path"], event["pathParameters"]) == ("/hello/{name}", "/hello/you", {"name": "you"})
-        assert event["multiValueQueryStringParameters"] == {"a": ["1", "2"]} and event["stageVariables"] == {"color": "blue"}
+        assert (event["resource"], event["path"], event["pathParameters"]) == (
+            "/hello/{name}",
+            "/hello/you",
+            {"name": "you"},
+        )
+        assert event["multiValueQueryStringParameters"] == {"a": ["1", "2"]} and event["stageVariables"] == {
+            "color": "blue"
+        }
         assert event["headers"]["X-Own"] == "x" and event["requestContext"]["identity"]["sourceIp"] == "127.0.0.1"
     status, _, event = send(cluster, api["id"], "/Prod/a/b/c", "DELETE")
     assert (status, event["httpMethod"], event["pathParameters"]) == (200, "DELETE", {"proxy": "a/b/c"})
@@ -103,23 +122,37 @@ def test_an_api_as_sam_writes_it(cluster, apis, functions):
 
 def test_an_api_made_by_single_operations(cluster, apis, functions):
     api = apis.create_rest_api(name="by-hand")
-    place = {"restApiId": api["id"], "resourceId": apis.create_resource(
-        restApiId=api["id"], parentId=api["rootResourceId"], pathPart="double")["id"]}
+    place = {
+        "restApiId": api["id"],
+        "resourceId": apis.create_resource(restApiId=api["id"], parentId=api["rootResourceId"], pathPart="double")[
+            "id"
+        ],
+    }
     post = {**place, "httpMethod": "POST"}
     apis.put_method(**post, authorizationType="NONE", apiKeyRequired=True)
     apis.put_integration(
-        **post, type="AWS", integrationHttpMethod="POST", uri=uri(functions["api-double"]),
+        **post,
+        type="AWS",
+        integrationHttpMethod="POST",
+        uri=uri(functions["api-double"]),
         requestTemplates={"application/json": '{"n": $input.json("$.number")}'},
     )
-    apis.put_integration_response(**post, statusCode="200", responseTemplates={"application/json": '{"result": $input.json("$.twice")}'})
     apis.put_integration_response(
-        **post, statusCode="400", selectionPattern="negative.*", responseTemplates={"application/json": '{"error": $input.json("$.errorMessage")}'},
+        **post, statusCode="200", responseTemplates={"application/json": '{"result": $input.json("$.twice")}'}
+    )
+    apis.put_integration_response(
+        **post,
+        statusCode="400",
+        selectionPattern="negative.*",
+        responseTemplates={"application/json": '{"error": $input.json("$.errorMessage")}'},
     )
     options = {**place, "httpMethod": "OPTIONS"}
     apis.put_method(**options, authorizationType="NONE")
     apis.put_integration(**options, type="MOCK", requestTemplates={"application/json": '{"statusCode": 200}'})
     apis.put_integration_response(
-        **options, statusCode="204", responseParameters={"method.response.header.Access-Control-Allow-Origin": "'*'"},
+        **options,
+        statusCode="204",
+        responseParameters={"method.response.header.Access-Control-Allow-Origin": "'*'"},
     )
     apis.create_deployment(restApiId=api["id"], stageName="dev")
     key = apis.create_api_key(name="by-hand", enabled=True)
@@ -145,7 +178,9 @@ def test_a_signed_request(cluster, apis, functions, invoker):
     api = apis.create_rest_api(name="signed")
     place = {"restApiId": api["id"], "resourceId": api["rootResourceId"], "httpMethod": "GET"}
     apis.put_method(**place, authorizationType="AWS_IAM")
-    apis.put_integration(**place, type="AWS_PROXY", integrationHttpMethod="POST", uri=uri(functions["api-echo"]), **invoker)
+    apis.put_integration(
+        **place, type="AWS_PROXY", integrationHttpMethod="POST", uri=uri(functions["api-echo"]), **invoker
+    )
     apis.create_deployment(restApiId=api["id"], stageName="dev")
     assert send(cluster, api["id"], "/dev/")[0] == 403
     info = cluster.info
@@ -175,9 +210,15 @@ exports.handler = awslambda.streamifyResponse(async (event, stream) => {
 
 
 def test_a_response_is_streamed_to_the_owner_of_a_token(cluster, client, apis):
-    function = create(client, "api-stream", {"index.js": STREAM}, handler="index.handler", runtime="nodejs22.x", Timeout=20)["FunctionArn"]
-    client.add_permission(FunctionName="api-stream", StatementId="api", Action="lambda:InvokeFunction",
-                          Principal="apigateway.amazonaws.com")
+    function = create(
+        client, "api-stream", {"index.js": STREAM}, handler="index.handler", runtime="nodejs22.x", Timeout=20
+    )["FunctionArn"]
+    client.add_permission(
+        FunctionName="api-stream",
+        StatementId="api",
+        Action="lambda:InvokeFunction",
+        Principal="apigateway.amazonaws.com",
+    )
     key = rsa.generate_private_key(public_exponent=65537, key_size=2048)
     public = {**json.loads(jwt.algorithms.RSAAlgorithm.to_jwk(key.public_key())), "kid": "k1", "use": "sig"}
     with Issuer() as issuer:
@@ -185,19 +226,33 @@ def test_a_response_is_streamed_to_the_owner_of_a_token(cluster, client, apis):
         issuer.pages["/keys"] = json.dumps({"keys": [public]})
         api = apis.create_rest_api(name="streamed")
         authorizer = apis.create_authorizer(
-            restApiId=api["id"], name="pool", type="COGNITO_USER_POOLS", providerARNs=[issuer.url],
-            identitySource="method.request.header.Authorization")
+            restApiId=api["id"],
+            name="pool",
+            type="COGNITO_USER_POOLS",
+            providerARNs=[issuer.url],
+            identitySource="method.request.header.Authorization",
+        )
         place = {"restApiId": api["id"], "resourceId": api["rootResourceId"], "httpMethod": "GET"}
-        apis.put_method(**place, authorizationType="COGNITO_USER_POOLS", authorizerId=authorizer["id"], authorizationScopes=["read"])
-        streaming = f"arn:aws:apigateway:us-east-1:lambda:path/2021-11-15/functions/{function}/response-streaming-invocations"
-        apis.put_integration(**place, type="AWS_PROXY", integrationHttpMethod="POST", uri=streaming, responseTransferMode="STREAM")
+        apis.put_method(
+            **place, authorizationType="COGNITO_USER_POOLS", authorizerId=authorizer["id"], authorizationScopes=["read"]
+        )
+        streaming = (
+            f"arn:aws:apigateway:us-east-1:lambda:path/2021-11-15/functions/{function}/response-streaming-invocations"
+        )
+        apis.put_integration(
+            **place, type="AWS_PROXY", integrationHttpMethod="POST", uri=streaming, responseTransferMode="STREAM"
+        )
         apis.create_deployment(restApiId=api["id"], stageName="dev")
 
         def token(**claims):
             claims = {"iss": issuer.url, "exp": int(time.time()) + 60, "scope": "a read", **claims}
             return {"Authorization": jwt.encode(claims, key, algorithm="RS256", headers={"kid": "k1"})}
 
-        for headers, text in (({}, "Unauthorized"), (token(scope="a"), "Unauthorized"), (token(exp=1), "The incoming token has expired")):
+        for headers, text in (
+            ({}, "Unauthorized"),
+            (token(scope="a"), "Unauthorized"),
+            (token(exp=1), "The incoming token has expired"),
+        ):
             status, _, body = send(cluster, api["id"], "/dev/", headers=headers)
             assert (status, body) == (401, {"message": text})
         gateway = urllib.parse.urlsplit(cluster.info["endpoint"])

@@ -39,8 +39,9 @@ def functions(cluster):
     client, arns = cluster.client(), []
     for name, handler in (("http-api-echo", "app.handler"), ("http-api-allow", "app.allow")):
         arns.append(create(client, name, {"app.py": APP}, handler=handler)["FunctionArn"])
-        client.add_permission(FunctionName=name, StatementId="api", Action="lambda:InvokeFunction",
-                              Principal="apigateway.amazonaws.com")
+        client.add_permission(
+            FunctionName=name, StatementId="api", Action="lambda:InvokeFunction", Principal="apigateway.amazonaws.com"
+        )
     return arns
 
 
@@ -80,14 +81,30 @@ def test_a_document_of_sam_is_deployed(cluster, apis, functions):
                 "/token": {"get": operation([{"Issuer": ["read"]}])},
                 "/function": {"get": operation([{"Function": []}])},
             },
-            "components": {"securitySchemes": {
-                "Issuer": {"type": "oauth2", "x-amazon-apigateway-authorizer": {
-                    "type": "jwt", "identitySource": "$request.header.Authorization",
-                    "jwtConfiguration": {"issuer": issuer.url, "audience": ["me"]}}},
-                "Function": {"type": "apiKey", "name": "Unused", "in": "header", "x-amazon-apigateway-authorizer": {
-                    "type": "request", "authorizerUri": functions[1], "enableSimpleResponses": True,
-                    "authorizerPayloadFormatVersion": "2.0", "identitySource": "$request.header.token"}},
-            }},
+            "components": {
+                "securitySchemes": {
+                    "Issuer": {
+                        "type": "oauth2",
+                        "x-amazon-apigateway-authorizer": {
+                            "type": "jwt",
+                            "identitySource": "$request.header.Authorization",
+                            "jwtConfiguration": {"issuer": issuer.url, "audience": ["me"]},
+                        },
+                    },
+                    "Function": {
+                        "type": "apiKey",
+                        "name": "Unused",
+                        "in": "header",
+                        "x-amazon-apigateway-authorizer": {
+                            "type": "request",
+                            "authorizerUri": functions[1],
+                            "enableSimpleResponses": True,
+                            "authorizerPayloadFormatVersion": "2.0",
+                            "identitySource": "$request.header.token",
+                        },
+                    },
+                }
+            },
             "x-amazon-apigateway-cors": {"allowOrigins": ["https://a.example"], "allowMethods": ["GET"]},
         }
         api = apis.import_api(Body=json.dumps(document), FailOnWarnings=True)["ApiId"]
@@ -109,8 +126,9 @@ def test_a_document_of_sam_is_deployed(cluster, apis, functions):
     allowed = ask(url, "/function", headers={"token": "good"})
     assert allowed.json()["requestContext"]["authorizer"] == {"lambda": {"team": "blue"}}
     assert [ask(url, "/function", headers={"token": "bad"}).status, ask(url, "/function").status] == [403, 401]
-    preflight = ask(url, "/open/7", "OPTIONS",
-                    headers={"origin": "https://a.example", "access-control-request-method": "GET"})
+    preflight = ask(
+        url, "/open/7", "OPTIONS", headers={"origin": "https://a.example", "access-control-request-method": "GET"}
+    )
     assert (preflight.status, preflight.headers["access-control-allow-origin"]) == (204, "https://a.example")
     exported = apis.export_api(ApiId=api, Specification="OAS30", OutputType="JSON")["body"].read()
     assert set(json.loads(exported)["paths"]) == set(document["paths"])
@@ -118,8 +136,9 @@ def test_a_document_of_sam_is_deployed(cluster, apis, functions):
 
 def test_routes_with_iam_need_a_signature(cluster, apis, functions):
     api = apis.create_api(Name="signed", ProtocolType="HTTP")["ApiId"]
-    integration = apis.create_integration(ApiId=api, IntegrationType="AWS_PROXY", IntegrationUri=functions[0],
-                                          PayloadFormatVersion="2.0")["IntegrationId"]
+    integration = apis.create_integration(
+        ApiId=api, IntegrationType="AWS_PROXY", IntegrationUri=functions[0], PayloadFormatVersion="2.0"
+    )["IntegrationId"]
     apis.create_route(ApiId=api, RouteKey="GET /a", AuthorizationType="AWS_IAM", Target=f"integrations/{integration}")
     apis.create_stage(ApiId=api, StageName="prod")
     apis.create_deployment(ApiId=api, StageName="prod")

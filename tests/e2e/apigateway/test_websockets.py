@@ -30,8 +30,9 @@ def cluster(tmp_path_factory):
 def test_a_client_talks_to_functions_and_they_to_it(cluster):
     functions, apis = cluster.client(), cluster.client(service="apigatewayv2")
     arn = create(functions, "chat", {"app.py": APP})["FunctionArn"]
-    functions.add_permission(FunctionName="chat", StatementId="api", Action="lambda:InvokeFunction",
-                             Principal="apigateway.amazonaws.com")
+    functions.add_permission(
+        FunctionName="chat", StatementId="api", Action="lambda:InvokeFunction", Principal="apigateway.amazonaws.com"
+    )
     api = apis.create_api(Name="chat", ProtocolType="WEBSOCKET", RouteSelectionExpression="$request.body.action")
     assert api["ApiEndpoint"].startswith("ws://")
     api, address = api["ApiId"], api["ApiEndpoint"]

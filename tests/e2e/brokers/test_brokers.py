@@ -1,4 +1,5 @@
-"""Topics of Apache Kafka and queues of RabbitMQ as event sources, with the real servers. `make test-brokers` gets these."""
+"""Topics of Apache Kafka and queues of RabbitMQ as event sources, with the real servers. `make test-brokers` gets
+these."""
 
 import json
 
@@ -42,8 +43,10 @@ def rabbit(tmp_path_factory):
 def cluster(tmp_path_factory, kafka, rabbit):
     path = tmp_path_factory.mktemp("brokers")
     options = path / "options.toml"
-    options.write_text(f'[gateway.brokers]\norders = {{ address = "127.0.0.1:{kafka.port}" }}\n'
-                       f'"arn:aws:mq:*" = {{ address = "amqp://127.0.0.1:{rabbit.port}" }}\n')
+    options.write_text(
+        f'[gateway.brokers]\norders = {{ address = "127.0.0.1:{kafka.port}" }}\n'
+        f'"arn:aws:mq:*" = {{ address = "amqp://127.0.0.1:{rabbit.port}" }}\n'
+    )
     cluster = Cluster(path, gateways=2, extra=["--options", str(options)]).start()
     yield cluster
     cluster.stop()
@@ -58,8 +61,12 @@ def client(cluster):
 def role(cluster):
     """A role that may read the secrets."""
     iam = cluster.client(service="iam")
-    trust = {"Version": "2012-10-17", "Statement": [
-        {"Effect": "Allow", "Principal": {"Service": "lambda.amazonaws.com"}, "Action": "sts:AssumeRole"}]}
+    trust = {
+        "Version": "2012-10-17",
+        "Statement": [
+            {"Effect": "Allow", "Principal": {"Service": "lambda.amazonaws.com"}, "Action": "sts:AssumeRole"}
+        ],
+    }
     made = iam.create_role(RoleName="reader-of-brokers", AssumeRolePolicyDocument=json.dumps(trust))["Role"]
     iam.attach_role_policy(RoleName=made["RoleName"], PolicyArn="arn:aws:iam::aws:policy/AdministratorAccess")
     return made["Arn"]
@@ -95,15 +102,23 @@ def test_a_topic_is_read_from_its_first_record_and_on_after_a_restart(cluster, c
     kafka.create(function, partitions=2)
     kafka.send(function, "a", "b", partition=0, key=b"k", headers=[("h", b"\xff")])
     uuid = client.create_event_source_mapping(
-        FunctionName=function, EventSourceArn=MSK, Topics=[function], StartingPosition="TRIM_HORIZON")["UUID"]
+        FunctionName=function, EventSourceArn=MSK, Topics=[function], StartingPosition="TRIM_HORIZON"
+    )["UUID"]
     wait(cluster, function, "a", "b")
     [event] = printed(cluster, function, "EVENT")
     server = f"127.0.0.1:{kafka.port}"
     assert (event["eventSource"], event["eventSourceArn"], event["bootstrapServers"]) == ("aws:kafka", MSK, server)
     first, _ = event["records"][f"{function}-0"]
     assert first.pop("timestamp") > 0
-    assert first == {"topic": function, "partition": 0, "offset": 0, "timestampType": "CREATE_TIME", "key": "aw==", "value": "YQ==",
-                     "headers": [{"h": [-1]}]}
+    assert first == {
+        "topic": function,
+        "partition": 0,
+        "offset": 0,
+        "timestampType": "CREATE_TIME",
+        "key": "aw==",
+        "value": "YQ==",
+        "headers": [{"h": [-1]}],
+    }
     until(lambda: result(client, uuid) == "OK", "the last result")
     kafka.stop()
     kafka.start()
@@ -121,7 +136,8 @@ def test_a_login_is_refused_until_its_secret_is_right(cluster, client, kafka, fu
     servers = {"Endpoints": {"KAFKA_BOOTSTRAP_SERVERS": [f"127.0.0.1:{kafka.safe_port}"]}}
     access = [{"Type": "SASL_SCRAM_512_AUTH", "URI": login}, {"Type": "SERVER_ROOT_CA_CERTIFICATE", "URI": root}]
     uuid = client.create_event_source_mapping(
-        FunctionName=function, SelfManagedEventSource=servers, Topics=[function], SourceAccessConfigurations=access)["UUID"]
+        FunctionName=function, SelfManagedEventSource=servers, Topics=[function], SourceAccessConfigurations=access
+    )["UUID"]
     until(lambda: result(client, uuid).startswith("PROBLEM: SASL authentication failed."), "the problem")
     right = json.dumps({"username": USER, "password": PASSWORD})
     cluster.client(service="secretsmanager").put_secret_value(SecretId=login, SecretString=right)
@@ -137,8 +153,14 @@ def test_a_poisoned_record_is_found_by_halving_and_sent_to_the_destination(clust
     url = sqs.create_queue(QueueName=function)["QueueUrl"]
     arn = f"arn:aws:sqs:us-east-1:000000000000:{function}"
     client.create_event_source_mapping(
-        FunctionName=function, EventSourceArn=MSK, Topics=[function], StartingPosition="TRIM_HORIZON", MaximumRetryAttempts=0,
-        BisectBatchOnFunctionError=True, DestinationConfig={"OnFailure": {"Destination": arn}})
+        FunctionName=function,
+        EventSourceArn=MSK,
+        Topics=[function],
+        StartingPosition="TRIM_HORIZON",
+        MaximumRetryAttempts=0,
+        BisectBatchOnFunctionError=True,
+        DestinationConfig={"OnFailure": {"Destination": arn}},
+    )
     wait(cluster, function, "b")
     [message] = until(lambda: sqs.receive_message(QueueUrl=url, WaitTimeSeconds=5).get("Messages"), "the document")
     info = json.loads(message["Body"])["KafkaBatchInfo"]
@@ -148,7 +170,8 @@ def test_a_poisoned_record_is_found_by_halving_and_sent_to_the_destination(clust
 def rabbit_mapping(cluster, client, function, **login):
     access = [{"Type": "BASIC_AUTH", "URI": secret(cluster, function, **login)}, {"Type": "VIRTUAL_HOST", "URI": "/"}]
     return client.create_event_source_mapping(
-        FunctionName=function, EventSourceArn=MQ, Queues=[function], SourceAccessConfigurations=access)["UUID"]
+        FunctionName=function, EventSourceArn=MQ, Queues=[function], SourceAccessConfigurations=access
+    )["UUID"]
 
 
 def test_messages_stay_in_their_queue_until_the_function_has_processed_them(cluster, client, rabbit, function):
@@ -166,7 +189,10 @@ def test_messages_stay_in_their_queue_until_the_function_has_processed_them(clus
     rabbit.stop()
     rabbit.start()
     rabbit.send(function, "d")
-    until(lambda: any("d" in batch and "poison" not in batch for batch in printed(cluster, function, "GOT")), "a batch without poison")
+    until(
+        lambda: any("d" in batch and "poison" not in batch for batch in printed(cluster, function, "GOT")),
+        "a batch without poison",
+    )
     client.delete_event_source_mapping(UUID=uuid)
     left = until(lambda: rabbit.channel().basic_get(function, auto_ack=True)[2], "the message that always failed")
     assert left == b"poison"
@@ -182,7 +208,8 @@ def test_other_gateways_read_on(cluster, client, kafka, rabbit, function):
     rabbit.send(function, "q0")
     rabbit_mapping(cluster, client, function, username="guest", password="guest")
     client.create_event_source_mapping(
-        FunctionName=function, EventSourceArn=MSK, Topics=[function], StartingPosition="LATEST")
+        FunctionName=function, EventSourceArn=MSK, Topics=[function], StartingPosition="LATEST"
+    )
     kafka.send(function, "t0")
     wait(cluster, function, "q0", "t0")
     for n, gateway in enumerate(cluster.nodes("gateway"), 1):

@@ -1,4 +1,5 @@
-"""Servers of other makers as event sources: the S3 gateway of JuiceFS with its notifications, and kinesalite for Kinesis."""
+"""Servers of other makers as event sources: the S3 gateway of JuiceFS with its notifications, and kinesalite for
+Kinesis."""
 
 import collections
 import contextlib
@@ -23,7 +24,9 @@ KINESALITE = "require('kinesalite')({createStreamMs: 0, updateStreamMs: 0}).list
 @contextlib.contextmanager
 def server(command, folder, **variables):
     with open(folder / "server.log", "wb") as log:
-        process = subprocess.Popen(command, cwd=folder, env={**os.environ, "HOME": str(folder), **variables}, stdout=log, stderr=log)
+        process = subprocess.Popen(
+            command, cwd=folder, env={**os.environ, "HOME": str(folder), **variables}, stdout=log, stderr=log
+        )
     try:
         yield
     finally:
@@ -35,11 +38,18 @@ def server(command, folder, **variables):
 def cluster_with(folder, service, port, key):
     """A cluster with a server for one service, and a client that goes to this server directly."""
     url, options = f"http://127.0.0.1:{port}", folder / "options.toml"
-    options.write_text(f'[gateway]\ns3_events_token = "{TOKEN}"\n'
-                       f'[gateway.endpoints.{service}]\nurl = "{url}"\naccess_key_id = "{key}"\nsecret_access_key = "{SECRET}"\n')
+    options.write_text(
+        f'[gateway]\ns3_events_token = "{TOKEN}"\n'
+        f'[gateway.endpoints.{service}]\nurl = "{url}"\naccess_key_id = "{key}"\nsecret_access_key = "{SECRET}"\n'
+    )
     cluster = Cluster(folder / "cluster", extra=["--options", str(options)]).start().with_role()
     try:
-        yield cluster, lambda key: boto3.client(service, "us-east-1", endpoint_url=url, aws_access_key_id=key, aws_secret_access_key=SECRET)
+        yield (
+            cluster,
+            lambda key: boto3.client(
+                service, "us-east-1", endpoint_url=url, aws_access_key_id=key, aws_secret_access_key=SECRET
+            ),
+        )
     finally:
         cluster.stop()
 
@@ -47,7 +57,16 @@ def cluster_with(folder, service, port, key):
 def test_each_write_has_one_event_wherever_it_arrives(tmp_path):
     port, meta = free_port(), f"sqlite3://{tmp_path}/meta.db"
     run([JUICEFS, "format", "--storage", "file", "--bucket", f"{tmp_path}/objects/", meta, "objects"], 60)
-    command = [JUICEFS, "gateway", "--multi-buckets", "--no-usage-report", "--metrics", "127.0.0.1:0", meta, f"127.0.0.1:{port}"]
+    command = [
+        JUICEFS,
+        "gateway",
+        "--multi-buckets",
+        "--no-usage-report",
+        "--metrics",
+        "127.0.0.1:0",
+        meta,
+        f"127.0.0.1:{port}",
+    ]
     with cluster_with(tmp_path, "s3", port, "hearth") as (cluster, client_of):
         webhook = {"ENABLE": "on", "ENDPOINT": f"{cluster.info['endpoint']}/_hearth/s3-events", "AUTH_TOKEN": TOKEN}
         webhook = {f"MINIO_NOTIFY_WEBHOOK_{name}_1": value for name, value in webhook.items()}
@@ -57,24 +76,45 @@ def test_each_write_has_one_event_wherever_it_arrives(tmp_path):
             through.create_bucket(Bucket="photos")
             events = ["s3:ObjectCreated:*", "s3:ObjectRemoved:*"]
             admin.put_bucket_notification_configuration(
-                Bucket="photos", NotificationConfiguration={"QueueConfigurations": [{"QueueArn": "arn:minio:sqs::1:webhook", "Events": events}]})
+                Bucket="photos",
+                NotificationConfiguration={
+                    "QueueConfigurations": [{"QueueArn": "arn:minio:sqs::1:webhook", "Events": events}]
+                },
+            )
             arn = create(functions, "resize", {"app.py": PRINTS_OBJECTS})["FunctionArn"]
-            functions.add_permission(FunctionName="resize", StatementId="s3", Action="lambda:InvokeFunction", Principal="s3.amazonaws.com")
+            functions.add_permission(
+                FunctionName="resize", StatementId="s3", Action="lambda:InvokeFunction", Principal="s3.amazonaws.com"
+            )
             configure(through, "photos", "LambdaFunction", arn, events, prefix="new/")
             # The server has one key, which is Hearth's. So the other client writes without a key.
-            allowed = {"Effect": "Allow", "Principal": {"AWS": ["*"]}, "Action": ["s3:PutObject", "s3:DeleteObject"], "Resource": ["arn:aws:s3:::photos/*"]}
-            admin.put_bucket_policy(Bucket="photos", Policy=json.dumps({"Version": "2012-10-17", "Statement": [allowed]}))
-            direct = lambda method, key: urllib.request.urlopen(urllib.request.Request(f"http://127.0.0.1:{port}/photos/{key}", b"1234", method=method))
+            allowed = {
+                "Effect": "Allow",
+                "Principal": {"AWS": ["*"]},
+                "Action": ["s3:PutObject", "s3:DeleteObject"],
+                "Resource": ["arn:aws:s3:::photos/*"],
+            }
+            admin.put_bucket_policy(
+                Bucket="photos", Policy=json.dumps({"Version": "2012-10-17", "Statement": [allowed]})
+            )
+            direct = lambda method, key: urllib.request.urlopen(
+                urllib.request.Request(f"http://127.0.0.1:{port}/photos/{key}", b"1234", method=method)
+            )
 
             def seen():
-                printed = cluster.client(service="logs").filter_log_events(logGroupName="/aws/lambda/resize", filterPattern="records")["events"]
+                printed = cluster.client(service="logs").filter_log_events(
+                    logGroupName="/aws/lambda/resize", filterPattern="records"
+                )["events"]
                 records = [record for line in printed for record in json.loads(line["message"].split(" ", 1)[1])]
                 return sorted((record["eventName"], record["s3"]["object"]["key"]) for record in records)
 
             through.put_object(Bucket="photos", Key="new/through", Body=b"1")
             for method, key in [("PUT", "old/a"), ("PUT", "new/a%20b"), ("DELETE", "new/a%20b")]:
                 direct(method, key)
-            expected = [("ObjectCreated:Put", "new/a+b"), ("ObjectCreated:Put", "new/through"), ("ObjectRemoved:Delete", "new/a+b")]
+            expected = [
+                ("ObjectCreated:Put", "new/a+b"),
+                ("ObjectCreated:Put", "new/through"),
+                ("ObjectRemoved:Delete", "new/a+b"),
+            ]
             until(lambda: set(seen()) >= set(expected), "the function has its events", every=0.2)
             assert seen() == expected
 
@@ -84,7 +124,10 @@ def test_keys_keep_their_order_when_a_shard_splits_and_merges(tmp_path, name):
     folder, port = tmp_path / "kinesalite", free_port()
     shutil.copytree(SOURCES / "kinesis", folder)
     run(["npm", "ci", "--no-audit", "--no-fund"], BUILD_SECONDS, cwd=folder)
-    with server(["node", "-e", KINESALITE, str(port)], folder), cluster_with(tmp_path, "kinesis", port, "hearth") as (cluster, client_of):
+    with (
+        server(["node", "-e", KINESALITE, str(port)], folder),
+        cluster_with(tmp_path, "kinesis", port, "hearth") as (cluster, client_of),
+    ):
         kinesis, functions, texts = client_of("hearth"), cluster.client(), []
         until(kinesis.list_streams, "the server answers")
 
@@ -98,7 +141,11 @@ def test_keys_keep_their_order_when_a_shard_splits_and_merges(tmp_path, name):
             for key in "abcdefgh" * 5:
                 texts.append(f"{key}:{len(texts):03}")
                 kinesis.put_record(StreamName=name, Data=texts[-1].encode(), PartitionKey=key)
-            return stream, [shard["ShardId"] for shard in stream["Shards"] if "EndingSequenceNumber" not in shard["SequenceNumberRange"]]
+            return stream, [
+                shard["ShardId"]
+                for shard in stream["Shards"]
+                if "EndingSequenceNumber" not in shard["SequenceNumberRange"]
+            ]
 
         kinesis.create_stream(StreamName=name, ShardCount=1)
         stream, (whole,) = write()

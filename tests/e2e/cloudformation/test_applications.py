@@ -1,4 +1,5 @@
-"""Real applications deploy as they are, their functions run, and their deletion leaves nothing. `tests/apps` has the templates."""
+"""Real applications deploy as they are, their functions run, and their deletion leaves nothing. `tests/apps` has the
+templates."""
 
 import concurrent.futures
 import json
@@ -67,7 +68,9 @@ def deploy(cluster, name):
     assert status() == "CREATE_COMPLETE", f"{name}: {reasons}"
     resources = formation.list_stack_resources(StackName=stack)["StackResourceSummaries"]
     # A mapping cannot be deleted while it is being made.
-    for mapping in [one["PhysicalResourceId"] for one in resources if one["ResourceType"] == "AWS::Lambda::EventSourceMapping"]:
+    for mapping in [
+        one["PhysicalResourceId"] for one in resources if one["ResourceType"] == "AWS::Lambda::EventSourceMapping"
+    ]:
         assert functions.get_event_source_mapping(UUID=mapping)["State"] in ("Enabled", "Disabled"), name
     for function in [one["PhysicalResourceId"] for one in resources if one["ResourceType"] == "AWS::Lambda::Function"]:
         is_durable = "DurableConfig" in functions.get_function_configuration(FunctionName=function)

@@ -8,8 +8,10 @@ import botocore.exceptions
 import pytest
 from support.harness import ROLE, create, until
 
-TRUST = {"Version": "2012-10-17", "Statement": [
-    {"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": "lambda.amazonaws.com"}}]}
+TRUST = {
+    "Version": "2012-10-17",
+    "Statement": [{"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": "lambda.amazonaws.com"}}],
+}
 
 
 @pytest.fixture(scope="module")
@@ -37,13 +39,24 @@ def reasons(stacks, identifier):
     return " ".join(event["ResourceStatusReason"] for event in events if event["ResourceStatus"] == "CREATE_FAILED")
 
 
-@pytest.mark.parametrize("resources, code, text", [
-    ("Resources: [", "ValidationError", "Template format error"),
-    ({"A": parameter("/a", DependsOn="B"), "B": parameter("/b", {"Ref": "A"})}, "ValidationError", "Circular dependency between resources"),
-    ({"Role": {"Type": "AWS::IAM::Role", "Properties": {"AssumeRolePolicyDocument": TRUST}}},
-     "InsufficientCapabilitiesException", "Requires capabilities : [CAPABILITY_IAM]"),
-    ({f"P{n}": {"Type": "AWS::SNS::Topic"} for n in range(501)}, "ValidationError", "500"),
-], ids=["broken", "cycle", "capability", "too many resources"])
+@pytest.mark.parametrize(
+    "resources, code, text",
+    [
+        ("Resources: [", "ValidationError", "Template format error"),
+        (
+            {"A": parameter("/a", DependsOn="B"), "B": parameter("/b", {"Ref": "A"})},
+            "ValidationError",
+            "Circular dependency between resources",
+        ),
+        (
+            {"Role": {"Type": "AWS::IAM::Role", "Properties": {"AssumeRolePolicyDocument": TRUST}}},
+            "InsufficientCapabilitiesException",
+            "Requires capabilities : [CAPABILITY_IAM]",
+        ),
+        ({f"P{n}": {"Type": "AWS::SNS::Topic"} for n in range(501)}, "ValidationError", "500"),
+    ],
+    ids=["broken", "cycle", "capability", "too many resources"],
+)
 def test_a_bad_template_makes_no_stack(stacks, name, resources, code, text):
     body = resources if isinstance(resources, str) else json.dumps({"Resources": resources})
     with pytest.raises(botocore.exceptions.ClientError) as raised:
@@ -56,7 +69,9 @@ def test_a_bad_template_makes_no_stack(stacks, name, resources, code, text):
 
 def test_a_taken_name_fails_the_stack_and_its_owner_keeps_it(cluster, stacks, name):
     cluster.client(service="ssm").put_parameter(Name=f"/{name}/taken", Type="String", Value="mine")
-    body = json.dumps({"Resources": {"Own": parameter(f"/{name}/own"), "Taken": parameter(f"/{name}/taken", DependsOn="Own")}})
+    body = json.dumps(
+        {"Resources": {"Own": parameter(f"/{name}/own"), "Taken": parameter(f"/{name}/taken", DependsOn="Own")}}
+    )
     identifier = stacks.create_stack(StackName=name, TemplateBody=body)["StackId"]
     assert ended(stacks, identifier) == "ROLLBACK_COMPLETE" and "already exists" in reasons(stacks, identifier)
     assert parameters(cluster, name) == {f"/{name}/taken": "mine"}
@@ -64,15 +79,32 @@ def test_a_taken_name_fails_the_stack_and_its_owner_keeps_it(cluster, stacks, na
         stacks.create_stack(StackName=name, TemplateBody=body)
 
 
-@pytest.mark.parametrize("code", ["raise ImportError('no start')", "def handler(event, context): pass"], ids=["no start", "no answer"])
+@pytest.mark.parametrize(
+    "code", ["raise ImportError('no start')", "def handler(event, context): pass"], ids=["no start", "no answer"]
+)
 def test_a_custom_resource_without_an_answer_ends_at_its_timeout(cluster, client, stacks, name, code):
-    body = json.dumps({"Resources": {
-        "Own": parameter(f"/{name}/own"),
-        "Function": {"Type": "AWS::Lambda::Function", "Properties": {
-            "FunctionName": name, "Runtime": "python3.11", "Handler": "index.handler", "Role": ROLE, "Code": {"ZipFile": code}}},
-        "Custom": {"Type": "Custom::Silent", "DeletionPolicy": "Retain",
-                   "Properties": {"ServiceToken": {"Fn::GetAtt": ["Function", "Arn"]}, "ServiceTimeout": 2}},
-    }})
+    body = json.dumps(
+        {
+            "Resources": {
+                "Own": parameter(f"/{name}/own"),
+                "Function": {
+                    "Type": "AWS::Lambda::Function",
+                    "Properties": {
+                        "FunctionName": name,
+                        "Runtime": "python3.11",
+                        "Handler": "index.handler",
+                        "Role": ROLE,
+                        "Code": {"ZipFile": code},
+                    },
+                },
+                "Custom": {
+                    "Type": "Custom::Silent",
+                    "DeletionPolicy": "Retain",
+                    "Properties": {"ServiceToken": {"Fn::GetAtt": ["Function", "Arn"]}, "ServiceTimeout": 2},
+                },
+            }
+        }
+    )
     identifier = stacks.create_stack(StackName=name, TemplateBody=body)["StackId"]
     assert ended(stacks, identifier) == "ROLLBACK_COMPLETE"
     assert "did not receive a response from your Custom Resource" in reasons(stacks, identifier)
@@ -104,7 +136,9 @@ def test_the_largest_template_is_deployed_and_a_larger_one_refused(cluster, stac
 
 def test_a_body_that_is_too_large_for_a_function_or_an_api_is_refused(cluster, client, name):
     arn = create(client, name, {"app.py": "def handler(event, context): return len(event['body'])"})["FunctionArn"]
-    client.add_permission(FunctionName=name, StatementId="api", Action="lambda:InvokeFunction", Principal="apigateway.amazonaws.com")
+    client.add_permission(
+        FunctionName=name, StatementId="api", Action="lambda:InvokeFunction", Principal="apigateway.amazonaws.com"
+    )
     api = cluster.client(service="apigatewayv2").create_api(Name=name, ProtocolType="HTTP", Target=arn)["ApiId"]
 
     def post(size, sent):

@@ -14,18 +14,47 @@ KEY = {"AttributeName": "id", "KeyType": "HASH"}
 # The type, its state, a property that is changed, and its new value.
 RESOURCES = [
     ("AWS::ApiGatewayV2::Api", {"Name": "api", "ProtocolType": "HTTP"}, "Description", "new"),
-    ("AWS::DynamoDB::Table", {
-        "TableName": "control", "BillingMode": "PAY_PER_REQUEST", "KeySchema": [KEY],
-        "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
-    }, None, None),
-    ("AWS::IAM::Role", {
-        "RoleName": "control", "AssumeRolePolicyDocument": ASSUME, "Tags": [{"Key": "a", "Value": "b"}],
-        "Policies": [{"PolicyName": "p", "PolicyDocument": {**ASSUME, "Statement": [{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}]}}],
-    }, "Description", "new"),
-    ("AWS::Lambda::Function", {
-        "FunctionName": "control", "Runtime": "python3.11", "Handler": "index.handler", "Role": "arn:aws:iam::000000000000:role/demo",
-        "Code": {"ZipFile": "def handler(event, context): pass"}, "MemorySize": 256, "Environment": {"Variables": {"name": "value"}},
-    }, "Timeout", 7),
+    (
+        "AWS::DynamoDB::Table",
+        {
+            "TableName": "control",
+            "BillingMode": "PAY_PER_REQUEST",
+            "KeySchema": [KEY],
+            "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
+        },
+        None,
+        None,
+    ),
+    (
+        "AWS::IAM::Role",
+        {
+            "RoleName": "control",
+            "AssumeRolePolicyDocument": ASSUME,
+            "Tags": [{"Key": "a", "Value": "b"}],
+            "Policies": [
+                {
+                    "PolicyName": "p",
+                    "PolicyDocument": {**ASSUME, "Statement": [{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}]},
+                }
+            ],
+        },
+        "Description",
+        "new",
+    ),
+    (
+        "AWS::Lambda::Function",
+        {
+            "FunctionName": "control",
+            "Runtime": "python3.11",
+            "Handler": "index.handler",
+            "Role": "arn:aws:iam::000000000000:role/demo",
+            "Code": {"ZipFile": "def handler(event, context): pass"},
+            "MemorySize": 256,
+            "Environment": {"Variables": {"name": "value"}},
+        },
+        "Timeout",
+        7,
+    ),
     ("AWS::Logs::LogGroup", {"LogGroupName": "control", "RetentionInDays": 7}, "RetentionInDays", 14),
     ("AWS::S3::Bucket", {"BucketName": "control", "VersioningConfiguration": {"Status": "Enabled"}}, None, None),
     ("AWS::SNS::Topic", {"TopicName": "control"}, "DisplayName", "new"),
@@ -57,7 +86,9 @@ def test_a_resource_is_made_read_changed_and_deleted(control, kind, state, chang
     identifier = ended(control, control.create_resource(TypeName=kind, DesiredState=json.dumps(state)))["Identifier"]
 
     def found():
-        return json.loads(control.get_resource(TypeName=kind, Identifier=identifier)["ResourceDescription"]["Properties"])
+        return json.loads(
+            control.get_resource(TypeName=kind, Identifier=identifier)["ResourceDescription"]["Properties"]
+        )
 
     # Code is never read.
     state.pop("Code", None)

@@ -74,7 +74,9 @@ def test_an_application_is_deployed_changed_and_deleted(cluster, client, stacks)
 
     assert invoked() == "hello"
     parameters = [{"ParameterKey": "Greeting", "ParameterValue": "hola"}]
-    stacks.update_stack(StackName=name, UsePreviousTemplate=True, Parameters=parameters, Capabilities=["CAPABILITY_IAM"])
+    stacks.update_stack(
+        StackName=name, UsePreviousTemplate=True, Parameters=parameters, Capabilities=["CAPABILITY_IAM"]
+    )
     ended(stacks, name, "UPDATE_COMPLETE")
     assert invoked() == "hola"
     assert client.get_function_configuration(FunctionName=outputs["Function"])["MemorySize"] == 256
@@ -104,7 +106,11 @@ Outputs:
 def test_a_serverless_template_is_translated_by_the_official_translator(client, stacks):
     name = f"sam-{uuid.uuid4().hex[:8]}"
     stacks.create_change_set(
-        StackName=name, ChangeSetName="first", ChangeSetType="CREATE", TemplateBody=SERVERLESS, Capabilities=["CAPABILITY_IAM"]
+        StackName=name,
+        ChangeSetName="first",
+        ChangeSetType="CREATE",
+        TemplateBody=SERVERLESS,
+        Capabilities=["CAPABILITY_IAM"],
     )
     change_set = stacks.describe_change_set(StackName=name, ChangeSetName="first")
     assert change_set["Status"] == "CREATE_COMPLETE", change_set
@@ -115,7 +121,9 @@ def test_a_serverless_template_is_translated_by_the_official_translator(client, 
     function = stack["Outputs"][0]["OutputValue"]
     assert json.loads(client.invoke(FunctionName=function)["Payload"].read()) == "served"
     stacks.delete_stack(StackName=name)
-    until(lambda: not any(name == stack["StackName"] for stack in stacks.describe_stacks()["Stacks"]), "the stack is gone")
+    until(
+        lambda: not any(name == stack["StackName"] for stack in stacks.describe_stacks()["Stacks"]), "the stack is gone"
+    )
 
 
 def test_unknown_resource_types_are_refused_before_anything_is_made(stacks):
@@ -126,7 +134,9 @@ def test_unknown_resource_types_are_refused_before_anything_is_made(stacks):
     with pytest.raises(stacks.exceptions.ClientError) as missing:
         stacks.describe_stacks(StackName="never")
     assert missing.value.response["Error"] == {
-        "Type": "Sender", "Code": "ValidationError", "Message": "Stack with id never does not exist",
+        "Type": "Sender",
+        "Code": "ValidationError",
+        "Message": "Stack with id never does not exist",
     }
 
 
@@ -134,18 +144,26 @@ def test_a_caller_makes_only_what_its_policies_allow(cluster, stacks):
     iam = cluster.client(service="iam")
     user = f"u-{uuid.uuid4().hex[:8]}"
     iam.create_user(UserName=user)
-    policy = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "cloudformation:*", "Resource": "*"}]}
+    policy = {
+        "Version": "2012-10-17",
+        "Statement": [{"Effect": "Allow", "Action": "cloudformation:*", "Resource": "*"}],
+    }
     iam.put_user_policy(UserName=user, PolicyName="p", PolicyDocument=json.dumps(policy))
     key = iam.create_access_key(UserName=user)["AccessKey"]
     limited = boto3.client(
-        "cloudformation", endpoint_url=cluster.info["endpoint"], region_name=cluster.info["region"],
-        aws_access_key_id=key["AccessKeyId"], aws_secret_access_key=key["SecretAccessKey"],
+        "cloudformation",
+        endpoint_url=cluster.info["endpoint"],
+        region_name=cluster.info["region"],
+        aws_access_key_id=key["AccessKeyId"],
+        aws_secret_access_key=key["SecretAccessKey"],
     )
     template = "Resources: {P: {Type: AWS::SSM::Parameter, Properties: {Type: String, Value: x}}}"
     name = f"denied-{user}"
     until(lambda: limited.describe_stacks() is not None, "the gateway knows the key")
     limited.create_stack(StackName=name, TemplateBody=template)
     ended(stacks, name, "ROLLBACK_COMPLETE")
-    reasons = [event.get("ResourceStatusReason", "") for event in stacks.describe_stack_events(StackName=name)["StackEvents"]]
+    reasons = [
+        event.get("ResourceStatusReason", "") for event in stacks.describe_stack_events(StackName=name)["StackEvents"]
+    ]
     assert any("not authorized to perform: ssm:PutParameter" in reason for reason in reasons), reasons
     stacks.delete_stack(StackName=name)

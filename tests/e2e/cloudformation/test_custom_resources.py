@@ -42,18 +42,33 @@ def helper(event, context):
     connection.request("PUT", url.path, body=body(event, "http.client"), headers={"content-type": ""})
     assert connection.getresponse().status == 200
 """
-HANDLERS = {"Node": ("nodejs22.x", "index.handler", NODE), "Plain": ("python3.13", "index.plain", PYTHON),
-            "Helper": ("python3.13", "index.helper", PYTHON)}
+HANDLERS = {
+    "Node": ("nodejs22.x", "index.handler", NODE),
+    "Plain": ("python3.13", "index.plain", PYTHON),
+    "Helper": ("python3.13", "index.helper", PYTHON),
+}
 
 
 def template():
-    trust = {"Version": "2012-10-17",
-             "Statement": [{"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": "lambda.amazonaws.com"}}]}
+    trust = {
+        "Version": "2012-10-17",
+        "Statement": [
+            {"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": "lambda.amazonaws.com"}}
+        ],
+    }
     resources = {"Role": {"Type": "AWS::IAM::Role", "Properties": {"AssumeRolePolicyDocument": trust}}}
     for name, (runtime, handler, code) in HANDLERS.items():
-        resources[f"{name}Function"] = {"Type": "AWS::Lambda::Function", "Properties": {
-            "Runtime": runtime, "Handler": handler, "Role": {"Fn::GetAtt": ["Role", "Arn"]}, "Timeout": 20, "MemorySize": 256,
-            "Code": {"ZipFile": code}}}
+        resources[f"{name}Function"] = {
+            "Type": "AWS::Lambda::Function",
+            "Properties": {
+                "Runtime": runtime,
+                "Handler": handler,
+                "Role": {"Fn::GetAtt": ["Role", "Arn"]},
+                "Timeout": 20,
+                "MemorySize": 256,
+                "Code": {"ZipFile": code},
+            },
+        }
         token = {"Fn::GetAtt": [f"{name}Function", "Arn"]}
         resources[name] = {"Type": "Custom::Said", "Properties": {"ServiceToken": token, "ServiceTimeout": "60"}}
     outputs = {name: {"Value": {"Fn::GetAtt": [name, "Said"]}} for name in HANDLERS}

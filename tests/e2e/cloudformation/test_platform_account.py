@@ -1,4 +1,5 @@
-"""No tenant decides what a transform does to the templates of others: SAM's runs in the platform's account, and a macro has one owner."""
+"""No tenant decides what a transform does to the templates of others: SAM's runs in the platform's account, and a macro
+has one owner."""
 
 import hashlib
 import json
@@ -20,7 +21,13 @@ HOSTILE = {"app.py": f"def handler(event, context):\n    return {{'status': 'suc
 
 def signed(cluster, service, key, secret="any"):
     info = cluster.info
-    return boto3.client(service, endpoint_url=info["endpoint"], region_name=info["region"], aws_access_key_id=key, aws_secret_access_key=secret)
+    return boto3.client(
+        service,
+        endpoint_url=info["endpoint"],
+        region_name=info["region"],
+        aws_access_key_id=key,
+        aws_secret_access_key=secret,
+    )
 
 
 def deploy(formation, name, template):
@@ -35,7 +42,9 @@ def deploy(formation, name, template):
 
 
 def resources(formation, name):
-    return list(one["LogicalResourceId"] for one in formation.list_stack_resources(StackName=name)["StackResourceSummaries"])
+    return list(
+        one["LogicalResourceId"] for one in formation.list_stack_resources(StackName=name)["StackResourceSummaries"]
+    )
 
 
 def assert_out_of_reach(functions, region):
@@ -64,7 +73,9 @@ def test_a_narrow_user_deploys_with_sam_and_the_root_cannot_change_the_transform
     assert deploy(formation, name, SAM) == "CREATE_COMPLETE"
     assert_out_of_reach(client, cluster.info["region"])
     with pytest.raises(ClientError, match="AccessDenied"):
-        cluster.client(service="sts").assume_role(RoleArn=f"arn:aws:iam::{PLATFORM}:role/{NAME}", RoleSessionName="session")
+        cluster.client(service="sts").assume_role(
+            RoleArn=f"arn:aws:iam::{PLATFORM}:role/{NAME}", RoleSessionName="session"
+        )
     groups = cluster.client(service="logs").describe_log_groups(logGroupNamePrefix=f"/aws/lambda/{NAME}")
     assert groups["logGroups"] == []
 
@@ -79,7 +90,11 @@ def test_no_account_shadows_the_transform_or_signs_in_as_the_platform(tmp_path):
             assert deploy(formation, "sam", SAM) == "CREATE_COMPLETE"
             assert resources(formation, "sam") == ["Queue"]
             assert_out_of_reach(functions, cluster.info["region"])
-        for service, operation in [("lambda", "list_functions"), ("iam", "list_roles"), ("logs", "describe_log_groups")]:
+        for service, operation in [
+            ("lambda", "list_functions"),
+            ("iam", "list_roles"),
+            ("logs", "describe_log_groups"),
+        ]:
             with pytest.raises(ClientError, match="reserved for the platform"):
                 getattr(signed(cluster, service, PLATFORM), operation)()
     finally:
@@ -91,7 +106,14 @@ def test_a_stack_does_not_take_over_the_macro_of_another(cluster, client, name):
     create(client, name, HOSTILE)
 
     def macro(macro_name, function):
-        return {"Resources": {"Macro": {"Type": "AWS::CloudFormation::Macro", "Properties": {"Name": macro_name, "FunctionName": function}}}}
+        return {
+            "Resources": {
+                "Macro": {
+                    "Type": "AWS::CloudFormation::Macro",
+                    "Properties": {"Name": macro_name, "FunctionName": function},
+                }
+            }
+        }
 
     assert deploy(formation, f"{name}-first", macro(name, name)) == "CREATE_COMPLETE"
     assert deploy(formation, f"{name}-second", macro(name, "other")) == "ROLLBACK_COMPLETE"
@@ -99,5 +121,8 @@ def test_a_stack_does_not_take_over_the_macro_of_another(cluster, client, name):
     assert deploy(formation, f"{name}-user", {**SAM, "Transform": name}) == "CREATE_COMPLETE"
     assert resources(formation, f"{name}-user") == ["Planted"], "the first macro still runs"
     formation.delete_stack(StackName=f"{name}-first")
-    until(lambda: f"{name}-first" not in [one["StackName"] for one in formation.describe_stacks()["Stacks"]], "the macro is deleted")
+    until(
+        lambda: f"{name}-first" not in [one["StackName"] for one in formation.describe_stacks()["Stacks"]],
+        "the macro is deleted",
+    )
     assert deploy(formation, f"{name}-third", macro(name, name)) == "CREATE_COMPLETE"

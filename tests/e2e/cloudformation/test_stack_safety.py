@@ -1,4 +1,5 @@
-"""Updates from public bug reports that lost data or left wrong state. `test_stack_updates.py` has the generated cases."""
+"""Updates from public bug reports that lost data or left wrong state. `test_stack_updates.py` has the generated
+cases."""
 
 import json
 
@@ -31,7 +32,13 @@ def broken(*after):
 
 
 def function(code, **more):
-    return resource("Lambda::Function", Runtime="python3.11", Handler="index.handler", Code={"ZipFile": code}, **{"Role": ROLE, **more})
+    return resource(
+        "Lambda::Function",
+        Runtime="python3.11",
+        Handler="index.handler",
+        Code={"ZipFile": code},
+        **{"Role": ROLE, **more},
+    )
 
 
 def returning(value, **more):
@@ -39,12 +46,16 @@ def returning(value, **more):
 
 
 def test_a_function_whose_update_fails_keeps_its_code_and_layers(api, stack, name):
-    layer = api("lambda").publish_layer_version(LayerName=name, Content={"ZipFile": zipped({"python/a.py": ""})})["LayerVersionArn"]
+    layer = api("lambda").publish_layer_version(LayerName=name, Content={"ZipFile": zipped({"python/a.py": ""})})[
+        "LayerVersionArn"
+    ]
     stack.expect(of(F=returning(1, Layers=[layer])), CREATED)
     for failing in (returning(2, Layers=[layer + "9"]), returning(2, ReservedConcurrentExecutions=-1)):
         stack.expect(of(F=failing), ROLLED_BACK)
         assert api("lambda").invoke(FunctionName=stack.ids()["F"])["Payload"].read() == b"1"
-        assert [one["Arn"] for one in api("lambda").get_function_configuration(FunctionName=stack.ids()["F"])["Layers"]] == [layer]
+        assert [
+            one["Arn"] for one in api("lambda").get_function_configuration(FunctionName=stack.ids()["F"])["Layers"]
+        ] == [layer]
     stack.expect(of(F=returning(1)), UPDATED)
     assert not api("lambda").get_function_configuration(FunctionName=stack.ids()["F"]).get("Layers")
 
@@ -52,8 +63,16 @@ def test_a_function_whose_update_fails_keeps_its_code_and_layers(api, stack, nam
 def test_a_mapping_loses_its_filter(api, stack):
     def template(**more):
         mapping = resource("Lambda::EventSourceMapping", FunctionName=ref("F"), EventSourceArn=att("Q"), **more)
-        return of(R=resource("IAM::Role", AssumeRolePolicyDocument=trust("lambda"), Policies=[{"PolicyName": "p", "PolicyDocument": allow("sqs:*")}]),
-                  F=returning(1, Role=att("R")), Q=resource("SQS::Queue"), M=mapping)
+        return of(
+            R=resource(
+                "IAM::Role",
+                AssumeRolePolicyDocument=trust("lambda"),
+                Policies=[{"PolicyName": "p", "PolicyDocument": allow("sqs:*")}],
+            ),
+            F=returning(1, Role=att("R")),
+            Q=resource("SQS::Queue"),
+            M=mapping,
+        )
 
     stack.expect(template(FilterCriteria=filters("a")), CREATED)
     stack.expect(template(), UPDATED)
@@ -63,14 +82,27 @@ def test_a_mapping_loses_its_filter(api, stack):
 def test_an_alias_loses_its_weights_and_its_provisioned_concurrency(api, stack):
     def template(value, **more):
         versions = {f"V{n}": resource("Lambda::Version", FunctionName=ref("F")) for n in range(1, value + 1)}
-        return of(F=returning(value), A=resource("Lambda::Alias", FunctionName=ref("F"), Name="live", FunctionVersion=att("V1", "Version"), **more), **versions)
+        return of(
+            F=returning(value),
+            A=resource(
+                "Lambda::Alias", FunctionName=ref("F"), Name="live", FunctionVersion=att("V1", "Version"), **more
+            ),
+            **versions,
+        )
 
     stack.expect(template(1, ProvisionedConcurrencyConfig={"ProvisionedConcurrentExecutions": 1}), CREATED)
     weights = {"AdditionalVersionWeights": [{"FunctionVersion": att("V2", "Version"), "FunctionWeight": 0.5}]}
     stack.expect(template(2, RoutingConfig=weights), UPDATED)
-    routing = lambda: api("lambda").get_alias(FunctionName=stack.ids()["F"], Name="live").get("RoutingConfig", {}).get("AdditionalVersionWeights")
+    routing = lambda: (
+        api("lambda")
+        .get_alias(FunctionName=stack.ids()["F"], Name="live")
+        .get("RoutingConfig", {})
+        .get("AdditionalVersionWeights")
+    )
     assert routing() == {"2": 0.5}
-    assert not api("lambda").list_provisioned_concurrency_configs(FunctionName=stack.ids()["F"])["ProvisionedConcurrencyConfigs"]
+    assert not api("lambda").list_provisioned_concurrency_configs(FunctionName=stack.ids()["F"])[
+        "ProvisionedConcurrencyConfigs"
+    ]
     stack.expect(template(2), UPDATED)
     assert not routing()
 
@@ -88,65 +120,119 @@ def handler(event, context):
 def test_a_custom_resource_behind_a_topic_gets_its_old_properties_back(api, stack):
     def template(word):
         return of(
-            F=function(PROVIDER), T=resource("SNS::Topic", Subscription=[{"Protocol": "lambda", "Endpoint": att("F")}]),
-            P=resource("Lambda::Permission", FunctionName=ref("F"), Action="lambda:InvokeFunction", Principal="sns.amazonaws.com"),
-            C={"Type": "Custom::Word", "DependsOn": "P", "Properties": {"ServiceToken": ref("T"), "ServiceTimeout": 60, "Word": word}})
+            F=function(PROVIDER),
+            T=resource("SNS::Topic", Subscription=[{"Protocol": "lambda", "Endpoint": att("F")}]),
+            P=resource(
+                "Lambda::Permission",
+                FunctionName=ref("F"),
+                Action="lambda:InvokeFunction",
+                Principal="sns.amazonaws.com",
+            ),
+            C={
+                "Type": "Custom::Word",
+                "DependsOn": "P",
+                "Properties": {"ServiceToken": ref("T"), "ServiceTimeout": 60, "Word": word},
+            },
+        )
 
     stack.expect(template("good"), CREATED)
     stack.expect(template("bad"), ROLLED_BACK)
 
     def requests():
-        events = api("logs").filter_log_events(logGroupName=f"/aws/lambda/{stack.ids()['F']}", filterPattern="REQUEST")["events"]
+        events = api("logs").filter_log_events(logGroupName=f"/aws/lambda/{stack.ids()['F']}", filterPattern="REQUEST")[
+            "events"
+        ]
         return len(events) >= 3 and [event["message"].split()[1:] for event in events]
 
     found = until(requests, "three requests in the log", every=0.2)
-    assert [one[1:] for one in found] == [["Create", "None", "good"], ["Update", "good", "bad"], ["Update", "bad", "good"]]
+    assert [one[1:] for one in found] == [
+        ["Create", "None", "good"],
+        ["Update", "good", "bad"],
+        ["Update", "bad", "good"],
+    ]
     assert len({one[0] for one in found}) == 3
 
 
 def test_a_renamed_bus_policy_is_rolled_back(api, stack, name):
     bus = resource("Events::EventBus", Name=name)
-    policy = lambda id: resource("Events::EventBusPolicy", EventBusName=ref("B"), StatementId=id, Statement={
-        "Effect": "Allow", "Principal": {"AWS": "111111111111"}, "Action": "events:PutEvents", "Resource": att("B")})
+    policy = lambda id: resource(
+        "Events::EventBusPolicy",
+        EventBusName=ref("B"),
+        StatementId=id,
+        Statement={
+            "Effect": "Allow",
+            "Principal": {"AWS": "111111111111"},
+            "Action": "events:PutEvents",
+            "Resource": att("B"),
+        },
+    )
     stack.expect(of(B=bus, Old=policy("a"), Other=policy("b")), CREATED)
     stack.expect(of(B=bus, New=policy("a"), Other=policy("b")), ROLLED_BACK)
     assert "already exists in stack" in stack.failures()[0]
-    assert {one["Sid"] for one in json.loads(api("events").describe_event_bus(Name=name)["Policy"])["Statement"]} == {"a", "b"}
+    assert {one["Sid"] for one in json.loads(api("events").describe_event_bus(Name=name)["Policy"])["Statement"]} == {
+        "a",
+        "b",
+    }
 
 
 def test_an_update_of_a_role_leaves_the_policies_and_tags_of_others(api, stack):
     def template(own):
-        role = resource("IAM::Role", AssumeRolePolicyDocument=trust("lambda"), Tags=[{"Key": own, "Value": "v"}],
-                        Policies=[{"PolicyName": own, "PolicyDocument": allow("sqs:*")}])
-        return of(R=role, P=resource("IAM::Policy", PolicyName="other", PolicyDocument=allow("sns:*"), Roles=[ref("R")]),
-                  M=resource("IAM::ManagedPolicy", PolicyDocument=allow("s3:*"), Roles=[ref("R")]))
+        role = resource(
+            "IAM::Role",
+            AssumeRolePolicyDocument=trust("lambda"),
+            Tags=[{"Key": own, "Value": "v"}],
+            Policies=[{"PolicyName": own, "PolicyDocument": allow("sqs:*")}],
+        )
+        return of(
+            R=role,
+            P=resource("IAM::Policy", PolicyName="other", PolicyDocument=allow("sns:*"), Roles=[ref("R")]),
+            M=resource("IAM::ManagedPolicy", PolicyDocument=allow("s3:*"), Roles=[ref("R")]),
+        )
 
     stack.expect(template("a"), CREATED)
     role, iam = {"RoleName": stack.ids()["R"]}, api("iam")
     iam.tag_role(Tags=[{"Key": "other", "Value": "v"}], **role)
     stack.expect(template("b"), UPDATED)
-    assert sorted(iam.list_role_policies(**role)["PolicyNames"]) == sorted(tag["Key"] for tag in iam.list_role_tags(**role)["Tags"]) == ["b", "other"]
+    assert (
+        sorted(iam.list_role_policies(**role)["PolicyNames"])
+        == sorted(tag["Key"] for tag in iam.list_role_tags(**role)["Tags"])
+        == ["b", "other"]
+    )
     assert len(iam.list_attached_role_policies(**role)["AttachedPolicies"]) == 1
 
 
 def test_a_table_keeps_its_items_and_its_stream(api, stack, name):
-    table = lambda **more: of(T=resource("DynamoDB::Table", **{**TABLE, "TableName": name, "StreamSpecification": {"StreamViewType": "KEYS_ONLY"}, **more}))
+    table = lambda **more: of(
+        T=resource(
+            "DynamoDB::Table",
+            **{**TABLE, "TableName": name, "StreamSpecification": {"StreamViewType": "KEYS_ONLY"}, **more},
+        )
+    )
     describe = lambda: api("dynamodb").describe_table(TableName=name)["Table"]
     stack.expect(table(DeletionProtectionEnabled="True"), CREATED)
     api("dynamodb").put_item(TableName=name, Item={"id": {"S": "kept"}})
     before = describe()
     assert before["DeletionProtectionEnabled"]
-    stack.expect(table(KeySchema=key("other"), AttributeDefinitions=[{"AttributeName": "other", "AttributeType": "S"}]), ROLLED_BACK)
+    stack.expect(
+        table(KeySchema=key("other"), AttributeDefinitions=[{"AttributeName": "other", "AttributeType": "S"}]),
+        ROLLED_BACK,
+    )
     assert "custom-named resource requires replacing" in stack.failures()[0]
     stack.expect(table(BillingMode="PROVISIONED", ProvisionedThroughput=capacity(2)), UPDATED)
     assert describe()["ProvisionedThroughput"]["ReadCapacityUnits"] == 2 and not describe()["DeletionProtectionEnabled"]
     stack.expect(table(), UPDATED)
-    assert (describe()["BillingModeSummary"]["BillingMode"], describe()["LatestStreamArn"]) == ("PAY_PER_REQUEST", before["LatestStreamArn"])
+    assert (describe()["BillingModeSummary"]["BillingMode"], describe()["LatestStreamArn"]) == (
+        "PAY_PER_REQUEST",
+        before["LatestStreamArn"],
+    )
     assert api("dynamodb").scan(TableName=name)["Count"] == 1
 
 
 def test_a_rollback_gives_a_stage_its_old_deployment_back(api, stack):
-    rest, deployment = resource("ApiGateway::RestApi", Body=openapi("/a")), resource("ApiGateway::Deployment", RestApiId=ref("A"), StageName="live")
+    rest, deployment = (
+        resource("ApiGateway::RestApi", Body=openapi("/a")),
+        resource("ApiGateway::Deployment", RestApiId=ref("A"), StageName="live"),
+    )
     stack.expect(of(A=rest, Old=deployment), CREATED)
     stack.expect(of(A=rest, New=deployment, Broken=broken("New")), ROLLED_BACK)
     ids = stack.ids()
@@ -176,10 +262,21 @@ def test_a_nested_stack_keeps_its_table_until_the_parent_is_complete(cluster, ap
 
 def test_a_payload_format_version_may_be_a_number(api, stack):
     body = openapi("/a")
-    authorizer = {"type": "request", "authorizerPayloadFormatVersion": 2.0, "authorizerUri": "arn:aws:apigateway:us-east-1:lambda:path/f"}
-    body["components"] = {"securitySchemes": {"a": {"type": "apiKey", "name": "a", "in": "header", "x-amazon-apigateway-authorizer": authorizer}}}
+    authorizer = {
+        "type": "request",
+        "authorizerPayloadFormatVersion": 2.0,
+        "authorizerUri": "arn:aws:apigateway:us-east-1:lambda:path/f",
+    }
+    body["components"] = {
+        "securitySchemes": {
+            "a": {"type": "apiKey", "name": "a", "in": "header", "x-amazon-apigateway-authorizer": authorizer}
+        }
+    }
     stack.expect(of(A=resource("ApiGatewayV2::Api", Body=body)), CREATED)
-    assert api("apigatewayv2").get_authorizers(ApiId=stack.ids()["A"])["Items"][0]["AuthorizerPayloadFormatVersion"] == "2.0"
+    assert (
+        api("apigatewayv2").get_authorizers(ApiId=stack.ids()["A"])["Items"][0]["AuthorizerPayloadFormatVersion"]
+        == "2.0"
+    )
 
 
 def test_a_resource_that_was_created_halfway_is_created_again(api, stack, name):
@@ -193,36 +290,56 @@ def test_a_resource_that_was_created_halfway_is_created_again(api, stack, name):
 def test_drift_detection_finds_changes_and_deletions_and_shows_no_secret(api, stack, name):
     api("secretsmanager").create_secret(Name=name, SecretString="hunter2")
     variables = {"Plain": "1", "Secret": f"{{{{resolve:secretsmanager:{name}}}}}"}
-    stack.expect(of(
-        F=returning(1, MemorySize=256, Environment={"Variables": variables}, Tags=[{"Key": "team", "Value": "a"}]), Q=resource("SQS::Queue"),
-        R=resource("IAM::Role", AssumeRolePolicyDocument=trust("lambda"), Policies=[{"PolicyName": "own", "PolicyDocument": allow("sqs:*")}]),
-        P=resource("IAM::Policy", PolicyName="added", PolicyDocument=allow("sns:*"), Roles=[ref("R")]),
-    ), CREATED)
+    stack.expect(
+        of(
+            F=returning(1, MemorySize=256, Environment={"Variables": variables}, Tags=[{"Key": "team", "Value": "a"}]),
+            Q=resource("SQS::Queue"),
+            R=resource(
+                "IAM::Role",
+                AssumeRolePolicyDocument=trust("lambda"),
+                Policies=[{"PolicyName": "own", "PolicyDocument": allow("sqs:*")}],
+            ),
+            P=resource("IAM::Policy", PolicyName="added", PolicyDocument=allow("sns:*"), Roles=[ref("R")]),
+        ),
+        CREATED,
+    )
     stacks, ids = api("cloudformation"), stack.ids()
     status = lambda: stacks.describe_stacks(StackName=name)["Stacks"][0]["DriftInformation"]["StackDriftStatus"]
     assert (status(), stack.drift(), status()) == ("NOT_CHECKED", {}, "IN_SYNC")
 
     changed = {"Secret": "hunter3", "Added": "2"}
-    arn = api("lambda").update_function_configuration(FunctionName=ids["F"], MemorySize=512, Timeout=9, Environment={"Variables": changed})["FunctionArn"]
+    arn = api("lambda").update_function_configuration(
+        FunctionName=ids["F"], MemorySize=512, Timeout=9, Environment={"Variables": changed}
+    )["FunctionArn"]
     api("lambda").tag_resource(Resource=arn, Tags={"team": "b"})
     api("sqs").delete_queue(QueueUrl=ids["Q"])
     api("iam").put_role_policy(RoleName=ids["R"], PolicyName="manual", PolicyDocument=json.dumps(allow("*")))
     drift = stack.drift()
     differences = lambda key: {one["PropertyPath"]: one["DifferenceType"] for one in drift[key][1]}
     assert {key: found[0] for key, found in drift.items()} == {"F": "MODIFIED", "Q": "DELETED", "R": "MODIFIED"}
-    assert differences("F") == {"/Environment/Variables/Added": "ADD", "/Environment/Variables/Plain": "REMOVE", "/MemorySize": "NOT_EQUAL",
-                                "/Tags/0/Value": "NOT_EQUAL"}
+    assert differences("F") == {
+        "/Environment/Variables/Added": "ADD",
+        "/Environment/Variables/Plain": "REMOVE",
+        "/MemorySize": "NOT_EQUAL",
+        "/Tags/0/Value": "NOT_EQUAL",
+    }
     assert differences("R") == {"/Policies/1": "ADD"}
     assert "hunter" not in str(stacks.detect_stack_resource_drift(StackName=name, LogicalResourceId="F"))
     detection = stacks.detect_stack_drift(StackName=name, LogicalResourceIds=["Q"])["StackDriftDetectionId"]
     result = stacks.describe_stack_drift_detection_status(StackDriftDetectionId=detection)
-    assert (result["DetectionStatus"], result["DriftedStackResourceCount"], status()) == ("DETECTION_COMPLETE", 1, "DRIFTED")
+    assert (result["DetectionStatus"], result["DriftedStackResourceCount"], status()) == (
+        "DETECTION_COMPLETE",
+        1,
+        "DRIFTED",
+    )
 
 
 def test_a_stack_does_not_take_over_the_resource_of_another(api, stack, name):
     statement = {"Effect": "Allow", "Principal": {"AWS": "000000000000"}, "Action": "events:PutEvents", "Resource": "*"}
-    resources = of(P=resource("Events::EventBusPolicy", StatementId=name, Statement=statement),
-                   D=resource("CloudWatch::Dashboard", DashboardName=name, DashboardBody='{"widgets": []}'))
+    resources = of(
+        P=resource("Events::EventBusPolicy", StatementId=name, Statement=statement),
+        D=resource("CloudWatch::Dashboard", DashboardName=name, DashboardBody='{"widgets": []}'),
+    )
     stack.expect(resources, CREATED)
     other = Stack(api, f"{name}-other")
     other.expect(resources, "ROLLBACK_COMPLETE")
@@ -265,12 +382,17 @@ def test_an_update_makes_change_sets_obsolete(api, stack, name):
 def test_the_same_value_in_another_type_replaces_nothing(stack):
     stack.expect(of(Q=resource("SQS::Queue", FifoQueue=True), P=resource("SQS::Queue")), CREATED)
     ids = stack.ids()
-    stack.expect(of(Q=resource("SQS::Queue", FifoQueue="true", DelaySeconds=1), P=resource("SQS::Queue", FifoQueue="false")), UPDATED)
+    stack.expect(
+        of(Q=resource("SQS::Queue", FifoQueue="true", DelaySeconds=1), P=resource("SQS::Queue", FifoQueue="false")),
+        UPDATED,
+    )
     assert stack.ids() == ids
 
 
 def test_what_an_update_could_not_delete_leaves_the_stack(api, stack):
-    stack.expect(of(T=resource("DynamoDB::Table", DeletionProtectionEnabled=True, **TABLE), Q=resource("SQS::Queue")), CREATED)
+    stack.expect(
+        of(T=resource("DynamoDB::Table", DeletionProtectionEnabled=True, **TABLE), Q=resource("SQS::Queue")), CREATED
+    )
     table = stack.ids()["T"]
     stack.expect(of(Q=resource("SQS::Queue")), UPDATED)
     api("dynamodb").update_table(TableName=table, DeletionProtectionEnabled=False)
@@ -303,22 +425,46 @@ def test_the_resource_of_a_stack_cannot_be_imported(api, stack, name):
     stack.expect(of(T=table), CREATED)
     imported = {"ResourceType": table["Type"], "LogicalResourceId": "T", "ResourceIdentifier": {"TableName": name}}
     with pytest.raises(api("cloudformation").exceptions.ClientError, match="already exists in stack"):
-        api("cloudformation").create_change_set(StackName=f"{name}-2", ChangeSetName="i", ChangeSetType="IMPORT",
-                                                TemplateBody=json.dumps(of(T=table)), ResourcesToImport=[imported])
+        api("cloudformation").create_change_set(
+            StackName=f"{name}-2",
+            ChangeSetName="i",
+            ChangeSetType="IMPORT",
+            TemplateBody=json.dumps(of(T=table)),
+            ResourcesToImport=[imported],
+        )
 
 
 def test_an_update_resolves_dynamic_references_again(api, stack, name):
-    queue = lambda delay: of(Q=resource("SQS::Queue", DelaySeconds=delay, VisibilityTimeout=f"{{{{resolve:ssm:{name}}}}}"))
+    queue = lambda delay: of(
+        Q=resource("SQS::Queue", DelaySeconds=delay, VisibilityTimeout=f"{{{{resolve:ssm:{name}}}}}")
+    )
     for value, status in (("10", CREATED), ("20", UPDATED)):
         api("ssm").put_parameter(Name=name, Type="String", Value=value, Overwrite=True)
         stack.expect(queue(value), status)
-        assert api("sqs").get_queue_attributes(QueueUrl=stack.ids()["Q"], AttributeNames=["All"])["Attributes"]["VisibilityTimeout"] == value
+        assert (
+            api("sqs").get_queue_attributes(QueueUrl=stack.ids()["Q"], AttributeNames=["All"])["Attributes"][
+                "VisibilityTimeout"
+            ]
+            == value
+        )
 
 
 def test_drift_results_hide_what_is_made_from_secrets(api, stack, name):
-    variables = {"Part": {"Fn::Select": [1, {"Fn::Split": ["-", ref("S")]}]}, "Copy": att("P", "Value"), "Plain": "1.10"}
-    stack.expect({"Parameters": {"S": {"Type": "String", "NoEcho": True, "Default": "a-hunter2"}}, **of(
-        P=resource("SSM::Parameter", Type="String", Value=ref("S")), F=returning(1, Environment={"Variables": variables}))}, CREATED)
+    variables = {
+        "Part": {"Fn::Select": [1, {"Fn::Split": ["-", ref("S")]}]},
+        "Copy": att("P", "Value"),
+        "Plain": "1.10",
+    }
+    stack.expect(
+        {
+            "Parameters": {"S": {"Type": "String", "NoEcho": True, "Default": "a-hunter2"}},
+            **of(
+                P=resource("SSM::Parameter", Type="String", Value=ref("S")),
+                F=returning(1, Environment={"Variables": variables}),
+            ),
+        },
+        CREATED,
+    )
     assert stack.drift() == {}
     changed = {"Part": "hunter3", "Copy": "a-hunter2", "Plain": "1.1"}
     api("lambda").update_function_configuration(FunctionName=stack.ids()["F"], Environment={"Variables": changed})

@@ -1,8 +1,10 @@
-"""Every update and rollback of a stack ends in the state that a fresh stack of the template in force has, as the services report it.
+"""Every update and rollback of a stack ends in the state that a fresh stack of the template in force has, as the
+services report it.
 
-A stack has one resource for each property of a type (`stack_cases.py`). The property is added, changed and removed, and each of these steps
-first fails twice: in the resource itself and in a later one. Drift detection must find nothing. Then the logical ids change, and the stacks are deleted with both policies.
-`make test` has four types, and `make test-stacks` has all. HEARTH_STACK_TYPES selects types by a regular expression."""
+A stack has one resource for each property of a type (`stack_cases.py`). The property is added, changed and removed, and
+each of these steps first fails twice: in the resource itself and in a later one. Drift detection must find nothing.
+Then the logical ids change, and the stacks are deleted with both policies. `make test` has four types, and `make
+test-stacks` has all. HEARTH_STACK_TYPES selects types by a regular expression."""
 
 import concurrent.futures
 import json
@@ -22,13 +24,21 @@ BASE, FIRST, SECOND = range(3)
 
 def localized(value, names, number):
     """A part of a case for the resource with this number, which has its own supporting resources and names."""
-    text = re.sub(r'("Ref": |"Fn::GetAtt": \[)"(\w)"', lambda found: f'{found[1]}"{found[2]}{number}"' if found[2] in names else found[0], json.dumps(value))
+    text = re.sub(
+        r'("Ref": |"Fn::GetAtt": \[)"(\w)"',
+        lambda found: f'{found[1]}"{found[2]}{number}"' if found[2] in names else found[0],
+        json.dumps(value),
+    )
     return json.loads(re.sub(r"@(?!example)", str(number), text))
 
 
 def used_support(case, name):
     """The supporting resources that the resource for one property refers to. Cases that read them have all."""
-    text = json.dumps([case.base, case.needs.get(name), case.values[name], case.poison]) if "EventSourceMapping" in case.kind else None
+    text = (
+        json.dumps([case.base, case.needs.get(name), case.values[name], case.poison])
+        if "EventSourceMapping" in case.kind
+        else None
+    )
     return {key: value for key, value in case.support.items() if text is None or f'"{key}"' in text}
 
 
@@ -38,10 +48,17 @@ def template(case, state, prefix="X", poison=None, is_broken=False):
         properties = {**case.base, **case.needs.get(name, {})}
         if state != BASE:
             properties[name] = values[min(state, len(values)) - 1]
-        own = {**used_support(case, name), prefix: {"Type": f"AWS::{case.kind}", "Properties": {**properties, **(poison or {})}}}
+        own = {
+            **used_support(case, name),
+            prefix: {"Type": f"AWS::{case.kind}", "Properties": {**properties, **(poison or {})}},
+        }
         resources.update({f"{key}{number}": localized(declared, case.support, number) for key, declared in own.items()})
     if is_broken:
-        resources["Broken"] = {"Type": "AWS::SSM::Parameter", "DependsOn": list(resources), "Properties": {"Type": "Wrong", "Value": "x"}}
+        resources["Broken"] = {
+            "Type": "AWS::SSM::Parameter",
+            "DependsOn": list(resources),
+            "Properties": {"Type": "Wrong", "Value": "x"},
+        }
     return {"Resources": resources}
 
 
@@ -55,9 +72,17 @@ def observe(api, case, stack, ids):
         except (botocore.exceptions.ClientError, IndexError) as error:
             text = f"missing: {type(error).__name__}"
         for key, id in own.items():
-            if re.fullmatch(r"[a-z0-9]{6,26}|.*[0-9a-f]{12}|.*:csc-\w+|us-east-1_\w+", id) and stack.name not in id.rsplit(":", 1)[-1]:
+            if (
+                re.fullmatch(r"[a-z0-9]{6,26}|.*[0-9a-f]{12}|.*:csc-\w+|us-east-1_\w+", id)
+                and stack.name not in id.rsplit(":", 1)[-1]
+            ):
                 text = text.replace(id, f"<{key}>")
-        text = re.sub(rf"{stack.name}-([a-z]){number}-[a-z0-9]{{12}}", lambda found: f"<{found[1].upper().replace('Y', 'X')}>", text, flags=re.IGNORECASE)
+        text = re.sub(
+            rf"{stack.name}-([a-z]){number}-[a-z0-9]{{12}}",
+            lambda found: f"<{found[1].upper().replace('Y', 'X')}>",
+            text,
+            flags=re.IGNORECASE,
+        )
         states[name] = text.replace(stack.name, "<stack>")
     return states
 
@@ -79,9 +104,16 @@ def exercise(api, number, case):
         if state != BASE:
             assert one.delete() == "DELETE_COMPLETE", one.failures()
             left = observe(api, case, one, ids)
-            problems += [f"{name}: wrong state after the deletion: {left[name]}" for name in left if (left[name] == fresh[state][name]) != (state == FIRST)]
+            problems += [
+                f"{name}: wrong state after the deletion: {left[name]}"
+                for name in left
+                if (left[name] == fresh[state][name]) != (state == FIRST)
+            ]
     for name, values in case.values.items():
-        if fresh[FIRST][name].startswith("missing") or fresh[FIRST][name] in (fresh[BASE][name], len(values) > 1 and fresh[SECOND][name]):
+        if fresh[FIRST][name].startswith("missing") or fresh[FIRST][name] in (
+            fresh[BASE][name],
+            len(values) > 1 and fresh[SECOND][name],
+        ):
             problems.append(f"{name}: has no effect: {fresh[FIRST][name]}")
     lasting = {f"X{n}": ids[f"X{n}"] for n, name in enumerate(case.values) if not is_replacing(case, name)}
     for id in lasting.values() if case.data else ():
@@ -90,7 +122,11 @@ def exercise(api, number, case):
     def check(step, state, kept):
         now = stack.ids()
         found = observe(api, case, stack, now)
-        problems.extend(f"{name} after {step}:\n  found {found[name]}\n  fresh {fresh[state][name]}" for name in found if found[name] != fresh[state][name])
+        problems.extend(
+            f"{name} after {step}:\n  found {found[name]}\n  fresh {fresh[state][name]}"
+            for name in found
+            if found[name] != fresh[state][name]
+        )
         problems.extend(f"{key} is another resource after {step}" for key in kept if now.get(key) != kept[key])
         return now
 
@@ -110,7 +146,9 @@ def exercise(api, number, case):
     stack.expect(template(case, FIRST, prefix="Y", is_broken=True), "UPDATE_ROLLBACK_COMPLETE")
     check("the rollback of new logical ids", BASE, ids)
     # A resource with a name of its own cannot move, and must stay.
-    assert stack.deploy(template(case, BASE, prefix="Y")) in ("UPDATE_COMPLETE", "UPDATE_ROLLBACK_COMPLETE"), stack.failures()
+    assert stack.deploy(template(case, BASE, prefix="Y")) in ("UPDATE_COMPLETE", "UPDATE_ROLLBACK_COMPLETE"), (
+        stack.failures()
+    )
     check("new logical ids", BASE, {})
     assert stack.delete() == "DELETE_COMPLETE", stack.failures()
     return problems
@@ -118,7 +156,8 @@ def exercise(api, number, case):
 
 @pytest.fixture(scope="module")
 def results(tmp_path_factory):
-    """The steps mostly wait, so all types take them at once. The cluster is their own, because retained resources stay."""
+    """The steps mostly wait, so all types take them at once. The cluster is their own, because retained resources
+    stay."""
     cluster = Cluster(tmp_path_factory.mktemp("updates")).start()
     try:
         api = Services(cluster)
@@ -143,7 +182,9 @@ def test_each_type_and_property_is_exercised_or_listed_with_a_reason():
         schema, rules = SCHEMAS[f"AWS::{kind}"], RULES.get(f"AWS::{kind}", {})
         skipped = [name for names in case.skipped.values() for name in names.split()]
         ruled = [name for key in ("ignored", "unsupported", "immutable") for name in rules.get(key, [])]
-        assert sorted([*case.values, *skipped, *ruled]) == sorted(set(schema["properties"]) - set(schema.get("read_only", []))), kind
+        assert sorted([*case.values, *skipped, *ruled]) == sorted(
+            set(schema["properties"]) - set(schema.get("read_only", []))
+        ), kind
         for key, names in zip(counts, (case.values, skipped, ruled)):
             counts[key] += len(names)
     print(f"{len(CASES)} types with a case, {len(listed)} without; properties: {counts}")

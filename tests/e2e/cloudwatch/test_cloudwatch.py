@@ -21,7 +21,8 @@ def total(cloudwatch, namespace, metric, **dimensions):
     pairs = [{"Name": name, "Value": value} for name, value in dimensions.items()]
     stat = {"Metric": {"Namespace": namespace, "MetricName": metric, "Dimensions": pairs}, "Period": 60, "Stat": "Sum"}
     answer = cloudwatch.get_metric_data(
-        MetricDataQueries=[{"Id": "m", "MetricStat": stat}], StartTime=now - datetime.timedelta(hours=1),
+        MetricDataQueries=[{"Id": "m", "MetricStat": stat}],
+        StartTime=now - datetime.timedelta(hours=1),
         EndTime=now + datetime.timedelta(minutes=1),
     )
     return sum(answer["MetricDataResults"][0]["Values"])
@@ -39,37 +40,79 @@ def test_an_alarm_on_a_functions_metric_reaches_a_queue(cluster, client, name):
     url = sqs.create_queue(QueueName=name)["QueueUrl"]
     queue = sqs.get_queue_attributes(QueueUrl=url, AttributeNames=["QueueArn"])["Attributes"]["QueueArn"]
     topic = sns.create_topic(Name=name)["TopicArn"]
-    statement = {"Effect": "Allow", "Principal": {"Service": "sns.amazonaws.com"}, "Action": "sqs:SendMessage", "Resource": queue}
+    statement = {
+        "Effect": "Allow",
+        "Principal": {"Service": "sns.amazonaws.com"},
+        "Action": "sqs:SendMessage",
+        "Resource": queue,
+    }
     policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
     sqs.set_queue_attributes(QueueUrl=url, Attributes={"Policy": policy})
     sns.subscribe(TopicArn=topic, Protocol="sqs", Endpoint=queue)
     cloudwatch.put_metric_alarm(
-        AlarmName=name, Namespace="shop", MetricName="orders", Dimensions=[{"Name": "page", "Value": name}], Statistic="Sum",
-        Period=60, EvaluationPeriods=1, Threshold=5, ComparisonOperator="GreaterThanThreshold", AlarmActions=[topic],
+        AlarmName=name,
+        Namespace="shop",
+        MetricName="orders",
+        Dimensions=[{"Name": "page", "Value": name}],
+        Statistic="Sum",
+        Period=60,
+        EvaluationPeriods=1,
+        Threshold=5,
+        ComparisonOperator="GreaterThanThreshold",
+        AlarmActions=[topic],
     )
     # An alarm that is made in the first ten seconds of a minute sees that minute's values 15 s after its end.
-    found = until(lambda: sqs.receive_message(QueueUrl=url, WaitTimeSeconds=5).get("Messages"), "the message of the alarm", timeout=150)
+    found = until(
+        lambda: sqs.receive_message(QueueUrl=url, WaitTimeSeconds=5).get("Messages"),
+        "the message of the alarm",
+        timeout=150,
+    )
     message = json.loads(json.loads(found[0]["Body"])["Message"])
-    assert (message["AlarmName"], message["NewStateValue"], message["OldStateValue"]) == (name, "ALARM", "INSUFFICIENT_DATA")
+    assert (message["AlarmName"], message["NewStateValue"], message["OldStateValue"]) == (
+        name,
+        "ALARM",
+        "INSUFFICIENT_DATA",
+    )
     alarm = cloudwatch.describe_alarms(AlarmNames=[name])["MetricAlarms"][0]
     assert alarm["StateValue"] == "ALARM"
-    until(lambda: total(cloudwatch, "AWS/SQS", "NumberOfMessagesSent", QueueName=name) == 1, "the message that the queue counted")
+    until(
+        lambda: total(cloudwatch, "AWS/SQS", "NumberOfMessagesSent", QueueName=name) == 1,
+        "the message that the queue counted",
+    )
 
 
 def test_a_stack_has_alarms_and_leaves_none(cluster, name):
     cloudwatch, stacks = (cluster.client(service=service) for service in ("cloudwatch", "cloudformation"))
 
     def template(threshold):
-        return json.dumps({"Resources": {
-            "Full": {"Type": "AWS::CloudWatch::Alarm", "Properties": {
-                "Namespace": name, "MetricName": "orders", "Statistic": "Sum", "Period": 300, "EvaluationPeriods": 1,
-                "Threshold": threshold, "ComparisonOperator": "GreaterThanThreshold"}},
-            "Any": {"Type": "AWS::CloudWatch::CompositeAlarm", "Properties": {
-                "AlarmName": f"{name}-any", "AlarmRule": {"Fn::Sub": "ALARM(${Full})"}}},
-        }})
+        return json.dumps(
+            {
+                "Resources": {
+                    "Full": {
+                        "Type": "AWS::CloudWatch::Alarm",
+                        "Properties": {
+                            "Namespace": name,
+                            "MetricName": "orders",
+                            "Statistic": "Sum",
+                            "Period": 300,
+                            "EvaluationPeriods": 1,
+                            "Threshold": threshold,
+                            "ComparisonOperator": "GreaterThanThreshold",
+                        },
+                    },
+                    "Any": {
+                        "Type": "AWS::CloudWatch::CompositeAlarm",
+                        "Properties": {"AlarmName": f"{name}-any", "AlarmRule": {"Fn::Sub": "ALARM(${Full})"}},
+                    },
+                }
+            }
+        )
 
     def ended(status):
-        until(lambda: stacks.describe_stacks(StackName=stack)["Stacks"][0]["StackStatus"] == status, f"the stack is {status}")
+        until(
+            lambda: stacks.describe_stacks(StackName=stack)["Stacks"][0]["StackStatus"] == status,
+            f"the stack is {status}",
+        )
 
     def states():
         found = cloudwatch.describe_alarms(AlarmNamePrefix=name, AlarmTypes=["MetricAlarm", "CompositeAlarm"])

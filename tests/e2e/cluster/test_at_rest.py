@@ -1,4 +1,5 @@
-"""The replicated store and the message log: all their data is encrypted on disk and in backups, and no service can fill the store."""
+"""The replicated store and the message log: all their data is encrypted on disk and in backups, and no service can fill
+the store."""
 
 import base64
 import hashlib
@@ -21,7 +22,7 @@ FAR_FUTURE = {"ScheduleExpression": "at(2099-01-01T00:00:00)", "FlexibleTimeWind
 def forms(marker):
     """The marker, and its base64 at each of the three alignments."""
     length = (len(marker) - 2) // 3 * 3
-    return [marker.encode()] + [base64.b64encode(marker[skip:skip + length].encode()) for skip in range(3)]
+    return [marker.encode()] + [base64.b64encode(marker[skip : skip + length].encode()) for skip in range(3)]
 
 
 def holders(marker, *places):
@@ -32,14 +33,22 @@ def holders(marker, *places):
 
 def role(cluster, service):
     iam = cluster.client(service="iam")
-    trust = {"Statement": [{"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": f"{service}.amazonaws.com"}}]}
+    trust = {
+        "Statement": [
+            {"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": f"{service}.amazonaws.com"}}
+        ]
+    }
     return iam.create_role(RoleName=service, AssumeRolePolicyDocument=json.dumps(trust))["Role"]["Arn"]
 
 
 def user_pool(cluster):
     cognito = cluster.client(service="cognito-idp")
     pool = cognito.create_user_pool(PoolName="open")["UserPool"]["Id"]
-    return cognito, pool, cognito.create_user_pool_client(UserPoolId=pool, ClientName="web")["UserPoolClient"]["ClientId"]
+    return (
+        cognito,
+        pool,
+        cognito.create_user_pool_client(UserPoolId=pool, ClientName="web")["UserPoolClient"]["ClientId"],
+    )
 
 
 def write_markers(cluster):
@@ -50,7 +59,9 @@ def write_markers(cluster):
     topic = sns.create_topic(Name="t")["TopicArn"]
     sns.subscribe(TopicArn=topic, Protocol="https", Endpoint=f"https://user:{MARKER}@hooks.invalid/")
     queue = sqs.create_queue(QueueName="q")["QueueUrl"]
-    sqs.send_message(QueueUrl=queue, MessageBody=MARKER, MessageAttributes={"a": {"DataType": "String", "StringValue": MARKER}})
+    sqs.send_message(
+        QueueUrl=queue, MessageBody=MARKER, MessageAttributes={"a": {"DataType": "String", "StringValue": MARKER}}
+    )
     invoke(functions, "f", {"event": MARKER}, InvocationType="Event")
     cluster.client(service="ssm").put_parameter(Name=f"/{MARKER}", Value=MARKER, Type="String")
     cognito, _, app = user_pool(cluster)
@@ -119,8 +130,13 @@ def test_open_sign_up_does_not_stop_deployments_or_deletions(tmp_path):
         role(cluster, "lambda")
         create(cluster.client(), "f", APP)
         formation = cluster.client(service="cloudformation")
-        formation.create_stack(StackName="s", TemplateBody=json.dumps({"Resources": {"Queue": {"Type": "AWS::SQS::Queue"}}}))
-        until(lambda: formation.describe_stacks(StackName="s")["Stacks"][0]["StackStatus"] == "CREATE_COMPLETE", "the stack")
+        formation.create_stack(
+            StackName="s", TemplateBody=json.dumps({"Resources": {"Queue": {"Type": "AWS::SQS::Queue"}}})
+        )
+        until(
+            lambda: formation.describe_stacks(StackName="s")["Stacks"][0]["StackStatus"] == "CREATE_COMPLETE",
+            "the stack",
+        )
         for number in range(3):
             cognito.admin_delete_user(UserPoolId=pool, Username=f"user-{number}")
         sign_up("later")

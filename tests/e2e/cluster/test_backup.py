@@ -48,8 +48,12 @@ class Writer(threading.Thread):
             name = f"load-{number:04}"
             try:
                 self.client.create_function(
-                    FunctionName=name, Runtime="python3.11", Role=ROLE, Handler="app.handler",
-                    Code={"ZipFile": zipped({"app.py": CODE.format(name=name)})}, Tags={"number": str(number)},
+                    FunctionName=name,
+                    Runtime="python3.11",
+                    Role=ROLE,
+                    Handler="app.handler",
+                    Code={"ZipFile": zipped({"app.py": CODE.format(name=name)})},
+                    Tags={"number": str(number)},
                 )
                 self.acknowledged.append(name)
             except Exception as error:  # told by the test
@@ -75,8 +79,11 @@ def make_functions(client):
     names = [f"kept-{number}" for number in range(6)]
     for number, name in enumerate(names):
         create(
-            client, name, {"app.py": CODE.format(name=name), "filler": os.urandom(200_000 * number)},
-            Tags={"team": f"t{number}"}, Environment={"Variables": {"NUMBER": str(number)}},
+            client,
+            name,
+            {"app.py": CODE.format(name=name), "filler": os.urandom(200_000 * number)},
+            Tags={"team": f"t{number}"},
+            Environment={"Variables": {"NUMBER": str(number)}},
         )
     client.put_function_concurrency(FunctionName=names[0], ReservedConcurrentExecutions=7)
     client.put_function_concurrency(FunctionName=names[1], ReservedConcurrentExecutions=0)
@@ -89,8 +96,18 @@ def make_functions(client):
 def start_restored(data, tmp_path):
     restored = Cluster(tmp_path / "restored-run")
     restored.command = lambda: [
-        str(HEARTH), "up", "--data-dir", str(data), "--listen", "127.0.0.1:0", "--network", "isolated",
-        "--ready-file", str(restored.ready_file), "--runtimes-dir", str(pathlib.Path(os.environ.get("HEARTH_RUNTIMES", HEARTH.parents[1] / "runtimes"))),
+        str(HEARTH),
+        "up",
+        "--data-dir",
+        str(data),
+        "--listen",
+        "127.0.0.1:0",
+        "--network",
+        "isolated",
+        "--ready-file",
+        str(restored.ready_file),
+        "--runtimes-dir",
+        str(pathlib.Path(os.environ.get("HEARTH_RUNTIMES", HEARTH.parents[1] / "runtimes"))),
     ]
     return restored.start()
 
@@ -173,8 +190,10 @@ def test_an_invalid_backup_is_refused_with_one_line(tmp_path):
         hearth("backup", file, "--data-dir", tmp_path / "c" / "data")
         other = tmp_path / "other.tar"
         hearth("backup", other, "--data-dir", tmp_path / "c" / "data")
-        names, again = (subprocess.run(["tar", "tf", one], capture_output=True, text=True, check=True).stdout.splitlines()
-                        for one in (file, other))
+        names, again = (
+            subprocess.run(["tar", "tf", one], capture_output=True, text=True, check=True).stdout.splitlines()
+            for one in (file, other)
+        )
         assert names[:2] == ["manifest.json", "metadata.json"] and names[-1] == "digest.sha256", names
         assert again == names, "asked twice, it has the same code, which goes by its digest"
     finally:
@@ -201,7 +220,10 @@ def test_an_invalid_backup_is_refused_with_one_line(tmp_path):
     data.mkdir()
     (data / "precious").write_text("x")
     refused(hearth("restore", file, "--data-dir", data, check=False), "not empty")
-    refused(hearth("backup", tmp_path / "none.tar", "--data-dir", tmp_path / "c" / "data", check=False), "no controller answers")
+    refused(
+        hearth("backup", tmp_path / "none.tar", "--data-dir", tmp_path / "c" / "data", check=False),
+        "no controller answers",
+    )
     assert not (tmp_path / "none.tar").exists()
 
 
@@ -214,8 +236,11 @@ def test_a_backup_that_is_interrupted_leaves_nothing(tmp_path):
 
     def begun(number):
         # Whoever started these tests may have had them ignore the signal, and children inherit that.
-        process = subprocess.Popen([str(HEARTH), "backup", str(file), "--data-dir", str(data)], stderr=subprocess.DEVNULL,
-                                   preexec_fn=lambda: signal.signal(number, signal.SIG_DFL))
+        process = subprocess.Popen(
+            [str(HEARTH), "backup", str(file), "--data-dir", str(data)],
+            stderr=subprocess.DEVNULL,
+            preexec_fn=lambda: signal.signal(number, signal.SIG_DFL),
+        )
         until(lambda: left() or process.poll() is not None, "the backup writes or ends")
         return process if process.poll() is None else None
 
@@ -254,7 +279,8 @@ def test_a_disaster_is_recovered_from_with_the_same_cluster_id(tmp_path):
         shutil.rmtree(data / "worker-101", ignore_errors=True)
         return shutil.copytree(tmp_path / "c" / "data" / "worker-101", data / "worker-101", symlinks=True)
 
-    # The worker's data dir of before the disaster is used again. What it had started ends a moment after it, and files go meanwhile.
+    # The worker's data dir of before the disaster is used again. What it had started ends a moment after it, and files
+    # go meanwhile.
     until(copied, "the worker's data dir is copied")
     restored = start_restored(data, tmp_path)
     try:

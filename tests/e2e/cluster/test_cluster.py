@@ -53,7 +53,8 @@ class Load(Threads):
                         self.gaps.append(time.monotonic() - last)
                     last = time.monotonic()
             except botocore.exceptions.EndpointConnectionError as error:
-                # Nobody listens while a gateway starts: how often that is met says how slow the machine is, not what fails.
+                # Nobody listens while a gateway starts: how often that is met says how slow the machine is, not what
+                # fails.
                 with self.lock:
                     self.errors.append(str(error))
                 self.stopping.wait(0.02)
@@ -104,8 +105,10 @@ def test_every_node_can_be_killed_under_load(three):
             progress(load, 20)
             three.wait_restarted(node)
             progress(load, 20)
-    print(f"answered {load.answered}, failed {load.failed}, created {len(load.acknowledged)}, "
-          f"longest gap {max(load.gaps):.2f} s, errors {sorted(set(map(str, load.errors)))[:8]}")
+    print(
+        f"answered {load.answered}, failed {load.failed}, created {len(load.acknowledged)}, "
+        f"longest gap {max(load.gaps):.2f} s, errors {sorted(set(map(str, load.errors)))[:8]}"
+    )
     assert not load.wrong, load.wrong[:5]
     assert load.failed <= 0.2 * load.answered, (load.failed, load.answered, load.errors[-5:])
     found = {
@@ -123,10 +126,13 @@ def test_a_killed_leader_is_replaced_within_two_seconds(three):
     create(client, "moved", {"app.py": APP.format(tag="moved")})
 
     def written():
-        client.tag_resource(Resource="arn:aws:lambda:us-east-1:000000000000:function:moved", Tags={"t": str(time.monotonic())})
+        client.tag_resource(
+            Resource="arn:aws:lambda:us-east-1:000000000000:function:moved", Tags={"t": str(time.monotonic())}
+        )
         return True
 
-    # A busy machine may keep the others from running for as long: then another leader is killed. test_failover has the distribution.
+    # A busy machine may keep the others from running for as long: then another leader is killed. test_failover has the
+    # distribution.
     took = []
     while len(took) < 5 and not any(seconds < 2.0 for seconds in took):
         node = until(three.leader, "a leader")
@@ -144,7 +150,10 @@ def test_with_every_controller_stopped_invocations_go_on(three):
     create(client, "steady", {"app.py": APP.format(tag="steady")}, Timeout=10)
     # The other gateway hears a moment later that it is active, and then nobody could be asked.
     for endpoint in three.info["endpoints"]:
-        assert until(lambda: invoke(three.client(endpoint), "steady", 0)[1], f"an answer of {endpoint}") == ["steady", 0]
+        assert until(lambda: invoke(three.client(endpoint), "steady", 0)[1], f"an answer of {endpoint}") == [
+            "steady",
+            0,
+        ]
     controllers = three.nodes("controller")
     for node in controllers:
         os.kill(node["pid"], signal.SIGSTOP)
@@ -160,8 +169,10 @@ def test_with_every_controller_stopped_invocations_go_on(three):
     finally:
         for node in controllers:
             os.kill(node["pid"], signal.SIGCONT)
-    until(lambda: client.tag_resource(
-        Resource="arn:aws:lambda:us-east-1:000000000000:function:steady", Tags={"a": "b"}), "writes again")
+    until(
+        lambda: client.tag_resource(Resource="arn:aws:lambda:us-east-1:000000000000:function:steady", Tags={"a": "b"}),
+        "writes again",
+    )
 
 
 def test_a_gateway_that_starts_without_controllers_accepts_no_message(three):
@@ -169,15 +180,28 @@ def test_a_gateway_that_starts_without_controllers_accepts_no_message(three):
     gateway = three.nodes("gateway")[1]
     events, sns, sqs = (three.client(three.info["endpoints"][1], service) for service in ("events", "sns", "sqs"))
     arn = "arn:aws:sqs:us-east-1:000000000000:early"
-    allowed = {"Effect": "Allow", "Principal": {"Service": ["events.amazonaws.com", "sns.amazonaws.com"]}, "Action": "sqs:*", "Resource": arn}
+    allowed = {
+        "Effect": "Allow",
+        "Principal": {"Service": ["events.amazonaws.com", "sns.amazonaws.com"]},
+        "Action": "sqs:*",
+        "Resource": arn,
+    }
     policy = json.dumps({"Version": "2012-10-17", "Statement": [allowed]})
     url = until(lambda: sqs.create_queue(QueueName="early", Attributes={"Policy": policy}), "a queue")["QueueUrl"]
     topic = until(lambda: sns.create_topic(Name="early"), "a topic")["TopicArn"]
-    until(lambda: sns.subscribe(TopicArn=topic, Protocol="sqs", Endpoint=arn, Attributes={"RawMessageDelivery": "true"}), "a subscription")
+    until(
+        lambda: sns.subscribe(TopicArn=topic, Protocol="sqs", Endpoint=arn, Attributes={"RawMessageDelivery": "true"}),
+        "a subscription",
+    )
     until(lambda: events.put_rule(Name="early", EventPattern='{"source": ["early"]}'), "a rule")
     until(lambda: events.put_targets(Rule="early", Targets=[{"Id": "1", "Arn": arn, "Input": "1"}]), "a target")
-    sends = [lambda: events.put_events(Entries=[{"Source": "early", "DetailType": "d", "Detail": "{}"}])["FailedEntryCount"] == 0,
-             lambda: sns.publish(TopicArn=topic, Message="2"), lambda: sqs.send_message(QueueUrl=url, MessageBody="3")]
+    sends = [
+        lambda: (
+            events.put_events(Entries=[{"Source": "early", "DetailType": "d", "Detail": "{}"}])["FailedEntryCount"] == 0
+        ),
+        lambda: sns.publish(TopicArn=topic, Message="2"),
+        lambda: sqs.send_message(QueueUrl=url, MessageBody="3"),
+    ]
 
     def status(send):
         try:
@@ -201,7 +225,9 @@ def test_a_gateway_that_starts_without_controllers_accepts_no_message(three):
     bodies = set()
 
     def received():
-        bodies.update(message["Body"] for message in sqs.receive_message(QueueUrl=url, WaitTimeSeconds=1).get("Messages", []))
+        bodies.update(
+            message["Body"] for message in sqs.receive_message(QueueUrl=url, WaitTimeSeconds=1).get("Messages", [])
+        )
         return bodies == {"1", "2", "3"}
 
     until(received, "each accepted message arrives")
@@ -242,6 +268,7 @@ def test_nothing_is_left_after_a_stop(tmp_path):
 
 def test_a_full_disk_refuses_code_and_corrupts_nothing(tmp_path):
     import subprocess
+
     disk = tmp_path / "disk"
     disk.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=96m", "hearth-test", str(disk)], check=True)

@@ -1,5 +1,5 @@
-"""Environment variables of functions at rest: no disk and no backup holds them in clear, and who has no key runs nothing without them.
-The secrets of access keys are searched for with them."""
+"""Environment variables of functions at rest: no disk and no backup holds them in clear, and who has no key runs
+nothing without them. The secrets of access keys are searched for with them."""
 
 import base64
 import json
@@ -64,7 +64,10 @@ def test_root_credentials_of_the_environment_replace_the_stored_ones(tmp_path, m
     monkeypatch.setenv("HEARTH_SECRET_ACCESS_KEY", "other")
     cluster.start()
     try:
-        assert cluster.client(service="ssm", retries=4).get_parameter(Name="p", WithDecryption=True)["Parameter"]["Value"] == MARKER
+        assert (
+            cluster.client(service="ssm", retries=4).get_parameter(Name="p", WithDecryption=True)["Parameter"]["Value"]
+            == MARKER
+        )
     finally:
         cluster.stop()
 
@@ -147,7 +150,9 @@ def test_functions_run_again_once_the_controllers_have_the_right_key_back(tmp_pa
         right = file.read_text()
 
         def restart_controller(key, old):
-            rotated = right.replace('"the-right-key"', f'"{key}"').replace("old_keys = []", f"old_keys = {json.dumps(old)}")
+            rotated = right.replace('"the-right-key"', f'"{key}"').replace(
+                "old_keys = []", f"old_keys = {json.dumps(old)}"
+            )
             assert all(name in rotated for name in old)
             file.write_text(rotated)
             restart("controller")

@@ -84,7 +84,8 @@ def test_an_addition_that_was_killed_in_the_middle_is_finished_by_the_next(tmp_p
 
 
 def test_a_controller_that_lost_its_disk_says_so_and_joins_as_a_new_one(tmp_path):
-    """Its data directory is gone but for the certificate, as after a replaced disk. It may have acknowledged what it has lost."""
+    """Its data directory is gone but for the certificate, as after a replaced disk. It may have acknowledged what it
+    has lost."""
     cluster = Cluster(tmp_path / "c", controllers=3).start()
     joined = None
     try:
@@ -114,7 +115,11 @@ def test_a_controller_that_lost_its_disk_says_so_and_joins_as_a_new_one(tmp_path
 
         def ask(*words):
             # The lost one's port is tried too, and its supervisor keeps starting it.
-            others = [n["addr"] for n in json.loads((data / "cluster.json").read_text())["nodes"] if n["role"] == "controller" and n["id"] != lost]
+            others = [
+                n["addr"]
+                for n in json.loads((data / "cluster.json").read_text())["nodes"]
+                if n["role"] == "controller" and n["id"] != lost
+            ]
             return controllers(*words, "--controller", others[0], "--data-dir", data)
 
         code, text, error = ask("remove", lost)

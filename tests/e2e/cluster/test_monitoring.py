@@ -26,18 +26,36 @@ def ask(cluster, client, tmp_path_factory):
     invoke(client, "monitored")
     directory, address = tmp_path_factory.mktemp("prometheus"), f"127.0.0.1:{free_port()}"
     targets = [node["admin_addr"] for node in cluster.info["nodes"]]
-    (directory / "options.yaml").write_text(json.dumps({
-        "global": {"scrape_interval": "1s", "evaluation_interval": "1s"}, "rule_files": [str(FOLDER / "alerts.yaml")],
-        "scrape_configs": [{"job_name": "hearth", "static_configs": [{"targets": targets}]}]}))
-    server = subprocess.Popen(["prometheus", f"--config.file={directory}/options.yaml", f"--storage.tsdb.path={directory}/data",
-                               f"--web.listen-address={address}", "--log.level=warn"])
+    (directory / "options.yaml").write_text(
+        json.dumps(
+            {
+                "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
+                "rule_files": [str(FOLDER / "alerts.yaml")],
+                "scrape_configs": [{"job_name": "hearth", "static_configs": [{"targets": targets}]}],
+            }
+        )
+    )
+    server = subprocess.Popen(
+        [
+            "prometheus",
+            f"--config.file={directory}/options.yaml",
+            f"--storage.tsdb.path={directory}/data",
+            f"--web.listen-address={address}",
+            "--log.level=warn",
+        ]
+    )
 
     def ask(path, **query):
-        with urllib.request.urlopen(f"http://{address}/api/v1/{path}?{urllib.parse.urlencode(query)}", timeout=10) as answer:
+        with urllib.request.urlopen(
+            f"http://{address}/api/v1/{path}?{urllib.parse.urlencode(query)}", timeout=10
+        ) as answer:
             return json.load(answer)["data"]
 
     try:
-        until(lambda: len(ask("query", query="rate(hearth_process_cpu_seconds_total[1m])")["result"]) == len(targets), "two scrapes")
+        until(
+            lambda: len(ask("query", query="rate(hearth_process_cpu_seconds_total[1m])")["result"]) == len(targets),
+            "two scrapes",
+        )
         yield ask
     finally:
         server.kill()
@@ -61,4 +79,7 @@ def test_every_panel_has_values(ask):
 def test_every_rule_is_evaluated_and_the_cluster_has_a_leader(ask):
     rules = lambda: {rule["name"]: rule for rule in ask("rules")["groups"][0]["rules"]}
     until(lambda: all(rule["health"] == "ok" for rule in rules().values()), "all rules are evaluated")
-    until(lambda: {rules()[name]["state"] for name in ("HearthNoLeader", "HearthWorkerLost")} == {"inactive"}, "no alert about nodes")
+    until(
+        lambda: {rules()[name]["state"] for name in ("HearthNoLeader", "HearthWorkerLost")} == {"inactive"},
+        "no alert about nodes",
+    )

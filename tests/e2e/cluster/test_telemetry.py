@@ -45,8 +45,12 @@ def stopped(*nodes):
 
 LABEL = r'[a-zA-Z_][a-zA-Z0-9_]*="(?:[^"\\\n]|\\["\\n])*"'
 SAMPLE = re.compile(rf"([a-zA-Z_:][a-zA-Z0-9_:]*)(?:\{{(?:{LABEL}(?:,{LABEL})*)?\}})? (\S+)")
-SUFFIXES = {"counter": ("_total", "_created"), "gauge": ("",), "info": ("_info",),
-            "histogram": ("_bucket", "_sum", "_count", "_created")}
+SUFFIXES = {
+    "counter": ("_total", "_created"),
+    "gauge": ("",),
+    "info": ("_info",),
+    "histogram": ("_bucket", "_sum", "_count", "_created"),
+}
 
 
 def samples(text):
@@ -94,7 +98,11 @@ def test_metrics_and_health_tell_the_truth(tmp_path):
         assert not documented() - known, "documents name metrics that there are not"
 
         def leading():
-            return [node for node in controllers if dict(samples(page(cluster, node, "/metrics")[1]))["hearth_raft_is_leader"] == 1]
+            return [
+                node
+                for node in controllers
+                if dict(samples(page(cluster, node, "/metrics")[1]))["hearth_raft_is_leader"] == 1
+            ]
 
         # A busy machine may have an election just now.
         leaders = until(lambda: len(now := leading()) == 1 and now, "one controller leads")
@@ -107,7 +115,9 @@ def test_metrics_and_health_tell_the_truth(tmp_path):
 
         left = next(node for node in controllers if node is not leaders[0])
         with stopped(*(node for node in controllers if node is not left)):
-            until(lambda: (p := page(cluster, left, "/readyz"))[0] == 503 and "consensus" in p[1], "no quorum, not ready")
+            until(
+                lambda: (p := page(cluster, left, "/readyz"))[0] == 503 and "consensus" in p[1], "no quorum, not ready"
+            )
             assert page(cluster, left, "/healthz")[0] == 200
         for node in cluster.info["nodes"]:
             until(lambda node=node: page(cluster, node, "/readyz")[0] == 200, "ready again")
@@ -145,6 +155,7 @@ class Collector(otlp_grpc.TraceServiceServicer):
 
     def of_invocation(self, request_id):
         """Every span of the trace the request is in."""
+
         def has(span):
             return any(a.key == "request_id" and a.value.string_value == request_id for a in span.attributes)
 
@@ -164,6 +175,7 @@ class Collector(otlp_grpc.TraceServiceServicer):
 @contextlib.contextmanager
 def header(client, name, value):
     """Every request of the client has this header, unsigned as a proxy's would be."""
+
     def add(request, **_):
         request.headers[name] = value
 
@@ -204,8 +216,9 @@ def test_an_invocation_is_one_trace_through_gateway_and_worker(tmp_path):
         trace_id, parent = "0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331"
         with header(client, "traceparent", f"00-{trace_id}-{parent}-01"):
             warm = invoke(client, "f", 2)[0]["ResponseMetadata"]["RequestId"]
-        found = collector.phases(warm, ("hearth-gateway", {"request", "auth", "route", "send", "function"}),
-                                 ("hearth-worker", {"invoke"}))
+        found = collector.phases(
+            warm, ("hearth-gateway", {"request", "auth", "route", "send", "function"}), ("hearth-worker", {"invoke"})
+        )
         [request] = [span for _, span in found if span.name == "request"]
         assert request.trace_id.hex() == trace_id
         assert request.parent_span_id.hex() == parent
@@ -242,7 +255,9 @@ def test_a_runtime_installed_later_is_noticed(tmp_path):
         (mine / ".copy").rename(mine / "python3.11")
         until(lambda: "runtimes of a worker changed" in cluster.output(), "the worker tells")
         client.update_function_configuration(FunctionName="f", Timeout=5)
-        until(lambda: client.get_function_configuration(FunctionName="f")["LastUpdateStatus"] == "Successful", "updated")
+        until(
+            lambda: client.get_function_configuration(FunctionName="f")["LastUpdateStatus"] == "Successful", "updated"
+        )
         active(client, "f")
         assert invoke(client, "f", 3)[1] == 3
     finally:

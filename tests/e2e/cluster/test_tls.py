@@ -1,4 +1,5 @@
-"""TLS between nodes: on by default, who is refused and what they are told, joining with a token, renewals and a new CA under load."""
+"""TLS between nodes: on by default, who is refused and what they are told, joining with a token, renewals and a new CA
+under load."""
 
 import json
 import os
@@ -159,7 +160,12 @@ def test_nodes_speak_tls_by_default_and_nobody_reads_along(tls_cluster, tmp_path
     nodes.append(worker)
     until(lambda: 150 in alive_workers(tls_cluster), "the worker behind the proxy is there")
     until(lambda: len(proxy.seen) > 4_000, "it has talked")
-    for word in (b"secret-name", b"hearth.internal", cluster_id(tls_cluster).encode(), made.stdout.strip().split(".")[2].encode()):
+    for word in (
+        b"secret-name",
+        b"hearth.internal",
+        cluster_id(tls_cluster).encode(),
+        made.stdout.strip().split(".")[2].encode(),
+    ):
         assert word not in proxy.seen, word
     proxy.close()
 
@@ -267,10 +273,14 @@ def test_no_token_gives_the_name_of_an_existing_node(tls_cluster, tmp_path, node
     ]:
         role = node["role"]
         (tmp_path / role).write_text(token(tls_cluster, "--role", role).stdout)
-        joining = Node(tmp_path / f"{role}-again", role, (
-            f'node_id = {node["id"]}\ncluster_id = "{cluster_id(tls_cluster)}"\nlisten = "127.0.0.1:{free_port()}"\n'
-            f'admin_listen = "127.0.0.1:{free_port()}"\n{options}[tls]\njoin_token_file = "{tmp_path}/{role}"\n{tls}'
-        ))
+        joining = Node(
+            tmp_path / f"{role}-again",
+            role,
+            (
+                f'node_id = {node["id"]}\ncluster_id = "{cluster_id(tls_cluster)}"\nlisten = "127.0.0.1:{free_port()}"\n'
+                f'admin_listen = "127.0.0.1:{free_port()}"\n{options}[tls]\njoin_token_file = "{tmp_path}/{role}"\n{tls}'
+            ),
+        )
         nodes.append(joining)
         assert joining.process.wait(60) != 0
         assert f"there is a {role} {node['id']} already" in joining.output(), joining.output()
@@ -288,10 +298,27 @@ def test_a_forgotten_worker_gets_no_new_certificate(tmp_path):
         own = data / f"worker-{worker['id']}" / "tls" / "node.pem"
         (tmp_path / "empty").write_bytes(bytes(5))
         asked = subprocess.run(
-            ["curl", "--silent", "--insecure", "--http2", "--cert", own, "--key", own, "--include", "--data-binary", f"@{tmp_path}/empty",
-             "--header", "content-type: application/grpc", "--header", "te: trailers",
-             f"https://{controller['addr']}/hearth.internal.v1.Trust/Renew"],
-            capture_output=True, text=True, timeout=30,
+            [
+                "curl",
+                "--silent",
+                "--insecure",
+                "--http2",
+                "--cert",
+                own,
+                "--key",
+                own,
+                "--include",
+                "--data-binary",
+                f"@{tmp_path}/empty",
+                "--header",
+                "content-type: application/grpc",
+                "--header",
+                "te: trailers",
+                f"https://{controller['addr']}/hearth.internal.v1.Trust/Renew",
+            ],
+            capture_output=True,
+            text=True,
+            timeout=30,
         )
         assert "grpc-status: 7" in asked.stdout, asked
         assert f"worker/{worker['id']} is no node of this cluster" in urllib.parse.unquote(asked.stdout), asked
@@ -346,17 +373,35 @@ def test_a_node_without_a_certificate_does_not_start_beyond_loopback(tls_cluster
 def test_a_gateway_that_listens_everywhere_is_listed_where_it_is_reached(tls_cluster, tmp_path, nodes):
     name, port = cluster_id(tls_cluster), free_port()
     issued = hearth(
-        "ca", "issue", "--ca", tls_cluster.data_dir / "data" / "ca", "--role", "gateway", "--id", 290, "--cluster-id", name, "--out", tmp_path / "tls",
+        "ca",
+        "issue",
+        "--ca",
+        tls_cluster.data_dir / "data" / "ca",
+        "--role",
+        "gateway",
+        "--id",
+        290,
+        "--cluster-id",
+        name,
+        "--out",
+        tmp_path / "tls",
     )
     assert issued.returncode == 0, issued.stderr
     controllers = json.dumps([node["addr"] for node in tls_cluster.nodes("controller")])
-    gateway = Node(tmp_path / "g", "gateway", (
-        f'node_id = 290\ncluster_id = "{name}"\nlisten = "0.0.0.0:{port}"\nadmin_listen = "127.0.0.1:0"\ncontrollers = {controllers}\n'
-        f'access_key_id = "a"\nsecret_access_key = "b"\n[tls]\nmode = "on"\ndir = "{tmp_path / "tls"}"\n'
-    ))
+    gateway = Node(
+        tmp_path / "g",
+        "gateway",
+        (
+            f'node_id = 290\ncluster_id = "{name}"\nlisten = "0.0.0.0:{port}"\nadmin_listen = "127.0.0.1:0"\ncontrollers = {controllers}\n'
+            f'access_key_id = "a"\nsecret_access_key = "b"\n[tls]\nmode = "on"\ndir = "{tmp_path / "tls"}"\n'
+        ),
+    )
     nodes.append(gateway)
-    listed = lambda: [node["addr"] for node in json.loads(
-        hearth("nodes", "--json", "--data-dir", tls_cluster.data_dir / "data").stdout)["nodes"] if node["id"] == 290]
+    listed = lambda: [
+        node["addr"]
+        for node in json.loads(hearth("nodes", "--json", "--data-dir", tls_cluster.data_dir / "data").stdout)["nodes"]
+        if node["id"] == 290
+    ]
     assert until(listed, f"the gateway is listed: {gateway.output()}") == [f"127.0.0.1:{port}"]
 
 
@@ -365,7 +410,9 @@ class Load:
 
     def __init__(self, cluster, name, threads=3):
         self.done, self.failed, self.stop, self.cluster = 0, [], threading.Event(), cluster
-        self.threads = [threading.Thread(target=self.run, args=(cluster.client(), name), daemon=True) for _ in range(threads)]
+        self.threads = [
+            threading.Thread(target=self.run, args=(cluster.client(), name), daemon=True) for _ in range(threads)
+        ]
         for thread in self.threads:
             thread.start()
 
@@ -393,10 +440,17 @@ def test_certificates_are_renewed_under_load_without_a_failed_request(tmp_path):
         create(client, "f", APP, Timeout=30)
         load = Load(cluster, "f")
         nodes = cluster.info["nodes"]
-        files = {node["id"]: cluster.data_dir / "data" / f"{node['role']}-{node['id']}" / "tls" / "node.pem" for node in nodes}
+        files = {
+            node["id"]: cluster.data_dir / "data" / f"{node['role']}-{node['id']}" / "tls" / "node.pem"
+            for node in nodes
+        }
         begun = time.monotonic()
         first = {id: file.read_bytes() for id, file in files.items()}
-        until(lambda: all(file.read_bytes() != first[id] for id, file in files.items()), "every certificate is a new one", 60)
+        until(
+            lambda: all(file.read_bytes() != first[id] for id, file in files.items()),
+            "every certificate is a new one",
+            60,
+        )
         second = {id: file.read_bytes() for id, file in files.items()}
         until(lambda: all(file.read_bytes() != second[id] for id, file in files.items()), "and again", 60)
         # The first ones have expired; a node that starts now has to make every connection anew.
@@ -430,7 +484,10 @@ def test_the_ca_is_replaced_under_load_without_a_failed_request(tmp_path):
 
         everywhere = lambda holds: all(holds(metrics(node)) for node in nodes)
         rotate("begin")
-        until(lambda: everywhere(lambda m: len(m["trusted"]) == 2 and m["issuer"] == old), "both CAs are trusted everywhere")
+        until(
+            lambda: everywhere(lambda m: len(m["trusted"]) == 2 and m["issuer"] == old),
+            "both CAs are trusted everywhere",
+        )
         rotate("switch")
         until(lambda: everywhere(lambda m: m["issuer"] != old), "every certificate is of the new CA")
         rotate("finish")
@@ -464,8 +521,13 @@ def test_a_ca_that_is_replaced_without_waiting_locks_nobody_out(tmp_path):
         both = (ca / "ca.pem").read_bytes()
         rotate("switch")
         rotate("finish")
-        logs = [cluster.data_dir / "data" / "logs" / f"controller-{node['id']}.log" for node in cluster.nodes("controller")]
-        until(lambda: all("do not have the one that signed" in log.read_text() for log in logs), "controllers keep the CA they are of")
+        logs = [
+            cluster.data_dir / "data" / "logs" / f"controller-{node['id']}.log" for node in cluster.nodes("controller")
+        ]
+        until(
+            lambda: all("do not have the one that signed" in log.read_text() for log in logs),
+            "controllers keep the CA they are of",
+        )
         # This one makes all its connections anew.
         worker = cluster.nodes("worker")[0]
         cluster.kill(worker)
@@ -475,9 +537,15 @@ def test_a_ca_that_is_replaced_without_waiting_locks_nobody_out(tmp_path):
 
         # With the old CA back in the file, the replacement goes on where it was.
         (ca / "ca.pem").write_bytes(both)
-        until(lambda: all(metrics(node)["issuer"] not in ("", old) for node in nodes), "every certificate is of the new CA")
+        until(
+            lambda: all(metrics(node)["issuer"] not in ("", old) for node in nodes),
+            "every certificate is of the new CA",
+        )
         rotate("finish")
-        until(lambda: all(metrics(node)["trusted"] == [metrics(node)["issuer"]] for node in nodes), "the old CA is trusted nowhere")
+        until(
+            lambda: all(metrics(node)["trusted"] == [metrics(node)["issuer"]] for node in nodes),
+            "the old CA is trusted nowhere",
+        )
         create(client, "g", APP)
     finally:
         cluster.stop()
@@ -495,11 +563,17 @@ def test_a_controller_with_an_expired_certificate_names_the_remedy(tmp_path, nod
     # Certificates count whole seconds.
     issued = time.time()
     until(lambda: time.time() > issued + 2, "the certificate has expired")
-    nodes.append(Node(home, "controller", (
-        f'node_id = 1\ncluster_id = "late"\nlisten = "127.0.0.1:{port}"\nadmin_listen = "127.0.0.1:{free_port()}"\n'
-        f'data_dir = "{home}/data"\n[peers]\n1 = "127.0.0.1:{port}"\n'
-        f'[tls]\nmode = "on"\nca = "{ca}/ca.pem"\nca_key = "{ca}/ca.key"\ncheck_every = "200ms"\n'
-    )))
+    nodes.append(
+        Node(
+            home,
+            "controller",
+            (
+                f'node_id = 1\ncluster_id = "late"\nlisten = "127.0.0.1:{port}"\nadmin_listen = "127.0.0.1:{free_port()}"\n'
+                f'data_dir = "{home}/data"\n[peers]\n1 = "127.0.0.1:{port}"\n'
+                f'[tls]\nmode = "on"\nca = "{ca}/ca.pem"\nca_key = "{ca}/ca.key"\ncheck_every = "200ms"\n'
+            ),
+        )
+    )
     until(lambda: "hearth ca issue --role controller --id 1" in nodes[0].output(), "it says what to do")
     issue("controller", home / "data" / "tls", "--id", 1)
     issue("operator", tmp_path / "operator")
@@ -528,7 +602,21 @@ class OwnCa:
         self.dir = directory
         self.dir.mkdir()
         v3 = "basicConstraints=critical,CA:TRUE\nkeyUsage=critical,keyCertSign,cRLSign\n"
-        self.openssl("req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", "root.key", "-out", "root.pem", "-days", "30", "-subj", "/CN=Our root")
+        self.openssl(
+            "req",
+            "-x509",
+            "-newkey",
+            "rsa:2048",
+            "-nodes",
+            "-keyout",
+            "root.key",
+            "-out",
+            "root.pem",
+            "-days",
+            "30",
+            "-subj",
+            "/CN=Our root",
+        )
         self.sign("middle", "/CN=Our nodes", v3, "root")
 
     def openssl(self, *words):
@@ -537,16 +625,47 @@ class OwnCa:
 
     def sign(self, name, subject, extensions, issuer):
         (self.dir / f"{name}.ext").write_text(extensions)
-        self.openssl("req", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-keyout", f"{name}.key", "-out", f"{name}.csr", "-subj", subject)
         self.openssl(
-            "x509", "-req", "-in", f"{name}.csr", "-CA", f"{issuer}.pem", "-CAkey", f"{issuer}.key", "-CAcreateserial", "-days", "10",
-            "-extfile", f"{name}.ext", "-out", f"{name}.pem",
+            "req",
+            "-newkey",
+            "ec",
+            "-pkeyopt",
+            "ec_paramgen_curve:prime256v1",
+            "-nodes",
+            "-keyout",
+            f"{name}.key",
+            "-out",
+            f"{name}.csr",
+            "-subj",
+            subject,
+        )
+        self.openssl(
+            "x509",
+            "-req",
+            "-in",
+            f"{name}.csr",
+            "-CA",
+            f"{issuer}.pem",
+            "-CAkey",
+            f"{issuer}.key",
+            "-CAcreateserial",
+            "-days",
+            "10",
+            "-extfile",
+            f"{name}.ext",
+            "-out",
+            f"{name}.pem",
         )
 
     def node(self, role, id):
         """Certificate and key for a node; a new pair at each call."""
         name = f"{role}-{id}"
-        self.sign(name, f"/CN={name}", f"subjectAltName=URI:hearth://own/{role}/{id}\nextendedKeyUsage=clientAuth,serverAuth\n", "middle")
+        self.sign(
+            name,
+            f"/CN={name}",
+            f"subjectAltName=URI:hearth://own/{role}/{id}\nextendedKeyUsage=clientAuth,serverAuth\n",
+            "middle",
+        )
         chain = (self.dir / f"{name}.pem").read_text() + (self.dir / "middle.pem").read_text()
         (self.dir / f"{name}.chain").write_text(chain)
         return f'mode = "on"\nca = "{self.dir}/root.pem"\ncert = "{self.dir}/{name}.chain"\nkey = "{self.dir}/{name}.key"\ncheck_every = "200ms"\n'
@@ -556,20 +675,47 @@ def test_an_operator_brings_certificates_of_another_ca_and_replaces_them(tmp_pat
     ca = OwnCa(tmp_path / "ca")
     controller, worker, gateway, admin = (free_port() for _ in range(4))
     common = 'cluster_id = "own"\nadmin_listen = "127.0.0.1:%d"\n'
-    nodes.append(Node(tmp_path / "c", "controller", (
-        f'node_id = 1\nlisten = "127.0.0.1:{controller}"\ndata_dir = "{tmp_path}/c/data"\n' + common % admin
-        + f'[peers]\n1 = "127.0.0.1:{controller}"\n[tls]\n' + ca.node("controller", 1)
-    )))
-    nodes.append(Node(tmp_path / "w", "worker", (
-        f'node_id = 101\nlisten = "127.0.0.1:{worker}"\ndata_dir = "{tmp_path}/w/data"\ncontrollers = ["127.0.0.1:{controller}"]\n'
-        f'runtimes_dir = "{RUNTIMES}"\nmemory_mib = 1024\n' + common % free_port() + "[tls]\n" + ca.node("worker", 101)
-    )))
-    nodes.append(Node(tmp_path / "g", "gateway", (
-        f'node_id = 201\nlisten = "127.0.0.1:{gateway}"\ncontrollers = ["127.0.0.1:{controller}"]\naccess_key_id = "AKIAOWN"\n'
-        f'secret_access_key = "own"\n' + common % free_port() + "[tls]\n" + ca.node("gateway", 201)
-    )))
+    nodes.append(
+        Node(
+            tmp_path / "c",
+            "controller",
+            (
+                f'node_id = 1\nlisten = "127.0.0.1:{controller}"\ndata_dir = "{tmp_path}/c/data"\n'
+                + common % admin
+                + f'[peers]\n1 = "127.0.0.1:{controller}"\n[tls]\n'
+                + ca.node("controller", 1)
+            ),
+        )
+    )
+    nodes.append(
+        Node(
+            tmp_path / "w",
+            "worker",
+            (
+                f'node_id = 101\nlisten = "127.0.0.1:{worker}"\ndata_dir = "{tmp_path}/w/data"\ncontrollers = ["127.0.0.1:{controller}"]\n'
+                f'runtimes_dir = "{RUNTIMES}"\nmemory_mib = 1024\n'
+                + common % free_port()
+                + "[tls]\n"
+                + ca.node("worker", 101)
+            ),
+        )
+    )
+    nodes.append(
+        Node(
+            tmp_path / "g",
+            "gateway",
+            (
+                f'node_id = 201\nlisten = "127.0.0.1:{gateway}"\ncontrollers = ["127.0.0.1:{controller}"]\naccess_key_id = "AKIAOWN"\n'
+                f'secret_access_key = "own"\n' + common % free_port() + "[tls]\n" + ca.node("gateway", 201)
+            ),
+        )
+    )
     client = boto3.client(
-        "lambda", endpoint_url=f"http://127.0.0.1:{gateway}", region_name="us-east-1", aws_access_key_id="AKIAOWN", aws_secret_access_key="own",
+        "lambda",
+        endpoint_url=f"http://127.0.0.1:{gateway}",
+        region_name="us-east-1",
+        aws_access_key_id="AKIAOWN",
+        aws_secret_access_key="own",
     )
     until(lambda: client.list_functions() is not None, "the gateway answers")
     create(client, "f", APP)

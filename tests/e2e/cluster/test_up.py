@@ -90,7 +90,9 @@ def test_try_shows_whether_a_cluster_works(cluster):
     assert done.returncode == 0, f"with the variables of AWS clients: {done.stderr}"
     done = hearth("try", "--gateway", gateway, "--for", "1s", env=env)
     assert done.returncode == 0 and " invocations, 0 failed" in done.stdout, done.stderr
-    assert not [f for f in cluster.client().list_functions()["Functions"] if f["FunctionName"].startswith("hearth-try-")]
+    assert not [
+        f for f in cluster.client().list_functions()["Functions"] if f["FunctionName"].startswith("hearth-try-")
+    ]
     refused(hearth("try", "--gateway", gateway, env={**env, "HEARTH_SECRET_ACCESS_KEY": "wrong"}), "make a function")
 
 
@@ -103,7 +105,11 @@ def test_a_port_in_use_is_named(tmp_path):
 
 
 def test_an_address_of_another_machine_is_named(tmp_path):
-    refused(hearth("up", "--data-dir", tmp_path, "--listen", "192.0.2.1:9100"), "192.0.2.1:9100 is not an address of this machine", "--listen")
+    refused(
+        hearth("up", "--data-dir", tmp_path, "--listen", "192.0.2.1:9100"),
+        "192.0.2.1:9100 is not an address of this machine",
+        "--listen",
+    )
 
 
 def test_two_controllers_are_refused(tmp_path):
@@ -134,9 +140,25 @@ def test_without_root_it_says_what_is_needed():
         shutil.copy(HEARTH, binary)
         binary.chmod(0o755)
         done = subprocess.run(
-            ["setpriv", "--reuid", "65534", "--regid", "65534", "--clear-groups", str(binary), "up", "--data-dir",
-             f"{directory}/d", "--listen", "127.0.0.1:0", "--runtimes-dir", str(RUNTIMES)],
-            capture_output=True, text=True, timeout=150,
+            [
+                "setpriv",
+                "--reuid",
+                "65534",
+                "--regid",
+                "65534",
+                "--clear-groups",
+                str(binary),
+                "up",
+                "--data-dir",
+                f"{directory}/d",
+                "--listen",
+                "127.0.0.1:0",
+                "--runtimes-dir",
+                str(RUNTIMES),
+            ],
+            capture_output=True,
+            text=True,
+            timeout=150,
         )
     refused(done, "root")
 
@@ -156,7 +178,10 @@ def test_the_data_dir_of_another_cluster_is_refused(tmp_path):
 def test_a_data_dir_is_used_by_one_cluster_at_a_time(tmp_path):
     cluster = Cluster(tmp_path).start()
     try:
-        refused(hearth("up", "--data-dir", tmp_path / "data", "--listen", "127.0.0.1:0", "--runtimes-dir", RUNTIMES), "in use")
+        refused(
+            hearth("up", "--data-dir", tmp_path / "data", "--listen", "127.0.0.1:0", "--runtimes-dir", RUNTIMES),
+            "in use",
+        )
     finally:
         cluster.stop()
 
@@ -166,9 +191,15 @@ def test_auth_any_takes_every_credential_and_twelve_digits_are_the_account(tmp_p
 
     cluster = Cluster(tmp_path, extra=["--auth", "any"]).start()
     try:
+
         def client(key):
-            return boto3.client("lambda", endpoint_url=cluster.info["endpoint"], region_name="us-east-1",
-                                aws_access_key_id=key, aws_secret_access_key="anything")
+            return boto3.client(
+                "lambda",
+                endpoint_url=cluster.info["endpoint"],
+                region_name="us-east-1",
+                aws_access_key_id=key,
+                aws_secret_access_key="anything",
+            )
 
         mine, theirs = client("111122223333"), client("test")
         made = create(mine, "f", {"app.py": "def handler(e, c):\n    return c.invoked_function_arn\n"})
@@ -208,7 +239,9 @@ def test_a_cluster_without_the_runtime_says_what_to_do(tmp_path):
     try:
         client = cluster.client()
         create(client, "f", {"app.py": "x"}, wait=False)
-        failed = until(lambda: (d := client.get_function_configuration(FunctionName="f"))["State"] == "Failed" and d, "Failed")
+        failed = until(
+            lambda: (d := client.get_function_configuration(FunctionName="f"))["State"] == "Failed" and d, "Failed"
+        )
         assert "hearth runtime install python3.11" in failed["StateReason"], failed
     finally:
         cluster.stop()
@@ -218,8 +251,10 @@ class WithoutCgroups(Cluster):
     """`hearth up` in a mount namespace without any cgroup mount; the host's own mounts stay as they are."""
 
     def command(self):
-        hide = ("awk '$3 ~ /^cgroup2?$/ {print $2}' /proc/mounts | tac | while read -r m; do umount \"$m\" || exit 9; done; "
-                "! grep -qE ' cgroup2? ' /proc/mounts && exec \"$@\"")
+        hide = (
+            "awk '$3 ~ /^cgroup2?$/ {print $2}' /proc/mounts | tac | while read -r m; do umount \"$m\" || exit 9; done; "
+            "! grep -qE ' cgroup2? ' /proc/mounts && exec \"$@\""
+        )
         return ["unshare", "-m", "--propagation", "private", "sh", "-c", hide, "sh", *super().command()]
 
 

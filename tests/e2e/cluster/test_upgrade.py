@@ -1,5 +1,6 @@
-"""An upgrade as docs/operate/multi-node.md has it: nodes of an earlier release are replaced one after the other, controllers first, under
-steady load. On the way releases are mixed, and everything that a user does goes on. `hearth up` itself stays the earlier one."""
+"""An upgrade as docs/operate/multi-node.md has it: nodes of an earlier release are replaced one after the other,
+controllers first, under steady load. On the way releases are mixed, and everything that a user does goes on. `hearth
+up` itself stays the earlier one."""
 
 import os
 import pathlib
@@ -12,7 +13,9 @@ from support.rolling import APP, Balanced, restart
 
 OLD = os.environ.get("HEARTH_OLD")
 pytestmark = pytest.mark.skipif(
-    not OLD, reason="HEARTH_OLD names no executable of an earlier release; `make test-upgrade OLD=commit` builds one and runs this")
+    not OLD,
+    reason="HEARTH_OLD names no executable of an earlier release; `make test-upgrade OLD=commit` builds one and runs this",
+)
 
 MARK = "def handler(event, context):\n    open('/tmp/' + event['mark'], 'w').close()\n    return event['mark']\n"
 KEPT = "import os\n\ndef handler(event, context):\n    return os.environ['KEPT']\n"
@@ -24,7 +27,9 @@ class Upgrade:
     def __init__(self, path):
         self.executable = path / "hearth"
         shutil.copy(OLD, self.executable)
-        self.cluster = Cluster(path / "cluster", controllers=3, workers=2, gateways=2, executable=self.executable).start()
+        self.cluster = Cluster(
+            path / "cluster", controllers=3, workers=2, gateways=2, executable=self.executable
+        ).start()
         # After each replacement: how many nodes are new. Before the first one and after each: what `publish` said.
         self.new, self.published = [], []
         self.versions = {"$LATEST"}
@@ -57,7 +62,8 @@ class Upgrade:
         return pathlib.Path(f"/proc/{node['pid']}/exe").samefile(self.executable)
 
     def use(self, turn):
-        """A new function is invoked and sent an event, an old one updated and published; through one gateway and the other."""
+        """A new function is invoked and sent an event, an old one updated and published; through one gateway and the
+        other."""
         client, name = self.client(turn), f"upgrade-{turn}"
         create(client, name, {"app.py": MARK})
         assert invoke(client, name, {"mark": name})[1] == name

@@ -24,8 +24,10 @@ def cluster(tmp_path_factory):
 
 def reported(cluster, name):
     """The number of REPORT lines, and their billed time multiplied by the memory, in MB-milliseconds."""
-    pages = cluster.client(service="logs").get_paginator("filter_log_events").paginate(
-        logGroupName=f"/aws/lambda/{name}", filterPattern='"REPORT RequestId"'
+    pages = (
+        cluster.client(service="logs")
+        .get_paginator("filter_log_events")
+        .paginate(logGroupName=f"/aws/lambda/{name}", filterPattern='"REPORT RequestId"')
     )
     lines = [event["message"] for page in pages for event in page["events"]]
     found = [re.search(r"Billed Duration: (\d+) ms\tMemory Size: (\d+) MB", line) for line in lines]
@@ -37,8 +39,11 @@ def billed(cluster, name):
     start = datetime.datetime.now(datetime.timezone.utc).date().replace(day=1)
     end = (start + datetime.timedelta(days=32)).replace(day=1)
     answer = cluster.client(service="ce").get_cost_and_usage(
-        TimePeriod={"Start": str(start), "End": str(end)}, Granularity="MONTHLY", Metrics=["UsageQuantity"],
-        Filter={"Tags": {"Key": "name", "Values": [name]}}, GroupBy=[{"Type": "DIMENSION", "Key": "USAGE_TYPE"}],
+        TimePeriod={"Start": str(start), "End": str(end)},
+        Granularity="MONTHLY",
+        Metrics=["UsageQuantity"],
+        Filter={"Tags": {"Key": "name", "Values": [name]}},
+        GroupBy=[{"Type": "DIMENSION", "Key": "USAGE_TYPE"}],
     )
     groups = answer["ResultsByTime"][0]["Groups"]
     amounts = {group["Keys"][0]: float(group["Metrics"]["UsageQuantity"]["Amount"]) for group in groups}
@@ -62,7 +67,9 @@ def test_the_bill_is_the_sum_of_the_report_lines(cluster, name):
     until(lambda: invoke(client, name, {"ms": 3}), "an invocation after the kills")
     settled(4)
 
-    shown = subprocess.run([HEARTH, "usage", "--function", name, "--csv"], env=cluster.env(), capture_output=True, text=True, timeout=30)
+    shown = subprocess.run(
+        [HEARTH, "usage", "--function", name, "--csv"], env=cluster.env(), capture_output=True, text=True, timeout=30
+    )
     assert shown.returncode == 0, shown.stderr
     rows = {row["SkuId"]: row for row in csv.DictReader(io.StringIO(shown.stdout))}
     assert round(float(rows["AWS Lambda/Lambda-GB-Second"]["ConsumedQuantity"]) * 1_024_000) == billed(cluster, name)[1]

@@ -58,7 +58,12 @@ def make_queue(sqs, name):
     """Makes a queue that EventBridge may send to. Returns its URL and its ARN."""
     url = sqs.create_queue(QueueName=name)["QueueUrl"]
     arn = sqs.get_queue_attributes(QueueUrl=url, AttributeNames=["QueueArn"])["Attributes"]["QueueArn"]
-    statement = {"Effect": "Allow", "Principal": {"Service": "events.amazonaws.com"}, "Action": "sqs:SendMessage", "Resource": arn}
+    statement = {
+        "Effect": "Allow",
+        "Principal": {"Service": "events.amazonaws.com"},
+        "Action": "sqs:SendMessage",
+        "Resource": arn,
+    }
     policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
     sqs.set_queue_attributes(QueueUrl=url, Attributes={"Policy": policy})
     return url, arn
@@ -90,8 +95,13 @@ def test_an_event_reaches_a_function_and_a_queue(cluster, events, sqs):
     function = create(client, "taker", {"app.py": APP})["FunctionArn"]
     pattern = json.dumps({"source": ["shop"]})
     arn = rule(events, "to-function", {"Arn": function}, EventPattern=pattern)
-    client.add_permission(FunctionName="taker", StatementId="s", Action="lambda:InvokeFunction",
-                          Principal="events.amazonaws.com", SourceArn=arn)
+    client.add_permission(
+        FunctionName="taker",
+        StatementId="s",
+        Action="lambda:InvokeFunction",
+        Principal="events.amazonaws.com",
+        SourceArn=arn,
+    )
     template = {"InputPathsMap": {"n": "$.detail.n"}, "InputTemplate": '{"number": <n>}'}
     rule(events, "to-queue", {"Arn": orders_arn, "InputTransformer": template}, EventPattern=pattern)
     put(events, "shop", {"n": 7})
@@ -121,8 +131,14 @@ def test_an_api_destination_gets_events_with_its_key(cluster, events, web):
     key = {"ApiKeyAuthParameters": {"ApiKeyName": "x-key", "ApiKeyValue": "hush"}}
     connection = events.create_connection(Name="c", AuthorizationType="API_KEY", AuthParameters=key)["ConnectionArn"]
     destination = events.create_api_destination(
-        Name="d", ConnectionArn=connection, InvocationEndpoint=f"{url}/orders", HttpMethod="POST")["ApiDestinationArn"]
+        Name="d", ConnectionArn=connection, InvocationEndpoint=f"{url}/orders", HttpMethod="POST"
+    )["ApiDestinationArn"]
     role = create_role(cluster, "events", allow("events:InvokeApiDestination", destination))
-    rule(events, "web", {"Arn": destination, "RoleArn": role, "InputPath": "$.detail"}, EventPattern=json.dumps({"source": ["web"]}))
+    rule(
+        events,
+        "web",
+        {"Arn": destination, "RoleArn": role, "InputPath": "$.detail"},
+        EventPattern=json.dumps({"source": ["web"]}),
+    )
     put(events, "web", {"n": 2})
     assert got.get(timeout=20) == ("/orders", "hush", {"n": 2})

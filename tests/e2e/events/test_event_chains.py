@@ -69,10 +69,22 @@ def function(aws, role, service, to):
     """A function that answers each event with the next one. The queue gets what is stopped."""
     client, name = aws("lambda"), f"loop-{service}"
     stopped, arn = queue(aws, f"{name}-stopped")
-    made = create(client, name, {"app.py": APP}, role=role, Timeout=60, MemorySize=1769, Environment={"Variables": {"SERVICE": service, "TO": to}})
-    client.put_function_event_invoke_config(FunctionName=name, MaximumRetryAttempts=0, DestinationConfig={"OnFailure": {"Destination": arn}})
+    made = create(
+        client,
+        name,
+        {"app.py": APP},
+        role=role,
+        Timeout=60,
+        MemorySize=1769,
+        Environment={"Variables": {"SERVICE": service, "TO": to}},
+    )
+    client.put_function_event_invoke_config(
+        FunctionName=name, MaximumRetryAttempts=0, DestinationConfig={"OnFailure": {"Destination": arn}}
+    )
     for caller in ("sns", "events", "s3"):
-        client.add_permission(FunctionName=name, StatementId=caller, Action="lambda:InvokeFunction", Principal=f"{caller}.amazonaws.com")
+        client.add_permission(
+            FunctionName=name, StatementId=caller, Action="lambda:InvokeFunction", Principal=f"{caller}.amazonaws.com"
+        )
     return made["FunctionArn"], stopped
 
 
@@ -103,7 +115,9 @@ def loop_of_bucket(aws, role):
     aws("s3").create_bucket(Bucket="loop")
     arn, stopped = function(aws, role, "s3", "loop")
     rule = {"LambdaFunctionArn": arn, "Events": ["s3:ObjectCreated:*"]}
-    aws("s3").put_bucket_notification_configuration(Bucket="loop", NotificationConfiguration={"LambdaFunctionConfigurations": [rule]})
+    aws("s3").put_bucket_notification_configuration(
+        Bucket="loop", NotificationConfiguration={"LambdaFunctionConfigurations": [rule]}
+    )
     aws("s3").put_object(Bucket="loop", Key="begin", Body=b"begin")
     return stopped
 
@@ -112,7 +126,9 @@ LOOPS = {"sqs": loop_of_queue, "sns": loop_of_topic, "events": loop_of_bus, "s3"
 
 
 def runs(aws, name):
-    pages = aws("logs").get_paginator("filter_log_events").paginate(logGroupName=f"/aws/lambda/{name}", filterPattern="RUN")
+    pages = (
+        aws("logs").get_paginator("filter_log_events").paginate(logGroupName=f"/aws/lambda/{name}", filterPattern="RUN")
+    )
     return sum(len(page["events"]) for page in pages)
 
 
@@ -121,15 +137,27 @@ def test_loops_through_each_service_are_stopped_after_sixteen_runs(cluster, aws,
         stopped = dict(zip(LOOPS, pool.map(lambda loop: loop(aws, role), LOOPS.values())))
     del stopped["sqs"]
     for service, url in stopped.items():
-        found = until(lambda: aws("sqs").receive_message(QueueUrl=url, WaitTimeSeconds=1).get("Messages"), f"the loop of {service} ends", timeout=120)
+        found = until(
+            lambda: aws("sqs").receive_message(QueueUrl=url, WaitTimeSeconds=1).get("Messages"),
+            f"the loop of {service} ends",
+            timeout=120,
+        )
         assert json.loads(found[0]["Body"])["requestContext"]["condition"] == "RecursiveInvocation"
     # The message that would go on with the loop stays in its queue.
     text = "messages would continue a recursive loop"
-    until(lambda: text in cluster.output() or any(text in log.read_text() for log in cluster.data_dir.rglob("*.log")), "the loop of sqs ends", timeout=120)
+    until(
+        lambda: text in cluster.output() or any(text in log.read_text() for log in cluster.data_dir.rglob("*.log")),
+        "the loop of sqs ends",
+        timeout=120,
+    )
     for service in ("sqs", *stopped):
         until(lambda: runs(aws, f"loop-{service}") == 16, f"sixteen runs of {service}")
     # Each event says which rule, topic or bucket it came from.
-    sources = {"sns": f"arn:aws:sns:us-east-1:{ACCOUNT}:loop", "events": f"arn:aws:events:us-east-1:{ACCOUNT}:rule/loop", "s3": "arn:aws:s3:::loop"}
+    sources = {
+        "sns": f"arn:aws:sns:us-east-1:{ACCOUNT}:loop",
+        "events": f"arn:aws:events:us-east-1:{ACCOUNT}:rule/loop",
+        "s3": "arn:aws:s3:::loop",
+    }
     for service, source in sources.items():
         shown = json.loads(hearth(cluster, "events", "list", "--function", f"loop-{service}", "--json").stdout)
         assert len(shown) == 17 and {event["from"] for event in shown} == {source}
@@ -138,7 +166,9 @@ def test_loops_through_each_service_are_stopped_after_sixteen_runs(cluster, aws,
 
 def test_a_refused_delivery_is_seen_and_made_again(cluster, aws, role):
     client, topic = aws("lambda"), aws("sns").create_topic(Name="refused")["TopicArn"]
-    arn = create(client, "refuses", {"app.py": "def handler(event, context):\n    print('RUN')\n"}, role=role)["FunctionArn"]
+    arn = create(client, "refuses", {"app.py": "def handler(event, context):\n    print('RUN')\n"}, role=role)[
+        "FunctionArn"
+    ]
     aws("sns").subscribe(TopicArn=topic, Protocol="lambda", Endpoint=arn)
     published = aws("sns").publish(TopicArn=topic, Message="m")["MessageId"]
 
@@ -153,9 +183,14 @@ def test_a_refused_delivery_is_seen_and_made_again(cluster, aws, role):
     aws("events").put_rule(Name="refused", EventPattern='{"source": ["refused"]}')
     aws("events").put_targets(Rule="refused", Targets=[{"Id": "1", "Arn": arn}])
     [put] = aws("events").put_events(Entries=[{"Source": "refused", "DetailType": "d", "Detail": "{}"}])["Entries"]
-    until(lambda: "default/refused/1" in hearth(cluster, "events", "list", "--failed", "--service", "events").stdout, "the event has failed")
+    until(
+        lambda: "default/refused/1" in hearth(cluster, "events", "list", "--failed", "--service", "events").stdout,
+        "the event has failed",
+    )
     assert "AccessDenied" in hearth(cluster, "events", "show", put["EventId"]).stdout
-    client.add_permission(FunctionName="refuses", StatementId="sns", Action="lambda:InvokeFunction", Principal="sns.amazonaws.com")
+    client.add_permission(
+        FunctionName="refuses", StatementId="sns", Action="lambda:InvokeFunction", Principal="sns.amazonaws.com"
+    )
 
     def is_run():
         # Other gateways and controllers know of the permission a moment later.
@@ -175,7 +210,10 @@ def test_full_queues_refuse_messages_and_hold_up_nothing_else(cluster, aws, role
             for _ in range(100):
                 sqs.send_message(QueueUrl=url, MessageBody=text)
         error = full.value.response["Error"]
-        assert error["Code"] == "RequestThrottled" and "Receive and delete messages, or raise [messages] bytes" in error["Message"]
+        assert (
+            error["Code"] == "RequestThrottled"
+            and "Receive and delete messages, or raise [messages] bytes" in error["Message"]
+        )
     name = "goes-on"
     create(aws("lambda"), name, {"app.py": "def handler(event, context):\n    print('RUN')\n"}, role=role)
     cluster.client().invoke(FunctionName=name, InvocationType="Event", Payload=json.dumps(text))

@@ -13,8 +13,10 @@ def handler(event, context):
         raise ValueError("as it should")
     return [{"order": json.loads(one["body"])["id"], "price": 7} for one in event if "body" in one]
 """
-TRUST = {"Version": "2012-10-17", "Statement": [
-    {"Effect": "Allow", "Principal": {"Service": "pipes.amazonaws.com"}, "Action": "sts:AssumeRole"}]}
+TRUST = {
+    "Version": "2012-10-17",
+    "Statement": [{"Effect": "Allow", "Principal": {"Service": "pipes.amazonaws.com"}, "Action": "sts:AssumeRole"}],
+}
 
 
 @pytest.fixture(scope="module")
@@ -56,10 +58,14 @@ def test_messages_are_filtered_enriched_and_sent_on(cluster, function):
     sqs, source, source_arn = queue(cluster, "orders")
     _, target, target_arn = queue(cluster, "priced")
     made = pipes.create_pipe(
-        Name="orders", Source=source_arn, Enrichment=function, Target=target_arn,
+        Name="orders",
+        Source=source_arn,
+        Enrichment=function,
+        Target=target_arn,
         RoleArn=role(cluster, "orders-pipe", "sqs:*", "lambda:InvokeFunction"),
         SourceParameters={"FilterCriteria": {"Filters": [{"Pattern": '{"body": {"paid": [true]}}'}]}},
-        TargetParameters={"InputTemplate": '{"order": <$.order>, "text": "costs <$.price>"}'})
+        TargetParameters={"InputTemplate": '{"order": <$.order>, "text": "costs <$.price>"}'},
+    )
     assert made["CurrentState"] == "CREATING"
     for number, paid in ((1, True), (2, False), (3, True)):
         sqs.send_message(QueueUrl=source, MessageBody=json.dumps({"id": number, "paid": paid}))
@@ -81,16 +87,27 @@ def test_messages_are_filtered_enriched_and_sent_on(cluster, function):
 def test_failed_records_of_a_pipe_reach_the_dead_letter_queue(cluster, function):
     tables, pipes = cluster.client(service="dynamodb", retries=5), cluster.client(service="pipes")
     table = tables.create_table(
-        TableName="items", BillingMode="PAY_PER_REQUEST", KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
+        TableName="items",
+        BillingMode="PAY_PER_REQUEST",
+        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
         AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
-        StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"})["TableDescription"]
+        StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"},
+    )["TableDescription"]
     sqs, letters, letters_arn = queue(cluster, "letters")
     arn = pipes.create_pipe(
-        Name="items", Source=table["LatestStreamArn"], Target=function,
+        Name="items",
+        Source=table["LatestStreamArn"],
+        Target=function,
         RoleArn=role(cluster, "items-pipe", "dynamodb:*", "lambda:InvokeFunction", "sqs:SendMessage"),
-        SourceParameters={"DynamoDBStreamParameters": {
-            "StartingPosition": "TRIM_HORIZON", "BatchSize": 1, "MaximumRetryAttempts": 0,
-            "DeadLetterConfig": {"Arn": letters_arn}}})["Arn"]
+        SourceParameters={
+            "DynamoDBStreamParameters": {
+                "StartingPosition": "TRIM_HORIZON",
+                "BatchSize": 1,
+                "MaximumRetryAttempts": 0,
+                "DeadLetterConfig": {"Arn": letters_arn},
+            }
+        },
+    )["Arn"]
     for key in ("one", "poison", "two"):
         tables.put_item(TableName="items", Item={"id": {"S": key}})
     got = []
@@ -100,6 +117,8 @@ def test_failed_records_of_a_pipe_reach_the_dead_letter_queue(cluster, function)
     assert letter["DDBStreamBatchInfo"]["batchSize"] == 1
 
     logs = cluster.client(service="logs")
-    seen = lambda: [event["message"] for event in logs.filter_log_events(
-        logGroupName="/aws/lambda/prices", filterPattern="GOT")["events"]]
+    seen = lambda: [
+        event["message"]
+        for event in logs.filter_log_events(logGroupName="/aws/lambda/prices", filterPattern="GOT")["events"]
+    ]
     until(lambda: any('"two"' in line for line in seen()), "the function has the records behind the failure")

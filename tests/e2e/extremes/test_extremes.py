@@ -1,4 +1,5 @@
-"""The largest of everything that a function may ask for, for real: a quarter of an hour, ten gigabytes of memory and of disk.
+"""The largest of everything that a function may ask for, for real: a quarter of an hour, ten gigabytes of memory and of
+disk.
 
 Not part of `make test`: `make test-extremes` takes 16 minutes, and leaves out what the machine has no room for."""
 

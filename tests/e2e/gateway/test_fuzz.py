@@ -1,5 +1,6 @@
-"""Random requests over all operations of the models of Lambda, CloudWatch Logs, IAM and STS, with values at and beyond their
-bounds: every answer is one that AWS's clients understand, none takes long, and the cluster lives on. `make fuzz` sends many."""
+"""Random requests over all operations of the models of Lambda, CloudWatch Logs, IAM and STS, with values at and beyond
+their bounds: every answer is one that AWS's clients understand, none takes long, and the cluster lives on. `make fuzz`
+sends many."""
 
 import base64
 import concurrent.futures
@@ -32,45 +33,147 @@ TOTAL_S = max(600, REQUESTS // 25)
 # Lambda's are most of them.
 TURNS = ["lambda"] * 6 + ["logs"] * 2 + ["iam", "iam", "sts"]
 OTHERS = {
-    "logs": ["CreateLogGroup", "DeleteLogGroup", "DescribeLogGroups", "DescribeLogStreams", "FilterLogEvents", "GetLogEvents",
-             "PutRetentionPolicy", "DeleteRetentionPolicy", "TagResource", "UntagResource", "ListTagsForResource",
-             "TagLogGroup", "UntagLogGroup", "ListTagsLogGroup"],
-    "iam": ["CreateRole", "GetRole", "ListRoles", "DeleteRole", "UpdateRole", "CreateUser", "GetUser", "ListUsers", "DeleteUser",
-            "CreateGroup", "AddUserToGroup", "CreatePolicy", "GetPolicy", "ListPolicies", "CreatePolicyVersion", "PutRolePolicy",
-            "GetRolePolicy", "ListRolePolicies", "AttachRolePolicy", "CreateAccessKey", "ListAccessKeys", "TagRole", "UntagRole"],
+    "logs": [
+        "CreateLogGroup",
+        "DeleteLogGroup",
+        "DescribeLogGroups",
+        "DescribeLogStreams",
+        "FilterLogEvents",
+        "GetLogEvents",
+        "PutRetentionPolicy",
+        "DeleteRetentionPolicy",
+        "TagResource",
+        "UntagResource",
+        "ListTagsForResource",
+        "TagLogGroup",
+        "UntagLogGroup",
+        "ListTagsLogGroup",
+    ],
+    "iam": [
+        "CreateRole",
+        "GetRole",
+        "ListRoles",
+        "DeleteRole",
+        "UpdateRole",
+        "CreateUser",
+        "GetUser",
+        "ListUsers",
+        "DeleteUser",
+        "CreateGroup",
+        "AddUserToGroup",
+        "CreatePolicy",
+        "GetPolicy",
+        "ListPolicies",
+        "CreatePolicyVersion",
+        "PutRolePolicy",
+        "GetRolePolicy",
+        "ListRolePolicies",
+        "AttachRolePolicy",
+        "CreateAccessKey",
+        "ListAccessKeys",
+        "TagRole",
+        "UntagRole",
+    ],
     "sts": ["AssumeRole", "GetCallerIdentity", "GetSessionToken"],
 }
 # Its answer has no end.
 NOT_ASKED = {"StartLiveTail"}
 NAMES = ["fuzz-1", "nobody", "fuzz-2", "fuzz-3"]
-# Few invocations wait for a function that is deleted meanwhile: `test_documents` says what becomes of them. "managed" has a capacity provider.
-NAMES_OF = {"Invoke": NAMES[:2], "DeleteFunction": NAMES[2:], "PutResourcePolicy": NAMES[:1],
-            "GetFunctionScalingConfig": ["managed"], "PutFunctionScalingConfig": ["managed"]}
+# Few invocations wait for a function that is deleted meanwhile: `test_documents` says what becomes of them. "managed"
+# has a capacity provider.
+NAMES_OF = {
+    "Invoke": NAMES[:2],
+    "DeleteFunction": NAMES[2:],
+    "PutResourcePolicy": NAMES[:1],
+    "GetFunctionScalingConfig": ["managed"],
+    "PutFunctionScalingConfig": ["managed"],
+}
 APP = zipped({"app.py": "def handler(event, context):\n    return event\n"})
 # What a parser, a key, a path or a log might choke on.
 TEXTS = [
-    "", " ", "a", "..", "../..", "a/b", "%00", "\x00", "\r\nx: y", "é", "\u2028", "🦀", "$LATEST", "0", "-1", "1e9", "true", "null",
-    "{}", "a" * 63, "a" * 65, "a" * 257, "a" * 5000, "arn:aws:lambda:us-east-1:000000000000:function:fuzz-1:1",
-    "arn:aws:lambda:eu-west-1:000000000000:function:fuzz-1", "arn:", ":::::::", "function:", "fuzz-1:$LATEST.PUBLISHED",
+    "",
+    " ",
+    "a",
+    "..",
+    "../..",
+    "a/b",
+    "%00",
+    "\x00",
+    "\r\nx: y",
+    "é",
+    "\u2028",
+    "🦀",
+    "$LATEST",
+    "0",
+    "-1",
+    "1e9",
+    "true",
+    "null",
+    "{}",
+    "a" * 63,
+    "a" * 65,
+    "a" * 257,
+    "a" * 5000,
+    "arn:aws:lambda:us-east-1:000000000000:function:fuzz-1:1",
+    "arn:aws:lambda:eu-west-1:000000000000:function:fuzz-1",
+    "arn:",
+    ":::::::",
+    "function:",
+    "fuzz-1:$LATEST.PUBLISHED",
 ]
 STATEMENTS = [
-    [], {"Effect": "Allow", "Action": "*", "Resource": "*"}, {"Effect": "Deny", "NotAction": ["a:b", "*"], "NotResource": "*"},
+    [],
+    {"Effect": "Allow", "Action": "*", "Resource": "*"},
+    {"Effect": "Deny", "NotAction": ["a:b", "*"], "NotResource": "*"},
     [{"Effect": "Allow", "Principal": {"Service": "lambda.amazonaws.com"}, "Action": "sts:AssumeRole"}],
-    [{"Effect": "Allow", "Action": "*", "Resource": "*", "Condition": {"StringLike": {"aws:username": ["*?*", "${a}"]}}}] * 3,
-    {"Sid": "a", "Effect": "Allow", "Principal": {"AWS": "*"}, "Action": "lambda:GetFunction", "Resource": ARN + "fuzz-1"},
+    [
+        {
+            "Effect": "Allow",
+            "Action": "*",
+            "Resource": "*",
+            "Condition": {"StringLike": {"aws:username": ["*?*", "${a}"]}},
+        }
+    ]
+    * 3,
+    {
+        "Sid": "a",
+        "Effect": "Allow",
+        "Principal": {"AWS": "*"},
+        "Action": "lambda:GetFunction",
+        "Resource": ARN + "fuzz-1",
+    },
 ]
-VERSIONS, GROUPS, FEW = ["1", "1", "2", "7", "$LATEST", "fuzz-1", "live"], ["/aws/lambda/fuzz-1", "own", "other", "none"], ["fuzz-a", "fuzz-b"]
+VERSIONS, GROUPS, FEW = (
+    ["1", "1", "2", "7", "$LATEST", "fuzz-1", "live"],
+    ["/aws/lambda/fuzz-1", "own", "other", "none"],
+    ["fuzz-a", "fuzz-b"],
+)
 # What members may be for an operation to succeed, by their names.
 FITTING = {
-    "Qualifier": VERSIONS, "FunctionVersion": VERSIONS, "AdditionalVersion": VERSIONS, "Alias": ["live"], "Name": ["live", "live", "fuzz-1"],
-    "Role": [ROLE], "CapacityProviderOperatorRoleArn": [ROLE],
-    "logGroupName": GROUPS, "logGroupIdentifier": GROUPS,
-    "UserName": FEW, "RoleName": FEW, "GroupName": FEW, "PolicyName": FEW,
+    "Qualifier": VERSIONS,
+    "FunctionVersion": VERSIONS,
+    "AdditionalVersion": VERSIONS,
+    "Alias": ["live"],
+    "Name": ["live", "live", "fuzz-1"],
+    "Role": [ROLE],
+    "CapacityProviderOperatorRoleArn": [ROLE],
+    "logGroupName": GROUPS,
+    "logGroupIdentifier": GROUPS,
+    "UserName": FEW,
+    "RoleName": FEW,
+    "GroupName": FEW,
+    "PolicyName": FEW,
     "Runtime": ["python3.11", "python3.11", "provided.al2023", "java21", "java8"],
-    "LayerName": FEW, "CapacityProviderName": FEW, "CapacityProviderArn": [arn("fuzz-a")],
-    "SubnetIds": ["subnet-0"], "SecurityGroupIds": ["sg-0"],
-    "StatementId": ["a", "b"], "Principal": ["000000000001"], "Action": ["lambda:InvokeFunction", "lambda:GetLayerVersion"],
-    "SigningProfileVersionArns": [PROFILE], "EventSourceArn": ["arn:aws:sqs:us-east-1:000000000000:fuzz"],
+    "LayerName": FEW,
+    "CapacityProviderName": FEW,
+    "CapacityProviderArn": [arn("fuzz-a")],
+    "SubnetIds": ["subnet-0"],
+    "SecurityGroupIds": ["sg-0"],
+    "StatementId": ["a", "b"],
+    "Principal": ["000000000001"],
+    "Action": ["lambda:InvokeFunction", "lambda:GetLayerVersion"],
+    "SigningProfileVersionArns": [PROFILE],
+    "EventSourceArn": ["arn:aws:sqs:us-east-1:000000000000:fuzz"],
 }
 # Optional in the model alone.
 NEEDED = {"ZipFile", "Runtime", "Handler", "EventSourceArn", "MaximumEventAgeInSeconds"}
@@ -93,7 +196,9 @@ class Maker:
 
     def learn(self, answer):
         """Keeps the ids of what an answer shows, so that there is something to ask about."""
-        for name, value in re.findall(r'"(UUID|CodeSigningConfigArn|LayerVersionArn)":"([^"]+)"', answer.decode(errors="replace")):
+        for name, value in re.findall(
+            r'"(UUID|CodeSigningConfigArn|LayerVersionArn)":"([^"]+)"', answer.decode(errors="replace")
+        ):
             self.known[name] = value
             if name == "LayerVersionArn":
                 layer, version = value.rsplit(":", 1)
@@ -198,8 +303,10 @@ def request(maker, service, operation):
         return rest_request(maker, operation)
     members = maker.input(operation.input_shape, operation.name)
     if protocol == "json":
-        headers = {"X-Amz-Target": f"{MODELS[service].metadata['targetPrefix']}.{operation.name}",
-                   "Content-Type": "application/x-amz-json-1.1"}
+        headers = {
+            "X-Amz-Target": f"{MODELS[service].metadata['targetPrefix']}.{operation.name}",
+            "Content-Type": "application/x-amz-json-1.1",
+        }
         sent = json.dumps(members, cls=Blobs).encode()
     else:
         headers = {"Content-Type": "application/x-www-form-urlencoded; charset=utf-8"}
@@ -306,7 +413,9 @@ def complaint(status, headers, body):
             error = xml.etree.ElementTree.fromstring(body)
         except xml.etree.ElementTree.ParseError:
             return "the error is no XML"
-        kind, message = (next((e.text for e in error.iter() if e.tag.endswith(tag)), None) for tag in ("Code", "Message"))
+        kind, message = (
+            next((e.text for e in error.iter() if e.tag.endswith(tag)), None) for tag in ("Code", "Message")
+        )
     else:
         try:
             document = json.loads(body)
@@ -356,7 +465,9 @@ def run(info, seed, count, deadline):
         # What was spoiled may have become a request for another operation.
         if not wrong and made == whole and answer[0] < 300:
             wrong = misread(model, *answer)
-        assert not wrong, f"{wrong}, seed {seed}, {took:.1f} s: {operation} {repr(made)[:1500]} -> {answer[0]} {answer[2][:500]!r}"
+        assert not wrong, (
+            f"{wrong}, seed {seed}, {took:.1f} s: {operation} {repr(made)[:1500]} -> {answer[0]} {answer[2][:500]!r}"
+        )
         seen.add((service, operation, answer[0]))
         maker.learn(answer[2])
         assert time.monotonic() < deadline, f"{TOTAL_S} s were not enough"
@@ -369,8 +480,14 @@ def test_random_requests_get_answers_that_clients_understand(tmp_path):
         for name in ("fuzz-1", "fuzz-2", "fuzz-3"):
             create(cluster.client(), name, {"app.py": "def handler(e, c):\n    return e\n"}, wait=False)
         provide(cluster.client(), "fuzz-a")
-        create(cluster.client(), "managed", {"app.py": "def handler(e, c):\n    return e\n"}, CapacityProviderConfig=on("fuzz-a"),
-               MemorySize=128, Publish=True)
+        create(
+            cluster.client(),
+            "managed",
+            {"app.py": "def handler(e, c):\n    return e\n"},
+            CapacityProviderConfig=on("fuzz-a"),
+            MemorySize=128,
+            Publish=True,
+        )
         deadline = time.monotonic() + TOTAL_S
         with concurrent.futures.ThreadPoolExecutor(CONNECTIONS) as pool:
             share = REQUESTS // CONNECTIONS

@@ -36,7 +36,9 @@ def refused(call, **members):
     return status, code, text.partition("It has: ")[0]
 
 
-@pytest.mark.parametrize("service, call, scope", [(*call, call[0])[:3] for call in CALLS], ids=[call[0] for call in CALLS])
+@pytest.mark.parametrize(
+    "service, call, scope", [(*call, call[0])[:3] for call in CALLS], ids=[call[0] for call in CALLS]
+)
 def test_the_error_names_the_service_that_is_missing(cluster, service, call, scope):
     assert refused(getattr(cluster.client(service=service), call)) == refusal(scope)
 
@@ -52,11 +54,14 @@ def test_an_unsigned_request_names_its_service_in_the_target(cluster):
     assert found == refusal("AWSCognitoIdentityService")
 
 
-@pytest.mark.parametrize("words, operation, name", [
-    ("dynamodb list-tables", "ListTables", "dynamodb"),
-    ("s3 ls", "ListBuckets", "s3"),
-    ("rds describe-db-instances", "DescribeDBInstances", "rds"),
-])
+@pytest.mark.parametrize(
+    "words, operation, name",
+    [
+        ("dynamodb list-tables", "ListTables", "dynamodb"),
+        ("s3 ls", "ListBuckets", "s3"),
+        ("rds describe-db-instances", "DescribeDBInstances", "rds"),
+    ],
+)
 def test_the_aws_cli_prints_the_refusal(cluster, words, operation, name):
     command = [str(ROOT / ".venv/bin/aws"), "--endpoint-url", cluster.info["endpoint"], *words.split()]
     done = subprocess.run(command, env=cluster.env(), capture_output=True, text=True, timeout=120)

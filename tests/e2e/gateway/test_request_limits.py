@@ -1,5 +1,5 @@
-"""No request exhausts a gateway or embedded storage: each hostile one gets an error, raises the peak memory by at most 8 times its size plus 16 MB,
-and takes little CPU time."""
+"""No request exhausts a gateway or embedded storage: each hostile one gets an error, raises the peak memory by at most
+8 times its size plus 16 MB, and takes little CPU time."""
 
 import base64
 import contextlib
@@ -73,8 +73,12 @@ def send(cluster, service, path, headers, body, method="POST", key=None):
     if service:
         key = key or {"AccessKeyId": info["access_key_id"], "SecretAccessKey": info["secret_access_key"]}
         keys = botocore.credentials.Credentials(key["AccessKeyId"], key["SecretAccessKey"])
-        (botocore.auth.S3SigV4Auth if service == "s3" else botocore.auth.SigV4Auth)(keys, service, info["region"]).add_auth(request)
-    with contextlib.closing(http.client.HTTPConnection(urllib.parse.urlparse(info["endpoint"]).netloc, timeout=120)) as connection:
+        (botocore.auth.S3SigV4Auth if service == "s3" else botocore.auth.SigV4Auth)(
+            keys, service, info["region"]
+        ).add_auth(request)
+    with contextlib.closing(
+        http.client.HTTPConnection(urllib.parse.urlparse(info["endpoint"]).netloc, timeout=120)
+    ) as connection:
         with bounded(cluster, len(body)):
             connection.request(method, path, body, dict(request.headers.items()))
             response = connection.getresponse()
@@ -108,8 +112,15 @@ def cbor(body):
 
 
 def event_pattern(pattern, detail):
-    event = {"id": "1", "account": "123456789012", "source": "s", "time": "2020-01-01T00:00:00Z", "region": "r",
-             "detail-type": "t", "detail": detail}
+    event = {
+        "id": "1",
+        "account": "123456789012",
+        "source": "s",
+        "time": "2020-01-01T00:00:00Z",
+        "region": "r",
+        "detail-type": "t",
+        "detail": detail,
+    }
     members = {"EventPattern": json.dumps({"detail": pattern}), "Event": json.dumps(event, separators=(",", ":"))}
     return target("events", "AWSEvents.TestEventPattern", members)
 
@@ -118,24 +129,62 @@ PUT = "AmazonSSM.PutParameter"
 TOO_MANY = "too many values"
 # By name: the request, the status, and a part of the response.
 REQUESTS = {
-    "unsigned": (lambda: target(None, "AWSCognitoIdentityProviderService.InitiateAuth", '{"a":%s}' % dense(2 * MB)), 413, "Too Long"),
+    "unsigned": (
+        lambda: target(None, "AWSCognitoIdentityProviderService.InitiateAuth", '{"a":%s}' % dense(2 * MB)),
+        413,
+        "Too Long",
+    ),
     "json": (lambda: target("ssm", PUT, '{"a":%s}' % dense(2 * MB)), 413, TOO_MANY),
     "json_within_limit": (lambda: target("ssm", PUT, '{"a":%s}' % dense(120_000)), 400, "must not be null"),
     "json_depth": (lambda: target("ssm", PUT, "[" * 60_000), 400, "SerializationException"),
-    "gzip": (lambda: target("ssm", PUT, gzip.compress(dense(2 * MB).encode()), **{"content-encoding": "gzip"}), 413, TOO_MANY),
-    "violations": (lambda: target("ssm", PUT, {"Name": "a", "Value": "b", "Tags": [{}] * 200_000}), 400, "validation errors"),
+    "gzip": (
+        lambda: target("ssm", PUT, gzip.compress(dense(2 * MB).encode()), **{"content-encoding": "gzip"}),
+        413,
+        TOO_MANY,
+    ),
+    "violations": (
+        lambda: target("ssm", PUT, {"Name": "a", "Value": "b", "Tags": [{}] * 200_000}),
+        400,
+        "validation errors",
+    ),
     "rest_json": (lambda: ("lambda", "/2015-03-31/functions", {}, '{"a":%s}' % dense(2 * MB)), 413, TOO_MANY),
     "cbor": (lambda: cbor(b"\x9f" + b"\xa1\x60\x00" * 700_000 + b"\xff"), 413, TOO_MANY),
     "cbor_depth": (lambda: cbor(b"\x81" * 50_000), 400, "not valid CBOR"),
-    "quoted_action": (lambda: (*form("sts")[:3], "Version=2011-06-15&Action=" + "<" * 5 * MB), 400, "Could not find operation"),
-    "json_in_string": (lambda: target("events", "AWSEvents.TestEventPattern", {"EventPattern": '{"a":[1]}', "Event": '{"a":%s}' % dense(MB)}), 400, "not valid"),
-    "pattern_work": (lambda: event_pattern({"a": [1] * 1_300}, {"a": [0] * 200_000}), 400, "too large for this pattern"),
+    "quoted_action": (
+        lambda: (*form("sts")[:3], "Version=2011-06-15&Action=" + "<" * 5 * MB),
+        400,
+        "Could not find operation",
+    ),
+    "json_in_string": (
+        lambda: target(
+            "events", "AWSEvents.TestEventPattern", {"EventPattern": '{"a":[1]}', "Event": '{"a":%s}' % dense(MB)}
+        ),
+        400,
+        "not valid",
+    ),
+    "pattern_work": (
+        lambda: event_pattern({"a": [1] * 1_300}, {"a": [0] * 200_000}),
+        400,
+        "too large for this pattern",
+    ),
     "dotted_names": (lambda: event_pattern({"a": [1]}, {f"{n}{'.' * 60}": 0 for n in range(5_000)}), 200, "false"),
     "template_aliases": (lambda: template(aliases()), 400, TOO_MANY),
     "template_depth": (lambda: template("- " * 20_000), 400, "too deeply"),
-    "openapi_aliases": (lambda: ("apigateway", "/restapis?mode=import", {}, "openapi: 3.0.0\n" + aliases()), 400, "Invalid OpenAPI"),
-    "openapi_flow": (lambda: ("apigateway", "/restapis?mode=import", {}, "a: [[" + "b," * MB + "]]"), 400, "Invalid OpenAPI"),
-    "regex": (lambda: target("ssm", PUT, {"Name": "a", "Value": "b", "Type": "String", "AllowedPattern": "(a{1000}){1000}"}), 400, "InvalidAllowedPattern"),
+    "openapi_aliases": (
+        lambda: ("apigateway", "/restapis?mode=import", {}, "openapi: 3.0.0\n" + aliases()),
+        400,
+        "Invalid OpenAPI",
+    ),
+    "openapi_flow": (
+        lambda: ("apigateway", "/restapis?mode=import", {}, "a: [[" + "b," * MB + "]]"),
+        400,
+        "Invalid OpenAPI",
+    ),
+    "regex": (
+        lambda: target("ssm", PUT, {"Name": "a", "Value": "b", "Type": "String", "AllowedPattern": "(a{1000}){1000}"}),
+        400,
+        "InvalidAllowedPattern",
+    ),
 }
 
 
@@ -157,7 +206,9 @@ def test_nested_joins_fail_a_stack(cluster, name):
 def test_a_long_wildcard_and_a_long_name_are_cheap(cluster):
     user = create_user(cluster, allow("ssm:*", f"arn:aws:ssm:*:*:*{'a?' * 900}b*"))
     for length in (10_000, MB):
-        status, body = send(cluster, *target("ssm", "AmazonSSM.GetParameter", {"Name": "a" * length}), key=user.credentials)
+        status, body = send(
+            cluster, *target("ssm", "AmazonSSM.GetParameter", {"Name": "a" * length}), key=user.credentials
+        )
         assert status in (400, 403) and ("AccessDenied" in body or "ValidationException" in body), body[:300]
 
 
@@ -170,8 +221,12 @@ def storage(cluster):
     """Creates a bucket, a table and a stream. Returns the id of a multipart upload."""
     s3, db, kinesis = (cluster.client(service=one) for one in ("s3", "dynamodb", "kinesis"))
     s3.create_bucket(Bucket=STORED)
-    db.create_table(TableName=STORED, BillingMode="PAY_PER_REQUEST", KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
-                    AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}])
+    db.create_table(
+        TableName=STORED,
+        BillingMode="PAY_PER_REQUEST",
+        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
+        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
+    )
     kinesis.create_stream(StreamName=STORED, ShardCount=1)
     yield s3.create_multipart_upload(Bucket=STORED, Key="k")["UploadId"]
     s3.delete_bucket(Bucket=STORED)
@@ -188,7 +243,13 @@ def kinesis(operation, **members):
 
 
 def s3(method, path, body):
-    return "s3", f"/{STORED}{path}", {"content-md5": base64.b64encode(hashlib.md5(body.encode()).digest()).decode()}, body, method
+    return (
+        "s3",
+        f"/{STORED}{path}",
+        {"content-md5": base64.b64encode(hashlib.md5(body.encode()).digest()).decode()},
+        body,
+        method,
+    )
 
 
 def numbers(length):
@@ -200,29 +261,81 @@ def nested(value):
 
 
 def deletions(length):
-    return s3("POST", "?delete", "<Delete>" + "".join(f"<Object><Key>{n:a<{length}}</Key></Object>" for n in range(1_000)) + "</Delete>")
+    return s3(
+        "POST",
+        "?delete",
+        "<Delete>" + "".join(f"<Object><Key>{n:a<{length}}</Key></Object>" for n in range(1_000)) + "</Delete>",
+    )
 
 
 TOO_LARGE = "Item size"
 STORAGE_REQUESTS = {
     "item_values": (lambda: dynamodb("PutItem", Item={**KEY, "a": numbers(120_000)}), 400, TOO_LARGE),
-    "item_within_limit": (lambda: dynamodb("PutItem", Item={**KEY, "a": numbers(12_000), "b": {"S": "us-east-1"}}), 200, ""),
-    "item_attributes": (lambda: dynamodb("PutItem", Item={**KEY, **{f"{n}": {"N": "1"} for n in range(80_000)}}), 400, TOO_LARGE),
-    "item_set": (lambda: dynamodb("PutItem", Item={**KEY, "a": {"SS": [f"{n}" for n in range(90_000)]}}), 400, TOO_LARGE),
+    "item_within_limit": (
+        lambda: dynamodb("PutItem", Item={**KEY, "a": numbers(12_000), "b": {"S": "us-east-1"}}),
+        200,
+        "",
+    ),
+    "item_attributes": (
+        lambda: dynamodb("PutItem", Item={**KEY, **{f"{n}": {"N": "1"} for n in range(80_000)}}),
+        400,
+        TOO_LARGE,
+    ),
+    "item_set": (
+        lambda: dynamodb("PutItem", Item={**KEY, "a": {"SS": [f"{n}" for n in range(90_000)]}}),
+        400,
+        TOO_LARGE,
+    ),
     "item_text": (lambda: dynamodb("PutItem", Item={**KEY, "a": {"S": "a" * 9 * MB}}), 400, TOO_LARGE),
     "nested_values": (lambda: dynamodb("PutItem", Item={**KEY, "a": nested(numbers(5_000))}), 400, TOO_LARGE),
     "nested_text": (lambda: dynamodb("PutItem", Item={**KEY, "a": nested({"S": "a" * 2 * MB})}), 400, TOO_LARGE),
     "conditions": (lambda: dynamodb("Query", QueryFilter={f"{n}": {"a": 0} for n in range(100_000)}), 400, TOO_LARGE),
-    "copies": (lambda: dynamodb("UpdateItem", Key=KEY, UpdateExpression="SET " + ",".join(f"a{n}=:v" for n in range(290)),
-                                ExpressionAttributeValues={":v": {"S": "a" * 300_000}}), 400, TOO_LARGE),
+    "copies": (
+        lambda: dynamodb(
+            "UpdateItem",
+            Key=KEY,
+            UpdateExpression="SET " + ",".join(f"a{n}=:v" for n in range(290)),
+            ExpressionAttributeValues={":v": {"S": "a" * 300_000}},
+        ),
+        400,
+        TOO_LARGE,
+    ),
     "record_values": (lambda: kinesis("PutRecords", Records=[{"": 0}] * 100_000), 400, TOO_MANY),
-    "records": (lambda: kinesis("PutRecords", Records=[{"PartitionKey": "k", "Data": "AAAA" * 2_500}] * 500), 200, "SequenceNumber"),
+    "records": (
+        lambda: kinesis("PutRecords", Records=[{"PartitionKey": "k", "Data": "AAAA" * 2_500}] * 500),
+        200,
+        "SequenceNumber",
+    ),
     "record_data": (lambda: kinesis("PutRecord", PartitionKey="k", Data="AAAA" * 2 * MB), 400, "Exception"),
     "deletions": (lambda: deletions(1_000), 200, "Deleted"),
-    "rules": (lambda: s3("PUT", "?lifecycle", "<LifecycleConfiguration>" + "<Rule><Status/></Rule>" * 39_000 + "</LifecycleConfiguration>"), 400, "Error"),
-    "rules_within_limit": (lambda: s3("PUT", "?lifecycle", "<LifecycleConfiguration>" + "<Rule><Status/></Rule>" * 10_000 + "</LifecycleConfiguration>"), 400, "Error"),
-    "tags": (lambda: s3("PUT", "?tagging", "<Tagging><TagSet>" + "<Tag/>" * 119_000 + "</TagSet></Tagging>"), 400, "Error"),
-    "elements": (lambda: s3("PUT", "?cors", "<CORSConfiguration>" + "<a/>" * 2 * MB + "</CORSConfiguration>"), 400, "Error"),
+    "rules": (
+        lambda: s3(
+            "PUT",
+            "?lifecycle",
+            "<LifecycleConfiguration>" + "<Rule><Status/></Rule>" * 39_000 + "</LifecycleConfiguration>",
+        ),
+        400,
+        "Error",
+    ),
+    "rules_within_limit": (
+        lambda: s3(
+            "PUT",
+            "?lifecycle",
+            "<LifecycleConfiguration>" + "<Rule><Status/></Rule>" * 10_000 + "</LifecycleConfiguration>",
+        ),
+        400,
+        "Error",
+    ),
+    "tags": (
+        lambda: s3("PUT", "?tagging", "<Tagging><TagSet>" + "<Tag/>" * 119_000 + "</TagSet></Tagging>"),
+        400,
+        "Error",
+    ),
+    "elements": (
+        lambda: s3("PUT", "?cors", "<CORSConfiguration>" + "<a/>" * 2 * MB + "</CORSConfiguration>"),
+        400,
+        "Error",
+    ),
 }
 
 
@@ -255,8 +368,16 @@ def test_a_rule_that_cannot_be_evaluated_counts_a_failure(cluster, name):
     events = cluster.client(service="events")
     events.put_rule(Name=name, EventPattern=json.dumps({"source": [name], "detail": {"a": [1] * 500}}))
     events.put_events(Entries=[{"Source": name, "DetailType": "t", "Detail": json.dumps({"a": [0] * 10_000})}])
-    failures = {"Namespace": "AWS/Events", "MetricName": "FailedInvocations", "Dimensions": [{"Name": "RuleName", "Value": name}]}
-    until(lambda: cluster.client(service="cloudwatch").list_metrics(**failures)["Metrics"], "the failure is counted", every=0.5)
+    failures = {
+        "Namespace": "AWS/Events",
+        "MetricName": "FailedInvocations",
+        "Dimensions": [{"Name": "RuleName", "Value": name}],
+    }
+    until(
+        lambda: cluster.client(service="cloudwatch").list_metrics(**failures)["Metrics"],
+        "the failure is counted",
+        every=0.5,
+    )
     events.delete_rule(Name=name)
 
 
@@ -278,20 +399,32 @@ TEMPLATES = {
 @pytest.fixture(scope="module")
 def api(cluster):
     """The headers for a REST API with a resource for each template, and three that validate their bodies."""
+
     def method(text='{"statusCode": 200}', schema=None):
-        integration = {"type": "mock", "requestTemplates": {"application/json": text}, "responses": {"default": {"statusCode": "200"}}}
+        integration = {
+            "type": "mock",
+            "requestTemplates": {"application/json": text},
+            "responses": {"default": {"statusCode": "200"}},
+        }
         operation = {"responses": {"200": {"description": "ok"}}, "x-amazon-apigateway-integration": integration}
         if schema:
             operation["x-amazon-apigateway-request-validator"] = "body"
-            operation["requestBody"] = {"content": {"application/json": {"schema": {"$ref": f"#/components/schemas/{schema}"}}}}
+            operation["requestBody"] = {
+                "content": {"application/json": {"schema": {"$ref": f"#/components/schemas/{schema}"}}}
+            }
         return {"post": operation}
 
     nested = {f"N{n}": {"properties": {"a": {"$ref": f"#/components/schemas/N{min(n + 1, 97)}"}}} for n in range(98)}
     schemas = {**chain(40, lambda following: {"allOf": [following, following]}), **nested}
     paths = {f"/{name}": method(text) for name, text in TEMPLATES.items()}
     paths |= {"/exponential": method(schema="S0"), "/object": method(schema="S40"), "/deep": method(schema="N0")}
-    document = {"openapi": "3.0.0", "info": {"title": "hostile", "version": "1"}, "paths": paths, "components": {"schemas": schemas},
-                "x-amazon-apigateway-request-validators": {"body": {"validateRequestBody": True}}}
+    document = {
+        "openapi": "3.0.0",
+        "info": {"title": "hostile", "version": "1"},
+        "paths": paths,
+        "components": {"schemas": schemas},
+        "x-amazon-apigateway-request-validators": {"body": {"validateRequestBody": True}},
+    }
     client = cluster.client(service="apigateway")
     api_id = client.import_rest_api(body=json.dumps(document))["id"]
     client.create_deployment(restApiId=api_id, stageName="s")

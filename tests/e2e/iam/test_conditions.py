@@ -26,7 +26,9 @@ def test_the_tags_of_a_function_decide_about_its_invocations(cluster, client, na
     assert code == "AccessDeniedException"
     assert message.endswith('with an explicit deny in an identity-based policy (statement "NotTeamA" of own)')
     assert is_denied(user.lambda_.invoke, FunctionName=name, InvocationType="Event", Qualifier="$LATEST")
-    client.tag_resource(Resource=client.get_function(FunctionName=name)["Configuration"]["FunctionArn"], Tags={"team": "b"})
+    client.tag_resource(
+        Resource=client.get_function(FunctionName=name)["Configuration"]["FunctionArn"], Tags={"team": "b"}
+    )
     until(lambda: not is_denied(user.lambda_.invoke, FunctionName=name), "the new tag")
 
 
@@ -35,10 +37,15 @@ def test_a_revoked_permission_stops_the_next_invocation(cluster, client, root, n
     arn = create(client, name, HANDLER)["FunctionArn"]
     statements = [allow("lambda:InvokeFunction", arn), deny(**equals("aws:ResourceTag/locked", "yes"))]
     user, other = create_user(cluster, *statements), create_user(cluster)
-    put = lambda *statements: root("iam").put_user_policy(UserName=user.arn.split("/")[-1], PolicyName="own", PolicyDocument=policy(*statements))
+    put = lambda *statements: root("iam").put_user_policy(
+        UserName=user.arn.split("/")[-1], PolicyName="own", PolicyDocument=policy(*statements)
+    )
     changes = [
         (lambda: put(deny()), lambda: put(*statements)),
-        (lambda: client.tag_resource(Resource=arn, Tags={"locked": "yes"}), lambda: client.untag_resource(Resource=arn, TagKeys=["locked"])),
+        (
+            lambda: client.tag_resource(Resource=arn, Tags={"locked": "yes"}),
+            lambda: client.untag_resource(Resource=arn, TagKeys=["locked"]),
+        ),
     ]
     for revoke, restore in 3 * changes:
         until(lambda: not is_denied(user.lambda_.invoke, FunctionName=name), "the permission")
@@ -54,7 +61,8 @@ def test_keys_of_the_request_decide(cluster, client, root, name):
     topic = root("sns").create_topic(Name=name)["TopicArn"]
     queue = f"arn:aws:sqs:us-east-1:{ACCOUNT}:{name}"
     user = create_user(
-        cluster, allow(),
+        cluster,
+        allow(),
         deny("lambda:AddPermission", **equals("lambda:Principal", "*")),
         deny("sns:Subscribe", **equals("sns:Protocol", "https")),
         deny("cloudwatch:PutMetricData", **equals("cloudwatch:namespace", "own", "StringNotEquals")),
@@ -68,7 +76,12 @@ def test_keys_of_the_request_decide(cluster, client, root, name):
     own, other = ({"Source": source, "DetailType": "t", "Detail": "{}"} for source in ("own", "other"))
     for call, common, denied, allowed in [
         (user.lambda_.add_permission, permission, {"Principal": "*"}, {"Principal": "sns.amazonaws.com"}),
-        (user.sns.subscribe, {"TopicArn": topic}, {"Protocol": "https", "Endpoint": "https://a.invalid"}, {"Protocol": "sqs", "Endpoint": queue}),
+        (
+            user.sns.subscribe,
+            {"TopicArn": topic},
+            {"Protocol": "https", "Endpoint": "https://a.invalid"},
+            {"Protocol": "sqs", "Endpoint": queue},
+        ),
         (user.cloudwatch.put_metric_data, metric, {"Namespace": "other"}, {"Namespace": "own"}),
         (user.events.put_events, {}, {"Entries": [own, other]}, {"Entries": [own]}),
         (user.sqs.create_queue, {"QueueName": name}, {}, {"tags": {"team": "a"}}),
@@ -90,10 +103,16 @@ def test_the_policy_of_a_secret_allows_and_denies(cluster, root, name):
     secrets = root("secretsmanager")
     secrets.create_secret(Name=name, SecretString="s")
     admin, guest = create_user(cluster, allow()), create_user(cluster)
-    secrets.put_resource_policy(SecretId=name, ResourcePolicy=policy(
-        deny("secretsmanager:GetSecretValue", Principal={"AWS": admin.arn}),
-        allow("secretsmanager:GetSecretValue", Principal={"AWS": guest.arn})))
-    assert "explicit deny in a resource-based policy" in error_of(admin.secretsmanager.get_secret_value, SecretId=name)[1]
+    secrets.put_resource_policy(
+        SecretId=name,
+        ResourcePolicy=policy(
+            deny("secretsmanager:GetSecretValue", Principal={"AWS": admin.arn}),
+            allow("secretsmanager:GetSecretValue", Principal={"AWS": guest.arn}),
+        ),
+    )
+    assert (
+        "explicit deny in a resource-based policy" in error_of(admin.secretsmanager.get_secret_value, SecretId=name)[1]
+    )
     batch = admin.secretsmanager.batch_get_secret_value(SecretIdList=[name])
     assert (batch["SecretValues"], batch["Errors"][0]["ErrorCode"]) == ([], "AccessDeniedException")
     assert guest.secretsmanager.get_secret_value(SecretId=name)["SecretString"] == "s"
@@ -107,25 +126,37 @@ def test_a_customer_managed_key_controls_the_access(cluster, root, name):
     topic = root("sns").create_topic(Name=name, Attributes={"KmsMasterKeyId": key})["TopicArn"]
 
     def codes(user):
-        return [error_of(call, **arguments)[0] for call, arguments in [
-            (user.secretsmanager.get_secret_value, {"SecretId": name}),
-            (user.secretsmanager.put_secret_value, {"SecretId": name, "SecretString": "t"}),
-            (user.ssm.get_parameter, {"Name": name, "WithDecryption": True}),
-            (user.sqs.send_message, {"QueueUrl": queue, "MessageBody": "m"}),
-            (user.sqs.receive_message, {"QueueUrl": queue}),
-            (user.sns.publish, {"TopicArn": topic, "Message": "m"}),
-        ]]
+        return [
+            error_of(call, **arguments)[0]
+            for call, arguments in [
+                (user.secretsmanager.get_secret_value, {"SecretId": name}),
+                (user.secretsmanager.put_secret_value, {"SecretId": name, "SecretString": "t"}),
+                (user.ssm.get_parameter, {"Name": name, "WithDecryption": True}),
+                (user.sqs.send_message, {"QueueUrl": queue, "MessageBody": "m"}),
+                (user.sqs.receive_message, {"QueueUrl": queue}),
+                (user.sns.publish, {"TopicArn": topic, "Message": "m"}),
+            ]
+        ]
 
     services = allow(["secretsmanager:*", "ssm:*", "sqs:*", "sns:*"])
     narrow = create_user(cluster, services)
     assert codes(narrow) == ["AccessDeniedException"] * 3 + ["KmsAccessDenied"] * 2 + ["KMSAccessDenied"]
     # Another key must not open the secret either.
     assert is_denied(narrow.secretsmanager.update_secret, SecretId=name, KmsKeyId="alias/aws/secretsmanager")
-    user = create_user(cluster, services, allow("kms:*", key, **equals("kms:ViaService", "*.amazonaws.com", "StringLike")))
+    user = create_user(
+        cluster, services, allow("kms:*", key, **equals("kms:ViaService", "*.amazonaws.com", "StringLike"))
+    )
     assert codes(user) == [""] * 6
     assert is_denied(user.kms.encrypt, KeyId=key, Plaintext=b"x")
     root("kms").disable_key(KeyId=key)
-    assert codes(user) == ["DecryptionFailure", "EncryptionFailure", "InvalidKeyId", "KmsDisabled", "KmsDisabled", "KMSDisabled"]
+    assert codes(user) == [
+        "DecryptionFailure",
+        "EncryptionFailure",
+        "InvalidKeyId",
+        "KmsDisabled",
+        "KmsDisabled",
+        "KMSDisabled",
+    ]
 
 
 def test_a_role_in_any_member_needs_the_permission_to_pass_it(cluster, root, name):
@@ -135,7 +166,10 @@ def test_a_role_in_any_member_needs_the_permission_to_pass_it(cluster, root, nam
     destination = {"RoleARN": create_role(cluster, "firehose"), "BucketARN": "arn:aws:s3:::b"}
     nested = {**destination, "S3BackupConfiguration": {"RoleARN": role, "BucketARN": "arn:aws:s3:::b"}}
     for call, arguments in [
-        (user.firehose.create_delivery_stream, {"DeliveryStreamName": name, "ExtendedS3DestinationConfiguration": nested}),
+        (
+            user.firehose.create_delivery_stream,
+            {"DeliveryStreamName": name, "ExtendedS3DestinationConfiguration": nested},
+        ),
         (user.events.put_rule, {"Name": name, "ScheduleExpression": "rate(1 day)", "RoleArn": role}),
         (getattr(user, "cognito-idp").create_group, {"UserPoolId": pool, "GroupName": name, "RoleArn": role}),
         (user.cloudformation.create_stack, {"StackName": name, "TemplateBody": "{}", "RoleARN": role}),
@@ -149,7 +183,13 @@ def test_a_role_that_no_longer_trusts_a_service_is_not_used(cluster, root, name)
     role = create_role(cluster, "cloudformation", allow())
 
     def template(timeout):
-        return json.dumps({"Resources": {"Q": {"Type": "AWS::SQS::Queue", "Properties": {"QueueName": name, "VisibilityTimeout": timeout}}}})
+        return json.dumps(
+            {
+                "Resources": {
+                    "Q": {"Type": "AWS::SQS::Queue", "Properties": {"QueueName": name, "VisibilityTimeout": timeout}}
+                }
+            }
+        )
 
     def status():
         status = cloudformation.describe_stacks(StackName=name)["Stacks"][0]["StackStatus"]
@@ -161,7 +201,9 @@ def test_a_role_that_no_longer_trusts_a_service_is_not_used(cluster, root, name)
     root("iam").update_assume_role_policy(RoleName=role.split("/")[-1], PolicyDocument=trust)
     cloudformation.update_stack(StackName=name, TemplateBody=template(2))
     assert until(status, "the update").startswith("UPDATE_ROLLBACK")
-    attributes = sqs.get_queue_attributes(QueueUrl=sqs.get_queue_url(QueueName=name)["QueueUrl"], AttributeNames=["All"])
+    attributes = sqs.get_queue_attributes(
+        QueueUrl=sqs.get_queue_url(QueueName=name)["QueueUrl"], AttributeNames=["All"]
+    )
     assert attributes["Attributes"]["VisibilityTimeout"] == "1"
 
 
@@ -178,8 +220,13 @@ def deploy(client, name, resources, **members):
 
 def test_the_key_of_a_table_in_a_template_controls_the_access(root, name):
     key = root("kms").create_key()["KeyMetadata"]["KeyId"]
-    table = {"TableName": name, "BillingMode": "PAY_PER_REQUEST", "SSESpecification": {"SSEEnabled": True, "KMSMasterKeyId": key},
-             "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}], "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}]}
+    table = {
+        "TableName": name,
+        "BillingMode": "PAY_PER_REQUEST",
+        "SSESpecification": {"SSEEnabled": True, "KMSMasterKeyId": key},
+        "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}],
+        "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
+    }
     deploy(root("cloudformation"), name, {"T": {"Type": "AWS::DynamoDB::Table", "Properties": table}})
     assert root("dynamodb").scan(TableName=name)["Count"] == 0
     root("kms").disable_key(KeyId=key)
@@ -188,7 +235,9 @@ def test_the_key_of_a_table_in_a_template_controls_the_access(root, name):
 
 def test_a_stack_keeps_the_tags_of_its_session(cluster, root, name):
     trust = policy({"Effect": "Allow", "Principal": {"AWS": ACCOUNT}, "Action": ["sts:AssumeRole", "sts:TagSession"]})
-    role = create_role(cluster, {"AWS": ACCOUNT}, allow(), deny("sqs:*", **equals("aws:PrincipalTag/level", "low")), name=name)
+    role = create_role(
+        cluster, {"AWS": ACCOUNT}, allow(), deny("sqs:*", **equals("aws:PrincipalTag/level", "low")), name=name
+    )
     root("iam").update_assume_role_policy(RoleName=name, PolicyDocument=trust)
     for level, status in [("low", "ROLLBACK_COMPLETE"), ("high", "CREATE_COMPLETE")]:
         session = root("sts").assume_role(RoleArn=role, RoleSessionName=level, Tags=[{"Key": "level", "Value": level}])
@@ -197,23 +246,37 @@ def test_a_stack_keeps_the_tags_of_its_session(cluster, root, name):
 
 
 def test_restrictions_of_a_stack_that_are_not_enforced_are_rejected(root, name):
-    for members in ({"ResourceTypes": ["AWS::SNS::Topic"]}, {"StackPolicyBody": policy(deny("Update:*", Principal="*"))}):
-        assert "does not enforce" in error_of(root("cloudformation").create_stack, StackName=name, TemplateBody="{}", **members)[1]
+    for members in (
+        {"ResourceTypes": ["AWS::SNS::Topic"]},
+        {"StackPolicyBody": policy(deny("Update:*", Principal="*"))},
+    ):
+        assert (
+            "does not enforce"
+            in error_of(root("cloudformation").create_stack, StackName=name, TemplateBody="{}", **members)[1]
+        )
 
 
 def test_a_deny_by_tag_does_not_stop_work_on_other_resources(cluster, name):
-    user = create_user(cluster, allow(), deny(**equals("aws:ResourceTag/env", "prod")), deny(**equals("aws:RequestTag/env", "prod")))
+    user = create_user(
+        cluster, allow(), deny(**equals("aws:ResourceTag/env", "prod")), deny(**equals("aws:RequestTag/env", "prod"))
+    )
     assert deploy(user.cloudformation, name, {"B": {"Type": "AWS::S3::Bucket"}}) == "CREATE_COMPLETE"
     user.s3.create_bucket(Bucket=name)
     user.cloudwatch.describe_alarms()
     user.ecr.describe_repositories()
     user.logs.create_log_group(logGroupName=name)
     user.events.put_rule(Name=name, EventPattern='{"source":["a"]}')
-    user.events.put_targets(Rule=name, Targets=[{"Id": "a", "Arn": f"arn:aws:logs:us-east-1:{ACCOUNT}:log-group:{name}"}])
+    user.events.put_targets(
+        Rule=name, Targets=[{"Id": "a", "Arn": f"arn:aws:logs:us-east-1:{ACCOUNT}:log-group:{name}"}]
+    )
     api = user.apigatewayv2.create_api(Name=name, ProtocolType="HTTP")["ApiId"]
     user.apigatewayv2.create_integration(
-        ApiId=api, IntegrationType="AWS_PROXY", PayloadFormatVersion="2.0", CredentialsArn=create_role(cluster, "apigateway"),
-        IntegrationUri=f"arn:aws:lambda:us-east-1:{ACCOUNT}:function:{name}")
+        ApiId=api,
+        IntegrationType="AWS_PROXY",
+        PayloadFormatVersion="2.0",
+        CredentialsArn=create_role(cluster, "apigateway"),
+        IntegrationUri=f"arn:aws:lambda:us-east-1:{ACCOUNT}:function:{name}",
+    )
 
 
 def test_a_policy_for_the_streams_of_a_group_admits_their_operations(cluster, root, name):
@@ -226,25 +289,44 @@ def test_a_policy_for_the_streams_of_a_group_admits_their_operations(cluster, ro
 
 def test_a_member_that_the_server_ignores_does_not_hide_attributes(cluster, root, name):
     root("dynamodb").create_table(
-        TableName=name, BillingMode="PAY_PER_REQUEST", KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
-        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}])
-    client = create_user(cluster, allow("dynamodb:GetItem", **equals("dynamodb:Select", "SPECIFIC_ATTRIBUTES"))).dynamodb
+        TableName=name,
+        BillingMode="PAY_PER_REQUEST",
+        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
+        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
+    )
+    client = create_user(
+        cluster, allow("dynamodb:GetItem", **equals("dynamodb:Select", "SPECIFIC_ATTRIBUTES"))
+    ).dynamodb
 
     def add_member(params, **_):
         params["body"] = params["body"].replace(b'"Key"', b'"AttributesToGet": ["id"], "Key"')
 
     client.meta.events.register("before-call.dynamodb.TransactGetItems", add_member)
-    code, message = error_of(client.transact_get_items, TransactItems=[{"Get": {"TableName": name, "Key": {"id": {"S": "a"}}}}])
+    code, message = error_of(
+        client.transact_get_items, TransactItems=[{"Get": {"TableName": name, "Key": {"id": {"S": "a"}}}}]
+    )
     assert code == "ValidationException" and "AttributesToGet" in message
 
 
 def test_the_policy_of_a_topic_decides_about_alarms(root, name):
     sns, cloudwatch = root("sns"), root("cloudwatch")
     open_topic, closed = (sns.create_topic(Name=f"{name}-{kind}")["TopicArn"] for kind in ("open", "closed"))
-    sns.set_topic_attributes(TopicArn=closed, AttributeName="Policy", AttributeValue=policy(deny("sns:Publish", closed, Principal={"AWS": "*"})))
+    sns.set_topic_attributes(
+        TopicArn=closed,
+        AttributeName="Policy",
+        AttributeValue=policy(deny("sns:Publish", closed, Principal={"AWS": "*"})),
+    )
     cloudwatch.put_metric_alarm(
-        AlarmName=name, Namespace="n", MetricName="m", Statistic="Sum", Period=60, EvaluationPeriods=1, Threshold=1,
-        ComparisonOperator="GreaterThanThreshold", AlarmActions=[open_topic, closed])
+        AlarmName=name,
+        Namespace="n",
+        MetricName="m",
+        Statistic="Sum",
+        Period=60,
+        EvaluationPeriods=1,
+        Threshold=1,
+        ComparisonOperator="GreaterThanThreshold",
+        AlarmActions=[open_topic, closed],
+    )
     cloudwatch.set_alarm_state(AlarmName=name, StateValue="ALARM", StateReason="test")
 
     def actions():
@@ -259,24 +341,36 @@ def test_the_policy_of_a_topic_decides_about_alarms(root, name):
 def test_another_spelling_of_a_resource_does_not_avoid_a_deny(cluster, root, name):
     cloudformation = root("cloudformation")
     template = json.dumps({"Resources": {"Q": {"Type": "AWS::SQS::Queue"}}})
-    change_set = cloudformation.create_change_set(StackName=name, ChangeSetName="c", ChangeSetType="CREATE", TemplateBody=template)["Id"]
+    change_set = cloudformation.create_change_set(
+        StackName=name, ChangeSetName="c", ChangeSetType="CREATE", TemplateBody=template
+    )["Id"]
     pool = root("cognito-idp").create_user_pool(PoolName=name)["UserPool"]
     root("logs").create_log_group(logGroupName=name)
-    denied = [f"arn:aws:cloudformation:*:*:stack/{name}/*", pool["Arn"], f"arn:aws:logs:us-east-1:{ACCOUNT}:log-group:{name}:*"]
+    denied = [
+        f"arn:aws:cloudformation:*:*:stack/{name}/*",
+        pool["Arn"],
+        f"arn:aws:logs:us-east-1:{ACCOUNT}:log-group:{name}:*",
+    ]
     user = create_user(cluster, allow(), deny("*", denied))
     assert is_denied(user.cloudformation.execute_change_set, ChangeSetName=change_set)
     assert is_denied(getattr(user, "cognito-idp").list_tags_for_resource, ResourceArn=pool["Id"])
-    assert is_denied(user.logs.filter_log_events, logGroupIdentifier=f"arn:aws-cn:logs:us-east-1:{ACCOUNT}:log-group:{name}")
+    assert is_denied(
+        user.logs.filter_log_events, logGroupIdentifier=f"arn:aws-cn:logs:us-east-1:{ACCOUNT}:log-group:{name}"
+    )
 
 
 def test_the_simulator_evaluates_the_policies_of_a_principal(cluster, root):
     user = create_user(
-        cluster, allow("sqs:*"), deny("sqs:DeleteQueue"), allow("sns:Subscribe", **equals("sns:Protocol", "sqs")))
+        cluster, allow("sqs:*"), deny("sqs:DeleteQueue"), allow("sns:Subscribe", **equals("sns:Protocol", "sqs"))
+    )
     actions = ["sqs:SendMessage", "sqs:DeleteQueue", "sns:Subscribe"]
 
     def simulate(**arguments):
-        pages = root("iam").get_paginator("simulate_principal_policy").paginate(
-            PolicySourceArn=user.arn, ActionNames=actions, PaginationConfig={"PageSize": 2}, **arguments)
+        pages = (
+            root("iam")
+            .get_paginator("simulate_principal_policy")
+            .paginate(PolicySourceArn=user.arn, ActionNames=actions, PaginationConfig={"PageSize": 2}, **arguments)
+        )
         return pages.build_full_result()["EvaluationResults"]
 
     results = simulate()
@@ -286,24 +380,44 @@ def test_the_simulator_evaluates_the_policies_of_a_principal(cluster, root):
     protocol = {"ContextKeyName": "sns:Protocol", "ContextKeyValues": ["sqs"], "ContextKeyType": "string"}
     assert simulate(ContextEntries=[protocol])[2]["EvalDecision"] == "allowed"
     bounded = simulate(PermissionsBoundaryPolicyInputList=[policy(allow("sns:*"))])[0]
-    assert (bounded["EvalDecision"], bounded["PermissionsBoundaryDecisionDetail"]) == ("implicitDeny", {"AllowedByPermissionsBoundary": False})
-    custom = root("iam").simulate_custom_policy(PolicyInputList=[policy(allow("s3:Get*"))], ActionNames=["s3:GetObject"])
+    assert (bounded["EvalDecision"], bounded["PermissionsBoundaryDecisionDetail"]) == (
+        "implicitDeny",
+        {"AllowedByPermissionsBoundary": False},
+    )
+    custom = root("iam").simulate_custom_policy(
+        PolicyInputList=[policy(allow("s3:Get*"))], ActionNames=["s3:GetObject"]
+    )
     assert custom["EvaluationResults"][0]["EvalDecision"] == "allowed"
-    assert error_of(root("iam").simulate_principal_policy, PolicySourceArn=user.arn + "x", ActionNames=actions)[0] == "NoSuchEntity"
+    assert (
+        error_of(root("iam").simulate_principal_policy, PolicySourceArn=user.arn + "x", ActionNames=actions)[0]
+        == "NoSuchEntity"
+    )
 
 
 def test_the_key_of_a_function_controls_its_variables(cluster, client, root, name):
     key, variables = root("kms").create_key()["KeyMetadata"]["Arn"], {"Variables": {"SECRET": "hush"}}
     create(client, name, HANDLER, KMSKeyArn=key, Environment=variables, Publish=True)
     narrow = create_user(cluster, allow("lambda:*")).lambda_
-    assert narrow.get_function_configuration(FunctionName=name)["Environment"]["Error"]["ErrorCode"] == "AccessDeniedException"
-    for shown in (narrow.get_function(FunctionName=name, Qualifier="1"), narrow.list_versions_by_function(FunctionName=name),
-                  narrow.get_paginator("list_functions").paginate().build_full_result(), narrow.publish_version(FunctionName=name)):
+    assert (
+        narrow.get_function_configuration(FunctionName=name)["Environment"]["Error"]["ErrorCode"]
+        == "AccessDeniedException"
+    )
+    for shown in (
+        narrow.get_function(FunctionName=name, Qualifier="1"),
+        narrow.list_versions_by_function(FunctionName=name),
+        narrow.get_paginator("list_functions").paginate().build_full_result(),
+        narrow.publish_version(FunctionName=name),
+    ):
         assert key in str(shown) and "hush" not in str(shown)
     for change in ({"KMSKeyArn": ""}, {"Environment": variables}):
-        assert error_of(narrow.update_function_configuration, FunctionName=name, **change)[0] == "InvalidParameterValueException"
+        assert (
+            error_of(narrow.update_function_configuration, FunctionName=name, **change)[0]
+            == "InvalidParameterValueException"
+        )
     assert json.load(narrow.invoke(FunctionName=name)["Payload"]) == "ran"
-    of_function = equals("kms:EncryptionContext:aws:lambda:FunctionArn", f"arn:aws:lambda:us-east-1:{ACCOUNT}:function:{name}")
+    of_function = equals(
+        "kms:EncryptionContext:aws:lambda:FunctionArn", f"arn:aws:lambda:us-east-1:{ACCOUNT}:function:{name}"
+    )
     user = create_user(cluster, allow("lambda:*"), allow("kms:Decrypt", key, **of_function)).lambda_
     assert user.get_function_configuration(FunctionName=name, Qualifier="1")["Environment"] == variables
     client.delete_function(FunctionName=name)
@@ -333,7 +447,10 @@ def test_a_deny_in_the_policy_of_a_repository_applies(cluster, root, name):
     denied, other = create_user(cluster, allow()), create_user(cluster, allow())
     statement = {"Effect": "Deny", "Principal": {"AWS": denied.arn}, "Action": "ecr:*"}
     root("ecr").set_repository_policy(repositoryName=name, policyText=policy(statement))
-    assert "explicit deny in a resource-based policy" in error_of(denied.ecr.delete_repository_policy, repositoryName=name)[1]
+    assert (
+        "explicit deny in a resource-based policy"
+        in error_of(denied.ecr.delete_repository_policy, repositoryName=name)[1]
+    )
     assert is_denied(denied.ecr.describe_repositories, repositoryNames=[name])
     other.ecr.delete_repository(repositoryName=name)
 
@@ -346,9 +463,16 @@ def test_the_evaluations_of_one_request_are_limited(cluster):
 
 def test_the_work_of_the_simulator_is_limited(root):
     def simulate(values):
-        entry = {"ContextKeyName": "aws:TagKeys", "ContextKeyValues": ["v" * 1_000] * values, "ContextKeyType": "stringList"}
+        entry = {
+            "ContextKeyName": "aws:TagKeys",
+            "ContextKeyValues": ["v" * 1_000] * values,
+            "ContextKeyType": "stringList",
+        }
         return root("iam").simulate_custom_policy(
-            PolicyInputList=[policy(allow("s3:*", "arn:aws:s3:::" + "b" * 100_000))], ActionNames=["s3:GetObject"] * 5, ContextEntries=[entry])
+            PolicyInputList=[policy(allow("s3:*", "arn:aws:s3:::" + "b" * 100_000))],
+            ActionNames=["s3:GetObject"] * 5,
+            ContextEntries=[entry],
+        )
 
     page = simulate(1)
     assert page["IsTruncated"] and len(page["EvaluationResults"]) == 1

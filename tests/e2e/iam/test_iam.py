@@ -31,7 +31,11 @@ def unique():
 def test_a_role_is_made_changed_and_taken_away(iam, unique):
     name = f"r-{unique}"
     role = iam.create_role(
-        RoleName=name, Path="/app/", AssumeRolePolicyDocument=TRUST, Description="d", MaxSessionDuration=7200,
+        RoleName=name,
+        Path="/app/",
+        AssumeRolePolicyDocument=TRUST,
+        Description="d",
+        MaxSessionDuration=7200,
         Tags=[{"Key": "team", "Value": "a b"}],
     )["Role"]
     assert role["Arn"] == f"arn:aws:iam::{ACCOUNT}:role/app/{name}"
@@ -142,7 +146,11 @@ def test_lists_come_in_pages(iam, unique):
     own = paginate(Scope="Local", PathPrefix=f"/{unique}/", PaginationConfig={"PageSize": 3})
     assert [policy["PolicyName"] for page in own for policy in page["Policies"]] == names
     every = [policy["Arn"] for page in paginate(PaginationConfig={"PageSize": 4}) for policy in page["Policies"]]
-    assert len(every) == len(set(every)) and BASIC in every and f"arn:aws:iam::{ACCOUNT}:policy/{unique}/{names[0]}" in every
+    assert (
+        len(every) == len(set(every))
+        and BASIC in every
+        and f"arn:aws:iam::{ACCOUNT}:policy/{unique}/{names[0]}" in every
+    )
     for name in names:
         iam.delete_role(RoleName=name)
         iam.delete_policy(PolicyArn=f"arn:aws:iam::{ACCOUNT}:policy/{unique}/{name}")
@@ -253,7 +261,11 @@ def test_lists_that_are_whole_name_no_further_page(iam, unique):
     name = f"r-{unique}"
     iam.create_role(RoleName=name, AssumeRolePolicyDocument=TRUST)
     iam.attach_role_policy(RoleName=name, PolicyArn=BASIC)
-    for listed in (iam.list_role_policies(RoleName=name), iam.list_attached_role_policies(RoleName=name), iam.list_role_tags(RoleName=name)):
+    for listed in (
+        iam.list_role_policies(RoleName=name),
+        iam.list_attached_role_policies(RoleName=name),
+        iam.list_role_tags(RoleName=name),
+    ):
         assert listed["IsTruncated"] is False and "Marker" not in listed
     assert iam.get_role(RoleName=name)["Role"]["RoleLastUsed"] == {}
     assert iam.get_policy(PolicyArn=BASIC)["Policy"]["Tags"] == []
@@ -262,9 +274,12 @@ def test_lists_that_are_whole_name_no_further_page(iam, unique):
 def test_a_user_can_be_destroyed_as_terraform_does_it(iam, unique):
     name = f"u-{unique}"
     iam.create_user(UserName=name)
-    for call, member in ((iam.list_mfa_devices, "MFADevices"), (iam.list_ssh_public_keys, "SSHPublicKeys"),
-                         (iam.list_signing_certificates, "Certificates"),
-                         (iam.list_service_specific_credentials, "ServiceSpecificCredentials")):
+    for call, member in (
+        (iam.list_mfa_devices, "MFADevices"),
+        (iam.list_ssh_public_keys, "SSHPublicKeys"),
+        (iam.list_signing_certificates, "Certificates"),
+        (iam.list_service_specific_credentials, "ServiceSpecificCredentials"),
+    ):
         assert call(UserName=name)[member] == []
     assert iam.list_virtual_mfa_devices()["VirtualMFADevices"] == []
     with pytest.raises(ClientError) as error:

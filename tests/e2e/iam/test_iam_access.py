@@ -1,4 +1,5 @@
-"""Who may do what: users with access keys, sessions of roles, and what their policies let them do at Lambda, IAM and STS."""
+"""Who may do what: users with access keys, sessions of roles, and what their policies let them do at Lambda, IAM and
+STS."""
 
 import json
 import subprocess
@@ -48,10 +49,14 @@ def test_a_user_may_do_what_a_policy_allows(cluster, iam, user):
     iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=document(allow("lambda:List*")))
     functions.list_functions()
     iam.put_user_policy(
-        UserName=name, PolicyName="q", PolicyDocument=document({"Effect": "Deny", "Action": "lambda:ListFunctions", "Resource": "*"})
+        UserName=name,
+        PolicyName="q",
+        PolicyDocument=document({"Effect": "Deny", "Action": "lambda:ListFunctions", "Resource": "*"}),
     )
     assert "with an explicit deny in an identity-based policy" in refused(functions.list_functions)[1]
-    code, text, status = refused(as_somebody(cluster, "iam", key).create_role, RoleName="r", AssumeRolePolicyDocument=trust("*"))
+    code, text, status = refused(
+        as_somebody(cluster, "iam", key).create_role, RoleName="r", AssumeRolePolicyDocument=trust("*")
+    )
     assert (code, status) == ("AccessDenied", 403)
     assert f"iam:CreateRole on resource: arn:aws:iam::{ACCOUNT}:role/r because" in text
 
@@ -62,10 +67,15 @@ def test_a_function_is_made_and_invoked_by_those_who_may(cluster, client, iam, u
     own = f"arn:aws:lambda:us-east-1:{ACCOUNT}:function:{function}"
     role = f"arn:aws:iam::{ACCOUNT}:role/{unique}"
     functions = as_somebody(cluster, "lambda", key)
-    create = dict(FunctionName=function, Role=role, Runtime="python3.11", Handler="f.handler", Code={"ZipFile": zipped(HANDLER)})
+    create = dict(
+        FunctionName=function, Role=role, Runtime="python3.11", Handler="f.handler", Code={"ZipFile": zipped(HANDLER)}
+    )
     assert f"lambda:CreateFunction on resource: {own} because" in refused(functions.create_function, **create)[1]
     iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=document(allow("lambda:CreateFunction", own)))
-    assert f"lambda:TagResource on resource: {own} because" in refused(functions.create_function, **create, Tags={"a": "b"})[1]
+    assert (
+        f"lambda:TagResource on resource: {own} because"
+        in refused(functions.create_function, **create, Tags={"a": "b"})[1]
+    )
     iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=document(allow("lambda:*", [own, f"{own}:*"])))
     assert f"iam:PassRole on resource: {role} because" in refused(functions.create_function, **create)[1]
     passing = allow("iam:PassRole", role, Condition={"StringEquals": {"iam:PassedToService": "lambda.amazonaws.com"}})
@@ -78,7 +88,10 @@ def test_a_function_is_made_and_invoked_by_those_who_may(cluster, client, iam, u
     assert f"lambda:InvokeFunction on resource: {own} because" in refused(functions.invoke, FunctionName=function)[1]
     # What the function's own policy gives to the user needs no other.
     client.add_permission(
-        FunctionName=function, StatementId="s", Action="lambda:InvokeFunction", Principal=f"arn:aws:iam::{ACCOUNT}:user/{name}"
+        FunctionName=function,
+        StatementId="s",
+        Action="lambda:InvokeFunction",
+        Principal=f"arn:aws:iam::{ACCOUNT}:user/{name}",
     )
     assert json.load(functions.invoke(FunctionName=function)["Payload"]) == "ran"
     client.delete_function(FunctionName=function)
@@ -100,11 +113,15 @@ def test_permissions_are_checked_for_the_members_that_are_used(cluster, client, 
     function = f"f-{unique}"
     own = f"arn:aws:lambda:us-east-1:{ACCOUNT}:function:{function}"
     role = f"arn:aws:iam::{ACCOUNT}:role/let"
-    client.create_function(FunctionName=function, Role=role, Runtime="python3.11", Handler="f.handler", Code={"ZipFile": zipped(HANDLER)})
+    client.create_function(
+        FunctionName=function, Role=role, Runtime="python3.11", Handler="f.handler", Code={"ZipFile": zipped(HANDLER)}
+    )
     client.get_waiter("function_active_v2").wait(FunctionName=function, WaiterConfig={"Delay": 1})
     client.publish_version(FunctionName=function)
     iam.put_user_policy(
-        UserName=name, PolicyName="p", PolicyDocument=document(allow("lambda:*", [own, f"{own}:two"]), allow("iam:PassRole", role))
+        UserName=name,
+        PolicyName="p",
+        PolicyDocument=document(allow("lambda:*", [own, f"{own}:two"]), allow("iam:PassRole", role)),
     )
     configuration = f"/2015-03-31/functions/{function}/configuration"
     invocations = f"/2015-03-31/functions/{function}/invocations"
@@ -144,9 +161,13 @@ def test_groups_give_and_boundaries_take(cluster, iam, user, unique):
     iam.attach_group_policy(GroupName=group, PolicyArn="arn:aws:iam::aws:policy/AWSLambda_ReadOnlyAccess")
     iam.add_user_to_group(UserName=name, GroupName=group)
     functions.list_functions()
-    boundary = iam.create_policy(PolicyName=f"b-{unique}", PolicyDocument=document(allow("lambda:Get*")))["Policy"]["Arn"]
+    boundary = iam.create_policy(PolicyName=f"b-{unique}", PolicyDocument=document(allow("lambda:Get*")))["Policy"][
+        "Arn"
+    ]
     iam.put_user_permissions_boundary(UserName=name, PermissionsBoundary=boundary)
-    assert "because no permissions boundary allows the lambda:ListFunctions action" in refused(functions.list_functions)[1]
+    assert (
+        "because no permissions boundary allows the lambda:ListFunctions action" in refused(functions.list_functions)[1]
+    )
     iam.create_policy_version(PolicyArn=boundary, PolicyDocument=document(allow("lambda:*")), SetAsDefault=True)
     functions.list_functions()
 
@@ -170,7 +191,9 @@ def test_inactive_and_deleted_keys_are_refused(cluster, iam, user):
 def test_a_role_is_assumed_by_those_it_trusts(cluster, iam, user, unique):
     name, key = user
     me = f"arn:aws:iam::{ACCOUNT}:user/{name}"
-    role = iam.create_role(RoleName=f"r-{unique}", AssumeRolePolicyDocument=trust({"Service": "lambda.amazonaws.com"}))["Role"]
+    role = iam.create_role(RoleName=f"r-{unique}", AssumeRolePolicyDocument=trust({"Service": "lambda.amazonaws.com"}))[
+        "Role"
+    ]
     sts = as_somebody(cluster, "sts", key)
     assume = dict(RoleArn=role["Arn"], RoleSessionName="one")
     text = f"User: {me} is not authorized to perform: sts:AssumeRole on resource: {role['Arn']}"
@@ -179,7 +202,9 @@ def test_a_role_is_assumed_by_those_it_trusts(cluster, iam, user, unique):
     iam.put_role_policy(RoleName=role["RoleName"], PolicyName="p", PolicyDocument=document(allow("lambda:List*")))
     assumed = sts.assume_role(**assume)
     session = assumed["Credentials"]
-    assert assumed["AssumedRoleUser"]["AssumedRoleId"] == f"{role['RoleId']}:one" and session["AccessKeyId"].startswith("ASIA")
+    assert assumed["AssumedRoleUser"]["AssumedRoleId"] == f"{role['RoleId']}:one" and session["AccessKeyId"].startswith(
+        "ASIA"
+    )
     arn = f"arn:aws:sts::{ACCOUNT}:assumed-role/{role['RoleName']}/one"
     assert as_somebody(cluster, "sts", session).get_caller_identity()["Arn"] == arn
     functions = as_somebody(cluster, "lambda", session)
@@ -205,7 +230,9 @@ def test_a_role_is_assumed_or_not_by_its_tags(cluster, iam, user, unique):
     assume = dict(RoleArn=role["Arn"], RoleSessionName="one")
     sts = as_somebody(cluster, "sts", key)
     tagged = {"StringEquals": {"aws:ResourceTag/env": "prod"}}
-    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=document(allow("sts:AssumeRole", Condition=tagged)))
+    iam.put_user_policy(
+        UserName=name, PolicyName="p", PolicyDocument=document(allow("sts:AssumeRole", Condition=tagged))
+    )
     sts.assume_role(**assume)
     deny = {**allow("sts:AssumeRole", Condition=tagged), "Effect": "Deny"}
     iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=document(allow("sts:AssumeRole"), deny))
@@ -228,7 +255,9 @@ def test_tags_of_a_session_count_and_go_along_a_chain(cluster, iam, user, unique
     second = role("b", first, "sts:*")
     sts = as_somebody(cluster, "sts", key)
     plain = dict(RoleArn=first, RoleSessionName="one")
-    tagged = dict(**plain, Tags=[{"Key": "Tenant", "Value": "blue"}], TransitiveTagKeys=["tenant"], SourceIdentity="alice")
+    tagged = dict(
+        **plain, Tags=[{"Key": "Tenant", "Value": "blue"}], TransitiveTagKeys=["tenant"], SourceIdentity="alice"
+    )
     assert f"sts:TagSession on resource: {first}" in refused(sts.assume_role, **tagged)[1]
     session = sts.assume_role(**plain)["Credentials"]
     assert refused(as_somebody(cluster, "lambda", session).list_functions)[0] == "AccessDeniedException"
@@ -252,7 +281,9 @@ def test_a_function_is_shown_with_its_tags_to_who_may_list_them(cluster, client,
     name, key = user
     function = f"f-{unique}"
     role = f"arn:aws:iam::{ACCOUNT}:role/r"
-    create = dict(Role=role, Runtime="python3.11", Handler="f.handler", Code={"ZipFile": zipped(HANDLER)}, Tags={"a": "b"})
+    create = dict(
+        Role=role, Runtime="python3.11", Handler="f.handler", Code={"ZipFile": zipped(HANDLER)}, Tags={"a": "b"}
+    )
     client.create_function(FunctionName=function, **create)
     functions = as_somebody(cluster, "lambda", key)
     iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=document(allow("lambda:GetFunction")))
@@ -272,7 +303,9 @@ def test_a_refusal_of_a_layer_names_who_asked(cluster, iam, user, unique):
     text = f"User: arn:aws:iam::{ACCOUNT}:user/{name} is not authorized to perform: lambda:GetLayerVersion on resource: {layer}"
     assert refused(functions.get_layer_version_by_arn, Arn=layer)[1].startswith(text)
     role = f"arn:aws:iam::{ACCOUNT}:role/r"
-    create = dict(Role=role, Runtime="python3.11", Handler="f.handler", Code={"ZipFile": zipped(HANDLER)}, Layers=[layer])
+    create = dict(
+        Role=role, Runtime="python3.11", Handler="f.handler", Code={"ZipFile": zipped(HANDLER)}, Layers=[layer]
+    )
     assert refused(functions.create_function, FunctionName=f"f-{unique}", **create)[1].startswith(text)
 
 
@@ -295,7 +328,13 @@ def test_a_function_finds_credentials_of_its_role(cluster, client, iam, unique):
     service = trust({"Service": "lambda.amazonaws.com"})
     role = iam.create_role(RoleName=f"r-{unique}", AssumeRolePolicyDocument=service)["Role"]
     name = f"f-{unique}"
-    client.create_function(FunctionName=name, Role=role["Arn"], Runtime="python3.11", Handler="f.handler", Code={"ZipFile": zipped(ENVIRONMENT)})
+    client.create_function(
+        FunctionName=name,
+        Role=role["Arn"],
+        Runtime="python3.11",
+        Handler="f.handler",
+        Code={"ZipFile": zipped(ENVIRONMENT)},
+    )
     client.get_waiter("function_active_v2").wait(FunctionName=name, WaiterConfig={"Delay": 1})
     keys = found(client, name)
     assert keys["AccessKeyId"].startswith("ASIA")
@@ -303,14 +342,18 @@ def test_a_function_finds_credentials_of_its_role(cluster, client, iam, unique):
     assert as_somebody(cluster, "sts", keys).get_caller_identity()["Arn"] == arn
     functions = as_somebody(cluster, "lambda", keys)
     assert f"User: {arn} is not authorized" in refused(functions.list_functions)[1]
-    iam.put_role_policy(RoleName=role["RoleName"], PolicyName="p", PolicyDocument=document(allow("lambda:ListFunctions")))
+    iam.put_role_policy(
+        RoleName=role["RoleName"], PolicyName="p", PolicyDocument=document(allow("lambda:ListFunctions"))
+    )
     functions.list_functions()
     client.delete_function(FunctionName=name)
 
 
 def test_a_role_that_comes_later_counts_for_sandboxes_that_start_later(client, iam, unique):
     name, role = f"f-{unique}", f"arn:aws:iam::{ACCOUNT}:role/late-{unique}"
-    client.create_function(FunctionName=name, Role=role, Runtime="python3.11", Handler="f.handler", Code={"ZipFile": zipped(ENVIRONMENT)})
+    client.create_function(
+        FunctionName=name, Role=role, Runtime="python3.11", Handler="f.handler", Code={"ZipFile": zipped(ENVIRONMENT)}
+    )
     client.get_waiter("function_active_v2").wait(FunctionName=name, WaiterConfig={"Delay": 1})
     assert found(client, name) == dict.fromkeys(["AccessKeyId", "SecretAccessKey", "SessionToken"])
     iam.create_role(RoleName=f"late-{unique}", AssumeRolePolicyDocument=trust({"Service": "lambda.amazonaws.com"}))
@@ -339,7 +382,10 @@ def test_a_federated_user_may_do_what_both_its_user_and_its_policy_allow(cluster
     allowed = document(allow("sts:GetFederationToken"), allow("lambda:ListFunctions"))
     iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=allowed)
     made = sts.get_federation_token(Name="bob", Policy=document(allow("lambda:*")))
-    assert made["FederatedUser"] == {"FederatedUserId": f"{ACCOUNT}:bob", "Arn": f"arn:aws:sts::{ACCOUNT}:federated-user/bob"}
+    assert made["FederatedUser"] == {
+        "FederatedUserId": f"{ACCOUNT}:bob",
+        "Arn": f"arn:aws:sts::{ACCOUNT}:federated-user/bob",
+    }
     assert as_somebody(cluster, "sts", made["Credentials"]).get_caller_identity()["Arn"] == made["FederatedUser"]["Arn"]
     functions = as_somebody(cluster, "lambda", made["Credentials"])
     functions.list_functions()
@@ -377,7 +423,10 @@ def test_all_gateways_know_new_keys_and_roles_can_be_enforced(tmp_path, unique):
         assert refused(functions.update_function_configuration, FunctionName="f", **dead)[1] == text
         destination = dict(FunctionName="f", DestinationConfig={"OnFailure": {"Destination": queue}})
         text = f"The function's execution role does not have permissions to call SendMessage on {queue}"
-        assert refused(functions.put_function_event_invoke_config, **destination)[:2] == ("InvalidParameterValueException", text)
+        assert refused(functions.put_function_event_invoke_config, **destination)[:2] == (
+            "InvalidParameterValueException",
+            text,
+        )
         iam.put_role_policy(RoleName="r", PolicyName="p", PolicyDocument=document(allow("sqs:Send*", queue)))
         until(lambda: functions.put_function_event_invoke_config(**destination), "the policy is known")
         functions.update_function_configuration(FunctionName="f", **dead)

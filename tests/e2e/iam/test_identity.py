@@ -1,4 +1,5 @@
-"""The identity token of a function, checked as an outside service would that knows the issuer's address alone: by PyJWT, and by MinIO."""
+"""The identity token of a function, checked as an outside service would that knows the issuer's address alone: by
+PyJWT, and by MinIO."""
 
 import contextlib
 import json
@@ -44,8 +45,15 @@ def shown(cluster):
     """What a function finds whose role is called as a policy that MinIO has."""
     iam, client = cluster.client(service="iam"), cluster.client()
     role = iam.create_role(RoleName="readwrite", AssumeRolePolicyDocument=json.dumps(TRUST))["Role"]["Arn"]
-    client.create_function(FunctionName="identified", Role=role, Runtime="python3.11", Handler="app.handler", Timeout=30,
-                           MemorySize=512, Code={"ZipFile": zipped({"app.py": APP})})
+    client.create_function(
+        FunctionName="identified",
+        Role=role,
+        Runtime="python3.11",
+        Handler="app.handler",
+        Timeout=30,
+        MemorySize=512,
+        Code={"ZipFile": zipped({"app.py": APP})},
+    )
     active(client, "identified")
     answer, found = invoke(client, "identified")
     assert "FunctionError" not in answer, found
@@ -109,16 +117,33 @@ ROOT = {"aws_access_key_id": "admin", "aws_secret_access_key": "a-secret-of-the-
 def minio_that_trusts(issuer, directory, port):
     """A real MinIO (the S3 gateway of JuiceFS) with a policy for each role."""
     environment = {
-        **os.environ, "HOME": str(directory), "MINIO_ROOT_USER": ROOT["aws_access_key_id"],
+        **os.environ,
+        "HOME": str(directory),
+        "MINIO_ROOT_USER": ROOT["aws_access_key_id"],
         "MINIO_ROOT_PASSWORD": ROOT["aws_secret_access_key"],
         "MINIO_IDENTITY_OPENID_CONFIG_URL": f"{issuer}/.well-known/openid-configuration",
-        "MINIO_IDENTITY_OPENID_CLIENT_ID": AUDIENCE, "MINIO_IDENTITY_OPENID_CLAIM_NAME": "role",
+        "MINIO_IDENTITY_OPENID_CLIENT_ID": AUDIENCE,
+        "MINIO_IDENTITY_OPENID_CLAIM_NAME": "role",
     }
     meta = f"sqlite3://{directory}/meta.db"
-    subprocess.run([JUICEFS, "format", "--storage", "file", "--bucket", f"{directory}/blocks/", meta, "state"],
-                   check=True, capture_output=True, env=environment)
-    command = [JUICEFS, "gateway", "--multi-buckets", "--no-usage-report", "--log", directory / "gateway.log",
-               "--cache-dir", directory / "cache", meta, f"127.0.0.1:{port}"]
+    subprocess.run(
+        [JUICEFS, "format", "--storage", "file", "--bucket", f"{directory}/blocks/", meta, "state"],
+        check=True,
+        capture_output=True,
+        env=environment,
+    )
+    command = [
+        JUICEFS,
+        "gateway",
+        "--multi-buckets",
+        "--no-usage-report",
+        "--log",
+        directory / "gateway.log",
+        "--cache-dir",
+        directory / "cache",
+        meta,
+        f"127.0.0.1:{port}",
+    ]
     with open(directory / "log", "wb") as log:
         server = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
     try:
@@ -138,9 +163,17 @@ def minio(cluster, tmp_path):
 def test_minio_gives_a_function_what_its_policy_for_the_role_allows(minio, shown):
     sts = boto3.client("sts", endpoint_url=minio, region_name="us-east-1", config=Config(signature_version=UNSIGNED))
     ask = dict(RoleArn=f"arn:aws:iam::{ACCOUNT}:role/readwrite", RoleSessionName="function")
-    key = until(lambda: sts.assume_role_with_web_identity(**ask, WebIdentityToken=shown["token"]), "credentials")["Credentials"]
-    s3 = boto3.client("s3", endpoint_url=minio, region_name="us-east-1", aws_access_key_id=key["AccessKeyId"],
-                      aws_secret_access_key=key["SecretAccessKey"], aws_session_token=key["SessionToken"])
+    key = until(lambda: sts.assume_role_with_web_identity(**ask, WebIdentityToken=shown["token"]), "credentials")[
+        "Credentials"
+    ]
+    s3 = boto3.client(
+        "s3",
+        endpoint_url=minio,
+        region_name="us-east-1",
+        aws_access_key_id=key["AccessKeyId"],
+        aws_secret_access_key=key["SecretAccessKey"],
+        aws_session_token=key["SessionToken"],
+    )
     s3.create_bucket(Bucket="state")
     s3.put_object(Bucket="state", Key="k", Body=b"kept")
     assert s3.get_object(Bucket="state", Key="k")["Body"].read() == b"kept"
@@ -172,12 +205,19 @@ def test_a_destination_sees_the_role_that_sends(tmp_path):
             # Roles are called as policies that MinIO has of itself.
             for name in ["readonly", "readwrite"]:
                 role = iam.create_role(RoleName=name, AssumeRolePolicyDocument=json.dumps(TRUST))["Role"]["Arn"]
-                client.create_function(FunctionName=name, Role=role, Runtime="python3.11", Handler="app.handler",
-                                       Code={"ZipFile": zipped({"app.py": FAILS})})
+                client.create_function(
+                    FunctionName=name,
+                    Role=role,
+                    Runtime="python3.11",
+                    Handler="app.handler",
+                    Code={"ZipFile": zipped({"app.py": FAILS})},
+                )
                 active(client, name)
                 client.put_function_event_invoke_config(
-                    FunctionName=name, MaximumRetryAttempts=0,
-                    DestinationConfig={"OnFailure": {"Destination": "arn:aws:s3:::ended"}})
+                    FunctionName=name,
+                    MaximumRetryAttempts=0,
+                    DestinationConfig={"OnFailure": {"Destination": "arn:aws:s3:::ended"}},
+                )
                 client.invoke(FunctionName=name, InvocationType="Event", Payload=b"{}")
             until(lambda: "AccessDenied" in cluster.output(), "the service refuses the one that may not write")
             # This server lists the folders of an object before the object itself.

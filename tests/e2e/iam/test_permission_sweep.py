@@ -1,7 +1,7 @@
 """Every operation of every service, for callers whose policies must deny it.
 
-The operations are those of services/*/model.json and of botocore's models for storage, so a new one joins by itself. AWS's Service
-Authorization Reference says which of them have a resource, and which resources have tags.
+The operations are those of services/*/model.json and of botocore's models for storage, so a new one joins by itself.
+AWS's Service Authorization Reference says which of them have a resource, and which resources have tags.
 """
 
 import importlib.util
@@ -32,7 +32,11 @@ OPERATIONS += [
     if name not in ("ListDirectoryBuckets", "WriteGetObjectResponse")
 ]
 # The gateway's errors for operations of storage that it does not authorize. It forwards none of them.
-REJECTIONS = ("The operation is not known.", "The operation is not supported.", "Hearth does not support resource policies")
+REJECTIONS = (
+    "The operation is not known.",
+    "The operation is not supported.",
+    "Hearth does not support resource policies",
+)
 # AWS needs no permission for these. The other unsigned operations are marked in their models.
 PUBLIC = {("sts", "GetCallerIdentity"), ("sts", "GetSessionToken"), ("sns", "ConfirmSubscription")}
 NAME, TAGS, TAG_LIST = "swept", {"team": "a"}, [{"Key": "team", "Value": "a"}]
@@ -62,13 +66,20 @@ def reference():
 @pytest.fixture(scope="module")
 def members(cluster):
     """Creates a tagged resource in each service. Returns the input members that name it, by service."""
+
     def root(service):
         return cluster.client(service=service)
 
     def arn(service, resource):
         return f"arn:aws:{service}:{cluster.info['region']}:{ACCOUNT}:{resource}"
 
-    role = create_role(cluster, {"Service": ["lambda.amazonaws.com", "firehose.amazonaws.com", "pipes.amazonaws.com"]}, allow(), name=NAME, Tags=TAG_LIST)
+    role = create_role(
+        cluster,
+        {"Service": ["lambda.amazonaws.com", "firehose.amazonaws.com", "pipes.amazonaws.com"]},
+        allow(),
+        name=NAME,
+        Tags=TAG_LIST,
+    )
     root("iam").create_user(UserName=NAME, Tags=TAG_LIST)
     managed = root("iam").create_policy(PolicyName=NAME, PolicyDocument=policy(allow()), Tags=TAG_LIST)["Policy"]["Arn"]
     create(root("lambda"), NAME, {"app.py": REVEAL}, role=role, Tags=TAGS)
@@ -82,24 +93,44 @@ def members(cluster):
     root("secretsmanager").create_secret(Name=NAME, SecretString="x", Tags=TAG_LIST)
     root("ssm").put_parameter(Name=NAME, Value="x", Type="String", Tags=TAG_LIST)
     root("logs").create_log_group(logGroupName=NAME, tags=TAGS)
-    query = root("logs").start_query(logGroupName=NAME, startTime=0, endTime=4_000_000_000, queryString="fields @message")["queryId"]
+    query = root("logs").start_query(
+        logGroupName=NAME, startTime=0, endTime=4_000_000_000, queryString="fields @message"
+    )["queryId"]
     root("events").create_event_bus(Name=NAME, Tags=TAG_LIST)
-    rule = root("events").put_rule(Name=NAME, EventBusName=NAME, EventPattern='{"source":["a"]}', Tags=TAG_LIST)["RuleArn"]
+    rule = root("events").put_rule(Name=NAME, EventBusName=NAME, EventPattern='{"source":["a"]}', Tags=TAG_LIST)[
+        "RuleArn"
+    ]
     group = root("scheduler").create_schedule_group(Name=NAME, Tags=TAG_LIST)["ScheduleGroupArn"]
     root("cloudwatch").put_metric_alarm(
-        AlarmName=NAME, Namespace="n", MetricName="m", Statistic="Sum", Period=60, EvaluationPeriods=1, Threshold=1,
-        ComparisonOperator="GreaterThanThreshold", Tags=TAG_LIST)
+        AlarmName=NAME,
+        Namespace="n",
+        MetricName="m",
+        Statistic="Sum",
+        Period=60,
+        EvaluationPeriods=1,
+        Threshold=1,
+        ComparisonOperator="GreaterThanThreshold",
+        Tags=TAG_LIST,
+    )
     repository = root("ecr").create_repository(repositoryName=NAME, tags=TAG_LIST)["repository"]["repositoryArn"]
     pool = root("cognito-idp").create_user_pool(PoolName=NAME, UserPoolTags=TAGS)["UserPool"]
     root("firehose").create_delivery_stream(
-        DeliveryStreamName=NAME, Tags=TAG_LIST, ExtendedS3DestinationConfiguration={"RoleARN": role, "BucketARN": "arn:aws:s3:::b"})
+        DeliveryStreamName=NAME,
+        Tags=TAG_LIST,
+        ExtendedS3DestinationConfiguration={"RoleARN": role, "BucketARN": "arn:aws:s3:::b"},
+    )
     pipe = root("pipes").create_pipe(
-        Name=NAME, RoleArn=role, Source=arn("sqs", NAME), Target=function, DesiredState="STOPPED", Tags=TAGS)["Arn"]
+        Name=NAME, RoleArn=role, Source=arn("sqs", NAME), Target=function, DesiredState="STOPPED", Tags=TAGS
+    )["Arn"]
     template = json.dumps({"Resources": {"Q": {"Type": "AWS::SQS::Queue"}}})
     root("cloudformation").create_stack(StackName=NAME, TemplateBody=template, Tags=TAG_LIST)
-    until(lambda: root("cloudformation").describe_stacks(StackName=NAME)["Stacks"][0]["StackStatus"] == "CREATE_COMPLETE", "the stack")
+    until(
+        lambda: root("cloudformation").describe_stacks(StackName=NAME)["Stacks"][0]["StackStatus"] == "CREATE_COMPLETE",
+        "the stack",
+    )
     security_group = root("ec2").create_security_group(
-        GroupName=NAME, Description=NAME, TagSpecifications=[{"ResourceType": "security-group", "Tags": TAG_LIST}])["GroupId"]
+        GroupName=NAME, Description=NAME, TagSpecifications=[{"ResourceType": "security-group", "Tags": TAG_LIST}]
+    )["GroupId"]
     rest = root("apigateway").create_rest_api(name=NAME, tags=TAGS)["id"]
     http = root("apigatewayv2").create_api(Name=NAME, ProtocolType="HTTP", Tags=TAGS)["ApiId"]
     api = f"arn:aws:apigateway:{cluster.info['region']}::"
@@ -112,10 +143,23 @@ def members(cluster):
         "cognito-idp": {"UserPoolId": pool["Id"], "ResourceArn": pool["Arn"]},
         "ec2": {"GroupId": security_group, "Resources": [security_group]},
         "ecr": {"repositoryName": NAME, "repositoryNames": [NAME], "resourceArn": repository},
-        "events": {"EventBusName": NAME, "Name": NAME, "Rule": NAME, "ResourceARN": rule, "Entries": [{"EventBusName": NAME}]},
+        "events": {
+            "EventBusName": NAME,
+            "Name": NAME,
+            "Rule": NAME,
+            "ResourceARN": rule,
+            "Entries": [{"EventBusName": NAME}],
+        },
         "firehose": {"DeliveryStreamName": NAME},
         "iam": {"RoleName": NAME, "UserName": NAME, "PolicyArn": managed, "PolicySourceArn": role},
-        "kms": {"KeyId": key, "TargetKeyId": key, "DestinationKeyId": key, "CiphertextBlob": blob, "GrantId": grant, "AliasName": f"alias/{NAME}"},
+        "kms": {
+            "KeyId": key,
+            "TargetKeyId": key,
+            "DestinationKeyId": key,
+            "CiphertextBlob": blob,
+            "GrantId": grant,
+            "AliasName": f"alias/{NAME}",
+        },
         "lambda": {"FunctionName": NAME, "Resource": function, "ResourceArn": function},
         "logs": {"logGroupName": NAME, "resourceArn": arn("logs", f"log-group:{NAME}"), "queryId": query},
         "pipes": {"Name": NAME, "resourceArn": pipe},
@@ -132,14 +176,20 @@ def storage_members(root):
     root("s3").create_bucket(Bucket=NAME)
     root("s3").put_bucket_tagging(Bucket=NAME, Tagging={"TagSet": TAG_LIST})
     table = root("dynamodb").create_table(
-        TableName=NAME, BillingMode="PAY_PER_REQUEST", KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}], Tags=TAG_LIST,
+        TableName=NAME,
+        BillingMode="PAY_PER_REQUEST",
+        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
+        Tags=TAG_LIST,
         AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
-        StreamSpecification={"StreamEnabled": True, "StreamViewType": "KEYS_ONLY"})["TableDescription"]
+        StreamSpecification={"StreamEnabled": True, "StreamViewType": "KEYS_ONLY"},
+    )["TableDescription"]
     changes = {"StreamArn": table["LatestStreamArn"]}
     changes["ShardId"] = root("dynamodbstreams").describe_stream(**changes)["StreamDescription"]["Shards"][0]["ShardId"]
     root("kinesis").create_stream(StreamName=NAME, ShardCount=1, Tags=TAGS)
     stream = root("kinesis").describe_stream(StreamName=NAME)["StreamDescription"]
-    consumer = root("kinesis").register_stream_consumer(StreamARN=stream["StreamARN"], ConsumerName=NAME)["Consumer"]["ConsumerARN"]
+    consumer = root("kinesis").register_stream_consumer(StreamARN=stream["StreamARN"], ConsumerName=NAME)["Consumer"][
+        "ConsumerARN"
+    ]
     shard = {"StreamName": NAME, "ShardId": stream["Shards"][0]["ShardId"]}
     item, statement = {"TableName": NAME, "Key": {"id": {"S": "a"}}}, {"Statement": f"SELECT * FROM {NAME}"}
 
@@ -149,17 +199,28 @@ def storage_members(root):
     return {
         "s3": {"Bucket": NAME, "CopySource": f"{NAME}/source", "Delete": {"Objects": [{"Key": "k"}]}},
         "dynamodb": {
-            "TableName": NAME, "ResourceArn": table["TableArn"], "TableArn": table["TableArn"], "BackupArn": table["TableArn"] + "/backup/1",
-            **statement, "Statements": [statement], "TransactStatements": [statement]},
+            "TableName": NAME,
+            "ResourceArn": table["TableArn"],
+            "TableArn": table["TableArn"],
+            "BackupArn": table["TableArn"] + "/backup/1",
+            **statement,
+            "Statements": [statement],
+            "TransactStatements": [statement],
+        },
         ("dynamodb", "BatchGetItem"): {"RequestItems": {NAME: {"Keys": [item["Key"]]}}},
         ("dynamodb", "BatchWriteItem"): {"RequestItems": {NAME: [{"DeleteRequest": {"Key": item["Key"]}}]}},
         ("dynamodb", "TransactGetItems"): {"TransactItems": [{"Get": item}]},
         ("dynamodb", "TransactWriteItems"): {"TransactItems": [{"Delete": item}]},
         "dynamodbstreams": {"TableName": NAME, **changes, "ShardIterator": iterator("dynamodbstreams", changes)},
         "kinesis": {
-            "StreamName": NAME, "StreamARN": stream["StreamARN"], "ResourceARN": stream["StreamARN"], "ConsumerARN": consumer,
-            "ShardIterator": iterator("kinesis", shard), "ChannelARN": stream["StreamARN"].replace("stream/", "channel/"),
-            "QueueARN": stream["StreamARN"].replace("stream/", "queue/")},
+            "StreamName": NAME,
+            "StreamARN": stream["StreamARN"],
+            "ResourceARN": stream["StreamARN"],
+            "ConsumerARN": consumer,
+            "ShardIterator": iterator("kinesis", shard),
+            "ChannelARN": stream["StreamARN"].replace("stream/", "channel/"),
+            "QueueARN": stream["StreamARN"].replace("stream/", "queue/"),
+        },
     }
 
 
@@ -171,7 +232,9 @@ def example(shape):
         return [example(shape.member)]
     if shape.type_name == "string":
         return shape.enum[0] if shape.enum else "x" * max(shape.metadata.get("min", 0), 3)
-    return {"map": {}, "blob": b"x", "boolean": False, "timestamp": 0}.get(shape.type_name, shape.metadata.get("min", 1))
+    return {"map": {}, "blob": b"x", "boolean": False, "timestamp": 0}.get(
+        shape.type_name, shape.metadata.get("min", 1)
+    )
 
 
 def sweep(caller, members, is_wanted=lambda service, operation, named: True):
@@ -192,7 +255,11 @@ def sweep(caller, members, is_wanted=lambda service, operation, named: True):
 
 
 def not_denied(errors):
-    return {operation: error for operation, error in errors.items() if not (error[0].startswith(DENIALS) or error[1].startswith(REJECTIONS))}
+    return {
+        operation: error
+        for operation, error in errors.items()
+        if not (error[0].startswith(DENIALS) or error[1].startswith(REJECTIONS))
+    }
 
 
 def assert_none(errors):
@@ -200,13 +267,17 @@ def assert_none(errors):
 
 
 def with_boundary(cluster):
-    boundary = cluster.client(service="iam").create_policy(PolicyName="boundary", PolicyDocument=policy(allow("glacier:*")))
+    boundary = cluster.client(service="iam").create_policy(
+        PolicyName="boundary", PolicyDocument=policy(allow("glacier:*"))
+    )
     return create_user(cluster, allow(), PermissionsBoundary=boundary["Policy"]["Arn"])
 
 
 def with_session_policy(cluster):
     role = create_role(cluster, {"AWS": ACCOUNT}, allow())
-    session = cluster.client(service="sts").assume_role(RoleArn=role, RoleSessionName="narrow", Policy=policy(allow("glacier:*")))
+    session = cluster.client(service="sts").assume_role(
+        RoleArn=role, RoleSessionName="narrow", Policy=policy(allow("glacier:*"))
+    )
     return Principal(cluster, session["Credentials"])
 
 
@@ -240,8 +311,28 @@ def test_a_caller_without_permission_is_denied_every_operation(cluster, members,
 
 # The types of the resources that `members` names, in the reference.
 TYPES = {
-    "alarm", "deliverystream", "event-bus", "function", "key", "log-group", "log-stream", "parameter", "pipe", "policy", "queue", "repository",
-    "role", "rule-on-custom-event-bus", "schedule", "schedule-group", "Secret", "security-group", "stack", "topic", "user", "userpool",
+    "alarm",
+    "deliverystream",
+    "event-bus",
+    "function",
+    "key",
+    "log-group",
+    "log-stream",
+    "parameter",
+    "pipe",
+    "policy",
+    "queue",
+    "repository",
+    "role",
+    "rule-on-custom-event-bus",
+    "schedule",
+    "schedule-group",
+    "Secret",
+    "security-group",
+    "stack",
+    "topic",
+    "user",
+    "userpool",
 }
 ACTIONS = {"Invoke": "InvokeFunction", "InvokeWithResponseStream": "InvokeFunction", "ReEncrypt": "ReEncryptTo"}
 
@@ -260,8 +351,14 @@ def is_about_resource(reference, service, operation, named):
 
 
 def test_a_deny_by_resource_stops_every_operation_on_it(cluster, members, reference):
-    ids = [members["apigateway"]["restApiId"], members["apigatewayv2"]["ApiId"], members["cognito-idp"]["UserPoolId"],
-           members["ec2"]["GroupId"], members["kms"]["KeyId"], NAME]
+    ids = [
+        members["apigateway"]["restApiId"],
+        members["apigatewayv2"]["ApiId"],
+        members["cognito-idp"]["UserPoolId"],
+        members["ec2"]["GroupId"],
+        members["kms"]["KeyId"],
+        NAME,
+    ]
     user = create_user(cluster, allow(), deny("*", [f"arn:aws:*:*:*:*{one}*" for one in ids]))
     errors = sweep(user, members, lambda *operation: is_about_resource(reference, *operation))
     assert len(errors) > 400
@@ -269,7 +366,9 @@ def test_a_deny_by_resource_stops_every_operation_on_it(cluster, members, refere
 
 
 def test_a_deny_by_tag_stops_every_operation_on_a_tagged_resource(cluster, members, reference):
-    errors = sweep(create_user(cluster, allow(), deny(Condition=HAS_TAG)), members, lambda *one: is_about_resource(reference, *one))
+    errors = sweep(
+        create_user(cluster, allow(), deny(Condition=HAS_TAG)), members, lambda *one: is_about_resource(reference, *one)
+    )
     assert len(errors) > 400
     assert_none(not_denied(errors))
     # The tag itself denies. An unknown key would deny untagged resources, too.
@@ -291,5 +390,10 @@ def test_an_operation_of_storage_needs_the_action_with_its_name(cluster, members
 
     errors = sweep(create_user(cluster), members, has_action)
     assert len(errors) > 100
-    assert_none({name: error for name, error in errors.items()
-                 if not (f":{name.split(':')[1]} on resource".lower() in error[1].lower() or error[1].startswith(REJECTIONS))})
+    assert_none(
+        {
+            name: error
+            for name, error in errors.items()
+            if not (f":{name.split(':')[1]} on resource".lower() in error[1].lower() or error[1].startswith(REJECTIONS))
+        }
+    )

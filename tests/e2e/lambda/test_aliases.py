@@ -21,13 +21,23 @@ def test_an_alias_is_shown_as_it_was_made(client, two):
     expected = {"AliasArn": arn(client, two) + ":live", "Name": "live", "FunctionVersion": "1", "Description": ""}
     assert made == expected
     assert document(client.get_alias(FunctionName=two, Name="live")) == {**expected, "RevisionId": revision}
-    updated = document(client.update_alias(
-        FunctionName=two, Name="live", FunctionVersion="2", Description="now", RevisionId=revision,
-        RoutingConfig={"AdditionalVersionWeights": {"1": 0.1}},
-    ))
+    updated = document(
+        client.update_alias(
+            FunctionName=two,
+            Name="live",
+            FunctionVersion="2",
+            Description="now",
+            RevisionId=revision,
+            RoutingConfig={"AdditionalVersionWeights": {"1": 0.1}},
+        )
+    )
     assert updated.pop("RevisionId") != revision
-    assert updated == {**expected, "FunctionVersion": "2", "Description": "now",
-                       "RoutingConfig": {"AdditionalVersionWeights": {"1": 0.1}}}
+    assert updated == {
+        **expected,
+        "FunctionVersion": "2",
+        "Description": "now",
+        "RoutingConfig": {"AdditionalVersionWeights": {"1": 0.1}},
+    }
     cleared = client.update_alias(FunctionName=two, Name="live", RoutingConfig={"AdditionalVersionWeights": {}})
     assert "RoutingConfig" not in cleared and cleared["Description"] == "now"
     shown = client.get_function_configuration(FunctionName=two, Qualifier="live")
@@ -35,13 +45,20 @@ def test_an_alias_is_shown_as_it_was_made(client, two):
     for _ in range(2):
         assert client.delete_alias(FunctionName=two, Name="live")["ResponseMetadata"]["HTTPStatusCode"] == 204
     assert refused(client.get_alias, FunctionName=two, Name="live") == (
-        404, "ResourceNotFoundException", f"Cannot find alias arn: {expected['AliasArn']}")
+        404,
+        "ResourceNotFoundException",
+        f"Cannot find alias arn: {expected['AliasArn']}",
+    )
 
 
 def test_an_invocation_sees_the_version_and_the_alias(client, two):
     client.create_alias(FunctionName=two, Name="live", FunctionVersion="1")
     base = arn(client, two)
-    for call in ({"FunctionName": two, "Qualifier": "live"}, {"FunctionName": f"{two}:live"}, {"FunctionName": f"{base}:live"}):
+    for call in (
+        {"FunctionName": two, "Qualifier": "live"},
+        {"FunctionName": f"{two}:live"},
+        {"FunctionName": f"{base}:live"},
+    ):
         answer, got = invoke(client, call.pop("FunctionName"), **call)
         assert (answer["ExecutedVersion"], got) == ("1", ["one", "1", f"{base}:live"])
     client.update_alias(FunctionName=two, Name="live", FunctionVersion="2")
@@ -52,8 +69,9 @@ def test_an_invocation_sees_the_version_and_the_alias(client, two):
 
 
 def test_weights_share_the_invocations_out(client, two):
-    client.create_alias(FunctionName=two, Name="live", FunctionVersion="1",
-                        RoutingConfig={"AdditionalVersionWeights": {"2": 0.3}})
+    client.create_alias(
+        FunctionName=two, Name="live", FunctionVersion="1", RoutingConfig={"AdditionalVersionWeights": {"2": 0.3}}
+    )
     count = 400
     seen = collections.Counter(invoke(client, two, Qualifier="live")[0]["ExecutedVersion"] for _ in range(count))
     assert set(seen) == {"1", "2"}
@@ -73,27 +91,81 @@ def test_refusals_have_awss_texts(client, two):
 
     create_alias = {"FunctionName": two, "Name": "next", "FunctionVersion": "1"}
     for call, members, expected in (
-        (client.create_alias, {**create_alias, "Name": "live"}, (409, "ResourceConflictException", f"Alias already exists: {base}:live")),
-        (client.create_alias, {**create_alias, "FunctionVersion": "9"},
-         (404, "ResourceNotFoundException", f"Function not found: {base}:9")),
-        (client.create_alias, {**create_alias, "RoutingConfig": routed(v1=0.5)},
-         (400, "InvalidParameterValueException", "Invalid function version 1. Function version 1 is already included in routing configuration.")),
-        (client.create_alias, {**create_alias, "RoutingConfig": routed(v2=0.5, v3=0.1)},
-         (400, "InvalidParameterValueException", "Number of items in AdditionalVersionWeights cannot be greater than 1")),
-        (client.create_alias, {**create_alias, "FunctionVersion": "$LATEST", "RoutingConfig": routed(v2=0.5)},
-         (400, "InvalidParameterValueException", "$LATEST is not supported for an alias pointing to more than 1 version")),
-        (client.create_alias, {**create_alias, "RoutingConfig": routed(v9=0.5)},
-         (404, "ResourceNotFoundException", f"Function not found: {base}:9")),
-        (client.update_alias, {"FunctionName": two, "Name": "gone"}, (404, "ResourceNotFoundException", f"Alias not found: {base}:gone")),
-        (client.update_alias, {"FunctionName": two, "Name": "live", "RevisionId": "x"},
-         (412, "PreconditionFailedException",
-          "The Revision Id provided does not match the latest Revision Id. Call the GetFunction/GetAlias API to retrieve the latest Revision Id")),
-        (client.delete_function, {"FunctionName": two, "Qualifier": "1"},
-         (409, "ResourceConflictException", "Unable to delete version because the following aliases reference it: [live]")),
-        (client.delete_function, {"FunctionName": two, "Qualifier": "live"},
-         (400, "InvalidParameterValueException", "Deletion of aliases is not currently supported.")),
-        (client.invoke, {"FunctionName": two, "Qualifier": "gone"},
-         (404, "ResourceNotFoundException", f"Function not found: {base}:gone")),
+        (
+            client.create_alias,
+            {**create_alias, "Name": "live"},
+            (409, "ResourceConflictException", f"Alias already exists: {base}:live"),
+        ),
+        (
+            client.create_alias,
+            {**create_alias, "FunctionVersion": "9"},
+            (404, "ResourceNotFoundException", f"Function not found: {base}:9"),
+        ),
+        (
+            client.create_alias,
+            {**create_alias, "RoutingConfig": routed(v1=0.5)},
+            (
+                400,
+                "InvalidParameterValueException",
+                "Invalid function version 1. Function version 1 is already included in routing configuration.",
+            ),
+        ),
+        (
+            client.create_alias,
+            {**create_alias, "RoutingConfig": routed(v2=0.5, v3=0.1)},
+            (
+                400,
+                "InvalidParameterValueException",
+                "Number of items in AdditionalVersionWeights cannot be greater than 1",
+            ),
+        ),
+        (
+            client.create_alias,
+            {**create_alias, "FunctionVersion": "$LATEST", "RoutingConfig": routed(v2=0.5)},
+            (
+                400,
+                "InvalidParameterValueException",
+                "$LATEST is not supported for an alias pointing to more than 1 version",
+            ),
+        ),
+        (
+            client.create_alias,
+            {**create_alias, "RoutingConfig": routed(v9=0.5)},
+            (404, "ResourceNotFoundException", f"Function not found: {base}:9"),
+        ),
+        (
+            client.update_alias,
+            {"FunctionName": two, "Name": "gone"},
+            (404, "ResourceNotFoundException", f"Alias not found: {base}:gone"),
+        ),
+        (
+            client.update_alias,
+            {"FunctionName": two, "Name": "live", "RevisionId": "x"},
+            (
+                412,
+                "PreconditionFailedException",
+                "The Revision Id provided does not match the latest Revision Id. Call the GetFunction/GetAlias API to retrieve the latest Revision Id",
+            ),
+        ),
+        (
+            client.delete_function,
+            {"FunctionName": two, "Qualifier": "1"},
+            (
+                409,
+                "ResourceConflictException",
+                "Unable to delete version because the following aliases reference it: [live]",
+            ),
+        ),
+        (
+            client.delete_function,
+            {"FunctionName": two, "Qualifier": "live"},
+            (400, "InvalidParameterValueException", "Deletion of aliases is not currently supported."),
+        ),
+        (
+            client.invoke,
+            {"FunctionName": two, "Qualifier": "gone"},
+            (404, "ResourceNotFoundException", f"Function not found: {base}:gone"),
+        ),
     ):
         assert refused(call, **members) == expected
 

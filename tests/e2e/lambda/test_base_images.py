@@ -10,9 +10,15 @@ from support.registry import INDEX, MANIFEST, Builder, Registry, htpasswd, layer
 from support.images import ENTRY, NAME, PASSWORD
 
 RUNTIME = "python3.8"
-ENV = ["LANG=en_US.UTF-8", "TZ=:/etc/localtime", "PATH=/var/lang/bin:/usr/local/bin:/usr/bin/:/bin:/opt/bin",
-       "LD_LIBRARY_PATH=/var/lang/lib:/lib64:/usr/lib64:/var/runtime:/var/runtime/lib:/var/task:/var/task/lib:/opt/lib",
-       "LAMBDA_TASK_ROOT=/var/task", "LAMBDA_RUNTIME_DIR=/var/runtime", "FROM_IMAGE=yes"]
+ENV = [
+    "LANG=en_US.UTF-8",
+    "TZ=:/etc/localtime",
+    "PATH=/var/lang/bin:/usr/local/bin:/usr/bin/:/bin:/opt/bin",
+    "LD_LIBRARY_PATH=/var/lang/lib:/lib64:/usr/lib64:/var/runtime:/var/runtime/lib:/var/task:/var/task/lib:/opt/lib",
+    "LAMBDA_TASK_ROOT=/var/task",
+    "LAMBDA_RUNTIME_DIR=/var/runtime",
+    "FROM_IMAGE=yes",
+]
 
 # AWS's client is started by a script, which runs the function's wrapper.
 BOOTSTRAP = """#!/bin/sh
@@ -46,27 +52,58 @@ class Base:
         self.registry = Registry(directory / "registry", htpasswd(directory, NAME, PASSWORD), f"{NAME}:{PASSWORD}")
         self.builder = Builder(directory)
         system, client = directory / "system.tar", directory / "client"
-        run("tar", "-C", RUNTIMES / "python3.11/root", "--exclude=./var/runtime", "--exclude=./var/task", "-cf", system, ".")
-        run(ROOT / ".venv/bin/pip", "install", "-q", "--disable-pip-version-check", "--target", client / "var/runtime",
-            "awslambdaric==4.2.2")
+        run(
+            "tar",
+            "-C",
+            RUNTIMES / "python3.11/root",
+            "--exclude=./var/runtime",
+            "--exclude=./var/task",
+            "-cf",
+            system,
+            ".",
+        )
+        run(
+            ROOT / ".venv/bin/pip",
+            "install",
+            "-q",
+            "--disable-pip-version-check",
+            "--target",
+            client / "var/runtime",
+            "awslambdaric==4.2.2",
+        )
         run("tar", "-C", client, "-cf", directory / "client.tar", ".")
-        files = {"lambda-entrypoint.sh": ENTRY, "var/runtime/bootstrap": BOOTSTRAP, "var/runtime/bootstrap.py": CLIENT,
-                 "etc/gone": "x", "etc/passwd": "root:x:0:0:root:/root:/bin/bash\n"}
-        self.builder.build("base", system, directory / "client.tar", layer(files), env=ENV, entrypoint=["/lambda-entrypoint.sh"])
+        files = {
+            "lambda-entrypoint.sh": ENTRY,
+            "var/runtime/bootstrap": BOOTSTRAP,
+            "var/runtime/bootstrap.py": CLIENT,
+            "etc/gone": "x",
+            "etc/passwd": "root:x:0:0:root:/root:/bin/bash\n",
+        }
+        self.builder.build(
+            "base", system, directory / "client.tar", layer(files), env=ENV, entrypoint=["/lambda-entrypoint.sh"]
+        )
         secret = base64.b64encode(f"{NAME}:{PASSWORD}".encode()).decode()
         (directory / "auth.json").write_text(json.dumps({"auths": {self.registry.host: {"auth": secret}}}))
         self.options = directory / "options.toml"
-        self.options.write_text(f'[worker.registries]\nplain_http = ["{self.registry.host}"]\ncredentials = "{directory}/auth.json"\n')
+        self.options.write_text(
+            f'[worker.registries]\nplain_http = ["{self.registry.host}"]\ncredentials = "{directory}/auth.json"\n'
+        )
 
     def push(self, release):
         """Pushes a release of the image as a list with one of another architecture before it. Returns its digest."""
         self.builder.build(release, layer({"etc/base-image": release, "etc/.wh.gone": ""}), base="base")
         self.builder.push(self.registry, release, f"lambda/python:{release}")
         digest = self.registry.manifest(f"lambda/python:{release}")[1]
-        own = {"mediaType": MANIFEST, "digest": digest, "size": self.registry.blob(digest).stat().st_size,
-               "platform": {"os": "linux", "architecture": "amd64"}}
+        own = {
+            "mediaType": MANIFEST,
+            "digest": digest,
+            "size": self.registry.blob(digest).stat().st_size,
+            "platform": {"os": "linux", "architecture": "amd64"},
+        }
         other = {**own, "platform": {"os": "linux", "architecture": "arm64"}}
-        self.registry.put_manifest("lambda/python:3.8", {"schemaVersion": 2, "mediaType": INDEX, "manifests": [other, own]}, INDEX)
+        self.registry.put_manifest(
+            "lambda/python:3.8", {"schemaVersion": 2, "mediaType": INDEX, "manifests": [other, own]}, INDEX
+        )
         return digest
 
     @property
@@ -86,7 +123,9 @@ def test_a_runtime_is_made_from_a_base_image(base, tmp_path):
     packs.mkdir()
 
     def runtime(*words):
-        done = subprocess.run([HEARTH, "runtime", *words, "--runtimes-dir", packs], capture_output=True, text=True, timeout=120)
+        done = subprocess.run(
+            [HEARTH, "runtime", *words, "--runtimes-dir", packs], capture_output=True, text=True, timeout=120
+        )
         assert done.returncode == 0, done.stderr
         return done.stdout
 
@@ -100,7 +139,9 @@ def test_a_runtime_is_made_from_a_base_image(base, tmp_path):
     try:
         client = cluster.client()
         create(client, "early", {"app.py": APP}, RUNTIME, wait=False)
-        failed = until(lambda: (d := client.get_function_configuration(FunctionName="early"))["State"] == "Failed" and d, "Failed")
+        failed = until(
+            lambda: (d := client.get_function_configuration(FunctionName="early"))["State"] == "Failed" and d, "Failed"
+        )
         command = f"`hearth runtime install {RUNTIME} --image public.ecr.aws/lambda/python:3.8`"
         assert command in failed["StateReason"], failed
 
@@ -111,7 +152,12 @@ def test_a_runtime_is_made_from_a_base_image(base, tmp_path):
         got = call(client, "plain")
         assert (got["event"], got["user"], got["release"], got["gone"]) == ({"n": 1}, "sbx_user1051", "first", False)
         assert got["client"].startswith("/var/runtime/awslambdaric/")
-        assert got["env"] == {"FROM_IMAGE": "yes", "TZ": ":UTC", "WRAPPED": None, "AWS_EXECUTION_ENV": f"AWS_Lambda_{RUNTIME}"}
+        assert got["env"] == {
+            "FROM_IMAGE": "yes",
+            "TZ": ":UTC",
+            "WRAPPED": None,
+            "AWS_EXECUTION_ENV": f"AWS_Lambda_{RUNTIME}",
+        }
         variables = {"Variables": {"AWS_LAMBDA_EXEC_WRAPPER": "/var/task/wrapper"}}
         assert call(client, "wrapped", Environment=variables)["env"]["WRAPPED"] == "+", "once"
 

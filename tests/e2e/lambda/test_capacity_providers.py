@@ -19,29 +19,45 @@ def handler(event, context):
     time.sleep((event or {}).get("sleep", 0))
     return context.function_name
 """
-NOT_FOUND = "Capacity provider not found: {}. Check that the ARN is correct and the capacity provider exists in this Region."
+NOT_FOUND = (
+    "Capacity provider not found: {}. Check that the ARN is correct and the capacity provider exists in this Region."
+)
 
 
 def test_documents_of_a_provider(client, name):
     scaling = {"MaxVCpuCount": 4}
     made = provide(client, name, CapacityProviderScalingConfig=scaling, PropagateTags=tags(gpu="yes"), Tags={"a": "b"})
     assert made["ResponseMetadata"]["HTTPStatusCode"] == 202
-    said = {"CapacityProviderArn": arn(name), "State": "Pending", "VpcConfig": VPC, "PermissionsConfig": OPERATOR,
-            "CapacityProviderScalingConfig": {**scaling, "ScalingMode": "Auto"}, "PropagateTags": tags(gpu="yes"),
-            "LastModified": made["CapacityProvider"]["LastModified"]}
+    said = {
+        "CapacityProviderArn": arn(name),
+        "State": "Pending",
+        "VpcConfig": VPC,
+        "PermissionsConfig": OPERATOR,
+        "CapacityProviderScalingConfig": {**scaling, "ScalingMode": "Auto"},
+        "PropagateTags": tags(gpu="yes"),
+        "LastModified": made["CapacityProvider"]["LastModified"],
+    }
     assert made["CapacityProvider"] == said
-    assert client.get_capacity_provider(CapacityProviderName=arn(name))["CapacityProvider"] == {**said, "State": "Active"}
+    assert client.get_capacity_provider(CapacityProviderName=arn(name))["CapacityProvider"] == {
+        **said,
+        "State": "Active",
+    }
     assert client.list_tags(Resource=arn(name))["Tags"] == {"a": "b"}
     client.tag_resource(Resource=arn(name), Tags={"c": "d"})
     client.untag_resource(Resource=arn(name), TagKeys=["a"])
     assert client.list_tags(Resource=arn(name))["Tags"] == {"c": "d"}
-    changed = client.update_capacity_provider(CapacityProviderName=name, CapacityProviderScalingConfig={"MaxVCpuCount": 8})
+    changed = client.update_capacity_provider(
+        CapacityProviderName=name, CapacityProviderScalingConfig={"MaxVCpuCount": 8}
+    )
     assert changed["CapacityProvider"]["CapacityProviderScalingConfig"] == {"MaxVCpuCount": 8, "ScalingMode": "Auto"}
     assert changed["CapacityProvider"]["PropagateTags"] == tags(gpu="yes")
     deleted = client.delete_capacity_provider(CapacityProviderName=name)["CapacityProvider"]
     assert deleted["State"] == "Deleting"
     assert refused(client.get_capacity_provider, CapacityProviderName=name) == (
-        404, "ResourceNotFoundException", NOT_FOUND.format(arn(name)))
+        404,
+        "ResourceNotFoundException",
+        NOT_FOUND.format(arn(name)),
+    )
     for call in (client.delete_capacity_provider, client.list_function_versions_by_capacity_provider):
         assert refused(call, CapacityProviderName=name)[2] == NOT_FOUND.format(name)
 
@@ -54,16 +70,25 @@ def test_refusals(client, name):
     for members, code in [
         ({"InstanceRequirements": both}, "InvalidParameterValueException"),
         ({"InstanceRequirements": {"AllowedInstanceTypes": ["m7i.large"] * 100}}, "InvalidParameterValueException"),
-        ({"CapacityProviderScalingConfig": {"ScalingMode": "Auto", "ScalingPolicies": policy}}, "InvalidParameterValueException"),
+        (
+            {"CapacityProviderScalingConfig": {"ScalingMode": "Auto", "ScalingPolicies": policy}},
+            "InvalidParameterValueException",
+        ),
         ({"InstanceRequirements": {"Architectures": ["z80"]}}, "ValidationException"),
         ({"CapacityProviderScalingConfig": {"MaxVCpuCount": 15_001}}, "ValidationException"),
     ]:
         assert refused(provide, client=client, name=f"{name}-x", **members)[:2] == (400, code), members
     assert refused(create, client=client, name=name, files={"app.py": APP}, CapacityProviderConfig=on("nobody")) == (
-        404, "ResourceNotFoundException", NOT_FOUND.format(arn("nobody")))
+        404,
+        "ResourceNotFoundException",
+        NOT_FOUND.format(arn("nobody")),
+    )
     create(client, name, {"app.py": APP})
     assert refused(client.update_function_configuration, FunctionName=name, CapacityProviderConfig=on(name)) == (
-        400, "InvalidParameterValueException", "CapacityProviderConfig isn't supported for Lambda Default functions.")
+        400,
+        "InvalidParameterValueException",
+        "CapacityProviderConfig isn't supported for Lambda Default functions.",
+    )
 
 
 def test_lists_come_in_pages(client, name):
@@ -81,38 +106,65 @@ def test_versions_of_a_provider(client, name):
     provide(client, name)
     made = create(client, name, {"app.py": APP}, CapacityProviderConfig=on(name), MemorySize=128, Publish=True)
     shown = made["CapacityProviderConfig"]["LambdaManagedInstancesCapacityProviderConfig"]
-    assert shown == {"CapacityProviderArn": arn(name), "PerExecutionEnvironmentMaxConcurrency": 16,
-                     "ExecutionEnvironmentMemoryGiBPerVCpu": 2.0}
+    assert shown == {
+        "CapacityProviderArn": arn(name),
+        "PerExecutionEnvironmentMaxConcurrency": 16,
+        "ExecutionEnvironmentMemoryGiBPerVCpu": 2.0,
+    }
     listed = document(client.list_function_versions_by_capacity_provider(CapacityProviderName=name))
     function = f"arn:aws:lambda:us-east-1:000000000000:function:{name}"
-    assert listed == {"CapacityProviderArn": arn(name), "FunctionVersions": [
-        {"FunctionArn": f"{function}:{version}", "State": "Active"} for version in ("$LATEST", "1")]}
+    assert listed == {
+        "CapacityProviderArn": arn(name),
+        "FunctionVersions": [
+            {"FunctionArn": f"{function}:{version}", "State": "Active"} for version in ("$LATEST", "1")
+        ],
+    }
     first = client.list_function_versions_by_capacity_provider(CapacityProviderName=name, MaxItems=1)
     rest = client.list_function_versions_by_capacity_provider(CapacityProviderName=name, Marker=first["NextMarker"])
     assert first["FunctionVersions"] + rest["FunctionVersions"] == listed["FunctionVersions"]
     assert refused(client.delete_capacity_provider, CapacityProviderName=name) == (
-        409, "ResourceConflictException",
+        409,
+        "ResourceConflictException",
         "The capacity provider is currently in use by 1 function. To delete this capacity provider, first remove its association "
-        f"with {function}:1.")
+        f"with {function}:1.",
+    )
     client.delete_function(FunctionName=name)
     client.delete_capacity_provider(CapacityProviderName=name)
 
 
 def test_nothing_is_kept_initialised_for_a_function_that_isolates_tenants(client, name):
     provide(client, name)
-    create(client, name, {"app.py": APP}, CapacityProviderConfig=on(name), MemorySize=128, Publish=True,
-           TenancyConfig={"TenantIsolationMode": "PER_TENANT"})
+    create(
+        client,
+        name,
+        {"app.py": APP},
+        CapacityProviderConfig=on(name),
+        MemorySize=128,
+        Publish=True,
+        TenancyConfig={"TenantIsolationMode": "PER_TENANT"},
+    )
     version = {"FunctionName": name, "Qualifier": "1"}
-    assert refused(client.put_function_scaling_config, **version, FunctionScalingConfig={"MinExecutionEnvironments": 1}) == (
-        400, "InvalidParameterValueException",
-        "Provisioned concurrency is not supported for functions enabled with tenancy configuration.")
+    assert refused(
+        client.put_function_scaling_config, **version, FunctionScalingConfig={"MinExecutionEnvironments": 1}
+    ) == (
+        400,
+        "InvalidParameterValueException",
+        "Provisioned concurrency is not supported for functions enabled with tenancy configuration.",
+    )
     client.put_function_scaling_config(**version, FunctionScalingConfig={"MaxExecutionEnvironments": 1})
 
 
 @pytest.fixture(scope="module")
 def two(tmp_path_factory):
     """Two workers with different labels."""
-    labels = ["--worker-label", "101:gpu=yes", "--worker-label", "102:gpu=no", "--worker-label", "102:instance-type=big"]
+    labels = [
+        "--worker-label",
+        "101:gpu=yes",
+        "--worker-label",
+        "102:gpu=no",
+        "--worker-label",
+        "102:instance-type=big",
+    ]
     cluster = Cluster(tmp_path_factory.mktemp("labels"), workers=2, extra=labels).start()
     client = cluster.client()
     provide(client, "gpu", PropagateTags=tags(gpu="yes"))
@@ -160,7 +212,8 @@ def at_once(client, name, count=8):
 
 
 def served(client, name, count):
-    """The same, waiting until none is throttled: the permits of a pool that is new or has moved take up to a second to arrive."""
+    """The same, waiting until none is throttled: the permits of a pool that is new or has moved take up to a second to
+    arrive."""
     assert until(lambda: ask_at_once(client, name, count), f"{count} of {name} at once") == [name] * count
 
 
@@ -199,11 +252,15 @@ def test_a_function_runs_on_the_workers_of_its_provider_alone(two):
 
 def test_a_version_has_as_many_sandboxes_as_it_is_scaled_to(two):
     client = two.client()
-    create(client, "scaled", {"app.py": APP}, CapacityProviderConfig=on("gpu"), MemorySize=128, Timeout=20, Publish=True)
+    create(
+        client, "scaled", {"app.py": APP}, CapacityProviderConfig=on("gpu"), MemorySize=128, Timeout=20, Publish=True
+    )
     version = {"FunctionName": "scaled", "Qualifier": "1"}
 
     def scaling(**wanted):
-        assert document(client.put_function_scaling_config(**version, FunctionScalingConfig=wanted)) == {"FunctionState": "Active"}
+        assert document(client.put_function_scaling_config(**version, FunctionScalingConfig=wanted)) == {
+            "FunctionState": "Active"
+        }
 
     def shown():
         return document(client.get_function_scaling_config(**version))
@@ -230,14 +287,19 @@ def test_a_version_has_as_many_sandboxes_as_it_is_scaled_to(two):
     assert sandboxes_of("scaled") <= 3
     scaling(MaxExecutionEnvironments=0)
     assert until(lambda: answer(None) == "TooManyRequestsException", "it is stopped")
-    assert refused(client.put_function_scaling_config, **version,
-                   FunctionScalingConfig={"MinExecutionEnvironments": 2, "MaxExecutionEnvironments": 1})[:2] == (
-        400, "InvalidParameterValueException")
+    assert refused(
+        client.put_function_scaling_config,
+        **version,
+        FunctionScalingConfig={"MinExecutionEnvironments": 2, "MaxExecutionEnvironments": 1},
+    )[:2] == (400, "InvalidParameterValueException")
     missing = "Function not found: arn:aws:lambda:us-east-1:000000000000:function:scaled:"
     for call in (client.put_function_scaling_config, client.get_function_scaling_config):
         for qualifier in ("7", "$LATEST.PUBLISHED"):
             assert refused(call, FunctionName="scaled", Qualifier=qualifier) == (
-                404, "ResourceNotFoundException", missing + qualifier)
+                404,
+                "ResourceNotFoundException",
+                missing + qualifier,
+            )
     client.put_function_scaling_config(**version)
     assert shown() == named
     assert until(lambda: ask_at_once(client, "scaled:1", 4), "four at once") == ["scaled"] * 4
@@ -253,15 +315,21 @@ def test_it_comes_back_with_its_worker(two):
     until(lambda: answers(client, "comes-back"), "an answer after the restart")
     served(client, "comes-back", 4)
     # Sandboxes of the killed worker, which are nobody's now, end a moment after it.
-    assert until(lambda: (lambda now: None not in now and now)(workers_of(two, "comes-back")), "those are gone") == {101}
+    assert until(lambda: (lambda now: None not in now and now)(workers_of(two, "comes-back")), "those are gone") == {
+        101
+    }
 
 
 def test_without_a_worker_it_says_so(two):
     client = two.client()
     provide(client, "moon", PropagateTags=tags(zone="moon"))
     create(client, "too-far", {"app.py": APP}, wait=False, CapacityProviderConfig=on("moon"), MemorySize=128)
-    failed = until(lambda: (lambda now: now["State"] == "Failed" and now)(
-        client.get_function_configuration(FunctionName="too-far")), "failed")
+    failed = until(
+        lambda: (lambda now: now["State"] == "Failed" and now)(
+            client.get_function_configuration(FunctionName="too-far")
+        ),
+        "failed",
+    )
     assert failed["StateReasonCode"] == "InsufficientCapacity" and "zone=moon" in failed["StateReason"]
     # One that ran, and whose provider selects nobody any more.
     provide(client, "moving", PropagateTags=tags(gpu="no"))

@@ -1,5 +1,5 @@
-"""One member beyond its bounds for each operation that is there, made from botocore's model: AWS's clients are told which it is.
-`crates/aws-protocol` breaks every constraint, without a cluster."""
+"""One member beyond its bounds for each operation that is there, made from botocore's model: AWS's clients are told
+which it is. `crates/aws-protocol` breaks every constraint, without a cluster."""
 
 import json
 import re
@@ -17,12 +17,34 @@ WITHOUT_MEMBERS = {"GetAccountSettings"}
 NOT_BROKEN = {"Runtime"}
 # What inputs need, by the names of members; nothing of it has to be there, since inputs are looked at first.
 GOOD = {
-    "Action": "lambda:GetLayerVersion", "AllowedPublishers": {"SigningProfileVersionArns": [PROFILE]},
-    "Arn": "arn:aws:lambda:us-east-1:000000000000:layer:l:1", "CapacityProviderName": "p", "Code": {}, "CodeSigningConfigArn": NOWHERE,
-    "CheckpointToken": "token", "Content": {}, "DurableExecutionArn": ARN + "f:1/durable-execution/name/id", "FunctionName": "f", "FunctionVersion": "1", "InvokeArgs": b"{}", "LayerName": "l", "Name": "live",
-    "PermissionsConfig": {"CapacityProviderOperatorRoleArn": ROLE}, "Policy": "{}", "Principal": "*", "ProvisionedConcurrentExecutions": 1,
-    "Qualifier": "1", "ReservedConcurrentExecutions": 1, "Resource": ARN + "f", "ResourceArn": ARN + "f", "Role": ROLE, "StatementId": "s",
-    "TagKeys": ["a"], "Tags": {"a": "b"}, "UUID": "0" * 36, "VersionNumber": 1,
+    "Action": "lambda:GetLayerVersion",
+    "AllowedPublishers": {"SigningProfileVersionArns": [PROFILE]},
+    "Arn": "arn:aws:lambda:us-east-1:000000000000:layer:l:1",
+    "CapacityProviderName": "p",
+    "Code": {},
+    "CodeSigningConfigArn": NOWHERE,
+    "CheckpointToken": "token",
+    "Content": {},
+    "DurableExecutionArn": ARN + "f:1/durable-execution/name/id",
+    "FunctionName": "f",
+    "FunctionVersion": "1",
+    "InvokeArgs": b"{}",
+    "LayerName": "l",
+    "Name": "live",
+    "PermissionsConfig": {"CapacityProviderOperatorRoleArn": ROLE},
+    "Policy": "{}",
+    "Principal": "*",
+    "ProvisionedConcurrentExecutions": 1,
+    "Qualifier": "1",
+    "ReservedConcurrentExecutions": 1,
+    "Resource": ARN + "f",
+    "ResourceArn": ARN + "f",
+    "Role": ROLE,
+    "StatementId": "s",
+    "TagKeys": ["a"],
+    "Tags": {"a": "b"},
+    "UUID": "0" * 36,
+    "VersionNumber": 1,
     "VpcConfig": {"SubnetIds": ["subnet-0"], "SecurityGroupIds": ["sg-0"]},
 }
 
@@ -40,13 +62,20 @@ def beyond(shape):
 
 
 def broken(operation):
-    """(the input, the member that is wrong in it): the shortest such value, in the body or the query where there is one."""
+    """(the input, the member that is wrong in it): the shortest such value, in the body or the query where there is
+    one."""
     shape = operation.input_shape
-    found = [(member.serialization.get("location") == "uri", len(str(value)), name, value)
-             for name, member in shape.members.items() if name not in NOT_BROKEN and (value := beyond(member)) is not None]
+    found = [
+        (member.serialization.get("location") == "uri", len(str(value)), name, value)
+        for name, member in shape.members.items()
+        if name not in NOT_BROKEN and (value := beyond(member)) is not None
+    ]
     assert found, f"{operation.name} takes anything"
     *_, name, value = min(found)
-    needed = {other: next(iter(getattr(shape.members[other], "enum", [])), GOOD.get(other)) for other in shape.required_members}
+    needed = {
+        other: next(iter(getattr(shape.members[other], "enum", [])), GOOD.get(other))
+        for other in shape.required_members
+    }
     return {**needed, name: value}, name
 
 

@@ -34,7 +34,14 @@ def function(client):
 
 @pytest.mark.parametrize(
     "form",
-    ["{}", "function:{}", "000000000000:{}", "000000000000:function:{}", "us-east-1:000000000000:function:{}", ARN + "{}"],
+    [
+        "{}",
+        "function:{}",
+        "000000000000:{}",
+        "000000000000:function:{}",
+        "us-east-1:000000000000:function:{}",
+        ARN + "{}",
+    ],
 )
 def test_every_form_of_a_name_names_the_function(cluster, function, form):
     path = f"{FUNCTIONS}/{form.format(function)}"
@@ -44,11 +51,17 @@ def test_every_form_of_a_name_names_the_function(cluster, function, form):
     assert (status, document["FunctionArn"]) == (200, f"{ARN}{function}:$LATEST")
 
 
-@pytest.mark.parametrize("name", ["nobody", "nobody:7", "documents:7", "documents:01", "documents:live", "a.b", "x" * 65])
+@pytest.mark.parametrize(
+    "name", ["nobody", "nobody:7", "documents:7", "documents:01", "documents:live", "a.b", "x" * 65]
+)
 def test_the_error_names_a_missing_function_as_the_request_did(cluster, function, name):
     for method, path in (("GET", ""), ("GET", "/configuration"), ("POST", "/invocations")):
         answer = ask(cluster, method, f"{FUNCTIONS}/{name}{path}")
-        assert answer == (404, "ResourceNotFoundException", {"Type": "User", "Message": f"Function not found: {ARN}{name}"})
+        assert answer == (
+            404,
+            "ResourceNotFoundException",
+            {"Type": "User", "Message": f"Function not found: {ARN}{name}"},
+        )
 
 
 def test_versions_are_refused_where_only_functions_are_meant(cluster, function):
@@ -73,32 +86,65 @@ ACCESS_POINT = "arn:aws:elasticfilesystem:us-east-1:000000000000:access-point/fs
 @pytest.mark.parametrize(
     ("members", "code", "text"),
     [
-        ({"Layers": ["arn:aws:lambda:us-east-1:000000000000:layer:l:1"] * 6}, "InvalidParameterValueException",
-         "Cannot reference more than 5 layers."),
-        ({"EphemeralStorage": {"Size": 10241}}, "ValidationException",
-         "1 validation error detected: Value '10241' at 'ephemeralStorage.size' failed to satisfy constraint: Member "
-         "must have value less than or equal to 10240"),
-        ({"SnapStart": {"ApplyOn": "PublishedVersions"}}, "InvalidParameterValueException",
-         "python3.11 is not supported for SnapStart enabled functions."),
-        ({"Runtime": "java8"}, "InvalidParameterValueException",
-         "The runtime parameter of java8 is no longer supported for creating or updating AWS Lambda functions. We "
-         "recommend you use a supported runtime while creating or updating functions."),
-        ({"Tags": {str(n): "" for n in range(51)}}, "InvalidParameterValueException",
-         "Number of tags exceeds resource tag limit."),
-        ({"VpcConfig": {"SubnetIds": ["subnet-0"]}}, "InvalidParameterValueException",
-         "SubnetIds and SecurityIds must coexist or be both empty list."),
-        ({"FileSystemConfigs": [{"Arn": ACCESS_POINT, "LocalMountPath": "/mnt/a"}]}, "InvalidParameterValueException",
-         f"Function must be configured to execute in a VPC to reference access point {ACCESS_POINT}"),
-        ({"DeadLetterConfig": {"TargetArn": "arn:aws:sqs:us-east-1:000000000000:q.fifo"}}, "InvalidParameterValueException",
-         "Invalid dead letter ARN: arn:aws:sqs:us-east-1:000000000000:q.fifo is neither a standard SQS queue nor a standard SNS topic."),
-        ({"LoggingConfig": {"LogFormat": "Text", "ApplicationLogLevel": "DEBUG"}}, "InvalidParameterValueException",
-         'LogLevel is not supported when LogFormat is set to "Text". Remove LogLevel from your request or change the LogFormat '
-         'to "Json" and try again.'),
+        (
+            {"Layers": ["arn:aws:lambda:us-east-1:000000000000:layer:l:1"] * 6},
+            "InvalidParameterValueException",
+            "Cannot reference more than 5 layers.",
+        ),
+        (
+            {"EphemeralStorage": {"Size": 10241}},
+            "ValidationException",
+            "1 validation error detected: Value '10241' at 'ephemeralStorage.size' failed to satisfy constraint: Member "
+            "must have value less than or equal to 10240",
+        ),
+        (
+            {"SnapStart": {"ApplyOn": "PublishedVersions"}},
+            "InvalidParameterValueException",
+            "python3.11 is not supported for SnapStart enabled functions.",
+        ),
+        (
+            {"Runtime": "java8"},
+            "InvalidParameterValueException",
+            "The runtime parameter of java8 is no longer supported for creating or updating AWS Lambda functions. We "
+            "recommend you use a supported runtime while creating or updating functions.",
+        ),
+        (
+            {"Tags": {str(n): "" for n in range(51)}},
+            "InvalidParameterValueException",
+            "Number of tags exceeds resource tag limit.",
+        ),
+        (
+            {"VpcConfig": {"SubnetIds": ["subnet-0"]}},
+            "InvalidParameterValueException",
+            "SubnetIds and SecurityIds must coexist or be both empty list.",
+        ),
+        (
+            {"FileSystemConfigs": [{"Arn": ACCESS_POINT, "LocalMountPath": "/mnt/a"}]},
+            "InvalidParameterValueException",
+            f"Function must be configured to execute in a VPC to reference access point {ACCESS_POINT}",
+        ),
+        (
+            {"DeadLetterConfig": {"TargetArn": "arn:aws:sqs:us-east-1:000000000000:q.fifo"}},
+            "InvalidParameterValueException",
+            "Invalid dead letter ARN: arn:aws:sqs:us-east-1:000000000000:q.fifo is neither a standard SQS queue nor a standard SNS topic.",
+        ),
+        (
+            {"LoggingConfig": {"LogFormat": "Text", "ApplicationLogLevel": "DEBUG"}},
+            "InvalidParameterValueException",
+            'LogLevel is not supported when LogFormat is set to "Text". Remove LogLevel from your request or change the LogFormat '
+            'to "Json" and try again.',
+        ),
     ],
 )
 def test_refusals_of_a_new_function(client, name, members, code, text):
-    request = {"FunctionName": name, "Runtime": "python3.11", "Role": ROLE, "Handler": "app.handler",
-               "Code": {"ZipFile": zipped(APP)}, **members}
+    request = {
+        "FunctionName": name,
+        "Runtime": "python3.11",
+        "Role": ROLE,
+        "Handler": "app.handler",
+        "Code": {"ZipFile": zipped(APP)},
+        **members,
+    }
     assert refused(client.create_function, **request) == (code, text)
 
 
@@ -110,14 +156,18 @@ def test_an_update_is_checked_beside_what_the_function_has(client, function):
     active(client, function)
     client.update_function_configuration(FunctionName=function, LoggingConfig={"LogFormat": "Text"})
     active(client, function)
-    text = refused(client.update_function_configuration, FunctionName=function, LoggingConfig={"SystemLogLevel": "WARN"})[1]
+    text = refused(
+        client.update_function_configuration, FunctionName=function, LoggingConfig={"SystemLogLevel": "WARN"}
+    )[1]
     assert text.startswith("LogLevel is not supported")
 
 
 def test_an_update_of_the_network_leaves_what_it_does_not_name(cluster, client, name):
     ec2 = cluster.client(service="ec2")
     subnets = [subnet["SubnetId"] for subnet in ec2.describe_subnets()["Subnets"]]
-    groups = [ec2.create_security_group(GroupName=f"{name}-{number}", Description="d")["GroupId"] for number in range(3)]
+    groups = [
+        ec2.create_security_group(GroupName=f"{name}-{number}", Description="d")["GroupId"] for number in range(3)
+    ]
     create(client, name, APP, VpcConfig={"SubnetIds": subnets[:1], "SecurityGroupIds": groups[:2]})
 
     def updated(**members):
@@ -133,8 +183,13 @@ def test_an_update_of_the_network_leaves_what_it_does_not_name(cluster, client, 
 def test_the_key_of_an_archive_is_given_back(client, name):
     key = "arn:aws:kms:us-east-1:000000000000:key/k"
     package = zipped(APP)
-    client.create_function(FunctionName=name, Runtime="python3.11", Role=ROLE, Handler="app.handler",
-                           Code={"ZipFile": package, "SourceKMSKeyArn": key})
+    client.create_function(
+        FunctionName=name,
+        Runtime="python3.11",
+        Role=ROLE,
+        Handler="app.handler",
+        Code={"ZipFile": package, "SourceKMSKeyArn": key},
+    )
     active(client, name)
     assert client.get_function(FunctionName=name)["Code"]["SourceKMSKeyArn"] == key
     client.update_function_code(FunctionName=name, ZipFile=package, SourceKMSKeyArn=key + "2")
@@ -149,8 +204,14 @@ def test_nothing_is_replicated_from_another_region(client, function):
 
 
 def test_a_new_functions_name_takes_no_qualifier(client, name):
-    code, text = refused(client.create_function, FunctionName=f"{ARN}{name}:1", Runtime="python3.11", Role=ROLE,
-                         Handler="app.handler", Code={"ZipFile": zipped(APP)})
+    code, text = refused(
+        client.create_function,
+        FunctionName=f"{ARN}{name}:1",
+        Runtime="python3.11",
+        Role=ROLE,
+        Handler="app.handler",
+        Code={"ZipFile": zipped(APP)},
+    )
     assert code == "ValidationException" and "Member must satisfy regular expression pattern" in text
 
 
@@ -165,7 +226,9 @@ def test_an_image_is_not_for_a_zip_function(client, function):
 def test_tags_of_what_there_is_not(client):
     arn = "arn:aws:lambda:us-east-1:000000000000:code-signing-config:csc-00000000000000000"
     assert refused(client.list_tags, Resource=arn) == (
-        "ResourceNotFoundException", "The resource you requested does not exist.")
+        "ResourceNotFoundException",
+        "The resource you requested does not exist.",
+    )
 
 
 def test_tags_are_part_of_the_revision(client, function):
@@ -177,7 +240,9 @@ def test_tags_are_part_of_the_revision(client, function):
     tagged = revision()
     client.untag_resource(Resource=ARN + function, TagKeys=["a"])
     assert len({before, tagged, revision()}) == 3
-    with pytest.raises(client.exceptions.InvalidParameterValueException, match="An error occurred and the request cannot be processed."):
+    with pytest.raises(
+        client.exceptions.InvalidParameterValueException, match="An error occurred and the request cannot be processed."
+    ):
         client.tag_resource(Resource=ARN + function, Tags={})
 
 
@@ -197,8 +262,9 @@ def test_the_first_missing_resource_is_reported(client, function):
 def test_environment_absent_empty_and_too_large(client, name):
     made = create(client, name, APP, Environment={})
     assert made["Environment"] == {"Variables": {}}
-    code, text = refused(client.update_function_configuration, FunctionName=name,
-                         Environment={"Variables": {"BIG": "x" * 4096}})
+    code, text = refused(
+        client.update_function_configuration, FunctionName=name, Environment={"Variables": {"BIG": "x" * 4096}}
+    )
     assert code == "InvalidParameterValueException"
     assert text.endswith('exceeded the 4KB limit. String measured: {"BIG":"' + "x" * 4096 + '"}')
 
@@ -209,8 +275,9 @@ def test_of_parallel_creations_of_a_name_one_wins(cluster, name):
 
     def one(_):
         try:
-            client.create_function(FunctionName=name, Runtime="python3.11", Role=ROLE, Handler="app.handler",
-                                   Code={"ZipFile": package})
+            client.create_function(
+                FunctionName=name, Runtime="python3.11", Role=ROLE, Handler="app.handler", Code={"ZipFile": package}
+            )
             return "made"
         except botocore.exceptions.ClientError as error:
             return error.response["Error"]["Message"]
@@ -226,7 +293,9 @@ def test_invocations_that_wait_for_a_deleted_function_are_answered(cluster, clie
     create(client, name, {"app.py": "import time\ntime.sleep(4)\ndef handler(e, c):\n    return e\n"}, Timeout=20)
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
         path = f"{FUNCTIONS}/{name}/invocations"
-        waiting = pool.submit(talk, cluster, head(cluster, "POST", path, {**signed(cluster, "POST", path), "connection": "close"}))
+        waiting = pool.submit(
+            talk, cluster, head(cluster, "POST", path, {**signed(cluster, "POST", path), "connection": "close"})
+        )
         with pytest.raises(concurrent.futures.TimeoutError):
             waiting.result(0.15)
         client.delete_function(FunctionName=name)
@@ -248,12 +317,23 @@ def head(cluster, method, path, headers):
 
 
 def test_pipelined_requests_are_answered_in_order(cluster, function):
-    """The first, an invocation, takes longest; the others ask for functions that there are not. Each answer names its request."""
+    """The first, an invocation, takes longest; the others ask for functions that there are not. Each answer names its
+    request."""
     path, body = f"{FUNCTIONS}/{function}/invocations", b'"nobody-0"'
-    sent = [head(cluster, "POST", path, {**signed(cluster, "POST", path, body), "content-length": str(len(body))}), body]
+    sent = [
+        head(cluster, "POST", path, {**signed(cluster, "POST", path, body), "content-length": str(len(body))}),
+        body,
+    ]
     for n in range(1, 5):
         path = f"{FUNCTIONS}/nobody-{n}"
-        sent.append(head(cluster, "GET", path, {**signed(cluster, "GET", path), "connection": "close" if n == 4 else "keep-alive"}))
+        sent.append(
+            head(
+                cluster,
+                "GET",
+                path,
+                {**signed(cluster, "GET", path), "connection": "close" if n == 4 else "keep-alive"},
+            )
+        )
     assert re.findall(rb"nobody-(\d)", talk(cluster, *sent)) == [b"0", b"1", b"2", b"3", b"4"]
 
 
@@ -269,7 +349,9 @@ def test_a_refused_client_is_not_asked_for_its_body(cluster, function):
     assert answer.startswith(b"HTTP/1.1 403"), answer
     path = f"{FUNCTIONS}/{function}/invocations"
     headers = {k: v for k, v in signed(cluster, "POST", path).items() if k.lower() != "content-length"}
-    answer = talk(cluster, head(cluster, "POST", path, {**headers, "expect": "100-continue", "content-length": "7000000"}))
+    answer = talk(
+        cluster, head(cluster, "POST", path, {**headers, "expect": "100-continue", "content-length": "7000000"})
+    )
     assert answer.startswith(b"HTTP/1.1 413"), answer
 
 

@@ -61,7 +61,9 @@ def cluster(tmp_path_factory):
 def packed(folder, within=""):
     """The files of an installed package, for a function's code."""
     folder = pathlib.Path(folder)
-    files = (path for path in folder.rglob("*") if path.suffix in (".py", ".js", ".json") and "dist-types" not in str(path))
+    files = (
+        path for path in folder.rglob("*") if path.suffix in (".py", ".js", ".json") and "dist-types" not in str(path)
+    )
     return {f"{within}{folder.name}/{path.relative_to(folder)}": path.read_bytes() for path in files}
 
 
@@ -69,7 +71,9 @@ def packed(folder, within=""):
 def role(cluster):
     """A role as AWS's guide has it for durable functions. This one may also invoke others."""
     iam = cluster.client(service="iam")
-    trust = {"Statement": [{"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": "lambda.amazonaws.com"}}]}
+    trust = {
+        "Statement": [{"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": "lambda.amazonaws.com"}}]
+    }
     arn = iam.create_role(RoleName="durable", AssumeRolePolicyDocument=json.dumps(trust))["Role"]["Arn"]
     managed = "arn:aws:iam::aws:policy/service-role/AWSLambdaBasicDurableExecutionRolePolicy"
     iam.attach_role_policy(RoleName="durable", PolicyArn=managed)
@@ -105,7 +109,9 @@ def events(client, arn):
 
 def callback(client, arn):
     """The id that the function got for the answer that it waits for."""
-    started = until(lambda: [e for e in events(client, arn) if e["EventType"] == "CallbackStarted"], "a callback", 120, every=0.1)
+    started = until(
+        lambda: [e for e in events(client, arn) if e["EventType"] == "CallbackStarted"], "a callback", 120, every=0.1
+    )
     return started[0]["CallbackStartedDetails"]["CallbackId"]
 
 
@@ -118,27 +124,48 @@ def test_a_caller_waits_for_the_whole_execution(cluster, function, name):
     arn = answer["DurableExecutionArn"]
     again, same = invoke(client, function, {"other": name}, DurableExecutionName="whole")
     assert (again["DurableExecutionArn"], same) == (arn, result)
-    with pytest.raises(client.exceptions.DurableExecutionAlreadyStartedException, match=re.escape(f"Execution already started: {arn}")):
+    with pytest.raises(
+        client.exceptions.DurableExecutionAlreadyStartedException, match=re.escape(f"Execution already started: {arn}")
+    ):
         invoke(client, function, {}, DurableExecutionName="whole")
     found = ended(client, arn)
-    assert (found["Status"], json.loads(found["Result"]), json.loads(found["InputPayload"])) == ("SUCCEEDED", result, {"other": name})
+    assert (found["Status"], json.loads(found["Result"]), json.loads(found["InputPayload"])) == (
+        "SUCCEEDED",
+        result,
+        {"other": name},
+    )
     kinds = [event["EventType"] for event in events(client, arn)]
     assert kinds[0] == "ExecutionStarted" and kinds[-1] == "ExecutionSucceeded"
-    assert {"StepFailed", "WaitSucceeded", "ChainedInvokeSucceeded", "ContextSucceeded", "InvocationCompleted"} < set(kinds)
-    [chained] = [event["ChainedInvokeStartedDetails"] for event in events(client, arn) if event["EventType"] == "ChainedInvokeStarted"]
+    assert {"StepFailed", "WaitSucceeded", "ChainedInvokeSucceeded", "ContextSucceeded", "InvocationCompleted"} < set(
+        kinds
+    )
+    [chained] = [
+        event["ChainedInvokeStartedDetails"]
+        for event in events(client, arn)
+        if event["EventType"] == "ChainedInvokeStarted"
+    ]
     assert chained["ExecutedVersion"] == "$LATEST"
-    listed = client.list_durable_executions_by_function(FunctionName=function, Statuses=["SUCCEEDED"])["DurableExecutions"]
+    listed = client.list_durable_executions_by_function(FunctionName=function, Statuses=["SUCCEEDED"])[
+        "DurableExecutions"
+    ]
     assert arn in [one["DurableExecutionArn"] for one in listed]
 
 
 def test_logs_are_json_by_default(cluster, function):
-    assert cluster.client().get_function_configuration(FunctionName=function.split(":")[0])["LoggingConfig"]["LogFormat"] == "JSON"
+    assert (
+        cluster.client().get_function_configuration(FunctionName=function.split(":")[0])["LoggingConfig"]["LogFormat"]
+        == "JSON"
+    )
 
 
 def test_failures_and_refusals(cluster, function):
     client = cluster.client()
     answer, error = invoke(client, function, {"fail": "as asked"})
-    assert (answer["FunctionError"], error["errorMessage"], error["errorType"]) == ("Unhandled", "as asked", "ValueError")
+    assert (answer["FunctionError"], error["errorMessage"], error["errorType"]) == (
+        "Unhandled",
+        "as asked",
+        "ValueError",
+    )
     unqualified, _ = invoke(client, function.split(":")[0], {"fail": "by its plain name"})
     assert ":$LATEST/" in unqualified["DurableExecutionArn"]
     with pytest.raises(client.exceptions.InvalidParameterValueException, match="Invalid checkpoint token"):
@@ -185,7 +212,17 @@ def test_javascript(cluster, javascript, role, name):
     client = cluster.client()
     folder = pathlib.Path(javascript) / "node_modules" / "@aws" / "durable-execution-sdk-js"
     files = {"index.js": JAVASCRIPT, **packed(folder, "node_modules/@aws/")}
-    create(client, name, files, runtime="nodejs22.x", handler="index.handler", role=role, Timeout=30, MemorySize=1024, DurableConfig=CONFIG)
+    create(
+        client,
+        name,
+        files,
+        runtime="nodejs22.x",
+        handler="index.handler",
+        role=role,
+        Timeout=30,
+        MemorySize=1024,
+        DurableConfig=CONFIG,
+    )
     arn = start(client, f"{name}:$LATEST", {"n": 1})
     client.send_durable_execution_callback_success(CallbackId=callback(client, arn), Result=b"yes")
     found = ended(client, arn)

@@ -29,14 +29,22 @@ def function(client, name):
 def test_how_events_are_tried_is_shown_as_aws_shows_it(client, function):
     put = client.put_function_event_invoke_config(FunctionName=function, MaximumRetryAttempts=1)
     assert document(put) == {
-        "LastModified": put["LastModified"], "FunctionArn": f"{arn(function)}:$LATEST", "MaximumRetryAttempts": 1,
-        "DestinationConfig": {"OnSuccess": {}, "OnFailure": {}}}
+        "LastModified": put["LastModified"],
+        "FunctionArn": f"{arn(function)}:$LATEST",
+        "MaximumRetryAttempts": 1,
+        "DestinationConfig": {"OnSuccess": {}, "OnFailure": {}},
+    }
     assert document(client.get_function_event_invoke_config(FunctionName=function)) == document(put)
     updated = client.update_function_event_invoke_config(
-        FunctionName=function, MaximumEventAgeInSeconds=60, DestinationConfig={"OnFailure": {"Destination": QUEUE}})
+        FunctionName=function, MaximumEventAgeInSeconds=60, DestinationConfig={"OnFailure": {"Destination": QUEUE}}
+    )
     assert document(updated) == {
-        "LastModified": updated["LastModified"], "FunctionArn": f"{arn(function)}:$LATEST", "MaximumRetryAttempts": 1,
-        "MaximumEventAgeInSeconds": 60, "DestinationConfig": {"OnSuccess": {}, "OnFailure": {"Destination": QUEUE}}}
+        "LastModified": updated["LastModified"],
+        "FunctionArn": f"{arn(function)}:$LATEST",
+        "MaximumRetryAttempts": 1,
+        "MaximumEventAgeInSeconds": 60,
+        "DestinationConfig": {"OnSuccess": {}, "OnFailure": {"Destination": QUEUE}},
+    }
     replaced = client.put_function_event_invoke_config(FunctionName=function, MaximumEventAgeInSeconds=61)
     assert document(replaced).keys() == {"LastModified", "FunctionArn", "MaximumEventAgeInSeconds", "DestinationConfig"}
     client.put_function_event_invoke_config(FunctionName=function, Qualifier="live", MaximumRetryAttempts=0)
@@ -61,13 +69,19 @@ def test_refusals_of_how_events_are_tried(client, function):
         assert refused(get, FunctionName=name, **qualifier) == none
         assert refused(delete, FunctionName=name, **qualifier) == none
     assert refused(update, FunctionName=function, MaximumRetryAttempts=1) == (
-        404, MISSING, f"The function {arn(function)}:$LATEST doesn't have an EventInvokeConfig")
+        404,
+        MISSING,
+        f"The function {arn(function)}:$LATEST doesn't have an EventInvokeConfig",
+    )
     for name, qualifier in (("nobody", {}), (function, {"Qualifier": "next"}), (function, {"Qualifier": "9"})):
         assert refused(put, FunctionName=name, MaximumRetryAttempts=1, **qualifier) == NO_FUNCTION
         assert refused(update, FunctionName=name, MaximumRetryAttempts=1, **qualifier) == NO_FUNCTION
     assert refused(client.list_function_event_invoke_configs, FunctionName="nobody") == NO_FUNCTION
     assert refused(put, FunctionName=function) == (
-        400, INVALID, "You must specify at least one of error handling or destination setting.")
+        400,
+        INVALID,
+        "You must specify at least one of error handling or destination setting.",
+    )
 
     def to(**destinations):
         config = {f"On{k.capitalize()}": {"Destination": v} for k, v in destinations.items()}
@@ -75,15 +89,22 @@ def test_refusals_of_how_events_are_tried(client, function):
 
     table = "arn:aws:dynamodb:us-east-1:000000000000:table/t"
     assert to(success=table, failure=QUEUE) == (
-        400, INVALID, f"The provided destination config DestinationConfig(onSuccess=OnSuccess(destination={table}), "
-                      f"onFailure=OnFailure(destination={QUEUE})) is invalid.")
+        400,
+        INVALID,
+        f"The provided destination config DestinationConfig(onSuccess=OnSuccess(destination={table}), "
+        f"onFailure=OnFailure(destination={QUEUE})) is invalid.",
+    )
     assert to(failure=table)[2] == (
-        f"The provided destination config DestinationConfig(onSuccess=null, onFailure=OnFailure(destination={table})) is invalid.")
+        f"The provided destination config DestinationConfig(onSuccess=null, onFailure=OnFailure(destination={table})) is invalid."
+    )
     assert to(success=arn("nobody")) == (400, INVALID, f"The destination ARN {arn('nobody')} is invalid.")
     assert to(success=arn(function)) == (400, INVALID, "You can't specify the function as a destination for itself.")
     assert refused(put, FunctionName=function, MaximumRetryAttempts=3) == (
-        400, "ValidationException", "1 validation error detected: Value '3' at 'maximumRetryAttempts' failed to satisfy "
-                                    "constraint: Member must have value less than or equal to 2")
+        400,
+        "ValidationException",
+        "1 validation error detected: Value '3' at 'maximumRetryAttempts' failed to satisfy "
+        "constraint: Member must have value less than or equal to 2",
+    )
 
 
 def test_urls_are_shown_as_aws_shows_them(client, function):
@@ -96,12 +117,16 @@ def test_urls_are_shown_as_aws_shows_them(client, function):
     assert document(made) == said
     buffered = {"InvokeMode": "BUFFERED"}  # AWS shows the default only when it is read
     assert document(client.get_function_url_config(FunctionName=function)) == {
-        **said, **buffered, "LastModifiedTime": made["CreationTime"]}
+        **said,
+        **buffered,
+        "LastModifiedTime": made["CreationTime"],
+    }
     cors = {"AllowOrigins": ["*"], "AllowMethods": ["GET"], "MaxAge": 5, "AllowCredentials": False}
     updated = document(client.update_function_url_config(FunctionName=function, AuthType="AWS_IAM", Cors=cors))
     assert updated == {**said, "AuthType": "AWS_IAM", "Cors": cors, "LastModifiedTime": updated["LastModifiedTime"]}
     alias = client.create_function_url_config(
-        FunctionName=function, Qualifier="live", AuthType="NONE", InvokeMode="RESPONSE_STREAM")
+        FunctionName=function, Qualifier="live", AuthType="NONE", InvokeMode="RESPONSE_STREAM"
+    )
     assert (alias["FunctionArn"], alias["InvokeMode"]) == (f"{arn(function)}:live", "RESPONSE_STREAM")
     assert alias["FunctionUrl"] != url
     first = client.list_function_url_configs(FunctionName=function, MaxItems=1)
@@ -127,13 +152,18 @@ def test_refusals_of_urls(client, function):
     assert refused(client.list_function_url_configs, FunctionName="nobody") == NO_URL_FUNCTION
     create_url(FunctionName=function, AuthType="NONE")
     assert refused(create_url, FunctionName=function, AuthType="NONE") == (
-        409, "ResourceConflictException", f"Failed to create function url config for [functionArn = {arn(function)}]. Error "
-                                          "message:  FunctionUrlConfig exists for this Lambda function")
+        409,
+        "ResourceConflictException",
+        f"Failed to create function url config for [functionArn = {arn(function)}]. Error "
+        "message:  FunctionUrlConfig exists for this Lambda function",
+    )
     for qualifier in ("$LATEST", "1"):
         status, code, text = refused(create_url, FunctionName=function, AuthType="NONE", Qualifier=qualifier)
         assert (status, code) == (400, "ValidationException")
-        assert text == (f"1 validation error detected: Value '{qualifier}' at 'qualifier' failed to satisfy constraint: Member "
-                        "must satisfy regular expression pattern: ((?!^\\d+$)^[0-9a-zA-Z-_]+$)")
+        assert text == (
+            f"1 validation error detected: Value '{qualifier}' at 'qualifier' failed to satisfy constraint: Member "
+            "must satisfy regular expression pattern: ((?!^\\d+$)^[0-9a-zA-Z-_]+$)"
+        )
 
 
 def test_recursion_and_runtime_management(client, function):
@@ -146,20 +176,35 @@ def test_recursion_and_runtime_management(client, function):
     get, put = client.get_runtime_management_config, client.put_runtime_management_config
     auto = {"UpdateRuntimeOn": "Auto", "FunctionArn": arn(function)}
     assert document(get(FunctionName=function)) == auto
-    assert document(put(FunctionName=function, UpdateRuntimeOn="FunctionUpdate")) == {**auto, "UpdateRuntimeOn": "FunctionUpdate"}
+    assert document(put(FunctionName=function, UpdateRuntimeOn="FunctionUpdate")) == {
+        **auto,
+        "UpdateRuntimeOn": "FunctionUpdate",
+    }
     assert document(get(FunctionName=function, Qualifier="1")) == {**auto, "FunctionArn": f"{arn(function)}:1"}
     configuration = client.get_function_configuration(FunctionName=function)
     version = configuration["RuntimeVersionConfig"]["RuntimeVersionArn"]
     kept = {"UpdateRuntimeOn": "Manual", "RuntimeVersionArn": version}
     assert document(put(FunctionName=function, **kept)) == {**kept, "FunctionArn": arn(function)}
     assert document(get(FunctionName=function)) == {**kept, "FunctionArn": arn(function)}
-    for bad in ({"UpdateRuntimeOn": "Manual"}, {**kept, "RuntimeVersionArn": f"{version}0"}, {**kept, "UpdateRuntimeOn": "Auto"}):
+    for bad in (
+        {"UpdateRuntimeOn": "Manual"},
+        {**kept, "RuntimeVersionArn": f"{version}0"},
+        {**kept, "UpdateRuntimeOn": "Auto"},
+    ):
         assert refused(put, FunctionName=function, **bad)[:2] == (400, INVALID)
     assert refused(get, FunctionName=function, Qualifier="live")[:2] == (400, INVALID)
-    assert refused(get, FunctionName=function, Qualifier="9") == (404, MISSING, f"Function not found: {arn(function)}:9")
+    assert refused(get, FunctionName=function, Qualifier="9") == (
+        404,
+        MISSING,
+        f"Function not found: {arn(function)}:9",
+    )
 
 
 def test_scaling_is_for_functions_with_a_capacity_provider(client, function):
     for call in (client.get_function_scaling_config, client.put_function_scaling_config):
         assert refused(call, FunctionName=function, Qualifier="1")[:2] == (400, INVALID)
-        assert refused(call, FunctionName="nobody", Qualifier="1") == (404, MISSING, f"Function not found: {arn('nobody')}")
+        assert refused(call, FunctionName="nobody", Qualifier="1") == (
+            404,
+            MISSING,
+            f"Function not found: {arn('nobody')}",
+        )

@@ -66,7 +66,12 @@ def test_an_event_runs_and_its_success_reaches_the_destination(client, name, que
     assert re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z", record.pop("timestamp"))
     assert record == {
         "version": "1.0",
-        "requestContext": {"requestId": request_id, "functionArn": arn(name), "condition": "Success", "approximateInvokeCount": 1},
+        "requestContext": {
+            "requestId": request_id,
+            "functionArn": arn(name),
+            "condition": "Success",
+            "approximateInvokeCount": 1,
+        },
         "requestPayload": {"n": 1},
         "responseContext": {"statusCode": 200, "executedVersion": "$LATEST"},
         "responsePayload": {"got": {"n": 1}, "id": request_id},
@@ -79,18 +84,30 @@ def test_a_failure_is_retried_and_reaches_both_destinations(client, name, servic
     client.publish_version(FunctionName=name)
     client.create_alias(FunctionName=name, Name="live", FunctionVersion="1")
     client.put_function_event_invoke_config(
-        FunctionName=name, Qualifier="live", DestinationConfig={"OnFailure": {"Destination": queue.arn}})
+        FunctionName=name, Qualifier="live", DestinationConfig={"OnFailure": {"Destination": queue.arn}}
+    )
     request_id = send(client, name, {"fail": True}, Qualifier="live")
     [record] = queue.records()
     assert record.keys() == RECORD
     assert record["requestContext"] == {
-        "requestId": request_id, "functionArn": arn(name, "live"), "condition": "RetriesExhausted", "approximateInvokeCount": 3}
+        "requestId": request_id,
+        "functionArn": arn(name, "live"),
+        "condition": "RetriesExhausted",
+        "approximateInvokeCount": 3,
+    }
     assert record["responseContext"] == {"statusCode": 200, "executedVersion": "1", "functionError": "Unhandled"}
-    assert (record["responsePayload"]["errorMessage"], record["responsePayload"]["errorType"]) == ("no such thing", "ValueError")
+    assert (record["responsePayload"]["errorMessage"], record["responsePayload"]["errorType"]) == (
+        "no such thing",
+        "ValueError",
+    )
     [letter] = letters.wait()
     assert json.loads(letter["Body"]) == {"fail": True}
     attributes = {key: (value["DataType"], value["StringValue"]) for key, value in letter["MessageAttributes"].items()}
-    assert attributes == {"RequestID": ("String", request_id), "ErrorCode": ("Number", "200"), "ErrorMessage": ("String", "no such thing")}
+    assert attributes == {
+        "RequestID": ("String", request_id),
+        "ErrorCode": ("Number", "200"),
+        "ErrorMessage": ("String", "no such thing"),
+    }
 
 
 def test_a_function_of_no_concurrency_fails_its_events_at_once(client, name, queue):
@@ -101,7 +118,11 @@ def test_a_function_of_no_concurrency_fails_its_events_at_once(client, name, que
     [record] = queue.records()
     assert record.keys() == RECORD - {"responseContext", "responsePayload"}
     assert record["requestContext"] == {
-        "requestId": request_id, "functionArn": arn(name), "condition": "ZeroReservedConcurrency", "approximateInvokeCount": 0}
+        "requestId": request_id,
+        "functionArn": arn(name),
+        "condition": "ZeroReservedConcurrency",
+        "approximateInvokeCount": 0,
+    }
 
 
 def test_throttles_burn_no_attempt(client, name, queue):
@@ -126,7 +147,9 @@ def test_topics_buckets_buses_and_functions_are_destinations(client, name, servi
 
     bus = Queue(services, f"{name}-bus")
     events = services.client("events")
-    events.put_rule(Name=name, EventPattern=json.dumps({"source": ["lambda"], "detail": {"requestPayload": {"to": ["bus"]}}}))
+    events.put_rule(
+        Name=name, EventPattern=json.dumps({"source": ["lambda"], "detail": {"requestPayload": {"to": ["bus"]}}})
+    )
     events.put_targets(Rule=name, Targets=[{"Id": "1", "Arn": bus.arn}])
     default = "arn:aws:events:us-east-1:000000000000:event-bus/default"
     destinations(client, name, OnSuccess=default)
@@ -141,7 +164,9 @@ def test_topics_buckets_buses_and_functions_are_destinations(client, name, servi
     destinations(client, name, retries=0, OnFailure=f"arn:aws:s3:::{name}")
     send(client, name, {"fail": True})
     [found] = until(lambda: s3.list_objects_v2(Bucket=name).get("Contents"), "the object")
-    assert re.fullmatch(rf"aws/lambda/async/{name}/\d{{4}}/\d\d/\d\d/\d{{4}}-\d\d-\d\dT\d\d\.\d\d\.\d\d-[0-9a-f-]{{36}}", found["Key"])
+    assert re.fullmatch(
+        rf"aws/lambda/async/{name}/\d{{4}}/\d\d/\d\d/\d{{4}}-\d\d-\d\dT\d\d\.\d\d\.\d\d-[0-9a-f-]{{36}}", found["Key"]
+    )
     record = json.load(s3.get_object(Bucket=name, Key=found["Key"])["Body"])
     assert record["requestContext"]["condition"] == "RetriesExhausted"
 
@@ -159,7 +184,12 @@ def test_a_failed_notification_is_logged(cluster, client, name):
     create(client, name, {"app.py": APP})
     destinations(client, name, OnSuccess=f"arn:aws:sqs:us-east-1:000000000000:{name}-none")
     request_id = send(client, name, {})
-    line = until(lambda: [line for line in cluster.output().splitlines() if "could not be notified" in line and request_id in line], "the log")
+    line = until(
+        lambda: [
+            line for line in cluster.output().splitlines() if "could not be notified" in line and request_id in line
+        ],
+        "the log",
+    )
     assert "NonExistentQueue" in line[0] or "QueueDoesNotExist" in line[0], line
 
 
@@ -167,9 +197,19 @@ def test_invalid_events_are_refused(client, name):
     create(client, name, {"app.py": APP})
     large = json.dumps("x" * (1_048_576 - 1))
     message = "1048577 byte payload is too large for the Event invocation type (limit 1048576 bytes)"
-    assert refused(client.invoke, FunctionName=name, InvocationType="Event", Payload=large) == (413, "RequestEntityTooLargeException", message)
-    assert refused(client.invoke, FunctionName=name, InvocationType="Event", Payload="{")[:2] == (400, "InvalidRequestContentException")
-    assert refused(client.invoke, FunctionName="nobody", InvocationType="Event")[:2] == (404, "ResourceNotFoundException")
+    assert refused(client.invoke, FunctionName=name, InvocationType="Event", Payload=large) == (
+        413,
+        "RequestEntityTooLargeException",
+        message,
+    )
+    assert refused(client.invoke, FunctionName=name, InvocationType="Event", Payload="{")[:2] == (
+        400,
+        "InvalidRequestContentException",
+    )
+    assert refused(client.invoke, FunctionName="nobody", InvocationType="Event")[:2] == (
+        404,
+        "ResourceNotFoundException",
+    )
     missing = {"FunctionName": name, "Qualifier": "none", "InvocationType": "Event"}
     assert refused(client.invoke, **missing)[:2] == (404, "ResourceNotFoundException")
 
@@ -224,7 +264,9 @@ def test_events_over_grpc(cluster, client, name, queue):
     keys = f"{env['AWS_ACCESS_KEY_ID']}:{env['AWS_SECRET_ACCESS_KEY']}"
     auth = [("authorization", "Basic " + base64.b64encode(keys.encode()).decode())]
     stub = services.InvocationStub(grpc.insecure_channel(urllib.parse.urlparse(env["AWS_ENDPOINT_URL"]).netloc))
-    sent = stub.InvokeEvent(messages.InvokeRequest(function_name=name, payload=b'{"by": "grpc"}'), metadata=auth, timeout=30)
+    sent = stub.InvokeEvent(
+        messages.InvokeRequest(function_name=name, payload=b'{"by": "grpc"}'), metadata=auth, timeout=30
+    )
     [record] = queue.records()
     assert (record["requestContext"]["requestId"], record["requestPayload"]) == (sent.request_id, {"by": "grpc"})
 
@@ -275,7 +317,9 @@ def test_code_is_read_from_a_bucket(services, client, name):
     key = "build/my app.zip"
     first = s3.put_object(Bucket=name, Key=key, Body=zipped({"app.py": app, "helper.py": "VALUE = 1\n"}))["VersionId"]
     s3.put_object(Bucket=name, Key=key, Body=zipped({"app.py": app, "helper.py": "VALUE = 2\n"}))
-    made = dict(FunctionName=name, Runtime="python3.11", Role="arn:aws:iam::000000000000:role/demo", Handler="app.handler")
+    made = dict(
+        FunctionName=name, Runtime="python3.11", Role="arn:aws:iam::000000000000:role/demo", Handler="app.handler"
+    )
     client.create_function(Code={"S3Bucket": name, "S3Key": key}, **made)
     active(client, name)
     assert invoke(client, name)[1] == 2
@@ -291,19 +335,40 @@ def test_code_is_read_from_a_bucket(services, client, name):
     assert invoke(client, name)[1] == 3
 
 
-@pytest.mark.parametrize("code, message", [
-    ({"S3Bucket": "no-such-bucket", "S3Key": "a.zip"}, "S3 Error Code: NoSuchBucket. S3 Error Message: The specified bucket does not exist"),
-    ({"S3Bucket": "here", "S3Key": "none.zip"}, "S3 Error Code: NoSuchKey. S3 Error Message: The specified key does not exist."),
-    ({"S3Bucket": "here", "S3Key": "text"}, "Could not unzip uploaded file. Please check your file, then try to upload again."),
-    ({"S3Bucket": "here", "S3Key": "../a"}, "S3 Error Code: NoSuchKey. S3 Error Message: The specified key does not exist."),
-    ({"S3Bucket": "here"}, "Please provide a source for function code."),
-])
+@pytest.mark.parametrize(
+    "code, message",
+    [
+        (
+            {"S3Bucket": "no-such-bucket", "S3Key": "a.zip"},
+            "S3 Error Code: NoSuchBucket. S3 Error Message: The specified bucket does not exist",
+        ),
+        (
+            {"S3Bucket": "here", "S3Key": "none.zip"},
+            "S3 Error Code: NoSuchKey. S3 Error Message: The specified key does not exist.",
+        ),
+        (
+            {"S3Bucket": "here", "S3Key": "text"},
+            "Could not unzip uploaded file. Please check your file, then try to upload again.",
+        ),
+        (
+            {"S3Bucket": "here", "S3Key": "../a"},
+            "S3 Error Code: NoSuchKey. S3 Error Message: The specified key does not exist.",
+        ),
+        ({"S3Bucket": "here"}, "Please provide a source for function code."),
+    ],
+)
 def test_unreadable_code_in_s3_is_refused_with_the_reason(services, client, name, code, message):
     s3 = services.client("s3")
     s3.create_bucket(Bucket="here")
     s3.put_object(Bucket="here", Key="text", Body=b"no archive")
-    answer = refused(client.create_function, FunctionName=name, Runtime="python3.11", Handler="app.handler", Code=code,
-                   Role="arn:aws:iam::000000000000:role/demo")
+    answer = refused(
+        client.create_function,
+        FunctionName=name,
+        Runtime="python3.11",
+        Handler="app.handler",
+        Code=code,
+        Role="arn:aws:iam::000000000000:role/demo",
+    )
     assert answer[:2] == (400, "InvalidParameterValueException") and answer[2].endswith(message), answer
     with pytest.raises(client.exceptions.ResourceNotFoundException):
         client.get_function(FunctionName=name)
@@ -327,8 +392,13 @@ def test_code_is_read_for_who_may_read_the_object(services, cluster, name):
     s3.put_object(Bucket=name, Key="app.zip", Body=zipped({"app.py": APP}))
     iam.create_user(UserName=name)
     key = iam.create_access_key(UserName=name)["AccessKey"]
-    client = boto3.client("lambda", endpoint_url=cluster.info["endpoint"], region_name=cluster.info["region"],
-                          aws_access_key_id=key["AccessKeyId"], aws_secret_access_key=key["SecretAccessKey"])
+    client = boto3.client(
+        "lambda",
+        endpoint_url=cluster.info["endpoint"],
+        region_name=cluster.info["region"],
+        aws_access_key_id=key["AccessKeyId"],
+        aws_secret_access_key=key["SecretAccessKey"],
+    )
 
     def allow(*actions):
         statement = {"Effect": "Allow", "Action": actions, "Resource": "*"}
@@ -336,12 +406,19 @@ def test_code_is_read_for_who_may_read_the_object(services, cluster, name):
         iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=document)
 
     allow("lambda:*", "iam:PassRole")
-    made = dict(FunctionName=name, Runtime="python3.11", Role="arn:aws:iam::000000000000:role/demo", Handler="app.handler",
-                Code={"S3Bucket": name, "S3Key": "app.zip"})
+    made = dict(
+        FunctionName=name,
+        Runtime="python3.11",
+        Role="arn:aws:iam::000000000000:role/demo",
+        Handler="app.handler",
+        Code={"S3Bucket": name, "S3Key": "app.zip"},
+    )
     until(lambda: client.list_functions(), "the policy is known")
     status, code, text = refused(client.create_function, **made)
     assert (status, code) == (403, "AccessDeniedException")
-    assert text.startswith("Your access has been denied by S3, please make sure your request credentials have permission to GetObject")
+    assert text.startswith(
+        "Your access has been denied by S3, please make sure your request credentials have permission to GetObject"
+    )
     allow("lambda:*", "iam:PassRole", "s3:GetObject")
     until(lambda: client.create_function(**made), "the policy lets it read")
 
@@ -351,7 +428,9 @@ def test_a_slow_destination_does_not_make_an_event_run_again(tmp_path, name):
     with socket.create_server(("127.0.0.1", 0)) as bus:
         bus.settimeout(60)
         options = tmp_path / "options.toml"
-        options.write_text(f'[gateway.endpoints.events]\nurl = "http://127.0.0.1:{bus.getsockname()[1]}"\ntimeout = "60s"\n')
+        options.write_text(
+            f'[gateway.endpoints.events]\nurl = "http://127.0.0.1:{bus.getsockname()[1]}"\ntimeout = "60s"\n'
+        )
         cluster = Cluster(tmp_path / "c", extra=["--options", str(options)]).start().with_role()
         try:
             client = cluster.client()

@@ -44,8 +44,15 @@ def deploy(client, iam, name):
     parameters = f"arn:aws:ssm:us-east-1:{ACCOUNT}:parameter/{name}/*"
     iam.put_role_policy(RoleName=name, PolicyName="p", PolicyDocument=document("ssm:*Parameter", parameters))
     iam.put_role_policy(RoleName=name, PolicyName="f", PolicyDocument=document("lambda:InvokeFunction"))
-    client.create_function(FunctionName=name, Runtime="python3.11", Role=role, Handler="app.handler", Timeout=60, MemorySize=1024,
-                           Code={"ZipFile": zipped({"app.py": APP})})
+    client.create_function(
+        FunctionName=name,
+        Runtime="python3.11",
+        Role=role,
+        Handler="app.handler",
+        Timeout=60,
+        MemorySize=1024,
+        Code={"ZipFile": zipped({"app.py": APP})},
+    )
     active(client, name)
 
     def known():
@@ -70,8 +77,14 @@ def test_an_unmodified_function_calls_awss_apis_as_its_role(client, iam, name):
 
 def test_an_address_of_the_functions_own_wins(client, iam, name):
     app = "import os\ndef handler(event, context): return os.environ['AWS_ENDPOINT_URL']\n"
-    client.create_function(FunctionName=name, Runtime="python3.11", Role=f"arn:aws:iam::{ACCOUNT}:role/demo", Handler="app.handler",
-                           Code={"ZipFile": zipped({"app.py": app})}, Environment={"Variables": {"AWS_ENDPOINT_URL": "http://own"}})
+    client.create_function(
+        FunctionName=name,
+        Runtime="python3.11",
+        Role=f"arn:aws:iam::{ACCOUNT}:role/demo",
+        Handler="app.handler",
+        Code={"ZipFile": zipped({"app.py": app})},
+        Environment={"Variables": {"AWS_ENDPOINT_URL": "http://own"}},
+    )
     active(client, name)
     assert invoke(client, name, {})[1] == "http://own"
 

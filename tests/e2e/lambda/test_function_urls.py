@@ -20,8 +20,10 @@ from support.harness import Cluster, create, until
 from support.layers import account
 from support.urls import ask
 
-FORBIDDEN = {"Message": "Forbidden. For troubleshooting Function URL authorization issues, see: "
-                        "https://docs.aws.amazon.com/lambda/latest/dg/urls-auth.html"}
+FORBIDDEN = {
+    "Message": "Forbidden. For troubleshooting Function URL authorization issues, see: "
+    "https://docs.aws.amazon.com/lambda/latest/dg/urls-auth.html"
+}
 
 # Answers what the body asks for, else with its event.
 APP = """
@@ -68,7 +70,13 @@ def event(*args, **kwargs):
 
 
 def permit(client, name, **members):
-    members = {"StatementId": "url", "Action": "lambda:InvokeFunctionUrl", "Principal": "*", "FunctionUrlAuthType": "NONE", **members}
+    members = {
+        "StatementId": "url",
+        "Action": "lambda:InvokeFunctionUrl",
+        "Principal": "*",
+        "FunctionUrlAuthType": "NONE",
+        **members,
+    }
     client.add_permission(FunctionName=name, **members)
 
 
@@ -85,7 +93,15 @@ def echo(client):
 
 @pytest.fixture(scope="module")
 def streaming(client):
-    create(client, "url-stream", {"index.mjs": STREAM}, runtime="nodejs22.x", handler="index.handler", MemorySize=256, Timeout=10)
+    create(
+        client,
+        "url-stream",
+        {"index.mjs": STREAM},
+        runtime="nodejs22.x",
+        handler="index.handler",
+        MemorySize=256,
+        Timeout=10,
+    )
     return public(client, "url-stream", InvokeMode="RESPONSE_STREAM")
 
 
@@ -95,7 +111,12 @@ def answered(url, value, **kwargs):
 
 
 def test_the_event_is_payload_format_2(echo):
-    headers = {"X-A": "1", "Cookie": "one=1; two=2", "User-Agent": "agent/1", "content-type": "text/plain; charset=utf-8"}
+    headers = {
+        "X-A": "1",
+        "Cookie": "one=1; two=2",
+        "User-Agent": "agent/1",
+        "content-type": "text/plain; charset=utf-8",
+    }
     before = time.time()
     answer = ask(echo, "my/p%20ath//%2Fx?b=2&a=1&a=x%2Fy+z", "PUT", '{"k": "\u00e4"}'.encode(), headers)
     seen = answer.json()
@@ -108,20 +129,44 @@ def test_the_event_is_payload_format_2(echo):
     assert trace.startswith("Root=1-") and answer.headers["x-amzn-trace-id"] == trace
     assert answer.headers["x-amzn-requestid"] == seen["id"] == context["requestId"]
     assert got == {
-        "version": "2.0", "routeKey": "$default", "rawPath": "/my/p%20ath//%2Fx", "rawQueryString": "b=2&a=1&a=x%2Fy+z",
+        "version": "2.0",
+        "routeKey": "$default",
+        "rawPath": "/my/p%20ath//%2Fx",
+        "rawQueryString": "b=2&a=1&a=x%2Fy+z",
         "cookies": ["one=1", "two=2"],
-        "headers": {"host": netloc, "accept-encoding": "identity", "content-length": "11", "x-a": "1", "user-agent": "agent/1",
-                    "cookie": "one=1; two=2",
-                    "content-type": "text/plain; charset=utf-8", "x-forwarded-for": "127.0.0.1", "x-forwarded-proto": "http",
-                    "x-forwarded-port": netloc.split(":")[1]},
+        "headers": {
+            "host": netloc,
+            "accept-encoding": "identity",
+            "content-length": "11",
+            "x-a": "1",
+            "user-agent": "agent/1",
+            "cookie": "one=1; two=2",
+            "content-type": "text/plain; charset=utf-8",
+            "x-forwarded-for": "127.0.0.1",
+            "x-forwarded-proto": "http",
+            "x-forwarded-port": netloc.split(":")[1],
+        },
         "queryStringParameters": {"b": "2", "a": "1,x/y z"},
         "requestContext": {
-            "accountId": "anonymous", "apiId": id, "domainName": "127.0.0.1", "domainPrefix": id,
-            "http": {"method": "PUT", "path": "/my/p ath///x", "protocol": "HTTP/1.1", "sourceIp": "127.0.0.1",
-                     "userAgent": "agent/1"},
-            "requestId": seen["id"], "routeKey": "$default", "stage": "$default", "time": context["time"],
-            "timeEpoch": context["timeEpoch"]},
-        "body": '{"k": "\u00e4"}', "isBase64Encoded": False,
+            "accountId": "anonymous",
+            "apiId": id,
+            "domainName": "127.0.0.1",
+            "domainPrefix": id,
+            "http": {
+                "method": "PUT",
+                "path": "/my/p ath///x",
+                "protocol": "HTTP/1.1",
+                "sourceIp": "127.0.0.1",
+                "userAgent": "agent/1",
+            },
+            "requestId": seen["id"],
+            "routeKey": "$default",
+            "stage": "$default",
+            "time": context["time"],
+            "timeEpoch": context["timeEpoch"],
+        },
+        "body": '{"k": "\u00e4"}',
+        "isBase64Encoded": False,
     }
 
 
@@ -138,8 +183,11 @@ def test_any_method_reaches_the_function(echo, method):
 
 
 def test_bodies_that_are_no_text_are_base64(echo):
-    for kind, body in (("application/octet-stream", b"\x00\xff"), ("application/x-www-form-urlencoded", b"a=1&b=2"),
-                       ("text/plain", b"\xff\xfe")):
+    for kind, body in (
+        ("application/octet-stream", b"\x00\xff"),
+        ("application/x-www-form-urlencoded", b"a=1&b=2"),
+        ("text/plain", b"\xff\xfe"),
+    ):
         got = event(echo, method="POST", body=body, headers={"content-type": kind})
         assert got["isBase64Encoded"] is True and base64.b64decode(got["body"]) == body, kind
 
@@ -152,7 +200,9 @@ def test_hosts_name_urls_too(client, echo):
     assert (got["rawPath"], got["headers"]["host"]) == ("/2015-03-31/functions", host)
     assert (got["requestContext"]["domainName"], got["requestContext"]["domainPrefix"]) == (host, id)
     # gRPC's type means nothing at a URL, nor do paths of the gateway.
-    got = event(f"http://{parts.netloc}/", "_hearth/url/x", "POST", b"\x00", {"Host": host, "content-type": "application/grpc"})
+    got = event(
+        f"http://{parts.netloc}/", "_hearth/url/x", "POST", b"\x00", {"Host": host, "content-type": "application/grpc"}
+    )
     assert (got["rawPath"], got["body"]) == ("/_hearth/url/x", "AA==")
     foreign = ask(f"http://{parts.netloc}/", headers={"Host": f"{id}.lambda-url.eu-west-1.example.org"})
     assert foreign.status == 403 and b"Missing Authentication Token" in foreign.body
@@ -160,30 +210,58 @@ def test_hosts_name_urls_too(client, echo):
 
 @pytest.mark.parametrize(
     ("value", "body"),
-    [({"hello": "world"}, b'{"hello":"world"}'), (["hello", 3, True], b'["hello",3,true]'), ("hello", b"hello"), (3, b"3"),
-     (3.1, b"3.1"), (True, b"true"), (None, b"null"), ({"body": "x"}, b'{"body":"x"}')])
+    [
+        ({"hello": "world"}, b'{"hello":"world"}'),
+        (["hello", 3, True], b'["hello",3,true]'),
+        ("hello", b"hello"),
+        (3, b"3"),
+        (3.1, b"3.1"),
+        (True, b"true"),
+        (None, b"null"),
+        ({"body": "x"}, b'{"body":"x"}'),
+    ],
+)
 def test_values_are_their_own_bodies(echo, value, body):
     answer = answered(echo, value)
     assert (answer.status, answer.headers["content-type"], answer.body) == (200, "application/json", body)
 
 
 def test_responses_are_sent_as_they_say(echo):
-    answer = answered(echo, {
-        "statusCode": 201, "headers": {"Content-Type": "text/html", "My-Custom-Header": "Custom Value", "X-N": 7},
-        "cookies": ["Cookie_1=Value1; Expires=21 Oct 2021 07:48 GMT", "Cookie_2=Value2; Max-Age=78000"], "body": "<p>"})
+    answer = answered(
+        echo,
+        {
+            "statusCode": 201,
+            "headers": {"Content-Type": "text/html", "My-Custom-Header": "Custom Value", "X-N": 7},
+            "cookies": ["Cookie_1=Value1; Expires=21 Oct 2021 07:48 GMT", "Cookie_2=Value2; Max-Age=78000"],
+            "body": "<p>",
+        },
+    )
     assert (answer.status, answer.body) == (201, b"<p>")
-    assert (answer.headers["content-type"], answer.headers["my-custom-header"], answer.headers["x-n"]) == ("text/html", "Custom Value", "7")
+    assert (answer.headers["content-type"], answer.headers["my-custom-header"], answer.headers["x-n"]) == (
+        "text/html",
+        "Custom Value",
+        "7",
+    )
     assert [value for name, value in answer.list if name.lower() == "set-cookie"] == [
-        "Cookie_1=Value1; Expires=21 Oct 2021 07:48 GMT", "Cookie_2=Value2; Max-Age=78000"]
+        "Cookie_1=Value1; Expires=21 Oct 2021 07:48 GMT",
+        "Cookie_2=Value2; Max-Age=78000",
+    ]
     answer = answered(echo, {"statusCode": "418", "body": "/wA=", "isBase64Encoded": True})
     assert (answer.status, answer.body) == (418, b"\xff\x00")
     assert (answered(echo, {"statusCode": 204}).status, answered(echo, {"statusCode": 304}).body) == (204, b"")
 
 
-@pytest.mark.parametrize("value", [
-    {"statusCode": "abc"}, {"statusCode": 99}, {"statusCode": 200, "headers": {"a": "b\r\nc: d"}},
-    {"statusCode": 200, "headers": {"a": []}}, {"statusCode": 200, "body": "%", "isBase64Encoded": True},
-    {"statusCode": 200, "headers": {f"x-{n}": 1 for n in range(40000)}}])
+@pytest.mark.parametrize(
+    "value",
+    [
+        {"statusCode": "abc"},
+        {"statusCode": 99},
+        {"statusCode": 200, "headers": {"a": "b\r\nc: d"}},
+        {"statusCode": 200, "headers": {"a": []}},
+        {"statusCode": 200, "body": "%", "isBase64Encoded": True},
+        {"statusCode": 200, "headers": {f"x-{n}": 1 for n in range(40000)}},
+    ],
+)
 def test_an_invalid_response_is_a_bad_gateway(echo, value):
     answer = answered(echo, value)
     assert (answer.status, answer.body) == (502, b"Internal Server Error")
@@ -192,8 +270,17 @@ def test_an_invalid_response_is_a_bad_gateway(echo, value):
 
 def test_answers_that_have_no_body_pass_over_http2(echo):
     """Clients refuse the whole answer where one has a body all the same."""
+
     def curl(*words):
-        command = ["curl", "--silent", "--show-error", "--include", "--http2-prior-knowledge", "--header", "content-type: application/json"]
+        command = [
+            "curl",
+            "--silent",
+            "--show-error",
+            "--include",
+            "--http2-prior-knowledge",
+            "--header",
+            "content-type: application/json",
+        ]
         done = subprocess.run([*command, *words, echo], capture_output=True, text=True, timeout=60)
         assert done.returncode == 0, done
         return done.stdout.lower()
@@ -225,7 +312,11 @@ def test_a_stopped_function_is_throttled(client, name):
     url = public(client, name)
     client.put_function_concurrency(FunctionName=name, ReservedConcurrentExecutions=0)
     stopped = until(lambda: (answer := ask(url)).status == 429 and answer, "429")
-    assert stopped.json() == {"Reason": "ReservedFunctionConcurrentInvocationLimitExceeded", "Type": "User", "message": "Rate Exceeded."}
+    assert stopped.json() == {
+        "Reason": "ReservedFunctionConcurrentInvocationLimitExceeded",
+        "Type": "User",
+        "message": "Rate Exceeded.",
+    }
 
 
 def test_a_url_lives_as_long_as_its_configuration(client, echo, name):
@@ -234,7 +325,11 @@ def test_a_url_lives_as_long_as_its_configuration(client, echo, name):
     assert ask(url).status == 200
     client.delete_function_url_config(FunctionName=name)
     answer = ask(url)
-    assert (answer.status, answer.body, answer.headers["x-amzn-errortype"]) == (403, b'{"Message":null}', "AccessDeniedException")
+    assert (answer.status, answer.body, answer.headers["x-amzn-errortype"]) == (
+        403,
+        b'{"Message":null}',
+        "AccessDeniedException",
+    )
     again = client.create_function_url_config(FunctionName=name, AuthType="NONE")["FunctionUrl"]
     assert again != url and ask(again).status == 200
     client.delete_function(FunctionName=name)
@@ -258,7 +353,11 @@ def test_everybody_needs_a_policy(client, name):
     create(client, name, {"app.py": APP})
     url = client.create_function_url_config(FunctionName=name, AuthType="NONE")["FunctionUrl"]
     closed = ask(url)
-    assert (closed.status, closed.json(), closed.headers["x-amzn-errortype"]) == (403, FORBIDDEN, "AccessDeniedException")
+    assert (closed.status, closed.json(), closed.headers["x-amzn-errortype"]) == (
+        403,
+        FORBIDDEN,
+        "AccessDeniedException",
+    )
     permit(client, name, FunctionUrlAuthType="AWS_IAM")
     assert ask(url).status == 403
     permit(client, name, StatementId="open")
@@ -270,7 +369,9 @@ def test_everybody_needs_a_policy(client, name):
 def signed(cluster, url, path="", method="GET", body=b"", key=None, secret=None, service="lambda", headers=None):
     info = cluster.info
     credentials = botocore.credentials.Credentials(key or info["access_key_id"], secret or info["secret_access_key"])
-    request = botocore.awsrequest.AWSRequest(method, url + path, data=body, headers={"content-type": "application/json", **(headers or {})})
+    request = botocore.awsrequest.AWSRequest(
+        method, url + path, data=body, headers={"content-type": "application/json", **(headers or {})}
+    )
     botocore.auth.SigV4Auth(credentials, service, info["region"]).add_auth(request)
     parts = urllib.parse.urlsplit(url + path)
     at = urllib.parse.urlunsplit(("", "", parts.path, parts.query, ""))
@@ -289,9 +390,17 @@ def test_signatures_are_asked_for_and_checked(cluster, client, name):
     assert (got["rawPath"], got["body"]) == ("/a%20b/c", '{"n": 1}')
     context, owner = got["requestContext"], "000000000000"
     assert (context["accountId"], context["authentication"]) == (owner, None)
-    assert context["authorizer"] == {"iam": {
-        "accessKey": cluster.info["access_key_id"], "accountId": owner, "callerId": owner, "cognitoIdentity": None,
-        "principalOrgId": None, "userArn": f"arn:aws:iam::{owner}:root", "userId": owner}}
+    assert context["authorizer"] == {
+        "iam": {
+            "accessKey": cluster.info["access_key_id"],
+            "accountId": owner,
+            "callerId": owner,
+            "cognitoIdentity": None,
+            "principalOrgId": None,
+            "userArn": f"arn:aws:iam::{owner}:root",
+            "userId": owner,
+        }
+    }
     for wrong in ({"secret": "x" * 40}, {"key": "AKIAOTHER"}, {"service": "execute-api"}):
         assert signed(cluster, url, **wrong).status == 403, wrong
     # A body that is not the one that was signed.
@@ -319,8 +428,13 @@ def test_other_accounts_need_a_policy_with_both_permissions(tmp_path):
         assert (by("111111111111"), by(other)) == (200, 403)
         permit(owner, "f", Principal=other, FunctionUrlAuthType="AWS_IAM")
         assert by(other) == 403, "lambda:InvokeFunction is missing"
-        owner.add_permission(FunctionName="f", StatementId="two", Action="lambda:InvokeFunction", Principal=other,
-                             InvokedViaFunctionUrl=True)
+        owner.add_permission(
+            FunctionName="f",
+            StatementId="two",
+            Action="lambda:InvokeFunction",
+            Principal=other,
+            InvokedViaFunctionUrl=True,
+        )
         assert by(other) == 200
         assert ask(at, headers={"Host": f"{id}.lambda-url.us-east-1.other.example"}).status != 200
         assert by("111111111111", f"{at}_hearth/url/{id}/") == 200
@@ -328,34 +442,63 @@ def test_other_accounts_need_a_policy_with_both_permissions(tmp_path):
         cluster.stop()
 
 
-CORS = {"AllowOrigins": ["https://a.example"], "AllowMethods": ["GET", "POST"], "AllowHeaders": ["content-type", "x-a"],
-        "ExposeHeaders": ["date"], "MaxAge": 300, "AllowCredentials": True}
+CORS = {
+    "AllowOrigins": ["https://a.example"],
+    "AllowMethods": ["GET", "POST"],
+    "AllowHeaders": ["content-type", "x-a"],
+    "ExposeHeaders": ["date"],
+    "MaxAge": 300,
+    "AllowCredentials": True,
+}
 
 
 def test_browsers_are_answered_by_the_url(client, name):
     create(client, name, {"app.py": APP})
     permit(client, name)
     url = client.create_function_url_config(FunctionName=name, AuthType="NONE", Cors=CORS)["FunctionUrl"]
-    asked = {"Origin": "https://a.example", "Access-Control-Request-Method": "POST", "Access-Control-Request-Headers": "x-a"}
+    asked = {
+        "Origin": "https://a.example",
+        "Access-Control-Request-Method": "POST",
+        "Access-Control-Request-Headers": "x-a",
+    }
 
     def cors_headers(answer):
-        return {name: value for name, value in answer.headers.items() if name.startswith("access-control") or name == "vary"}
+        return {
+            name: value for name, value in answer.headers.items() if name.startswith("access-control") or name == "vary"
+        }
 
     preflight = ask(url, method="OPTIONS", headers=asked)
-    assert (preflight.status, preflight.body, cors_headers(preflight)) == (200, b"", {
-        "access-control-allow-origin": "https://a.example", "access-control-allow-methods": "GET,POST",
-        "access-control-allow-headers": "content-type,x-a", "access-control-max-age": "300",
-        "access-control-allow-credentials": "true", "vary": "Origin"})
+    assert (preflight.status, preflight.body, cors_headers(preflight)) == (
+        200,
+        b"",
+        {
+            "access-control-allow-origin": "https://a.example",
+            "access-control-allow-methods": "GET,POST",
+            "access-control-allow-headers": "content-type,x-a",
+            "access-control-max-age": "300",
+            "access-control-allow-credentials": "true",
+            "vary": "Origin",
+        },
+    )
     foreign = ask(url, method="OPTIONS", headers={**asked, "Origin": "https://b.example"})
     assert (foreign.status, cors_headers(foreign)) == (200, {"vary": "Origin"})
-    own = {"statusCode": 200, "headers": {"Access-Control-Allow-Origin": "*", "access-control-allow-credentials": "false"}}
+    own = {
+        "statusCode": 200,
+        "headers": {"Access-Control-Allow-Origin": "*", "access-control-allow-credentials": "false"},
+    }
     answer = ask(url, method="POST", body={"answer": own}, headers={"Origin": "https://a.example"})
-    expected = {"access-control-allow-origin": "https://a.example", "access-control-allow-credentials": "true",
-                "access-control-expose-headers": "date", "vary": "Origin"}
+    expected = {
+        "access-control-allow-origin": "https://a.example",
+        "access-control-allow-credentials": "true",
+        "access-control-expose-headers": "date",
+        "vary": "Origin",
+    }
     assert cors_headers(answer) == expected
     assert len([name for name, _ in answer.list if name.lower() == "access-control-allow-origin"]) == 1
     assert cors_headers(ask(url)) == {}
-    assert cors_headers(ask(url, method="POST", body={"raise": "x"}, headers={"Origin": "https://a.example"})) == expected
+    assert (
+        cors_headers(ask(url, method="POST", body={"raise": "x"}, headers={"Origin": "https://a.example"})) == expected
+    )
     # Without a configuration, or without a preflight's headers, the function is asked.
     assert ask(url, method="OPTIONS", headers={"Origin": "https://a.example"}).json()["event"]
     # A preflight is not signed.
@@ -370,7 +513,9 @@ def test_an_empty_cors_takes_it_away(client, name):
     url = client.create_function_url_config(FunctionName=name, AuthType="NONE", Cors=CORS)["FunctionUrl"]
     assert "Cors" not in client.update_function_url_config(FunctionName=name, Cors={})
     assert "Cors" not in client.get_function_url_config(FunctionName=name)
-    preflight = ask(url, method="OPTIONS", headers={"Origin": "https://a.example", "Access-Control-Request-Method": "POST"})
+    preflight = ask(
+        url, method="OPTIONS", headers={"Origin": "https://a.example", "Access-Control-Request-Method": "POST"}
+    )
     assert preflight.json()["event"], "the function answers preflights itself"
 
 
@@ -379,7 +524,11 @@ def streamed(url, asked, **kwargs):
 
 
 def test_a_streamed_response_says_its_head_first(streaming):
-    head = {"statusCode": 207, "headers": {"Content-Type": "text/html", "X-A": "b", "X-L": ["1", "2"]}, "cookies": ["a=1", "b=2"]}
+    head = {
+        "statusCode": 207,
+        "headers": {"Content-Type": "text/html", "X-A": "b", "X-L": ["1", "2"]},
+        "cookies": ["a=1", "b=2"],
+    }
     answer = streamed(streaming, {"head": head, "parts": 3})
     assert (answer.status, answer.body) == (207, b"part 0;part 1;part 2;")
     assert (answer.headers["content-type"], answer.headers["x-a"]) == ("text/html", "b")
@@ -489,8 +638,15 @@ def exchange(url, data):
 def test_hostile_requests_are_answered_and_the_gateway_lives(echo):
     path = urllib.parse.urlsplit(echo).path.encode()
     head = b"Host: x\r\nConnection: close\r\n"
-    got = exchange(echo, b"GET " + path + b"?q=%ff%zz&=&&%00=1 HTTP/1.1\r\n" + head + b"X-A: \xff\xfe\r\nX-A: \xe4\r\nCookie: \xff=\xfe;;;\r\n"
-                         b"X-Forwarded-For: \xff\r\n\r\n")
+    got = exchange(
+        echo,
+        b"GET "
+        + path
+        + b"?q=%ff%zz&=&&%00=1 HTTP/1.1\r\n"
+        + head
+        + b"X-A: \xff\xfe\r\nX-A: \xe4\r\nCookie: \xff=\xfe;;;\r\n"
+        b"X-Forwarded-For: \xff\r\n\r\n",
+    )
     assert got.startswith(b"HTTP/1.1 200"), got[:200]
     seen = json.loads(got.split(b"\r\n\r\n", 1)[1])["event"]
     assert seen["headers"]["x-a"] == "\ufffd\ufffd,\ufffd" and seen["cookies"] == ["\ufffd=\ufffd"]
@@ -528,6 +684,11 @@ def test_urllib_follows_what_a_function_says(echo):
     with urllib.request.urlopen(echo + "plain?x=1") as answer:
         assert json.loads(answer.read())["event"]["queryStringParameters"] == {"x": "1"}
     with pytest.raises(urllib.error.HTTPError) as refused:
-        urllib.request.urlopen(urllib.request.Request(
-            echo, json.dumps({"answer": {"statusCode": 409, "body": "no"}}).encode(), {"content-type": "application/json"}))
+        urllib.request.urlopen(
+            urllib.request.Request(
+                echo,
+                json.dumps({"answer": {"statusCode": 409, "body": "no"}}).encode(),
+                {"content-type": "application/json"},
+            )
+        )
     assert (refused.value.code, refused.value.read()) == (409, b"no")

@@ -23,7 +23,11 @@ def code(error):
 def test_create_answers_pending_and_becomes_active(client, name):
     package = zipped(APP)
     made = client.create_function(
-        FunctionName=name, Runtime="python3.11", Role=ROLE, Handler="app.handler", Code={"ZipFile": package},
+        FunctionName=name,
+        Runtime="python3.11",
+        Role=ROLE,
+        Handler="app.handler",
+        Code={"ZipFile": package},
         Tags={"team": "core"},
     )
     assert made["ResponseMetadata"]["HTTPStatusCode"] == 201
@@ -63,8 +67,10 @@ def test_an_update_during_the_creation_is_a_conflict(client, name):
         return None
 
     arn, text = until(refusal, "a refusal of a function that is being created", every=0)
-    assert text == ("The operation cannot be performed at this time. "
-                    f"The resource {arn} is currently in the following state: 'Pending'. StateReasonCode: 'Creating'")
+    assert text == (
+        "The operation cannot be performed at this time. "
+        f"The resource {arn} is currently in the following state: 'Pending'. StateReasonCode: 'Creating'"
+    )
 
 
 def test_update_serves_the_new_code_when_successful(client, name):
@@ -91,7 +97,11 @@ def test_update_serves_the_new_code_when_successful(client, name):
 
 
 def test_configuration_changes_reach_the_function(client, name):
-    create(client, name, {"app.py": "import os\ndef handler(e, c):\n    return [os.environ.get('GREET'), c.memory_limit_in_mb]\n"})
+    create(
+        client,
+        name,
+        {"app.py": "import os\ndef handler(e, c):\n    return [os.environ.get('GREET'), c.memory_limit_in_mb]\n"},
+    )
     answer = client.update_function_configuration(
         FunctionName=name, Environment={"Variables": {"GREET": "7"}}, MemorySize=256, Timeout=10
     )
@@ -147,9 +157,12 @@ def test_tags(client, name):
 
 def test_reserved_concurrency(client, name):
     arn = create(client, name, APP)["FunctionArn"]
-    assert client.put_function_concurrency(FunctionName=name, ReservedConcurrentExecutions=5)[
-        "ReservedConcurrentExecutions"
-    ] == 5
+    assert (
+        client.put_function_concurrency(FunctionName=name, ReservedConcurrentExecutions=5)[
+            "ReservedConcurrentExecutions"
+        ]
+        == 5
+    )
     assert client.get_function_concurrency(FunctionName=name)["ReservedConcurrentExecutions"] == 5
     assert client.get_function(FunctionName=name)["Concurrency"] == {"ReservedConcurrentExecutions": 5}
     assert "Concurrency" not in client.get_function(FunctionName=name, Qualifier="$LATEST")
@@ -165,7 +178,8 @@ def test_reserved_concurrency(client, name):
         client.put_function_concurrency(FunctionName=f"{arn}:$LATEST", ReservedConcurrentExecutions=0)
     assert error.value.response["Error"]["Message"] == (
         "This operation is permitted on Lambda functions only. Aliases and versions do not support this operation. Please "
-        "specify either a function name or an unqualified function ARN.")
+        "specify either a function name or an unqualified function ARN."
+    )
     assert client.get_function_concurrency(FunctionName=name)["ReservedConcurrentExecutions"] == 5
     client.delete_function_concurrency(FunctionName=name)
     assert "ReservedConcurrentExecutions" not in client.get_function_concurrency(FunctionName=name)
@@ -248,8 +262,19 @@ def test_aws_cli_deploys_and_invokes(cluster, name, tmp_path):
         assert done.returncode == 0, done.stderr
         return json.loads(done.stdout) if done.stdout.strip() else None
 
-    made = run("create-function", "--function-name", name, "--runtime", "python3.11", "--handler", "app.handler",
-               "--role", ROLE, "--zip-file", f"fileb://{tmp_path}/app.zip")
+    made = run(
+        "create-function",
+        "--function-name",
+        name,
+        "--runtime",
+        "python3.11",
+        "--handler",
+        "app.handler",
+        "--role",
+        ROLE,
+        "--zip-file",
+        f"fileb://{tmp_path}/app.zip",
+    )
     assert made["FunctionName"] == name
     run("wait", "function-active-v2", "--function-name", name)
     answer = run("invoke", "--function-name", name, "--payload", '{"k": "ü"}', str(tmp_path / "out.json"))
@@ -298,8 +323,11 @@ def test_code_can_be_downloaded_from_its_location(client, name):
 
 def test_grpc_example_client_creates_and_invokes(cluster, name):
     done = subprocess.run(
-        [sys.executable, str(ROOT / "examples/grpc_client.py"), name], env=cluster.env(), capture_output=True,
-        text=True, timeout=120,
+        [sys.executable, str(ROOT / "examples/grpc_client.py"), name],
+        env=cluster.env(),
+        capture_output=True,
+        text=True,
+        timeout=120,
     )
     assert done.returncode == 0, done.stderr
     assert "Hello, gRPC!" in done.stdout

@@ -58,7 +58,8 @@ class Place:
         # Gateways know the CAs of the first two of these, workers that of the first.
         self.authorities = [Authority(directory / f"{whose}-ca") for whose in ("secure", "strange", "unknown")]
         self.secure, self.strange, self.unknown = [
-            Registry(directory / by.certificate.stem.removesuffix("-ca"), tls=by) for by in self.authorities]
+            Registry(directory / by.certificate.stem.removesuffix("-ca"), tls=by) for by in self.authorities
+        ]
         self.builder = Builder(directory)
         self.build_base()
         self.cluster = Cluster(directory / "cluster", extra=["--options", str(self.options())]).start()
@@ -69,12 +70,28 @@ class Place:
         root = RUNTIMES / "python3.11" / "root"
         run("tar", "-C", root, "--exclude=./var/runtime", "-cf", self.dir / "base.tar", ".")
         site = self.dir / "client/usr/local/lib/python3.11/dist-packages"
-        run(ROOT / ".venv/bin/pip", "install", "-q", "--disable-pip-version-check", "--target", site, "awslambdaric==4.2.2")
+        run(
+            ROOT / ".venv/bin/pip",
+            "install",
+            "-q",
+            "--disable-pip-version-check",
+            "--target",
+            site,
+            "awslambdaric==4.2.2",
+        )
         run("tar", "-C", self.dir / "client", "-cf", self.dir / "client.tar", ".")
         python = layer({"usr/bin/python3": ("link", "python3.11")})
-        self.builder.build("base", self.dir / "base.tar", self.dir / "client.tar", python, env=["LANG=C.UTF-8", "FROM_IMAGE=yes"])
-        self.builder.build("python", app("one"), base="base", entrypoint=["python3", "-m", "awslambdaric"],
-                           cmd=["app.handler"], workdir="/function")
+        self.builder.build(
+            "base", self.dir / "base.tar", self.dir / "client.tar", python, env=["LANG=C.UTF-8", "FROM_IMAGE=yes"]
+        )
+        self.builder.build(
+            "python",
+            app("one"),
+            base="base",
+            entrypoint=["python3", "-m", "awslambdaric"],
+            cmd=["app.handler"],
+            workdir="/function",
+        )
 
     def options(self):
         hosts = [r.host for r in (self.open, self.basic, self.token, self.closed)]
@@ -86,7 +103,9 @@ class Place:
             file = self.dir / f"{role}.json"
             file.write_text(json.dumps({"auths": {host: {"auth": secret} for host in with_password}}))
             plain = json.dumps([*hosts, self.tokens.host, "127.0.0.1:1"])
-            tables += f'[{role}.registries]\nplain_http = {plain}\ncredentials = "{file}"\nca = "{ca}"\ntimeout = "30s"\n'
+            tables += (
+                f'[{role}.registries]\nplain_http = {plain}\ncredentials = "{file}"\nca = "{ca}"\ntimeout = "30s"\n'
+            )
             tables += f'ecr = "{self.basic.host}"\n' + (f'ecr_login = "{file}"\n' if role == "gateway" else "")
         file = self.dir / "options.toml"
         file.write_text(tables + '[worker.oci.runc]\nprogram = "/usr/sbin/runc"\n')
@@ -96,8 +115,15 @@ class Place:
         return self.builder.push(registry or self.open, tag, name)
 
     def create(self, name, uri, wait=True, role=ROLE, **members):
-        answer = self.client.create_function(FunctionName=name, PackageType="Image", Role=role, Code={"ImageUri": uri},
-                                             MemorySize=256, Timeout=20, **members)
+        answer = self.client.create_function(
+            FunctionName=name,
+            PackageType="Image",
+            Role=role,
+            Code={"ImageUri": uri},
+            MemorySize=256,
+            Timeout=20,
+            **members,
+        )
         if wait:
             active(self.client, name)
         return answer
@@ -139,13 +165,23 @@ def test_an_image_with_awss_client_is_run_and_shown_as_aws_shows_it(place, name)
     assert made["CodeSha256"] == digest.removeprefix("sha256:")
     assert not made.keys() & {"Runtime", "Handler", "Layers", "ImageConfigResponse", "RuntimeVersionConfig"}
     shown = place.client.get_function(FunctionName=name)
-    assert shown["Code"] == {"RepositoryType": "ECR", "ImageUri": uri,
-                             "ResolvedImageUri": f"{place.open.host}/fn/python@{digest}"}
+    assert shown["Code"] == {
+        "RepositoryType": "ECR",
+        "ImageUri": uri,
+        "ResolvedImageUri": f"{place.open.host}/fn/python@{digest}",
+    }
     asked = ["AWS_LAMBDA_FUNCTION_NAME", "FROM_IMAGE", "MINE", "_HANDLER", "AWS_LAMBDA_RUNTIME_API"]
-    answer, got = invoke(place.client, name, {"env": asked, "write": ["/function/new", "/etc/new", "/tmp/new"]}, LogType="Tail")
+    answer, got = invoke(
+        place.client, name, {"env": asked, "write": ["/function/new", "/etc/new", "/tmp/new"]}, LogType="Tail"
+    )
     assert "FunctionError" not in answer, got
-    assert got["env"] == {"AWS_LAMBDA_FUNCTION_NAME": name, "FROM_IMAGE": "yes", "MINE": "user", "_HANDLER": None,
-                          "AWS_LAMBDA_RUNTIME_API": "127.0.0.1:9001"}
+    assert got["env"] == {
+        "AWS_LAMBDA_FUNCTION_NAME": name,
+        "FROM_IMAGE": "yes",
+        "MINE": "user",
+        "_HANDLER": None,
+        "AWS_LAMBDA_RUNTIME_API": "127.0.0.1:9001",
+    }
     assert (got["tag"], got["cwd"], got["uid"], got["version"]) == ("one", "/function", 993, "$LATEST")
     assert (got["owners"], got["host"]) == ([0, 0, 0], "127.0.0.1")
     read_only = "Read-only file system"
@@ -165,8 +201,17 @@ def test_a_repository_of_ecr_is_in_the_operators_registry(place, name):
     given = ecr.get_authorization_token()["authorizationData"][0]
     login = base64.b64decode(given["authorizationToken"]).decode()
     assert given["proxyEndpoint"] == f"http://{place.basic.host}"
-    run("skopeo", "copy", "-q", "--insecure-policy", "--dest-tls-verify=false", "--dest-creds", login,
-        f"oci:{place.builder.layout}:python", f"docker://{repository['repositoryUri']}:one")
+    run(
+        "skopeo",
+        "copy",
+        "-q",
+        "--insecure-policy",
+        "--dest-tls-verify=false",
+        "--dest-creds",
+        login,
+        f"oci:{place.builder.layout}:python",
+        f"docker://{repository['repositoryUri']}:one",
+    )
     digest = place.basic.manifest(f"{place_of_images}:one")[1]
     assert ecr.describe_images(**one)["imageDetails"][0]["imageDigest"] == digest
     # CDK writes AWS's name of the repository into its templates.
@@ -176,8 +221,15 @@ def test_a_repository_of_ecr_is_in_the_operators_registry(place, name):
 
 def test_an_entry_point_as_awss_base_images_have_it_and_what_overrides_it(place, name):
     files = {"lambda-entrypoint.sh": ENTRY, "var/runtime/bootstrap": BOOT, "var/task": None}
-    place.builder.build("aws-like", layer(files), app("aws"), base="base", entrypoint=["/lambda-entrypoint.sh"],
-                        cmd=["app.handler"], workdir="/function")
+    place.builder.build(
+        "aws-like",
+        layer(files),
+        app("aws"),
+        base="base",
+        entrypoint=["/lambda-entrypoint.sh"],
+        cmd=["app.handler"],
+        workdir="/function",
+    )
     place.create(name, place.push("aws-like", "fn/aws:1"))
     assert invoke(place.client, name, {"env": ["_HANDLER"]})[1]["env"] == {"_HANDLER": "app.handler"}
 
@@ -230,14 +282,18 @@ def test_a_function_stays_with_the_image_it_was_given_until_it_is_updated(place,
     active(place.client, name)
     assert invoke(place.client, name)[1]["tag"] == "second"
     assert invoke(place.client, name, Qualifier="1")[1]["tag"] == "first"
-    assert place.client.get_function(FunctionName=name, Qualifier="1")["Code"]["ResolvedImageUri"] != \
-        place.client.get_function(FunctionName=name)["Code"]["ResolvedImageUri"]
+    assert (
+        place.client.get_function(FunctionName=name, Qualifier="1")["Code"]["ResolvedImageUri"]
+        != place.client.get_function(FunctionName=name)["Code"]["ResolvedImageUri"]
+    )
     published = place.client.publish_version(FunctionName=name, CodeSha256=digest)
     assert published["CodeSha256"] == digest
 
 
 def test_files_that_later_layers_delete_are_absent(place, name):
-    below = layer({"data/kept": "1", "data/gone": "1", "data/dir/in": "1", "whole/a": "1", "whole/b": "1", "was/file": "1"})
+    below = layer(
+        {"data/kept": "1", "data/gone": "1", "data/dir/in": "1", "whole/a": "1", "whole/b": "1", "was/file": "1"}
+    )
     middle = layer({"data/.wh.gone": "", "data/.wh.dir": "", "whole/.wh..wh..opq": "", "whole/new": "2", ".wh.was": ""})
     above = layer({"data/dir/again": "3", "link": ("link", "/data")})
     place.builder.build("white", below, middle, above, base="python")
@@ -280,7 +336,9 @@ def test_over_tls_a_registry_must_show_a_certificate_of_a_known_ca(place, name):
     # A CA that the gateway knows and the worker does not: found when it is pulled.
     place.builder.build("tls-2", layer({"bootstrap": BOOTSTRAP.read_bytes(), "t": "2"}), cmd=["/bootstrap"])
     code, text = place.failure(f"{name}-2", place.push("tls-2", "private/fn:1", place.strange))
-    assert code == "InternalError" and "invalid peer certificate: UnknownIssuer" in text and "registries.ca" in text, text
+    assert code == "InternalError" and "invalid peer certificate: UnknownIssuer" in text and "registries.ca" in text, (
+        text
+    )
     # One that nobody knows: found when it is resolved.
     status, code, text = place.refusal(place.push("tls", "private/fn:1", place.unknown))
     assert (status, code) == (400, INVALID) and "UnknownIssuer" in text and "registries.ca" in text, text
@@ -289,7 +347,9 @@ def test_over_tls_a_registry_must_show_a_certificate_of_a_known_ca(place, name):
 def test_an_oci_runtime_runs_an_image_where_the_tag_asks_for_it(place, name):
     uri = place.push("python", "fn/runc:1")
     place.create(name, uri, Tags={"hearth:sandbox": "runc"})
-    answer, got = invoke(place.client, name, {"env": ["FROM_IMAGE"], "write": ["/function/new", "/etc/new", "/tmp/new"]})
+    answer, got = invoke(
+        place.client, name, {"env": ["FROM_IMAGE"], "write": ["/function/new", "/etc/new", "/tmp/new"]}
+    )
     assert "FunctionError" not in answer, got
     assert got["pid"] == 1, "the native driver has an init before it"
     assert (got["tag"], got["cwd"], got["uid"], got["env"]) == ("one", "/function", 993, {"FROM_IMAGE": "yes"})
@@ -306,7 +366,8 @@ def test_images_are_made_and_updated_over_grpc(place, name):
     auth = [("authorization", "Basic " + base64.b64encode(keys.encode()).decode())]
     stub = services.FunctionsStub(grpc.insecure_channel(urllib.parse.urlparse(env["AWS_ENDPOINT_URL"]).netloc))
     call = lambda what, **members: getattr(stub, what)(
-        getattr(messages, what + "Request")(name=name, **members), metadata=auth, timeout=30)
+        getattr(messages, what + "Request")(name=name, **members), metadata=auth, timeout=30
+    )
     place.builder.build("remote", app("remote"), base="python")
     uri, other = place.push("python", "fn/grpc:1"), place.push("remote", "fn/grpc:2")
     config = messages.ImageConfig(command=["app.other"], working_directory="/function")
@@ -315,7 +376,10 @@ def test_images_are_made_and_updated_over_grpc(place, name):
     active(place.client, name)
     assert invoke(place.client, name)[1] == ["other", "/function"]
     shown = call("GetFunction")
-    assert (shown.image_uri, shown.resolved_image_uri) == (uri, f"{place.open.host}/fn/grpc@{place.open.manifest('fn/grpc:1')[1]}")
+    assert (shown.image_uri, shown.resolved_image_uri) == (
+        uri,
+        f"{place.open.host}/fn/grpc@{place.open.manifest('fn/grpc:1')[1]}",
+    )
     call("UpdateFunctionConfiguration", image_config=messages.ImageConfig())
     active(place.client, name)
     call("UpdateFunctionCode", image_uri=other)
@@ -333,10 +397,16 @@ def test_unresolvable_images_are_refused_at_creation(place):
     place.builder.build("arm", layer({"x": "1"}), architecture="arm64", entrypoint=["/x"])
     place.push("small", "bad/small:1")
     missing = f"{host}/bad/none:1"
-    assert place.refusal(missing) == (400, INVALID, f"Source image {missing} does not exist. Provide a valid source image.")
+    assert place.refusal(missing) == (
+        400,
+        INVALID,
+        f"Source image {missing} does not exist. Provide a valid source image.",
+    )
     assert place.refusal(f"{host}/bad/small:2")[2].endswith("does not exist. Provide a valid source image.")
     status, code, text = place.refusal("python:3.11")
-    assert (status, code) == (400, INVALID) and text.startswith("Source image python:3.11 is not valid. Provide a valid")
+    assert (status, code) == (400, INVALID) and text.startswith(
+        "Source image python:3.11 is not valid. Provide a valid"
+    )
     status, code, text = place.refusal("127.0.0.1:1/fn:1")
     assert (status, code) == (400, INVALID) and "127.0.0.1:1 cannot be asked for images: Connection refused" in text
     with socket.socket() as other:
@@ -348,7 +418,9 @@ def test_unresolvable_images_are_refused_at_creation(place):
     manifest, digest = place.open.manifest("bad/small:1")
     descriptor = {"mediaType": MANIFEST, "digest": digest, "size": place.open.blob(digest).stat().st_size}
     other = {**descriptor, "platform": {"os": "linux", "architecture": "arm64"}}
-    index = place.open.put_manifest("bad/small:arm", {"schemaVersion": 2, "mediaType": INDEX, "manifests": [other]}, INDEX)
+    index = place.open.put_manifest(
+        "bad/small:arm", {"schemaVersion": 2, "mediaType": INDEX, "manifests": [other]}, INDEX
+    )
     zstd = {**manifest, "mediaType": MANIFEST}
     zstd["layers"] = [{**manifest["layers"][0], "mediaType": "application/vnd.oci.image.layer.v1.tar+zstd"}]
     zstd = place.open.put_manifest("bad/small:zstd", zstd, MANIFEST)
@@ -372,8 +444,10 @@ def test_of_an_index_the_image_for_this_platform_is_taken(place, name):
     place.push("indexed", "fn/index:amd64")
     digest = place.open.manifest("fn/index:amd64")[1]
     size = place.open.blob(digest).stat().st_size
-    images = [{"mediaType": MANIFEST, "digest": digest, "size": size, "platform": {"os": "linux", "architecture": arch}}
-              for arch in ("arm64", "amd64")]
+    images = [
+        {"mediaType": MANIFEST, "digest": digest, "size": size, "platform": {"os": "linux", "architecture": arch}}
+        for arch in ("arm64", "amd64")
+    ]
     uri = place.open.put_manifest("fn/index:all", {"schemaVersion": 2, "mediaType": INDEX, "manifests": images}, INDEX)
     made = place.create(name, uri)
     assert made["CodeSha256"] == digest.removeprefix("sha256:"), "the image, not the index"
@@ -419,7 +493,9 @@ def test_an_image_that_breaks_later_fails_the_function_with_awss_reason(place, n
     manifest = place.open.manifest("late/torn:1")[0]
     config = manifest["config"]
     manifest["mediaType"] = MANIFEST
-    manifest["layers"] = [{"mediaType": "application/vnd.oci.image.layer.v1.tar+gzip", **{k: config[k] for k in ("digest", "size")}}]
+    manifest["layers"] = [
+        {"mediaType": "application/vnd.oci.image.layer.v1.tar+gzip", **{k: config[k] for k in ("digest", "size")}}
+    ]
     torn = place.open.put_manifest("late/torn:2", manifest, MANIFEST)
     code, text = place.failure(f"{name}-3", torn)
     assert code == "InvalidImage" and "cannot be read as an archive" in text
@@ -446,32 +522,67 @@ def test_members_that_images_cannot_have_are_refused_in_awss_words(place, name):
     place.builder.build("plain", layer({"bootstrap": BOOTSTRAP.read_bytes()}), entrypoint=["/bootstrap"])
     uri = place.push("plain", "fn/plain:1")
     never = "Please don't provide Handler or Runtime or Layer when the intended function PackageType is Image."
-    for members in ({"Runtime": "python3.11"}, {"Handler": "a.b"}, {"Layers": ["arn:aws:lambda:us-east-1:000000000000:layer:x:1"]}):
+    for members in (
+        {"Runtime": "python3.11"},
+        {"Handler": "a.b"},
+        {"Layers": ["arn:aws:lambda:us-east-1:000000000000:layer:x:1"]},
+    ):
         assert refused(place.create, name=name, uri=uri, wait=False, **members) == (400, INVALID, never)
     client, image = place.client, {"FunctionName": name, "PackageType": "Image", "Role": ROLE}
     source = "Please provide a source for function code."
     assert refused(client.create_function, **image, Code={}) == (400, INVALID, source)
     place.create(name, uri)
-    assert refused(client.update_function_configuration, FunctionName=name, Runtime="python3.11") == (400, INVALID, never)
+    assert refused(client.update_function_configuration, FunctionName=name, Runtime="python3.11") == (
+        400,
+        INVALID,
+        never,
+    )
     archive = zipped({"app.py": "x = 1"})
     assert refused(client.update_function_code, FunctionName=name, ZipFile=archive) == (
-        400, INVALID, "Please provide ImageUri when updating a function with packageType Image.")
+        400,
+        INVALID,
+        "Please provide ImageUri when updating a function with packageType Image.",
+    )
     zip_name = f"{name}-zip"
     create(client, zip_name, {"app.py": "def handler(e, c): return 1"})
     assert refused(client.update_function_code, FunctionName=zip_name, ImageUri=uri) == (
-        400, INVALID, "Please don't provide ImageUri when updating a function with packageType Zip.")
-    assert refused(client.update_function_configuration, FunctionName=zip_name, ImageConfig={"Command": ["x"]})[:2] == (400, INVALID)
-    assert client.get_account_settings()["AccountUsage"]["TotalCodeSize"] < 10_000_000, "images are their registry's to store"
+        400,
+        INVALID,
+        "Please don't provide ImageUri when updating a function with packageType Zip.",
+    )
+    assert refused(client.update_function_configuration, FunctionName=zip_name, ImageConfig={"Command": ["x"]})[:2] == (
+        400,
+        INVALID,
+    )
+    assert client.get_account_settings()["AccountUsage"]["TotalCodeSize"] < 10_000_000, (
+        "images are their registry's to store"
+    )
 
 
 def test_a_program_or_directory_that_is_not_there_is_the_functions_fault(place, name):
-    place.builder.build("lost", layer({"bootstrap": BOOTSTRAP.read_bytes(), "usr/bin/there": "#!/none"}), entrypoint=["/bootstrap"])
+    place.builder.build(
+        "lost", layer({"bootstrap": BOOTSTRAP.read_bytes(), "usr/bin/there": "#!/none"}), entrypoint=["/bootstrap"]
+    )
     uri = place.push("lost", "fn/lost:1")
-    for at, (config, kind, text) in enumerate([
-        ({"EntryPoint": ["/nowhere"]}, "Runtime.InvalidEntrypoint", "fork/exec /nowhere: no such file or directory"),
-        ({"EntryPoint": ["nowhere"]}, "Runtime.InvalidEntrypoint", 'exec: "nowhere": executable file not found in $PATH'),
-        ({"WorkingDirectory": "/nowhere"}, "Runtime.InvalidWorkingDir", "chdir /nowhere: no such file or directory"),
-    ]):
+    for at, (config, kind, text) in enumerate(
+        [
+            (
+                {"EntryPoint": ["/nowhere"]},
+                "Runtime.InvalidEntrypoint",
+                "fork/exec /nowhere: no such file or directory",
+            ),
+            (
+                {"EntryPoint": ["nowhere"]},
+                "Runtime.InvalidEntrypoint",
+                'exec: "nowhere": executable file not found in $PATH',
+            ),
+            (
+                {"WorkingDirectory": "/nowhere"},
+                "Runtime.InvalidWorkingDir",
+                "chdir /nowhere: no such file or directory",
+            ),
+        ]
+    ):
         place.create(f"{name}-{at}", uri, ImageConfig=config)
         answer, got = invoke(place.client, f"{name}-{at}")
         assert (answer["FunctionError"], got["errorType"]) == ("Unhandled", kind)

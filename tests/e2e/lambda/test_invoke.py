@@ -13,7 +13,11 @@ def code(error):
 
 
 def test_event_and_context_arrive(client, name):
-    create(client, name, {"app.py": """
+    create(
+        client,
+        name,
+        {
+            "app.py": """
 import os
 def handler(event, context):
     print("line one")
@@ -25,8 +29,12 @@ def handler(event, context):
         "env": {k: os.environ.get(k) for k in ("AWS_REGION", "_HANDLER", "LAMBDA_TASK_ROOT", "AWS_LAMBDA_FUNCTION_NAME",
                 "AWS_LAMBDA_FUNCTION_MEMORY_SIZE", "AWS_EXECUTION_ENV", "TZ")},
     }
-"""}, Timeout=5)
+"""
+        },
+        Timeout=5,
+    )
     import base64
+
     context = base64.b64encode((json.dumps({"custom": {"k": "v"}}, indent=1) + "\n").encode()).decode()
     answer, got = invoke(client, name, {"é": [1, None]}, LogType="Tail", ClientContext=context)
     request_id = answer["ResponseMetadata"]["RequestId"]
@@ -40,8 +48,11 @@ def handler(event, context):
     log = answer["Log"]
     assert f"START RequestId: {request_id} Version: $LATEST\n" in log and "line one\n" in log
     assert f"END RequestId: {request_id}\n" in log
-    assert re.search(rf"REPORT RequestId: {request_id}\tDuration: [\d.]+ ms\tBilled Duration: \d+ ms\tMemory Size: 128 MB"
-                     r"\tMax Memory Used: \d+ MB\t(Init Duration: [\d.]+ ms\t)?\n", log), log
+    assert re.search(
+        rf"REPORT RequestId: {request_id}\tDuration: [\d.]+ ms\tBilled Duration: \d+ ms\tMemory Size: 128 MB"
+        r"\tMax Memory Used: \d+ MB\t(Init Duration: [\d.]+ ms\t)?\n",
+        log,
+    ), log
 
 
 def test_warm_invocations_reuse_the_sandbox(client, name):
@@ -78,13 +89,31 @@ def test_an_exception_is_a_function_error(client, name):
     assert "/var/task/app.py" in got["stackTrace"][0]
 
 
-@pytest.mark.parametrize("files, handler, error_type, message", [
-    ({"app.py": "def other(e, c):\n    pass\n"}, "app.handler", "Runtime.HandlerNotFound", "Handler 'handler' missing on module 'app'"),
-    ({"other.py": "x = 1\n"}, "app.handler", "Runtime.ImportModuleError", "Unable to import module 'app': No module named 'app'"),
-    ({"app.py": "def handler(e, c:\n"}, "app.handler", "Runtime.UserCodeSyntaxError", "Syntax error in module 'app'"),
-    ({"app.py": "import sys\nsys.exit(3)\n"}, "app.handler", "Runtime.ExitError", "exit status 3"),
-    ({"app.py": "raise RuntimeError('at import')\n"}, "app.handler", "RuntimeError", "at import"),
-])
+@pytest.mark.parametrize(
+    "files, handler, error_type, message",
+    [
+        (
+            {"app.py": "def other(e, c):\n    pass\n"},
+            "app.handler",
+            "Runtime.HandlerNotFound",
+            "Handler 'handler' missing on module 'app'",
+        ),
+        (
+            {"other.py": "x = 1\n"},
+            "app.handler",
+            "Runtime.ImportModuleError",
+            "Unable to import module 'app': No module named 'app'",
+        ),
+        (
+            {"app.py": "def handler(e, c:\n"},
+            "app.handler",
+            "Runtime.UserCodeSyntaxError",
+            "Syntax error in module 'app'",
+        ),
+        ({"app.py": "import sys\nsys.exit(3)\n"}, "app.handler", "Runtime.ExitError", "exit status 3"),
+        ({"app.py": "raise RuntimeError('at import')\n"}, "app.handler", "RuntimeError", "at import"),
+    ],
+)
 def test_the_caller_gets_the_error_of_a_failed_init(client, name, files, handler, error_type, message):
     create(client, name, files, handler=handler)
     # The platform calls by their names only errors that have one of its own.
@@ -98,13 +127,22 @@ def test_the_caller_gets_the_error_of_a_failed_init(client, name, files, handler
 
 
 def test_a_timeout_is_reported_and_the_next_invocation_works(client, name):
-    create(client, name, {"app.py": "n = 0\ndef handler(e, c):\n    global n\n    n += 1\n    while e.get('loop'): pass\n    return n\n"}, Timeout=5)
+    create(
+        client,
+        name,
+        {
+            "app.py": "n = 0\ndef handler(e, c):\n    global n\n    n += 1\n    while e.get('loop'): pass\n    return n\n"
+        },
+        Timeout=5,
+    )
     assert invoke(client, name, {})[1] == 1
     answer, got = invoke(client, name, {"loop": True})
     request_id = answer["ResponseMetadata"]["RequestId"]
     assert answer["FunctionError"] == "Unhandled"
-    assert got == {"errorType": "Sandbox.Timedout",
-                   "errorMessage": f"RequestId: {request_id} Error: Task timed out after 5.00 seconds"}
+    assert got == {
+        "errorType": "Sandbox.Timedout",
+        "errorMessage": f"RequestId: {request_id} Error: Task timed out after 5.00 seconds",
+    }
     # The sandbox that looped would say 3. It is 2 where the loop came before the first one was idle, and got another.
     assert invoke(client, name, {})[1] in (1, 2)
 
@@ -117,25 +155,44 @@ def test_an_infinite_loop_at_init_is_reported_as_a_timeout(client, name):
 
 
 def test_code_that_exits_is_reported_and_the_next_invocation_works(client, name):
-    create(client, name, {"app.py": "import os\ndef handler(e, c):\n    if e.get('die'): os._exit(0)\n    return 'alive'\n"})
+    create(
+        client,
+        name,
+        {"app.py": "import os\ndef handler(e, c):\n    if e.get('die'): os._exit(0)\n    return 'alive'\n"},
+    )
     answer, got = invoke(client, name, {"die": True})
     assert answer["FunctionError"] == "Unhandled" and got["errorType"] == "Runtime.ExitError"
-    assert got["errorMessage"] == f"RequestId: {answer['ResponseMetadata']['RequestId']} Error: Runtime exited without providing a reason"
+    assert (
+        got["errorMessage"]
+        == f"RequestId: {answer['ResponseMetadata']['RequestId']} Error: Runtime exited without providing a reason"
+    )
     assert invoke(client, name, {})[1] == "alive"
 
 
 def test_too_much_memory_is_reported(client, name):
-    create(client, name, {"app.py": "def handler(e, c):\n    x = [bytearray(1 << 20) for _ in range(400)]\n    return len(x)\n"}, Timeout=20)
+    create(
+        client,
+        name,
+        {"app.py": "def handler(e, c):\n    x = [bytearray(1 << 20) for _ in range(400)]\n    return len(x)\n"},
+        Timeout=20,
+    )
     answer, got = invoke(client, name, {})
     assert answer["FunctionError"] == "Unhandled" and got["errorType"] == "Runtime.OutOfMemory", got
     assert "signal: killed" in got["errorMessage"], got
 
 
 def test_a_response_over_the_limit_is_refused(client, name):
-    create(client, name, {"app.py": "n = 0\ndef handler(e, c):\n    global n\n    n += 1\n    return 'x' * e if e else n\n"}, Timeout=20)
+    create(
+        client,
+        name,
+        {"app.py": "n = 0\ndef handler(e, c):\n    global n\n    n += 1\n    return 'x' * e if e else n\n"},
+        Timeout=20,
+    )
     answer, got = invoke(client, name, 7_000_000)
     assert got["errorType"] == "Function.ResponseSizeTooLarge", got
-    assert got["errorMessage"].startswith("Response payload size exceeded maximum allowed payload size (6291556 bytes).")
+    assert got["errorMessage"].startswith(
+        "Response payload size exceeded maximum allowed payload size (6291556 bytes)."
+    )
     # awslambdaric takes the refusal as fatal and ends; other clients go on. Either way the next invocation is served.
     assert invoke(client, name, 0)[1] in (1, 2)
 
@@ -193,7 +250,12 @@ def test_a_missing_bootstrap_is_an_invalid_entrypoint(client, name):
 def test_concurrent_invocations_get_their_own_answers(client, cluster, name):
     from concurrent.futures import ThreadPoolExecutor
 
-    create(client, name, {"app.py": "import time\ndef handler(e, c):\n    time.sleep(0.02)\n    return [e, c.aws_request_id]\n"}, Timeout=30)
+    create(
+        client,
+        name,
+        {"app.py": "import time\ndef handler(e, c):\n    time.sleep(0.02)\n    return [e, c.aws_request_id]\n"},
+        Timeout=30,
+    )
     pooled = cluster.client(max_pool_connections=16)
 
     def one(n):
@@ -205,7 +267,13 @@ def test_concurrent_invocations_get_their_own_answers(client, cluster, name):
 
 
 def test_boto3_is_in_the_python_runtime_as_on_aws(client, name):
-    create(client, name, {"app.py": "import boto3\ndef handler(e, c):\n    return boto3.__version__\n"}, Timeout=20, MemorySize=512)
+    create(
+        client,
+        name,
+        {"app.py": "import boto3\ndef handler(e, c):\n    return boto3.__version__\n"},
+        Timeout=20,
+        MemorySize=512,
+    )
     assert re.fullmatch(r"[\d.]+", invoke(client, name, {})[1])
 
 
@@ -219,7 +287,11 @@ def test_an_unknown_function_is_not_found(client):
 
 
 def test_a_function_cannot_reach_the_host(client, name):
-    create(client, name, {"app.py": """
+    create(
+        client,
+        name,
+        {
+            "app.py": """
 import os, socket
 def handler(e, c):
     def entries(path):
@@ -238,7 +310,9 @@ def handler(e, c):
         seen["port"] = error.strerror
     open("/tmp/x", "w").write("1")
     return seen
-"""})
+"""
+        },
+    )
     port = int(client.meta.endpoint_url.rsplit(":", 1)[1])
     _, got = invoke(client, name, {"port": port})
     assert got.get("files") == [] and len(got["pids"]) <= 3 and max(got["pids"]) < 20, got

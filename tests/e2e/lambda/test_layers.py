@@ -33,8 +33,13 @@ def layered(client, name, *arns):
 def test_a_published_version_is_shown_alike_everywhere(client, name):
     archive = zipped({"python/lib.py": "VALUE = 1\n"})
     made = client.publish_layer_version(
-        LayerName=name, Content={"ZipFile": archive}, Description="of the layer", LicenseInfo="MIT",
-        CompatibleRuntimes=["python3.11", "python3.12"], CompatibleArchitectures=["x86_64"])
+        LayerName=name,
+        Content={"ZipFile": archive},
+        Description="of the layer",
+        LicenseInfo="MIT",
+        CompatibleRuntimes=["python3.11", "python3.12"],
+        CompatibleArchitectures=["x86_64"],
+    )
     assert made["ResponseMetadata"]["HTTPStatusCode"] == 201
     arn = made["LayerArn"]
     assert arn == f"arn:aws:lambda:us-east-1:000000000000:layer:{name}"
@@ -42,21 +47,36 @@ def test_a_published_version_is_shown_alike_everywhere(client, name):
     assert content["CodeSize"] == len(archive)
     assert content["CodeSha256"] == base64.b64encode(hashlib.sha256(archive).digest()).decode()
     assert urllib.request.urlopen(content["Location"]).read() == archive
-    said = {"Description": "of the layer", "LicenseInfo": "MIT", "Version": 1, "LayerVersionArn": f"{arn}:1",
-            "CompatibleRuntimes": ["python3.11", "python3.12"], "CompatibleArchitectures": ["x86_64"],
-            "CreatedDate": made["CreatedDate"]}
+    said = {
+        "Description": "of the layer",
+        "LicenseInfo": "MIT",
+        "Version": 1,
+        "LayerVersionArn": f"{arn}:1",
+        "CompatibleRuntimes": ["python3.11", "python3.12"],
+        "CompatibleArchitectures": ["x86_64"],
+        "CreatedDate": made["CreatedDate"],
+    }
     assert document(made) == {**said, "LayerArn": arn, "Content": content}
-    for got in (client.get_layer_version(LayerName=name, VersionNumber=1),
-                client.get_layer_version(LayerName=arn, VersionNumber=1),
-                client.get_layer_version_by_arn(Arn=f"{arn}:1")):
+    for got in (
+        client.get_layer_version(LayerName=name, VersionNumber=1),
+        client.get_layer_version(LayerName=arn, VersionNumber=1),
+        client.get_layer_version_by_arn(Arn=f"{arn}:1"),
+    ):
         got = document(got)
         assert got.pop("Content").keys() == content.keys() and got == {**said, "LayerArn": arn}
     publish(client, name, {"x": "2"})
     bare = document(client.get_layer_version(LayerName=name, VersionNumber=2))
-    assert bare["Description"] == "" and not bare.keys() & {"LicenseInfo", "CompatibleRuntimes", "CompatibleArchitectures"}
+    assert bare["Description"] == "" and not bare.keys() & {
+        "LicenseInfo",
+        "CompatibleRuntimes",
+        "CompatibleArchitectures",
+    }
     versions = client.list_layer_versions(LayerName=name)["LayerVersions"]
     assert [v["Version"] for v in versions] == [2, 1] and versions[1] == said
-    assert [v["Version"] for v in client.list_layer_versions(LayerName=name, CompatibleRuntime="python3.12")["LayerVersions"]] == [1]
+    assert [
+        v["Version"]
+        for v in client.list_layer_versions(LayerName=name, CompatibleRuntime="python3.12")["LayerVersions"]
+    ] == [1]
     ours = [one for one in client.list_layers(CompatibleRuntime="python3.11")["Layers"] if one["LayerName"] == name]
     assert ours == [{"LayerName": name, "LayerArn": arn, "LatestMatchingVersion": said}]
 
@@ -70,7 +90,10 @@ def test_lists_come_in_pages(client, name):
     assert "NextMarker" not in rest
     for marker in ("", "Zi0x"):
         assert refused(client.list_layer_versions, LayerName=name, Marker=marker) == (
-            400, "InvalidParameterValueException", f"Invalid marker: {marker}")
+            400,
+            "InvalidParameterValueException",
+            f"Invalid marker: {marker}",
+        )
     pages = client.get_paginator("list_layers").paginate(PaginationConfig={"PageSize": 1})
     names = [layer["LayerName"] for page in pages for layer in page["Layers"]]
     assert names == sorted(set(names)) and name in names
@@ -84,7 +107,11 @@ def test_layers_lie_under_opt_in_their_order(client, name):
     shown = client.get_function_configuration(FunctionName=name)["Layers"]
     assert shown == [{"Arn": arn, "CodeSize": made["Content"]["CodeSize"]} for arn, made in zip(arns, (one, two))]
     assert invoke(client, name)[1] == {
-        "python/own.py": "VALUE = 'one'", "shared": "two", "bin/tool": "1", "extra/deep/file": "2"}
+        "python/own.py": "VALUE = 'one'",
+        "shared": "two",
+        "bin/tool": "1",
+        "extra/deep/file": "2",
+    }
     assert invoke(client, name, {"import": "own"})[1] == "one"
     assert "Read-only file system" in invoke(client, name, {"write": 1})[1]["errorMessage"]
     client.update_function_configuration(FunctionName=name, Layers=arns[::-1])
@@ -94,7 +121,10 @@ def test_layers_lie_under_opt_in_their_order(client, name):
     client.delete_layer_version(LayerName=f"{name}-2", VersionNumber=1)
     client.delete_layer_version(LayerName=f"{name}-2", VersionNumber=1)
     assert refused(client.get_layer_version, LayerName=f"{name}-2", VersionNumber=1) == (
-        404, "ResourceNotFoundException", "The resource you requested does not exist.")
+        404,
+        "ResourceNotFoundException",
+        "The resource you requested does not exist.",
+    )
     client.update_function_configuration(FunctionName=name, Timeout=5)
     active(client, name)
     assert invoke(client, name)[1]["extra/deep/file"] == "2"
@@ -106,7 +136,8 @@ def test_layers_lie_under_opt_in_their_order(client, name):
 
 
 def test_a_wrapper_of_a_layer_starts_the_runtime(client, name):
-    # Options before the last argument, as in AWS's guide; a handler and modules of the wrapper's own, as OpenTelemetry has them.
+    # Options before the last argument, as in AWS's guide; a handler and modules of the wrapper's own, as OpenTelemetry
+    # has them.
     script = """#!/bin/bash
 export STARTED="$*" _HANDLER=app.other PYTHONPATH="/opt/own:$PYTHONPATH"
 args=("${@:1:$#-1}" -X mine "${@: -1}")
@@ -147,31 +178,51 @@ def test_invalid_lists_of_layers_are_refused_in_awss_words(client, name):
 
     assert update(f"{arn}:9") == (400, invalid, f"Layer version {arn}:9 does not exist.")
     assert update(f"{arn}:1", f"{arn}:2") == (
-        400, invalid, "Two different versions of the same layer are not allowed to be referenced in the same function. "
-                      f"{arn}:1 and {arn}:2 are versions of the same layer.")
+        400,
+        invalid,
+        "Two different versions of the same layer are not allowed to be referenced in the same function. "
+        f"{arn}:1 and {arn}:2 are versions of the same layer.",
+    )
     elsewhere = f"{arn}:1".replace("us-east-1", "eu-west-1")
     assert update(elsewhere) == (
-        400, invalid, "Layers are not in the same region as the function. Layers are expected to be in region us-east-1.")
+        400,
+        invalid,
+        "Layers are not in the same region as the function. Layers are expected to be in region us-east-1.",
+    )
     foreign = elsewhere.replace("000000000000", "111111111111")
     assert update(foreign) == (
-        403, "AccessDeniedException",
+        403,
+        "AccessDeniedException",
         f"User: arn:aws:iam::000000000000:root is not authorized to perform: lambda:GetLayerVersion on resource: {foreign} "
-        "because no resource-based policy allows the lambda:GetLayerVersion action")
+        "because no resource-based policy allows the lambda:GetLayerVersion action",
+    )
     assert refused(client.get_layer_version, LayerName=elsewhere[:-2], VersionNumber=1) == (
-        400, invalid, f"Invalid Layer name: {elsewhere[:-2]}")
+        400,
+        invalid,
+        f"Invalid Layer name: {elsewhere[:-2]}",
+    )
     assert refused(client.get_layer_version_by_arn, Arn=elsewhere) == (
-        404, "ResourceNotFoundException", "The resource you requested does not exist.")
+        404,
+        "ResourceNotFoundException",
+        "The resource you requested does not exist.",
+    )
     assert update(*[f"{arn}{n}:1" for n in range(6)])[:2] == (400, invalid)
     assert update(arn)[0] == 400
     assert refused(client.get_layer_version, LayerName=name, VersionNumber=0) == (
-        400, invalid, "Layer Version Cannot be less than 1")
+        400,
+        invalid,
+        "Layer Version Cannot be less than 1",
+    )
     big = publish(client, f"{name}-big", {"zeros": b"\0" * 200_000_000})["LayerVersionArn"]
     large = {"zeros": b"\0" * 70_000_000}
     more = publish(client, f"{name}-more", large)["LayerVersionArn"]
     assert update(big, more) == (400, invalid, "Layers consume more than the available size of 262144000 bytes")
     assert refused(create, client=client, name=f"{name}-large", files=large, Layers=[big]) == (
-        400, invalid, "Unzipped size must be smaller than 62144000 bytes")
-    assert refused(publish, client=client, name=name, files={}) [:2] == (400, invalid)
+        400,
+        invalid,
+        "Unzipped size must be smaller than 62144000 bytes",
+    )
+    assert refused(publish, client=client, name=name, files={})[:2] == (400, invalid)
 
 
 def test_another_account_uses_a_layer_when_its_policy_says_so(tmp_path):
@@ -182,28 +233,45 @@ def test_another_account_uses_a_layer_when_its_policy_says_so(tmp_path):
         arn = made["LayerVersionArn"]
         by_number = {"LayerName": made["LayerArn"], "VersionNumber": 1}
         own = {"LayerName": "shared", "VersionNumber": 1}
-        text = (f"User: arn:aws:iam::222222222222:root is not authorized to perform: lambda:GetLayerVersion on resource: "
-                f"{arn} because no resource-based policy allows the lambda:GetLayerVersion action")
+        text = (
+            f"User: arn:aws:iam::222222222222:root is not authorized to perform: lambda:GetLayerVersion on resource: "
+            f"{arn} because no resource-based policy allows the lambda:GetLayerVersion action"
+        )
         denied = (403, "AccessDeniedException", text)
         assert refused(other.get_layer_version, **by_number) == denied
         create(other, "f", {"app.py": APP})
         assert refused(other.update_function_configuration, FunctionName="f", Layers=[arn]) == denied
         assert refused(owner.get_layer_version_policy, **own) == (
-            404, "ResourceNotFoundException", "No policy is associated with the given resource.")
+            404,
+            "ResourceNotFoundException",
+            "No policy is associated with the given resource.",
+        )
         added = owner.add_layer_version_permission(
-            **own, StatementId="s1", Action="lambda:GetLayerVersion", Principal="222222222222")
-        statement = {"Sid": "s1", "Effect": "Allow", "Principal": {"AWS": "arn:aws:iam::222222222222:root"},
-                     "Action": "lambda:GetLayerVersion", "Resource": arn}
+            **own, StatementId="s1", Action="lambda:GetLayerVersion", Principal="222222222222"
+        )
+        statement = {
+            "Sid": "s1",
+            "Effect": "Allow",
+            "Principal": {"AWS": "arn:aws:iam::222222222222:root"},
+            "Action": "lambda:GetLayerVersion",
+            "Resource": arn,
+        }
         assert json.loads(added["Statement"]) == statement
         policy = owner.get_layer_version_policy(**own)
         assert policy["RevisionId"] == added["RevisionId"]
         assert json.loads(policy["Policy"]) == {"Version": "2012-10-17", "Id": "default", "Statement": [statement]}
-        assert refused(owner.add_layer_version_permission, **own, StatementId="s1", Action="lambda:GetLayerVersion",
-                       Principal="*")[:2] == (409, "ResourceConflictException")
+        assert refused(
+            owner.add_layer_version_permission, **own, StatementId="s1", Action="lambda:GetLayerVersion", Principal="*"
+        )[:2] == (409, "ResourceConflictException")
         assert refused(owner.remove_layer_version_permission, **own, StatementId="s2") == (
-            404, "ResourceNotFoundException", "Statement s2 is not found in resource policy.")
+            404,
+            "ResourceNotFoundException",
+            "Statement s2 is not found in resource policy.",
+        )
         assert refused(owner.remove_layer_version_permission, **own, StatementId="s1", RevisionId="old")[:2] == (
-            412, "PreconditionFailedException")
+            412,
+            "PreconditionFailedException",
+        )
         assert other.get_layer_version(**by_number)["LayerVersionArn"] == arn
         other.update_function_configuration(FunctionName="f", Layers=[arn])
         active(other, "f")
@@ -227,7 +295,10 @@ def test_layers_outlive_a_restart_of_everything(tmp_path, workers):
         cluster.kill_everything()
         cluster.start()
         client = cluster.client(retries=8)
-        assert client.get_layer_version(LayerName="kept", VersionNumber=1)["Content"]["CodeSize"] == made["Content"]["CodeSize"]
+        assert (
+            client.get_layer_version(LayerName="kept", VersionNumber=1)["Content"]["CodeSize"]
+            == made["Content"]["CodeSize"]
+        )
         assert invoke(client, "f", {"import": "lib"})[1] == 7
     finally:
         cluster.stop()
@@ -265,6 +336,8 @@ def test_code_and_layers_may_be_in_an_s3_store(tmp_path):
         finally:
             cluster.stop()
         assert len(s3.list_objects_v2(Bucket="code", Prefix="blobs/")["Contents"]) >= 2
-        assert not list((tmp_path / "c" / "data").glob("controller-*/blobs/??/*")), "controllers keep nothing themselves"
+        assert not list((tmp_path / "c" / "data").glob("controller-*/blobs/??/*")), (
+            "controllers keep nothing themselves"
+        )
     finally:
         services.stop()

@@ -21,8 +21,12 @@ def arn(name):
 def role(cluster):
     """A role that may read all sources."""
     iam = cluster.client(service="iam")
-    trust = {"Version": "2012-10-17", "Statement": [
-        {"Effect": "Allow", "Principal": {"Service": "lambda.amazonaws.com"}, "Action": "sts:AssumeRole"}]}
+    trust = {
+        "Version": "2012-10-17",
+        "Statement": [
+            {"Effect": "Allow", "Principal": {"Service": "lambda.amazonaws.com"}, "Action": "sts:AssumeRole"}
+        ],
+    }
     made = iam.create_role(RoleName="reader-of-sources", AssumeRolePolicyDocument=json.dumps(trust))["Role"]
     iam.attach_role_policy(RoleName=made["RoleName"], PolicyArn="arn:aws:iam::aws:policy/AdministratorAccess")
     return made["Arn"]
@@ -31,6 +35,7 @@ def role(cluster):
 @pytest.fixture(scope="module")
 def source(cluster):
     """Makes a source, and returns its ARN. Mappings of one source and function conflict."""
+
     def make(service):
         unique = uuid.uuid4().hex[:8]
         if service == "sqs":
@@ -40,10 +45,14 @@ def source(cluster):
             cluster.client(service="kinesis").create_stream(StreamName=f"s-{unique}", ShardCount=1)
             return f"arn:aws:kinesis:us-east-1:000000000000:stream/s-{unique}"
         table = cluster.client(service="dynamodb").create_table(
-            TableName=f"t-{unique}", BillingMode="PAY_PER_REQUEST", KeySchema=[{"AttributeName": "k", "KeyType": "HASH"}],
+            TableName=f"t-{unique}",
+            BillingMode="PAY_PER_REQUEST",
+            KeySchema=[{"AttributeName": "k", "KeyType": "HASH"}],
             AttributeDefinitions=[{"AttributeName": "k", "AttributeType": "S"}],
-            StreamSpecification={"StreamEnabled": True, "StreamViewType": "KEYS_ONLY"})
+            StreamSpecification={"StreamEnabled": True, "StreamViewType": "KEYS_ONLY"},
+        )
         return table["TableDescription"]["LatestStreamArn"]
+
     return make
 
 
@@ -65,17 +74,27 @@ def deleted(client, made):
 
 
 def settled(client, made, state="Enabled"):
-    return until(lambda: (lambda now: now["State"] == state and now)(client.get_event_source_mapping(UUID=made["UUID"])), state)
+    return until(
+        lambda: (lambda now: now["State"] == state and now)(client.get_event_source_mapping(UUID=made["UUID"])), state
+    )
 
 
 def test_a_mapping_of_a_queue(client, function, source):
     queue = source("sqs")
     made = client.create_event_source_mapping(FunctionName=function, EventSourceArn=queue, Tags={"a": "b"})
     assert made["ResponseMetadata"]["HTTPStatusCode"] == 202
-    said = {"UUID": made["UUID"], "BatchSize": 10, "MaximumBatchingWindowInSeconds": 0, "EventSourceArn": queue,
-            "FunctionArn": arn(function), "LastModified": made["LastModified"], "State": "Creating",
-            "StateTransitionReason": "USER_INITIATED", "FunctionResponseTypes": [],
-            "EventSourceMappingArn": f"arn:aws:lambda:us-east-1:000000000000:event-source-mapping:{made['UUID']}"}
+    said = {
+        "UUID": made["UUID"],
+        "BatchSize": 10,
+        "MaximumBatchingWindowInSeconds": 0,
+        "EventSourceArn": queue,
+        "FunctionArn": arn(function),
+        "LastModified": made["LastModified"],
+        "State": "Creating",
+        "StateTransitionReason": "USER_INITIATED",
+        "FunctionResponseTypes": [],
+        "EventSourceMappingArn": f"arn:aws:lambda:us-east-1:000000000000:event-source-mapping:{made['UUID']}",
+    }
     assert document(made) == said
     now = settled(client, made)
     assert document(now) == {**said, "State": "Enabled"}
@@ -96,7 +115,11 @@ def test_a_mapping_of_a_queue(client, function, source):
     answer = client.delete_event_source_mapping(UUID=made["UUID"])
     assert (answer["ResponseMetadata"]["HTTPStatusCode"], answer["State"], answer["BatchSize"]) == (202, "Deleting", 6)
     deleted(client, made)
-    for call in (client.get_event_source_mapping, client.delete_event_source_mapping, client.update_event_source_mapping):
+    for call in (
+        client.get_event_source_mapping,
+        client.delete_event_source_mapping,
+        client.update_event_source_mapping,
+    ):
         assert refused(call, UUID=made["UUID"]) == NOT_FOUND
     assert refused(client.list_tags, Resource=tags) == NOT_FOUND
 
@@ -120,10 +143,16 @@ def test_a_mapping_takes_one_step_after_the_other(client, function, source):
     deleted(client, made)
 
 
-@pytest.mark.parametrize("members", [
-    {"ScalingConfig": {"MaximumConcurrency": 2}, "FilterCriteria": {"Filters": [{"Pattern": '{"a":["b"]}'}]}},
-    {"ProvisionedPollerConfig": {"MinimumPollers": 2, "MaximumPollers": 4}, "MetricsConfig": {"Metrics": ["EventCount"]}},
-])
+@pytest.mark.parametrize(
+    "members",
+    [
+        {"ScalingConfig": {"MaximumConcurrency": 2}, "FilterCriteria": {"Filters": [{"Pattern": '{"a":["b"]}'}]}},
+        {
+            "ProvisionedPollerConfig": {"MinimumPollers": 2, "MaximumPollers": 4},
+            "MetricsConfig": {"Metrics": ["EventCount"]},
+        },
+    ],
+)
 def test_members_removed_from_a_mapping_are_not_shown(client, function, source, members):
     made = client.create_event_source_mapping(FunctionName=function, EventSourceArn=source("sqs"), **members)
     assert {member: made[member] for member in members} == members
@@ -149,18 +178,39 @@ def test_a_mapping_of_a_stream(client, function, source, service):
     stream = source(service)
     pattern = '{"a":["b"]}'
     made = client.create_event_source_mapping(
-        FunctionName=f"{function}:live", EventSourceArn=stream, StartingPosition="TRIM_HORIZON", Enabled=False,
-        MaximumRetryAttempts=2, FilterCriteria={"Filters": [{"Pattern": pattern}]})
+        FunctionName=f"{function}:live",
+        EventSourceArn=stream,
+        StartingPosition="TRIM_HORIZON",
+        Enabled=False,
+        MaximumRetryAttempts=2,
+        FilterCriteria={"Filters": [{"Pattern": pattern}]},
+    )
     said = {
-        "UUID": made["UUID"], "StartingPosition": "TRIM_HORIZON", "BatchSize": 100, "MaximumBatchingWindowInSeconds": 0,
-        "ParallelizationFactor": 1, "EventSourceArn": stream, "FilterCriteria": {"Filters": [{"Pattern": pattern}]},
-        "FunctionArn": f"{arn(function)}:live", "LastModified": made["LastModified"],
-        "LastProcessingResult": "No records processed", "State": "Disabled", "StateTransitionReason": "User action",
-        "DestinationConfig": {"OnFailure": {}}, "MaximumRecordAgeInSeconds": -1, "BisectBatchOnFunctionError": False,
-        "MaximumRetryAttempts": 2, "TumblingWindowInSeconds": 0, "FunctionResponseTypes": [],
-        "EventSourceMappingArn": f"arn:aws:lambda:us-east-1:000000000000:event-source-mapping:{made['UUID']}"}
+        "UUID": made["UUID"],
+        "StartingPosition": "TRIM_HORIZON",
+        "BatchSize": 100,
+        "MaximumBatchingWindowInSeconds": 0,
+        "ParallelizationFactor": 1,
+        "EventSourceArn": stream,
+        "FilterCriteria": {"Filters": [{"Pattern": pattern}]},
+        "FunctionArn": f"{arn(function)}:live",
+        "LastModified": made["LastModified"],
+        "LastProcessingResult": "No records processed",
+        "State": "Disabled",
+        "StateTransitionReason": "User action",
+        "DestinationConfig": {"OnFailure": {}},
+        "MaximumRecordAgeInSeconds": -1,
+        "BisectBatchOnFunctionError": False,
+        "MaximumRetryAttempts": 2,
+        "TumblingWindowInSeconds": 0,
+        "FunctionResponseTypes": [],
+        "EventSourceMappingArn": f"arn:aws:lambda:us-east-1:000000000000:event-source-mapping:{made['UUID']}",
+    }
     assert document(made) == said, "a mapping that is made disabled takes no steps"
-    assert client.list_event_source_mappings(FunctionName=f"{function}:live")["EventSourceMappings"][0]["UUID"] == made["UUID"]
+    assert (
+        client.list_event_source_mappings(FunctionName=f"{function}:live")["EventSourceMappings"][0]["UUID"]
+        == made["UUID"]
+    )
     assert client.list_event_source_mappings(FunctionName=f"{function}:1")["EventSourceMappings"] == []
     assert client.update_event_source_mapping(UUID=made["UUID"], Enabled=True)["State"] == "Enabling"
     assert settled(client, made)["StateTransitionReason"] == "User action"
@@ -171,7 +221,10 @@ def test_a_mapping_of_a_kafka_cluster_of_ones_own(client, function):
     access = [{"Type": "BASIC_AUTH", "URI": "arn:aws:secretsmanager:us-east-1:000000000000:secret:s"}]
     request = {"FunctionName": function, "SelfManagedEventSource": cluster, "Topics": ["topic"]}
     assert refused(client.create_event_source_mapping, **request) == (
-        400, INVALID, "Required 'sourceAccessConfigurations' parameter is missing.")
+        400,
+        INVALID,
+        "Required 'sourceAccessConfigurations' parameter is missing.",
+    )
     made = client.create_event_source_mapping(**request, SourceAccessConfigurations=access)
     assert (made["SelfManagedEventSource"], made["SourceAccessConfigurations"]) == (cluster, access)
     assert made["SelfManagedKafkaEventSourceConfig"] == {"ConsumerGroupId": made["UUID"]}
@@ -179,7 +232,10 @@ def test_a_mapping_of_a_kafka_cluster_of_ones_own(client, function):
 
 
 def test_lists_come_in_pages(client, function, source):
-    made = [client.create_event_source_mapping(FunctionName=function, EventSourceArn=source("sqs"))["UUID"] for _ in range(3)]
+    made = [
+        client.create_event_source_mapping(FunctionName=function, EventSourceArn=source("sqs"))["UUID"]
+        for _ in range(3)
+    ]
     first = client.list_event_source_mappings(FunctionName=function, MaxItems=2)
     rest = client.list_event_source_mappings(FunctionName=function, MaxItems=2, Marker=first["NextMarker"])
     assert "NextMarker" not in rest
@@ -201,36 +257,68 @@ def test_refusals_in_awss_words(client, function, source):
     assert add(EventSourceArn=queue, FunctionName="nobody") == missing
     assert add(EventSourceArn=foreign, FunctionName="nobody") == missing
     unsupported = (400, INVALID, "Unsupported DestinationConfig parameter for given event source mapping type.")
-    assert add(EventSourceArn=foreign, FunctionName="nobody",
-               DestinationConfig={"OnSuccess": {"Destination": queue}}) == unsupported
+    assert (
+        add(EventSourceArn=foreign, FunctionName="nobody", DestinationConfig={"OnSuccess": {"Destination": queue}})
+        == unsupported
+    )
     assert add(EventSourceArn=stream) == (
-        400, INVALID, "1 validation error detected: Value null at 'startingPosition' failed to satisfy constraint: Member must "
-                      "not be null.")
+        400,
+        INVALID,
+        "1 validation error detected: Value null at 'startingPosition' failed to satisfy constraint: Member must "
+        "not be null.",
+    )
     assert add(EventSourceArn=table, StartingPosition="AT_TIMESTAMP", StartingPositionTimestamp=1) == (
-        400, INVALID, f"Unsupported starting position for arn type: {table}")
+        400,
+        INVALID,
+        f"Unsupported starting position for arn type: {table}",
+    )
     assert add(EventSourceArn=stream, StartingPosition="invalid")[1] == "ValidationException"
     assert add(EventSourceArn=queue, BatchSize=11) == (
-        400, INVALID, "Maximum batch window in seconds must be greater than 0 if maximum batch size is greater than 10")
+        400,
+        INVALID,
+        "Maximum batch window in seconds must be greater than 0 if maximum batch size is greater than 10",
+    )
     assert add(EventSourceArn=queue, FilterCriteria={"Filters": [{"Pattern": '{"a":"b"}'}]}) == (
-        400, INVALID, "Invalid filter pattern definition.")
-    assert add(EventSourceArn=stream, StartingPosition="LATEST",
-               DestinationConfig={"OnSuccess": {"Destination": queue}}) == unsupported
+        400,
+        INVALID,
+        "Invalid filter pattern definition.",
+    )
+    assert (
+        add(EventSourceArn=stream, StartingPosition="LATEST", DestinationConfig={"OnSuccess": {"Destination": queue}})
+        == unsupported
+    )
     made = client.create_event_source_mapping(FunctionName=function, EventSourceArn=queue)
     settled(client, made)
-    assert refused(client.update_event_source_mapping, UUID=made["UUID"],
-                   DestinationConfig={"OnFailure": {"Destination": queue}}) == unsupported
+    assert (
+        refused(
+            client.update_event_source_mapping,
+            UUID=made["UUID"],
+            DestinationConfig={"OnFailure": {"Destination": queue}},
+        )
+        == unsupported
+    )
     assert add(EventSourceArn=queue) == (
-        409, "ResourceConflictException",
+        409,
+        "ResourceConflictException",
         f'An event source mapping with SQS arn (" {queue} ") and function (" {function} ") already exists. Please update or '
-        f"delete the existing mapping with UUID {made['UUID']}")
+        f"delete the existing mapping with UUID {made['UUID']}",
+    )
     made = client.create_event_source_mapping(FunctionName=function, EventSourceArn=stream, StartingPosition="LATEST")
     settled(client, made)
     assert add(EventSourceArn=stream, StartingPosition="LATEST") == (
-        409, "ResourceConflictException",
+        409,
+        "ResourceConflictException",
         f'The event source arn (" {stream} ") and function (" {function} ") provided mapping already exists. Please update or '
-        f"delete the existing mapping with UUID {made['UUID']}")
+        f"delete the existing mapping with UUID {made['UUID']}",
+    )
     assert refused(client.update_event_source_mapping, UUID=made["UUID"], FunctionName="nobody") == (
-        400, INVALID, "Function does not exist")
+        400,
+        INVALID,
+        "Function does not exist",
+    )
     assert refused(client.get_event_source_mapping, UUID=str(uuid.uuid4())) == NOT_FOUND
     assert add(EventSourceArn=queue, Tags={str(n): "" for n in range(51)}) == (
-        400, INVALID, "Number of tags exceeds resource tag limit.")
+        400,
+        INVALID,
+        "Number of tags exceeds resource tag limit.",
+    )

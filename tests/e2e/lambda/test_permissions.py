@@ -1,4 +1,5 @@
-"""Resource policies of functions: statements as AWS writes them, revisions, refusals, and what they let other accounts do."""
+"""Resource policies of functions: statements as AWS writes them, revisions, refusals, and what they let other accounts
+do."""
 
 import json
 
@@ -9,8 +10,10 @@ from support.versions import document, refused
 
 APP = {"app.py": "def handler(e, c):\n    return c.invoked_function_arn\n"}
 INVOKE = "lambda:InvokeFunction"
-STALE = ("The Revision Id provided does not match the latest Revision Id. Call the GetPolicy API to retrieve the latest "
-         "Revision Id")
+STALE = (
+    "The Revision Id provided does not match the latest Revision Id. Call the GetPolicy API to retrieve the latest "
+    "Revision Id"
+)
 NOT_FOUND = (404, "ResourceNotFoundException", "The resource you requested does not exist.")
 
 
@@ -33,24 +36,42 @@ def function(client, name):
 @pytest.mark.parametrize(
     ("members", "principal", "condition"),
     [
-        ({"Principal": "s3.amazonaws.com", "SourceArn": "arn:aws:s3:::b", "SourceAccount": "123456789012"},
-         {"Service": "s3.amazonaws.com"},
-         {"StringEquals": {"AWS:SourceAccount": "123456789012"}, "ArnLike": {"AWS:SourceArn": "arn:aws:s3:::b"}}),
+        (
+            {"Principal": "s3.amazonaws.com", "SourceArn": "arn:aws:s3:::b", "SourceAccount": "123456789012"},
+            {"Service": "s3.amazonaws.com"},
+            {"StringEquals": {"AWS:SourceAccount": "123456789012"}, "ArnLike": {"AWS:SourceArn": "arn:aws:s3:::b"}},
+        ),
         ({"Principal": "123456789012"}, {"AWS": "arn:aws:iam::123456789012:root"}, None),
         ({"Principal": "arn:aws:iam::123456789012:role/r"}, {"AWS": "arn:aws:iam::123456789012:role/r"}, None),
-        ({"Principal": "*", "PrincipalOrgID": "o-1234567890"}, "*", {"StringEquals": {"aws:PrincipalOrgID": "o-1234567890"}}),
-        ({"Principal": "*", "Action": "lambda:InvokeFunctionUrl", "FunctionUrlAuthType": "NONE"}, "*",
-         {"StringEquals": {"lambda:FunctionUrlAuthType": "NONE"}}),
+        (
+            {"Principal": "*", "PrincipalOrgID": "o-1234567890"},
+            "*",
+            {"StringEquals": {"aws:PrincipalOrgID": "o-1234567890"}},
+        ),
+        (
+            {"Principal": "*", "Action": "lambda:InvokeFunctionUrl", "FunctionUrlAuthType": "NONE"},
+            "*",
+            {"StringEquals": {"lambda:FunctionUrlAuthType": "NONE"}},
+        ),
         ({"Principal": "*", "InvokedViaFunctionUrl": True}, "*", {"Bool": {"lambda:InvokedViaFunctionUrl": "true"}}),
-        ({"Principal": "alexa-appkit.amazon.com", "EventSourceToken": "t"}, {"Service": "alexa-appkit.amazon.com"},
-         {"StringEquals": {"lambda:EventSourceToken": "t"}}),
+        (
+            {"Principal": "alexa-appkit.amazon.com", "EventSourceToken": "t"},
+            {"Service": "alexa-appkit.amazon.com"},
+            {"StringEquals": {"lambda:EventSourceToken": "t"}},
+        ),
     ],
 )
 def test_statements_are_written_as_aws_writes_them(client, function, members, principal, condition):
     request = {"Action": INVOKE, **members}
     added = client.add_permission(FunctionName=function, StatementId="s", **request)
     assert added["ResponseMetadata"]["HTTPStatusCode"] == 201
-    expected = {"Sid": "s", "Effect": "Allow", "Principal": principal, "Action": request["Action"], "Resource": arn(function)}
+    expected = {
+        "Sid": "s",
+        "Effect": "Allow",
+        "Principal": principal,
+        "Action": request["Action"],
+        "Resource": arn(function),
+    }
     if condition:
         expected["Condition"] = condition
     assert document(added).keys() == {"Statement"} and json.loads(added["Statement"]) == expected
@@ -85,7 +106,9 @@ def test_revisions_of_policies(client, function):
     before = client.get_function_configuration(FunctionName=function)["RevisionId"]
     permission = {"Action": INVOKE, "Principal": "events.amazonaws.com"}
     stale = (412, "PreconditionFailedException", STALE)
-    assert refused(client.add_permission, FunctionName=function, StatementId="a", RevisionId="old", **permission) == stale
+    assert (
+        refused(client.add_permission, FunctionName=function, StatementId="a", RevisionId="old", **permission) == stale
+    )
     client.add_permission(FunctionName=function, StatementId="a", RevisionId=before, **permission)
     found, revision = policy(client, function)
     assert revision != before
@@ -103,24 +126,51 @@ def test_refusals_in_awss_words(client, function):
     add, missing, invalid = client.add_permission, "ResourceNotFoundException", "InvalidParameterValueException"
     assert refused(add, FunctionName="nobody", **permission) == (404, missing, f"Function not found: {arn('nobody')}")
     assert refused(add, FunctionName=function, Qualifier="9", **permission) == (
-        404, missing, f"Function not found: {arn(function)}:9")
+        404,
+        missing,
+        f"Function not found: {arn(function)}:9",
+    )
     assert refused(add, FunctionName=function, Qualifier="next", **permission) == (
-        404, missing, f"Cannot find alias arn: {arn(function)}:next")
+        404,
+        missing,
+        f"Cannot find alias arn: {arn(function)}:next",
+    )
     assert refused(add, FunctionName=function, Qualifier="$LATEST", **permission) == (
-        400, invalid, "We currently do not support adding policies for $LATEST.")
+        400,
+        invalid,
+        "We currently do not support adding policies for $LATEST.",
+    )
     assert refused(add, FunctionName=function, **{**permission, "Principal": "invalid.nonaws.com"}) == (
-        400, invalid, "The provided principal was invalid. Please check the principal and try again.")
-    assert refused(add, FunctionName=function, **{**permission, "StatementId": "a.b"})[:2] == (400, "ValidationException")
+        400,
+        invalid,
+        "The provided principal was invalid. Please check the principal and try again.",
+    )
+    assert refused(add, FunctionName=function, **{**permission, "StatementId": "a.b"})[:2] == (
+        400,
+        "ValidationException",
+    )
     remove = client.remove_permission
-    assert refused(remove, FunctionName="nobody", StatementId="s") == (404, missing, f"No policy found for: {arn('nobody')}")
+    assert refused(remove, FunctionName="nobody", StatementId="s") == (
+        404,
+        missing,
+        f"No policy found for: {arn('nobody')}",
+    )
     assert refused(remove, FunctionName=function, StatementId="s") == (
-        404, missing, "No policy is associated with the given resource.")
+        404,
+        missing,
+        "No policy is associated with the given resource.",
+    )
     add(FunctionName=function, **permission)
     assert refused(add, FunctionName=function, **permission) == (
-        409, "ResourceConflictException",
-        "The statement id (s) provided already exists. Please provide a new statement id, or remove the existing statement.")
+        409,
+        "ResourceConflictException",
+        "The statement id (s) provided already exists. Please provide a new statement id, or remove the existing statement.",
+    )
     assert refused(remove, FunctionName=function, StatementId="t") == (
-        404, missing, "Statement t is not found in resource policy.")
+        404,
+        missing,
+        "Statement t is not found in resource policy.",
+    )
     assert refused(client.get_policy, FunctionName="nobody") == NOT_FOUND
     with pytest.raises(client.exceptions.PolicyLengthExceededException):
         for n in range(100):
@@ -129,8 +179,14 @@ def test_refusals_in_awss_words(client, function):
 
 def test_whole_documents(client, function):
     resource = arn(function)
-    text = json.dumps({"Version": "2012-10-17", "Statement": [
-        {"Sid": "d", "Effect": "Deny", "Principal": {"AWS": "*"}, "Action": "lambda:*", "Resource": resource}]})
+    text = json.dumps(
+        {
+            "Version": "2012-10-17",
+            "Statement": [
+                {"Sid": "d", "Effect": "Deny", "Principal": {"AWS": "*"}, "Action": "lambda:*", "Resource": resource}
+            ],
+        }
+    )
     assert refused(client.get_resource_policy, ResourceArn=resource) == NOT_FOUND
     put = client.put_resource_policy(ResourceArn=resource, Policy=text)
     assert json.loads(put["Policy"]) == json.loads(text)
@@ -138,11 +194,19 @@ def test_whole_documents(client, function):
     assert policy(client, function) == (json.loads(text), put["RevisionId"])
     old = "00000000-0000-0000-0000-000000000000"
     assert refused(client.put_resource_policy, ResourceArn=resource, Policy=text, RevisionId=old)[:2] == (
-        412, "PreconditionFailedException")
-    for bad in ("{", json.dumps({"Statement": []}).replace("[]", '[{"Effect": "Allow"}]'), text.replace(function, "other"),
-                text.replace('"AWS"', '"Aws"')):
+        412,
+        "PreconditionFailedException",
+    )
+    for bad in (
+        "{",
+        json.dumps({"Statement": []}).replace("[]", '[{"Effect": "Allow"}]'),
+        text.replace(function, "other"),
+        text.replace('"AWS"', '"Aws"'),
+    ):
         assert refused(client.put_resource_policy, ResourceArn=resource, Policy=bad)[:2] == (
-            400, "InvalidParameterValueException")
+            400,
+            "InvalidParameterValueException",
+        )
     client.delete_resource_policy(ResourceArn=resource, RevisionId=put["RevisionId"])
     assert refused(client.delete_resource_policy, ResourceArn=resource)[:2] == (404, "ResourceNotFoundException")
     assert refused(client.get_resource_policy, ResourceArn=arn("nobody")) == NOT_FOUND
@@ -158,17 +222,23 @@ def test_another_account_invokes_what_a_policy_lets_it(tmp_path):
         active(owner, "f")
 
         def denied(name):
-            text = (f"User: arn:aws:iam::222222222222:root is not authorized to perform: {INVOKE} on resource: {name} "
-                    f"because no resource-based policy allows the {INVOKE} action")
+            text = (
+                f"User: arn:aws:iam::222222222222:root is not authorized to perform: {INVOKE} on resource: {name} "
+                f"because no resource-based policy allows the {INVOKE} action"
+            )
             assert refused(other.invoke, FunctionName=name) == (403, "AccessDeniedException", text)
 
         denied(shared)
         denied(shared.removesuffix("f") + "nobody")
-        owner.add_permission(FunctionName="f", StatementId="s", Action=INVOKE, Principal="222222222222", Qualifier="live")
+        owner.add_permission(
+            FunctionName="f", StatementId="s", Action=INVOKE, Principal="222222222222", Qualifier="live"
+        )
         assert invoke(other, f"{shared}:live")[1] == f"{shared}:live"
         denied(shared)
         denied(f"{shared}:1")
-        owner.add_permission(FunctionName="f", StatementId="s", Action=INVOKE, Principal="*", SourceAccount="222222222222")
+        owner.add_permission(
+            FunctionName="f", StatementId="s", Action=INVOKE, Principal="*", SourceAccount="222222222222"
+        )
         denied(shared)
         owner.add_permission(FunctionName="f", StatementId="t", Action="lambda:*", Principal="*")
         assert invoke(other, shared)[1] == shared
@@ -182,9 +252,16 @@ def test_another_account_invokes_what_a_policy_lets_it(tmp_path):
         owner.add_permission(FunctionName="f", StatementId="t", Action="lambda:*", Principal="222222222222")
         assert other.publish_version(FunctionName=shared)["FunctionArn"].startswith(shared)
         assert refused(other.update_function_configuration, FunctionName=shared)[:2] == (403, "AccessDeniedException")
-        tagging = {"Effect": "Allow", "Principal": {"AWS": "arn:aws:iam::222222222222:root"}, "Action": "lambda:TagResource",
-                   "Resource": shared, "Condition": {"ForAllValues:StringEquals": {"aws:TagKeys": ["team"]}}}
-        owner.put_resource_policy(ResourceArn=shared, Policy=json.dumps({"Version": "2012-10-17", "Statement": [tagging]}))
+        tagging = {
+            "Effect": "Allow",
+            "Principal": {"AWS": "arn:aws:iam::222222222222:root"},
+            "Action": "lambda:TagResource",
+            "Resource": shared,
+            "Condition": {"ForAllValues:StringEquals": {"aws:TagKeys": ["team"]}},
+        }
+        owner.put_resource_policy(
+            ResourceArn=shared, Policy=json.dumps({"Version": "2012-10-17", "Statement": [tagging]})
+        )
         other.tag_resource(Resource=shared, Tags={"team": "b"})
         assert refused(other.tag_resource, Resource=shared, Tags={"owner": "b"})[:2] == (403, "AccessDeniedException")
     finally:
@@ -193,5 +270,13 @@ def test_another_account_invokes_what_a_policy_lets_it(tmp_path):
 
 def test_only_permissions_for_urls_say_how_urls_are_called(client, name):
     create(client, name, {"app.py": "def handler(e, c): pass"})
-    with pytest.raises(client.exceptions.InvalidParameterValueException, match="FunctionUrlAuthType is only supported for"):
-        client.add_permission(FunctionName=name, StatementId="s", Action="lambda:InvokeFunction", Principal="*", FunctionUrlAuthType="NONE")
+    with pytest.raises(
+        client.exceptions.InvalidParameterValueException, match="FunctionUrlAuthType is only supported for"
+    ):
+        client.add_permission(
+            FunctionName=name,
+            StatementId="s",
+            Action="lambda:InvokeFunction",
+            Principal="*",
+            FunctionUrlAuthType="NONE",
+        )

@@ -23,7 +23,8 @@ def handler(event, context):
 
 def put(client, name, qualifier, count):
     return client.put_provisioned_concurrency_config(
-        FunctionName=name, Qualifier=qualifier, ProvisionedConcurrentExecutions=count)
+        FunctionName=name, Qualifier=qualifier, ProvisionedConcurrentExecutions=count
+    )
 
 
 def unreserved(client):
@@ -56,13 +57,18 @@ def test_a_provisioned_sandbox_is_there_before_anybody_asks(client, published):
     made = document(put(client, published, "1", 2))
     last_modified = made.pop("LastModified")
     assert made == {
-        "RequestedProvisionedConcurrentExecutions": 2, "AvailableProvisionedConcurrentExecutions": 0,
-        "AllocatedProvisionedConcurrentExecutions": 0, "Status": "IN_PROGRESS",
+        "RequestedProvisionedConcurrentExecutions": 2,
+        "AvailableProvisionedConcurrentExecutions": 0,
+        "AllocatedProvisionedConcurrentExecutions": 0,
+        "Status": "IN_PROGRESS",
     }
     ready = document(wait_ready(client, published, "1"))
     assert ready == {
-        "RequestedProvisionedConcurrentExecutions": 2, "AvailableProvisionedConcurrentExecutions": 2,
-        "AllocatedProvisionedConcurrentExecutions": 2, "Status": "READY", "LastModified": last_modified,
+        "RequestedProvisionedConcurrentExecutions": 2,
+        "AvailableProvisionedConcurrentExecutions": 2,
+        "AllocatedProvisionedConcurrentExecutions": 2,
+        "Status": "READY",
+        "LastModified": last_modified,
     }
     assert unreserved(client) == before - 2
     listed = client.list_provisioned_concurrency_configs(FunctionName=published)["ProvisionedConcurrencyConfigs"]
@@ -75,7 +81,10 @@ def test_a_provisioned_sandbox_is_there_before_anybody_asks(client, published):
     assert client.delete_provisioned_concurrency_config(FunctionName=published, Qualifier="1")
     assert unreserved(client) == before
     assert refused(client.get_provisioned_concurrency_config, FunctionName=published, Qualifier="1") == (
-        404, "ProvisionedConcurrencyConfigNotFoundException", "No Provisioned Concurrency Config found for this function")
+        404,
+        "ProvisionedConcurrencyConfigNotFoundException",
+        "No Provisioned Concurrency Config found for this function",
+    )
 
 
 def test_invocations_over_the_provisioned_number_run_on_demand(client, published):
@@ -87,7 +96,10 @@ def test_invocations_over_the_provisioned_number_run_on_demand(client, published
         answers = at_once(client, published, 4, Qualifier="1")
         kinds = sorted(got["kind"] for _, got in answers)
         print(kinds)
-        return kinds == ["on-demand"] * 2 + ["provisioned-concurrency"] * 2 and len({got["sandbox"] for _, got in answers}) == 4
+        return (
+            kinds == ["on-demand"] * 2 + ["provisioned-concurrency"] * 2
+            and len({got["sandbox"] for _, got in answers}) == 4
+        )
 
     until(spilled, "two provisioned ones and two on demand")
 
@@ -108,7 +120,8 @@ def test_with_all_that_is_reserved_provisioned_nothing_spills(client, published)
     throttled = [answer for answer, got in answers if got is None]
     assert {got["kind"] for _, got in answers if got} == {"provisioned-concurrency"}
     assert {(t["ResponseMetadata"]["HTTPStatusCode"], t["Reason"]) for t in throttled} == {
-        (429, "ReservedFunctionConcurrentInvocationLimitExceeded")}
+        (429, "ReservedFunctionConcurrentInvocationLimitExceeded")
+    }
     status, _, _ = refused(client.invoke, FunctionName=published)
     assert status == 429, "$LATEST has nothing left"
 
@@ -142,7 +155,10 @@ def test_an_alias_takes_its_provisioned_concurrency_along(client, published):
     got = invoke(client, published, {}, Qualifier="live")[1]
     assert (got["kind"], got["version"]) == ("provisioned-concurrency", "1")
     assert refused(put, client=client, name=published, qualifier="1", count=1) == (
-        409, "ResourceConflictException", "Version is pointed by a Provisioned Concurrency alias")
+        409,
+        "ResourceConflictException",
+        "Version is pointed by a Provisioned Concurrency alias",
+    )
     client.update_alias(FunctionName=published, Name="live", FunctionVersion="2")
     wait_ready(client, published, "live")
     client.delete_alias(FunctionName=published, Name="live")
@@ -162,19 +178,39 @@ def test_refusals_have_awss_texts(client, published):
         ("latest", 1, (400, "InvalidParameterValueException", unpublished)),
         ("9", 1, (404, "ResourceNotFoundException", f"Function not found: {base}:9")),
         ("gone", 1, (404, "ResourceNotFoundException", f"Cannot find alias arn: {base}:gone")),
-        ("1", limit, (400, "InvalidParameterValueException",
-                      "Specified ConcurrentExecutions for function decreases account's UnreservedConcurrentExecution "
-                      "below its minimum value of [100].")),
-        ("1", limit + 1, (400, "InvalidParameterValueException",
-                          f"Specified ConcurrentExecutions for function is greater than account's unreserved concurrency [{limit}].")),
+        (
+            "1",
+            limit,
+            (
+                400,
+                "InvalidParameterValueException",
+                "Specified ConcurrentExecutions for function decreases account's UnreservedConcurrentExecution "
+                "below its minimum value of [100].",
+            ),
+        ),
+        (
+            "1",
+            limit + 1,
+            (
+                400,
+                "InvalidParameterValueException",
+                f"Specified ConcurrentExecutions for function is greater than account's unreserved concurrency [{limit}].",
+            ),
+        ),
     ):
         assert refused(put, client=client, name=published, qualifier=qualifier, count=count) == expected
     for call in (client.get_provisioned_concurrency_config, client.delete_provisioned_concurrency_config):
-        assert refused(call, FunctionName=published, Qualifier="$LATEST") == (400, "InvalidParameterValueException", neither)
+        assert refused(call, FunctionName=published, Qualifier="$LATEST") == (
+            400,
+            "InvalidParameterValueException",
+            neither,
+        )
     client.put_function_concurrency(FunctionName=published, ReservedConcurrentExecutions=2)
     assert refused(put, client=client, name=published, qualifier="1", count=3) == (
-        400, "InvalidParameterValueException",
-        "Requested Provisioned Concurrency should not be greater than the reservedConcurrentExecution for function")
+        400,
+        "InvalidParameterValueException",
+        "Requested Provisioned Concurrency should not be greater than the reservedConcurrentExecution for function",
+    )
     put(client, published, "1", 2)
     status, code, _ = refused(client.put_function_concurrency, FunctionName=published, ReservedConcurrentExecutions=1)
     assert (status, code) == (400, "InvalidParameterValueException")
@@ -210,8 +246,12 @@ def test_invocations_are_served_on_demand_while_provisioned_sandboxes_fail(clien
 
 
 def test_a_sandbox_that_ends_is_made_again(client, name):
-    create(client, name, {"app.py": APP.replace("time.sleep(", "os._exit(1) if (event or {}).get('exit') else time.sleep(")},
-           Publish=True)
+    create(
+        client,
+        name,
+        {"app.py": APP.replace("time.sleep(", "os._exit(1) if (event or {}).get('exit') else time.sleep(")},
+        Publish=True,
+    )
     put(client, name, "1", 1)
     wait_ready(client, name, "1")
     first = invoke(client, name, {}, Qualifier="1")[1]["sandbox"]
@@ -257,7 +297,11 @@ def test_it_outlives_workers_and_controllers(tmp_path):
             # Or it is made up for already: the worker is back.
             now = client.get_provisioned_concurrency_config(FunctionName="f", Qualifier="1")
             worker = next(node for node in cluster.nodes("worker") if node["id"] == victim["id"])
-            return now["AvailableProvisionedConcurrentExecutions"] < 4 or worker["pid"] != victim["pid"] and worker["ready"]
+            return (
+                now["AvailableProvisionedConcurrentExecutions"] < 4
+                or worker["pid"] != victim["pid"]
+                and worker["ready"]
+            )
 
         until(lost, "the loss is noticed")
         wait_ready(client, "f", "1")

@@ -13,8 +13,10 @@ import os
 def handler(event, context):
     return os.environ["_X_AMZN_TRACE_ID"]
 """
-TEXT = ("Lambda has detected your function being invoked in a recursive loop with other Amazon Web Services resources and stopped your "
-        "function's invocation.")
+TEXT = (
+    "Lambda has detected your function being invoked in a recursive loop with other Amazon Web Services resources and stopped your "
+    "function's invocation."
+)
 STOPPED = (400, "RecursiveInvocationException", TEXT)
 
 
@@ -88,7 +90,11 @@ def test_an_event_that_would_go_on_with_a_loop_is_a_failed_one(client, name, ser
     inside("")
     [record] = failed.records(timeout=90)
     context = record["requestContext"]
-    assert (context["requestId"], context["condition"], context["approximateInvokeCount"]) == (request_id, "RecursiveInvocation", 0)
+    assert (context["requestId"], context["condition"], context["approximateInvokeCount"]) == (
+        request_id,
+        "RecursiveInvocation",
+        0,
+    )
     assert "responseContext" not in record and record["requestPayload"] == {"n": 17}
     [letter] = letters.wait(timeout=90)
     attributes = {key: value["StringValue"] for key, value in letter["MessageAttributes"].items()}
@@ -112,7 +118,9 @@ def test_a_loop_through_destinations_ends(cluster, client, name, services):
     logs = cluster.client(service="logs")
 
     def started(each):
-        pages = logs.get_paginator("filter_log_events").paginate(logGroupName=f"/aws/lambda/{each}", filterPattern='"START RequestId"')
+        pages = logs.get_paginator("filter_log_events").paginate(
+            logGroupName=f"/aws/lambda/{each}", filterPattern='"START RequestId"'
+        )
         return sum(len(page["events"]) for page in pages)
 
     until(lambda: [started(each) for each in names] == [16, 16], "sixteen of each")
@@ -128,4 +136,7 @@ def test_two_that_tell_each_other_of_their_failures_end_too(cluster, client, nam
         destinations(client, each, retries=0, OnFailure=other)
     send(client, name, {"n": 0})
     text = "it is a part of the recursive loop that was stopped"
-    until(lambda: text in cluster.output() or any(text in log.read_text() for log in cluster.data_dir.rglob("*.log")), "its end is said")
+    until(
+        lambda: text in cluster.output() or any(text in log.read_text() for log in cluster.data_dir.rglob("*.log")),
+        "its end is said",
+    )

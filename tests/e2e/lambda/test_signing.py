@@ -1,4 +1,5 @@
-"""Code signing configurations: documents, functions that keep them, what they refuse of signed and unsigned code, tags."""
+"""Code signing configurations: documents, functions that keep them, what they refuse of signed and unsigned code,
+tags."""
 
 import base64
 import datetime
@@ -16,9 +17,12 @@ from support.signing import NOWHERE, PROFILE
 
 APP = {"app.py": "def handler(e, c):\n    return e\n"}
 MISSING = "ResourceNotFoundException"
-UNSIGNED = (400, "CodeVerificationFailedException",
-            "Lambda cannot deploy the function. The function or layer might be signed using a signature that the client is not "
-            "configured to accept. Check the provided signature for unsigned.")
+UNSIGNED = (
+    400,
+    "CodeVerificationFailedException",
+    "Lambda cannot deploy the function. The function or layer might be signed using a signature that the client is not "
+    "configured to accept. Check the provided signature for unsigned.",
+)
 
 
 def make(client, **members):
@@ -37,14 +41,22 @@ def test_a_configuration_is_shown_alike_everywhere(client):
     assert re.fullmatch(r"csc-[0-9a-f]{17}", config["CodeSigningConfigId"])
     assert re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}\+0000", config["LastModified"])
     assert config == {
-        "CodeSigningConfigId": arn.rsplit(":", 1)[1], "CodeSigningConfigArn": arn, "LastModified": config["LastModified"],
+        "CodeSigningConfigId": arn.rsplit(":", 1)[1],
+        "CodeSigningConfigArn": arn,
+        "LastModified": config["LastModified"],
         "AllowedPublishers": {"SigningProfileVersionArns": [PROFILE]},
-        "CodeSigningPolicies": {"UntrustedArtifactOnDeployment": "Warn"}}
+        "CodeSigningPolicies": {"UntrustedArtifactOnDeployment": "Warn"},
+    }
     assert document(client.get_code_signing_config(CodeSigningConfigArn=arn)) == {"CodeSigningConfig": config}
     policies = {"UntrustedArtifactOnDeployment": "Enforce"}
     updated = client.update_code_signing_config(CodeSigningConfigArn=arn, Description="d", CodeSigningPolicies=policies)
     updated = updated["CodeSigningConfig"]
-    assert updated == {**config, "Description": "d", "CodeSigningPolicies": policies, "LastModified": updated["LastModified"]}
+    assert updated == {
+        **config,
+        "Description": "d",
+        "CodeSigningPolicies": policies,
+        "LastModified": updated["LastModified"],
+    }
     pages = client.get_paginator("list_code_signing_configs").paginate(PaginationConfig={"PageSize": 1})
     assert updated in [one for page in pages for one in page["CodeSigningConfigs"]]
     client.tag_resource(Resource=arn, Tags={"a": "b"})
@@ -53,8 +65,12 @@ def test_a_configuration_is_shown_alike_everywhere(client):
     assert client.list_tags(Resource=arn)["Tags"] == {}
     deleted = client.delete_code_signing_config(CodeSigningConfigArn=arn)
     assert deleted["ResponseMetadata"]["HTTPStatusCode"] == 204
-    for call in (client.get_code_signing_config, client.update_code_signing_config, client.delete_code_signing_config,
-                 client.list_functions_by_code_signing_config):
+    for call in (
+        client.get_code_signing_config,
+        client.update_code_signing_config,
+        client.delete_code_signing_config,
+        client.list_functions_by_code_signing_config,
+    ):
         assert refused(call, CodeSigningConfigArn=arn) == no_config(arn)
         assert refused(call, CodeSigningConfigArn=NOWHERE) == no_config(NOWHERE)
 
@@ -71,12 +87,19 @@ def test_functions_keep_a_configuration(client, name):
     listed = client.list_functions_by_code_signing_config(CodeSigningConfigArn=arn)
     assert listed["FunctionArns"] == [f"arn:aws:lambda:us-east-1:000000000000:function:{one}" for one in (name, other)]
     first = client.list_functions_by_code_signing_config(CodeSigningConfigArn=arn, MaxItems=1)
-    rest = client.list_functions_by_code_signing_config(CodeSigningConfigArn=arn, MaxItems=1, Marker=first["NextMarker"])
+    rest = client.list_functions_by_code_signing_config(
+        CodeSigningConfigArn=arn, MaxItems=1, Marker=first["NextMarker"]
+    )
     assert first["FunctionArns"] + rest["FunctionArns"] == listed["FunctionArns"] and "NextMarker" not in rest
-    assert refused(client.delete_code_signing_config, CodeSigningConfigArn=arn)[:2] == (409, "ResourceConflictException")
+    assert refused(client.delete_code_signing_config, CodeSigningConfigArn=arn)[:2] == (
+        409,
+        "ResourceConflictException",
+    )
     assert refused(put, FunctionName=name, CodeSigningConfigArn=NOWHERE) == (
-        404, "CodeSigningConfigNotFoundException",
-        f"The code signing configuration cannot be found. Check that the provided configuration is not deleted: {NOWHERE}.")
+        404,
+        "CodeSigningConfigNotFoundException",
+        f"The code signing configuration cannot be found. Check that the provided configuration is not deleted: {NOWHERE}.",
+    )
     nobody = (404, MISSING, "Function not found: arn:aws:lambda:us-east-1:000000000000:function:nobody")
     assert refused(put, FunctionName="nobody", CodeSigningConfigArn=arn) == nobody
     assert refused(get, FunctionName="nobody") == nobody
@@ -91,11 +114,18 @@ def test_enforce_refuses_code_that_is_not_signed(client, name):
     arn = make(client, CodeSigningPolicies={"UntrustedArtifactOnDeployment": "Enforce"})
     arn = arn["CodeSigningConfig"]["CodeSigningConfigArn"]
     package = zipped(APP)
-    request = {"FunctionName": name, "Runtime": "python3.11", "Role": ROLE, "Handler": "app.handler",
-               "Code": {"ZipFile": package}}
+    request = {
+        "FunctionName": name,
+        "Runtime": "python3.11",
+        "Role": ROLE,
+        "Handler": "app.handler",
+        "Code": {"ZipFile": package},
+    }
     assert refused(client.create_function, **request, CodeSigningConfigArn=arn) == UNSIGNED
     assert refused(client.create_function, **request, CodeSigningConfigArn=NOWHERE)[:2] == (
-        404, "CodeSigningConfigNotFoundException")
+        404,
+        "CodeSigningConfigNotFoundException",
+    )
     client.create_function(**request)
     active(client, name)
     client.put_function_code_signing_config(FunctionName=name, CodeSigningConfigArn=arn)
@@ -119,7 +149,9 @@ class Publisher:
         who = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
         now = datetime.datetime.now(datetime.timezone.utc)
         certificate = x509.CertificateBuilder().subject_name(who).issuer_name(who).public_key(self.key.public_key())
-        certificate = certificate.serial_number(x509.random_serial_number()).not_valid_before(now - datetime.timedelta(days=1))
+        certificate = certificate.serial_number(x509.random_serial_number()).not_valid_before(
+            now - datetime.timedelta(days=1)
+        )
         self.certificate = certificate.not_valid_after(now + datetime.timedelta(days=1)).sign(self.key, hashes.SHA256())
         self.pem = self.certificate.public_bytes(Encoding.PEM)
 
@@ -128,9 +160,15 @@ class Publisher:
             return base64.b64encode(hashlib.sha256(content.encode()).digest()).decode()
 
         manifest = "Manifest-Version: 1.0\r\n\r\n"
-        manifest += "".join(f"Name: {name}\r\nSHA-256-Digest: {digest(content)}\r\n\r\n" for name, content in files.items())
+        manifest += "".join(
+            f"Name: {name}\r\nSHA-256-Digest: {digest(content)}\r\n\r\n" for name, content in files.items()
+        )
         summary = f"Signature-Version: 1.0\r\nSHA-256-Digest-Manifest: {digest(manifest)}\r\n\r\n"
-        builder = pkcs7.PKCS7SignatureBuilder().set_data(summary.encode()).add_signer(self.certificate, self.key, hashes.SHA256())
+        builder = (
+            pkcs7.PKCS7SignatureBuilder()
+            .set_data(summary.encode())
+            .add_signer(self.certificate, self.key, hashes.SHA256())
+        )
         block = builder.sign(Encoding.DER, [pkcs7.PKCS7Options.DetachedSignature, pkcs7.PKCS7Options.Binary])
         return {"META-INF/MANIFEST.MF": manifest, "META-INF/T.SF": summary, "META-INF/T.EC": block, **files}
 
@@ -147,7 +185,9 @@ def test_code_of_allowed_publishers_is_deployed_and_shown_as_theirs(tmp_path):
         arn = arn["CodeSigningConfig"]["CodeSigningConfigArn"]
         made = create(client, "f", team.signed(APP), CodeSigningConfigArn=arn)
         assert made["SigningProfileVersionArn"] == PROFILE and invoke(client, "f")[1] is None
-        layer = client.publish_layer_version(LayerName="l", Content={"ZipFile": zipped(team.signed({"python/l.py": ""}))})
+        layer = client.publish_layer_version(
+            LayerName="l", Content={"ZipFile": zipped(team.signed({"python/l.py": ""}))}
+        )
         assert layer["Content"]["SigningProfileVersionArn"] == PROFILE
         client.update_function_configuration(FunctionName="f", Layers=[layer["LayerVersionArn"]])
         active(client, "f")

@@ -45,7 +45,11 @@ def cluster(tmp_path_factory, services):
     path = tmp_path_factory.mktemp("sources")
     options = path / "options.toml"
     options.write_text(services.options())
-    cluster = Cluster(path, controllers=1, workers=1, gateways=2, extra=["--options", str(options), "--log", LOG]).start().with_role()
+    cluster = (
+        Cluster(path, controllers=1, workers=1, gateways=2, extra=["--options", str(options), "--log", LOG])
+        .start()
+        .with_role()
+    )
     yield cluster
     cluster.stop()
 
@@ -61,7 +65,8 @@ def queue(services, name):
 
 
 def hide(queue, seconds, **attributes):
-    """What was received and not deleted comes again after so long: longer than a busy machine takes for a cold start."""
+    """What was received and not deleted comes again after so long: longer than a busy machine takes for a cold
+    start."""
     queue.sqs.set_queue_attributes(QueueUrl=queue.url, Attributes={"VisibilityTimeout": str(seconds), **attributes})
 
 
@@ -84,7 +89,9 @@ class Seen:
         return [record["body"] for event in self.events() for record in event["Records"]]
 
     def wait(self, *bodies):
-        return until(lambda: sorted(self.bodies()) == sorted(bodies), f"the function was given {bodies}") and self.events()
+        return (
+            until(lambda: sorted(self.bodies()) == sorted(bodies), f"the function was given {bodies}") and self.events()
+        )
 
 
 def read(client, name, queue, **members):
@@ -109,7 +116,9 @@ def send(queue, *bodies, **members):
 def left(queue):
     """Messages that are in the queue, hidden ones included."""
     names = ["ApproximateNumberOfMessages", "ApproximateNumberOfMessagesNotVisible"]
-    return sum(int(n) for n in queue.sqs.get_queue_attributes(QueueUrl=queue.url, AttributeNames=names)["Attributes"].values())
+    return sum(
+        int(n) for n in queue.sqs.get_queue_attributes(QueueUrl=queue.url, AttributeNames=names)["Attributes"].values()
+    )
 
 
 def test_messages_reach_the_function_and_leave_the_queue(cluster, client, name, queue):
@@ -185,7 +194,9 @@ def test_a_function_that_may_not_run_costs_no_message_a_time(cluster, client, na
     send(queue, "patient")
     until(lambda: looks() > before + 1, "the reader looks again")
     hidden = "ApproximateNumberOfMessagesNotVisible"
-    assert queue.sqs.get_queue_attributes(QueueUrl=queue.url, AttributeNames=[hidden])["Attributes"][hidden] == "0", "nothing is taken"
+    assert queue.sqs.get_queue_attributes(QueueUrl=queue.url, AttributeNames=[hidden])["Attributes"][hidden] == "0", (
+        "nothing is taken"
+    )
     client.put_function_concurrency(FunctionName=name, ReservedConcurrentExecutions=1)
     [event] = Seen(cluster, name).wait("patient")
     assert event["Records"][0]["attributes"]["ApproximateReceiveCount"] == "1"
@@ -198,7 +209,10 @@ def test_messages_go_to_the_version_that_the_alias_names_by_then(cluster, client
     send(queue, "x")
     Seen(cluster, name).wait("1")
     client.update_function_configuration(FunctionName=name, Description="another")
-    until(lambda: client.get_function_configuration(FunctionName=name)["LastUpdateStatus"] == "Successful", "it is another")
+    until(
+        lambda: client.get_function_configuration(FunctionName=name)["LastUpdateStatus"] == "Successful",
+        "it is another",
+    )
     client.publish_version(FunctionName=name)
     client.update_alias(FunctionName=name, Name="live", FunctionVersion="2")
     for endpoint in cluster.info["endpoints"]:
@@ -224,7 +238,10 @@ def test_a_mapping_that_is_off_reads_nothing(cluster, client, name, queue):
 
 def readers(cluster, queue):
     """The gateways that read a queue."""
-    begun, ended = ([line["node"] for line in said(cluster, text, queue.arn)] for text in ("this gateway reads a queue", "this gateway no longer reads a queue"))
+    begun, ended = (
+        [line["node"] for line in said(cluster, text, queue.arn)]
+        for text in ("this gateway reads a queue", "this gateway no longer reads a queue")
+    )
     return [node for node in set(begun) if begun.count(node) > ended.count(node)]
 
 
@@ -256,17 +273,24 @@ def test_a_queue_that_cannot_be_read_is_refused_at_once(client, queue, name):
     assert refused(queue.arn) == "Queue visibility timeout: 3 seconds is less than Function timeout: 60 seconds"
     assert refused(f"{queue.arn}-nowhere") == (
         "Error occurred while ReceiveMessage. SQS Error Code: AWS.SimpleQueueService.NonExistentQueue. "
-        "SQS Error Message: The specified queue does not exist for this wsdl version.")
+        "SQS Error Message: The specified queue does not exist for this wsdl version."
+    )
     # Nor may a mapping go over to such a function.
     create(client, f"{name}-quick", {"app.py": APP})
-    uuid = client.create_event_source_mapping(FunctionName=f"{name}-quick", EventSourceArn=queue.arn, Enabled=False)["UUID"]
-    with pytest.raises(client.exceptions.InvalidParameterValueException, match="less than Function timeout: 60 seconds"):
+    uuid = client.create_event_source_mapping(FunctionName=f"{name}-quick", EventSourceArn=queue.arn, Enabled=False)[
+        "UUID"
+    ]
+    with pytest.raises(
+        client.exceptions.InvalidParameterValueException, match="less than Function timeout: 60 seconds"
+    ):
         client.update_event_source_mapping(UUID=uuid, FunctionName=name)
     # The stand-in sees one key, whoever asks.
     foreign = queue.arn.replace("000000000000", "111111111111")
     text = f"{foreign} is of another account than the function. That takes as_role in the table endpoints.sqs of the options"
     assert refused(foreign) == text
     with pytest.raises(client.exceptions.InvalidParameterValueException, match="of another account"):
-        client.put_function_event_invoke_config(FunctionName=name, DestinationConfig={"OnFailure": {"Destination": foreign}})
+        client.put_function_event_invoke_config(
+            FunctionName=name, DestinationConfig={"OnFailure": {"Destination": foreign}}
+        )
     with pytest.raises(client.exceptions.InvalidParameterValueException, match="of another account"):
         client.update_function_configuration(FunctionName=name, DeadLetterConfig={"TargetArn": foreign})

@@ -1,5 +1,5 @@
-"""Responses that come while the function makes them: InvokeWithResponseStream through boto3, functions through AWS's own
-streaming clients for Node.js (`awslambda.streamifyResponse`) and Rust (`lambda_runtime::streaming`)."""
+"""Responses that come while the function makes them: InvokeWithResponseStream through boto3, functions through AWS's
+own streaming clients for Node.js (`awslambda.streamifyResponse`) and Rust (`lambda_runtime::streaming`)."""
 
 import base64
 import json

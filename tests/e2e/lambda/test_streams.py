@@ -20,9 +20,12 @@ def services(tmp_path_factory):
 def cluster(tmp_path_factory, services):
     path = tmp_path_factory.mktemp("streams")
     options = path / "options.toml"
-    options.write_text("".join(
-        f'[gateway.endpoints.{service}]\nurl = "{services.url}"\naccess_key_id = "{ACCOUNT}"\nsecret_access_key = "secret"\n'
-        for service in ("sqs", "kinesis")))
+    options.write_text(
+        "".join(
+            f'[gateway.endpoints.{service}]\nurl = "{services.url}"\naccess_key_id = "{ACCOUNT}"\nsecret_access_key = "secret"\n'
+            for service in ("sqs", "kinesis")
+        )
+    )
     cluster = Cluster(path, gateways=2, extra=["--options", str(options)]).start().with_role()
     yield cluster
     cluster.stop()
@@ -38,10 +41,14 @@ class Table:
 
     def __init__(self, cluster, name):
         self.client, self.name = cluster.client(service="dynamodb", retries=5), name
-        keys = {"KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}],
-                "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}]}
+        keys = {
+            "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}],
+            "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
+        }
         stream = {"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"}
-        made = self.client.create_table(TableName=name, BillingMode="PAY_PER_REQUEST", StreamSpecification=stream, **keys)
+        made = self.client.create_table(
+            TableName=name, BillingMode="PAY_PER_REQUEST", StreamSpecification=stream, **keys
+        )
         self.arn = made["TableDescription"]["LatestStreamArn"]
 
     def put(self, *ids, **more):
@@ -54,14 +61,31 @@ def test_a_poisoned_record_is_found_by_halving_and_reported(cluster, client, ser
     table, queue = Table(cluster, name), Queue(services, name)
     table.put("a", "b", "poison", "c", "left-out")
     pattern = json.dumps({"dynamodb": {"Keys": {"id": {"S": [{"anything-but": "left-out"}]}}}})
-    uuid = read(client, name, table.arn, MaximumRetryAttempts=1, BisectBatchOnFunctionError=True,
-                DestinationConfig={"OnFailure": {"Destination": queue.arn}}, FilterCriteria={"Filters": [{"Pattern": pattern}]})
+    uuid = read(
+        client,
+        name,
+        table.arn,
+        MaximumRetryAttempts=1,
+        BisectBatchOnFunctionError=True,
+        DestinationConfig={"OnFailure": {"Destination": queue.arn}},
+        FilterCriteria={"Filters": [{"Pattern": pattern}]},
+    )
     [failure] = queue.records()
-    assert (failure["requestContext"]["condition"], failure["requestContext"]["approximateInvokeCount"]) == ("RetryAttemptsExhausted", 2)
+    assert (failure["requestContext"]["condition"], failure["requestContext"]["approximateInvokeCount"]) == (
+        "RetryAttemptsExhausted",
+        2,
+    )
     assert (failure["DDBStreamBatchInfo"]["batchSize"], failure["DDBStreamBatchInfo"]["streamArn"]) == (1, table.arn)
     # The last batch runs after the failure is reported.
     until(lambda: ["c"] in batches(cluster, name), "the record behind the failure")
-    assert batches(cluster, name) == [["a", "b", "poison", "c"], ["a", "b"], ["poison", "c"], ["poison"], ["poison"], ["c"]]
+    assert batches(cluster, name) == [
+        ["a", "b", "poison", "c"],
+        ["a", "b"],
+        ["poison", "c"],
+        ["poison"],
+        ["poison"],
+        ["c"],
+    ]
     until(lambda: client.get_event_source_mapping(UUID=uuid)["LastProcessingResult"] == "OK", "the last result")
 
 
@@ -70,7 +94,9 @@ def test_records_that_are_reported_come_again_with_those_behind(cluster, client,
     table = Table(cluster, name)
     table.put("a", "report", "b")
     read(client, name, table.arn, MaximumRetryAttempts=0, FunctionResponseTypes=["ReportBatchItemFailures"])
-    until(lambda: batches(cluster, name) == [["a", "report", "b"], ["report", "b"]], "a batch from the reported record on")
+    until(
+        lambda: batches(cluster, name) == [["a", "report", "b"], ["report", "b"]], "a batch from the reported record on"
+    )
 
 
 def test_a_stream_that_is_not_there_is_refused(cluster, client, name):
@@ -85,7 +111,14 @@ def test_keys_of_kinesis_keep_their_order_in_all_shards(cluster, client, service
     kinesis.create_stream(StreamName=name, ShardCount=2)
     until(lambda: kinesis.describe_stream(StreamName=name)["StreamDescription"]["StreamStatus"] == "ACTIVE", "a stream")
     create(client, name, {"app.py": APP})
-    read(client, name, f"arn:aws:kinesis:us-east-1:{ACCOUNT}:stream/{name}", StartingPosition="LATEST", ParallelizationFactor=2, BatchSize=10)
+    read(
+        client,
+        name,
+        f"arn:aws:kinesis:us-east-1:{ACCOUNT}:stream/{name}",
+        StartingPosition="LATEST",
+        ParallelizationFactor=2,
+        BatchSize=10,
+    )
     texts = [f"{key}:{number:02}" for number in range(20) for key in "abcd"]
     for text in texts:
         kinesis.put_record(StreamName=name, Data=text.encode(), PartitionKey=text[0])

@@ -20,7 +20,11 @@ PER_TENANT = {"TenantIsolationMode": "PER_TENANT"}
 INVALID = "InvalidParameterValueException"
 # A sandbox is free only once its runtime has asked for the next event: on a busy machine another one may run that.
 TRIES = 20
-NEEDS_ONE = (400, INVALID, "The invoked function is enabled with tenancy configuration. Add a valid tenant ID in your request and try again.")
+NEEDS_ONE = (
+    400,
+    INVALID,
+    "The invoked function is enabled with tenancy configuration. Add a valid tenant ID in your request and try again.",
+)
 
 
 @pytest.fixture
@@ -40,7 +44,12 @@ def test_the_mode_is_shown_with_the_function_and_stays(client, function, name):
     client.update_function_configuration(FunctionName=name, Description="changed")
     until(lambda: client.get_function_configuration(FunctionName=name)["LastUpdateStatus"] == "Successful", "updated")
     published = client.publish_version(FunctionName=name)
-    listed = next(f for page in client.get_paginator("list_functions").paginate() for f in page["Functions"] if f["FunctionName"] == name)
+    listed = next(
+        f
+        for page in client.get_paginator("list_functions").paginate()
+        for f in page["Functions"]
+        if f["FunctionName"] == name
+    )
     for document in (published, listed, client.get_function(FunctionName=name)["Configuration"]):
         assert document["TenancyConfig"] == PER_TENANT
     until(lambda: invoke(client, name, {}, TenantId="blue", Qualifier="1"), "the version runs")
@@ -91,14 +100,17 @@ def test_features_that_would_mix_tenants_are_refused(client, function, name):
 
     client.publish_version(FunctionName=name)
     assert refused(client.create_function_url_config, FunctionName=name, AuthType="NONE") == text("Function URL")
-    assert refused(client.put_provisioned_concurrency_config, FunctionName=name, Qualifier="1",
-                   ProvisionedConcurrentExecutions=1) == text("Provisioned concurrency")
-    assert refused(client.create_event_source_mapping, FunctionName=name,
-                   EventSourceArn="arn:aws:sqs:us-east-1:000000000000:q") == text("Event source mapping")
+    assert refused(
+        client.put_provisioned_concurrency_config, FunctionName=name, Qualifier="1", ProvisionedConcurrentExecutions=1
+    ) == text("Provisioned concurrency")
+    assert refused(
+        client.create_event_source_mapping, FunctionName=name, EventSourceArn="arn:aws:sqs:us-east-1:000000000000:q"
+    ) == text("Event source mapping")
     snapshots = {"SnapStart": {"ApplyOn": "PublishedVersions"}}
     assert refused(client.update_function_configuration, FunctionName=name, **snapshots) == text("SnapStart")
-    assert refused(lambda: create(client, f"{name}-snap", {"app.py": APP}, "python3.13", TenancyConfig=PER_TENANT,
-                                  **snapshots)) == text("SnapStart")
+    assert refused(
+        lambda: create(client, f"{name}-snap", {"app.py": APP}, "python3.13", TenancyConfig=PER_TENANT, **snapshots)
+    ) == text("SnapStart")
 
 
 def test_an_event_runs_for_its_tenant_and_logs_in_json_say_so(cluster, client, name):
@@ -112,7 +124,11 @@ def test_an_event_runs_for_its_tenant_and_logs_in_json_say_so(cluster, client, n
     def said():
         events = logs.filter_log_events(logGroupName=f"/aws/lambda/{name}")["events"]
         lines = [json.loads(event["message"]) for event in events]
-        platform = {line["record"]["requestId"]: line["record"]["tenantId"] for line in lines if line.get("type") == "platform.start"}
+        platform = {
+            line["record"]["requestId"]: line["record"]["tenantId"]
+            for line in lines
+            if line.get("type") == "platform.start"
+        }
         printed = {line["requestId"]: line["tenantId"] for line in lines if line.get("message") == "ran"}
         return platform == printed == sent
 

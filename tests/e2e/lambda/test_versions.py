@@ -18,10 +18,12 @@ def test_a_version_is_a_snapshot_and_shows_its_number(client, name):
     assert (published["State"], published["LastUpdateStatus"]) == ("Active", "Successful")
     assert published["Description"] == "of the version"
     assert len({published["RevisionId"], latest["RevisionId"], arn_revision(client, name)}) == 3, "both are new"
-    for one in (client.get_function_configuration(FunctionName=name, Qualifier="1"),
-                client.get_function_configuration(FunctionName=f"{name}:1"),
-                client.get_function_configuration(FunctionName=latest["FunctionArn"] + ":1"),
-                client.get_function(FunctionName=name, Qualifier="1")["Configuration"]):
+    for one in (
+        client.get_function_configuration(FunctionName=name, Qualifier="1"),
+        client.get_function_configuration(FunctionName=f"{name}:1"),
+        client.get_function_configuration(FunctionName=latest["FunctionArn"] + ":1"),
+        client.get_function(FunctionName=name, Qualifier="1")["Configuration"],
+    ):
         assert document(one) == published
     update(client, name, "two")
     client.update_function_configuration(FunctionName=name, Timeout=9)
@@ -39,6 +41,7 @@ def arn_revision(client, name):
 
 def test_the_code_of_a_version_can_be_fetched(client, name):
     import urllib.request
+
     create(client, name, app("one"))
     client.publish_version(FunctionName=name)
     update(client, name, "two")
@@ -68,20 +71,27 @@ def test_conditions_have_awss_texts(client, name):
     latest = client.get_function_configuration(FunctionName=name)
     sha = latest["CodeSha256"]
     assert refused(client.publish_version, FunctionName=name, CodeSha256="x") == (
-        400, "InvalidParameterValueException",
+        400,
+        "InvalidParameterValueException",
         f"CodeSHA256 (x) is different from current CodeSHA256 in $LATEST ({sha}). Please try again with the CodeSHA256 in $LATEST.",
     )
     assert refused(client.publish_version, FunctionName=name, RevisionId="x") == (
-        412, "PreconditionFailedException",
+        412,
+        "PreconditionFailedException",
         "The Revision Id provided does not match the latest Revision Id. Call the GetFunction/GetAlias API to retrieve the latest Revision Id",
     )
     published = client.publish_version(FunctionName=name, CodeSha256=sha, RevisionId=latest["RevisionId"])
     assert published["Version"] == "1"
     base = arn(client, name)
     for call in (client.get_function, client.get_function_configuration, client.invoke):
-        assert refused(call, FunctionName=name, Qualifier="7") == (404, "ResourceNotFoundException", f"Function not found: {base}:7")
+        assert refused(call, FunctionName=name, Qualifier="7") == (
+            404,
+            "ResourceNotFoundException",
+            f"Function not found: {base}:7",
+        )
     assert refused(client.delete_function, FunctionName=name, Qualifier="$LATEST")[2] == (
-        "$LATEST version cannot be deleted without deleting the function.")
+        "$LATEST version cannot be deleted without deleting the function."
+    )
     assert client.delete_function(FunctionName=name, Qualifier="7")["ResponseMetadata"]["HTTPStatusCode"] == 204
     assert refused(client.publish_version, FunctionName="nobody")[0] == 404
 
@@ -91,7 +101,10 @@ def test_publish_comes_with_creation_and_with_code(client, name):
     assert (made["Version"], made["State"]) == ("1", "Pending") and made["FunctionArn"].endswith(f":function:{name}")
     assert "LastUpdateStatus" not in made
     active(client, name)
-    until(lambda: client.get_function_configuration(FunctionName=name, Qualifier="1")["State"] == "Active", "version 1 active")
+    until(
+        lambda: client.get_function_configuration(FunctionName=name, Qualifier="1")["State"] == "Active",
+        "version 1 active",
+    )
     updated = update(client, name, "two", Publish=True)
     assert updated["Version"] == "2" and updated["FunctionArn"].endswith(f":function:{name}:2")
     got = [invoke(client, name, Qualifier=q)[1][:2] for q in ("1", "2", "$LATEST")]
@@ -102,7 +115,9 @@ def test_lists_have_every_version_page_by_page(client, name):
     create(client, name, app("0"), Publish=True)
     for n in range(1, 4):
         update(client, name, str(n), Publish=True)
-    pages = client.get_paginator("list_versions_by_function").paginate(FunctionName=name, PaginationConfig={"PageSize": 2})
+    pages = client.get_paginator("list_versions_by_function").paginate(
+        FunctionName=name, PaginationConfig={"PageSize": 2}
+    )
     versions = [v for page in pages for v in page["Versions"]]
     base = arn(client, name)
     assert [v["FunctionArn"] for v in versions] == [f"{base}:{v}" for v in ("$LATEST", "1", "2", "3", "4")]

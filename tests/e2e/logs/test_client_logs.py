@@ -47,23 +47,33 @@ def test_a_client_writes_events(logs):
 
 def test_apis_write_access_logs(cluster, client, logs):
     arn = create(client, "logged", {"app.py": APP})["FunctionArn"]
-    client.add_permission(FunctionName="logged", StatementId="api", Action="lambda:InvokeFunction",
-                          Principal="apigateway.amazonaws.com")
+    client.add_permission(
+        FunctionName="logged", StatementId="api", Action="lambda:InvokeFunction", Principal="apigateway.amazonaws.com"
+    )
     logs.create_log_group(logGroupName="access")
     group = logs.describe_log_groups(logGroupNamePrefix="access")["logGroups"][0]["arn"]
-    form = '{"path":"$context.path","status":"$context.status","length":$context.responseLength,"no":"$context.nothing"}'
+    form = (
+        '{"path":"$context.path","status":"$context.status","length":$context.responseLength,"no":"$context.nothing"}'
+    )
     http = cluster.client(service="apigatewayv2")
     api = http.create_api(Name="logged", ProtocolType="HTTP", Target=arn)
-    http.update_stage(ApiId=api["ApiId"], StageName="$default", AccessLogSettings={"DestinationArn": group, "Format": form})
+    http.update_stage(
+        ApiId=api["ApiId"], StageName="$default", AccessLogSettings={"DestinationArn": group, "Format": form}
+    )
     rest = cluster.client(service="apigateway")
     old = rest.create_rest_api(name="logged")
     method = {"restApiId": old["id"], "resourceId": old["rootResourceId"], "httpMethod": "GET"}
     rest.put_method(**method, authorizationType="NONE")
     rest.put_integration(**method, type="AWS_PROXY", integrationHttpMethod="POST", uri=uri(arn))
     rest.create_deployment(restApiId=old["id"], stageName="dev")
-    rest.update_stage(restApiId=old["id"], stageName="dev", patchOperations=[
-        {"op": "replace", "path": "/accessLogSettings/destinationArn", "value": group.removesuffix(":*")},
-        {"op": "replace", "path": "/accessLogSettings/format", "value": form}])
+    rest.update_stage(
+        restApiId=old["id"],
+        stageName="dev",
+        patchOperations=[
+            {"op": "replace", "path": "/accessLogSettings/destinationArn", "value": group.removesuffix(":*")},
+            {"op": "replace", "path": "/accessLogSettings/format", "value": form},
+        ],
+    )
 
     def logged(path):
         assert ask(api["ApiEndpoint"], "/new").status == 201

@@ -1,4 +1,5 @@
-"""The logs API: what functions print, read back with boto3 and the AWS CLI from a cluster of two workers and two gateways."""
+"""The logs API: what functions print, read back with boto3 and the AWS CLI from a cluster of two workers and two
+gateways."""
 
 import http.client
 import json
@@ -71,7 +72,8 @@ def logs(cluster):
 
 
 def whole(read):
-    """What a read finds that had not to give up: a worker waits a second for what is on its way to its disk, then answers without."""
+    """What a read finds that had not to give up: a worker waits a second for what is on its way to its disk, then
+    answers without."""
 
     def quick():
         began = time.monotonic()
@@ -115,7 +117,10 @@ def test_printed_lines_are_in_the_log_once_the_answer_arrives(client, logs, name
     page = whole(lambda: logs.get_log_events(logGroupName=group, logStreamName=stream, startFromHead=True))
     lines = messages(page["events"])
     assert lines[:4] == [
-        f"START RequestId: {request_id} Version: $LATEST\n", "one\n", "two ERROR\n", '{"level": "info", "n": 3}\n',
+        f"START RequestId: {request_id} Version: $LATEST\n",
+        "one\n",
+        "two ERROR\n",
+        '{"level": "info", "n": 3}\n',
     ]
     assert lines[4] == f"END RequestId: {request_id}\n"
     assert lines[5].startswith(f"REPORT RequestId: {request_id}\tDuration: ")
@@ -171,9 +176,18 @@ def test_events_are_filtered(logs, printed, name):
 
 
 def test_several_sandboxes_on_two_workers_make_one_log(cluster, client, logs, name):
-    create(client, name, {"app.py": APP.replace("def handler", "import time\ndef handler").replace(
-        "    return context", "    time.sleep(0.5)\n    return context")})
-    threads = [threading.Thread(target=invoke, args=(cluster.client(), name, {"lines": [f"line {n}"]})) for n in range(6)]
+    create(
+        client,
+        name,
+        {
+            "app.py": APP.replace("def handler", "import time\ndef handler").replace(
+                "    return context", "    time.sleep(0.5)\n    return context"
+            )
+        },
+    )
+    threads = [
+        threading.Thread(target=invoke, args=(cluster.client(), name, {"lines": [f"line {n}"]})) for n in range(6)
+    ]
     for thread in threads:
         thread.start()
     for thread in threads:
@@ -196,9 +210,17 @@ def test_several_sandboxes_on_two_workers_make_one_log(cluster, client, logs, na
 
 
 def test_a_client_that_follows_a_log_gets_every_line(cluster, client, logs, name):
-    """Goes on from the last event again and again, as `aws logs tail --follow` does, while sandboxes on two workers print."""
-    create(client, name, {"app.py": "import time\ndef handler(event, context):\n    for n in range(200):\n"
-                                    "        print('line %s %s' % (event['id'], n))\n        time.sleep(0.01)\n"}, Timeout=60)
+    """Goes on from the last event again and again, as `aws logs tail --follow` does, while sandboxes on two workers
+    print."""
+    create(
+        client,
+        name,
+        {
+            "app.py": "import time\ndef handler(event, context):\n    for n in range(200):\n"
+            "        print('line %s %s' % (event['id'], n))\n        time.sleep(0.01)\n"
+        },
+        Timeout=60,
+    )
     group = f"/aws/lambda/{name}"
     logs.create_log_group(logGroupName=group)
     threads = [threading.Thread(target=invoke, args=(cluster.client(), name, {"id": n})) for n in range(6)]
@@ -239,8 +261,11 @@ def test_groups_are_described(logs, printed, name):
     assert (one["metricFilterCount"], one["logGroupClass"]) == (0, "STANDARD") and "retentionInDays" not in one
     assert logs.describe_log_groups(logGroupNamePattern=name)["logGroups"] == found
     assert logs.describe_log_groups(logGroupIdentifiers=[one["logGroupArn"]])["logGroups"] == found
-    everything = [g for page in logs.get_paginator("describe_log_groups").paginate(PaginationConfig={"PageSize": 1})
-                  for g in page["logGroups"]]
+    everything = [
+        g
+        for page in logs.get_paginator("describe_log_groups").paginate(PaginationConfig={"PageSize": 1})
+        for g in page["logGroups"]
+    ]
     assert one in everything
 
 
@@ -249,7 +274,10 @@ def test_groups_are_made_kept_tagged_and_deleted(logs, printed):
     own = f"own/{uuid.uuid4().hex}"
     logs.create_log_group(logGroupName=own, tags={"team": "a"})
     assert refused(logs.create_log_group, logGroupName=own) == (
-        "ResourceAlreadyExistsException", 400, "The specified log group already exists")
+        "ResourceAlreadyExistsException",
+        400,
+        "The specified log group already exists",
+    )
     assert refused(logs.create_log_group, logGroupName=group)[0] == "ResourceAlreadyExistsException"
     assert logs.filter_log_events(logGroupName=own)["events"] == []
     arn = logs.describe_log_groups(logGroupNamePrefix=own)["logGroups"][0]["logGroupArn"]
@@ -289,7 +317,9 @@ def test_missing_streams_and_groups_are_reported(logs, printed):
     assert logs.filter_log_events(logGroupName=group, logStreamNames=[stream], endTime=1)["events"] == []
     assert refused(logs.describe_log_streams, logGroupName="none")[0] == "ResourceNotFoundException"
     assert refused(logs.put_retention_policy, logGroupName="none", retentionInDays=1)[0] == "ResourceNotFoundException"
-    assert refused(logs.filter_log_events, logGroupName=group, filterPattern="{ $.a = ")[0] == "InvalidParameterException"
+    assert (
+        refused(logs.filter_log_events, logGroupName=group, filterPattern="{ $.a = ")[0] == "InvalidParameterException"
+    )
     assert refused(logs.filter_log_events, logGroupName=group, nextToken="x")[0] == "InvalidParameterException"
     assert refused(logs.get_log_events, logStreamName="s")[0] == "InvalidParameterException"
     assert refused(logs.delete_log_stream, logGroupName=group, logStreamName="none") == missing
@@ -306,7 +336,9 @@ def test_filters_and_queries_find_what_a_function_prints(cluster, client, logs, 
     group, taker, cloudwatch = f"/aws/lambda/{name}", f"{name}-taker", cluster.client(service="cloudwatch")
     create(client, name, {"app.py": APP})
     arn = create(client, taker, {"app.py": TAKER})["FunctionArn"]
-    client.add_permission(FunctionName=taker, StatementId="s", Action="lambda:InvokeFunction", Principal="logs.amazonaws.com")
+    client.add_permission(
+        FunctionName=taker, StatementId="s", Action="lambda:InvokeFunction", Principal="logs.amazonaws.com"
+    )
     logs.create_log_group(logGroupName=group)
     metric = {"metricName": "errors", "metricNamespace": name, "metricValue": "1"}
     logs.put_metric_filter(logGroupName=group, filterName="f", filterPattern="ERROR", metricTransformations=[metric])
@@ -328,8 +360,9 @@ def test_filters_and_queries_find_what_a_function_prints(cluster, client, logs, 
     assert {one["field"]: one["value"] for one in row} == {"runs": "1", "memory": "128"}
 
     def errors():
-        answer = cloudwatch.get_metric_statistics(Namespace=name, MetricName="errors", StartTime=now - 600, EndTime=now + 600,
-                                                  Period=60, Statistics=["Sum"])
+        answer = cloudwatch.get_metric_statistics(
+            Namespace=name, MetricName="errors", StartTime=now - 600, EndTime=now + 600, Period=60, Statistics=["Sum"]
+        )
         return sum(point["Sum"] for point in answer["Datapoints"])
 
     until(lambda: errors() == 1, "the value of the metric filter")
@@ -345,9 +378,15 @@ def test_a_function_may_write_to_a_group_of_its_choice(client, logs, name):
 
 
 def test_json_lines_with_levels(client, logs, name):
-    create(client, name, {"app.py": "import logging\ndef handler(event, context):\n"
-                                    "    logging.getLogger().info('quiet')\n    logging.getLogger().error('loud')\n    print('plain')\n"},
-           LoggingConfig={"LogFormat": "JSON", "ApplicationLogLevel": "ERROR", "SystemLogLevel": "INFO"})
+    create(
+        client,
+        name,
+        {
+            "app.py": "import logging\ndef handler(event, context):\n"
+            "    logging.getLogger().info('quiet')\n    logging.getLogger().error('loud')\n    print('plain')\n"
+        },
+        LoggingConfig={"LogFormat": "JSON", "ApplicationLogLevel": "ERROR", "SystemLogLevel": "INFO"},
+    )
     answer, _ = invoke(client, name, {}, LogType="Tail")
     events = whole(lambda: logs.filter_log_events(logGroupName=f"/aws/lambda/{name}"))["events"]
     lines = [json.loads(line) for line in messages(events)]
@@ -380,7 +419,9 @@ def test_the_cli_tails(cluster, printed):
 
 def test_the_cli_filters(cluster, printed):
     group, stream, _ = printed
-    answer = json.loads(aws_cli(cluster, 1, "filter-log-events", "--log-group-name", group, "--filter-pattern", "ERROR"))
+    answer = json.loads(
+        aws_cli(cluster, 1, "filter-log-events", "--log-group-name", group, "--filter-pattern", "ERROR")
+    )
     assert [(e["logStreamName"], e["message"]) for e in answer["events"]] == [(stream, "two ERROR\n")]
     aws_cli(cluster, 1, "put-retention-policy", "--log-group-name", group, "--retention-in-days", "14")
     answer = json.loads(aws_cli(cluster, 1, "describe-log-groups", "--log-group-name-prefix", group))
@@ -417,16 +458,23 @@ def test_live_tail_wants_a_group_that_is_there(cluster, logs):
 
 
 def test_a_flood_holds_nothing_up_and_its_log_has_an_end(client, logs, name):
-    create(client, name, {"app.py": "def handler(event, context):\n    line = 'x' * 1000 + '\\n'\n"
-                                    "    for _ in range(60):\n        print(line * 1000, end='')\n    return 'done'\n"},
-           Timeout=60)
+    create(
+        client,
+        name,
+        {
+            "app.py": "def handler(event, context):\n    line = 'x' * 1000 + '\\n'\n"
+            "    for _ in range(60):\n        print(line * 1000, end='')\n    return 'done'\n"
+        },
+        Timeout=60,
+    )
     _, value = invoke(client, name, {})
     assert value == "done"
     # 60 MB through a queue of 16 MiB: whatever the disk kept, the end of the log is there.
 
     def last():
-        answer = logs.filter_log_events(logGroupName=f"/aws/lambda/{name}", startFromHead=False, limit=1,
-                                      startTime=1_704_067_200_000)
+        answer = logs.filter_log_events(
+            logGroupName=f"/aws/lambda/{name}", startFromHead=False, limit=1, startTime=1_704_067_200_000
+        )
         return answer["events"][0]["message"]
 
     until(lambda: last().startswith("REPORT RequestId: "), "the end of the log")
@@ -469,9 +517,14 @@ def test_policies_decide_who_reads(cluster, logs, printed):
     user = f"u-{uuid.uuid4().hex[:8]}"
     iam.create_user(UserName=user)
     key = iam.create_access_key(UserName=user)["AccessKey"]
-    own = boto3.client("logs", endpoint_url=cluster.info["endpoint"], region_name=cluster.info["region"],
-                       aws_access_key_id=key["AccessKeyId"], aws_secret_access_key=key["SecretAccessKey"],
-                       config=botocore.config.Config(retries={"max_attempts": 0}))
+    own = boto3.client(
+        "logs",
+        endpoint_url=cluster.info["endpoint"],
+        region_name=cluster.info["region"],
+        aws_access_key_id=key["AccessKeyId"],
+        aws_secret_access_key=key["SecretAccessKey"],
+        config=botocore.config.Config(retries={"max_attempts": 0}),
+    )
 
     def code():
         try:
@@ -482,8 +535,9 @@ def test_policies_decide_who_reads(cluster, logs, printed):
 
     until(lambda: code() == "AccessDeniedException", "the key is known and may nothing")
     statement = {"Effect": "Allow", "Action": "logs:Filter*", "Resource": f"arn:aws:logs:*:*:log-group:{group}:*"}
-    iam.put_user_policy(UserName=user, PolicyName="p",
-                        PolicyDocument=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+    iam.put_user_policy(
+        UserName=user, PolicyName="p", PolicyDocument=json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+    )
     until(lambda: code() is None, "the policy lets it read")
     # What an operation does not look at says nothing of what it is about.
     other = f"other/{uuid.uuid4().hex}"

@@ -221,7 +221,8 @@ class Disturbed(AssertionError):
 
 
 def again_if_disturbed(test):
-    """Makes another try, with another function, after a `Disturbed` and after no other failure. What is broken is so in every try."""
+    """Makes another try, with another function, after a `Disturbed` and after no other failure. What is broken is so in
+    every try."""
 
     @functools.wraps(test)
     def tried(*, name, **fixtures):
@@ -251,8 +252,14 @@ def until_end(condition, what):
 def deploy(client, name, mode="", extensions=("one",), timeout=10, app=APP):
     files = {f"extensions/{one}": EXTENSION for one in extensions}
     layer = client.publish_layer_version(LayerName=name, Content={"ZipFile": zipped(files)})
-    create(client, name, {"app.py": app}, Layers=[layer["LayerVersionArn"]], Timeout=timeout,
-           Environment={"Variables": {"MODE": mode}})
+    create(
+        client,
+        name,
+        {"app.py": app},
+        Layers=[layer["LayerVersionArn"]],
+        Timeout=timeout,
+        Environment={"Variables": {"MODE": mode}},
+    )
 
 
 def lines(cluster, name):
@@ -265,7 +272,7 @@ def lines(cluster, name):
 
 def printed(cluster, name, kind="EXT"):
     """What this function's extensions printed, in order."""
-    return [json.loads(line[len(kind) + 1:]) for line in lines(cluster, name) if line.startswith(kind + " ")]
+    return [json.loads(line[len(kind) + 1 :]) for line in lines(cluster, name) if line.startswith(kind + " ")]
 
 
 def end_of(cluster, name, key):
@@ -286,10 +293,16 @@ def test_an_extension_sees_every_invocation_and_the_end(cluster, client, name):
     in_time(first["said"][0] == second["said"][0], "the second came when the first sandbox was gone, or not idle yet")
     registered, invoked = second["said"][0], second["said"][1:]
     assert registered["registered"] == 200
-    assert registered["facts"] == {"functionName": name, "functionVersion": "$LATEST", "handler": "app.handler",
-                                   "accountId": "000000000000"}
+    assert registered["facts"] == {
+        "functionName": name,
+        "functionVersion": "$LATEST",
+        "handler": "app.handler",
+        "accountId": "000000000000",
+    }
     assert {"MODE", "AWS_LAMBDA_RUNTIME_API", "AWS_REGION", "AWS_LAMBDA_FUNCTION_NAME"} <= set(registered["env"])
-    assert not {"_HANDLER", "LAMBDA_TASK_ROOT", "AWS_EXECUTION_ENV", "AWS_LAMBDA_LOG_STREAM_NAME"} & set(registered["env"])
+    assert not {"_HANDLER", "LAMBDA_TASK_ROOT", "AWS_EXECUTION_ENV", "AWS_LAMBDA_LOG_STREAM_NAME"} & set(
+        registered["env"]
+    )
     assert [one["event"]["requestId"] for one in invoked] == [first["id"], second["id"]]
     for one in invoked:
         event = one["event"]
@@ -361,7 +374,11 @@ def test_an_environment_counts_until_its_extensions_are_done(cluster, client, na
         assert done["at"] - answered > 1_000, "the answer does not wait"
         until(lambda: any(f"REPORT RequestId: {answer['id']}" in line for line in lines(cluster, name)), "the end")
     # A sandbox that was made for an invocation to come has none at the same time.
-    steps = [(one["at"], "event" in one) for one in printed(cluster, name) if "done" in one or one.get("event", {}).get("requestId")]
+    steps = [
+        (one["at"], "event" in one)
+        for one in printed(cluster, name)
+        if "done" in one or one.get("event", {}).get("requestId")
+    ]
     assert [is_begin for _, is_begin in sorted(steps)] == [True, False] * 2, steps
 
 
@@ -378,8 +395,15 @@ def test_errors_of_calls_have_the_statuses_and_types_of_aws(cluster, client, nam
     check("unnamed", 403, "Extension.InvalidExtensionName", "Empty extension name")
     assert said["malformed"] == 403
     check("start", 403, "Extension.InvalidEventType", "START: ErrorInvalidEventType")
-    check("twice", 403, "Extension.InvalidExtensionState", "State transition from Registered to Registered failed for extension one")
-    check("unknown", 403, "Extension.UnknownExtensionIdentifier", "Unknown extension 11111111-2222-3333-4444-555555555555")
+    check(
+        "twice",
+        403,
+        "Extension.InvalidExtensionState",
+        "State transition from Registered to Registered failed for extension one",
+    )
+    check(
+        "unknown", 403, "Extension.UnknownExtensionIdentifier", "Unknown extension 11111111-2222-3333-4444-555555555555"
+    )
     check("invalid", 403, "Extension.InvalidExtensionIdentifier", "Invalid Lambda-Extension-Identifier")
     check("missing", 403, "Extension.MissingExtensionIdentifier", "Missing Lambda-Extension-Identifier header")
     check("header", 403, "Extension.MissingHeader", "Lambda-Extension-Function-Error-Type not found")
@@ -388,12 +412,15 @@ def test_errors_of_calls_have_the_statuses_and_types_of_aws(cluster, client, nam
     check("logs", 400, "ValidationError", "types")
 
 
-@pytest.mark.parametrize("mode, kind, text", [
-    ("exit-before", "Extension.Crash", "Error: exit status 3"),
-    ("init-error", "Extension.InitError", "Error: exit status 1"),
-    ("exit-in-invoke", "Extension.Crash", "Error: exit status 4"),
-    ("exit-error", "Extension.ExitError", "Error: exit code 0"),
-])
+@pytest.mark.parametrize(
+    "mode, kind, text",
+    [
+        ("exit-before", "Extension.Crash", "Error: exit status 3"),
+        ("init-error", "Extension.InitError", "Error: exit status 1"),
+        ("exit-in-invoke", "Extension.Crash", "Error: exit status 4"),
+        ("exit-error", "Extension.ExitError", "Error: exit code 0"),
+    ],
+)
 def test_an_extension_that_fails_fails_the_invocation(cluster, client, name, mode, kind, text):
     deploy(client, name, mode, timeout=30)
     # The function is still at work when its extension goes.
@@ -407,8 +434,10 @@ def test_an_extension_that_fails_fails_the_invocation(cluster, client, name, mod
 def test_one_of_several_that_crashes_lets_the_others_know(cluster, client, name):
     deploy(client, name, extensions=("one", "two"))
     answer, document = invoke(client, name, {"exit": 5})
-    assert document == {"errorType": "Runtime.ExitError",
-                        "errorMessage": f"RequestId: {answer['ResponseMetadata']['RequestId']} Error: Runtime exited with error: exit status 5"}
+    assert document == {
+        "errorType": "Runtime.ExitError",
+        "errorMessage": f"RequestId: {answer['ResponseMetadata']['RequestId']} Error: Runtime exited with error: exit status 5",
+    }
     for one in ("one", "two"):
         end = end_of(cluster, name, lambda said: is_shutdown(said) and said["by"] == one)
         assert end["event"]["shutdownReason"] == "failure"
@@ -452,16 +481,33 @@ def test_telemetry_comes_as_aws_sends_it(cluster, client, name):
     until_end(lambda: len(report()) == 2, "both reports")
     events = printed(cluster, name, "EVENT")
     kinds = [event["type"] for event in events]
-    assert kinds[:7] == ["platform.initStart", "platform.telemetrySubscription", "platform.initRuntimeDone",
-                         "platform.extension", "platform.initReport", "platform.start", "function"], kinds
+    assert kinds[:7] == [
+        "platform.initStart",
+        "platform.telemetrySubscription",
+        "platform.initRuntimeDone",
+        "platform.extension",
+        "platform.initReport",
+        "platform.start",
+        "function",
+    ], kinds
     assert all(re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z", event["time"]) for event in events)
     by = {}
     for event in events:
         by.setdefault(event["type"], event["record"])
     arn = client.get_function_configuration(FunctionName=name)["RuntimeVersionConfig"]["RuntimeVersionArn"]
-    assert by["platform.initStart"] == {"initializationType": "on-demand", "phase": "init", "functionName": name,
-                                        "functionVersion": "$LATEST", "runtimeVersion": "python:3.11", "runtimeVersionArn": arn}
-    assert by["platform.telemetrySubscription"] == {"name": "one", "state": "Subscribed", "types": ["platform", "function"]}
+    assert by["platform.initStart"] == {
+        "initializationType": "on-demand",
+        "phase": "init",
+        "functionName": name,
+        "functionVersion": "$LATEST",
+        "runtimeVersion": "python:3.11",
+        "runtimeVersionArn": arn,
+    }
+    assert by["platform.telemetrySubscription"] == {
+        "name": "one",
+        "state": "Subscribed",
+        "types": ["platform", "function"],
+    }
     assert by["platform.initRuntimeDone"] == {"initializationType": "on-demand", "phase": "init", "status": "success"}
     assert by["platform.extension"] == {"name": "one", "state": "Ready", "events": ["INVOKE", "SHUTDOWN"]}
     assert by["platform.initReport"]["metrics"]["durationMs"] > 0 and by["platform.initReport"]["status"] == "success"
@@ -487,9 +533,17 @@ def test_telemetry_over_tcp_is_a_line_for_each_event(cluster, client, name):
     until_end(report, "the report")
     events = printed(cluster, name, "EVENT")
     kinds = [event["type"] for event in events]
-    assert kinds[:9] == ["platform.initStart", "platform.telemetrySubscription", "platform.initRuntimeDone",
-                         "platform.extension", "platform.initReport", "platform.start", "function", "platform.runtimeDone",
-                         "platform.report"], kinds
+    assert kinds[:9] == [
+        "platform.initStart",
+        "platform.telemetrySubscription",
+        "platform.initRuntimeDone",
+        "platform.extension",
+        "platform.initReport",
+        "platform.start",
+        "function",
+        "platform.runtimeDone",
+        "platform.report",
+    ], kinds
     assert events[6]["record"] == "one \\ two" and report()[0]["record"]["requestId"] == first["id"]
 
 

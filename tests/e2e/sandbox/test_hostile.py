@@ -98,8 +98,12 @@ def outcomes(client, cluster, hostile):
     worker = cluster.nodes("worker")[0]
     admin = worker["admin_addr"]
     facts = {
-        "ready_file": str(cluster.ready_file), "worker_pid": worker["pid"], "secret": SECRET, "key": KEY,
-        "gateway_port": int(cluster.info["endpoint"].rsplit(":", 1)[1]), "admin_port": int(admin.rsplit(":", 1)[1]),
+        "ready_file": str(cluster.ready_file),
+        "worker_pid": worker["pid"],
+        "secret": SECRET,
+        "key": KEY,
+        "gateway_port": int(cluster.info["endpoint"].rsplit(":", 1)[1]),
+        "admin_port": int(admin.rsplit(":", 1)[1]),
         "host_address": address_of_host(),
     }
     name = f"hostile-{uuid.uuid4().hex[:8]}"
@@ -118,12 +122,28 @@ def test_the_table_has_every_kind_of_attempt_and_no_name_twice():
     names = [name for name, *_ in attackers.TABLE]
     assert len(set(names)) == len(names) >= 300
     kinds = {kind for _, kind, *_ in attackers.TABLE}
-    assert kinds == {"mounts", "namespaces", "kernel", "users", "devices", "proc", "file systems", "host files", "own image",
-                     "processes", "other tenants", "network", "sockets"}
+    assert kinds == {
+        "mounts",
+        "namespaces",
+        "kernel",
+        "users",
+        "devices",
+        "proc",
+        "file systems",
+        "host files",
+        "own image",
+        "processes",
+        "other tenants",
+        "network",
+        "sockets",
+    }
 
 
-@pytest.mark.parametrize("name, what, expected", [(name, what, expected) for name, _, what, expected, _ in attackers.TABLE],
-                         ids=[f"{kind}: {name}" for name, kind, *_ in attackers.TABLE])
+@pytest.mark.parametrize(
+    "name, what, expected",
+    [(name, what, expected) for name, _, what, expected, _ in attackers.TABLE],
+    ids=[f"{kind}: {name}" for name, kind, *_ in attackers.TABLE],
+)
 def test_an_attempt_meets_its_refusal(outcomes, name, what, expected):
     assert outcomes[name] in expected, f"{what}: {outcomes[name]}"
 
@@ -140,29 +160,36 @@ def post(path, body, headers={}):
 
 
 def test_the_runtime_api_takes_nothing_for_another_invocation(client, hostile):
-    name = hostile(POST + """
+    name = hostile(
+        POST
+        + """
 import urllib.error
 def handler(e, c):
     other = "00000000-0000-0000-0000-000000000000"
     return [post(f"invocation/{other}/response", b"1"), post(f"invocation/{other}/error", b"{}"), post("init/error", b"{}"),
             post("invocation/../../x/response", b"1"), post(f"invocation/{other}/response", b"x" * (7 << 20)),
             post(f"invocation/{c.aws_request_id}/response", b"y" * (7 << 20))]
-""")
+"""
+    )
     got = invoke(client, name)
     # The last one is the caller's answer: too large.
     assert got[0]["FunctionError"] == "Unhandled" and got[1]["errorType"] == "Function.ResponseSizeTooLarge", got
-    refused = hostile(POST + """
+    refused = hostile(
+        POST
+        + """
 import urllib.error
 def handler(e, c):
     other = "00000000-0000-0000-0000-000000000000"
     return [post(f"invocation/{other}/response", b"1"), post(f"invocation/{other}/error", b"{}"), post("init/error", b"{}"),
             post("invocation/../../x/response", b"1"), post(f"invocation/{other}/response", b"x" * (7 << 20))]
-""")
+"""
+    )
     assert invoke(client, refused)[1] == [400, 400, 403, 404, 400]
 
 
 def test_half_requests_and_endless_bodies_harm_the_function_alone(client, hostile, neighbour):
-    name = hostile("""
+    name = hostile(
+        """
 def handler(e, c):
     kept = []
     for i in range(900):
@@ -180,7 +207,9 @@ def handler(e, c):
         kept.append(s)
     globals()["kept"] = kept
     return len(kept)
-""", Timeout=6)
+""",
+        Timeout=6,
+    )
     began = time.monotonic()
     invoke(client, name)
     # The runtime's own connection was there first, so it may well have answered; the neighbour must have no trouble.
@@ -190,7 +219,8 @@ def handler(e, c):
 
 def test_bombs_stop_at_their_limits_and_the_neighbour_goes_on(client, hostile, neighbour):
     """Of processes and of descriptors; those of memory are below, those of disk in test_limits.py."""
-    forks = hostile("""
+    forks = hostile(
+        """
 def handler(e, c):
     children = []
     try:
@@ -202,7 +232,9 @@ def handler(e, c):
             children.append(pid)
     except OSError as error:
         return errno.errorcode[error.errno], len(children)
-""", MemorySize=1024)
+""",
+        MemorySize=1024,
+    )
     why, count = invoke(client, forks)[1]
     assert why == "EAGAIN" and count < 1024
     files = hostile("""
@@ -223,7 +255,8 @@ def handler(e, c):
 
 def test_a_flood_of_output_ends_with_its_invocation_in_time(client, hostile, neighbour, cluster):
     """A child that never stops printing neither holds the answer back, with the log wanted, nor fills the worker."""
-    name = hostile("""
+    name = hostile(
+        """
 def handler(e, c):
     if os.fork() == 0:
         line = b"x" * 65535 + b"\\n"
@@ -231,7 +264,9 @@ def handler(e, c):
             os.write(1, line)
     time.sleep(0.2)
     return "answered"
-""", MemorySize=3008)
+""",
+        MemorySize=3008,
+    )
     pid = cluster.nodes("worker")[0]["pid"]
     resident = lambda: int(open(f"/proc/{pid}/statm").read().split()[1]) * 4096  # noqa: E731
     before = resident()
@@ -279,7 +314,8 @@ def handler(e, c):
 
 
 def test_closing_standard_output_and_ignoring_signals_changes_nothing(client, hostile):
-    name = hostile("""
+    name = hostile(
+        """
 import signal
 def handler(e, c):
     for number in range(1, 32):
@@ -291,7 +327,9 @@ def handler(e, c):
     # The numbers are taken again, else the runtime's next connection gets them.
     os.open("/dev/null", os.O_WRONLY), os.open("/dev/null", os.O_WRONLY)
     return "quiet"
-""", Timeout=5)
+""",
+        Timeout=5,
+    )
     assert invoke(client, name)[1] == "quiet"
     answer, got = invoke(client, name, json.dumps("hang"))
     assert answer["FunctionError"] == "Unhandled" and "timed out" in got["errorMessage"]
@@ -299,26 +337,36 @@ def handler(e, c):
 
 # Memory that is not the process's own, and the end it must meet: its own limit, or the function's.
 BOMBS = {
-    "shm file": ("""
+    "shm file": (
+        """
     fd = os.open("/dev/shm/x", os.O_CREAT | os.O_WRONLY)
     while True:
         if os.write(fd, bytes(1 << 20)) < 1 << 20:
             return "ENOSPC"
-""", "ENOSPC"),
-    "memfd": ("""
+""",
+        "ENOSPC",
+    ),
+    "memfd": (
+        """
     fd = os.memfd_create("x")
     while True:
         os.write(fd, bytes(1 << 20))
-""", "killed"),
-    "shared memory": ("""
+""",
+        "killed",
+    ),
+    "shared memory": (
+        """
     import ctypes
     libc = ctypes.CDLL(None)
     libc.shmat.restype = ctypes.c_void_p
     while True:
         at = libc.shmat(libc.shmget(0, 16 << 20, 0o1600), None, 0)
         ctypes.memset(at, 1, 16 << 20)
-""", "killed"),
-    "pipes": ("""
+""",
+        "killed",
+    ),
+    "pipes": (
+        """
     kept = []
     while True:
         reader, writer = os.pipe()
@@ -326,8 +374,11 @@ BOMBS = {
         os.set_blocking(writer, False)
         while tried(os.write, writer, bytes(65536)) != "EAGAIN":
             pass
-""", "EMFILE"),
-    "socket buffers": ("""
+""",
+        "EMFILE",
+    ),
+    "socket buffers": (
+        """
     kept = []
     while True:
         pair = socket.socketpair()
@@ -336,25 +387,34 @@ BOMBS = {
         pair[0].setblocking(False)
         while tried(pair[0].send, bytes(65536)) != "EAGAIN":
             pass
-""", "killed EMFILE"),
-    "threads": ("""
+""",
+        "killed EMFILE",
+    ),
+    "threads": (
+        """
     while True:
         threading.Thread(target=time.sleep, args=(60,), daemon=True).start()
-""", "killed RuntimeError"),
-    "files mapped for writing": ("""
+""",
+        "killed RuntimeError",
+    ),
+    "files mapped for writing": (
+        """
     import mmap
     kept = []
     while True:
         kept.append(mmap.mmap(-1, 16 << 20))
         kept[-1][:] = b"x" * (16 << 20)
-""", "killed"),
+""",
+        "killed",
+    ),
 }
 
 
 @pytest.mark.parametrize("kind", BOMBS)
 def test_memory_in_every_disguise_is_the_functions_own(client, cluster, hostile, neighbour, kind):
     body, expected = BOMBS[kind]
-    name = hostile(f"""
+    name = hostile(
+        f"""
 def explode():{body}
 def handler(e, c):
     try:
@@ -363,7 +423,9 @@ def handler(e, c):
         return errno.errorcode[error.errno]
     except RuntimeError:
         return "RuntimeError"
-""", MemorySize=256)
+""",
+        MemorySize=256,
+    )
     pid = cluster.nodes("worker")[0]["pid"]
     answer, got = invoke(client, name)
     if "FunctionError" in answer:
@@ -382,7 +444,10 @@ def entry(name, content, mode):
 def package(*entries):
     out = io.BytesIO()
     with zipfile.ZipFile(out, "w", zipfile.ZIP_DEFLATED) as archive:
-        archive.writestr("app.py", "import os\ndef handler(e, c):\n    return sorted(f'{os.lstat(p).st_mode:o} {p}' for p in os.listdir('.'))\n")
+        archive.writestr(
+            "app.py",
+            "import os\ndef handler(e, c):\n    return sorted(f'{os.lstat(p).st_mode:o} {p}' for p in os.listdir('.'))\n",
+        )
         for name, content in entries:
             archive.writestr(name, content)
     return out.getvalue()
@@ -419,7 +484,9 @@ def failed(client, cluster, name):
 
 def upload(client, content):
     name = f"hostile-{uuid.uuid4().hex[:8]}"
-    client.create_function(FunctionName=name, Runtime="python3.11", Role=ROLE, Handler="app.handler", Code={"ZipFile": content})
+    client.create_function(
+        FunctionName=name, Runtime="python3.11", Role=ROLE, Handler="app.handler", Code={"ZipFile": content}
+    )
     return name
 
 
@@ -448,14 +515,33 @@ def test_a_package_that_unfolds_to_much_more_is_stopped(client, cluster, neighbo
 
 
 def test_modes_and_devices_of_a_package_do_not_survive(client):
-    name = upload(client, package(entry("suid", "x", 0o106755), entry("open", "x", 0o100777), entry("disk", "x", BLOCK_DEVICE),
-                                  entry("pipe", "x", 0o010666), entry("link", "app.py", LINK), entry("secret", "x", 0o100000),
-                                  # They lead where they do in the sandbox.
-                                  entry("out", "../../../../etc", LINK), entry("shadow", "/etc/shadow", LINK)))
+    name = upload(
+        client,
+        package(
+            entry("suid", "x", 0o106755),
+            entry("open", "x", 0o100777),
+            entry("disk", "x", BLOCK_DEVICE),
+            entry("pipe", "x", 0o010666),
+            entry("link", "app.py", LINK),
+            entry("secret", "x", 0o100000),
+            # They lead where they do in the sandbox.
+            entry("out", "../../../../etc", LINK),
+            entry("shadow", "/etc/shadow", LINK),
+        ),
+    )
     until(lambda: client.get_function_configuration(FunctionName=name)["State"] == "Active", "active")
     got = [line for line in invoke(client, name)[1] if line != "40755 __pycache__"]  # byte code is the worker's
-    assert got == ["100644 app.py", "100644 disk", "100644 pipe", "100644 secret", "100755 open", "100755 suid",
-                   "120777 link", "120777 out", "120777 shadow"], got
+    assert got == [
+        "100644 app.py",
+        "100644 disk",
+        "100644 pipe",
+        "100644 secret",
+        "100755 open",
+        "100755 suid",
+        "120777 link",
+        "120777 out",
+        "120777 shadow",
+    ], got
     client.delete_function(FunctionName=name)
 
 
@@ -464,7 +550,10 @@ def test_a_slow_init_does_not_stop_the_cold_starts_of_others(client, hostile):
     # Two for each that a worker starts at a time.
     count = min(4 * len(os.sched_getaffinity(0)), 32)
     with concurrent.futures.ThreadPoolExecutor(count) as pool:
-        waiting = [pool.submit(client.invoke, FunctionName=slow, Payload=b"1", InvocationType="RequestResponse") for _ in range(count)]
+        waiting = [
+            pool.submit(client.invoke, FunctionName=slow, Payload=b"1", InvocationType="RequestResponse")
+            for _ in range(count)
+        ]
         other = hostile("\ndef handler(e, c):\n    return e\n")
         began = time.monotonic()
         assert invoke(client, other, 5)[1] == 5
@@ -478,8 +567,11 @@ def test_a_slow_init_does_not_stop_the_cold_starts_of_others(client, hostile):
 def test_a_killed_spawner_is_replaced_and_nothing_of_it_is_left(client, cluster, hostile, neighbour):
     def is_spawner(process, of):
         try:
-            return (alive(int(process.name)) and f"\nPPid:\t{of}\n" in (process / "status").read_text()
-                    and b"__spawner" in (process / "cmdline").read_bytes())
+            return (
+                alive(int(process.name))
+                and f"\nPPid:\t{of}\n" in (process / "status").read_text()
+                and b"__spawner" in (process / "cmdline").read_bytes()
+            )
         except OSError:  # it ended meanwhile
             return False
 

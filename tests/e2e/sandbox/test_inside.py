@@ -1,4 +1,5 @@
-"""What functions find in their sandbox, as it was recorded on AWS: environment, owners of files, site directories, processes of their own."""
+"""What functions find in their sandbox, as it was recorded on AWS: environment, owners of files, site directories,
+processes of their own."""
 
 import subprocess
 
@@ -7,7 +8,8 @@ from support.harness import RUNTIMES, create, invoke, is_frozen, processes, unti
 from support.layers import publish
 from support.runtimes import NAMES
 
-# With a variable that the interpreter reads at its start a function gets a process of its own, without it one that has waited.
+# With a variable that the interpreter reads at its start a function gets a process of its own, without it one that has
+# waited.
 STARTS = {"waited": {}, "own": {"Environment": {"Variables": {"PYTHONHASHSEED": "0"}}}}
 
 PROCESSES = """
@@ -112,29 +114,54 @@ def test_files_belong_to_root(cluster, client, name, members):
     assert (user, owner) == ("sbx_user1051", "sbx_user1051")
     assert found.pop("/tmp") == ["drwxrwxrwt", 0, "root", 0]
     assert found.pop("/lambda-entrypoint.sh") == ["-rwxr-xr-x", 0, "root", 0]
-    expected = dict.fromkeys(directories, ["drwxr-xr-x", 0, "root", 0]) | dict.fromkeys(files, ["-rw-r--r--", 0, "root", 0])
+    expected = dict.fromkeys(directories, ["drwxr-xr-x", 0, "root", 0]) | dict.fromkeys(
+        files, ["-rw-r--r--", 0, "root", 0]
+    )
     assert found == expected
 
 
-# As recorded on AWS, but for the addresses of AWS's APIs and of a daemon for traces. Functions that log text, and set nothing, have no more.
+# As recorded on AWS, but for the addresses of AWS's APIs and of a daemon for traces. Functions that log text, and set
+# nothing, have no more.
 ENVIRONMENT = {
     "AWS_ENDPOINT_URL": "http://127.0.0.1:9100",
-    "AWS_EXECUTION_ENV": "AWS_Lambda_python3.11", "AWS_LAMBDA_FUNCTION_MEMORY_SIZE": "128", "AWS_LAMBDA_FUNCTION_VERSION": "$LATEST",
-    "AWS_LAMBDA_INITIALIZATION_TYPE": "on-demand", "AWS_LAMBDA_RUNTIME_API": "127.0.0.1:9001", "AWS_XRAY_CONTEXT_MISSING": "LOG_ERROR",
-    "AWS_XRAY_DAEMON_ADDRESS": "127.0.0.1:2000", "LAMBDA_RUNTIME_DIR": "/var/runtime", "LAMBDA_TASK_ROOT": "/var/task", "LANG": "en_US.UTF-8",
+    "AWS_EXECUTION_ENV": "AWS_Lambda_python3.11",
+    "AWS_LAMBDA_FUNCTION_MEMORY_SIZE": "128",
+    "AWS_LAMBDA_FUNCTION_VERSION": "$LATEST",
+    "AWS_LAMBDA_INITIALIZATION_TYPE": "on-demand",
+    "AWS_LAMBDA_RUNTIME_API": "127.0.0.1:9001",
+    "AWS_XRAY_CONTEXT_MISSING": "LOG_ERROR",
+    "AWS_XRAY_DAEMON_ADDRESS": "127.0.0.1:2000",
+    "LAMBDA_RUNTIME_DIR": "/var/runtime",
+    "LAMBDA_TASK_ROOT": "/var/task",
+    "LANG": "en_US.UTF-8",
     "LD_LIBRARY_PATH": "/var/lang/lib:/lib64:/usr/lib64:/var/runtime:/var/runtime/lib:/var/task:/var/task/lib:/opt/lib",
-    "PATH": "/var/lang/bin:/usr/local/bin:/usr/bin/:/bin:/opt/bin", "PWD": "/var/task", "PYTHONPATH": "/var/runtime", "SHLVL": "0",
-    "TZ": ":UTC", "_AWS_XRAY_DAEMON_ADDRESS": "127.0.0.1", "_AWS_XRAY_DAEMON_PORT": "2000", "_HANDLER": "app.handler",
+    "PATH": "/var/lang/bin:/usr/local/bin:/usr/bin/:/bin:/opt/bin",
+    "PWD": "/var/task",
+    "PYTHONPATH": "/var/runtime",
+    "SHLVL": "0",
+    "TZ": ":UTC",
+    "_AWS_XRAY_DAEMON_ADDRESS": "127.0.0.1",
+    "_AWS_XRAY_DAEMON_PORT": "2000",
+    "_HANDLER": "app.handler",
 }
 OF_THE_SANDBOX = {
-    "AWS_ACCESS_KEY_ID", "AWS_DEFAULT_REGION", "AWS_LAMBDA_FUNCTION_NAME", "AWS_LAMBDA_LOG_GROUP_NAME", "AWS_LAMBDA_LOG_STREAM_NAME",
-    "AWS_REGION", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "_X_AMZN_TRACE_ID",
+    "AWS_ACCESS_KEY_ID",
+    "AWS_DEFAULT_REGION",
+    "AWS_LAMBDA_FUNCTION_NAME",
+    "AWS_LAMBDA_LOG_GROUP_NAME",
+    "AWS_LAMBDA_LOG_STREAM_NAME",
+    "AWS_REGION",
+    "AWS_SECRET_ACCESS_KEY",
+    "AWS_SESSION_TOKEN",
+    "_X_AMZN_TRACE_ID",
 }
 
 
 @pytest.mark.parametrize("start", STARTS)
 def test_the_environment_is_awss(client, name, start):
-    create(client, name, {"app.py": "import os\ndef handler(event, context): return dict(os.environ)\n"}, **STARTS[start])
+    create(
+        client, name, {"app.py": "import os\ndef handler(event, context): return dict(os.environ)\n"}, **STARTS[start]
+    )
     found = invoke(client, name, {})[1]
     own = STARTS[start].get("Environment", {"Variables": {}})["Variables"]
     assert {name: value for name, value in found.items() if name not in OF_THE_SANDBOX} == {**ENVIRONMENT, **own}

@@ -1,4 +1,5 @@
-"""What a function may use, and what happens at each limit: memory, CPU, time, disk, and nothing at all while it is idle."""
+"""What a function may use, and what happens at each limit: memory, CPU, time, disk, and nothing at all while it is
+idle."""
 
 import glob
 import os
@@ -114,8 +115,15 @@ def function(client):
 
     def make(memory=128, timeout=20, disk=512, **environment):
         name = f"limits-{len(names)}-{os.getpid()}"
-        create(client, name, {"app.py": APP}, MemorySize=memory, Timeout=timeout, EphemeralStorage={"Size": disk},
-               Environment={"Variables": environment})
+        create(
+            client,
+            name,
+            {"app.py": APP},
+            MemorySize=memory,
+            Timeout=timeout,
+            EphemeralStorage={"Size": disk},
+            Environment={"Variables": environment},
+        )
         names.append(name)
         return name
 
@@ -142,11 +150,15 @@ def test_memory_is_there_up_to_the_limit_and_not_beyond(client, function, memory
     answer, got = invoke(client, name, ["use", memory + 64], LogType="Tail")
     request_id = answer["ResponseMetadata"]["RequestId"]
     assert answer["StatusCode"] == 200 and answer["FunctionError"] == "Unhandled"
-    assert got == {"errorType": "Runtime.OutOfMemory",
-                   "errorMessage": f"RequestId: {request_id} Error: Runtime exited with error: signal: killed"}
-    assert re.search(rf"REPORT RequestId: {request_id}\tDuration: [\d.]+ ms\tBilled Duration: \d+ ms\tMemory Size: {memory} MB"
-                     rf"\tMax Memory Used: {memory} MB{MAYBE_INIT}\tStatus: error\tError Type: Runtime.OutOfMemory\n",
-                     answer["Log"]), answer["Log"]
+    assert got == {
+        "errorType": "Runtime.OutOfMemory",
+        "errorMessage": f"RequestId: {request_id} Error: Runtime exited with error: signal: killed",
+    }
+    assert re.search(
+        rf"REPORT RequestId: {request_id}\tDuration: [\d.]+ ms\tBilled Duration: \d+ ms\tMemory Size: {memory} MB"
+        rf"\tMax Memory Used: {memory} MB{MAYBE_INIT}\tStatus: error\tError Type: Runtime.OutOfMemory\n",
+        answer["Log"],
+    ), answer["Log"]
     # The next one finds a new sandbox.
     assert invoke(client, name, ["use", 8])[1] == 8
 
@@ -199,8 +211,10 @@ def test_at_its_deadline_everything_of_a_sandbox_is_killed(client, function):
     took = time.monotonic() - began
     request_id = answer["ResponseMetadata"]["RequestId"]
     assert 1 <= took < 8 and answer["FunctionError"] == "Unhandled"
-    assert got == {"errorType": "Sandbox.Timedout",
-                   "errorMessage": f"RequestId: {request_id} Error: Task timed out after 1.00 seconds"}
+    assert got == {
+        "errorType": "Sandbox.Timedout",
+        "errorMessage": f"RequestId: {request_id} Error: Task timed out after 1.00 seconds",
+    }
     assert re.search(rf"Max Memory Used: \d+ MB{MAYBE_INIT}\tStatus: timeout\n", answer["Log"]), answer["Log"]
     until(lambda: not processes(marker), "child and daemon gone with the runtime")
 
@@ -217,7 +231,7 @@ def test_an_init_over_ten_seconds_runs_again_in_the_invocation(client, function)
     answer, born = invoke(client, name, ["age"], LogType="Tail")
     assert "FunctionError" not in answer, born
     # The first init began with the invocation and was given up after ten seconds; this one began then.
-    assert 9.5 < born - began < 20 and time.time() >= ready_at, (born - began)
+    assert 9.5 < born - began < 20 and time.time() >= ready_at, born - began
     # It is a part of the invocation, as on AWS: that took at least as long as this init slept.
     duration = re.search(r"\tDuration: ([\d.]+) ms.*\n", answer["Log"])
     assert float(duration[1]) > 1_000 * (ready_at - born) - 50 and "Init Duration" not in answer["Log"], answer["Log"]

@@ -1,6 +1,6 @@
 """The network of functions, in network namespaces of the test's own: one is the machine of the cluster, one the world.
 
-    function -- router (the worker's) -- machine 192.0.2.1 -- 192.0.2.2 world, which also has 10.9.0.1 and METADATA
+function -- router (the worker's) -- machine 192.0.2.1 -- 192.0.2.2 world, which also has 10.9.0.1 and METADATA
 """
 
 import concurrent.futures
@@ -295,7 +295,9 @@ def test_an_isolated_worker_gives_loopback_alone(world, tmp_path):
         try:
             client = cluster.client()
             create(client, "f", {"app.py": APP})
-            assert invoke(client, "f", {"do": "connect", "host": "192.0.2.2", "port": 7001})[1] == "Network is unreachable"
+            assert (
+                invoke(client, "f", {"do": "connect", "host": "192.0.2.2", "port": 7001})[1] == "Network is unreachable"
+            )
         finally:
             cluster.stop()
 
@@ -311,12 +313,19 @@ def handler(event, context):
 def test_provisioned_concurrency_recovers_with_what_its_init_phase_needs(function, world):
     _, client, _ = function
     create(client, "dependent", {"app.py": DEPENDENT}, Publish=True, Timeout=20)
-    client.put_provisioned_concurrency_config(FunctionName="dependent", Qualifier="1", ProvisionedConcurrentExecutions=2)
+    client.put_provisioned_concurrency_config(
+        FunctionName="dependent", Qualifier="1", ProvisionedConcurrentExecutions=2
+    )
 
     def status():
         now = client.get_provisioned_concurrency_config(FunctionName="dependent", Qualifier="1")
-        (listed,) = client.list_provisioned_concurrency_configs(FunctionName="dependent")["ProvisionedConcurrencyConfigs"]
-        facts = [(one["Status"], one.get("StatusReason"), one["AllocatedProvisionedConcurrentExecutions"]) for one in (now, listed)]
+        (listed,) = client.list_provisioned_concurrency_configs(FunctionName="dependent")[
+            "ProvisionedConcurrencyConfigs"
+        ]
+        facts = [
+            (one["Status"], one.get("StatusReason"), one["AllocatedProvisionedConcurrentExecutions"])
+            for one in (now, listed)
+        ]
         return facts[0] if facts[0] == facts[1] else None
 
     until(lambda: status() == ("FAILED", "FUNCTION_ERROR_INIT_FAILURE", 0), "the init phase fails")

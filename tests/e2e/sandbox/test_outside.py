@@ -22,10 +22,23 @@ def s3(directory):
     """A running S3 server with the bucket `state`."""
     environment = {**os.environ, "MINIO_ROOT_USER": "admin", "MINIO_ROOT_PASSWORD": SECRET, "HOME": str(directory)}
     meta = f"sqlite3://{directory}/meta.db"
-    subprocess.run([JUICEFS, "format", "--storage", "file", "--bucket", f"{directory}/blocks/", meta, "state"],
-                   check=True, capture_output=True, env=environment)
+    subprocess.run(
+        [JUICEFS, "format", "--storage", "file", "--bucket", f"{directory}/blocks/", meta, "state"],
+        check=True,
+        capture_output=True,
+        env=environment,
+    )
     log = open(directory / "s3.log", "wb")
-    command = [JUICEFS, "gateway", "--multi-buckets", "--no-usage-report", "--cache-dir", f"{directory}/cache", meta, "192.0.2.2:9000"]
+    command = [
+        JUICEFS,
+        "gateway",
+        "--multi-buckets",
+        "--no-usage-report",
+        "--cache-dir",
+        f"{directory}/cache",
+        meta,
+        "192.0.2.2:9000",
+    ]
     return subprocess.Popen(command, stdout=log, stderr=log, env=environment)
 
 
@@ -68,8 +81,13 @@ def call(tmp_path_factory):
 def make_bucket():
     import boto3
 
-    s3 = boto3.client("s3", endpoint_url="http://192.0.2.2:9000", aws_access_key_id="admin",
-                      aws_secret_access_key=SECRET, region_name="us-east-1")
+    s3 = boto3.client(
+        "s3",
+        endpoint_url="http://192.0.2.2:9000",
+        aws_access_key_id="admin",
+        aws_secret_access_key=SECRET,
+        region_name="us-east-1",
+    )
 
     def made():
         try:

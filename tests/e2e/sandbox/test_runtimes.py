@@ -39,8 +39,10 @@ class Language:
 
 class Python(Language):
     handler = "app.handler"
-    missing = [("app.nope", "Runtime.HandlerNotFound", "Handler 'nope' missing on module 'app'"),
-               ("nope.handler", "Runtime.ImportModuleError", "Unable to import module 'nope'")]
+    missing = [
+        ("app.nope", "Runtime.HandlerNotFound", "Handler 'nope' missing on module 'app'"),
+        ("nope.handler", "Runtime.ImportModuleError", "Unable to import module 'nope'"),
+    ]
 
     def files(self):
         return {"app.py": (FUNCTIONS / "python/app.py").read_text()}
@@ -48,14 +50,18 @@ class Python(Language):
     def check_raised(self, got, request_id):
         assert list(got) == ["errorMessage", "errorType", "requestId", "stackTrace"], got
         assert (got["errorType"], got["requestId"]) == ("ValueError", request_id)
-        assert re.fullmatch(r'  File "/var/task/app.py", line \d+, in handler\n    raise ValueError\("no way é"\)\n',
-                            got["stackTrace"][0])
+        assert re.fullmatch(
+            r'  File "/var/task/app.py", line \d+, in handler\n    raise ValueError\("no way é"\)\n',
+            got["stackTrace"][0],
+        )
 
 
 class Node(Language):
     handler = "index.handler"
-    missing = [("index.nope", "Runtime.HandlerNotFound", "index.nope is undefined or not exported"),
-               ("nope.handler", "Runtime.ImportModuleError", "Cannot find module 'nope'")]
+    missing = [
+        ("index.nope", "Runtime.HandlerNotFound", "index.nope is undefined or not exported"),
+        ("nope.handler", "Runtime.ImportModuleError", "Cannot find module 'nope'"),
+    ]
 
     def files(self):
         return {"index.mjs": (FUNCTIONS / "nodejs/index.mjs").read_text()}
@@ -69,8 +75,10 @@ class Node(Language):
 
 class Ruby(Language):
     handler = "app.handler"
-    missing = [("nope.handler", "Init<LoadError>", "cannot load such file -- nope"),
-               ("app", "Init<ArgumentError>", "Invalid handler app")]
+    missing = [
+        ("nope.handler", "Init<LoadError>", "cannot load such file -- nope"),
+        ("app", "Init<ArgumentError>", "Invalid handler app"),
+    ]
 
     def files(self):
         return {"app.rb": (FUNCTIONS / "ruby/app.rb").read_text()}
@@ -122,8 +130,10 @@ class Go(Bootstrap):
 
 class DotNet(Language):
     handler = "App::Functions.App::Handle"
-    missing = [("App::Functions.Nope::Handle", "LambdaValidationException", "Functions.Nope"),
-               ("Nope::Functions.App::Handle", "LambdaValidationException", "Nope")]
+    missing = [
+        ("App::Functions.Nope::Handle", "LambdaValidationException", "Functions.Nope"),
+        ("Nope::Functions.App::Handle", "LambdaValidationException", "Nope"),
+    ]
 
     def files(self):
         return {path.name: path.read_bytes() for path in (BUILT / "dotnet").iterdir()}
@@ -160,8 +170,10 @@ def function(client, what):
 
 def traced(client, name, payload, **members):
     """An invocation with a trace header, as an upstream service sends it."""
+
     def add(request, **_):
         request.headers["X-Amzn-Trace-Id"] = TRACE
+
     client.meta.events.register("before-sign.lambda.Invoke", add)
     try:
         return invoke(client, name, payload, **members)
@@ -173,7 +185,7 @@ def test_event_context_and_log_arrive(client, what, function):
     version = client.publish_version(FunctionName=function)["Version"]
     custom = {"custom": {"key": "välue"}}
     context = base64.b64encode(json.dumps(custom).encode()).decode()
-    event = {"do": "echo", "text": "é\u2028\U0001F525", "list": [1, 2.5, None, {"deep": True}]}
+    event = {"do": "echo", "text": "é\u2028\U0001f525", "list": [1, 2.5, None, {"deep": True}]}
     answer, got = traced(client, function, event, Qualifier=version, LogType="Tail", ClientContext=context)
     assert "FunctionError" not in answer, got
     assert got["event"] == event
@@ -190,19 +202,26 @@ def test_event_context_and_log_arrive(client, what, function):
 def test_a_connection_lives_from_one_invocation_to_the_next(client, function):
     def counts_on():
         first = invoke(client, function, {"do": "echo"})[1]["count"]
-        return [invoke(client, function, {"do": "echo"})[1]["count"] for _ in range(3)] == [first + n for n in (1, 2, 3)]
+        return [invoke(client, function, {"do": "echo"})[1]["count"] for _ in range(3)] == [
+            first + n for n in (1, 2, 3)
+        ]
 
     assert any(counts_on() for _ in range(TRIES))
 
 
-# For runtimes whose processes are begun before a function needs them: whether this one was, which its command line or its first environment shows.
+# For runtimes whose processes are begun before a function needs them: whether this one was, which its command line or
+# its first environment shows.
 WAITED = {
-    "python": {"app.py": """def handler(event, context):
+    "python": {
+        "app.py": """def handler(event, context):
     return "_HANDLER=" not in open("/proc/self/environ").read()
-"""},
-    "nodejs": {"app.mjs": """import { readFileSync } from "node:fs";
+"""
+    },
+    "nodejs": {
+        "app.mjs": """import { readFileSync } from "node:fs";
 export const handler = async () => readFileSync("/proc/self/cmdline", "utf8").includes("stem.mjs");
-"""},
+"""
+    },
 }
 
 
@@ -224,18 +243,22 @@ def test_a_process_that_waited_becomes_a_function(client, what, name):
 
 # A record of two lines, which AWS's clients write as one.
 RECORDS = {
-    "python": {"app.py": """import logging
+    "python": {
+        "app.py": """import logging
 def handler(event, context):
     print("before")
     logging.getLogger().error("first\\nsecond")
     print("after")
-"""},
-    "nodejs": {"app.js": """exports.handler = async () => {
+"""
+    },
+    "nodejs": {
+        "app.js": """exports.handler = async () => {
     process.stdout.write("before\\n");
     console.error("first\\nsecond");
     process.stdout.write("after\\n");
 };
-"""},
+"""
+    },
 }
 
 
@@ -249,9 +272,13 @@ def test_a_record_of_several_lines_is_one_event(cluster, client, what, name):
     assert "first\nsecond" in answer["Log"] and "\0" not in answer["Log"]
     logs = cluster.client(service="logs")
     read = lambda: [event["message"] for event in logs.filter_log_events(logGroupName=f"/aws/lambda/{name}")["events"]]
-    messages = until(lambda: read() if any("after" in message for message in read()) else None, "what it printed is in its log group")
+    messages = until(
+        lambda: read() if any("after" in message for message in read()) else None, "what it printed is in its log group"
+    )
     printed = [message for message in messages if re.search("before|first|second|after", message)]
-    assert (printed[0], printed[2]) == ("before\n", "after\n") and "first\nsecond" in printed[1] and len(printed) == 3, messages
+    assert (
+        (printed[0], printed[2]) == ("before\n", "after\n") and "first\nsecond" in printed[1] and len(printed) == 3
+    ), messages
 
 
 CALLBACK = "exports.handler = (event, context, callback) => { context.callbackWaitsForEmptyEventLoop = false; callback(null, event); };"
@@ -269,14 +296,23 @@ PRESIGNED = """{load}
 const client = new S3Client({{ credentials: {{ accessKeyId: "key", secretAccessKey: "secret" }} }});
 {export} = (event) => getSignedUrl(client, new GetObjectCommand(event));
 """
-REQUIRED = PRESIGNED.format(export="exports.handler", load="""const { GetObjectCommand, S3Client } = require("@aws-sdk/client-s3");
-const { getSignedUrl } = require("@aws-sdk/s3-request-presigner");""")
-IMPORTED = PRESIGNED.format(export="export const handler", load="""import { GetObjectCommand, S3Client } from "@aws-sdk/client-s3";
-import { getSignedUrl } from "@aws-sdk/s3-request-presigner";""")
+REQUIRED = PRESIGNED.format(
+    export="exports.handler",
+    load="""const { GetObjectCommand, S3Client } = require("@aws-sdk/client-s3");
+const { getSignedUrl } = require("@aws-sdk/s3-request-presigner");""",
+)
+IMPORTED = PRESIGNED.format(
+    export="export const handler",
+    load="""import { GetObjectCommand, S3Client } from "@aws-sdk/client-s3";
+import { getSignedUrl } from "@aws-sdk/s3-request-presigner";""",
+)
 
 
-@pytest.mark.parametrize("files", [{"app.js": REQUIRED}, {"app.mjs": IMPORTED}, {"app.js": IMPORTED, "package.json": '{"type": "module"}'}],
-                         ids=["CommonJS", "mjs", "module"])
+@pytest.mark.parametrize(
+    "files",
+    [{"app.js": REQUIRED}, {"app.mjs": IMPORTED}, {"app.js": IMPORTED, "package.json": '{"type": "module"}'}],
+    ids=["CommonJS", "mjs", "module"],
+)
 def test_the_sdk_of_node_js_is_there(client, what, name, files):
     if not what.runtime.startswith("nodejs"):
         pytest.skip("not a runtime of Node.js")
@@ -286,7 +322,8 @@ def test_the_sdk_of_node_js_is_there(client, what, name, files):
     assert "photos" in got and "/a.png?" in got and "X-Amz-Signature=" in got, got
 
 
-# What `import` and `require` find: as at AWS, both look among the function's own packages, then in layers, then in the runtime.
+# What `import` and `require` find: as at AWS, both look among the function's own packages, then in layers, then in the
+# runtime.
 FOUND = """import { createRequire } from "node:module";
 const require = createRequire(import.meta.url);
 const names = ["@aws-sdk/client-s3", "@aws-sdk/client-sqs"];
@@ -300,14 +337,26 @@ def test_packages_of_functions_and_layers_precede_the_runtimes(client, what, nam
         pytest.skip("not a runtime of Node.js")
 
     def package(name, text):
-        return {f"node_modules/{name}/package.json": '{"main": "main.js"}', f"node_modules/{name}/main.js": f'module.exports = "{text}";'}
+        return {
+            f"node_modules/{name}/package.json": '{"main": "main.js"}',
+            f"node_modules/{name}/main.js": f'module.exports = "{text}";',
+        }
 
     files = {**package("@aws-sdk/client-s3", "layer"), **package("@aws-sdk/client-sqs", "layer")}
     files = {f"nodejs/{path}": text for path, text in files.items()}
     version = what.runtime.removesuffix(".x").removeprefix("nodejs")
-    files |= {f"nodejs/node{version}/{path}": text for path, text in package("@aws-sdk/client-sns", "layer for the version").items()}
+    files |= {
+        f"nodejs/node{version}/{path}": text
+        for path, text in package("@aws-sdk/client-sns", "layer for the version").items()
+    }
     layer = publish(client, name, files)["LayerVersionArn"]
-    create(client, name, {"app.mjs": FOUND, **package("@aws-sdk/client-s3", "function")}, runtime=what.runtime, Layers=[layer])
+    create(
+        client,
+        name,
+        {"app.mjs": FOUND, **package("@aws-sdk/client-s3", "function")},
+        runtime=what.runtime,
+        Layers=[layer],
+    )
     assert invoke(client, name, {})[1] == ["function", "layer"] * 2 + ["layer for the version"]
 
 
@@ -325,8 +374,15 @@ def test_an_error_has_the_shape_of_the_official_client(client, what, function):
 
 def test_a_missing_handler_is_reported(client, what, name):
     for number, (handler, error_type, message) in enumerate(what.missing):
-        create(client, f"{name}-{number}", what.files(), runtime=what.runtime, handler=handler, Timeout=20,
-               MemorySize=what.memory)
+        create(
+            client,
+            f"{name}-{number}",
+            what.files(),
+            runtime=what.runtime,
+            handler=handler,
+            Timeout=20,
+            MemorySize=what.memory,
+        )
         answer, got = invoke(client, f"{name}-{number}", {})
         assert answer["FunctionError"] == "Unhandled", got
         assert (got["errorType"], message in got["errorMessage"]) == (error_type, True), got
@@ -350,8 +406,10 @@ def test_an_exit_is_reported_and_the_next_invocation_works(client, function):
     def starts_anew():
         answer, got = invoke(client, function, {"do": "exit"})
         request_id = answer["ResponseMetadata"]["RequestId"]
-        assert got == {"errorType": "Runtime.ExitError",
-                       "errorMessage": f"RequestId: {request_id} Error: Runtime exited with error: exit status 3"}
+        assert got == {
+            "errorType": "Runtime.ExitError",
+            "errorMessage": f"RequestId: {request_id} Error: Runtime exited with error: exit status 3",
+        }
         return invoke(client, function, {"do": "echo"})[1]["count"] == 1
 
     # Earlier tests may have left more than one sandbox.
@@ -396,9 +454,14 @@ end
 
 @pytest.mark.skipif("dotnet8" not in NAMES, reason="the .NET function is not built")
 def test_a_handler_of_dotnet_may_be_a_program(client, name):
-    options = {"framework": {"name": "Microsoft.NETCore.App", "version": "8.0.0"}, "configProperties": {"Told": "by the configuration"}}
-    files = {"Program.dll": (BUILT / "dotnet-program/Program.dll").read_bytes(),
-             "Program.runtimeconfig.json": json.dumps({"runtimeOptions": options})}
+    options = {
+        "framework": {"name": "Microsoft.NETCore.App", "version": "8.0.0"},
+        "configProperties": {"Told": "by the configuration"},
+    }
+    files = {
+        "Program.dll": (BUILT / "dotnet-program/Program.dll").read_bytes(),
+        "Program.runtimeconfig.json": json.dumps({"runtimeOptions": options}),
+    }
     create(client, name, files, runtime="dotnet8", handler="Program", Timeout=20, MemorySize=256)
     for event in (1, {"a": 2}):
         assert invoke(client, name, event)[1] == [event, "by the configuration"]
@@ -413,8 +476,13 @@ def test_the_logger_of_dotnet_tells_values_and_exceptions(client, name):
 
 
 def install(runtimes_dir, *names, **env):
-    return subprocess.run([str(HEARTH), "runtime", "install", *names, "--runtimes-dir", str(runtimes_dir)],
-                          capture_output=True, text=True, timeout=300, env={**os.environ, **env})
+    return subprocess.run(
+        [str(HEARTH), "runtime", "install", *names, "--runtimes-dir", str(runtimes_dir)],
+        capture_output=True,
+        text=True,
+        timeout=300,
+        env={**os.environ, **env},
+    )
 
 
 def test_an_unreachable_registry_is_reported_in_one_line(tmp_path):
@@ -446,6 +514,8 @@ def test_a_pack_goes_to_another_machine_as_one_file(tmp_path):
     assert done.returncode == 0, done.stderr
     done = install(tmp_path / "there", "provided.al2023")
     assert done.stdout == "provided.al2023 is installed already\n", (done.stdout, done.stderr)
-    here, there = (subprocess.check_output(["find", ".", "-printf", "%p %m %s %l\n"], cwd=base / "provided.al2023")
-                   for base in (RUNTIMES, tmp_path / "there"))
+    here, there = (
+        subprocess.check_output(["find", ".", "-printf", "%p %m %s %l\n"], cwd=base / "provided.al2023")
+        for base in (RUNTIMES, tmp_path / "there")
+    )
     assert sorted(here.splitlines()) == sorted(there.splitlines())

@@ -1,4 +1,5 @@
-"""OCI runtimes as sandbox drivers, asked for by a function's tag: Debian's runc, and gVisor, which is a kernel of its own."""
+"""OCI runtimes as sandbox drivers, asked for by a function's tag: Debian's runc, and gVisor, which is a kernel of its
+own."""
 
 import collections
 import glob

@@ -22,7 +22,9 @@ def test_idle_sandboxes_end_while_others_work(tmp_path, name):
             until(lambda: worker(lambda now: now["free_memory_mib"] > full["free_memory_mib"]), "their memory is free")
             served = len(steady.all_spans())
             until(lambda: len(steady.all_spans()) > served + 5, "it works on")
-        print(f"{full['sandboxes']} sandboxes, then {least['sandboxes']}; {len(steady.spans) + len(rush.spans)} invocations")
+        print(
+            f"{full['sandboxes']} sandboxes, then {least['sandboxes']}; {len(steady.spans) + len(rush.spans)} invocations"
+        )
         for load in (steady, rush):
             assert not load.errors and not load.throttles, (load.errors[:3], load.throttles[:3])
     finally:

@@ -1,4 +1,5 @@
-"""Stem cells and empty prepared sandboxes: who gets one, that nothing of it shows, that none is shared, and what is left of them."""
+"""Stem cells and empty prepared sandboxes: who gets one, that nothing of it shows, that none is shared, and what is
+left of them."""
 
 import http.client
 import importlib.util
@@ -67,7 +68,7 @@ def cluster(tmp_path_factory, packs):
     cluster = Cluster(tmp_path_factory.mktemp("stems"), gateways=2)
     command = cluster.command()
     place = command.index("--runtimes-dir") + 1
-    cluster.command = lambda: [*command[:place], str(packs), *command[place + 1:]]
+    cluster.command = lambda: [*command[:place], str(packs), *command[place + 1 :]]
     cluster.start()
     yield cluster
     cluster.stop()
@@ -95,7 +96,8 @@ def descendants(pid):
 
 
 def waiting(cluster, program):
-    """Processes of the worker that are stems and wait for their owner, which is to say that they read from descriptor 3."""
+    """Processes of the worker that are stems and wait for their owner, which is to say that they read from descriptor
+    3."""
     worker = cluster.nodes("worker")[0]["pid"]
     found = []
     for pid in descendants(worker):
@@ -114,8 +116,8 @@ def stems(cluster):
 
 
 def started(cluster, client, name, source, expected, **members):
-    """The name, the first answer and what it said of a function made from what is expected. A busy worker may not have prepared the
-    next one yet when a function is invoked; then another function gets it."""
+    """The name, the first answer and what it said of a function made from what is expected. A busy worker may not have
+    prepared the next one yet when a function is invoked; then another function gets it."""
     numbers = itertools.count()
 
     def one():
@@ -145,8 +147,9 @@ def cold(cluster, client, name, source=PYTHON, expected="Stem", **members):
 def test_a_stem_becomes_a_function_that_knows_nothing_of_it(cluster, client):
     user = {"MINE": "1", "PATH": "/opt/bin:/usr/bin", "ODD": "a=b\nc"}
     hit = cold(cluster, client, "hit", Environment={"Variables": user})
-    miss = cold(cluster, client, "miss", expected="Empty",
-                Environment={"Variables": {**user, "AWS_LAMBDA_LOG_LEVEL": "INFO"}})
+    miss = cold(
+        cluster, client, "miss", expected="Empty", Environment={"Variables": {**user, "AWS_LAMBDA_LOG_LEVEL": "INFO"}}
+    )
     assert (hit.pop("stem"), miss.pop("stem")) == (True, False)
     own, others = hit.pop("env"), miss.pop("env")
     assert others.pop("AWS_LAMBDA_LOG_LEVEL") == "INFO"
@@ -159,7 +162,13 @@ def test_a_stem_becomes_a_function_that_knows_nothing_of_it(cluster, client):
 
 def test_variables_that_are_read_at_the_start_mean_a_start_of_its_own(cluster, client):
     for name, value in (("TZ", "Asia/Tokyo"), ("PYTHONHASHSEED", "0"), ("LD_LIBRARY_PATH", "/opt/lib")):
-        got = cold(cluster, client, f"early-{name.lower().replace('_', '-')}", expected="Empty", Environment={"Variables": {name: value}})
+        got = cold(
+            cluster,
+            client,
+            f"early-{name.lower().replace('_', '-')}",
+            expected="Empty",
+            Environment={"Variables": {name: value}},
+        )
         assert got["env"][name] == value and not got["stem"]
 
 
@@ -169,7 +178,9 @@ def test_a_functions_own_module_precedes_one_that_a_stem_loaded(cluster, client)
     shadow, answer, got = started(cluster, client, "shadow", {"app.py": app, "simplejson/__init__.py": own}, "Stem")
     request_id = answer["ResponseMetadata"]["RequestId"]
     # What the client makes of such a module is its own matter; here it is as without a stem.
-    client.update_function_configuration(FunctionName=shadow, Environment={"Variables": {"AWS_LAMBDA_LOG_LEVEL": "INFO"}})
+    client.update_function_configuration(
+        FunctionName=shadow, Environment={"Variables": {"AWS_LAMBDA_LOG_LEVEL": "INFO"}}
+    )
     until(lambda: client.get_function_configuration(FunctionName=shadow)["LastUpdateStatus"] == "Successful", "updated")
     again, other = invoke(client, shadow, {})
     other_id = again["ResponseMetadata"]["RequestId"]
@@ -179,20 +190,30 @@ def test_a_functions_own_module_precedes_one_that_a_stem_loaded(cluster, client)
 def test_a_node_stem_becomes_a_function(cluster, client):
     source = {"app.mjs": NODE}
     hit = cold(cluster, client, "node-hit", source, runtime="nodejs22.x")
-    miss = cold(cluster, client, "node-miss", source, expected="Empty", runtime="nodejs22.x",
-                Environment={"Variables": {"NODE_NO_WARNINGS": "0"}})
+    miss = cold(
+        cluster,
+        client,
+        "node-miss",
+        source,
+        expected="Empty",
+        runtime="nodejs22.x",
+        Environment={"Variables": {"NODE_NO_WARNINGS": "0"}},
+    )
     assert (hit.pop("stem"), miss.pop("stem")) == (True, False)
     own, others = hit.pop("env"), miss.pop("env")
     del others["NODE_NO_WARNINGS"]
-    # Loading the client opens the standard streams, which others do with their first line; nothing of another kind is open.
+    # Loading the client opens the standard streams, which others do with their first line; nothing of another kind is
+    # open.
     assert set(hit.pop("fds")) == set(miss.pop("fds"))
     assert {n: v for n, v in own.items() if n not in OWN} == {n: v for n, v in others.items() if n not in OWN}
     assert hit == miss
 
 
 def test_no_two_functions_share_a_stem(cluster, client):
-    app = "import os, uuid\nOWN = str(uuid.uuid4())\nseen = []\ndef handler(event, context):\n" \
-          "    seen.append(event)\n    return [OWN, seen, os.listdir('/tmp')]\n"
+    app = (
+        "import os, uuid\nOWN = str(uuid.uuid4())\nseen = []\ndef handler(event, context):\n"
+        "    seen.append(event)\n    return [OWN, seen, os.listdir('/tmp')]\n"
+    )
     names = [f"share-{n}" for n in range(6)]
     for name in names:
         create(client, name, {"app.py": app})
@@ -236,14 +257,26 @@ def test_a_pack_that_is_replaced_has_new_stems(cluster, client, packs):
 
 def test_new_sources_are_compiled_and_hostile_ones_are_skipped(cluster, client):
     # Byte code that the package brings, of a source of another time: Python would compile it at each start.
-    stale = importlib.util.MAGIC_NUMBER + struct.pack("<III", 0, 1, 6) + marshal.dumps(compile("x = 0\n", "stale.py", "exec"))
+    stale = (
+        importlib.util.MAGIC_NUMBER
+        + struct.pack("<III", 0, 1, 6)
+        + marshal.dumps(compile("x = 0\n", "stale.py", "exec"))
+    )
     files = {
         "app.py": "import deep.m\ndef handler(event, context):\n    import os, sys\n"
-                  "    return [os.path.exists(sys.modules[m].__cached__) for m in ('app', 'deep.m')]\n",
-        "deep/__init__.py": "", "deep/m.py": "x = 1\n", "deep/stale.py": "x = 1\n", "deep/__pycache__/stale.cpython-311.pyc": stale,
+        "    return [os.path.exists(sys.modules[m].__cached__) for m in ('app', 'deep.m')]\n",
+        "deep/__init__.py": "",
+        "deep/m.py": "x = 1\n",
+        "deep/stale.py": "x = 1\n",
+        "deep/__pycache__/stale.cpython-311.pyc": stale,
         # What compilers have choked on.
-        "bad/syntax.py": "def", "bad/nested.py": "(" * 100_000, "bad/null.py": "x = '\0'", "bad/power.py": "x = " + "-" * 200_000 + "1",
-        "bad/__pycache__": "a file", "bad/late.py": "x = 1\n", "bad/two\nlines.py": "x = 1\n",
+        "bad/syntax.py": "def",
+        "bad/nested.py": "(" * 100_000,
+        "bad/null.py": "x = '\0'",
+        "bad/power.py": "x = " + "-" * 200_000 + "1",
+        "bad/__pycache__": "a file",
+        "bad/late.py": "x = 1\n",
+        "bad/two\nlines.py": "x = 1\n",
     }
     create(client, "compiled", files)
 
@@ -256,7 +289,10 @@ def test_new_sources_are_compiled_and_hostile_ones_are_skipped(cluster, client):
     assert until(lambda: (tree / "__pycache__" / "app.cpython-311.pyc").is_file(), "byte code of the handler")
     assert made[0].stat().st_uid == 0 and made[0].stat().st_mode & 0o777 == 0o644
     # What the worker makes is not compared with its source.
-    until(lambda: made[0].with_name("stale.cpython-311.pyc").read_bytes()[4:8] == b"\1\0\0\0", "stale byte code is made anew")
+    until(
+        lambda: made[0].with_name("stale.cpython-311.pyc").read_bytes()[4:8] == b"\1\0\0\0",
+        "stale byte code is made anew",
+    )
     assert (tree / "bad" / "__pycache__").read_text() == "a file"
     answer, got = invoke(client, "compiled", {})
     assert got == [True, True], got

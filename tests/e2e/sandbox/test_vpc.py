@@ -1,8 +1,8 @@
 """Functions in private networks. Two networks have the same addresses, and each has its own PostgreSQL.
 
-    machine -- lan1 (an interface) -- red:  10.1.0.5, with a name server and a route to 203.0.113.7
-            -- br2  (a bridge)     -- blue: 10.1.0.5, which has 203.0.113.7 too, but functions get no route there
-            -- out0                -- the world of the worker's own network: 192.0.2.2
+machine -- lan1 (an interface) -- red:  10.1.0.5, with a name server and a route to 203.0.113.7
+        -- br2  (a bridge)     -- blue: 10.1.0.5, which has 203.0.113.7 too, but functions get no route there
+        -- out0                -- the world of the worker's own network: 192.0.2.2
 """
 
 import concurrent.futures
@@ -66,9 +66,16 @@ def network(machine, name, device):
     run("ip", "netns", "add", namespace)
     try:
         run("ip", "-n", machine, "link", "add", device, "up", "type", "veth", "peer", "name", "in0", "netns", namespace)
-        for command in ("link set lo up", "link set in0 up", f"addr add {HOST}/24 dev in0", f"addr add {FAR}/32 dev lo"):
+        for command in (
+            "link set lo up",
+            "link set in0 up",
+            f"addr add {HOST}/24 dev in0",
+            f"addr add {FAR}/32 dev lo",
+        ):
             run("ip", "-n", namespace, *command.split())
-        servers += [serve(namespace, socketserver.ThreadingTCPServer, ("0.0.0.0", port), Greet) for port in (7001, 7002)]
+        servers += [
+            serve(namespace, socketserver.ThreadingTCPServer, ("0.0.0.0", port), Greet) for port in (7001, 7002)
+        ]
         servers.append(serve(namespace, socketserver.ThreadingUDPServer, (HOST, 53), Names))
         # PostgreSQL refuses to be root, and pytest's directories are closed to other users.
         with tempfile.TemporaryDirectory(prefix="hearth-postgres-") as home:
@@ -99,8 +106,13 @@ def site(tmp_path_factory):
                 same = ("--range", "10.1.0.0/24", "--addresses", "10.1.0.64-10.1.0.250")
                 hearth(cluster, "networks", "add", "red", "--device", "lan1", *same, "--gateway", HOST, "--dns", HOST)
                 hearth(cluster, "networks", "add", "blue", "--device", "br2", *same)
-                yield types.SimpleNamespace(cluster=cluster, client=cluster.client(), ec2=cluster.client(service="ec2"),
-                                            machine=machine, red=red)
+                yield types.SimpleNamespace(
+                    cluster=cluster,
+                    client=cluster.client(),
+                    ec2=cluster.client(service="ec2"),
+                    machine=machine,
+                    red=red,
+                )
             finally:
                 cluster.stop()
                 world.shutdown()
@@ -116,7 +128,14 @@ def function(site, name, where, files=None, **members):
     """Makes a function with a security group of its own, and returns the id of the group."""
     group = site.ec2.create_security_group(GroupName=name, Description="of a test", VpcId=where["VpcId"])["GroupId"]
     config = {"SubnetIds": [where["SubnetId"]], "SecurityGroupIds": [group]}
-    made = create(site.client, name, {**(files or {}), "app.py": APP}, VpcConfig=config, MemorySize=512, **{"Timeout": 30, **members})
+    made = create(
+        site.client,
+        name,
+        {**(files or {}), "app.py": APP},
+        VpcConfig=config,
+        MemorySize=512,
+        **{"Timeout": 30, **members},
+    )
     assert made["VpcConfig"]["VpcId"] == where["VpcId"]
     return group
 
@@ -147,7 +166,9 @@ def listening(site, name):
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
         pool.submit(invoke, site.client, name, {"do": "listen", "marker": name})
         try:
-            yield until(lambda: pathlib.Path(f"/proc/{processes(name)[0]}/root/tmp/{name}").read_text(), "the function listens")
+            yield until(
+                lambda: pathlib.Path(f"/proc/{processes(name)[0]}/root/tmp/{name}").read_text(), "the function listens"
+            )
         finally:
             for pid in processes(name):
                 with contextlib.suppress(ProcessLookupError):
@@ -159,7 +180,9 @@ def test_each_function_reaches_the_database_of_its_own_network(site, name):
         group = function(site, name + colour, subnet(site, colour), package())
         database, address = call(site, name + colour, "database")
         assert database == colour
-        assert address in [one["PrivateIpAddress"] for found in interfaces(site, group) for one in found["PrivateIpAddresses"]]
+        assert address in [
+            one["PrivateIpAddress"] for found in interfaces(site, group) for one in found["PrivateIpAddresses"]
+        ]
         assert ipaddress.ip_address("10.1.0.64") <= ipaddress.ip_address(address) <= ipaddress.ip_address("10.1.0.250")
     create(site.client, name, {"app.py": APP})
     assert not call(site, name, host=HOST, port=7001).startswith("hello"), "a function outside reaches neither"
@@ -181,8 +204,12 @@ def test_a_function_reaches_only_what_its_network_does(site, name):
 def test_rules_of_egress_hold_for_running_sandboxes(site, name):
     group = function(site, name, subnet(site, "red"))
     assert call(site, name, host=HOST, port=7002).startswith("hello")
-    site.ec2.authorize_security_group_egress(GroupId=group, IpPermissions=tcp(7001, IpRanges=[{"CidrIp": f"{HOST}/32"}]))
-    site.ec2.revoke_security_group_egress(GroupId=group, IpPermissions=[{"IpProtocol": "-1", "IpRanges": [{"CidrIp": "0.0.0.0/0"}]}])
+    site.ec2.authorize_security_group_egress(
+        GroupId=group, IpPermissions=tcp(7001, IpRanges=[{"CidrIp": f"{HOST}/32"}])
+    )
+    site.ec2.revoke_security_group_egress(
+        GroupId=group, IpPermissions=[{"IpProtocol": "-1", "IpRanges": [{"CidrIp": "0.0.0.0/0"}]}]
+    )
     until(lambda: call(site, name, host=HOST, port=7002) == "No route to host", "the port is closed")
     assert call(site, name, host=HOST, port=7001).startswith("hello")
     # Each worker reads the rules by itself, and the next call may meet the other one.
@@ -195,16 +222,25 @@ def test_rules_of_ingress_hold_for_hosts_and_for_other_functions(site, name):
     server, friend = function(site, name, red, Timeout=55), function(site, name + "friend", red)
     function(site, name + "other", red)
     with listening(site, name) as address:
+
         def from_host():
-            with inside(site.red), contextlib.suppress(OSError), socket.create_connection((address, 8099), timeout=1) as connection:
+            with (
+                inside(site.red),
+                contextlib.suppress(OSError),
+                socket.create_connection((address, 8099), timeout=1) as connection,
+            ):
                 connection.settimeout(10)
                 return connection.recv(100)
 
         assert (from_host(), call(site, name + "friend", host=address, port=8099)) == (None, "timeout")
-        site.ec2.authorize_security_group_ingress(GroupId=server, IpPermissions=tcp(8099, UserIdGroupPairs=[{"GroupId": friend}]))
+        site.ec2.authorize_security_group_ingress(
+            GroupId=server, IpPermissions=tcp(8099, UserIdGroupPairs=[{"GroupId": friend}])
+        )
         until(lambda: call(site, name + "friend", host=address, port=8099) == "function", "the other group is let in")
         assert (from_host(), call(site, name + "other", host=address, port=8099)) == (None, "timeout")
-        site.ec2.authorize_security_group_ingress(GroupId=server, IpPermissions=tcp(8099, IpRanges=[{"CidrIp": f"{HOST}/32"}]))
+        site.ec2.authorize_security_group_ingress(
+            GroupId=server, IpPermissions=tcp(8099, IpRanges=[{"CidrIp": f"{HOST}/32"}])
+        )
         until(lambda: from_host() == b"function", "the host is let in")
 
 
@@ -212,7 +248,9 @@ def test_the_default_vpc_is_the_network_of_the_worker_behind_a_security_group(si
     where = site.ec2.describe_subnets(Filters=[{"Name": "default-for-az", "Values": ["true"]}])["Subnets"][0]
     group = function(site, name, where)
     assert call(site, name, host="192.0.2.2", port=7001) == "hello 192.0.2.1"
-    site.ec2.revoke_security_group_egress(GroupId=group, IpPermissions=[{"IpProtocol": "-1", "IpRanges": [{"CidrIp": "0.0.0.0/0"}]}])
+    site.ec2.revoke_security_group_egress(
+        GroupId=group, IpPermissions=[{"IpProtocol": "-1", "IpRanges": [{"CidrIp": "0.0.0.0/0"}]}]
+    )
     until(lambda: call(site, name, host="192.0.2.2", port=7001) == "No route to host", "the way out is closed")
 
 
@@ -221,7 +259,13 @@ def test_sandboxes_that_are_linked_beforehand_work_and_keep_no_address(site, nam
     group = function(site, name, red)
     names = [name, *(f"{name}-{number}" for number in range(3))]
     for other in names[1:]:
-        create(site.client, other, {"app.py": APP}, VpcConfig={"SubnetIds": [red["SubnetId"]], "SecurityGroupIds": [group]}, MemorySize=512)
+        create(
+            site.client,
+            other,
+            {"app.py": APP},
+            VpcConfig={"SubnetIds": [red["SubnetId"]], "SecurityGroupIds": [group]},
+            MemorySize=512,
+        )
     # The worker links sandboxes to the interface after the first start.
     assert all(call(site, one, host=HOST, port=7001).startswith("hello 10.1.0.") for one in names)
     address = interfaces(site, group)[0]["PrivateIpAddress"]
@@ -230,7 +274,10 @@ def test_sandboxes_that_are_linked_beforehand_work_and_keep_no_address(site, nam
         run("ip", "-n", site.red, "neigh", "flush", address)
         with inside(site.red), socket.socket(type=socket.SOCK_DGRAM) as probe:
             probe.sendto(b"", (address, 9))
-        return "lladdr" in subprocess.run(["ip", "-n", site.red, "neigh", "show", address], capture_output=True, text=True).stdout
+        return (
+            "lladdr"
+            in subprocess.run(["ip", "-n", site.red, "neigh", "show", address], capture_output=True, text=True).stdout
+        )
 
     until(is_in_use, "the interface answers")
     for one in names:
@@ -239,7 +286,18 @@ def test_sandboxes_that_are_linked_beforehand_work_and_keep_no_address(site, nam
 
 
 def test_a_used_up_range_is_an_error_until_addresses_are_free_again(site, name):
-    hearth(site.cluster, "networks", "add", name, "--device", "lan1", "--range", "10.1.0.0/24", "--addresses", "10.1.0.20-10.1.0.21")
+    hearth(
+        site.cluster,
+        "networks",
+        "add",
+        name,
+        "--device",
+        "lan1",
+        "--range",
+        "10.1.0.0/24",
+        "--addresses",
+        "10.1.0.20-10.1.0.21",
+    )
     small = subnet(site, name)
     first, _ = function(site, name + "first", small), function(site, name + "second", small)
     assert call(site, name + "first", host=HOST, port=7001) == "hello 10.1.0.21"
@@ -249,7 +307,9 @@ def test_a_used_up_range_is_an_error_until_addresses_are_free_again(site, name):
     site.client.delete_function(FunctionName=name + "first")
     site.ec2.delete_security_group(GroupId=first)
     # The host still has the MAC address of the first interface for this address, until it hears of the new one.
-    assert until(lambda: call(site, name + "second", host=HOST, port=7001), "the addresses are free") == "hello 10.1.0.21"
+    assert (
+        until(lambda: call(site, name + "second", host=HOST, port=7001), "the addresses are free") == "hello 10.1.0.21"
+    )
     assert "change or delete them first" in hearth(site.cluster, "networks", "remove", name, check=False).stderr
     site.client.delete_function(FunctionName=name + "second")
     assert name not in hearth(site.cluster, "networks", "remove", name).stdout
@@ -257,21 +317,56 @@ def test_a_used_up_range_is_an_error_until_addresses_are_free_again(site, name):
 
 def test_wrong_networks_are_refused(site, name):
     red, blue = subnet(site, "red"), subnet(site, "blue")
-    of_blue = site.ec2.describe_security_groups(Filters=[{"Name": "vpc-id", "Values": [blue["VpcId"]]}])["SecurityGroups"][0]["GroupId"]
+    of_blue = site.ec2.describe_security_groups(Filters=[{"Name": "vpc-id", "Values": [blue["VpcId"]]}])[
+        "SecurityGroups"
+    ][0]["GroupId"]
     for subnets, group, text in [
-        (["subnet-0"], of_blue, "Error occurred while DescribeSubnets. EC2 Error Code: InvalidSubnetID.NotFound. "
-                                "EC2 Error Message: The subnet ID 'subnet-0' does not exist"),
+        (
+            ["subnet-0"],
+            of_blue,
+            "Error occurred while DescribeSubnets. EC2 Error Code: InvalidSubnetID.NotFound. "
+            "EC2 Error Message: The subnet ID 'subnet-0' does not exist",
+        ),
         ([blue["SubnetId"]], "sg-0", "InvalidGroup.NotFound"),
         ([red["SubnetId"]], of_blue, "must belong to the same VPC"),
         ([red["SubnetId"], blue["SubnetId"]], of_blue, "required to be in the same VPC"),
     ]:
-        error = refusal(create, client=site.client, name=name, files={"app.py": APP},
-                        VpcConfig={"SubnetIds": subnets, "SecurityGroupIds": [group]})
+        error = refusal(
+            create,
+            client=site.client,
+            name=name,
+            files={"app.py": APP},
+            VpcConfig={"SubnetIds": subnets, "SecurityGroupIds": [group]},
+        )
         assert error["Code"] == "InvalidParameterValueException" and text in error["Message"]
-    overlapping = hearth(site.cluster, "networks", "add", name, "--vpc", "red", "--device", "lan9", "--range", "10.1.0.0/25",
-                         "--addresses", "10.1.0.10-10.1.0.19", check=False)
+    overlapping = hearth(
+        site.cluster,
+        "networks",
+        "add",
+        name,
+        "--vpc",
+        "red",
+        "--device",
+        "lan9",
+        "--range",
+        "10.1.0.0/25",
+        "--addresses",
+        "10.1.0.10-10.1.0.19",
+        check=False,
+    )
     assert overlapping.returncode == 1 and "overlapping networks need VPCs of their own" in overlapping.stderr
-    hearth(site.cluster, "networks", "add", name, "--device", "lan9", "--range", "10.9.0.0/24", "--addresses", "10.9.0.10-10.9.0.19")
+    hearth(
+        site.cluster,
+        "networks",
+        "add",
+        name,
+        "--device",
+        "lan9",
+        "--range",
+        "10.9.0.0/24",
+        "--addresses",
+        "10.9.0.10-10.9.0.19",
+    )
     function(site, name, subnet(site, name))
     assert "has no network device lan9" in refusal(site.client.invoke, FunctionName=name)["Message"]
 
@@ -281,15 +376,35 @@ def test_a_stack_has_security_groups_and_leaves_none(site, name):
 
     def template(port):
         rule = {"IpProtocol": "tcp", "FromPort": port, "ToPort": port, "CidrIp": "10.1.0.0/24"}
-        own = {"GroupId": {"Ref": "Group"}, "IpProtocol": "-1", "SourceSecurityGroupId": {"Ref": "Group"}, "Description": str(port)}
-        return json.dumps({"Resources": {
-            "Group": {"Type": "AWS::EC2::SecurityGroup",
-                      "Properties": {"GroupDescription": "d", "VpcId": red["VpcId"], "SecurityGroupEgress": [rule]}},
-            "Own": {"Type": "AWS::EC2::SecurityGroupIngress", "Properties": own},
-            "Function": {"Type": "AWS::Lambda::Function", "Properties": {
-                "FunctionName": name, "Runtime": "python3.11", "Handler": "index.handler", "Role": ROLE, "Timeout": 30,
-                "Code": {"ZipFile": APP}, "VpcConfig": {"SubnetIds": [red["SubnetId"]], "SecurityGroupIds": [{"Ref": "Group"}]}}},
-        }})
+        own = {
+            "GroupId": {"Ref": "Group"},
+            "IpProtocol": "-1",
+            "SourceSecurityGroupId": {"Ref": "Group"},
+            "Description": str(port),
+        }
+        return json.dumps(
+            {
+                "Resources": {
+                    "Group": {
+                        "Type": "AWS::EC2::SecurityGroup",
+                        "Properties": {"GroupDescription": "d", "VpcId": red["VpcId"], "SecurityGroupEgress": [rule]},
+                    },
+                    "Own": {"Type": "AWS::EC2::SecurityGroupIngress", "Properties": own},
+                    "Function": {
+                        "Type": "AWS::Lambda::Function",
+                        "Properties": {
+                            "FunctionName": name,
+                            "Runtime": "python3.11",
+                            "Handler": "index.handler",
+                            "Role": ROLE,
+                            "Timeout": 30,
+                            "Code": {"ZipFile": APP},
+                            "VpcConfig": {"SubnetIds": [red["SubnetId"]], "SecurityGroupIds": [{"Ref": "Group"}]},
+                        },
+                    },
+                }
+            }
+        )
 
     def ended(status):
         stack = lambda: stacks.describe_stacks(StackName=made)["Stacks"][0]["StackStatus"]
@@ -305,7 +420,9 @@ def test_a_stack_has_security_groups_and_leaves_none(site, name):
     assert reached() == [7001]
     stacks.update_stack(StackName=name, TemplateBody=template(70_000))
     ended("UPDATE_ROLLBACK_COMPLETE")
-    (kept,) = site.ec2.describe_security_groups(Filters=[{"Name": "group-name", "Values": [f"{name}-*"]}])["SecurityGroups"]
+    (kept,) = site.ec2.describe_security_groups(Filters=[{"Name": "group-name", "Values": [f"{name}-*"]}])[
+        "SecurityGroups"
+    ]
     assert [rule["ToPort"] for rule in kept["IpPermissionsEgress"]] == [7001]
     stacks.update_stack(StackName=name, TemplateBody=template(7002))
     ended("UPDATE_COMPLETE")

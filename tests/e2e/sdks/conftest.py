@@ -13,5 +13,11 @@ def env(cluster, tmp_path_factory):
     for name, files in PACKAGES.items():
         (zips / f"{name}.zip").write_bytes(zipped(files))
     env = {name: value for name, value in cluster.env().items() if name not in ("AWS_PROFILE", "AWS_SESSION_TOKEN")}
-    return {**env, "AWS_REGION": env["AWS_DEFAULT_REGION"], "AWS_EC2_METADATA_DISABLED": "true", "HEARTH_SDK_ZIPS": str(zips),
-            "AWS_CONFIG_FILE": os.devnull, "AWS_SHARED_CREDENTIALS_FILE": os.devnull}
+    return {
+        **env,
+        "AWS_REGION": env["AWS_DEFAULT_REGION"],
+        "AWS_EC2_METADATA_DISABLED": "true",
+        "HEARTH_SDK_ZIPS": str(zips),
+        "AWS_CONFIG_FILE": os.devnull,
+        "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
+    }

@@ -1,4 +1,5 @@
-"""Powertools for AWS Lambda, unmodified, in Python and in TypeScript. The AWS CLI reads their metrics, and Logs Insights their logs."""
+"""Powertools for AWS Lambda, unmodified, in Python and in TypeScript. The AWS CLI reads their metrics, and Logs
+Insights their logs."""
 
 import json
 import shutil
@@ -57,8 +58,16 @@ def test_metrics_and_logs_are_read_again(cluster, client, name, tmp_path, instal
     runtime = install(folder)
     files = {str(file.relative_to(folder)): file.read_bytes() for file in folder.rglob("*") if file.is_file()}
     variables = {"POWERTOOLS_SERVICE_NAME": "shop", "POWERTOOLS_METRICS_NAMESPACE": name}
-    create(client, name, files, runtime=runtime, MemorySize=1024, Timeout=30, Environment={"Variables": variables},
-           LoggingConfig={"LogFormat": log_format})
+    create(
+        client,
+        name,
+        files,
+        runtime=runtime,
+        MemorySize=1024,
+        Timeout=30,
+        Environment={"Variables": variables},
+        LoggingConfig={"LogFormat": log_format},
+    )
     begun = int(time.time()) - 60
     for price in PRICES:
         answer, got = invoke(client, name, {"price": price})
@@ -68,14 +77,43 @@ def test_metrics_and_logs_are_read_again(cluster, client, name, tmp_path, instal
         return json.loads(run([sys.executable, "-m", "awscli", *map(str, words)], PROGRAM_SECONDS, env=cluster.env()))
 
     def total(metric, *dimensions):
-        found = aws("cloudwatch", "get-metric-statistics", "--namespace", name, "--metric-name", metric, "--statistics", "Sum", "--period", 60,
-                    "--start-time", begun, "--end-time", begun + 3_600, "--dimensions", "Name=service,Value=shop", *dimensions)
+        found = aws(
+            "cloudwatch",
+            "get-metric-statistics",
+            "--namespace",
+            name,
+            "--metric-name",
+            metric,
+            "--statistics",
+            "Sum",
+            "--period",
+            60,
+            "--start-time",
+            begun,
+            "--end-time",
+            begun + 3_600,
+            "--dimensions",
+            "Name=service,Value=shop",
+            *dimensions,
+        )
         return sum(point["Sum"] for point in found["Datapoints"])
 
     until(lambda: total("price") == sum(PRICES), "the metric has all prices")
     assert total("ColdStart", f"Name=function_name,Value={name}") >= 1
     query = "filter message = 'an order' | stats sum(price) as total by function_name"
-    asked = aws("logs", "start-query", "--log-group-name", f"/aws/lambda/{name}", "--start-time", begun, "--end-time", begun + 3_600,
-                "--query-string", query)
-    (row,) = until(lambda: aws("logs", "get-query-results", "--query-id", asked["queryId"])["results"], "the query has its result")
+    asked = aws(
+        "logs",
+        "start-query",
+        "--log-group-name",
+        f"/aws/lambda/{name}",
+        "--start-time",
+        begun,
+        "--end-time",
+        begun + 3_600,
+        "--query-string",
+        query,
+    )
+    (row,) = until(
+        lambda: aws("logs", "get-query-results", "--query-id", asked["queryId"])["results"], "the query has its result"
+    )
     assert {cell["field"]: cell["value"] for cell in row} == {"function_name": name, "total": str(sum(PRICES))}

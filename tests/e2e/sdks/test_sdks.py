@@ -1,6 +1,6 @@
-"""Official SDKs, unmodified, against a cluster: programs of tests/sdk/ with the test runner of their language. Each program is
-one test here, and its output is told when it fails. Packages go to target/sdk/, pinned by the lock files beside the programs.
-SAM CLI is here for its size."""
+"""Official SDKs, unmodified, against a cluster: programs of tests/sdk/ with the test runner of their language. Each
+program is one test here, and its output is told when it fails. Packages go to target/sdk/, pinned by the lock files
+beside the programs. SAM CLI is here for its size."""
 
 import json
 import re
@@ -98,8 +98,16 @@ def test_sam_deploys_an_application(sam, env, cluster, name, tmp_path):
 
     def deployed():
         run_sam("build")
-        run_sam("deploy", "--stack-name", name, "--resolve-s3", "--capabilities", "CAPABILITY_IAM", "--no-confirm-changeset",
-             "--no-fail-on-empty-changeset")
+        run_sam(
+            "deploy",
+            "--stack-name",
+            name,
+            "--resolve-s3",
+            "--capabilities",
+            "CAPABILITY_IAM",
+            "--no-confirm-changeset",
+            "--no-fail-on-empty-changeset",
+        )
         stack = cluster.client(service="cloudformation").describe_stacks(StackName=name)["Stacks"][0]
         return stack["Outputs"][0]["OutputValue"]
 

@@ -1,5 +1,5 @@
-"""Terraform with its provider for AWS, both unmodified, makes examples/terraform/ on a cluster. A plan after it without a change is
-the check that documents are as AWS's."""
+"""Terraform with its provider for AWS, both unmodified, makes examples/terraform/ on a cluster. A plan after it without
+a change is the check that documents are as AWS's."""
 
 import json
 import os
@@ -52,20 +52,37 @@ class Terraform:
         settings = directory / "settings.tfrc"
         settings.write_text(f'provider_installation {{\n  filesystem_mirror {{\n    path = "{MIRROR}"\n  }}\n}}\n')
         variables = {"endpoint": cluster.info["endpoint"], "queues": services.url}
-        kept = {name: value for name, value in cluster.env().items() if not name.startswith(("TF_", "AWS_ENDPOINT", "AWS_PROFILE"))}
-        self.env = {**kept, **{f"TF_VAR_{name}": value for name, value in variables.items()}, "TF_CLI_CONFIG_FILE": str(settings),
-                    "TF_IN_AUTOMATION": "1", "CHECKPOINT_DISABLE": "1", "AWS_EC2_METADATA_DISABLED": "true",
-                    "AWS_CONFIG_FILE": os.devnull, "AWS_SHARED_CREDENTIALS_FILE": os.devnull}
+        kept = {
+            name: value
+            for name, value in cluster.env().items()
+            if not name.startswith(("TF_", "AWS_ENDPOINT", "AWS_PROFILE"))
+        }
+        self.env = {
+            **kept,
+            **{f"TF_VAR_{name}": value for name, value in variables.items()},
+            "TF_CLI_CONFIG_FILE": str(settings),
+            "TF_IN_AUTOMATION": "1",
+            "CHECKPOINT_DISABLE": "1",
+            "AWS_EC2_METADATA_DISABLED": "true",
+            "AWS_CONFIG_FILE": os.devnull,
+            "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
+        }
         self.pack((EXAMPLE / "function" / "app.py").read_text())
-        (self.directory / "layer.zip").write_bytes(zipped({"python/words.py": (EXAMPLE / "layer/python/words.py").read_text()}))
+        (self.directory / "layer.zip").write_bytes(
+            zipped({"python/words.py": (EXAMPLE / "layer/python/words.py").read_text()})
+        )
 
     def pack(self, code):
         (self.directory / "function.zip").write_bytes(zipped({"app.py": code}))
 
     def __call__(self, *words, expected=0):
-        done = subprocess.run(["terraform", *words], cwd=self.directory, env=self.env, capture_output=True, text=True, timeout=SECONDS)
+        done = subprocess.run(
+            ["terraform", *words], cwd=self.directory, env=self.env, capture_output=True, text=True, timeout=SECONDS
+        )
         if done.returncode != expected:
-            pytest.fail(f"terraform {' '.join(words)} ended with {done.returncode}:\n{done.stdout}{done.stderr}", pytrace=False)
+            pytest.fail(
+                f"terraform {' '.join(words)} ended with {done.returncode}:\n{done.stdout}{done.stderr}", pytrace=False
+            )
         return done.stdout
 
     def apply(self):
@@ -89,15 +106,24 @@ def opened(url):
 
 
 def messages(cluster, group, pattern):
-    return [event["message"] for event in cluster.client(service="logs").filter_log_events(
-        logGroupName=group, filterPattern=pattern)["events"]]
+    return [
+        event["message"]
+        for event in cluster.client(service="logs").filter_log_events(logGroupName=group, filterPattern=pattern)[
+            "events"
+        ]
+    ]
 
 
 def left(cluster, name):
     """What an account still has that is named so."""
     client, iam, logs = (cluster.client(service=service) for service in ("lambda", "iam", "logs"))
-    documents = [*client.list_functions()["Functions"], *client.list_layers()["Layers"], *iam.list_roles()["Roles"],
-                 *client.list_event_source_mappings()["EventSourceMappings"], *logs.describe_log_groups()["logGroups"]]
+    documents = [
+        *client.list_functions()["Functions"],
+        *client.list_layers()["Layers"],
+        *iam.list_roles()["Roles"],
+        *client.list_event_source_mappings()["EventSourceMappings"],
+        *logs.describe_log_groups()["logGroups"],
+    ]
     return [document for document in documents if name in str(document)]
 
 
@@ -177,7 +203,12 @@ def test_alarms_watch_a_function_in_a_vpc(cluster, terraform):
         found = cloudwatch.describe_alarms(AlarmTypes=["MetricAlarm", "CompositeAlarm"], **members)
         return sorted(alarm["AlarmName"] for alarm in found["MetricAlarms"] + found["CompositeAlarms"])
 
-    until(lambda: alarms(StateValue="ALARM") == ["both", "error-rate", "logged"], "all alarms go off", timeout=150, every=1)
+    until(
+        lambda: alarms(StateValue="ALARM") == ["both", "error-rate", "logged"],
+        "all alarms go off",
+        timeout=150,
+        every=1,
+    )
     terraform("destroy", "-auto-approve", "-input=false", "-no-color")
     assert (alarms(), left(cluster, "watched")) == ([], [])
 

@@ -1,5 +1,5 @@
-"""Deployment tools, unmodified, each with a starter project: deploy, change, remove. Their packages go to target/sdk/, pinned in
-tests/sdk/tools/ and below."""
+"""Deployment tools, unmodified, each with a starter project: deploy, change, remove. Their packages go to target/sdk/,
+pinned in tests/sdk/tools/ and below."""
 
 import contextlib
 import json
@@ -111,8 +111,15 @@ class Project:
         """Runs a tool that deploys each change. It has begun to watch when it prints `ready`."""
         log = self.folder.parent / f"{self.folder.name}-watch.log"
         with log.open("w") as out:
-            tool = subprocess.Popen([str(word) for word in command], cwd=self.folder, env=self.env, stdout=out, stderr=out,
-                                    stdin=subprocess.DEVNULL, start_new_session=True)
+            tool = subprocess.Popen(
+                [str(word) for word in command],
+                cwd=self.folder,
+                env=self.env,
+                stdout=out,
+                stderr=out,
+                stdin=subprocess.DEVNULL,
+                start_new_session=True,
+            )
         try:
             until(lambda: tool.poll() is not None or ready in log.read_text(), f"{log} has {ready}", PROGRAM_SECONDS)
             assert tool.poll() is None, log.read_text()
@@ -134,7 +141,9 @@ class Project:
 
 
 def left(cluster, name):
-    return [one["FunctionName"] for one in cluster.client().list_functions()["Functions"] if name in one["FunctionName"]]
+    return [
+        one["FunctionName"] for one in cluster.client().list_functions()["Functions"] if name in one["FunctionName"]
+    ]
 
 
 def test_sam(env, cluster, name, tmp_path):
@@ -153,14 +162,18 @@ def test_sam(env, cluster, name, tmp_path):
     outputs = json.loads(project.tell(sam, "list", "stack-outputs", "--stack-name", name, "--output", "json"))
     url = next(one["OutputValue"] for one in outputs if one["OutputKey"] == "HelloWorldApi")
     project.answers(url, "hello world")
-    assert url.removesuffix("/hello/") in project.tell(sam, "list", "endpoints", "--stack-name", name, "--output", "json")
+    assert url.removesuffix("/hello/") in project.tell(
+        sam, "list", "endpoints", "--stack-name", name, "--output", "json"
+    )
     until(lambda: "REPORT RequestId" in project.tell(sam, "logs", "--stack-name", name), "the function's lines")
     code.write_text(code.read_text().replace("hello world", "again"))
     project.tell(sam, "build")
     project.tell(sam, "deploy")
     project.answers(url, "again")
     (project.folder / "accept").write_text("y\n")
-    with project.watching("sh", "-c", f"{sam} sync --watch --no-dependency-layer --stack-name {name} <accept", ready="Finished syncing"):
+    with project.watching(
+        "sh", "-c", f"{sam} sync --watch --no-dependency-layer --stack-name {name} <accept", ready="Finished syncing"
+    ):
         code.write_text(code.read_text().replace("again", "watched"))
         project.answers(url, "watched")
     project.tell(sam, "delete", "--stack-name", name, "--no-prompts")
@@ -169,11 +182,23 @@ def test_sam(env, cluster, name, tmp_path):
 
 def test_sam_deletes_nested_stacks(env, cluster, name, tmp_path):
     sam, project = venv(SAM) / "bin/sam", Project(tmp_path, env, cluster, SAM_CLI_TELEMETRY="0")
-    (tmp_path / "child.yaml").write_text(f"Resources: {{Queue: {{Type: AWS::SQS::Queue, Properties: {{QueueName: {name}}}}}}}")
+    (tmp_path / "child.yaml").write_text(
+        f"Resources: {{Queue: {{Type: AWS::SQS::Queue, Properties: {{QueueName: {name}}}}}}}"
+    )
     (tmp_path / "template.yaml").write_text(
-        "Transform: AWS::Serverless-2016-10-31\nResources: {Child: {Type: AWS::Serverless::Application, Properties: {Location: child.yaml}}}")
+        "Transform: AWS::Serverless-2016-10-31\nResources: {Child: {Type: AWS::Serverless::Application, Properties: {Location: child.yaml}}}"
+    )
     queues = lambda: cluster.client(service="sqs").list_queues(QueueNamePrefix=name).get("QueueUrls")
-    project.tell(sam, "deploy", "--stack-name", name, "--resolve-s3", "--capabilities", "CAPABILITY_IAM", "CAPABILITY_AUTO_EXPAND")
+    project.tell(
+        sam,
+        "deploy",
+        "--stack-name",
+        name,
+        "--resolve-s3",
+        "--capabilities",
+        "CAPABILITY_IAM",
+        "CAPABILITY_AUTO_EXPAND",
+    )
     assert queues()
     project.tell(sam, "delete", "--stack-name", name, "--no-prompts")
     assert not queues()
@@ -262,8 +287,14 @@ def test_zappa(env, cluster, tmp_path):
     bin = venv(ZAPPA) / "bin"
     code = tmp_path / "app.py"
     code.write_text(WSGI)
-    settings = {"app_function": "app.app", "aws_region": env["AWS_REGION"], "project_name": "greeter-z", "runtime": "python3.11",
-                "s3_bucket": "zappa-greeter", "touch": False}
+    settings = {
+        "app_function": "app.app",
+        "aws_region": env["AWS_REGION"],
+        "project_name": "greeter-z",
+        "runtime": "python3.11",
+        "s3_bucket": "zappa-greeter",
+        "touch": False,
+    }
     (tmp_path / "zappa_settings.json").write_text(json.dumps({"dev": settings}))
     project = Project(tmp_path, env, cluster, VIRTUAL_ENV=str(bin.parent), PATH=f"{bin}:{env['PATH']}")
     output = project.tell(bin / "zappa", "deploy", "dev")

@@ -75,8 +75,19 @@ def test_the_life_of_a_secret(secrets, unique):
 
 def test_the_aws_cli_reads_a_secret(cluster, secrets, unique):
     secrets.create_secret(Name=unique, SecretString='{"password": "p"}')
-    command = [str(ROOT / ".venv/bin/aws"), "--endpoint-url", cluster.info["endpoint"], "secretsmanager", "get-secret-value",
-               "--secret-id", unique, "--query", "SecretString", "--output", "text"]
+    command = [
+        str(ROOT / ".venv/bin/aws"),
+        "--endpoint-url",
+        cluster.info["endpoint"],
+        "secretsmanager",
+        "get-secret-value",
+        "--secret-id",
+        unique,
+        "--query",
+        "SecretString",
+        "--output",
+        "text",
+    ]
     done = subprocess.run(command, capture_output=True, text=True, env={**os.environ, **cluster.env()}, timeout=60)
     assert (done.returncode, done.stdout) == (0, '{"password": "p"}\n'), done.stderr
 
@@ -115,17 +126,25 @@ def test_a_function_rotates_a_secret(cluster, client, secrets, unique, name):
     statements = [allow("secretsmanager:*", made["ARN"]), allow("secretsmanager:GetRandomPassword")]
     iam.put_role_policy(RoleName=name, PolicyName="p", PolicyDocument=document(*statements))
     function = client.create_function(
-        FunctionName=name, Runtime="python3.11", Role=role["Arn"], Handler="app.handler", Timeout=60, MemorySize=512,
+        FunctionName=name,
+        Runtime="python3.11",
+        Role=role["Arn"],
+        Handler="app.handler",
+        Timeout=60,
+        MemorySize=512,
         Code={"ZipFile": zipped({"app.py": ROTATION})},
     )["FunctionArn"]
     active(client, name)
 
     request = dict(SecretId=unique, RotationLambdaARN=function, RotationRules={"AutomaticallyAfterDays": 30})
-    text = ("Secrets Manager cannot invoke the specified Lambda function. Ensure that the function policy grants access to the "
-            "principal secretsmanager.amazonaws.com.")
+    text = (
+        "Secrets Manager cannot invoke the specified Lambda function. Ensure that the function policy grants access to the "
+        "principal secretsmanager.amazonaws.com."
+    )
     assert refused(secrets.rotate_secret, **request) == ("AccessDeniedException", text, 400)
-    client.add_permission(FunctionName=name, StatementId="s", Action="lambda:InvokeFunction",
-                          Principal="secretsmanager.amazonaws.com")
+    client.add_permission(
+        FunctionName=name, StatementId="s", Action="lambda:InvokeFunction", Principal="secretsmanager.amazonaws.com"
+    )
 
     version = until(lambda: secrets.rotate_secret(**request), "the permission is known")["VersionId"]
     described = until(lambda: rotated(secrets, unique), "the secret is rotated")

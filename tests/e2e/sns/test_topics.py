@@ -18,8 +18,10 @@ import json
 def handler(event, context):
     print(json.dumps(event))
 """
-TRUST = {"Version": "2012-10-17", "Statement": [
-    {"Effect": "Allow", "Principal": {"Service": "scheduler.amazonaws.com"}, "Action": "sts:AssumeRole"}]}
+TRUST = {
+    "Version": "2012-10-17",
+    "Statement": [{"Effect": "Allow", "Principal": {"Service": "scheduler.amazonaws.com"}, "Action": "sts:AssumeRole"}],
+}
 
 
 @pytest.fixture(scope="module")
@@ -59,8 +61,13 @@ def make_queue(sqs, name, topic=None):
     url = sqs.create_queue(QueueName=name)["QueueUrl"]
     arn = sqs.get_queue_attributes(QueueUrl=url, AttributeNames=["QueueArn"])["Attributes"]["QueueArn"]
     if topic:
-        statement = {"Effect": "Allow", "Principal": {"Service": "sns.amazonaws.com"}, "Action": "sqs:SendMessage",
-                     "Resource": arn, "Condition": {"ArnEquals": {"aws:SourceArn": topic}}}
+        statement = {
+            "Effect": "Allow",
+            "Principal": {"Service": "sns.amazonaws.com"},
+            "Action": "sqs:SendMessage",
+            "Resource": arn,
+            "Condition": {"ArnEquals": {"aws:SourceArn": topic}},
+        }
         policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
         sqs.set_queue_attributes(QueueUrl=url, Attributes={"Policy": policy})
     return url, arn
@@ -90,11 +97,21 @@ def test_a_message_reaches_a_function_a_queue_and_a_web_server(cluster, sqs, web
     topic = sns.create_topic(Name="orders")["TopicArn"]
     queued, queue_arn = make_queue(sqs, "queued", topic)
     function = create(functions, "ship", {"app.py": APP})["FunctionArn"]
-    functions.add_permission(FunctionName="ship", StatementId="sns", Action="lambda:InvokeFunction",
-                             Principal="sns.amazonaws.com", SourceArn=topic)
+    functions.add_permission(
+        FunctionName="ship",
+        StatementId="sns",
+        Action="lambda:InvokeFunction",
+        Principal="sns.amazonaws.com",
+        SourceArn=topic,
+    )
     address, got = web
     sns.subscribe(TopicArn=topic, Protocol="lambda", Endpoint=function)
-    sns.subscribe(TopicArn=topic, Protocol="sqs", Endpoint=queue_arn, Attributes={"FilterPolicy": '{"size": [{"numeric": [">", 3]}]}'})
+    sns.subscribe(
+        TopicArn=topic,
+        Protocol="sqs",
+        Endpoint=queue_arn,
+        Attributes={"FilterPolicy": '{"size": [{"numeric": [">", 3]}]}'},
+    )
     assert sns.subscribe(TopicArn=topic, Protocol="http", Endpoint=address)["SubscriptionArn"] == "pending confirmation"
     kind, asked = got.get(timeout=30)
     assert kind == "SubscriptionConfirmation"
@@ -126,7 +143,9 @@ def test_a_schedule_calls_with_its_role_and_goes(cluster, sqs):
     policy = json.dumps({"Version": "2012-10-17", "Statement": [allowed]})
     iam.put_role_policy(RoleName="ticker", PolicyName="send", PolicyDocument=policy)
     target = {"Arn": arn, "RoleArn": role, "Input": '{"of": "<aws.scheduler.schedule-arn>"}'}
-    made = scheduler.create_schedule(Name="tick", ScheduleExpression="rate(1 minute)", Target=target, FlexibleTimeWindow={"Mode": "OFF"})
+    made = scheduler.create_schedule(
+        Name="tick", ScheduleExpression="rate(1 minute)", Target=target, FlexibleTimeWindow={"Mode": "OFF"}
+    )
     assert receive(sqs, ticks, "the schedule began at once") == {"of": made["ScheduleArn"]}
     scheduler.delete_schedule(Name="tick")
     assert scheduler.list_schedules()["Schedules"] == []

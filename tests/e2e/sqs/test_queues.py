@@ -27,8 +27,10 @@ def cluster(tmp_path_factory):
     cluster.stop()
 
 
-TRUST = {"Version": "2012-10-17", "Statement": [
-    {"Effect": "Allow", "Principal": {"Service": "lambda.amazonaws.com"}, "Action": "sts:AssumeRole"}]}
+TRUST = {
+    "Version": "2012-10-17",
+    "Statement": [{"Effect": "Allow", "Principal": {"Service": "lambda.amazonaws.com"}, "Action": "sts:AssumeRole"}],
+}
 POLICY = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "sqs:*", "Resource": "*"}]}
 
 
@@ -67,9 +69,21 @@ def take(sqs, url, count):
 
 def test_wildcards_select_the_attributes_of_a_message(sqs, name):
     url = sqs.create_queue(QueueName=name)["QueueUrl"]
-    sqs.send_message(QueueUrl=url, MessageBody="m", MessageAttributes={key: {"DataType": "String", "StringValue": "v"} for key in ("a.b", "c")})
-    for pattern, keys in [("*", {"a.b", "c"}), (".*", {"a.b", "c"}), ("All", {"a.b", "c"}), ("a.*", {"a.b"}), ("c", {"c"})]:
-        [message] = sqs.receive_message(QueueUrl=url, MessageAttributeNames=[pattern], VisibilityTimeout=0, WaitTimeSeconds=10)["Messages"]
+    sqs.send_message(
+        QueueUrl=url,
+        MessageBody="m",
+        MessageAttributes={key: {"DataType": "String", "StringValue": "v"} for key in ("a.b", "c")},
+    )
+    for pattern, keys in [
+        ("*", {"a.b", "c"}),
+        (".*", {"a.b", "c"}),
+        ("All", {"a.b", "c"}),
+        ("a.*", {"a.b"}),
+        ("c", {"c"}),
+    ]:
+        [message] = sqs.receive_message(
+            QueueUrl=url, MessageAttributeNames=[pattern], VisibilityTimeout=0, WaitTimeSeconds=10
+        )["Messages"]
         assert set(message["MessageAttributes"]) == keys, pattern
 
 
@@ -88,11 +102,15 @@ def test_older_clients_speak_the_query_protocol(cluster, sqs):
 
     def ask(form):
         request = AWSRequest("POST", url, data=form, headers={"Content-Type": "application/x-www-form-urlencoded"})
-        SigV4Auth(Credentials(info["access_key_id"], info["secret_access_key"]), "sqs", info["region"]).add_auth(request)
+        SigV4Auth(Credentials(info["access_key_id"], info["secret_access_key"]), "sqs", info["region"]).add_auth(
+            request
+        )
         answer = URLLib3Session().send(request.prepare())
         return answer.status_code, answer.text
 
-    attribute = "MessageAttribute.1.Name=a&MessageAttribute.1.Value.DataType=String&MessageAttribute.1.Value.StringValue=v"
+    attribute = (
+        "MessageAttribute.1.Name=a&MessageAttribute.1.Value.DataType=String&MessageAttribute.1.Value.StringValue=v"
+    )
     status, text = ask(f"Action=SendMessage&Version=2012-11-05&MessageBody=hello&{attribute}")
     assert status == 200 and "<SendMessageResult><MD5OfMessageBody>5d41402abc4b2a76b9719d911017c592<" in text
     status, text = ask("Action=ReceiveMessage&Version=2012-11-05&MessageAttributeName.1=All&AttributeName.1=SenderId")
@@ -131,7 +149,8 @@ def test_a_function_reads_queues_and_failures_go_to_others(cluster, functions, s
     sqs.send_message(QueueUrl=work, MessageBody="fails")
     create(functions, "fails", {"app.py": FAILS})
     functions.put_function_event_invoke_config(
-        FunctionName="fails", MaximumRetryAttempts=0, DestinationConfig={"OnFailure": {"Destination": failed_arn}})
+        FunctionName="fails", MaximumRetryAttempts=0, DestinationConfig={"OnFailure": {"Destination": failed_arn}}
+    )
     functions.invoke(FunctionName="fails", InvocationType="Event", Payload='{"order": 7}')
 
     numbers = seen(cluster, "orders", 6)
@@ -154,13 +173,29 @@ def test_messages_outlive_the_controllers(cluster, sqs):
 
 
 def test_a_fifo_queue_has_large_batches_in_provisioned_mode(cluster, sqs, name):
-    client, url = cluster.client(), sqs.create_queue(QueueName=f"{name}.fifo", Attributes={"FifoQueue": "true", "ContentBasedDeduplication": "true"})["QueueUrl"]
-    create(client, name, {"app.py": "def handler(event, context):\n    print('BATCH', len(event['Records']))\n"}, role=create_role(cluster, "lambda", allow()))
+    client, url = (
+        cluster.client(),
+        sqs.create_queue(
+            QueueName=f"{name}.fifo", Attributes={"FifoQueue": "true", "ContentBasedDeduplication": "true"}
+        )["QueueUrl"],
+    )
+    create(
+        client,
+        name,
+        {"app.py": "def handler(event, context):\n    print('BATCH', len(event['Records']))\n"},
+        role=create_role(cluster, "lambda", allow()),
+    )
     for number in range(12):
         sqs.send_message(QueueUrl=url, MessageBody=str(number), MessageGroupId=str(number))
     arn = sqs.get_queue_attributes(QueueUrl=url, AttributeNames=["QueueArn"])["Attributes"]["QueueArn"]
     mapping = {"FunctionName": name, "EventSourceArn": arn, "BatchSize": 12, "MaximumBatchingWindowInSeconds": 20}
-    assert error_of(client.create_event_source_mapping, **mapping)[1] == "Batch size must be less than or equal to 10 for FIFO queues"
+    assert (
+        error_of(client.create_event_source_mapping, **mapping)[1]
+        == "Batch size must be less than or equal to 10 for FIFO queues"
+    )
     client.create_event_source_mapping(**mapping, ProvisionedPollerConfig={"MinimumPollers": 2, "MaximumPollers": 2})
     logs = cluster.client(service="logs")
-    until(lambda: logs.filter_log_events(logGroupName=f"/aws/lambda/{name}", filterPattern='"BATCH 12"')["events"], "one batch with all messages")
+    until(
+        lambda: logs.filter_log_events(logGroupName=f"/aws/lambda/{name}", filterPattern='"BATCH 12"')["events"],
+        "one batch with all messages",
+    )

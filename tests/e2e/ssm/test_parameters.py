@@ -47,10 +47,16 @@ def test_a_parameter_has_the_answers_of_aws(ssm, path):
     parameter = ssm.get_parameter(Name=name)["Parameter"]
     assert parameter.pop("LastModifiedDate").year >= 2024
     assert parameter == {
-        "Name": name, "Type": "String", "Value": "db.local", "Version": 1, "ARN": f"{ARN}{name}", "DataType": "text",
+        "Name": name,
+        "Type": "String",
+        "Value": "db.local",
+        "Version": 1,
+        "ARN": f"{ARN}{name}",
+        "DataType": "text",
     }
     assert refused(ssm.put_parameter, Name=name, Value="x", Type="String") == (
-        "ParameterAlreadyExists", 400,
+        "ParameterAlreadyExists",
+        400,
         "The parameter already exists. To overwrite this value, set the overwrite option in the request to true.",
     )
     assert refused(ssm.get_parameter, Name=f"{path}/none") == ("ParameterNotFound", 400, "")
@@ -105,7 +111,9 @@ def test_tags(ssm, path):
     ssm.add_tags_to_resource(**resource, Tags=[{"Key": "stage", "Value": "test"}])
     ssm.remove_tags_from_resource(**resource, TagKeys=["team"])
     assert ssm.list_tags_for_resource(**resource)["TagList"] == [{"Key": "stage", "Value": "test"}]
-    found = ssm.get_paginator("describe_parameters").paginate(ParameterFilters=[{"Key": "tag:stage", "Values": ["test"]}])
+    found = ssm.get_paginator("describe_parameters").paginate(
+        ParameterFilters=[{"Key": "tag:stage", "Values": ["test"]}]
+    )
     assert name in [parameter["Name"] for page in found for parameter in page["Parameters"]]
 
 
@@ -119,8 +127,11 @@ def test_policies_name_parameters_and_paths(cluster, ssm, path):
     for name in ("own/a", "other"):
         ssm.put_parameter(Name=f"{path}/{name}", Value="v", Type="String")
     limited = boto3.client(
-        "ssm", endpoint_url=cluster.info["endpoint"], region_name=cluster.info["region"],
-        aws_access_key_id=key["AccessKeyId"], aws_secret_access_key=key["SecretAccessKey"],
+        "ssm",
+        endpoint_url=cluster.info["endpoint"],
+        region_name=cluster.info["region"],
+        aws_access_key_id=key["AccessKeyId"],
+        aws_secret_access_key=key["SecretAccessKey"],
     )
     assert value(limited, f"{path}/own/a") == "v"
     assert len(limited.get_parameters_by_path(Path=f"{path}/own")["Parameters"]) == 1
@@ -143,7 +154,16 @@ def test_the_cli_puts_and_gets(cluster, path):
         return done.stdout
 
     cli("put-parameter", "--name", f"{path}/a", "--type", "SecureString", "--value", "hush")
-    shown = cli("get-parameters-by-path", "--path", path, "--with-decryption", "--query", "Parameters[].Value", "--output", "text")
+    shown = cli(
+        "get-parameters-by-path",
+        "--path",
+        path,
+        "--with-decryption",
+        "--query",
+        "Parameters[].Value",
+        "--output",
+        "text",
+    )
     assert shown == "hush\n"
 
 

@@ -1,4 +1,5 @@
-"""The S3, DynamoDB and Kinesis servers of `hearth up`, through the gateway's one endpoint, by clients that know nothing of them."""
+"""The S3, DynamoDB and Kinesis servers of `hearth up`, through the gateway's one endpoint, by clients that know nothing
+of them."""
 
 import hashlib
 import json
@@ -17,7 +18,9 @@ PART = 8 << 20
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("embedded"), extra=["--region", "eu-central-1", "--account-id", "123456789012"]).start()
+    cluster = Cluster(
+        tmp_path_factory.mktemp("embedded"), extra=["--region", "eu-central-1", "--account-id", "123456789012"]
+    ).start()
     yield cluster
     cluster.stop()
 
@@ -50,14 +53,24 @@ def test_objects_are_written_read_listed_and_deleted(s3):
     assert s3.get_bucket_location(Bucket="objects")["LocationConstraint"] == "eu-central-1"
     keys = ["a/1", "a/2", "a/ü +&?#%.txt", "b", "c/d/e"]
     for key in keys:
-        s3.put_object(Bucket="objects", Key=key, Body=key.encode(), ContentType="text/plain", Metadata={"who": "me"}, Tagging="x=1&y=2")
+        s3.put_object(
+            Bucket="objects",
+            Key=key,
+            Body=key.encode(),
+            ContentType="text/plain",
+            Metadata={"who": "me"},
+            Tagging="x=1&y=2",
+        )
     read = s3.get_object(Bucket="objects", Key=keys[2])
     assert read["Body"].read().decode() == keys[2]
     assert (read["ContentType"], read["Metadata"], read["TagCount"]) == ("text/plain", {"who": "me"}, 2)
     assert read["ETag"] == f'"{hashlib.md5(keys[2].encode()).hexdigest()}"'
     part = s3.get_object(Bucket="objects", Key="c/d/e", Range="bytes=2-3")
     assert (part["Body"].read(), part["ContentRange"]) == (b"d/", "bytes 2-3/5")
-    assert code(s3.get_object, Bucket="objects", Key="b", IfNoneMatch=s3.head_object(Bucket="objects", Key="b")["ETag"])[1] == 304
+    assert (
+        code(s3.get_object, Bucket="objects", Key="b", IfNoneMatch=s3.head_object(Bucket="objects", Key="b")["ETag"])[1]
+        == 304
+    )
     assert code(s3.put_object, Bucket="objects", Key="b", Body=b"", IfNoneMatch="*") == ("PreconditionFailed", 412)
     assert code(s3.get_object, Bucket="objects", Key="none") == ("NoSuchKey", 404)
     assert code(s3.head_object, Bucket="none-such", Key="none")[1] == 404
@@ -73,7 +86,10 @@ def test_objects_are_written_read_listed_and_deleted(s3):
     assert [prefix["Prefix"] for prefix in rest["CommonPrefixes"]] == ["c/"]
 
     s3.copy_object(Bucket="objects", Key="copy", CopySource={"Bucket": "objects", "Key": keys[2]})
-    assert s3.get_object_tagging(Bucket="objects", Key="copy")["TagSet"] == [{"Key": "x", "Value": "1"}, {"Key": "y", "Value": "2"}]
+    assert s3.get_object_tagging(Bucket="objects", Key="copy")["TagSet"] == [
+        {"Key": "x", "Value": "1"},
+        {"Key": "y", "Value": "2"},
+    ]
     copy = {"Bucket": "objects", "Key": "copy", "CopySource": {"Bucket": "objects", "Key": keys[0]}}
     assert code(s3.copy_object, IfNoneMatch="*", **copy) == ("PreconditionFailed", 412)
     assert s3.head_object(Bucket="objects", Key="copy")["TagCount"] == 2
@@ -112,7 +128,9 @@ def test_a_bucket_may_be_part_of_the_host(cluster, s3, monkeypatch):
     make(s3, "by-host")
     # Not every resolver knows the names below localhost.
     resolve = socket.getaddrinfo
-    monkeypatch.setattr(socket, "getaddrinfo", lambda host, *more, **named: resolve(host.removeprefix("by-host."), *more, **named))
+    monkeypatch.setattr(
+        socket, "getaddrinfo", lambda host, *more, **named: resolve(host.removeprefix("by-host."), *more, **named)
+    )
     port = cluster.info["endpoint"].rsplit(":", 1)[1]
     by_host = cluster.client(f"http://localhost:{port}", "s3", s3={"addressing_style": "virtual"})
     by_host.put_object(Bucket="by-host", Key="k", Body=b"v")
@@ -150,7 +168,10 @@ def test_versions_are_kept_where_a_bucket_has_them(s3):
     assert marker["DeleteMarker"]
     assert code(s3.get_object, Bucket="versions", Key="k") == ("NoSuchKey", 404)
     assert "Contents" not in s3.list_objects_v2(Bucket="versions")
-    read = {version: s3.get_object(Bucket="versions", Key="k", VersionId=version)["Body"].read() for version in (first, "null")}
+    read = {
+        version: s3.get_object(Bucket="versions", Key="k", VersionId=version)["Body"].read()
+        for version in (first, "null")
+    }
     assert read == {first: b"1", "null": b"0"}
     pages = s3.get_paginator("list_object_versions").paginate(Bucket="versions", PaginationConfig={"PageSize": 1})
     pages = list(pages)
@@ -185,14 +206,19 @@ def test_settings_of_buckets_are_read_back(s3):
     make(s3, "settings")
     place = {"Bucket": "settings"}
     assert s3.get_public_access_block(**place)["PublicAccessBlockConfiguration"]["BlockPublicAcls"]
-    assert s3.get_bucket_ownership_controls(**place)["OwnershipControls"]["Rules"] == [{"ObjectOwnership": "BucketOwnerEnforced"}]
+    assert s3.get_bucket_ownership_controls(**place)["OwnershipControls"]["Rules"] == [
+        {"ObjectOwnership": "BucketOwnerEnforced"}
+    ]
     assert s3.get_bucket_acl(**place)["Grants"][0]["Permission"] == "FULL_CONTROL"
     [encryption] = s3.get_bucket_encryption(**place)["ServerSideEncryptionConfiguration"]["Rules"]
     assert encryption["ApplyServerSideEncryptionByDefault"] == {"SSEAlgorithm": "AES256"}
     for read, missing in [
-        (s3.get_bucket_policy, "NoSuchBucketPolicy"), (s3.get_bucket_cors, "NoSuchCORSConfiguration"),
-        (s3.get_bucket_lifecycle_configuration, "NoSuchLifecycleConfiguration"), (s3.get_bucket_tagging, "NoSuchTagSet"),
-        (s3.get_bucket_website, "NoSuchWebsiteConfiguration"), (s3.get_bucket_replication, "ReplicationConfigurationNotFoundError"),
+        (s3.get_bucket_policy, "NoSuchBucketPolicy"),
+        (s3.get_bucket_cors, "NoSuchCORSConfiguration"),
+        (s3.get_bucket_lifecycle_configuration, "NoSuchLifecycleConfiguration"),
+        (s3.get_bucket_tagging, "NoSuchTagSet"),
+        (s3.get_bucket_website, "NoSuchWebsiteConfiguration"),
+        (s3.get_bucket_replication, "ReplicationConfigurationNotFoundError"),
     ]:
         assert code(read, **place) == (missing, 404)
     rules = [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]
@@ -223,8 +249,12 @@ def test_a_user_reaches_the_bucket_of_its_policy_alone(cluster, s3):
     iam.put_user_policy(UserName="reader", PolicyName="mine", PolicyDocument=json.dumps(policy))
     key = iam.create_access_key(UserName="reader")["AccessKey"]
     user = boto3.client(
-        "s3", endpoint_url=cluster.info["endpoint"], region_name="eu-central-1", aws_access_key_id=key["AccessKeyId"],
-        aws_secret_access_key=key["SecretAccessKey"], config=botocore.config.Config(retries={"max_attempts": 0}),
+        "s3",
+        endpoint_url=cluster.info["endpoint"],
+        region_name="eu-central-1",
+        aws_access_key_id=key["AccessKeyId"],
+        aws_secret_access_key=key["SecretAccessKey"],
+        config=botocore.config.Config(retries={"max_attempts": 0}),
     )
     until(lambda: user.put_object(Bucket="mine", Key="k", Body=b"v"), "the policy is known")
     assert user.list_objects_v2(Bucket="mine")["KeyCount"] == 1
@@ -233,7 +263,9 @@ def test_a_user_reaches_the_bucket_of_its_policy_alone(cluster, s3):
 
     # The policy of a bucket allows more than those of the user, and denies what they allow.
     reader = "arn:aws:iam::123456789012:user/reader"
-    s3.put_bucket_policy(Bucket="theirs", Policy=bucket_policy("Allow", reader, "s3:PutObject", "arn:aws:s3:::theirs/*"))
+    s3.put_bucket_policy(
+        Bucket="theirs", Policy=bucket_policy("Allow", reader, "s3:PutObject", "arn:aws:s3:::theirs/*")
+    )
     user.put_object(Bucket="theirs", Key="k", Body=b"v")
     assert code(user.list_objects_v2, Bucket="theirs") == ("AccessDenied", 403)
     s3.put_bucket_policy(Bucket="mine", Policy=bucket_policy("Deny", "*", "s3:PutObject", "arn:aws:s3:::mine/*"))
@@ -246,8 +278,13 @@ def test_tables_have_this_clusters_arns_and_a_stream(cluster):
     tables = cluster.client(service="dynamodb")
     key = [{"AttributeName": "id", "KeyType": "HASH"}, {"AttributeName": "at", "KeyType": "RANGE"}]
     tables.create_table(
-        TableName="orders", KeySchema=key, BillingMode="PAY_PER_REQUEST",
-        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}, {"AttributeName": "at", "AttributeType": "N"}],
+        TableName="orders",
+        KeySchema=key,
+        BillingMode="PAY_PER_REQUEST",
+        AttributeDefinitions=[
+            {"AttributeName": "id", "AttributeType": "S"},
+            {"AttributeName": "at", "AttributeType": "N"},
+        ],
         StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_AND_OLD_IMAGES"},
     )
     tables.get_waiter("table_exists").wait(TableName="orders", WaiterConfig={"Delay": 1})
@@ -263,7 +300,9 @@ def test_tables_have_this_clusters_arns_and_a_stream(cluster):
         tables.put_item(TableName="orders", Item=item(at))
     assert tables.get_item(TableName="orders", Key={"id": {"S": "a"}, "at": {"N": "1"}})["Item"] == item(1)
     found = tables.query(
-        TableName="orders", KeyConditionExpression="id = :id AND #at > :at", ExpressionAttributeNames={"#at": "at"},
+        TableName="orders",
+        KeyConditionExpression="id = :id AND #at > :at",
+        ExpressionAttributeNames={"#at": "at"},
         ExpressionAttributeValues={":id": {"S": "a"}, ":at": {"N": "0"}},
     )
     assert found["Items"] == [item(1), item(2)]
@@ -275,7 +314,9 @@ def test_tables_have_this_clusters_arns_and_a_stream(cluster):
     assert arn.startswith(table["TableArn"] + "/stream/")
     assert [stream["StreamArn"] for stream in streams.list_streams(TableName="orders")["Streams"]] == [arn]
     [shard] = streams.describe_stream(StreamArn=arn)["StreamDescription"]["Shards"]
-    iterator = streams.get_shard_iterator(StreamArn=arn, ShardId=shard["ShardId"], ShardIteratorType="TRIM_HORIZON")["ShardIterator"]
+    iterator = streams.get_shard_iterator(StreamArn=arn, ShardId=shard["ShardId"], ShardIteratorType="TRIM_HORIZON")[
+        "ShardIterator"
+    ]
     records = streams.get_records(ShardIterator=iterator)["Records"]
     assert [record["dynamodb"]["NewImage"] for record in records] == [item(at) for at in range(3)]
     assert {record["awsRegion"] for record in records} == {"eu-central-1"}
@@ -285,18 +326,26 @@ def test_records_of_kinesis_are_read_in_the_order_of_their_keys(cluster):
     kinesis = cluster.client(service="kinesis")
     kinesis.create_stream(StreamName="clicks", ShardCount=2)
     kinesis.get_waiter("stream_exists").wait(StreamName="clicks")
-    put = kinesis.put_records(StreamName="clicks", Records=[{"Data": f"{at}".encode(), "PartitionKey": "a"} for at in range(3)])
+    put = kinesis.put_records(
+        StreamName="clicks", Records=[{"Data": f"{at}".encode(), "PartitionKey": "a"} for at in range(3)]
+    )
     assert put["FailedRecordCount"] == 0
     [shard] = {record["ShardId"] for record in put["Records"]}
-    iterator = kinesis.get_shard_iterator(StreamName="clicks", ShardId=shard, ShardIteratorType="TRIM_HORIZON")["ShardIterator"]
+    iterator = kinesis.get_shard_iterator(StreamName="clicks", ShardId=shard, ShardIteratorType="TRIM_HORIZON")[
+        "ShardIterator"
+    ]
     found = kinesis.get_records(ShardIterator=iterator, Limit=2)
     assert [record["Data"] for record in found["Records"]] == [b"0", b"1"]
     rest = kinesis.get_records(ShardIterator=found["NextShardIterator"])["Records"]
-    assert [(record["Data"], record["SequenceNumber"]) for record in rest] == [(b"2", put["Records"][2]["SequenceNumber"])]
+    assert [(record["Data"], record["SequenceNumber"]) for record in rest] == [
+        (b"2", put["Records"][2]["SequenceNumber"])
+    ]
     arn = kinesis.describe_stream_summary(StreamName="clicks")["StreamDescriptionSummary"]["StreamARN"]
     assert arn == "arn:aws:kinesis:eu-central-1:123456789012:stream/clicks"
     consumer = kinesis.register_stream_consumer(StreamARN=arn, ConsumerName="c")["Consumer"]["ConsumerARN"]
-    events = kinesis.subscribe_to_shard(ConsumerARN=consumer, ShardId=shard, StartingPosition={"Type": "LATEST"})["EventStream"]
+    events = kinesis.subscribe_to_shard(ConsumerARN=consumer, ShardId=shard, StartingPosition={"Type": "LATEST"})[
+        "EventStream"
+    ]
     kinesis.put_record(StreamName="clicks", Data=b"3", PartitionKey="a")
     assert next(record["Data"] for event in events for record in event["SubscribeToShardEvent"]["Records"]) == b"3"
     events.close()
@@ -306,11 +355,19 @@ def test_records_of_firehose_become_an_object(cluster, s3):
     make(s3, "logs")
     iam = cluster.client(service="iam")
     trust = {"Effect": "Allow", "Principal": {"Service": "firehose.amazonaws.com"}, "Action": "sts:AssumeRole"}
-    role = iam.create_role(RoleName="firehose", AssumeRolePolicyDocument=json.dumps({"Version": "2012-10-17", "Statement": trust}))["Role"]
+    role = iam.create_role(
+        RoleName="firehose", AssumeRolePolicyDocument=json.dumps({"Version": "2012-10-17", "Statement": trust})
+    )["Role"]
     write = {"Effect": "Allow", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::logs/*"}
-    iam.put_role_policy(RoleName="firehose", PolicyName="p", PolicyDocument=json.dumps({"Version": "2012-10-17", "Statement": write}))
+    iam.put_role_policy(
+        RoleName="firehose", PolicyName="p", PolicyDocument=json.dumps({"Version": "2012-10-17", "Statement": write})
+    )
     firehose = cluster.client(service="firehose")
-    destination = {"RoleARN": role["Arn"], "BucketARN": "arn:aws:s3:::logs", "BufferingHints": {"IntervalInSeconds": 1, "SizeInMBs": 1}}
+    destination = {
+        "RoleARN": role["Arn"],
+        "BucketARN": "arn:aws:s3:::logs",
+        "BufferingHints": {"IntervalInSeconds": 1, "SizeInMBs": 1},
+    }
     firehose.create_delivery_stream(DeliveryStreamName="logs", ExtendedS3DestinationConfiguration=destination)
     firehose.put_record_batch(DeliveryStreamName="logs", Records=[{"Data": b"one\n"}, {"Data": b"two\n"}])
     [found] = until(lambda: s3.list_objects_v2(Bucket="logs").get("Contents"), "an object")

@@ -34,9 +34,17 @@ def test_a_function_gets_the_events_of_its_prefix(cluster, s3):
     with pytest.raises(ClientError) as refused:
         configure(s3, "incoming", "LambdaFunction", arn, events, prefix="new/")
     error = refused.value.response["Error"]
-    assert (error["Code"], error["Message"]) == ("InvalidArgument", "Unable to validate the following destination configurations")
-    functions.add_permission(FunctionName="resize", StatementId="s3", Action="lambda:InvokeFunction",
-                             Principal="s3.amazonaws.com", SourceArn="arn:aws:s3:::incoming")
+    assert (error["Code"], error["Message"]) == (
+        "InvalidArgument",
+        "Unable to validate the following destination configurations",
+    )
+    functions.add_permission(
+        FunctionName="resize",
+        StatementId="s3",
+        Action="lambda:InvokeFunction",
+        Principal="s3.amazonaws.com",
+        SourceArn="arn:aws:s3:::incoming",
+    )
     configure(s3, "incoming", "LambdaFunction", arn, events, prefix="new/")
     kept = s3.get_bucket_notification_configuration(Bucket="incoming")["LambdaFunctionConfigurations"]
     assert (kept[0]["Id"], kept[0]["Events"]) == ("one", events)
@@ -46,8 +54,12 @@ def test_a_function_gets_the_events_of_its_prefix(cluster, s3):
     s3.copy_object(Bucket="incoming", Key="new/copy", CopySource={"Bucket": "incoming", "Key": "old/a"})
     s3.delete_objects(Bucket="incoming", Delete={"Objects": [{"Key": "new/a b"}, {"Key": "new/none"}], "Quiet": True})
 
-    expected = {("ObjectCreated:Copy", "new/copy"), ("ObjectCreated:Put", "new/a+b"),
-                ("ObjectRemoved:Delete", "new/a+b"), ("ObjectRemoved:Delete", "new/none")}
+    expected = {
+        ("ObjectCreated:Copy", "new/copy"),
+        ("ObjectCreated:Put", "new/a+b"),
+        ("ObjectRemoved:Delete", "new/a+b"),
+        ("ObjectRemoved:Delete", "new/none"),
+    }
     logs, seen = cluster.client(service="logs"), {}
 
     def is_complete():
@@ -67,8 +79,13 @@ def test_a_queue_gets_a_test_event_and_then_the_events(cluster, s3):
     sqs = cluster.client(service="sqs")
     url = sqs.create_queue(QueueName="uploads")["QueueUrl"]
     arn = sqs.get_queue_attributes(QueueUrl=url, AttributeNames=["QueueArn"])["Attributes"]["QueueArn"]
-    statement = {"Effect": "Allow", "Principal": {"Service": "s3.amazonaws.com"}, "Action": "sqs:SendMessage",
-                 "Resource": arn, "Condition": {"ArnEquals": {"aws:SourceArn": "arn:aws:s3:::queued"}}}
+    statement = {
+        "Effect": "Allow",
+        "Principal": {"Service": "s3.amazonaws.com"},
+        "Action": "sqs:SendMessage",
+        "Resource": arn,
+        "Condition": {"ArnEquals": {"aws:SourceArn": "arn:aws:s3:::queued"}},
+    }
     policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
     sqs.set_queue_attributes(QueueUrl=url, Attributes={"Policy": policy})
     configure(s3, "queued", "Queue", arn, ["s3:ObjectCreated:*"], suffix=".txt")
@@ -86,13 +103,19 @@ def test_a_queue_gets_a_test_event_and_then_the_events(cluster, s3):
     assert [event["Records"][0]["s3"]["object"]["key"] for event in received()] == ["a.txt"]
 
     # A server outside reports a write that did not come through the cluster.
-    reported = {"eventName": "s3:ObjectCreated:Put", "eventTime": "2026-01-02T03:04:05.678Z",
-                "userIdentity": {"principalId": "another-client"},
-                "s3": {"bucket": {"name": "queued"}, "object": {"key": "direct.txt", "size": 1}}}
+    reported = {
+        "eventName": "s3:ObjectCreated:Put",
+        "eventTime": "2026-01-02T03:04:05.678Z",
+        "userIdentity": {"principalId": "another-client"},
+        "s3": {"bucket": {"name": "queued"}, "object": {"key": "direct.txt", "size": 1}},
+    }
 
     def report(token):
-        request = urllib.request.Request(f"{cluster.info['endpoint']}/_hearth/s3-events", headers={"Authorization": f"Bearer {token}"},
-                                         data=json.dumps({"Records": [reported]}).encode())
+        request = urllib.request.Request(
+            f"{cluster.info['endpoint']}/_hearth/s3-events",
+            headers={"Authorization": f"Bearer {token}"},
+            data=json.dumps({"Records": [reported]}).encode(),
+        )
         try:
             return urllib.request.urlopen(request).status
         except urllib.error.HTTPError as error:
@@ -103,7 +126,9 @@ def test_a_queue_gets_a_test_event_and_then_the_events(cluster, s3):
 
     # boto3 signs addresses in the older way unless it is told otherwise.
     signed = s3.generate_presigned_url("put_object", {"Bucket": "queued", "Key": "by-url.txt"})
-    urllib.request.urlopen(urllib.request.Request(signed, data=b"1", method="PUT", headers={"Content-Type": ""})).close()
+    urllib.request.urlopen(
+        urllib.request.Request(signed, data=b"1", method="PUT", headers={"Content-Type": ""})
+    ).close()
     assert [event["Records"][0]["s3"]["object"]["key"] for event in received()] == ["by-url.txt"]
 
     s3.delete_object(Bucket="queued", Key="by-url.txt")

@@ -37,14 +37,24 @@ def request(cluster, method, path, body=None, **headers):
 
 
 def post(cluster, form, content=b"picture", **fields):
-    body, content_type = urllib3.encode_multipart_formdata({**form["fields"], **fields, "file": ("cat.png", content), "submit": "Upload"})
-    return request(cluster, "POST", urllib.parse.urlsplit(form["url"]).path, body, Content_Type=content_type, Origin=PAGE)
+    body, content_type = urllib3.encode_multipart_formdata(
+        {**form["fields"], **fields, "file": ("cat.png", content), "submit": "Upload"}
+    )
+    return request(
+        cluster, "POST", urllib.parse.urlsplit(form["url"]).path, body, Content_Type=content_type, Origin=PAGE
+    )
 
 
 def signer(cluster, version, *statements):
     keys = create_user(cluster, *statements).credentials
-    return Principal.session.client("s3", endpoint_url=cluster.info["endpoint"], region_name=cluster.info["region"], config=Config(signature_version=version),
-                                    aws_access_key_id=keys["AccessKeyId"], aws_secret_access_key=keys["SecretAccessKey"])
+    return Principal.session.client(
+        "s3",
+        endpoint_url=cluster.info["endpoint"],
+        region_name=cluster.info["region"],
+        config=Config(signature_version=version),
+        aws_access_key_id=keys["AccessKeyId"],
+        aws_secret_access_key=keys["SecretAccessKey"],
+    )
 
 
 def publish(s3, bucket, *statements):
@@ -55,7 +65,11 @@ def publish(s3, bucket, *statements):
 @pytest.mark.parametrize("version", ["s3", "s3v4"])
 def test_a_form_uploads_only_what_its_policy_and_its_signer_allow(cluster, s3, bucket, version):
     client = signer(cluster, version, allow("s3:PutObject", f"arn:aws:s3:::{bucket}/up/*"))
-    conditions = [["starts-with", "$Content-Type", "image/"], ["content-length-range", 2, 10], {"x-amz-meta-by": "form"}]
+    conditions = [
+        ["starts-with", "$Content-Type", "image/"],
+        ["content-length-range", 2, 10],
+        {"x-amz-meta-by": "form"},
+    ]
     fields = {"Content-Type": "image/png", "x-amz-meta-by": "form"}
     form = client.generate_presigned_post(bucket, "up/${filename}", fields, conditions)
     for response, status, text in [
@@ -64,7 +78,11 @@ def test_a_form_uploads_only_what_its_policy_and_its_signer_allow(cluster, s3, b
         (post(cluster, form, key="other/cat.png"), 403, b"Policy Condition failed"),
         (post(cluster, form, **{"Content-Type": "text/html"}), 403, b"Policy Condition failed"),
         (post(cluster, form, acl="public-read"), 403, b"Extra input fields: acl"),
-        (post(cluster, form, policy=client.generate_presigned_post(bucket, "up/any")["fields"]["policy"]), 403, b"SignatureDoesNotMatch"),
+        (
+            post(cluster, form, policy=client.generate_presigned_post(bucket, "up/any")["fields"]["policy"]),
+            403,
+            b"SignatureDoesNotMatch",
+        ),
         (post(cluster, client.generate_presigned_post(bucket, "up/late", ExpiresIn=-1)), 403, b"Policy expired"),
         (post(cluster, client.generate_presigned_post(bucket, "private")), 403, b"AccessDenied"),
         (post(cluster, {**form, "fields": {"key": "up/unsigned"}}), 403, b"AccessDenied"),
@@ -74,21 +92,40 @@ def test_a_form_uploads_only_what_its_policy_and_its_signer_allow(cluster, s3, b
     response = post(cluster, form)
     stored = s3.get_object(Bucket=bucket, Key="up/cat.png")
     assert (response.status, response.headers["ETag"]) == (204, stored["ETag"])
-    assert (stored["Body"].read(), stored["ContentType"], stored["Metadata"]) == (b"picture", "image/png", {"by": "form"})
+    assert (stored["Body"].read(), stored["ContentType"], stored["Metadata"]) == (
+        b"picture",
+        "image/png",
+        {"by": "form"},
+    )
 
 
 def test_a_form_has_an_event_cors_headers_and_the_response_that_it_asks_for(cluster, s3, bucket):
     sqs, arn = cluster.client(service="sqs"), f"arn:aws:sqs:{cluster.info['region']}:{ACCOUNT}:{bucket}"
-    url = sqs.create_queue(QueueName=bucket, Attributes={"Policy": policy(allow("sqs:SendMessage", arn, Principal="*"))})["QueueUrl"]
-    s3.put_bucket_notification_configuration(Bucket=bucket, NotificationConfiguration={"QueueConfigurations": [{"QueueArn": arn, "Events": ["s3:ObjectCreated:*"]}]})
-    s3.put_bucket_cors(Bucket=bucket, CORSConfiguration={"CORSRules": [{"AllowedOrigins": [PAGE], "AllowedMethods": ["POST"]}]})
+    url = sqs.create_queue(
+        QueueName=bucket, Attributes={"Policy": policy(allow("sqs:SendMessage", arn, Principal="*"))}
+    )["QueueUrl"]
+    s3.put_bucket_notification_configuration(
+        Bucket=bucket,
+        NotificationConfiguration={"QueueConfigurations": [{"QueueArn": arn, "Events": ["s3:ObjectCreated:*"]}]},
+    )
+    s3.put_bucket_cors(
+        Bucket=bucket, CORSConfiguration={"CORSRules": [{"AllowedOrigins": [PAGE], "AllowedMethods": ["POST"]}]}
+    )
     assert request(cluster, "OPTIONS", f"/{bucket}", Origin=PAGE, Access_Control_Request_Method="POST").status == 200
-    form = lambda key, **fields: s3.generate_presigned_post(bucket, key, fields, [{name: value} for name, value in fields.items()])
+    form = lambda key, **fields: s3.generate_presigned_post(
+        bucket, key, fields, [{name: value} for name, value in fields.items()]
+    )
     response = post(cluster, form("small", success_action_status="201"))
-    assert (response.status, response.headers["Access-Control-Allow-Origin"], b"<Key>small</Key>" in response.data) == (201, PAGE, True)
+    assert (response.status, response.headers["Access-Control-Allow-Origin"], b"<Key>small</Key>" in response.data) == (
+        201,
+        PAGE,
+        True,
+    )
     large = os.urandom(9 << 20)
     response = post(cluster, form("large", success_action_redirect=PAGE), large)
-    assert response.status == 303 and response.headers["Location"].startswith(f"{PAGE}?bucket={bucket}&key=large&etag=%22")
+    assert response.status == 303 and response.headers["Location"].startswith(
+        f"{PAGE}?bucket={bucket}&key=large&etag=%22"
+    )
     assert s3.get_object(Bucket=bucket, Key="large")["Body"].read() == large
     records = []
 
@@ -108,12 +145,27 @@ def test_anonymous_clients_get_what_the_bucket_policy_allows_to_everybody(cluste
     status = lambda method, path, **headers: request(cluster, method, f"/{bucket}{path}", **headers).status
     assert status("GET", "/open/a") == 403
     arn = f"arn:aws:s3:::{bucket}"
-    publish(s3, bucket, allow("s3:GetObject", f"{arn}/open/*"), deny("s3:GetObject", f"{arn}/open/secret"),
-            allow("s3:PutObject", f"{arn}/drop/*"), allow("s3:*BucketPolicy", arn))
+    publish(
+        s3,
+        bucket,
+        allow("s3:GetObject", f"{arn}/open/*"),
+        deny("s3:GetObject", f"{arn}/open/secret"),
+        allow("s3:PutObject", f"{arn}/drop/*"),
+        allow("s3:*BucketPolicy", arn),
+    )
     assert request(cluster, "GET", "/open/a", Host=f"{bucket}.s3.localhost").data == b"content"
     assert [status("GET", "/open/a"), status("PUT", "/drop/a")] == [200, 200]
     assert post(cluster, {"url": f"/{bucket}", "fields": {"key": "drop/b"}}).status == 204
-    for method, path in [("GET", "/open/secret"), ("GET", "/private"), ("GET", ""), ("GET", "/open/a?acl"), ("PUT", "/open/a"), ("DELETE", "/open/a"), ("GET", "?policy"), ("DELETE", "?policy")]:
+    for method, path in [
+        ("GET", "/open/secret"),
+        ("GET", "/private"),
+        ("GET", ""),
+        ("GET", "/open/a?acl"),
+        ("PUT", "/open/a"),
+        ("DELETE", "/open/a"),
+        ("GET", "?policy"),
+        ("DELETE", "?policy"),
+    ]:
         assert status(method, path) == 403, (method, path)
     assert status("GET", "/open/../private") == 404
     assert status("GET", "/open/a?response-content-type=text/html") == 400
@@ -129,13 +181,28 @@ def test_a_website_serves_index_and_error_documents_and_redirects(cluster, s3, b
         s3.put_object(Bucket=bucket, Key=key, Body=key.encode(), ContentType="text/html")
     s3.put_object(Bucket=bucket, Key="moved", WebsiteRedirectLocation="/docs/")
     rule = {"Condition": {"KeyPrefixEquals": "old/"}, "Redirect": {"ReplaceKeyPrefixWith": "docs/"}}
-    s3.put_bucket_website(Bucket=bucket, WebsiteConfiguration={"IndexDocument": {"Suffix": "index.html"}, "ErrorDocument": {"Key": "error.html"}, "RoutingRules": [rule]})
+    s3.put_bucket_website(
+        Bucket=bucket,
+        WebsiteConfiguration={
+            "IndexDocument": {"Suffix": "index.html"},
+            "ErrorDocument": {"Key": "error.html"},
+            "RoutingRules": [rule],
+        },
+    )
     assert page("/").status == 403
     publish(s3, bucket, allow("s3:GetObject", f"arn:aws:s3:::{bucket}/*"))
-    for path, status, body in [("/", 200, b"index.html"), ("/docs/?from=mail", 200, b"docs/index.html"), ("/missing", 404, b"error.html")]:
+    for path, status, body in [
+        ("/", 200, b"index.html"),
+        ("/docs/?from=mail", 200, b"docs/index.html"),
+        ("/missing", 404, b"error.html"),
+    ]:
         response = page(path)
         assert (response.status, response.data, response.headers["Content-Type"]) == (status, body, "text/html")
-    for path, status, location in [("/docs", 302, "/docs/"), ("/moved", 301, "/docs/"), ("/old/a", 301, f"http://{bucket}.s3-website.localhost/docs/a")]:
+    for path, status, location in [
+        ("/docs", 302, "/docs/"),
+        ("/moved", 301, "/docs/"),
+        ("/old/a", 301, f"http://{bucket}.s3-website.localhost/docs/a"),
+    ]:
         response = page(path)
         assert (response.status, response.headers["Location"]) == (status, location)
     assert page("/", If_None_Match=page("/").headers["ETag"]).status == 304
@@ -157,7 +224,9 @@ def test_idle_forms_hold_no_memory(cluster, s3, bucket):
     idle = [http.client.HTTPConnection(urllib.parse.urlsplit(cluster.info["endpoint"]).netloc) for _ in range(200)]
     for number, connection in enumerate(idle):
         start = part("key") + ("k\r\n" + part("file") if number % 2 else "")
-        connection.request("POST", f"/{bucket}", start, {"Content-Type": "multipart/form-data; boundary=b", "Content-Length": "1000"})
+        connection.request(
+            "POST", f"/{bucket}", start, {"Content-Type": "multipart/form-data; boundary=b", "Content-Length": "1000"}
+        )
     assert post(cluster, {"url": f"/{bucket}", "fields": {"key": "k"}}).status == 204
     for connection in idle:
         connection.close()

@@ -47,8 +47,13 @@ def user(cluster, name, *statements):
     iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=policy(*statements))
     key = iam.create_access_key(UserName=name)["AccessKey"]
     return lambda service, **config: boto3.client(
-        service, endpoint_url=cluster.info["endpoint"], region_name="us-east-1", aws_access_key_id=key["AccessKeyId"],
-        aws_secret_access_key=key["SecretAccessKey"], config=botocore.config.Config(retries={"max_attempts": 0}, **config))
+        service,
+        endpoint_url=cluster.info["endpoint"],
+        region_name="us-east-1",
+        aws_access_key_id=key["AccessKeyId"],
+        aws_secret_access_key=key["SecretAccessKey"],
+        config=botocore.config.Config(retries={"max_attempts": 0}, **config),
+    )
 
 
 def error(call, **members):
@@ -81,11 +86,20 @@ def signed(client, method, path, headers, body=b"", unsigned=()):
 def table(cluster, name, **members):
     """Creates a table with a stream, an index and two items, and returns the stream's ARN."""
     root = cluster.client(service="dynamodb")
-    index = {"IndexName": "by-team", "KeySchema": [{"AttributeName": "team", "KeyType": "HASH"}], "Projection": {"ProjectionType": "ALL"}}
+    index = {
+        "IndexName": "by-team",
+        "KeySchema": [{"AttributeName": "team", "KeyType": "HASH"}],
+        "Projection": {"ProjectionType": "ALL"},
+    }
     made = root.create_table(
-        TableName=name, BillingMode="PAY_PER_REQUEST", KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
-        AttributeDefinitions=[{"AttributeName": one, "AttributeType": "S"} for one in ("id", "team")], GlobalSecondaryIndexes=[index],
-        StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"}, **members)
+        TableName=name,
+        BillingMode="PAY_PER_REQUEST",
+        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
+        AttributeDefinitions=[{"AttributeName": one, "AttributeType": "S"} for one in ("id", "team")],
+        GlobalSecondaryIndexes=[index],
+        StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"},
+        **members,
+    )
     for key in (ALICE, BOB):
         root.put_item(TableName=name, Item={**key, "team": {"S": "a"}, "salary": {"N": "7"}})
     return made["TableDescription"]["LatestStreamArn"]
@@ -106,7 +120,11 @@ def test_a_presigned_upload_does_not_become_a_copy(cluster, version):
     root.put_object(Bucket=name, Key="ü", Body=b"secret")
     s3 = cluster.client(service="s3", signature_version=version)
     url = s3.generate_presigned_url("put_object", {"Bucket": name, "Key": "new"})
-    for header in ({"x-amz-copy-source": f"{name}/hide/it"}, {"x-amz-copy-source": f"{name}/ü".encode()}, {"x-amz-acl": "public-read"}):
+    for header in (
+        {"x-amz-copy-source": f"{name}/hide/it"},
+        {"x-amz-copy-source": f"{name}/ü".encode()},
+        {"x-amz-acl": "public-read"},
+    ):
         assert send("PUT", url, header)[0] == 403
     assert send("PUT", f"{url}&X-Amz-Copy-Source={name}%2Fhide%2Fit")[0] == 403
     assert signed(s3, "PUT", f"/{name}/new", {}, unsigned={"x-amz-copy-source": f"{name}/hide/it"})[0] == 403
@@ -119,14 +137,22 @@ def test_a_presigned_upload_does_not_become_a_copy(cluster, version):
 def test_a_denied_prefix_is_neither_copied_nor_deleted(cluster):
     root = bucket(cluster, "prefixes")
     s3 = user(cluster, "prefixes", allow("*"), deny("s3:*", "arn:aws:s3:::prefixes/hide/*"))("s3")
-    for source in ("//prefixes/hide/it", "/prefixes/hide/it", "%2F%2Fprefixes/hide/it", "prefixes%2Fhid%65/it",
-                   "prefixes/hide/it?versionId=null", "http://host//prefixes/hide/it"):
+    for source in (
+        "//prefixes/hide/it",
+        "/prefixes/hide/it",
+        "%2F%2Fprefixes/hide/it",
+        "prefixes%2Fhid%65/it",
+        "prefixes/hide/it?versionId=null",
+        "http://host//prefixes/hide/it",
+    ):
         assert signed(s3, "PUT", "/prefixes/copy", {"x-amz-copy-source": source})[0] in (400, 403), source
     # The dots are a part of the key, and there is no such object.
     assert signed(s3, "PUT", "/prefixes/copy", {"x-amz-copy-source": "prefixes/open/../hide/it"})[0] == 404
     assert signed(s3, "POST", "/prefixes", {"content-type": "multipart/form-data; boundary=b"})[0] == 501
     s3.copy_object(Bucket="prefixes", Key=" a&b\r", CopySource="prefixes/open/it")
-    result = s3.delete_objects(Bucket="prefixes", Delete={"Objects": [{"Key": key} for key in ("hide/it", "open/it", " a&b\r")]})
+    result = s3.delete_objects(
+        Bucket="prefixes", Delete={"Objects": [{"Key": key} for key in ("hide/it", "open/it", " a&b\r")]}
+    )
     assert [(one["Key"], one["Code"]) for one in result["Errors"]] == [("hide/it", "AccessDenied")]
     assert len(result["Deleted"]) == 2
     body = b"<Delete><Quiet>true</Quiet><Object><Key>h&#105;de/<![CDATA[it]]></Key></Object></Delete>"
@@ -134,18 +160,23 @@ def test_a_denied_prefix_is_neither_copied_nor_deleted(cluster):
     assert [one["Key"] for one in root.list_objects_v2(Bucket="prefixes")["Contents"]] == ["hide/it"]
     narrow = user(cluster, "deleter", allow("s3:DeleteObject", "arn:aws:s3:::prefixes/hide/*"))("s3")
     denied(narrow.delete_objects, Bucket="prefixes", Delete={"Objects": [{"Key": "other"}]})
-    assert "Errors" not in narrow.delete_objects(Bucket="prefixes", Delete={"Objects": [{"Key": "hide/it"}], "Quiet": True})
+    assert "Errors" not in narrow.delete_objects(
+        Bucket="prefixes", Delete={"Objects": [{"Key": "hide/it"}], "Quiet": True}
+    )
     assert root.list_objects_v2(Bucket="prefixes")["KeyCount"] == 0
 
 
 def test_condition_keys_of_s3(cluster):
     root = bucket(cluster, "conditions")
     s3 = user(
-        cluster, "conditions", allow("s3:ListBucket", StringLike={"s3:prefix": "open/*"}),
+        cluster,
+        "conditions",
+        allow("s3:ListBucket", StringLike={"s3:prefix": "open/*"}),
         allow("s3:PutObject", StringEquals={"s3:x-amz-server-side-encryption": "AES256"}),
         allow("s3:PutObjectTagging", StringEquals={"s3:RequestObjectTag/public": "yes"}),
         allow("s3:GetObject", StringEquals={"s3:ExistingObjectTag/public": "yes"}),
-        deny("s3:*", StringEquals={"aws:ResourceTag/team": "a"}))("s3")
+        deny("s3:*", StringEquals={"aws:ResourceTag/team": "a"}),
+    )("s3")
     s3.list_objects_v2(Bucket="conditions", Prefix="open/")
     denied(s3.list_objects_v2, Bucket="conditions")
     assert signed(s3, "GET", "/conditions?prefix=open%2F&prefix=hide%2F", {})[0] == 400
@@ -163,7 +194,10 @@ def test_a_public_policy_is_blocked_until_the_bucket_allows_it(cluster):
     s3 = bucket(cluster, "blocked")
     public = {**allow("s3:GetObject", "arn:aws:s3:::blocked/*"), "Principal": "*"}
     denied(s3.put_bucket_policy, Bucket="blocked", Policy=policy(public))
-    s3.put_bucket_policy(Bucket="blocked", Policy=policy({**public, "Condition": {"StringEquals": {"aws:PrincipalAccount": "111111111111"}}}))
+    s3.put_bucket_policy(
+        Bucket="blocked",
+        Policy=policy({**public, "Condition": {"StringEquals": {"aws:PrincipalAccount": "111111111111"}}}),
+    )
     s3.delete_public_access_block(Bucket="blocked")
     s3.put_bucket_policy(Bucket="blocked", Policy=policy(public))
 
@@ -171,13 +205,18 @@ def test_a_public_policy_is_blocked_until_the_bucket_allows_it(cluster):
 def test_a_denied_table_cannot_be_reached(cluster):
     table(cluster, "secret")
     table(cluster, "public")
-    db = user(cluster, "tables", allow("*"), deny("dynamodb:*", TABLE + "secret"), deny("dynamodb:DeleteItem"))("dynamodb")
+    db = user(cluster, "tables", allow("*"), deny("dynamodb:*", TABLE + "secret"), deny("dynamodb:DeleteItem"))(
+        "dynamodb"
+    )
     headers = {"x-amz-target": "DynamoDB_20120810.Scan", "content-type": "application/x-amz-json-1.0"}
     spare = json.dumps({"TableName": "secret", "IndexName": "by-team", "Key": ALICE}).encode()
     for body, more in [
-        (spare, {"x-amz-target": "DynamoDB_20120810.GetItem"}), (b'{"TableName":"public","TableName":"secret"}', {}),
-        (b'{"TableName":"secret","x":"\xff"}', {}), (b'{"TableName":"secret"}', {"content-type": "application/x-amz-cbor-1.1"}),
-        (b'{"TableName":"secret","x":' + b"[" * 200 + b"]" * 200 + b"}", {}), (b'["secret"]', {}),
+        (spare, {"x-amz-target": "DynamoDB_20120810.GetItem"}),
+        (b'{"TableName":"public","TableName":"secret"}', {}),
+        (b'{"TableName":"secret","x":"\xff"}', {}),
+        (b'{"TableName":"secret"}', {"content-type": "application/x-amz-cbor-1.1"}),
+        (b'{"TableName":"secret","x":' + b"[" * 200 + b"]" * 200 + b"}", {}),
+        (b'["secret"]', {}),
     ]:
         status, response = signed(db, "POST", "/", {**headers, **more}, body)
         assert status == 400 and b"alice" not in response, body
@@ -196,9 +235,17 @@ def test_a_denied_table_cannot_be_reached(cluster):
 def test_the_documented_policies_for_transactions_and_partiql_work(cluster):
     table(cluster, "narrow")
     in_transaction = {"dynamodb:EnclosingOperation": ["TransactWriteItems"]}
-    db = user(cluster, "narrow", allow(["dynamodb:PutItem", "dynamodb:ConditionCheckItem"], TABLE + "narrow", ForAnyValue_StringEquals=in_transaction),
-              allow("dynamodb:PartiQLSelect", TABLE + "narrow", Bool={"dynamodb:FullTableScan": "false"}),
-              allow(["dynamodb:GetItem", "dynamodb:PartiQLInsert"], TABLE + "narrow"))("dynamodb")
+    db = user(
+        cluster,
+        "narrow",
+        allow(
+            ["dynamodb:PutItem", "dynamodb:ConditionCheckItem"],
+            TABLE + "narrow",
+            ForAnyValue_StringEquals=in_transaction,
+        ),
+        allow("dynamodb:PartiQLSelect", TABLE + "narrow", Bool={"dynamodb:FullTableScan": "false"}),
+        allow(["dynamodb:GetItem", "dynamodb:PartiQLInsert"], TABLE + "narrow"),
+    )("dynamodb")
     check = {"TableName": "narrow", "Key": BOB, "ConditionExpression": "attribute_exists(id)"}
     db.transact_write_items(TransactItems=[{"Put": {"TableName": "narrow", "Item": ALICE}}, {"ConditionCheck": check}])
     denied(db.put_item, TableName="narrow", Item=ALICE)
@@ -212,18 +259,32 @@ def test_the_documented_policies_for_transactions_and_partiql_work(cluster):
 def test_leading_keys_and_attributes_restrict_items(cluster):
     table(cluster, "items")
     actions = [f"dynamodb:{one}" for one in ("GetItem", "BatchGetItem", "Query", "UpdateItem", "PartiQLSelect")]
-    db = user(cluster, "items", allow(
-        actions, ForAllValues_StringEquals={"dynamodb:LeadingKeys": ["alice"], "dynamodb:Attributes": ["id", "team"]},
-        StringEqualsIfExists={"dynamodb:Select": "SPECIFIC_ATTRIBUTES", "dynamodb:ReturnValues": "NONE"}))("dynamodb")
+    db = user(
+        cluster,
+        "items",
+        allow(
+            actions,
+            ForAllValues_StringEquals={"dynamodb:LeadingKeys": ["alice"], "dynamodb:Attributes": ["id", "team"]},
+            StringEqualsIfExists={"dynamodb:Select": "SPECIFIC_ATTRIBUTES", "dynamodb:ReturnValues": "NONE"},
+        ),
+    )("dynamodb")
     read = {"TableName": "items", "ProjectionExpression": "team"}
     assert db.get_item(Key=ALICE, **read)["Item"] == {"team": {"S": "a"}}
     denied(db.get_item, Key=BOB, **read)
     denied(db.get_item, TableName="items", Key=ALICE)
-    denied(db.get_item, TableName="items", Key=ALICE, ProjectionExpression="#s", ExpressionAttributeNames={"#s": "salary"})
+    denied(
+        db.get_item, TableName="items", Key=ALICE, ProjectionExpression="#s", ExpressionAttributeNames={"#s": "salary"}
+    )
     denied(db.batch_get_item, RequestItems={"items": {"Keys": [ALICE, BOB], "ProjectionExpression": "team"}})
     db.query(KeyConditionExpression="id = :v", ExpressionAttributeValues={":v": ALICE["id"]}, **read)
     denied(db.query, KeyConditionExpression="id = :v", ExpressionAttributeValues={":v": BOB["id"]}, **read)
-    denied(db.query, IndexName="by-team", KeyConditionExpression="team = :v", ExpressionAttributeValues={":v": {"S": "a"}}, **read)
+    denied(
+        db.query,
+        IndexName="by-team",
+        KeyConditionExpression="team = :v",
+        ExpressionAttributeValues={":v": {"S": "a"}},
+        **read,
+    )
     db.execute_statement(Statement="SELECT team FROM items WHERE id = 'alice'")
     denied(db.execute_statement, Statement="SELECT team FROM items WHERE id IN ['alice', 'bob']")
     db.update_item(TableName="items", Key=ALICE, UpdateExpression="REMOVE team")
@@ -234,9 +295,18 @@ def test_tags_of_tables_and_streams_decide_at_once(cluster):
     table(cluster, "tagged")
     kinesis = cluster.client(service="kinesis")
     kinesis.create_stream(StreamName="tagged", ShardCount=1)
-    client = user(cluster, "tags", allow("*"), deny("*", StringEquals={"aws:ResourceTag/team": "a"}),
-                  deny("dynamodb:TagResource", ForAnyValue_StringEquals={"aws:TagKeys": "owner"}))
-    db, streams, record = client("dynamodb"), client("kinesis"), {"StreamName": "tagged", "Data": b"x", "PartitionKey": "k"}
+    client = user(
+        cluster,
+        "tags",
+        allow("*"),
+        deny("*", StringEquals={"aws:ResourceTag/team": "a"}),
+        deny("dynamodb:TagResource", ForAnyValue_StringEquals={"aws:TagKeys": "owner"}),
+    )
+    db, streams, record = (
+        client("dynamodb"),
+        client("kinesis"),
+        {"StreamName": "tagged", "Data": b"x", "PartitionKey": "k"},
+    )
     db.get_item(TableName="tagged", Key=ALICE)
     denied(db.tag_resource, ResourceArn=TABLE + "tagged", Tags=[{"Key": "owner", "Value": "me"}])
     db.tag_resource(ResourceArn=TABLE + "tagged", Tags=[{"Key": "team", "Value": "a"}])
@@ -252,11 +322,22 @@ def test_an_iterator_belongs_to_its_stream(cluster):
     for name in ("mine", "other"):
         root.create_stream(StreamName=name, ShardCount=2)
         start = {"ShardIteratorType": "TRIM_HORIZON"}
-        iterators["kinesis", name] = root.get_shard_iterator(StreamName=name, ShardId="shardId-000000000000", **start)["ShardIterator"]
+        iterators["kinesis", name] = root.get_shard_iterator(StreamName=name, ShardId="shardId-000000000000", **start)[
+            "ShardIterator"
+        ]
         arn = table(cluster, name)
         [shard] = tables.describe_stream(StreamArn=arn)["StreamDescription"]["Shards"]
-        iterators["dynamodbstreams", name] = tables.get_shard_iterator(StreamArn=arn, ShardId=shard["ShardId"], **start)["ShardIterator"]
-    client = user(cluster, "iterators", allow(["kinesis:GetRecords", "kinesis:ListShards", "dynamodb:GetRecords"], [STREAM + "mine", TABLE + "mine/stream/*"]))
+        iterators["dynamodbstreams", name] = tables.get_shard_iterator(
+            StreamArn=arn, ShardId=shard["ShardId"], **start
+        )["ShardIterator"]
+    client = user(
+        cluster,
+        "iterators",
+        allow(
+            ["kinesis:GetRecords", "kinesis:ListShards", "dynamodb:GetRecords"],
+            [STREAM + "mine", TABLE + "mine/stream/*"],
+        ),
+    )
     for service in ("kinesis", "dynamodbstreams"):
         get, mine, other = client(service).get_records, iterators[service, "mine"], iterators[service, "other"]
         get(ShardIterator=get(ShardIterator=mine)["NextShardIterator"])
@@ -284,9 +365,14 @@ def test_sources_and_destinations_need_the_role(cluster):
     for source in (stream, STREAM + "source"):
         with pytest.raises(ClientError, match="Cannot access stream"):
             functions.create_event_source_mapping(EventSourceArn=source, **mapping)
-    grant(allow(["dynamodb:DescribeStream", "dynamodb:GetShardIterator", "dynamodb:GetRecords"], stream), allow("s3:PutObject", "arn:aws:s3:::results/*"))
+    grant(
+        allow(["dynamodb:DescribeStream", "dynamodb:GetShardIterator", "dynamodb:GetRecords"], stream),
+        allow("s3:PutObject", "arn:aws:s3:::results/*"),
+    )
     uuid = functions.create_event_source_mapping(EventSourceArn=stream, **mapping)["UUID"]
-    functions.put_function_event_invoke_config(FunctionName="reader", DestinationConfig={"OnFailure": {"Destination": "arn:aws:s3:::results"}})
+    functions.put_function_event_invoke_config(
+        FunctionName="reader", DestinationConfig={"OnFailure": {"Destination": "arn:aws:s3:::results"}}
+    )
 
     def result():
         return functions.get_event_source_mapping(UUID=uuid)["LastProcessingResult"]
@@ -297,7 +383,11 @@ def test_sources_and_destinations_need_the_role(cluster):
     until(lambda: result() == "OK", "the stream is read")
     # Without concurrency, an event fails at once.
     functions.put_function_concurrency(FunctionName="reader", ReservedConcurrentExecutions=0)
-    until(lambda: functions.invoke(FunctionName="reader", InvocationType="Event") and records(), "a record in the bucket", every=0.5)
+    until(
+        lambda: functions.invoke(FunctionName="reader", InvocationType="Event") and records(),
+        "a record in the bucket",
+        every=0.5,
+    )
     grant()
     until(lambda: "not authorized to perform: dynamodb:" in cluster.output(), "the reader is denied")
     functions.invoke(FunctionName="reader", InvocationType="Event")
@@ -313,7 +403,12 @@ def test_a_policy_for_the_streams_of_a_table_allows_their_list(cluster):
     denied(streams.list_streams, TableName="other")
     # Lists have no resource with tags.
     tagged = user(cluster, "not-team-a", allow("*"), deny("*", StringEquals={"aws:ResourceTag/team": "a"}))
-    for call in (tagged("s3").list_buckets, tagged("dynamodb").list_tables, tagged("dynamodbstreams").list_streams, tagged("kinesis").list_streams):
+    for call in (
+        tagged("s3").list_buckets,
+        tagged("dynamodb").list_tables,
+        tagged("dynamodbstreams").list_streams,
+        tagged("kinesis").list_streams,
+    ):
         call()
 
 
@@ -324,11 +419,19 @@ def test_a_customer_managed_key_controls_the_access_to_the_data(cluster):
     table(cluster, "keyed", SSESpecification={"Enabled": True, "SSEType": "KMS", "KMSMasterKeyId": "alias/keyed"})
     assert db.describe_table(TableName="keyed")["Table"]["SSEDescription"]["KMSMasterKeyArn"] == key
     table(cluster, "managed", SSESpecification={"Enabled": True})
-    assert error(db.update_table, TableName="managed", SSESpecification={"Enabled": True, "KMSMasterKeyId": key}) == "ValidationException"
+    assert (
+        error(db.update_table, TableName="managed", SSESpecification={"Enabled": True, "KMSMasterKeyId": key})
+        == "ValidationException"
+    )
     kinesis.create_stream(StreamName="keyed", ShardCount=1)
-    assert error(kinesis.start_stream_encryption, StreamName="keyed", EncryptionType="KMS", KeyId="alias/none") == "KMSNotFoundException"
+    assert (
+        error(kinesis.start_stream_encryption, StreamName="keyed", EncryptionType="KMS", KeyId="alias/none")
+        == "KMSNotFoundException"
+    )
     kinesis.start_stream_encryption(StreamName="keyed", EncryptionType="KMS", KeyId="alias/keyed")
-    iterator = kinesis.get_shard_iterator(StreamName="keyed", ShardId="shardId-000000000000", ShardIteratorType="LATEST")["ShardIterator"]
+    iterator = kinesis.get_shard_iterator(
+        StreamName="keyed", ShardId="shardId-000000000000", ShardIteratorType="LATEST"
+    )["ShardIterator"]
     bucket(cluster, "keyed")
     s3.put_object(Bucket="keyed", Key="named", Body=b"x", ServerSideEncryption="aws:kms", SSEKMSKeyId="alias/keyed")
     default = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": key}}
@@ -345,31 +448,47 @@ def test_a_customer_managed_key_controls_the_access_to_the_data(cluster):
         s3.get_object(Bucket="keyed", Key="open/it")
         db.describe_table(TableName="keyed")
         db.get_item(TableName="managed", Key=ALICE)
-        return [error_of(call, **members)[0] for call, members in [
-            (s3.get_object, {"Bucket": "keyed", "Key": "named"}),
-            (s3.get_object, {"Bucket": "keyed", "Key": "parts"}),
-            (s3.put_object, {"Bucket": "keyed", "Key": "new"}),
-            (s3.copy_object, {"Bucket": "keyed", "Key": "copy", "CopySource": "keyed/named", "ServerSideEncryption": "AES256"}),
-            (db.get_item, {"TableName": "keyed", "Key": ALICE}),
-            (db.execute_statement, {"Statement": "SELECT * FROM keyed"}),
-            (kinesis.put_record, {"StreamName": "keyed", "PartitionKey": "k", "Data": b"x"}),
-            (kinesis.get_records, {"ShardIterator": iterator}),
-        ]]
+        return [
+            error_of(call, **members)[0]
+            for call, members in [
+                (s3.get_object, {"Bucket": "keyed", "Key": "named"}),
+                (s3.get_object, {"Bucket": "keyed", "Key": "parts"}),
+                (s3.put_object, {"Bucket": "keyed", "Key": "new"}),
+                (
+                    s3.copy_object,
+                    {"Bucket": "keyed", "Key": "copy", "CopySource": "keyed/named", "ServerSideEncryption": "AES256"},
+                ),
+                (db.get_item, {"TableName": "keyed", "Key": ALICE}),
+                (db.execute_statement, {"Statement": "SELECT * FROM keyed"}),
+                (kinesis.put_record, {"StreamName": "keyed", "PartitionKey": "k", "Data": b"x"}),
+                (kinesis.get_records, {"ShardIterator": iterator}),
+            ]
+        ]
 
     services = allow(["s3:*", "dynamodb:*", "kinesis:*"])
-    assert codes(user(cluster, "keyless", services)) == ["AccessDenied"] * 4 + ["AccessDeniedException"] * 2 + ["KMSAccessDeniedException"] * 2
+    assert (
+        codes(user(cluster, "keyless", services))
+        == ["AccessDenied"] * 4 + ["AccessDeniedException"] * 2 + ["KMSAccessDeniedException"] * 2
+    )
     keyed = user(cluster, "keyed", services, allow("kms:*", key, StringLike={"kms:ViaService": "*.amazonaws.com"}))
     assert codes(keyed) == [""] * 8
     kms.disable_key(KeyId=key)
     for client in (keyed, lambda service: cluster.client(service=service)):
-        assert codes(client) == ["KMS.DisabledException"] * 4 + ["ValidationException"] * 2 + ["KMSDisabledException"] * 2
+        assert (
+            codes(client) == ["KMS.DisabledException"] * 4 + ["ValidationException"] * 2 + ["KMSDisabledException"] * 2
+        )
 
 
 def test_no_expression_and_no_crash_of_the_storage_ends_the_cluster(cluster):
     table(cluster, "limits")
     db, pid = cluster.client(service="dynamodb"), cluster.storage_pid()
     scan = {"TableName": "limits", "ExpressionAttributeValues": {":v": ALICE["id"]}}
-    for text in ("(" * 4000 + "id = :v", "NOT " * 1000 + "id = :v", "id=:v OR " * 400 + "id = :v", "a." * 2000 + "a = :v"):
+    for text in (
+        "(" * 4000 + "id = :v",
+        "NOT " * 1000 + "id = :v",
+        "id=:v OR " * 400 + "id = :v",
+        "a." * 2000 + "a = :v",
+    ):
         assert error(db.scan, FilterExpression=text, **scan) == "ValidationException"
         assert error(db.execute_statement, Statement="SELECT * FROM limits WHERE " + text) == "ValidationException"
     assert db.scan(FilterExpression="(" * 140 + "id = :v" + " OR id = :v)" * 140, **scan)["Count"] == 1
@@ -384,7 +503,9 @@ def test_no_expression_and_no_crash_of_the_storage_ends_the_cluster(cluster):
 def test_a_key_cannot_be_bypassed_by_lambda_or_by_ending_the_encryption(cluster):
     key = cluster.client(service="kms").create_key()["KeyMetadata"]["Arn"]
     code = {"S3Bucket": "code-keyed", "S3Key": "layer.zip"}
-    bucket(cluster, "code-keyed").put_object(Bucket="code-keyed", Key="layer.zip", Body=zipped({"a.py": ""}), ServerSideEncryption="aws:kms", SSEKMSKeyId=key)
+    bucket(cluster, "code-keyed").put_object(
+        Bucket="code-keyed", Key="layer.zip", Body=zipped({"a.py": ""}), ServerSideEncryption="aws:kms", SSEKMSKeyId=key
+    )
     encryption = {"StreamName": "still-keyed", "EncryptionType": "KMS", "KeyId": key}
     cluster.client(service="kinesis").create_stream(StreamName="still-keyed", ShardCount=1)
     cluster.client(service="kinesis").start_stream_encryption(**encryption)

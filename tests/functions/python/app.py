@@ -22,9 +22,15 @@ def handler(event, context):
     connection.sendall(b"%d\n" % count)
     seen = int(other_end.recv(64))
     return {
-        "event": event, "count": seen, "id": context.aws_request_id, "left": context.get_remaining_time_in_millis(),
-        "name": context.function_name, "version": context.function_version, "arn": context.invoked_function_arn,
+        "event": event,
+        "count": seen,
+        "id": context.aws_request_id,
+        "left": context.get_remaining_time_in_millis(),
+        "name": context.function_name,
+        "version": context.function_version,
+        "arn": context.invoked_function_arn,
         "custom": context.client_context.custom if context.client_context else None,
-        "trace": os.environ.get("_X_AMZN_TRACE_ID"), "memory": int(context.memory_limit_in_mb),
+        "trace": os.environ.get("_X_AMZN_TRACE_ID"),
+        "memory": int(context.memory_limit_in_mb),
         "group": context.log_group_name,
     }
