@@ -18,9 +18,10 @@ from pathlib import Path
 
 import kubernetes_validate
 import yaml
-from fake_api import FakeApi
 from helm_python import Chart, HelmError
 from helm_python import chart as helm
+
+from fake_api import FakeApi
 
 CHART = Path(__file__).parent / "helm"
 ROOT = CHART.parent.parent

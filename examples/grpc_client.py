@@ -1,6 +1,15 @@
 """Creates and invokes a function over Hearth's gRPC API. Needs: pip install grpcio grpcio-tools"""
 
-import base64, io, json, os, pathlib, sys, time, urllib.parse, zipfile
+import base64
+import io
+import json
+import os
+import pathlib
+import sys
+import time
+import urllib.parse
+import zipfile
+
 import grpc
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "proto/proto"))  # where hearth/v1/*.proto are

@@ -2,6 +2,7 @@
 boto3 and with the AWS CLI, invoked cold and warm, updated, and still there after every process was killed."""
 
 import json
+import os
 import pathlib
 import shutil
 import subprocess
@@ -11,7 +12,6 @@ import time
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT / "tests"))
-import os
 
 os.environ.setdefault("HEARTH_PROFILE", "demo")
 from support.harness import Cluster, active, hearth, invoke, until, zipped  # noqa: E402

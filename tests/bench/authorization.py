@@ -6,8 +6,8 @@ import pathlib
 import statistics
 import sys
 
-HERE = pathlib.Path(__file__).resolve().parent
-sys.path[:0] = [str(HERE.parent), str(HERE / "peers")]
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent / "peers"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
 import load
 import measure

@@ -143,7 +143,7 @@ def invoke(endpoint, name, event, timeout=12.0):
 
 def billed(endpoint):
     """The requests on the bill, by the name of the function."""
-    today = datetime.datetime.now(datetime.timezone.utc).date()
+    today = datetime.datetime.now(datetime.UTC).date()
     asked = {
         "TimePeriod": {
             "Start": str(today - datetime.timedelta(days=1)),

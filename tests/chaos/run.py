@@ -12,13 +12,13 @@ import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent))
 
-import aws  # noqa: E402
-import report  # noqa: E402
-from faults import chosen  # noqa: E402
-from load import PYTHON, RESERVED, ColdStream, Stream, python_right, rust_right, zipped  # noqa: E402
-from metadata import Histories, Metronome  # noqa: E402
-from net import Net  # noqa: E402
-from nodes import ROOT, Cluster  # noqa: E402
+import aws
+import report
+from faults import chosen
+from load import PYTHON, RESERVED, ColdStream, Stream, python_right, rust_right, zipped
+from metadata import Histories, Metronome
+from net import Net
+from nodes import ROOT, Cluster
 
 HEAL_TIMEOUT_S = 60
 CALM_S = 4

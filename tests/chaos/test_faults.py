@@ -1,6 +1,7 @@
 """A run that breaks nothing proves nothing."""
 
 import pytest
+
 from faults import FAULTS, chosen
 
 

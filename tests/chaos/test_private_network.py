@@ -8,9 +8,9 @@ import types
 
 import boto3
 import pytest
+
 from net import Net, sh
 from nodes import ACCESS_KEY, HEARTH, SECRET_KEY, Cluster
-
 from support.harness import create, invoke, until
 from support.namespaces import inside
 

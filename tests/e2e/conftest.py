@@ -1,7 +1,9 @@
 """Fixtures that several test files of different services share."""
 
 import shutil
+
 import pytest
+
 from support.sdks import BUILD_SECONDS, NODE, OUT, SOURCES, needed, run
 
 

@@ -14,10 +14,11 @@ import time
 
 import botocore.exceptions
 import pytest
-from support.harness import Cluster, create, until
+
 from support.capacity_providers import on, provide, tags
-from support.metrics import metric
 from support.disks import fill, small_disk
+from support.harness import Cluster, create, until
+from support.metrics import metric
 
 EVENTS = int(os.environ.get("EVENTS", "600"))
 KILL_EVERY_S = 3

@@ -10,6 +10,7 @@ import time
 
 import botocore.exceptions
 import pytest
+
 from support.harness import Cluster, active, create, until
 
 ROUNDS = int(os.environ.get("HEARTH_FAILOVERS", "3"))

@@ -7,6 +7,7 @@ import signal
 import subprocess
 
 import pytest
+
 from support.harness import HEARTH, Cluster, create, hearth, invoke, nodes, until
 from support.rolling import APP, Balanced, is_ready
 

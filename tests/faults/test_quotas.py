@@ -10,8 +10,9 @@ import time
 
 import botocore.exceptions
 import pytest
+
 from support.harness import create, invoke, nodes, until
-from support.quotas import Load, TIMED, now, start
+from support.quotas import TIMED, Load, now, start
 
 TTL, MARGIN, TIMEOUT = 3.0, 0.5, 3
 OPTIONS = f"""

@@ -3,6 +3,7 @@ that is an error, or none. Clients do what a load balancer with a health check d
 ten times a second and send to one that is ready; they do not repeat a request."""
 
 import pytest
+
 from support.harness import Cluster, create
 from support.rolling import APP, Balanced, restart
 

@@ -7,6 +7,7 @@ import time
 
 import botocore.exceptions
 import pytest
+
 from support.harness import Cluster, Threads, create, invoke, until
 from support.metrics import metric
 

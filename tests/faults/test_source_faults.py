@@ -13,6 +13,7 @@ import time
 
 import botocore.exceptions
 import pytest
+
 from support.broker_servers import KAFKA, Kafka
 from support.harness import Cluster, Threads, create, until
 from support.iam import TRUST, document

@@ -9,8 +9,9 @@ import threading
 import time
 
 import pytest
-from support.harness import Cluster, until
+
 from support.disks import fill, small_disk
+from support.harness import Cluster, until
 
 ROUNDS = int(os.environ.get("HEARTH_STACK_ROUNDS", "50"))
 # Seconds between two deaths.

@@ -1,4 +1,5 @@
 import pytest
+
 from chart import NEEDS, Namespace, Release, missing
 
 

@@ -1,6 +1,7 @@
 """A release from its installation to its end, on a real cluster (`make test-k8s`)."""
 
 import pytest
+
 from chart import CHART, ROLES, Load
 
 

@@ -1,6 +1,7 @@
 """Policy documents, and clients that call with the credentials of a user or a role."""
 
 import json
+
 import boto3
 import pytest
 from botocore.config import Config

@@ -1,10 +1,10 @@
 """Requests to APIs of API Gateway, and a token issuer for their authorizers."""
 
 import http.client
-import json
-import urllib.parse
 import http.server
+import json
 import threading
+import urllib.parse
 
 
 def uri(function):

@@ -1,6 +1,7 @@
 """Searches data directories for plain text, and starts clusters on restored data."""
 
 import subprocess
+
 from support.harness import HEARTH, RUNTIMES, Cluster, until
 
 

@@ -243,7 +243,7 @@ class Cluster:
             except subprocess.TimeoutExpired:
                 self.process.kill()
                 self.process.wait()
-                raise AssertionError("hearth up did not stop within 70 s of SIGINT")
+                raise AssertionError("hearth up did not stop within 70 s of SIGINT") from None
         self.log.close()
 
 

@@ -2,6 +2,7 @@
 
 import boto3
 import botocore.config
+
 from support.harness import zipped
 
 

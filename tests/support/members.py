@@ -5,6 +5,7 @@ import socket
 import subprocess
 import urllib.error
 import urllib.request
+
 from support.harness import HEARTH, free_port, until
 
 

@@ -1,7 +1,9 @@
 """botocore's service models, and the Lambda operations that Hearth implements."""
 
 import re
+
 import botocore.session
+
 from support.harness import ROOT
 
 MODELS = {name: botocore.session.get_session().get_service_model(name) for name in ("lambda", "logs", "iam", "sts")}

@@ -4,6 +4,7 @@ import socket
 import socketserver
 import struct
 import threading
+
 from support.namespaces import inside
 
 

@@ -2,7 +2,9 @@
 
 import threading
 import time
+
 import botocore.exceptions
+
 from support.harness import Cluster, Threads, invoke
 
 TIMED = """

@@ -3,6 +3,7 @@
 import http.client
 import json
 import urllib.parse
+
 import botocore.auth
 import botocore.awsrequest
 import botocore.credentials

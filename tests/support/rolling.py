@@ -5,7 +5,9 @@ import os
 import signal
 import threading
 import time
+
 import botocore.exceptions
+
 from support.harness import Threads, invoke, until
 
 APP = "import time\n\ndef handler(event, context):\n    time.sleep(0.02)\n    return ['ok', event]\n"

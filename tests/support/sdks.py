@@ -2,7 +2,9 @@
 
 import shutil
 import subprocess
+
 import pytest
+
 from support.harness import ROOT
 
 SOURCES, OUT = ROOT / "tests" / "sdk", ROOT / "target" / "sdk"

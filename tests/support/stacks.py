@@ -1,9 +1,10 @@
 """Deploys CloudFormation stacks, waits for them, and compares the state of their resources."""
 
-import json
 import datetime
+import json
 import re
 import threading
+
 from support.harness import ROOT, until, zipped
 from support.stack_cases import LAYER_KEY, shared_template
 

@@ -7,6 +7,7 @@ import subprocess
 import sys
 
 import boto3
+
 from support.harness import free_port, until
 
 MINISTACK = pathlib.Path(sys.executable).parent / "ministack"

@@ -1,6 +1,7 @@
 """Maps streams to a function, and reads the batches that it received."""
 
 import json
+
 from support.harness import until
 
 # The function fails for every batch with a record of this text, or reports it.

@@ -2,6 +2,7 @@
 
 import botocore.exceptions
 import pytest
+
 from support.harness import active, zipped
 
 APP = "def handler(event, context):\n    return ['{tag}', context.function_version, context.invoked_function_arn]\n"

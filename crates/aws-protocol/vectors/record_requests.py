@@ -17,7 +17,7 @@ import botocore.serialize
 LOADER = botocore.loaders.Loader()
 SERVICE = botocore.model.ServiceModel(LOADER.load_service_model("lambda", "service-2"))
 SERIALIZER = botocore.serialize.create_serializer("rest-json", include_validation=False)
-TIME = datetime.datetime(2023, 11, 14, 22, 13, 20, tzinfo=datetime.timezone.utc)
+TIME = datetime.datetime(2023, 11, 14, 22, 13, 20, tzinfo=datetime.UTC)
 
 
 def sample(shape, name):

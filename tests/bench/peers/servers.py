@@ -10,15 +10,16 @@ import subprocess
 import sys
 import tempfile
 import urllib.parse
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Callable
 
 import boto3
 import botocore.auth
 import botocore.awsrequest
 import botocore.credentials
-from support.harness import BOOTSTRAP, ROOT, Cluster, create, free_port, until
+
 from load import TOOLS, Request, family
+from support.harness import BOOTSTRAP, ROOT, Cluster, create, free_port, until
 
 HANDLER = {"app.py": "def handler(event, context):\n    return event\n"}
 # Each streamed answer has 16 parts of 64 KiB.

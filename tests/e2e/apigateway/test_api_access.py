@@ -12,11 +12,11 @@ import botocore.awsrequest
 import botocore.credentials
 import pytest
 from botocore.exceptions import ClientError
-from support.harness import create, until
-from support.apigateway import uri
-from support.urls import ask
-from support.apigateway import Issuer, prefix
+
 from support.access import allow, as_somebody, document, trust
+from support.apigateway import Issuer, prefix, uri
+from support.harness import create, until
+from support.urls import ask
 
 SERVICE = "apigateway.amazonaws.com"
 READ_SECRET = "arn:aws:apigateway:us-east-1:secretsmanager:action/GetSecretValue"

@@ -124,7 +124,7 @@ def test_proxies_keep_the_encoding_of_the_path_and_of_the_response(cluster, rest
     v2.update_integration(
         ApiId=api, IntegrationId=integration["IntegrationId"], RequestParameters={"overwrite:path": "$request.path"}
     )
-    for api, stage in [*apis, (api, "")]:
+    for api, stage in [*apis, (api, "")]:  # noqa: B020 (the list is built first)
         response = send(cluster, api, stage + "/a%20b/%C3%A4?q=1")
         assert (response.status, response.headers["Content-Encoding"], gzip.decompress(response.data)) == (
             200,

@@ -12,9 +12,9 @@ import botocore.credentials
 import jwt
 import pytest
 from cryptography.hazmat.primitives.asymmetric import rsa
+
+from support.apigateway import Issuer, send, uri
 from support.harness import create, processes, until
-from support.apigateway import Issuer
-from support.apigateway import send, uri
 
 # Answers with its event.
 ECHO = """

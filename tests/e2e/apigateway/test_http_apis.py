@@ -10,9 +10,10 @@ import botocore.credentials
 import jwt
 import pytest
 from cryptography.hazmat.primitives.asymmetric import rsa
+
+from support.apigateway import Issuer, prefix
 from support.harness import create, until
 from support.urls import ask
-from support.apigateway import Issuer, prefix
 
 APP = """
 import json

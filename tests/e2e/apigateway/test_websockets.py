@@ -4,9 +4,10 @@ import json
 
 import botocore.exceptions
 import pytest
-from support.harness import Cluster, create, until
 from websockets.exceptions import ConnectionClosed, InvalidStatus
 from websockets.sync.client import connect
+
+from support.harness import Cluster, create, until
 
 APP = """
 import json

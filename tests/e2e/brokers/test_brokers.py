@@ -4,6 +4,7 @@ these."""
 import json
 
 import pytest
+
 from support.broker_servers import KAFKA, PASSWORD, RABBITMQ, USER, Kafka, Rabbit
 from support.harness import Cluster, create, until
 

@@ -10,10 +10,11 @@ import subprocess
 import urllib.request
 
 import boto3
+
+from support.external_servers import JUICEFS, SECRET
 from support.harness import Cluster, create, free_port, until
 from support.object_events import APP as PRINTS_OBJECTS
 from support.object_events import configure
-from support.external_servers import JUICEFS, SECRET
 from support.sdks import BUILD_SECONDS, SOURCES, needed, run
 from support.streams import APP, read, wait
 

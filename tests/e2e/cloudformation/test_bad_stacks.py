@@ -6,6 +6,7 @@ import urllib.parse
 
 import botocore.exceptions
 import pytest
+
 from support.harness import ROLE, create, until
 
 TRUST = {

@@ -4,6 +4,7 @@ import json
 import uuid
 
 import pytest
+
 from support.harness import RUNTIMES
 from support.stacks import ended
 

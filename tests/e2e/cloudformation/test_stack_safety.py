@@ -4,6 +4,7 @@ cases."""
 import json
 
 import pytest
+
 from support.harness import ROLE, until, zipped
 from support.stack_cases import TABLE, allow, att, capacity, filters, key, openapi, ref, resource, trust
 from support.stacks import Services, Stack

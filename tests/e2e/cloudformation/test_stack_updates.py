@@ -13,6 +13,7 @@ import re
 
 import botocore.exceptions
 import pytest
+
 from support.harness import Cluster
 from support.stack_cases import CASES, WITHOUT_CASE
 from support.stacks import RULES, SCHEMAS, Services, Stack, create_shared, is_replacing, normalized, poison_of

@@ -17,7 +17,7 @@ def handler(event, context):
 
 def total(cloudwatch, namespace, metric, **dimensions):
     """The sum of a metric's values in the last hour."""
-    now = datetime.datetime.now(datetime.timezone.utc)
+    now = datetime.datetime.now(datetime.UTC)
     pairs = [{"Name": name, "Value": value} for name, value in dimensions.items()]
     stat = {"Metric": {"Namespace": namespace, "MetricName": metric, "Dimensions": pairs}, "Period": 60, "Stat": "Sum"}
     answer = cloudwatch.get_metric_data(

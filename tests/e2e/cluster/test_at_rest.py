@@ -10,8 +10,8 @@ import subprocess
 import pytest
 from botocore.exceptions import ClientError
 
-from support.harness import HEARTH, Cluster, create, hearth, invoke, until
 from support.at_rest import restored
+from support.harness import HEARTH, Cluster, create, hearth, invoke, until
 
 APP = {"app.py": "def handler(event, context):\n    return 'ok'\n"}
 # It does not repeat itself, so compression in a database would not hide it.

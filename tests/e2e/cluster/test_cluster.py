@@ -9,6 +9,7 @@ import time
 
 import botocore.exceptions
 import pytest
+
 from support.harness import Cluster, Threads, active, alive, create, invoke, until, zipped
 
 APP = "def handler(event, context):\n    return ['{tag}', event]\n"

@@ -8,9 +8,9 @@ import subprocess
 
 import pytest
 
+from support.at_rest import holders, restored
 from support.harness import HEARTH, Cluster, active, create, invoke, until
 from support.stand_in import StandIn
-from support.at_rest import holders, restored
 
 MARKER = "a-marker-that-is-nowhere-else"
 APP = {"app.py": "import os\ndef handler(event, context):\n    return os.environ.get('PASSWORD')\n"}

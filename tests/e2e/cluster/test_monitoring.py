@@ -7,6 +7,7 @@ import urllib.parse
 import urllib.request
 
 import pytest
+
 from support.harness import ROOT, create, free_port, invoke, until
 
 FOLDER = ROOT / "deploy/monitoring"

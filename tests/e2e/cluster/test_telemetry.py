@@ -12,9 +12,10 @@ import urllib.request
 from concurrent import futures
 
 import grpc
-from support.harness import RUNTIMES, Cluster, active, create, invoke, until
 from opentelemetry.proto.collector.trace.v1 import trace_service_pb2 as otlp
 from opentelemetry.proto.collector.trace.v1 import trace_service_pb2_grpc as otlp_grpc
+
+from support.harness import RUNTIMES, Cluster, active, create, invoke, until
 
 GATEWAY_PHASES = {"request", "auth", "route", "queue", "send", "function"}
 WORKER_PHASES = {"sandbox_start", "init", "invoke"}

@@ -15,6 +15,7 @@ import urllib.request
 
 import boto3
 import pytest
+
 from support.harness import HEARTH, RUNTIMES, Cluster, create, free_port, invoke, until
 
 APP = {"app.py": "def handler(e, c):\n    return e\n"}

@@ -11,6 +11,7 @@ import subprocess
 import tempfile
 
 import pytest
+
 from support.harness import HEARTH, RUNTIMES, Cluster, create, invoke, until
 
 

@@ -7,8 +7,9 @@ import pathlib
 import shutil
 
 import pytest
-from support.harness import HEARTH, Cluster, active, create, invoke, processes, until
+
 from support.capacity_providers import on, provide
+from support.harness import HEARTH, Cluster, active, create, invoke, processes, until
 from support.rolling import APP, Balanced, restart
 
 OLD = os.environ.get("HEARTH_OLD")

@@ -36,7 +36,7 @@ def reported(cluster, name):
 
 def billed(cluster, name):
     """The same numbers of Cost Explorer."""
-    start = datetime.datetime.now(datetime.timezone.utc).date().replace(day=1)
+    start = datetime.datetime.now(datetime.UTC).date().replace(day=1)
     end = (start + datetime.timedelta(days=32)).replace(day=1)
     answer = cluster.client(service="ce").get_cost_and_usage(
         TimePeriod={"Start": str(start), "End": str(end)},

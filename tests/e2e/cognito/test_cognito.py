@@ -11,9 +11,9 @@ import urllib.parse
 import jwt
 import pytest
 
+from support.apigateway import prefix
 from support.harness import create, until
 from support.urls import ask
-from support.apigateway import prefix
 
 PASSWORD = "Passw0rd!"
 APP = "def handler(event, context):\n    return event['requestContext']['authorizer']['jwt']['claims']\n"
@@ -56,7 +56,7 @@ def sign_in_by_srp(cognito, pool, client, username, password):
     shared = pow(base % PRIME, secret + scrambling * exponent, PRIME)
     extracted = hmac.digest(padded(scrambling), padded(shared), "sha256")
     key = hmac.digest(extracted, b"Caldera Derived Key\1", "sha256")[:16]
-    now = datetime.datetime.now(datetime.timezone.utc)
+    now = datetime.datetime.now(datetime.UTC)
     time = f"{now:%a %b} {now.day} {now:%H:%M:%S UTC %Y}"
     message = f"{name}{identity}".encode() + base64.b64decode(given["SECRET_BLOCK"]) + time.encode()
     claim = base64.b64encode(hmac.digest(key, message, "sha256")).decode()

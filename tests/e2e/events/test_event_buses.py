@@ -6,6 +6,7 @@ import queue
 import threading
 
 import pytest
+
 from support.harness import Cluster, create, until
 from support.principals import allow, create_role
 

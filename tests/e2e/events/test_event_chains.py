@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from botocore.exceptions import ClientError
+
 from support.harness import Cluster, create, hearth, invoke, until
 from support.iam import TRUST, document
 

@@ -3,6 +3,7 @@
 import json
 
 import pytest
+
 from support.harness import Cluster, create, until
 
 APP = """

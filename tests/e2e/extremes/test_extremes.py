@@ -12,6 +12,7 @@ import shutil
 import time
 
 import pytest
+
 from support.harness import Cluster, create, invoke
 
 MIB = 1 << 20

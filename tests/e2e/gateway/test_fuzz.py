@@ -19,10 +19,11 @@ import botocore.auth
 import botocore.awsrequest
 import botocore.credentials
 import botocore.parsers
-from support.harness import ROLE, Cluster, create, invoke, zipped
+
 from support.capacity_providers import arn, on, provide
-from support.signing import PROFILE
+from support.harness import ROLE, Cluster, create, invoke, zipped
 from support.models import ARN, IMPLEMENTED, MODEL, MODELS
+from support.signing import PROFILE
 
 SEED = int(os.environ.get("HEARTH_FUZZ_SEED", "1"))
 REQUESTS = int(os.environ.get("HEARTH_FUZZ_REQUESTS", "3000"))

@@ -4,6 +4,7 @@ import subprocess
 
 import botocore
 import pytest
+
 from support import versions
 from support.harness import ROOT, Cluster
 

@@ -16,6 +16,7 @@ import botocore.auth
 import botocore.awsrequest
 import botocore.credentials
 import pytest
+
 from support.harness import until
 from support.principals import allow, create_user, deny
 

@@ -8,6 +8,7 @@ import urllib.parse
 import botocore.auth
 import botocore.awsrequest
 import botocore.credentials
+
 from support.harness import create, until
 from support.raw_requests import signed
 
@@ -44,7 +45,7 @@ def test_no_signature_is_refused(cluster):
 
 
 def test_an_expired_date_is_refused(cluster, monkeypatch):
-    old = datetime.datetime.now(datetime.timezone.utc) - datetime.timedelta(hours=1)
+    old = datetime.datetime.now(datetime.UTC) - datetime.timedelta(hours=1)
 
     monkeypatch.setattr(botocore.auth, "get_current_datetime", lambda *_, **__: old.replace(tzinfo=None), raising=False)
     headers = signed(cluster, "GET", LIST)

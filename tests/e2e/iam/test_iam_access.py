@@ -11,8 +11,8 @@ import pytest
 import urllib3
 from botocore.credentials import Credentials
 
-from support.harness import HEARTH, Cluster, until, zipped
 from support.access import ACCOUNT, allow, as_somebody, document, refused, trust
+from support.harness import HEARTH, Cluster, until, zipped
 
 HANDLER = {"f.py": "def handler(event, context):\n    return 'ran'\n"}
 

@@ -3,6 +3,7 @@
 import collections
 
 import pytest
+
 from support.harness import create, invoke
 from support.versions import app, arn, document, refused, update
 

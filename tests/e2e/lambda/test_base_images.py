@@ -5,9 +5,10 @@ import json
 import subprocess
 
 import pytest
+
 from support.harness import HEARTH, ROOT, RUNTIMES, Cluster, create, invoke, until
-from support.registry import INDEX, MANIFEST, Builder, Registry, htpasswd, layer, run
 from support.images import ENTRY, NAME, PASSWORD
+from support.registry import INDEX, MANIFEST, Builder, Registry, htpasswd, layer, run
 
 RUNTIME = "python3.8"
 ENV = [

@@ -7,10 +7,11 @@ import time
 
 import botocore.exceptions
 import pytest
+
+from support.capacity_providers import OPERATOR, VPC, arn, on, provide, tags
 from support.harness import Cluster, active, create, invoke, nodes, processes, until
 from support.provisioned import wait_ready
 from support.versions import document, refused
-from support.capacity_providers import OPERATOR, VPC, arn, on, provide, tags
 
 APP = """
 import time

@@ -7,6 +7,7 @@ import re
 import botocore
 import botocore.exceptions
 import pytest
+
 from support.harness import ROLE
 from support.models import ARN, IMPLEMENTED, MODEL
 from support.signing import NOWHERE, PROFILE

@@ -7,9 +7,9 @@ import urllib.parse
 
 import botocore.exceptions
 import pytest
+
 from support.harness import ROLE, active, create, zipped
-from support.raw_requests import signed
-from support.raw_requests import ask
+from support.raw_requests import ask, signed
 
 APP = {"app.py": "def handler(e, c):\n    return e\n"}
 FUNCTIONS = "/2015-03-31/functions"

@@ -8,6 +8,7 @@ import uuid
 import aws_durable_execution_sdk_python as sdk
 import botocore.exceptions
 import pytest
+
 from support.harness import Cluster, create, invoke, until
 
 PYTHON = """

@@ -3,6 +3,7 @@
 import re
 
 import pytest
+
 from support.harness import create
 from support.versions import document, refused
 

@@ -11,10 +11,11 @@ import urllib.parse
 import boto3
 import grpc
 import pytest
+
+from support.async_invoke import destinations, send
 from support.harness import ROOT, Cluster, active, create, hearth, invoke, processes, until, zipped
 from support.stand_in import Queue, StandIn
 from support.versions import refused
-from support.async_invoke import destinations, send
 
 APP = """
 import time

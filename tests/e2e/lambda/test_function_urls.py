@@ -16,6 +16,7 @@ import botocore.auth
 import botocore.awsrequest
 import botocore.credentials
 import pytest
+
 from support.harness import Cluster, create, until
 from support.layers import account
 from support.urls import ask

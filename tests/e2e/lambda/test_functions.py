@@ -10,6 +10,7 @@ import uuid
 
 import botocore.exceptions
 import pytest
+
 from support.harness import ROLE, ROOT, active, create, invoke, until, zipped
 
 APP = {"app.py": "def handler(event, context):\n    return {'got': event}\n"}

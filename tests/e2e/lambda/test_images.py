@@ -9,11 +9,12 @@ import urllib.parse
 
 import grpc
 import pytest
+
 from support.harness import BOOTSTRAP, ROLE, ROOT, RUNTIMES, Cluster, active, create, invoke, until, zipped
-from support.registry import INDEX, MANIFEST, Authority, Builder, Registry, TokenServer, htpasswd, layer, run
 from support.identity import TRUST
-from support.versions import refused
 from support.images import ENTRY, NAME, PASSWORD
+from support.registry import INDEX, MANIFEST, Authority, Builder, Registry, TokenServer, htpasswd, layer, run
+from support.versions import refused
 
 INVALID = "InvalidParameterValueException"
 

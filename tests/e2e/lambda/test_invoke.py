@@ -5,6 +5,7 @@ import re
 
 import botocore.exceptions
 import pytest
+
 from support.harness import BOOTSTRAP, create, invoke, until
 
 

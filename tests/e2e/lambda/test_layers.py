@@ -7,10 +7,11 @@ import os
 import urllib.request
 
 import pytest
+
 from support.harness import Cluster, active, create, invoke, zipped
+from support.layers import account, publish
 from support.stand_in import ACCOUNT, StandIn
 from support.versions import document, refused
-from support.layers import account, publish
 
 APP = """
 import os

@@ -4,6 +4,7 @@ import json
 import uuid
 
 import pytest
+
 from support.harness import create, until
 from support.raw_requests import ask
 from support.versions import document, refused

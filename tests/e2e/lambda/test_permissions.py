@@ -4,6 +4,7 @@ do."""
 import json
 
 import pytest
+
 from support.harness import Cluster, active, create, invoke
 from support.layers import account
 from support.versions import document, refused

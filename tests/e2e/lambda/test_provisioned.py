@@ -8,9 +8,10 @@ import time
 
 import botocore.exceptions
 import pytest
+
 from support.harness import Cluster, create, invoke, nodes, until
-from support.versions import arn, document, refused, update
 from support.provisioned import wait_ready
+from support.versions import arn, document, refused, update
 
 APP = """
 import os, time, uuid

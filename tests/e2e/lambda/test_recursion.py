@@ -3,9 +3,10 @@
 import re
 
 import pytest
+
+from support.async_invoke import destinations, send
 from support.harness import Cluster, create, invoke, until
 from support.stand_in import Queue, StandIn
-from support.async_invoke import destinations, send
 from support.versions import refused
 
 APP = """

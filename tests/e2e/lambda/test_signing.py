@@ -11,9 +11,10 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, pkcs7
+
 from support.harness import ROLE, Cluster, active, create, invoke, zipped
-from support.versions import document, refused
 from support.signing import NOWHERE, PROFILE
+from support.versions import document, refused
 
 APP = {"app.py": "def handler(e, c):\n    return e\n"}
 MISSING = "ResourceNotFoundException"
@@ -147,7 +148,7 @@ class Publisher:
     def __init__(self, name):
         self.key = ec.generate_private_key(ec.SECP256R1())
         who = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
-        now = datetime.datetime.now(datetime.timezone.utc)
+        now = datetime.datetime.now(datetime.UTC)
         certificate = x509.CertificateBuilder().subject_name(who).issuer_name(who).public_key(self.key.public_key())
         certificate = certificate.serial_number(x509.random_serial_number()).not_valid_before(
             now - datetime.timedelta(days=1)

@@ -3,6 +3,7 @@
 import json
 
 import pytest
+
 from support.harness import Cluster, create, invoke, until
 from support.stand_in import Queue, StandIn
 

@@ -8,6 +8,7 @@ import time
 
 import botocore.exceptions
 import pytest
+
 from support.harness import ROOT, create, processes, until
 
 RUNTIME = {"runtime": "nodejs22.x", "handler": "index.handler", "MemorySize": 256}

@@ -4,6 +4,7 @@ import collections
 import json
 
 import pytest
+
 from support.harness import Cluster, create, until
 from support.stand_in import ACCOUNT, Queue, StandIn
 from support.streams import APP, batches, read, wait

@@ -5,6 +5,7 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+
 from support.harness import Cluster, create, invoke, until
 from support.versions import refused
 

@@ -4,8 +4,9 @@ import json
 import time
 
 import pytest
-from support.harness import create, until
+
 from support.apigateway import send, uri
+from support.harness import create, until
 from support.urls import ask
 
 APP = "def handler(event, context): return {'statusCode': 201, 'body': 'abc'}"

@@ -6,6 +6,7 @@ import re
 import time
 
 import pytest
+
 from support.harness import Cluster, create, invoke, until, zipped
 
 # What functions print, and short lives for those that do nothing.

@@ -14,6 +14,7 @@ import zipfile
 
 import botocore.exceptions
 import pytest
+
 from support.harness import ROLE, ROOT, alive, create, invoke, processes, until
 
 sys.path.append(str(ROOT / "tests" / "hostile"))

@@ -4,6 +4,7 @@ processes of their own."""
 import subprocess
 
 import pytest
+
 from support.harness import RUNTIMES, create, invoke, is_frozen, processes, until
 from support.layers import publish
 from support.runtimes import NAMES

@@ -10,6 +10,7 @@ import statistics
 import time
 
 import pytest
+
 from support.harness import Cluster, create, invoke, is_frozen, processes, until
 
 # The function's own view; `e` says what to do.

@@ -12,6 +12,7 @@ import time
 import uuid
 
 import pytest
+
 from support.harness import Cluster, create, hearth, invoke, processes, until
 from support.namespaces import inside, linked, run
 from support.network_servers import Greet, Names, serve

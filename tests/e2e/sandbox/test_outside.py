@@ -8,9 +8,10 @@ import subprocess
 import tempfile
 
 import pytest
+
+from support.external_servers import JUICEFS, POSTGRES, SECRET, package, postgres
 from support.harness import Cluster, create, invoke, until
 from support.namespaces import inside, linked
-from support.external_servers import JUICEFS, POSTGRES, SECRET, package, postgres
 
 
 def listens(port):

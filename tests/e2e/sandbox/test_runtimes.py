@@ -11,6 +11,7 @@ import re
 import subprocess
 
 import pytest
+
 from support.harness import HEARTH, ROOT, RUNTIMES, create, invoke, until
 from support.layers import publish
 from support.runtimes import NAMES

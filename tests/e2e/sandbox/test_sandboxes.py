@@ -7,6 +7,7 @@ import os
 import pathlib
 
 import pytest
+
 from support.harness import Cluster, alive, create, invoke, is_frozen, until
 
 RUNTIMES = {"runc": "/usr/sbin/runc", "gvisor": "/usr/bin/runsc"}

@@ -12,6 +12,7 @@ import shutil
 import struct
 
 import pytest
+
 from support.harness import RUNTIMES, Cluster, alive, create, invoke, until
 
 # What tells a function from one that was started for it: everything that it could know of its process.
@@ -80,7 +81,7 @@ def client(cluster):
 
 
 def descendants(pid):
-    found, parents = [], {}
+    parents = {}
     for name in os.listdir("/proc"):
         if name.isdigit():
             try:

@@ -20,10 +20,11 @@ import types
 
 import botocore.exceptions
 import pytest
+
+from support.external_servers import SECRET, package, postgres
 from support.harness import ROLE, Cluster, active, create, hearth, invoke, processes, until
 from support.namespaces import inside, linked, run
 from support.network_servers import Greet, Names, serve
-from support.external_servers import SECRET, package, postgres
 
 HOST, FAR = "10.1.0.5", "203.0.113.7"
 APP = f"""

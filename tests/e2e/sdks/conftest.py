@@ -1,7 +1,9 @@
 """Fixtures that the tests of SDKs and deployment tools share."""
 
 import os
+
 import pytest
+
 from support.harness import zipped
 from support.sdks import PACKAGES
 

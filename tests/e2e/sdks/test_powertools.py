@@ -7,6 +7,7 @@ import sys
 import time
 
 import pytest
+
 from support.harness import create, invoke, until
 from support.sdks import BUILD_SECONDS, PROGRAM_SECONDS, SOURCES, needed, run
 

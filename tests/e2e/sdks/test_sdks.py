@@ -8,6 +8,7 @@ import shutil
 import urllib.request
 
 import pytest
+
 from support.harness import ROOT, create, invoke, until
 from support.sdks import BUILD_SECONDS, OUT, PACKAGES, PROGRAM_SECONDS, SOURCES, needed, run
 

@@ -9,6 +9,7 @@ import subprocess
 import urllib.request
 
 import pytest
+
 from support.harness import ROOT, Cluster, invoke, until, zipped
 from support.stand_in import StandIn
 

@@ -10,6 +10,7 @@ import subprocess
 import urllib.request
 
 import pytest
+
 from support.harness import until
 from support.sdks import BUILD_SECONDS, OUT, PROGRAM_SECONDS, SOURCES, needed, run
 

@@ -6,9 +6,9 @@ import uuid
 
 import pytest
 
-from support.harness import ROOT, active, until, zipped
-from support.at_rest import holders
 from support.access import ACCOUNT, allow, as_somebody, document, refused, trust
+from support.at_rest import holders
+from support.harness import ROOT, active, until, zipped
 
 MISSING = "Secrets Manager can't find the specified secret."
 

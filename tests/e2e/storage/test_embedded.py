@@ -11,6 +11,7 @@ import boto3
 import botocore.config
 import pytest
 from botocore.exceptions import ClientError
+
 from support.harness import Cluster, until
 
 PART = 8 << 20

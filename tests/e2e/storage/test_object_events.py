@@ -6,6 +6,7 @@ import urllib.request
 
 import pytest
 from botocore.exceptions import ClientError
+
 from support.harness import Cluster, create, until
 from support.object_events import APP, configure
 

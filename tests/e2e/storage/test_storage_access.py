@@ -12,6 +12,7 @@ import botocore.awsrequest
 import botocore.config
 import pytest
 from botocore.exceptions import ClientError
+
 from support.harness import Cluster, alive, create, until, zipped
 from support.principals import error_of
 
