@@ -1,4 +1,4 @@
-<!-- Apache Kafka for tests/e2e/brokers/test_brokers.py: `make test-brokers` copies these packages to target/kafka. -->
+<!-- Apache Kafka for tests/e2e/brokers/test_brokers.py: `make test SUITE=brokers` copies these packages to target/kafka. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>hearth</groupId>

@@ -1,6 +1,6 @@
-"""`make chaos`: a 3/2/2 cluster of real processes, each in its own network namespace, under steady load, hit by one
-fault after the other for CHAOS_MINUTES. Prints a table, writes target/chaos/<pid>/report.json, ends with 1 if a promise
-was broken. Root. CHAOS_ONLY=text runs only the faults with the text in their names."""
+"""`make test SUITE=chaos`: a 3/2/2 cluster of real processes, each in its own network namespace, under steady load, hit
+by one fault after the other for CHAOS_MINUTES. Prints a table, writes target/chaos/<pid>/report.json, ends with 1 if a
+promise was broken. Root. CHAOS_ONLY=text runs only the faults with the text in their names."""
 
 import json
 import os

@@ -1,6 +1,6 @@
 """Accepted events come to their end whatever is killed meanwhile: each exactly one end, at least once told.
 
-`make soak-events` runs the same with EVENTS=50000 and a disk that fills once."""
+`make test SUITE=soak` runs the same with EVENTS=50000 and a disk that fills once."""
 
 import collections
 import contextlib

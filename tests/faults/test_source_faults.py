@@ -1,7 +1,7 @@
 """Messages through queues, topics, buses, streams and Apache Kafka while a node is killed every three seconds: all
 accepted ones arrive, in the promised order. Alarms go off in such a time too.
 
-`make soak-events` runs the same with EVENTS=50000 of each kind. `make test-brokers` installs Kafka."""
+`make test SUITE=soak` runs the same with EVENTS=50000 of each kind. `make test SUITE=brokers` installs Kafka."""
 
 import collections
 import itertools
@@ -253,7 +253,7 @@ def test_accepted_messages_arrive(cluster, aws, kind):
 
 def test_accepted_records_of_kafka_arrive(cluster, aws, kafka):
     if not kafka:
-        pytest.skip("Apache Kafka is not installed: make test-brokers")
+        pytest.skip("Apache Kafka is not installed: make test SUITE=brokers")
     check(cluster, "kafka", *of_kafka(aws, kafka))
 
 

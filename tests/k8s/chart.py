@@ -11,7 +11,7 @@ import time
 
 CHART = pathlib.Path(__file__).resolve().parents[2] / "deploy" / "helm"
 ROLES = ("controller", "worker", "gateway")
-NEEDS = """make test-k8s needs
+NEEDS = """make test SUITE=k8s needs
 - KUBECONFIG: the cluster. The tests create namespaces there and delete them
 - kubectl and helm (3.14 or newer) on PATH
 - VALUES=FILE: the chart's values for the cluster (deploy/helm/README.md). Its nodes must be able to

@@ -1,4 +1,4 @@
-"""A release from its installation to its end, on a real cluster (`make test-k8s`)."""
+"""A release from its installation to its end, on a real cluster (`make test SUITE=k8s`)."""
 
 import pytest
 

@@ -1,5 +1,5 @@
-"""Real message brokers on loopback: RabbitMQ from Debian's package, Apache Kafka from Maven's (`make test-brokers` gets
-both)."""
+"""Real message brokers on loopback: RabbitMQ from Debian's package, Apache Kafka from Maven's (`make test
+SUITE=brokers` gets both)."""
 
 import os
 import pathlib

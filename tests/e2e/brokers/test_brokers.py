@@ -1,4 +1,4 @@
-"""Topics of Apache Kafka and queues of RabbitMQ as event sources, with the real servers. `make test-brokers` gets
+"""Topics of Apache Kafka and queues of RabbitMQ as event sources, with the real servers. `make test SUITE=brokers` gets
 these."""
 
 import json
@@ -9,7 +9,7 @@ from support.broker_servers import KAFKA, PASSWORD, RABBITMQ, USER, Kafka, Rabbi
 from support.harness import Cluster, create, until
 
 if not (KAFKA.exists() and RABBITMQ.exists()):
-    pytest.skip("the brokers are not installed: make test-brokers", allow_module_level=True)
+    pytest.skip("the brokers are not installed: make test SUITE=brokers", allow_module_level=True)
 
 MSK = "arn:aws:kafka:us-east-1:000000000000:cluster/orders/751d2973-a626-431c-9d4e-d7975eb44dd7-2"
 MQ = "arn:aws:mq:us-east-1:000000000000:broker:pizza:b-9bcfa592-423a-4942-879d-eb284b418fc8"

@@ -15,7 +15,7 @@ from support.rolling import APP, Balanced, restart
 OLD = os.environ.get("HEARTH_OLD")
 pytestmark = pytest.mark.skipif(
     not OLD,
-    reason="HEARTH_OLD names no executable of an earlier release; `make test-upgrade OLD=commit` builds one and runs this",
+    reason="HEARTH_OLD names no executable of an earlier release; `make test SUITE=upgrade OLD=commit` builds one and runs this",
 )
 
 MARK = "def handler(event, context):\n    open('/tmp/' + event['mark'], 'w').close()\n    return event['mark']\n"

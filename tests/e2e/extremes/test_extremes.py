@@ -1,7 +1,8 @@
 """The largest of everything that a function may ask for, for real: a quarter of an hour, ten gigabytes of memory and of
 disk.
 
-Not part of `make test`: `make test-extremes` takes 16 minutes, and leaves out what the machine has no room for."""
+Not part of `make test`: `make test SUITE=extremes` takes 16 minutes, and leaves out what the machine has no room
+for."""
 
 import base64
 import concurrent.futures

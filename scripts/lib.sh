@@ -1,0 +1,93 @@
+# shellcheck shell=bash
+# Functions that the scripts behind the make targets share. Source this file from the root of the repository.
+
+PROFILE=${PROFILE:-debug}
+JOBS=${JOBS:-$(nproc)}
+RUNTIMES=target/runtimes
+RELEASE_PACKAGES=(--package hearth --package hearth-worker)
+
+# Prints a command and runs it.
+run() {
+  echo "$*" >&2
+  "$@"
+}
+
+fail() {
+  echo "$*" >&2
+  exit 2
+}
+
+has() { command -v "$1" >/dev/null; }
+
+# dispatch VARIABLE CHOICE: calls the function task_CHOICE of the script. VARIABLE is the argument of make that holds the choice.
+# The choice --list prints all tasks, each with the `##` comment above its function.
+dispatch() {
+  if [ "$2" = --list ]; then
+    awk '/^## / { text = substr($0, 4) } /^task_/ { sub(/^task_/, ""); sub(/\(.*/, ""); printf "  %-14s %s\n", $0, text }' "$script"
+  elif declare -F "task_$2" >/dev/null; then
+    "task_$2"
+  else
+    fail "Unknown $1=$2. Choose one of: $(compgen -A function task_ | sed 's/^task_//' | xargs)"
+  fi
+}
+script=scripts/${0##*/}
+
+# Cargo unifies features across the selected packages, so another selection would build most dependencies again.
+# All debug builds therefore select the whole workspace. Release builds leave out the simulation, which would distort measurements.
+build_debug() { run cargo build --locked --workspace --all-targets; }
+build_release() { run cargo build --locked --release "${RELEASE_PACKAGES[@]}" --bins; }
+
+# Prints cargo's flag for PROFILE.
+profile_flag() { [ "$PROFILE" != release ] || echo --release; }
+
+# Installs the tools, builds Hearth, and installs the two runtimes that nearly all tests use.
+prepare() {
+  run scripts/setup
+  if [ "$PROFILE" = release ]; then build_release; else build_debug; fi
+  run "target/$PROFILE/hearth" runtime install python3.11 provided.al2023 --runtimes-dir $RUNTIMES
+}
+
+# Installs these runtimes and the Debian packages that they need, and compiles their test functions.
+# `go` stands for a Go function on provided.al2023.
+install_runtimes() {
+  local packages=() runtimes=() runtime
+  has npm || packages+=(npm)
+  [[ " $*" != *" dotnet"* ]] || packages+=(mono-mcs)
+  [[ " $* " != *" java"* && " $* " != *" python3.12 "* ]] || has mvn || packages+=(maven)
+  [[ " $*" != *" java"* ]] || has javac || packages+=(default-jdk-headless)
+  for runtime in "$@"; do
+    [ "$runtime" = go ] || runtimes+=("$runtime")
+  done
+  run scripts/setup "${packages[@]}"
+  run "target/$PROFILE/hearth" runtime install "${runtimes[@]}" --runtimes-dir $RUNTIMES
+  run scripts/build-functions "$@"
+}
+
+run_python() { run env HEARTH_PROFILE="$PROFILE" .venv/bin/python "$@"; }
+run_pytest() { run_python -m pytest -q --durations=20 --durations-min=8 "$@"; }
+pip_install() { run .venv/bin/pip install -q --disable-pip-version-check "$@"; }
+
+# Builds an earlier commit in the worktree OLD_TREE, which is kept for the next time.
+OLD=${OLD:-${BASE:-HEAD~1}}
+OLD_TREE=target/old
+build_old() {
+  local commit
+  commit=$(git rev-parse --verify "$OLD^{commit}")
+  git worktree prune
+  [ -e $OLD_TREE/.git ] || run git worktree add --detach $OLD_TREE "$commit"
+  run git -C $OLD_TREE checkout --quiet --detach "$commit"
+  # shellcheck disable=SC2046 # the flag may be absent
+  (cd $OLD_TREE && run cargo build --locked $(profile_flag) --package hearth)
+}
+
+# Builds the simulation in this cargo profile, and sets `simulator` to its executable.
+# shellcheck disable=SC2034 # the caller uses it
+build_simulator() {
+  if [ "$1" = dev ]; then
+    build_debug
+    simulator=target/debug/hearth-sim
+  else
+    run cargo build --locked --profile "$1" --package hearth-sim
+    simulator=target/$1/hearth-sim
+  fi
+}
