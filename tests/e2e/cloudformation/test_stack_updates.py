@@ -3,8 +3,8 @@ services report it.
 
 A stack has one resource for each property of a type (`stack_cases.py`). The property is added, changed and removed, and
 each of these steps first fails twice: in the resource itself and in a later one. Drift detection must find nothing.
-Then the logical ids change, and the stacks are deleted with both policies. `make test` has four types, and `make
-test-stacks` has all. HEARTH_STACK_TYPES selects types by a regular expression."""
+Then the logical ids change, and the stacks are deleted with both policies. `make test` has four types, and
+`make test SUITE=stacks` has all. HEARTH_STACK_TYPES selects types by a regular expression."""
 
 import concurrent.futures
 import json
