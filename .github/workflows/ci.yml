@@ -1,0 +1,31 @@
+# What must pass before a change is merged. .ci/run has the steps, so that they run the same on any machine.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  ci:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    # scripts/setup installs Debian's packages. Sandboxes need namespaces and cgroups, and their overlay mounts need a /tmp
+    # that is not itself an overlay.
+    container:
+      image: debian:12
+      options: --privileged --cgroupns=host --init
+      volumes: [/tmp]
+    steps:
+      - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends ca-certificates git make
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: .ci/run
