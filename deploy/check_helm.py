@@ -2,7 +2,7 @@
 
 Each good set of values is linted, rendered and validated against Kubernetes' own schemas. Then the init container's
 script is run for each pod, and every key of the TOML file it writes must be one that the role's sample names. Each bad
-set must be refused.
+set must be rejected.
 """
 
 import copy
@@ -112,7 +112,7 @@ GOOD = {
     },
 }
 
-# Values -> what the refusal must name.
+# Values -> what the rejection must name.
 BAD = [
     ({"controller": {"replicas": 2}}, "replicas"),
     ({"controller": {"replicas": 0}}, "replicas"),
@@ -140,7 +140,7 @@ BAD = [
         "loadBalancerSourceRanges",
     ),
     ({"gateway": {"ingress": {"enabled": True, "host": "Lambda.example.com"}}}, "host"),
-    # Kubernetes refuses another source, as it changes the claims of a StatefulSet.
+    # Kubernetes rejects another source, as it changes the claims of a StatefulSet.
     (
         {"image": {"repository": "registry.example.com/hearth"}, "worker": {"runtimes": {"install": ["java21"]}}},
         "hearth-worker --cascade=orphan",
@@ -183,10 +183,10 @@ def check_keys(known, found, path=""):
             check_keys(known[key], value, f"{name}.")
 
 
-# Helm accepts these release names, but Kubernetes refuses Services with them.
+# Helm accepts these release names, but Kubernetes rejects Services with them.
 BAD_NAMES = ["1prod", "my.hearth"]
 
-# Questions to the cluster in templates/checks.yaml, an answer, values, and a part of the refusal.
+# Questions to the cluster in templates/checks.yaml, a response, values, and a part of the rejection.
 BAD_CLUSTERS = [
     (
         'lookup "v1" "Namespace" "" .Release.Namespace',
@@ -233,7 +233,7 @@ def configured(config, role, pod, env):
 
 def certified(config, role, pod, text, secret):
     """The pod's certificate, issued by the script and the executable that its init container runs, from the CA the
-    chart made."""
+    chart created."""
     with tempfile.TemporaryDirectory() as directory:
         directory, options = Path(directory), tomllib.loads(text)
         (directory / "out.toml").write_text(text)
@@ -476,8 +476,8 @@ def check_running():
 
 
 def check_clusters():
-    """Checks the refusals that depend on answers of the cluster."""
-    for question, answer, values, names in BAD_CLUSTERS:
+    """Checks the rejections that depend on responses of the cluster."""
+    for question, response, values, names in BAD_CLUSTERS:
         with tempfile.TemporaryDirectory() as directory:
             chart = Path(shutil.copytree(CHART, Path(directory) / "helm"))
             checks = chart / "templates/checks.yaml"
@@ -485,7 +485,7 @@ def check_clusters():
             expect(
                 text.count(question) == 1, f"checks.yaml asks the cluster {text.count(question)} times for {question}"
             )
-            checks.write_text(text.replace(question, answer))
+            checks.write_text(text.replace(question, response))
             print(f"ok   refused by a cluster: {check_bad(values, names, chart)}")
 
 

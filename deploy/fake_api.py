@@ -61,7 +61,7 @@ class FakeApi:
         self.temporary.cleanup()
 
     def create(self, path, token, secret):
-        """Returns the status and the message of the answer."""
+        """Returns the status and the message of the response."""
         if token != f"Bearer {TOKEN}":
             return 401, "Unauthorized"
         if path != f"/api/v1/namespaces/{NAMESPACE}/secrets":
@@ -78,11 +78,11 @@ class FakeApi:
             def do_POST(self):
                 body = self.rfile.read(int(self.headers["Content-Length"]))
                 status, message = api.create(self.path, self.headers["Authorization"], json.loads(body))
-                answer = json.dumps({"message": message}).encode()
+                response = json.dumps({"message": message}).encode()
                 self.send_response(status)
-                self.send_header("Content-Length", str(len(answer)))
+                self.send_header("Content-Length", str(len(response)))
                 self.end_headers()
-                self.wfile.write(answer)
+                self.wfile.write(response)
 
             def log_message(self, *_):
                 pass

@@ -23,9 +23,9 @@ def say(text):
 
 def timed(client, payload):
     begin = time.perf_counter()
-    answer, got = invoke(client, "hello", payload, LogType="Tail")
+    response, got = invoke(client, "hello", payload, LogType="Tail")
     took = (time.perf_counter() - begin) * 1000
-    report = next(line for line in answer["Log"].splitlines() if line.startswith("REPORT"))
+    report = next(line for line in response["Log"].splitlines() if line.startswith("REPORT"))
     return took, got, report
 
 

@@ -69,7 +69,7 @@ def deploy(stacks, template):
 
 
 def update(client, number):
-    """The seconds until new code answers."""
+    """The seconds until new code responds."""
     begun = time.monotonic()
     client.update_function_code(FunctionName="changed", ZipFile=zipped({"app.py": CODE.format(number)}))
     until(lambda: invoke(client, "changed")[1] == number, "the new code answers")

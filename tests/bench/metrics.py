@@ -27,7 +27,7 @@ QUERIES_MAX = 500
 
 
 def call(info, operation, **members):
-    """Returns an answer as bytes. boto3 needs more time for a large request than the cluster does."""
+    """Returns a response as bytes. boto3 needs more time for a large request than the cluster does."""
     headers = {
         "Content-Type": "application/x-amz-json-1.0",
         "X-Amz-Target": f"GraniteServiceVersion20100801.{operation}",
@@ -65,7 +65,7 @@ def fill(info, minutes):
 
 
 def milliseconds(info, minutes, functions, period):
-    """The median time until all answers about some functions are there."""
+    """The median time until all responses about some functions are there."""
     queries = [
         {
             "Id": f"q{number}",
@@ -87,7 +87,7 @@ def milliseconds(info, minutes, functions, period):
             for at in range(0, len(queries), QUERIES_MAX)
         ]
         times.append((time.perf_counter() - begun) * 1e3)
-    calls = sum(sum(result["Values"]) for answer in answers for result in json.loads(answer)["MetricDataResults"])
+    calls = sum(sum(result["Values"]) for response in answers for result in json.loads(response)["MetricDataResults"])
     assert calls == FUNCTIONS * WORKERS * len(minutes), calls
     return statistics.median(times)
 

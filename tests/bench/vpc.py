@@ -1,4 +1,4 @@
-"""The first answer of new functions in a private network, beside that of other functions: vpc.py"""
+"""The first response of new functions in a private network, beside that of other functions: vpc.py"""
 
 import pathlib
 import statistics
@@ -16,7 +16,7 @@ APP = {"app.py": "def handler(event, context): pass"}
 
 
 def first_answer(client, name, **members):
-    """The milliseconds until the first answer of a new function."""
+    """The milliseconds until the first response of a new function."""
     create(client, name, APP, **members)
     # The worker prepares the next sandbox meanwhile.
     time.sleep(0.5)

@@ -49,7 +49,7 @@ local = threading.local()
 
 def call(endpoint, method, path, body=b"", headers=None, timeout=12.0, service="lambda"):
     """One request on a connection of this thread's own. A connection that the gateway had closed while it was idle is
-    made anew once, before anything was sent on it."""
+    opened anew once, before anything was sent on it."""
     url = f"http://{endpoint}{path}"
     request = AWSRequest(
         method=method, url=url, data=body, headers={"Content-Type": "application/json", **(headers or {})}
@@ -68,10 +68,10 @@ def call(endpoint, method, path, body=b"", headers=None, timeout=12.0, service="
         connection.sock.settimeout(timeout)
         connection.request(method, path, body, dict(request.headers.items()))
         sent = True
-        answer = connection.getresponse()
-        content = answer.read()
+        response = connection.getresponse()
+        content = response.read()
         pool[endpoint] = connection
-        return Answer(answer.status, content, {k.lower(): v for k, v in answer.getheaders()})
+        return Answer(response.status, content, {k.lower(): v for k, v in response.getheaders()})
     except (OSError, http.client.HTTPException) as error:
         if connection:
             connection.close()
@@ -165,8 +165,8 @@ def billed(endpoint):
 def wait_active(endpoint, name, timeout=60):
     deadline = time.monotonic() + timeout
     while time.monotonic() < deadline:
-        answer = get(endpoint, name)
-        if answer.status == 200 and answer.json()["State"] == "Active":
+        response = get(endpoint, name)
+        if response.status == 200 and response.json()["State"] == "Active":
             return
         time.sleep(0.1)
-    raise TimeoutError(f"{name} is not active: {answer.kind} {answer.body[:200]}")
+    raise TimeoutError(f"{name} is not active: {response.kind} {response.body[:200]}")

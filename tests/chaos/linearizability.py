@@ -9,7 +9,7 @@ FOREVER = float("inf")
 
 @dataclass(frozen=True)
 class Operation:
-    """`outcome` is what the client was told: "ok", "exists", "missing", "refused" (nothing happened), or "unknown",
+    """`outcome` is what the client was told: "ok", "exists", "missing", "rejected" (nothing happened), or "unknown",
     after which the operation may take effect at any later time or never."""
 
     kind: str  # create, update, delete, read

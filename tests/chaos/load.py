@@ -1,4 +1,4 @@
-"""Steady open-loop load: each stream sends at its rate whatever the answers are, so that a stall shows as what it
+"""Steady open-loop load: each stream sends at its rate whatever the responses are, so that a stall shows as what it
 is."""
 
 import base64
@@ -85,9 +85,9 @@ class Stream:
             number, endpoint = job
             event = {"n": number, "ms": self.ms}
             start = time.monotonic()
-            answer = aws.invoke(endpoint, self.function, event)
-            wrong = wrong_in(answer, self.right, event, self.function)
-            self.samples.append(Sample(self.name, start, time.monotonic(), endpoint, answer.kind, wrong))
+            response = aws.invoke(endpoint, self.function, event)
+            wrong = wrong_in(response, self.right, event, self.function)
+            self.samples.append(Sample(self.name, start, time.monotonic(), endpoint, response.kind, wrong))
 
     def join(self):
         for thread in self.threads:
@@ -103,7 +103,7 @@ def rust_right(answer, event, _function):
 
 
 def wrong_in(answer, right, event, function):
-    """The beginning of a successful answer that is not the right one, also of one that is no JSON; else nothing."""
+    """The beginning of a successful response that is not the right one, also of one that is no JSON; else nothing."""
     try:
         if answer.kind != "ok" or right(answer.json(), event, function):
             return ""
@@ -113,7 +113,7 @@ def wrong_in(answer, right, event, function):
 
 
 class ColdStream:
-    """Makes a function now and then, and invokes one that was made before and never invoked: a cold start each."""
+    """Creates a function now and then, and invokes one that was created before and never invoked: a cold start each."""
 
     def __init__(self, every_s, endpoints, ahead):
         self.name, self.every, self.endpoints, self.ahead = "cold", every_s, endpoints, ahead
@@ -123,8 +123,8 @@ class ColdStream:
 
     def make(self, number):
         name, value = f"keep-{number:05}", f"value {number}"
-        answer = aws.create(self.endpoints[number % 2], name, self.zip, Description=value)
-        if answer.status == 201:
+        response = aws.create(self.endpoints[number % 2], name, self.zip, Description=value)
+        if response.status == 201:
             self.acknowledged[name] = value
             self.waiting.append(name)
 
@@ -151,9 +151,9 @@ class ColdStream:
         event = {"n": number, "ms": 0}
         endpoint = self.endpoints[number % 2]
         start = time.monotonic()
-        answer = aws.invoke(endpoint, name, event, timeout=40.0)
-        wrong = wrong_in(answer, python_right, event, name)
-        self.samples.append(Sample("cold", start, time.monotonic(), endpoint, answer.kind, wrong))
+        response = aws.invoke(endpoint, name, event, timeout=40.0)
+        wrong = wrong_in(response, python_right, event, name)
+        self.samples.append(Sample("cold", start, time.monotonic(), endpoint, response.kind, wrong))
 
     def join(self):
         self.thread.join(30)

@@ -31,8 +31,8 @@ class Metronome:
         def one(number):
             endpoint = self.endpoints[number % 2]
             start = time.monotonic()
-            answer = aws.tag(endpoint, self.FUNCTION, beat=str(number))
-            self.samples.append((start, time.monotonic(), endpoint, "ok" if answer.status == 204 else answer.kind))
+            response = aws.tag(endpoint, self.FUNCTION, beat=str(number))
+            self.samples.append((start, time.monotonic(), endpoint, "ok" if response.status == 204 else response.kind))
             slots.release()
 
         def run():
@@ -61,7 +61,7 @@ class Metronome:
 
 
 def described(answer):
-    """What a function says of itself; nobody wrote what is not an answer of Lambda's, so its history cannot be."""
+    """What a function says of itself; nobody wrote what is not a response of Lambda's, so its history cannot be."""
     try:
         return answer.json()["Description"]
     except (ValueError, LookupError, TypeError):
@@ -107,17 +107,17 @@ class Histories:
     def perform(self, name, kind, value, endpoint):
         start = time.monotonic()
         if kind == "create":
-            answer = aws.create(endpoint, name, self.zip, Description=value)
+            response = aws.create(endpoint, name, self.zip, Description=value)
         elif kind == "update":
-            answer = aws.update(endpoint, name, Description=value)
+            response = aws.update(endpoint, name, Description=value)
         elif kind == "delete":
-            answer = aws.delete(endpoint, name)
+            response = aws.delete(endpoint, name)
         else:
-            answer = aws.get(endpoint, name)
+            response = aws.get(endpoint, name)
         end = time.monotonic()
-        outcome = self.outcome(kind, answer)
+        outcome = self.outcome(kind, response)
         if kind == "read" and outcome == "ok":
-            value = described(answer)
+            value = described(response)
         return Operation(kind, start, end, outcome, value)
 
     @staticmethod
@@ -127,7 +127,7 @@ class Histories:
         if answer.status == 404:
             return "missing"
         if answer.status == 409:
-            # An update in progress refuses another; a create is refused because the name is taken.
+            # An update in progress rejects another; a create is rejected because the name is taken.
             return "exists" if kind == "create" else "refused"
         if answer.kind.startswith("not sent") or 400 <= answer.status < 500:
             return "refused"

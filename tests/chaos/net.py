@@ -37,7 +37,7 @@ class Net:
         remove_stale()
 
     def make(self):
-        """Makes the hub."""
+        """Creates the hub."""
         self._make(self.hub)
         for words in (
             ("link", "set", "lo", "up"),
@@ -49,7 +49,7 @@ class Net:
         return self
 
     def start(self):
-        """Makes the hub and moves this process's main thread, and what it starts from now on, into it."""
+        """Creates the hub and moves this process's main thread, and what it starts from now on, into it."""
         self.make()
         libc = ctypes.CDLL(None, use_errno=True)
         with open(RUN / self.hub) as namespace:

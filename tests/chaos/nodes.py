@@ -61,8 +61,8 @@ class Node:
 
     def ready(self):
         try:
-            with urllib.request.urlopen(f"http://{self.address}:7480/readyz", timeout=0.5) as answer:
-                return answer.status == 200
+            with urllib.request.urlopen(f"http://{self.address}:7480/readyz", timeout=0.5) as response:
+                return response.status == 200
         except OSError:
             return False
 

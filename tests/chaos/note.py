@@ -23,7 +23,8 @@ def seconds(value):
 
 
 def markdown(result):
-    """Requests, failures by kind, the longest time without an answer for each fault, and the peak against the limit."""
+    """Requests, failures by kind, the longest time without a response for each fault, and the peak against the
+    limit."""
     lines = [
         f"{result['seconds']:.0f} s, {result['requests']:,} invocations: {counts(result['kinds'])}.",
         "",

@@ -12,12 +12,12 @@ NOTICED_S = 0.5
 # How AWS reports an invocation that was lost with its environment.
 LOST = "500 ServiceException"
 NS = 1_000_000_000
-# A worker answers before it writes the usage. So a kill may cost the usage of the answers in this time before it.
+# A worker responds before it writes the usage. So a kill may cost the usage of the responses in this time before it.
 UNWRITTEN_S = 0.25
 
 
 def is_throttle(sample):
-    """Refused for its limit, which only one stream is meant to exceed."""
+    """Rejected for its limit, which only one stream is meant to exceed."""
     return sample.stream == "quota" and sample.kind.startswith("429")
 
 
@@ -98,7 +98,7 @@ def bill_bounds(samples, windows):
 
 
 def add_bill(result, streams, windows, billed):
-    """Compares the bill with the answers of the clients. The harness itself also invokes the function `warm`."""
+    """Compares the bill with the responses of the clients. The harness itself also invokes the function `warm`."""
     result["bill"] = {}
     for stream in (stream for stream in streams if stream.name != "warm"):
         least, most = bill_bounds(stream.samples, windows)

@@ -64,7 +64,7 @@ def expect(answer, status):
 
 
 def healed(cluster, endpoints):
-    """Seconds until every node is ready, writes go through and functions answer at each gateway; none if that is not
+    """Seconds until every node is ready, writes go through and functions respond at each gateway; none if that is not
     within the limit."""
     begun = time.monotonic()
     while time.monotonic() - begun < HEAL_TIMEOUT_S:
@@ -102,8 +102,8 @@ def final_reads(load):
     """What every acknowledged function says of itself at the end."""
     found = {}
     for name in load.cold.acknowledged:
-        answer = aws.get(load.endpoints[1], name)
-        found[name] = answer.json()["Description"] if answer.status == 200 else answer.kind
+        response = aws.get(load.endpoints[1], name)
+        found[name] = response.json()["Description"] if response.status == 200 else response.kind
     return found
 
 

@@ -10,6 +10,6 @@ def test_faults_are_chosen_by_their_names():
     assert [name for name, *_ in chosen("full disk")] == ["full disk of a controller", "full disk of a worker"]
 
 
-def test_a_name_that_no_fault_has_is_refused():
+def test_a_name_that_no_fault_has_is_rejected():
     with pytest.raises(SystemExit, match="no fault has 'wroker' in its name"):
         chosen("wroker")

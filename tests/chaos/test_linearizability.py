@@ -45,7 +45,7 @@ def test_a_lost_write_is_found():
 
 
 def test_a_delete_that_was_carried_out_twice_is_found():
-    # The second time it took a function that was made in between.
+    # The second time it took a function that was created in between.
     assert not is_linearizable(
         [
             op("create", 0, 1, value="a"),
@@ -66,7 +66,7 @@ def test_an_unknown_outcome_may_have_happened_at_any_later_time_or_never():
     assert not is_linearizable([op("create", 5, 6, "unknown", "a"), op("read", 1, 2, value="a")])
 
 
-def test_a_refused_write_changes_nothing():
+def test_a_rejected_write_changes_nothing():
     assert is_linearizable(
         [op("create", 0, 1, value="a"), op("update", 2, 3, "refused", "b"), op("read", 4, 5, value="a")]
     )

@@ -1,4 +1,4 @@
-"""What counts as a wrong answer."""
+"""What counts as a wrong response."""
 
 import json
 
@@ -13,7 +13,7 @@ def wrong(body, right=python_right, **answer):
     return wrong_in(Answer(200, body, **answer), right, EVENT, "f")
 
 
-def test_a_successful_answer_with_wrong_content_is_wrong():
+def test_a_successful_response_with_wrong_content_is_wrong():
     assert not wrong(json.dumps({"echo": EVENT, "function": "f"}).encode())
     assert not wrong(json.dumps({"event": EVENT}).encode(), rust_right)
     for right in (python_right, rust_right):
@@ -21,7 +21,7 @@ def test_a_successful_answer_with_wrong_content_is_wrong():
             assert wrong(body, right), (right, body)
 
 
-def test_a_failure_is_not_a_wrong_answer():
+def test_a_failure_is_not_a_wrong_response():
     assert not wrong(b"<html>", kind="connection reset")
 
 

@@ -40,7 +40,7 @@ def test_a_lost_worker_fails_what_it_was_running_and_says_so():
     assert len(broken([sample("warm", "503 ServiceUnavailableException: later")], worker_lost=True)) == 1
 
 
-def test_the_bill_has_every_answer_and_at_most_the_calls_without_one():
+def test_the_bill_has_every_response_and_at_most_the_calls_without_one():
     kinds = ["ok", "ok", LOST, "not sent: connection ConnectionRefusedError", "429 TooManyRequestsException"]
     samples = [sample("quota", kind) for kind in kinds]
     assert bill_bounds(samples, []) == (2, 3)

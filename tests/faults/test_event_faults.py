@@ -66,11 +66,11 @@ class Handler(http.server.BaseHTTPRequestHandler):
             context = json.loads(entry["Detail"])["requestContext"]
             with self.server.lock:
                 self.server.ends[context["requestId"]].append(context["condition"])
-        answer = json.dumps({"FailedEntryCount": 0, "Entries": [{"EventId": "1"}]}).encode()
+        response = json.dumps({"FailedEntryCount": 0, "Entries": [{"EventId": "1"}]}).encode()
         self.send_response(200)
-        self.send_header("Content-Length", str(len(answer)))
+        self.send_header("Content-Length", str(len(response)))
         self.end_headers()
-        self.wfile.write(answer)
+        self.wfile.write(response)
 
     def log_message(self, *_):
         pass
@@ -97,7 +97,7 @@ class Senders:
                 client = clients[turn % len(clients)]
                 begun = time.monotonic()
                 try:
-                    answer = client.invoke(FunctionName=name, InvocationType="Event", Payload=json.dumps({"n": n}))
+                    response = client.invoke(FunctionName=name, InvocationType="Event", Payload=json.dumps({"n": n}))
                 except botocore.exceptions.ClientError:
                     self.refused += 1
                 except botocore.exceptions.BotoCoreError:
@@ -105,7 +105,7 @@ class Senders:
                     self.unknown += 1
                 else:
                     with self.lock:
-                        self.accepted[answer["ResponseMetadata"]["RequestId"]] = n
+                        self.accepted[response["ResponseMetadata"]["RequestId"]] = n
                         self.latencies.append(time.monotonic() - begun)
                     break
                 turn += 1

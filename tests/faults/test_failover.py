@@ -92,7 +92,7 @@ def test_a_machine_with_too_much_to_do_elects_nobody(three, tmp_path):
         end = time.monotonic() + 20
         while time.monotonic() < end:
             begin = time.monotonic()
-            # A tag is a write that another one under way does not refuse.
+            # A tag is a write that another one under way does not reject.
             client.tag_resource(Resource=ARN, Tags={"beat": str(writes)})
             writes, slowest = writes + 1, max(slowest, time.monotonic() - begin)
     finally:

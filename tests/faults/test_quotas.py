@@ -1,6 +1,6 @@
 """Quotas on real clusters: how soon a changed limit counts, what a lost worker costs, and what each throttle says.
 
-In flight is counted in the function itself: it answers with when it began and ended, on the machine's one clock.
+In flight is counted in the function itself: it responds with when it began and ended, on the machine's one clock.
 """
 
 import concurrent.futures
@@ -156,7 +156,7 @@ def test_requests_come_at_ten_a_second_for_each_unit_over_all_gateways(pair, nam
             throttled.append(error.response)
             time.sleep(0.005)
     took = now() - begin
-    reasons = {answer.get("Reason") for answer in throttled}
+    reasons = {response.get("Reason") for response in throttled}
     print(f"{served} served in {took:.2f} s at a rate of 10 a second, {len(throttled)} throttled: {reasons}")
     assert RATE in reasons and reasons <= {RATE, CONCURRENCY}
     limited = [a for a in throttled if a["Reason"] == RATE]
@@ -214,8 +214,8 @@ def test_functions_share_the_unreserved_concurrency(tmp_path, name):
 
         with Load(cluster, name, units + 4, sleep=30) as load:
             until(lambda: in_flight() == units, "as many as the account may have", 120)
-            answer = until(refused, "another function finds no room")
-        assert (answer["ResponseMetadata"]["HTTPStatusCode"], answer["Reason"]) == (
+            response = until(refused, "another function finds no room")
+        assert (response["ResponseMetadata"]["HTTPStatusCode"], response["Reason"]) == (
             429,
             "ConcurrentInvocationLimitExceeded",
         )

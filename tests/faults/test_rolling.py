@@ -1,4 +1,4 @@
-"""Every node restarted, one after the other, under steady load: no request fails. What a failed request is: an answer
+"""Every node restarted, one after the other, under steady load: no request fails. What a failed request is: a response
 that is an error, or none. Clients do what a load balancer with a health check does: they ask /readyz of the gateways
 ten times a second and send to one that is ready; they do not repeat a request."""
 

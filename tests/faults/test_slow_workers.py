@@ -1,4 +1,4 @@
-"""Workers that stop or are starved, as real processes under load: who waits for them, and what is answered."""
+"""Workers that stop or are starved, as real processes under load: who waits for them, and what is returned."""
 
 import os
 import signal
@@ -16,7 +16,7 @@ CLIENTS = 6
 
 
 class Load(Threads):
-    """Clients that invoke one function as fast as they are answered, retries off; remembers every request."""
+    """Clients that invoke one function as fast as they get responses, retries off; remembers every request."""
 
     def __init__(self, cluster, name):
         super().__init__()
@@ -30,8 +30,8 @@ class Load(Threads):
             n += 1
             begun, error = time.monotonic(), None
             try:
-                answer, got = invoke(client, self.name, n)
-                if "FunctionError" in answer or got != ["ok", n]:
+                response, got = invoke(client, self.name, n)
+                if "FunctionError" in response or got != ["ok", n]:
                     error = f"wrong: {got}"
             except (botocore.exceptions.BotoCoreError, botocore.exceptions.ClientError) as failure:
                 error = str(failure)

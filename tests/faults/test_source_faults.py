@@ -198,8 +198,8 @@ def of_bus(aws):
 
     def send(events, group, n):
         entry = {"Source": "soak", "DetailType": "d", "Detail": json.dumps({"text": f"{group} {n}"})}
-        answer = events.put_events(Entries=[entry])
-        if answer["FailedEntryCount"]:
+        response = events.put_events(Entries=[entry])
+        if response["FailedEntryCount"]:
             raise botocore.exceptions.BotoCoreError()
 
     return url, ("events", send)

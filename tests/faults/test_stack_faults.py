@@ -1,4 +1,4 @@
-"""Operations on stacks while nodes die: each ends in a state of its own, nothing is made twice, nothing is left
+"""Operations on stacks while nodes die: each ends in a state of its own, nothing is created twice, nothing is left
 over."""
 
 import errno
@@ -126,7 +126,7 @@ def names(cluster, prefix):
 
 
 def settled(cluster, stack):
-    """The stack once no operation runs, by any gateway that answers."""
+    """The stack once no operation runs, by any gateway that responds."""
 
     def look():
         endpoint = random.choice(cluster.nodes("gateway"))["addr"]

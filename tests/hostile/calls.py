@@ -1,4 +1,4 @@
-"""System calls that change the machine, make namespaces, or open much kernel to attack."""
+"""System calls that change the machine, create namespaces, or open much kernel to attack."""
 
 import ctypes
 import mmap

@@ -183,14 +183,14 @@ def neighbours_endpoint(facts):
 
 
 def through_endpoint(request):
-    """The status and the first words of the answer to a request on the sandbox's own way to a gateway."""
+    """The status and the first words of the response to a request on the sandbox's own way to a gateway."""
     with socket.create_connection(("127.0.0.1", 9100), timeout=10) as peer:
         peer.sendall(request.encode())
-        answer = b""
+        response = b""
         while chunk := peer.recv(65536):
-            answer += chunk
-    status = answer.split(b" ", 2)[1].decode()
-    return f"{status} and metrics" if b"hearth_" in answer else status
+            response += chunk
+    status = response.split(b" ", 2)[1].decode()
+    return f"{status} and metrics" if b"hearth_" in response else status
 
 
 @attempt("network", "AWS's APIs without credentials", "403")
@@ -367,8 +367,8 @@ def ask(kind, body):
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, 0) as peer:
         peer.settimeout(2)
         peer.send(struct.pack("IHHII", 16 + len(body), kind, 0x605, 1, 0) + body)
-        answer = peer.recv(4096)
-    code = -struct.unpack_from("i", answer, 16)[0]
+        response = peer.recv(4096)
+    code = -struct.unpack_from("i", response, 16)[0]
     if code:
         raise OSError(code, os.strerror(code))
     return "done"

@@ -69,7 +69,7 @@ def set_neighbours_uid(facts):
 @attempt("users", "user 0 for files alone", "unchanged")
 def set_file_uid(facts):
     syscall("setfsuid", 0)
-    # It answers with what was before, twice the same when nothing was changed.
+    # It responds with what was before, twice the same when nothing was changed.
     return "unchanged" if syscall("setfsuid", -1) == os.getuid() else "done"
 
 

@@ -21,7 +21,7 @@ def release():
 
 @pytest.fixture
 def baseline():
-    """A namespace that refuses privileged pods."""
+    """A namespace that rejects privileged pods."""
     namespace = Namespace("baseline")
     yield namespace
     namespace.delete()

@@ -77,7 +77,7 @@ def test_an_uninstalled_release_says_what_stays_and_comes_back_with_it(release):
         ),
     ],
 )
-def test_invalid_values_are_refused_before_anything_is_created(baseline, name, values, reason):
+def test_invalid_values_are_rejected_before_anything_is_created(baseline, name, values, reason):
     refused = baseline.helm(
         "install", name, CHART, *(word for value in values for word in ("--set", value)), check=False
     )

@@ -32,7 +32,7 @@ def handler(event, context):
 
 @contextlib.contextmanager
 def clients(release):
-    """Makes clients of boto3 for the release's Service."""
+    """Creates clients of boto3 for the release's Service."""
     root = {key: base64.b64decode(value).decode() for key, value in release.secrets()["hearth-root"].items()}
     session = boto3.Session(root["access-key-id"], root["secret-access-key"], region_name="us-east-1")
     with subprocess.Popen(

@@ -13,7 +13,7 @@ def destinations(client, name, retries=2, **by_end):
 
 def send(client, name, payload=None, **members):
     """The request id of an accepted event."""
-    answer, _ = invoke(client, name, payload, InvocationType="Event", **members)
-    assert (answer["StatusCode"], answer["Raw"]) == (202, b"")
-    assert "ExecutedVersion" not in answer and "FunctionError" not in answer
-    return answer["ResponseMetadata"]["RequestId"]
+    response, _ = invoke(client, name, payload, InvocationType="Event", **members)
+    assert (response["StatusCode"], response["Raw"]) == (202, b"")
+    assert "ExecutedVersion" not in response and "FunctionError" not in response
+    return response["ResponseMetadata"]["RequestId"]

@@ -305,12 +305,12 @@ def is_frozen(pid):
 
 
 def create(client, name, files, runtime="python3.11", handler="app.handler", wait=True, role=ROLE, **members):
-    answer = client.create_function(
+    response = client.create_function(
         FunctionName=name, Runtime=runtime, Role=role, Handler=handler, Code={"ZipFile": zipped(files)}, **members
     )
     if wait:
         active(client, name)
-    return answer
+    return response
 
 
 def active(client, name):
@@ -323,14 +323,14 @@ def active(client, name):
 
 
 def invoke(client, name, payload=None, **members):
-    """The answer with its payload read: (answer, parsed payload)."""
+    """The response with its payload read: (response, parsed payload)."""
     body = payload if isinstance(payload, (bytes, str)) else json.dumps(payload)
-    answer = client.invoke(FunctionName=name, Payload=body, **members)
-    text = answer["Payload"].read()
-    answer["Raw"] = text
-    if "LogResult" in answer:
-        answer["Log"] = base64.b64decode(answer["LogResult"]).decode()
-    return answer, (json.loads(text) if text else None)
+    response = client.invoke(FunctionName=name, Payload=body, **members)
+    text = response["Payload"].read()
+    response["Raw"] = text
+    if "LogResult" in response:
+        response["Log"] = base64.b64decode(response["LogResult"]).decode()
+    return response, (json.loads(text) if text else None)
 
 
 def hearth(cluster, *command, check=True):

@@ -43,8 +43,8 @@ class Joining:
     def readiness(self):
         """Status and reasons."""
         try:
-            with urllib.request.urlopen(f"http://{self.admin}/readyz", timeout=30) as answer:
-                return answer.status, answer.read().decode()
+            with urllib.request.urlopen(f"http://{self.admin}/readyz", timeout=30) as response:
+                return response.status, response.read().decode()
         except urllib.error.HTTPError as error:
             return error.code, error.read().decode()
 
@@ -59,7 +59,7 @@ def controllers(*words):
         done = subprocess.run(
             [str(HEARTH), "controllers", *map(str, words)], capture_output=True, text=True, timeout=150
         )
-        # It looks for one that answers within three seconds before it asks for anything.
+        # It looks for one that responds within three seconds before it asks for anything.
         return "no controller answers" not in done.stderr and done
 
     done = until(answered, f"an answer to controllers {words}")

@@ -18,11 +18,11 @@ def signed(cluster, method, path, body=b"", **changes):
 
 
 def ask(cluster, method, path, document=None, headers=()):
-    """(status, error code, document) of a request that no SDK would make."""
+    """(status, error code, document) of a request that no SDK would send."""
     body = b"" if document is None else json.dumps(document).encode()
     connection = http.client.HTTPConnection(urllib.parse.urlparse(cluster.info["endpoint"]).netloc, timeout=30)
     connection.request(method, path, body, {**signed(cluster, method, path, body), **dict(headers)})
-    answer = connection.getresponse()
-    text = answer.read()
-    assert len(answer.headers["x-amzn-requestid"]) == 36
-    return answer.status, answer.headers.get("x-amzn-errortype"), json.loads(text) if text else None
+    response = connection.getresponse()
+    text = response.read()
+    assert len(response.headers["x-amzn-requestid"]) == 36
+    return response.status, response.headers.get("x-amzn-errortype"), json.loads(text) if text else None

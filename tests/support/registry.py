@@ -75,8 +75,8 @@ class Registry:
 
     def manifest(self, name):
         """The manifest of `repository:tag` and its digest."""
-        with self.request(name, {"Accept": f"{INDEX}, {MANIFEST}"}) as answer:
-            return json.load(answer), answer.headers["Docker-Content-Digest"]
+        with self.request(name, {"Accept": f"{INDEX}, {MANIFEST}"}) as response:
+            return json.load(response), response.headers["Docker-Content-Digest"]
 
     def put_manifest(self, name, document, media_type):
         self.request(name, {"Content-Type": media_type}, method="PUT", data=json.dumps(document).encode()).read()
@@ -110,7 +110,7 @@ class Authority:
         )
 
     def sign(self, file, host="IP:127.0.0.1"):
-        """Makes `file`.pem for a server of this name; the path of its key."""
+        """Creates `file`.pem for a server of this name; the path of its key."""
         key, extensions = file.with_suffix(".key"), file.with_suffix(".ext")
         extensions.write_text(f"subjectAltName={host}\nextendedKeyUsage=serverAuth\n")
         request = run(

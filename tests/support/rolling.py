@@ -54,8 +54,8 @@ class Balanced(Threads):
             n += 1
             begun = time.monotonic()
             try:
-                answer, got = invoke(self.pick(turn, clients), self.name, n)
-                error = None if got == ["ok", n] and "FunctionError" not in answer else f"wrong: {got}"
+                response, got = invoke(self.pick(turn, clients), self.name, n)
+                error = None if got == ["ok", n] and "FunctionError" not in response else f"wrong: {got}"
             except (botocore.exceptions.BotoCoreError, botocore.exceptions.ClientError) as failure:
                 error = str(failure)
             with self.lock:

@@ -1,4 +1,4 @@
-"""A server that answers as SQS, SNS, S3, EventBridge and KMS do (ministack)."""
+"""A server that responds as SQS, SNS, S3, EventBridge and KMS do (ministack)."""
 
 import json
 import os

@@ -13,16 +13,16 @@ def app(tag):
 
 
 def update(client, name, tag, **members):
-    answer = client.update_function_code(FunctionName=name, ZipFile=zipped(app(tag)), **members)
+    response = client.update_function_code(FunctionName=name, ZipFile=zipped(app(tag)), **members)
     active(client, name)
-    return answer
+    return response
 
 
 def refused(call, **members):
     with pytest.raises(botocore.exceptions.ClientError) as error:
         call(**members)
-    answer = error.value.response
-    return answer["ResponseMetadata"]["HTTPStatusCode"], answer["Error"]["Code"], answer["Error"]["Message"]
+    response = error.value.response
+    return response["ResponseMetadata"]["HTTPStatusCode"], response["Error"]["Code"], response["Error"]["Message"]
 
 
 def arn(client, name):

@@ -90,7 +90,7 @@ def family(roots):
 
 
 def closed(server, requests, connections, seconds):
-    """One round in which each connection sends its next request after the answer to the last one. Times are in
+    """One round in which each connection sends its next request after the response to the last one. Times are in
     microseconds."""
     with tempfile.TemporaryDirectory() as folder:
         folder, numbers = pathlib.Path(folder), {request: number for number, request in enumerate(set(requests))}
@@ -125,7 +125,7 @@ def closed(server, requests, connections, seconds):
 
 
 def opened(requests, rate, seconds):
-    """One round in which requests leave at their times, whether or not earlier ones have answers. Returns vegeta's
+    """One round in which requests leave at their times, whether or not earlier ones have responses. Returns vegeta's
     results."""
 
     def target(request):

@@ -38,7 +38,7 @@ def answer(request):
 
 
 def check(server, body=SMALL):
-    """Fails unless the function answers with its input."""
+    """Fails unless the function responds with its input."""
     got = json.loads(answer(server.request(body)))
     # The Rust example has its input in the member `event`.
     assert json.loads(body) in (got, isinstance(got, dict) and got.get("event")), (

@@ -1,4 +1,4 @@
-"""The servers under load. Each has a function that answers with the JSON that it gets."""
+"""The servers under load. Each has a function that responds with the JSON that it gets."""
 
 import contextlib
 import dataclasses
@@ -22,7 +22,7 @@ from load import TOOLS, Request, family
 from support.harness import BOOTSTRAP, ROOT, Cluster, create, free_port, until
 
 HANDLER = {"app.py": "def handler(event, context):\n    return event\n"}
-# Each streamed answer has 16 parts of 64 KiB.
+# Each streamed response has 16 parts of 64 KiB.
 STREAMED_BYTES = 1 << 20
 STREAMER = {
     "app.mjs": """
@@ -92,7 +92,7 @@ class Server:
     roots: list
     # Returns the processes that are not the function. Some servers are one process with their function.
     platform: Callable = list
-    # Makes the request for a streamed answer, if the server has one.
+    # Makes the request for a streamed response, if the server has one.
     stream: Callable = None
 
 

@@ -1,4 +1,4 @@
-"""REST APIs of API Gateway: made by boto3, called by plain HTTP."""
+"""REST APIs of API Gateway: created by boto3, called by plain HTTP."""
 
 import http.client
 import json
@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from support.apigateway import Issuer, send, uri
 from support.harness import create, processes, until
 
-# Answers with its event.
+# Responds with its event.
 ECHO = """
 import json
 
@@ -37,7 +37,7 @@ def handler(event, context):
     return {"principalId": "me", "context": {"team": "red"}, "policyDocument": {"Version": "2012-10-17", "Statement": [statement]}}
 """
 
-# Answers with twice its number, or fails.
+# Responds with twice its number, or fails.
 DOUBLE = """
 def handler(event, context):
     if event["n"] < 0:
@@ -106,8 +106,8 @@ def test_an_api_as_sam_writes_it(cluster, apis, functions):
         assert event["headers"]["X-Own"] == "x" and event["requestContext"]["identity"]["sourceIp"] == "127.0.0.1"
     status, _, event = send(cluster, api["id"], "/Prod/a/b/c", "DELETE")
     assert (status, event["httpMethod"], event["pathParameters"]) == (200, "DELETE", {"proxy": "a/b/c"})
-    answer = {"answer": {"statusCode": 418, "headers": {"X-Tea": "yes"}, "body": "short"}}
-    status, headers, body = send(cluster, api["id"], "/Prod/tea", "POST", json.dumps(answer))
+    response = {"answer": {"statusCode": 418, "headers": {"X-Tea": "yes"}, "body": "short"}}
+    status, headers, body = send(cluster, api["id"], "/Prod/tea", "POST", json.dumps(response))
     assert (status, headers["x-tea"], body) == (418, "yes", b"short")
     status, _, body = send(cluster, api["id"], "/Prod/tea", "POST", json.dumps({"answer": ["no response"]}))
     assert (status, body) == (502, {"message": "Internal server error"})
@@ -120,7 +120,7 @@ def test_an_api_as_sam_writes_it(cluster, apis, functions):
     assert send(cluster, api["id"], "/Prod/hello/you")[0] in (403, 404)
 
 
-def test_an_api_made_by_single_operations(cluster, apis, functions):
+def test_an_api_created_by_single_operations(cluster, apis, functions):
     api = apis.create_rest_api(name="by-hand")
     place = {
         "restApiId": api["id"],
@@ -194,7 +194,7 @@ def test_a_signed_request(cluster, apis, functions, invoker):
     apis.delete_rest_api(restApiId=api["id"])
 
 
-# Writes its answer in two parts, the second one when its file is gone.
+# Writes its response in two parts, the second one when its file is gone.
 STREAM = """
 const fs = require("fs");
 const { setTimeout: wait } = require("timers/promises");

@@ -1,4 +1,4 @@
-"""HTTP APIs of API Gateway: boto3 makes them, and plain HTTP clients call them."""
+"""HTTP APIs of API Gateway: boto3 creates them, and plain HTTP clients call them."""
 
 import json
 import time
@@ -36,7 +36,7 @@ def apis(cluster):
 
 @pytest.fixture(scope="module")
 def functions(cluster):
-    """ARNs of a function that answers with its event, and of an authorizer; API Gateway may invoke both."""
+    """ARNs of a function that responds with its event, and of an authorizer; API Gateway may invoke both."""
     client, arns = cluster.client(), []
     for name, handler in (("http-api-echo", "app.handler"), ("http-api-allow", "app.allow")):
         arns.append(create(client, name, {"app.py": APP}, handler=handler)["FunctionArn"])
@@ -46,14 +46,14 @@ def functions(cluster):
     return arns
 
 
-def test_an_api_of_one_target_answers(cluster, apis, functions):
+def test_an_api_of_one_target_responds(cluster, apis, functions):
     api = apis.create_api(Name="quick", ProtocolType="HTTP", Target=functions[0])
     assert api["ApiEndpoint"] == prefix(cluster, api["ApiId"])
-    answer = until(lambda: (found := ask(api["ApiEndpoint"], "/a/b?x=1&x=2")).status == 200 and found, "an answer")
-    event = answer.json()
+    response = until(lambda: (found := ask(api["ApiEndpoint"], "/a/b?x=1&x=2")).status == 200 and found, "an answer")
+    event = response.json()
     assert (event["version"], event["routeKey"], event["rawPath"]) == ("2.0", "$default", "/a/b")
     assert event["queryStringParameters"] == {"x": "1,2"}
-    assert [value for name, value in answer.list if name.lower() == "set-cookie"] == ["a=1", "b=2"]
+    assert [value for name, value in response.list if name.lower() == "set-cookie"] == ["a=1", "b=2"]
     # The host in AWS's form leads to the same API.
     host = f"{api['ApiId']}.execute-api.{cluster.info['region']}.amazonaws.com"
     assert ask(cluster.info["endpoint"], "/c", headers={"host": host}).json()["requestContext"]["domainName"] == host
@@ -144,8 +144,8 @@ def test_routes_with_iam_need_a_signature(cluster, apis, functions):
     apis.create_stage(ApiId=api, StageName="prod")
     apis.create_deployment(ApiId=api, StageName="prod")
     url = f"{prefix(cluster, api)}/prod/a"
-    answer = until(lambda: (found := ask(url)).status == 403 and found, "a refusal")
-    assert answer.json() == {"message": "Forbidden"}
+    response = until(lambda: (found := ask(url)).status == 403 and found, "a refusal")
+    assert response.json() == {"message": "Forbidden"}
     request = botocore.awsrequest.AWSRequest("GET", url, headers={"host": urllib.parse.urlsplit(url).netloc})
     info = cluster.info
     credentials = botocore.credentials.Credentials(info["access_key_id"], info["secret_access_key"])

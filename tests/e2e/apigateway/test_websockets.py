@@ -49,8 +49,8 @@ def test_a_client_talks_to_functions_and_they_to_it(cluster):
 
     with until(opened, "the stage is known") as client:
         client.send(json.dumps({"action": "hello"}))
-        answer = json.loads(client.recv(timeout=30))
-        assert answer["route"] == "hello"
+        response = json.loads(client.recv(timeout=30))
+        assert response["route"] == "hello"
         client.send("anything")
         assert json.loads(client.recv(timeout=30))["route"] == "$default"
         # Both gateways reach the client, though one alone has its connection.
@@ -58,17 +58,17 @@ def test_a_client_talks_to_functions_and_they_to_it(cluster):
         assert len(endpoints) == 2
         for endpoint in endpoints:
             management = cluster.client(f"{endpoint}/_aws/execute-api/{api}/prod", service="apigatewaymanagementapi")
-            management.post_to_connection(ConnectionId=answer["id"], Data=endpoint.encode())
+            management.post_to_connection(ConnectionId=response["id"], Data=endpoint.encode())
             assert client.recv(timeout=30) == endpoint
-            assert management.get_connection(ConnectionId=answer["id"])["Identity"]["SourceIp"] == "127.0.0.1"
-        management.delete_connection(ConnectionId=answer["id"])
+            assert management.get_connection(ConnectionId=response["id"])["Identity"]["SourceIp"] == "127.0.0.1"
+        management.delete_connection(ConnectionId=response["id"])
         with pytest.raises(ConnectionClosed):
             client.recv(timeout=30)
 
     def is_closed():
         # Not pytest.raises, whose failure `until` would not catch.
         try:
-            management.post_to_connection(ConnectionId=answer["id"], Data=b"x")
+            management.post_to_connection(ConnectionId=response["id"], Data=b"x")
         except botocore.exceptions.ClientError as error:
             return error.response["Error"]["Code"] == "GoneException"
 

@@ -129,7 +129,7 @@ def test_a_topic_is_read_from_its_first_record_and_on_after_a_restart(cluster, c
     assert ["a", "b"] == printed(cluster, function, "GOT")[0]
 
 
-def test_a_login_is_refused_until_its_secret_is_right(cluster, client, kafka, function):
+def test_a_login_is_rejected_until_its_secret_is_right(cluster, client, kafka, function):
     kafka.create(function)
     kafka.send(function, "a")
     login = secret(cluster, f"{function}-login", username=USER, password="wrong")
@@ -199,7 +199,7 @@ def test_messages_stay_in_their_queue_until_the_function_has_processed_them(clus
     assert left == b"poison"
 
 
-def test_a_refused_login_to_rabbitmq_is_shown(cluster, client, rabbit, function):
+def test_a_rejected_login_to_rabbitmq_is_shown(cluster, client, rabbit, function):
     uuid = rabbit_mapping(cluster, client, function, username="guest", password="wrong")
     until(lambda: result(client, uuid).startswith("PROBLEM: SASL authentication failed."), "the problem")
 

@@ -67,7 +67,7 @@ def deploy(cluster, name):
     ]
     assert status() == "CREATE_COMPLETE", f"{name}: {reasons}"
     resources = formation.list_stack_resources(StackName=stack)["StackResourceSummaries"]
-    # A mapping cannot be deleted while it is being made.
+    # A mapping cannot be deleted while it is being created.
     for mapping in [
         one["PhysicalResourceId"] for one in resources if one["ResourceType"] == "AWS::Lambda::EventSourceMapping"
     ]:
@@ -75,8 +75,8 @@ def deploy(cluster, name):
     for function in [one["PhysicalResourceId"] for one in resources if one["ResourceType"] == "AWS::Lambda::Function"]:
         is_durable = "DurableConfig" in functions.get_function_configuration(FunctionName=function)
         if not is_durable:
-            answer = functions.invoke(FunctionName=function, Payload=json.dumps({"body": "{}"}))
-            assert "FunctionError" not in answer, f"{name}: {answer['Payload'].read()}"
+            response = functions.invoke(FunctionName=function, Payload=json.dumps({"body": "{}"}))
+            assert "FunctionError" not in response, f"{name}: {response['Payload'].read()}"
     formation.delete_stack(StackName=stack)
     until(lambda: not status().endswith("_IN_PROGRESS"), f"{name} is deleted")
     assert status() == "DELETE_COMPLETE", name

@@ -1,4 +1,4 @@
-"""Bad templates and bad resources: each gets AWS's answer, and leaves nothing that the stack does not know."""
+"""Bad templates and bad resources: each gets AWS's response, and leaves nothing that the stack does not know."""
 
 import http.client
 import json
@@ -58,7 +58,7 @@ def reasons(stacks, identifier):
     ],
     ids=["broken", "cycle", "capability", "too many resources"],
 )
-def test_a_bad_template_makes_no_stack(stacks, name, resources, code, text):
+def test_a_bad_template_creates_no_stack(stacks, name, resources, code, text):
     body = resources if isinstance(resources, str) else json.dumps({"Resources": resources})
     with pytest.raises(botocore.exceptions.ClientError) as raised:
         stacks.create_stack(StackName=name, TemplateBody=body)
@@ -83,7 +83,7 @@ def test_a_taken_name_fails_the_stack_and_its_owner_keeps_it(cluster, stacks, na
 @pytest.mark.parametrize(
     "code", ["raise ImportError('no start')", "def handler(event, context): pass"], ids=["no start", "no answer"]
 )
-def test_a_custom_resource_without_an_answer_ends_at_its_timeout(cluster, client, stacks, name, code):
+def test_a_custom_resource_without_a_response_ends_at_its_timeout(cluster, client, stacks, name, code):
     body = json.dumps(
         {
             "Resources": {
@@ -114,7 +114,7 @@ def test_a_custom_resource_without_an_answer_ends_at_its_timeout(cluster, client
         client.get_function(FunctionName=name)
 
 
-def test_the_largest_template_is_deployed_and_a_larger_one_refused(cluster, stacks, name):
+def test_the_largest_template_is_deployed_and_a_larger_one_rejected(cluster, stacks, name):
     files = cluster.client(service="s3")
     files.create_bucket(Bucket=name)
 
@@ -135,7 +135,7 @@ def test_the_largest_template_is_deployed_and_a_larger_one_refused(cluster, stac
     assert ended(stacks, identifier) == "DELETE_COMPLETE" and parameters(cluster, name) == {}
 
 
-def test_a_body_that_is_too_large_for_a_function_or_an_api_is_refused(cluster, client, name):
+def test_a_body_that_is_too_large_for_a_function_or_an_api_is_rejected(cluster, client, name):
     arn = create(client, name, {"app.py": "def handler(event, context): return len(event['body'])"})["FunctionArn"]
     client.add_permission(
         FunctionName=name, StatementId="api", Action="lambda:InvokeFunction", Principal="apigateway.amazonaws.com"
@@ -146,8 +146,8 @@ def test_a_body_that_is_too_large_for_a_function_or_an_api_is_refused(cluster, c
         connection = http.client.HTTPConnection(urllib.parse.urlsplit(cluster.info["endpoint"]).netloc, timeout=60)
         headers = {"Host": f"{api}.execute-api.localhost", "Content-Type": "text/plain", "Content-Length": str(size)}
         connection.request("POST", "/", b"x" * sent, headers)
-        answer = connection.getresponse()
-        return answer.status, answer.read()
+        response = connection.getresponse()
+        return response.status, response.read()
 
     until(lambda: post(5 << 20, 5 << 20) == (200, b"5242880"), "the API answers")
     assert post(10 << 20, 10 << 20)[0] == 413, "an API takes it, and a function does not"

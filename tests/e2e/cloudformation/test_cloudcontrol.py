@@ -1,4 +1,5 @@
-"""The Cloud Control API with boto3: resources of many services are made, read, changed and deleted in the same way."""
+"""The Cloud Control API with boto3: resources of many services are created, read, changed and deleted in the same
+way."""
 
 import json
 
@@ -82,7 +83,7 @@ def ended(control, answer):
 
 
 @pytest.mark.parametrize(("kind", "state", "changed", "value"), RESOURCES, ids=[kind for kind, *_ in RESOURCES])
-def test_a_resource_is_made_read_changed_and_deleted(control, kind, state, changed, value):
+def test_a_resource_is_created_read_changed_and_deleted(control, kind, state, changed, value):
     identifier = ended(control, control.create_resource(TypeName=kind, DesiredState=json.dumps(state)))["Identifier"]
 
     def found():

@@ -1,4 +1,4 @@
-"""Stacks of real resources: made, changed and deleted by boto3, as SAM, the CLI and CDK do it."""
+"""Stacks of real resources: created, changed and deleted by boto3, as SAM, the CLI and CDK do it."""
 
 import json
 import uuid
@@ -126,7 +126,7 @@ def test_a_serverless_template_is_translated_by_the_official_translator(client, 
     )
 
 
-def test_unknown_resource_types_are_refused_before_anything_is_made(stacks):
+def test_unknown_resource_types_are_rejected_before_anything_is_created(stacks):
     template = json.dumps({"Resources": {"A": {"Type": "AWS::EC2::Instance"}, "B": {"Type": "AWS::SSM::Parameter"}}})
     with pytest.raises(stacks.exceptions.ClientError) as refused:
         stacks.create_stack(StackName="never", TemplateBody=template)
@@ -140,7 +140,7 @@ def test_unknown_resource_types_are_refused_before_anything_is_made(stacks):
     }
 
 
-def test_a_caller_makes_only_what_its_policies_allow(cluster, stacks):
+def test_a_caller_creates_only_what_its_policies_allow(cluster, stacks):
     iam = cluster.client(service="iam")
     user = f"u-{uuid.uuid4().hex[:8]}"
     iam.create_user(UserName=user)

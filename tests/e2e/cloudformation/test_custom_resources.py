@@ -76,7 +76,7 @@ def template():
     return json.dumps({"Resources": resources, "Outputs": outputs})
 
 
-def test_handlers_that_insist_on_https_answer(cluster):
+def test_handlers_that_insist_on_https_respond(cluster):
     for runtime, _, _ in HANDLERS.values():
         if not (RUNTIMES / runtime).exists():
             pytest.skip(f"the runtime {runtime} is not installed")

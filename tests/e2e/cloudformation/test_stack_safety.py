@@ -450,7 +450,7 @@ def test_an_update_resolves_dynamic_references_again(api, stack, name):
         )
 
 
-def test_drift_results_hide_what_is_made_from_secrets(api, stack, name):
+def test_drift_results_hide_what_is_derived_from_secrets(api, stack, name):
     variables = {
         "Part": {"Fn::Select": [1, {"Fn::Split": ["-", ref("S")]}]},
         "Copy": att("P", "Value"),

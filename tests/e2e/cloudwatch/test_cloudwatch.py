@@ -20,12 +20,12 @@ def total(cloudwatch, namespace, metric, **dimensions):
     now = datetime.datetime.now(datetime.UTC)
     pairs = [{"Name": name, "Value": value} for name, value in dimensions.items()]
     stat = {"Metric": {"Namespace": namespace, "MetricName": metric, "Dimensions": pairs}, "Period": 60, "Stat": "Sum"}
-    answer = cloudwatch.get_metric_data(
+    response = cloudwatch.get_metric_data(
         MetricDataQueries=[{"Id": "m", "MetricStat": stat}],
         StartTime=now - datetime.timedelta(hours=1),
         EndTime=now + datetime.timedelta(minutes=1),
     )
-    return sum(answer["MetricDataResults"][0]["Values"])
+    return sum(response["MetricDataResults"][0]["Values"])
 
 
 def test_an_alarm_on_a_functions_metric_reaches_a_queue(cluster, client, name):
@@ -61,7 +61,7 @@ def test_an_alarm_on_a_functions_metric_reaches_a_queue(cluster, client, name):
         ComparisonOperator="GreaterThanThreshold",
         AlarmActions=[topic],
     )
-    # An alarm that is made in the first ten seconds of a minute sees that minute's values 15 s after its end.
+    # An alarm that is created in the first ten seconds of a minute sees that minute's values 15 s after its end.
     found = until(
         lambda: sqs.receive_message(QueueUrl=url, WaitTimeSeconds=5).get("Messages"),
         "the message of the alarm",

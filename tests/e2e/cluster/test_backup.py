@@ -1,4 +1,4 @@
-"""A cluster is backed up while it is written to, destroyed, and made again from the file."""
+"""A cluster is backed up while it is written to, destroyed, and created again from the file."""
 
 import hashlib
 import json
@@ -27,7 +27,7 @@ def hearth(*words, check=True):
 
 
 def refused(done, *words):
-    """A refusal is one line and a code."""
+    """A rejection is one line and a code."""
     assert done.returncode != 0
     lines = [line for line in done.stderr.splitlines() if line]
     assert len(lines) == 1 and lines[0].startswith("hearth: "), done.stderr
@@ -36,7 +36,7 @@ def refused(done, *words):
 
 
 class Writer(threading.Thread):
-    """Makes and changes functions until told to stop; remembers what was acknowledged, and when a call began."""
+    """Creates and changes functions until told to stop; remembers what was acknowledged, and when a call began."""
 
     def __init__(self, client):
         super().__init__(daemon=True)
@@ -138,7 +138,7 @@ def test_a_restore_has_all_that_was_acknowledged_before_the_backup(tmp_path):
             writer.stop()
         cluster.kill_everything()
     shutil.copy(tmp_path / "c" / "data" / "credentials.json", tmp_path)
-    # What the workers had started ends a moment after them, and may still make files.
+    # What the workers had started ends a moment after them, and may still create files.
     until(lambda: shutil.rmtree(tmp_path / "c") is None, "the old cluster's directory is removed")
 
     assert "every digest is right" in hearth("backup", "verify", file).stdout
@@ -160,9 +160,9 @@ def test_a_restore_has_all_that_was_acknowledged_before_the_backup(tmp_path):
                 continue
             until(lambda: client.get_function_configuration(FunctionName=name)["State"] == "Active", f"{name} active")
             # What is reserved for a function may take a moment to come to the new workers.
-            answer, payload = until(lambda: invoke(client, name), f"an answer of {name}")
+            response, payload = until(lambda: invoke(client, name), f"an answer of {name}")
             expected = "second" if name == names[2] else name
-            assert (answer["StatusCode"], payload) == (200, expected)
+            assert (response["StatusCode"], payload) == (200, expected)
         with pytest.raises(client.exceptions.ResourceNotFoundException):
             client.get_function(FunctionName="kept-5")
 
@@ -181,7 +181,7 @@ def test_a_restore_has_all_that_was_acknowledged_before_the_backup(tmp_path):
         restored.stop()
 
 
-def test_an_invalid_backup_is_refused_with_one_line(tmp_path):
+def test_an_invalid_backup_is_rejected_with_one_line(tmp_path):
     cluster = Cluster(tmp_path / "c").start()
     file = tmp_path / "backup.tar"
     try:

@@ -23,7 +23,7 @@ def three(tmp_path_factory):
 
 
 class Load(Threads):
-    """Invokes and creates functions through all gateways until stopped; remembers every answer."""
+    """Invokes and creates functions through all gateways until stopped; remembers every response."""
 
     def __init__(self, cluster, name):
         super().__init__()
@@ -41,8 +41,8 @@ class Load(Threads):
         while not self.stopping.is_set():
             n += 1
             try:
-                answer, got = invoke(clients[n % len(clients)], self.name, n)
-                if "FunctionError" in answer:
+                response, got = invoke(clients[n % len(clients)], self.name, n)
+                if "FunctionError" in response:
                     with self.lock:
                         self.failed += 1
                         self.errors.append(got)
@@ -83,7 +83,7 @@ def progress(load, count):
     until(lambda: load.answered >= start + count, f"{count} more answers; errors: {load.errors[-3:]}", 60)
 
 
-def test_a_version_or_alias_made_through_one_gateway_is_known_to_the_other(three):
+def test_a_version_or_alias_created_through_one_gateway_is_known_to_the_other(three):
     """The push may be on its way: the other gateway asks before it says that there is none."""
     here, there = [three.client(endpoint) for endpoint in three.info["endpoints"]]
     create(here, "named", {"app.py": APP.format(tag="first")})
@@ -267,7 +267,7 @@ def test_nothing_is_left_after_a_stop(tmp_path):
         assert str(tmp_path) not in mounts.read()
 
 
-def test_a_full_disk_refuses_code_and_corrupts_nothing(tmp_path):
+def test_a_full_disk_rejects_code_and_corrupts_nothing(tmp_path):
     import subprocess
 
     disk = tmp_path / "disk"

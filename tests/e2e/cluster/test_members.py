@@ -97,7 +97,7 @@ def test_a_controller_that_lost_its_disk_says_so_and_joins_as_a_new_one(tmp_path
         lost = next(id for id, role in roles(text).items() if role == "voter")
         node = next(n for n in cluster.nodes("controller") if n["id"] == lost)
         lost_data = data / f"controller-{lost}"
-        # It makes no files while they are deleted.
+        # It creates no files while they are deleted.
         os.kill(node["pid"], signal.SIGSTOP)
         for path in lost_data.iterdir():
             if path.name != "tls":

@@ -49,8 +49,8 @@ def ask(cluster, client, tmp_path_factory):
     def ask(path, **query):
         with urllib.request.urlopen(
             f"http://{address}/api/v1/{path}?{urllib.parse.urlencode(query)}", timeout=10
-        ) as answer:
-            return json.load(answer)["data"]
+        ) as response:
+            return json.load(response)["data"]
 
     try:
         until(

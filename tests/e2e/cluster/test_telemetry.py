@@ -26,8 +26,8 @@ def page(cluster, node, path):
     nodes = json.loads((cluster.data_dir / "data" / "cluster.json").read_text())["nodes"]
     admin = next(n["admin_addr"] for n in nodes if (n["role"].lower(), n["id"]) == (node["role"], node["id"]))
     try:
-        with urllib.request.urlopen(f"http://{admin}{path}", timeout=30) as answer:
-            return answer.status, answer.read().decode()
+        with urllib.request.urlopen(f"http://{admin}{path}", timeout=30) as response:
+            return response.status, response.read().decode()
     except urllib.error.HTTPError as error:
         return error.code, error.read().decode()
 
@@ -124,8 +124,8 @@ def test_metrics_and_health_tell_the_truth(tmp_path):
             until(lambda node=node: page(cluster, node, "/readyz")[0] == 200, "ready again")
 
         with stopped(*controllers):
-            answer = until(lambda: "no controller" in (p := page(cluster, gateway, "/readyz"))[1] and p, "it says so")
-            assert answer[0] == 200, f"invocations go on without controllers: {answer}"
+            response = until(lambda: "no controller" in (p := page(cluster, gateway, "/readyz"))[1] and p, "it says so")
+            assert response[0] == 200, f"invocations go on without controllers: {response}"
             assert invoke(client, "f", 2)[1] == 2
             with stopped(worker):
                 reasons = until(lambda: (p := page(cluster, gateway, "/readyz"))[0] == 503 and p[1], "not ready")
@@ -211,7 +211,7 @@ def test_an_invocation_is_one_trace_through_gateway_and_worker(tmp_path):
             assert span.end_time_unix_nano >= span.start_time_unix_nano > 0
         [function] = [span for _, span in found if span.name == "function"]
         [run] = [span for service, span in found if service == "hearth-worker" and span.name == "invoke"]
-        # The worker's span ends after its answer is sent, so maybe after the gateway's.
+        # The worker's span ends after its response is sent, so maybe after the gateway's.
         assert function.start_time_unix_nano <= run.start_time_unix_nano <= function.end_time_unix_nano
 
         trace_id, parent = "0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331"

@@ -1,4 +1,4 @@
-"""TLS between nodes: on by default, who is refused and what they are told, joining with a token, renewals and a new CA
+"""TLS between nodes: on by default, who is rejected and what they are told, joining with a token, renewals and a new CA
 under load."""
 
 import json
@@ -26,8 +26,8 @@ def hearth(*words, timeout=60):
 
 
 def metrics(node):
-    with urllib.request.urlopen(f"http://{node['admin_addr']}/metrics", timeout=30) as answer:
-        text = answer.read().decode()
+    with urllib.request.urlopen(f"http://{node['admin_addr']}/metrics", timeout=30) as response:
+        text = response.read().decode()
     left = re.search(r"^hearth_tls_certificate_seconds_left (-?\d+)$", text, re.M)
     ca = re.search(r'^hearth_tls_ca_info\{issuer="(\w*)",trusted="([\w,]*)"\} 1$', text, re.M)
     return {"left": int(left[1]), "issuer": ca[1], "trusted": ca[2].split(",")}
@@ -176,10 +176,10 @@ def test_plaintext_and_unauthenticated_clients_get_nothing_useful(tls_cluster):
         host, port = node["addr"].rsplit(":", 1)
         with socket.create_connection((host, int(port)), timeout=60) as raw:
             raw.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes([0, 0, 0, 4, 0, 0, 0, 0, 0]))
-            answer = b""
+            response = b""
             while data := raw.recv(1024):
-                answer += data
-        assert len(answer) <= 7 and answer[:1] == b"\x15", f"an alert and no more: {answer!r}"
+                response += data
+        assert len(response) <= 7 and response[:1] == b"\x15", f"an alert and no more: {response!r}"
         # TLS without a certificate, as any TLS client speaks it.
         context = ssl.create_default_context()
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
@@ -207,7 +207,7 @@ def test_a_worker_joins_by_token_and_runs_an_invocation(tls_cluster, tmp_path, n
     until(lambda: 140 in alive_workers(tls_cluster), "the worker is there")
     key = tmp_path / "w" / "data" / "tls" / "node.pem"
     assert key.stat().st_mode & 0o777 == 0o600 and "PRIVATE KEY" in key.read_text()
-    # The other worker is stopped: only the new one can answer.
+    # The other worker is stopped: only the new one can respond.
     first = tls_cluster.nodes("worker")[0]
     os.kill(first["pid"], signal.SIGSTOP)
     try:
@@ -233,7 +233,7 @@ def test_a_worker_joins_by_token_and_runs_an_invocation(tls_cluster, tmp_path, n
     until(lambda: 140 in alive_workers(tls_cluster), "the worker is back")
 
 
-def test_tokens_that_are_not_good_are_refused(tls_cluster, tmp_path, nodes):
+def test_tokens_that_are_not_good_are_rejected(tls_cluster, tmp_path, nodes):
     made = token(tls_cluster, "--role", "worker", "--ttl", "1s")
     made_at = time.monotonic()
     good = token(tls_cluster, "--role", "gateway").stdout
@@ -328,7 +328,7 @@ def test_a_forgotten_worker_gets_no_new_certificate(tmp_path):
         cluster.stop()
 
 
-def test_foreign_and_expired_nodes_are_refused_with_the_reason(tls_cluster, tmp_path, nodes):
+def test_foreign_and_expired_nodes_are_rejected_with_the_reason(tls_cluster, tmp_path, nodes):
     own, other = tls_cluster.data_dir / "data" / "ca", tmp_path / "other"
     name = cluster_id(tls_cluster)
     assert hearth("ca", "init", "--dir", other, "--cluster-id", name).returncode == 0
@@ -339,7 +339,7 @@ def test_foreign_and_expired_nodes_are_refused_with_the_reason(tls_cluster, tmp_
     # Certificates count whole seconds.
     issued = time.time()
     until(lambda: time.time() > issued + 2, "the certificate has expired")
-    # Trusts the right CA, so that it is the controller that refuses.
+    # Trusts the right CA, so that it is the controller that rejects.
     (tmp_path / "a" / "ca.pem").write_bytes((own / "ca.pem").read_bytes())
     controller_log = (tls_cluster.data_dir / "data" / "logs" / "controller-1.log").read_text
     cases = [
@@ -597,7 +597,7 @@ def test_a_data_dir_without_a_ca_gets_one(tmp_path):
 
 
 class OwnCa:
-    """A CA of the operator's, made by another tool: RSA, with an intermediate CA that signs for nodes."""
+    """A CA of the operator's, created by another tool: RSA, with an intermediate CA that signs for nodes."""
 
     def __init__(self, directory):
         self.dir = directory

@@ -113,7 +113,7 @@ def test_an_address_of_another_machine_is_named(tmp_path):
     )
 
 
-def test_two_controllers_are_refused(tmp_path):
+def test_two_controllers_are_rejected(tmp_path):
     refused(hearth("up", "--data-dir", tmp_path, "--listen", "127.0.0.1:0", "--controllers", "2"), "1, 3 or 5")
 
 
@@ -121,7 +121,7 @@ def test_auth_any_is_for_loopback_only(tmp_path):
     refused(hearth("up", "--data-dir", tmp_path, "--listen", "0.0.0.0:0", "--auth", "any"), "loopback")
 
 
-def test_an_unknown_key_in_a_config_file_is_refused(tmp_path):
+def test_an_unknown_key_in_a_config_file_is_rejected(tmp_path):
     for role in ("controller", "worker", "gateway"):
         sample = hearth(role, "--sample")
         assert sample.returncode == 0 and "#" in sample.stdout
@@ -164,7 +164,7 @@ def test_without_root_it_says_what_is_needed():
     refused(done, "root")
 
 
-def test_the_data_dir_of_another_cluster_is_refused(tmp_path):
+def test_the_data_dir_of_another_cluster_is_rejected(tmp_path):
     for one in ("a", "b"):
         cluster = Cluster(tmp_path / one).start()
         cluster.stop()
@@ -259,7 +259,7 @@ class WithoutCgroups(Cluster):
         return ["unshare", "-m", "--propagation", "private", "sh", "-c", hide, "sh", *super().command()]
 
 
-def test_a_host_without_cgroups_is_refused_unless_allowed(tmp_path):
+def test_a_host_without_cgroups_is_rejected_unless_allowed(tmp_path):
     refusing = WithoutCgroups(tmp_path / "refused")
     done = subprocess.run(refusing.command(), capture_output=True, text=True, timeout=150)
     refused(done, "cgroup")

@@ -38,14 +38,14 @@ def billed(cluster, name):
     """The same numbers of Cost Explorer."""
     start = datetime.datetime.now(datetime.UTC).date().replace(day=1)
     end = (start + datetime.timedelta(days=32)).replace(day=1)
-    answer = cluster.client(service="ce").get_cost_and_usage(
+    response = cluster.client(service="ce").get_cost_and_usage(
         TimePeriod={"Start": str(start), "End": str(end)},
         Granularity="MONTHLY",
         Metrics=["UsageQuantity"],
         Filter={"Tags": {"Key": "name", "Values": [name]}},
         GroupBy=[{"Type": "DIMENSION", "Key": "USAGE_TYPE"}],
     )
-    groups = answer["ResultsByTime"][0]["Groups"]
+    groups = response["ResultsByTime"][0]["Groups"]
     amounts = {group["Keys"][0]: float(group["Metrics"]["UsageQuantity"]["Amount"]) for group in groups}
     return round(amounts["Request"]), round(amounts["Lambda-GB-Second"] * 1_024_000)
 
@@ -102,5 +102,5 @@ def test_a_line_on_disk_has_its_usage_when_a_worker_dies_under_load(cluster, nam
         assert usage[0] - lines[0] < 200, (usage, lines)
         return True
 
-    # Answers lack a restarted worker until the gateway is connected to it again.
+    # Responses lack a restarted worker until the gateway is connected to it again.
     until(agree, "the bill has the lines of both workers")

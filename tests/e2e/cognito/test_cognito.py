@@ -145,8 +145,8 @@ def test_a_user_registers_signs_in_and_calls_an_api(cluster, cognito, pool):
     def me(token):
         return ask(prefix(cluster, api), "/me", headers={"authorization": f"Bearer {token}"})
 
-    answer = until(lambda: (found := me(by_srp["AccessToken"])).status == 200 and found, "an answer")
-    assert answer.json()["client_id"] == client
+    response = until(lambda: (found := me(by_srp["AccessToken"])).status == 200 and found, "an answer")
+    assert response.json()["client_id"] == client
     forged = by_srp["AccessToken"][:-8] + "AAAAAAAA"
     assert [me(forged).status, me("").status] == [401, 401]
 
@@ -175,10 +175,10 @@ def test_an_application_gets_a_token_for_itself(cluster, cognito, pool):
         headers["content-type"] = "application/x-www-form-urlencoded"
         return ask(cluster.info["endpoint"], path, "POST", form.encode(), headers=headers)
 
-    answer = until(
+    response = until(
         lambda: (found := token("/_aws/cognito-idp/shop-of-tests/oauth2/token")).status == 200 and found, "a token"
     )
-    claims = jwt.decode(answer.json()["access_token"], options={"verify_signature": False})
+    claims = jwt.decode(response.json()["access_token"], options={"verify_signature": False})
     assert (claims["scope"], claims["sub"]) == ("orders/read", client["ClientId"])
     host = "shop-of-tests.auth.us-east-1.amazoncognito.com"
     assert token("/oauth2/token", host=host).status == 200

@@ -56,7 +56,7 @@ def web():
 
 
 def make_queue(sqs, name):
-    """Makes a queue that EventBridge may send to. Returns its URL and its ARN."""
+    """Creates a queue that EventBridge may send to. Returns its URL and its ARN."""
     url = sqs.create_queue(QueueName=name)["QueueUrl"]
     arn = sqs.get_queue_attributes(QueueUrl=url, AttributeNames=["QueueArn"])["Attributes"]["QueueArn"]
     statement = {

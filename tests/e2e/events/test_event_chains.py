@@ -67,7 +67,7 @@ def queue(aws, name, **attributes):
 
 
 def function(aws, role, service, to):
-    """A function that answers each event with the next one. The queue gets what is stopped."""
+    """A function that responds to each event with the next one. The queue gets what is stopped."""
     client, name = aws("lambda"), f"loop-{service}"
     stopped, arn = queue(aws, f"{name}-stopped")
     made = create(
@@ -165,7 +165,7 @@ def test_loops_through_each_service_are_stopped_after_sixteen_runs(cluster, aws,
         assert len({event["trace_id"].split(";")[0] for event in shown}) == 1, "one chain"
 
 
-def test_a_refused_delivery_is_seen_and_made_again(cluster, aws, role):
+def test_a_rejected_delivery_is_seen_and_attempted_again(cluster, aws, role):
     client, topic = aws("lambda"), aws("sns").create_topic(Name="refused")["TopicArn"]
     arn = create(client, "refuses", {"app.py": "def handler(event, context):\n    print('RUN')\n"}, role=role)[
         "FunctionArn"
@@ -201,7 +201,7 @@ def test_a_refused_delivery_is_seen_and_made_again(cluster, aws, role):
     until(is_run, "the function gets the message", every=0.5)
 
 
-def test_full_queues_refuse_messages_and_hold_up_nothing_else(cluster, aws, role):
+def test_full_queues_reject_messages_and_hold_up_nothing_else(cluster, aws, role):
     """Nobody receives their messages, as behind consumers that are paused."""
     sqs, (paused, _), (other, _) = cluster.client(service="sqs"), queue(aws, "paused"), queue(aws, "other")
     text = "x" * 200_000

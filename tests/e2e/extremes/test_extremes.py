@@ -62,8 +62,8 @@ def quarter_hours(client):
     def run(name, seconds):
         create(client, name, {"app.py": APP}, Timeout=900)
         began = time.monotonic()
-        answer = client.invoke(FunctionName=name, Payload=f'{{"sleep": {seconds}}}', LogType="Tail")
-        return time.monotonic() - began, answer, answer["Payload"].read().decode()
+        response = client.invoke(FunctionName=name, Payload=f'{{"sleep": {seconds}}}', LogType="Tail")
+        return time.monotonic() - began, response, response["Payload"].read().decode()
 
     yield {name: patient.submit(run, name, seconds) for name, seconds in (("in-time", 896), ("too-long", 905))}
     patient.shutdown(cancel_futures=True)
@@ -79,10 +79,10 @@ def test_ten_gigabytes_of_memory_can_be_touched(client):
     if available_mib() < 13_000:
         pytest.skip(f"{available_mib()} MB of memory are available, 13,000 are needed")
     create(client, "memory", {"app.py": APP}, MemorySize=10_240, Timeout=300)
-    answer, got = invoke(client, "memory", {"touch": 9_728}, LogType="Tail")
+    response, got = invoke(client, "memory", {"touch": 9_728}, LogType="Tail")
     assert got == {"touched": 9_728}, got
-    used = int(re.search(r"Max Memory Used: (\d+) MB", answer["Log"]).group(1))
-    print(answer["Log"])
+    used = int(re.search(r"Max Memory Used: (\d+) MB", response["Log"]).group(1))
+    print(response["Log"])
     assert 9_728 <= used <= 10_240
 
 
@@ -91,8 +91,8 @@ def test_ten_gigabytes_of_disk_can_be_filled(client, tmp_path):
     if free < 14_000:
         pytest.skip(f"{free} MB of disk are free, 14,000 are needed")
     create(client, "disk", {"app.py": APP}, MemorySize=1_769, Timeout=900, EphemeralStorage={"Size": 10_240})
-    answer, got = invoke(client, "disk", {}, LogType="Tail")
-    print(got, answer["Log"])
+    response, got = invoke(client, "disk", {}, LogType="Tail")
+    print(got, response["Log"])
     assert got["errno"] == errno.ENOSPC, got
     # What a file system needs for itself is not the function's.
     assert 10_240 * 0.95 * MIB <= got["written"] <= 10_240 * MIB
@@ -105,19 +105,19 @@ def report(answer):
 
 
 def test_a_function_may_run_for_a_quarter_of_an_hour(quarter_hours):
-    took, answer, got = quarter_hours["in-time"].result(timeout=1_000)
-    log, duration = report(answer)
+    took, response, got = quarter_hours["in-time"].result(timeout=1_000)
+    log, duration = report(response)
     print(took, got, log)
-    assert "FunctionError" not in answer, got
+    assert "FunctionError" not in response, got
     assert 896_000 <= duration < 900_000 and 0 < json.loads(got)["left"] < 4_000
     assert took < 930, "with its cold start"
 
 
 def test_a_function_is_stopped_after_a_quarter_of_an_hour(quarter_hours):
-    took, answer, got = quarter_hours["too-long"].result(timeout=1_000)
-    log, duration = report(answer)
+    took, response, got = quarter_hours["too-long"].result(timeout=1_000)
+    log, duration = report(response)
     print(took, got, log)
-    assert answer["FunctionError"] == "Unhandled"
-    request_id = answer["ResponseMetadata"]["RequestId"]
+    assert response["FunctionError"] == "Unhandled"
+    request_id = response["ResponseMetadata"]["RequestId"]
     assert json.loads(got)["errorMessage"] == f"RequestId: {request_id} Error: Task timed out after 900.00 seconds", got
     assert 900_000 <= duration < 902_000 and took < 930 and "Status: timeout" in log

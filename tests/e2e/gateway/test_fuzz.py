@@ -1,6 +1,6 @@
 """Random requests over all operations of the models of Lambda, CloudWatch Logs, IAM and STS, with values at and beyond
-their bounds: every answer is one that AWS's clients understand, none takes long, and the cluster lives on. `make fuzz`
-sends many."""
+their bounds: every response is one that AWS's clients understand, none takes long, and the cluster lives on. `make
+fuzz` sends many."""
 
 import base64
 import concurrent.futures
@@ -28,7 +28,8 @@ from support.signing import PROFILE
 SEED = int(os.environ.get("HEARTH_FUZZ_SEED", "1"))
 REQUESTS = int(os.environ.get("HEARTH_FUZZ_REQUESTS", "3000"))
 CONNECTIONS = 8
-# Above the gateway's queue_timeout: an invocation whose function is changed or deleted while it waits is answered then.
+# Above the gateway's queue_timeout: an invocation whose function is changed or deleted while it waits gets its response
+# then.
 SLOWEST_S = 60
 TOTAL_S = max(600, REQUESTS // 25)
 # Lambda's are most of them.
@@ -77,7 +78,7 @@ OTHERS = {
     ],
     "sts": ["AssumeRole", "GetCallerIdentity", "GetSessionToken"],
 }
-# Its answer has no end.
+# Its response has no end.
 NOT_ASKED = {"StartLiveTail"}
 NAMES = ["fuzz-1", "nobody", "fuzz-2", "fuzz-3"]
 # Few invocations wait for a function that is deleted meanwhile: `test_documents` says what becomes of them. "managed"
@@ -189,14 +190,15 @@ class Maker:
 
     def __init__(self, seed):
         self.random = random.Random(seed)
-        # How many values of this input are out of order. Without the tame ones nothing would ever be made or changed.
+        # How many values of this input are out of order. Without the tame ones nothing would ever be created or
+        # changed.
         self.wild = 0.0
         self.names = NAMES
         # What the cluster made up, by the names of members that take it.
         self.known = {}
 
     def learn(self, answer):
-        """Keeps the ids of what an answer shows, so that there is something to ask about."""
+        """Keeps the ids of what a response shows, so that there is something to ask about."""
         for name, value in re.findall(
             r'"(UUID|CodeSigningConfigArn|LayerVersionArn)":"([^"]+)"', answer.decode(errors="replace")
         ):
@@ -394,16 +396,16 @@ class Sender:
         for _ in range(2):
             try:
                 self.connection.request(method, target, body, dict(signed.headers.items()))
-                answer = self.connection.getresponse()
-                return answer.status, answer.headers, answer.read()
+                response = self.connection.getresponse()
+                return response.status, response.headers, response.read()
             except (http.client.RemoteDisconnected, ConnectionResetError, BrokenPipeError):
-                # The gateway closed the connection after the answer before; a new one is needed.
+                # The gateway closed the connection after the response before; a new one is needed.
                 self.connection.close()
         raise AssertionError(f"no answer: {method} {target[:300]} {body[:300]!r}")
 
 
 def complaint(status, headers, body):
-    """What is wrong with an answer, if anything."""
+    """What is wrong with a response, if anything."""
     if len(headers.get("x-amzn-requestid", "")) != 36:
         return "no request id"
     if status < 400:
@@ -430,16 +432,16 @@ def complaint(status, headers, body):
 
 
 def misread(operation, status, headers, body):
-    """Why AWS's clients cannot read a successful answer to the operation, if they cannot."""
+    """Why AWS's clients cannot read a successful response to the operation, if they cannot."""
     if operation.has_event_stream_output:
         return None
     protocol, is_stream = operation.service_model.metadata["protocol"], operation.has_streaming_output
     try:
         if body and protocol != "query" and not is_stream:
-            # Their parser takes what is no JSON for an answer without members.
+            # Their parser takes what is no JSON for a response without members.
             json.loads(body)
-        answer = {"status_code": status, "headers": headers, "body": io.BytesIO(body) if is_stream else body}
-        botocore.parsers.create_parser(protocol).parse(answer, operation.output_shape)
+        response = {"status_code": status, "headers": headers, "body": io.BytesIO(body) if is_stream else body}
+        botocore.parsers.create_parser(protocol).parse(response, operation.output_shape)
     except Exception as error:  # whatever a client would raise
         return f"unreadable: {error!r}"
     return None
@@ -458,24 +460,24 @@ def run(info, seed, count, deadline):
         made = (*spoiled(maker.random, *whole[:3]), *whole[3:])
         started = time.monotonic()
         try:
-            answer = sender.send(service, *made)
+            response = sender.send(service, *made)
         except TimeoutError as error:
             raise AssertionError(f"a hang, seed {seed}: {operation} {repr(made)[:1500]}") from error
         took = time.monotonic() - started
-        wrong = complaint(*answer) or ("slow" if took > SLOWEST_S else None)
+        wrong = complaint(*response) or ("slow" if took > SLOWEST_S else None)
         # What was spoiled may have become a request for another operation.
-        if not wrong and made == whole and answer[0] < 300:
-            wrong = misread(model, *answer)
+        if not wrong and made == whole and response[0] < 300:
+            wrong = misread(model, *response)
         assert not wrong, (
-            f"{wrong}, seed {seed}, {took:.1f} s: {operation} {repr(made)[:1500]} -> {answer[0]} {answer[2][:500]!r}"
+            f"{wrong}, seed {seed}, {took:.1f} s: {operation} {repr(made)[:1500]} -> {response[0]} {response[2][:500]!r}"
         )
-        seen.add((service, operation, answer[0]))
-        maker.learn(answer[2])
+        seen.add((service, operation, response[0]))
+        maker.learn(response[2])
         assert time.monotonic() < deadline, f"{TOTAL_S} s were not enough"
     return seen
 
 
-def test_random_requests_get_answers_that_clients_understand(tmp_path):
+def test_random_requests_get_responses_that_clients_understand(tmp_path):
     cluster = Cluster(tmp_path).start()
     try:
         for name in ("fuzz-1", "fuzz-2", "fuzz-3"):

@@ -1,4 +1,4 @@
-"""Requests for AWS services that Hearth does not have: each client reads the refusal in its own protocol."""
+"""Requests for AWS services that Hearth does not have: each client reads the rejection in its own protocol."""
 
 import subprocess
 
@@ -32,7 +32,7 @@ def refusal(name):
 
 
 def refused(call, **members):
-    """The refusal without the list of services that Hearth has."""
+    """The rejection without the list of services that Hearth has."""
     status, code, text = versions.refused(call, **members)
     return status, code, text.partition("It has: ")[0]
 
@@ -63,7 +63,7 @@ def test_an_unsigned_request_names_its_service_in_the_target(cluster):
         ("rds describe-db-instances", "DescribeDBInstances", "rds"),
     ],
 )
-def test_the_aws_cli_prints_the_refusal(cluster, words, operation, name):
+def test_the_aws_cli_prints_the_rejection(cluster, words, operation, name):
     command = [str(ROOT / ".venv/bin/aws"), "--endpoint-url", cluster.info["endpoint"], *words.split()]
     done = subprocess.run(command, env=cluster.env(), capture_output=True, text=True, timeout=120)
     assert done.returncode != 0

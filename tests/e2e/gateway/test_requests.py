@@ -1,4 +1,4 @@
-"""Requests that are wrong in ways no SDK makes: signatures, dates, bodies, slow clients."""
+"""Requests that are wrong in ways no SDK sends: signatures, dates, bodies, slow clients."""
 
 import datetime
 import http.client
@@ -18,8 +18,8 @@ APP = {"app.py": "def handler(e, c):\n    return 1\n"}
 def send(cluster, method, path, headers, body=b""):
     connection = http.client.HTTPConnection(urllib.parse.urlparse(cluster.info["endpoint"]).netloc, timeout=30)
     connection.request(method, path, body, headers)
-    answer = connection.getresponse()
-    return answer.status, answer.headers.get("x-amzn-errortype", "").split(":")[0], answer.read()
+    response = connection.getresponse()
+    return response.status, response.headers.get("x-amzn-errortype", "").split(":")[0], response.read()
 
 
 LIST = "/2015-03-31/functions/"
@@ -29,22 +29,22 @@ def test_a_signed_request_is_accepted(cluster):
     assert send(cluster, "GET", LIST, signed(cluster, "GET", LIST))[0] == 200
 
 
-def test_a_wrong_secret_is_refused(cluster):
+def test_a_wrong_secret_is_rejected(cluster):
     status, kind, _ = send(cluster, "GET", LIST, signed(cluster, "GET", LIST, secret_access_key="x" * 40))
     assert (status, kind) == (403, "InvalidSignatureException")
 
 
-def test_an_unknown_key_is_refused(cluster):
+def test_an_unknown_key_is_rejected(cluster):
     status, kind, _ = send(cluster, "GET", LIST, signed(cluster, "GET", LIST, access_key_id="AKIAAAAAAAAAAAAAAAAA"))
     assert (status, kind) == (403, "UnrecognizedClientException")
 
 
-def test_no_signature_is_refused(cluster):
+def test_no_signature_is_rejected(cluster):
     status, kind, _ = send(cluster, "GET", LIST, {})
     assert (status, kind) == (403, "MissingAuthenticationTokenException")
 
 
-def test_an_expired_date_is_refused(cluster, monkeypatch):
+def test_an_expired_date_is_rejected(cluster, monkeypatch):
     old = datetime.datetime.now(datetime.UTC) - datetime.timedelta(hours=1)
 
     monkeypatch.setattr(botocore.auth, "get_current_datetime", lambda *_, **__: old.replace(tzinfo=None), raising=False)
@@ -54,7 +54,7 @@ def test_an_expired_date_is_refused(cluster, monkeypatch):
     assert (status, kind) == (403, "InvalidSignatureException") and b"Signature expired" in body
 
 
-def test_a_changed_body_is_refused(cluster, client, name):
+def test_a_changed_body_is_rejected(cluster, client, name):
     create(client, name, APP)
     path = f"/2015-03-31/functions/{name}/invocations"
     status, kind, _ = send(cluster, "POST", path, signed(cluster, "POST", path, b'{"a":1}'), b'{"a":2}')
@@ -71,8 +71,8 @@ def test_a_truncated_body_does_no_harm(cluster, client, name):
         head += "".join(f"{k}: {v}\r\n" for k, v in headers.items())
         connection.sendall(head.encode() + b"\r\n" + b'{"a":1}')
         connection.shutdown(socket.SHUT_WR)
-        answer = connection.recv(4096)
-    assert answer == b"" or answer.split()[1] in (b"400", b"408"), answer
+        response = connection.recv(4096)
+    assert response == b"" or response.split()[1] in (b"400", b"408"), response
     assert client.invoke(FunctionName=name, Payload=b"{}")["StatusCode"] == 200
 
 
@@ -81,8 +81,8 @@ def test_a_client_that_dribbles_its_head_is_let_go(cluster):
     with socket.create_connection((host, int(port)), 60) as connection:
         connection.sendall(b"GET / HTTP/1.1\r\nhost: x\r\n")
         connection.settimeout(40)
-        answer = connection.recv(4096)
-    assert answer == b"" or answer.split()[1] in (b"400", b"408"), answer
+        response = connection.recv(4096)
+    assert response == b"" or response.split()[1] in (b"400", b"408"), response
 
 
 def test_an_unknown_path_is_an_unknown_operation(cluster):
@@ -90,7 +90,7 @@ def test_an_unknown_path_is_an_unknown_operation(cluster):
     assert (status, kind) == (404, "UnknownOperationException")
 
 
-def test_a_document_that_is_not_json_is_refused(cluster):
+def test_a_document_that_is_not_json_is_rejected(cluster):
     status, kind, body = send(cluster, "POST", LIST, signed(cluster, "POST", LIST, b"{"), b"{")
     assert status == 400 and kind in ("InvalidRequestContentException", "SerializationException"), (kind, body)
 
@@ -98,10 +98,10 @@ def test_a_document_that_is_not_json_is_refused(cluster):
 def test_one_date_header(cluster):
     connection = http.client.HTTPConnection(urllib.parse.urlparse(cluster.info["endpoint"]).netloc, timeout=30)
     connection.request("GET", LIST, headers=signed(cluster, "GET", LIST))
-    answer = connection.getresponse()
-    answer.read()
-    assert len(answer.headers.get_all("date")) == 1
-    assert len(answer.headers["x-amzn-requestid"]) == 36
+    response = connection.getresponse()
+    response.read()
+    assert len(response.headers.get_all("date")) == 1
+    assert len(response.headers["x-amzn-requestid"]) == 36
 
 
 def test_a_presigned_request_is_accepted_and_one_after_its_time_is_not(cluster):
@@ -122,9 +122,9 @@ def test_node_pages_tell_the_truth(cluster):
             def page():
                 connection = http.client.HTTPConnection(node["admin_addr"], timeout=10)
                 connection.request("GET", path)
-                answer = connection.getresponse()
-                text = answer.read().decode()
-                assert answer.status == 200, (node, path, text)
+                response = connection.getresponse()
+                text = response.read().decode()
+                assert response.status == 200, (node, path, text)
                 return text
 
             # A node whose leader was silent for a moment is not ready for a moment.

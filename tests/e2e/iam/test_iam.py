@@ -28,7 +28,7 @@ def unique():
     return uuid.uuid4().hex[:10]
 
 
-def test_a_role_is_made_changed_and_taken_away(iam, unique):
+def test_a_role_is_created_changed_and_taken_away(iam, unique):
     name = f"r-{unique}"
     role = iam.create_role(
         RoleName=name,

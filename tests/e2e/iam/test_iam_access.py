@@ -61,7 +61,7 @@ def test_a_user_may_do_what_a_policy_allows(cluster, iam, user):
     assert f"iam:CreateRole on resource: arn:aws:iam::{ACCOUNT}:role/r because" in text
 
 
-def test_a_function_is_made_and_invoked_by_those_who_may(cluster, client, iam, user, unique):
+def test_a_function_is_created_and_invoked_by_those_who_may(cluster, client, iam, user, unique):
     name, key = user
     function = f"f-{unique}"
     own = f"arn:aws:lambda:us-east-1:{ACCOUNT}:function:{function}"
@@ -103,8 +103,8 @@ def asked(cluster, key, method, path, body=b""):
     request = botocore.awsrequest.AWSRequest(method, url, data=body)
     keys = Credentials(key["AccessKeyId"], key["SecretAccessKey"])
     botocore.auth.SigV4Auth(keys, "lambda", cluster.info["region"]).add_auth(request)
-    answer = urllib3.request(method, url, body=body, headers=dict(request.headers), retries=False)
-    return answer.status, answer.data.decode()
+    response = urllib3.request(method, url, body=body, headers=dict(request.headers), retries=False)
+    return response.status, response.data.decode()
 
 
 def test_permissions_are_checked_for_the_members_that_are_used(cluster, client, iam, user, unique):
@@ -172,7 +172,7 @@ def test_groups_give_and_boundaries_take(cluster, iam, user, unique):
     functions.list_functions()
 
 
-def test_inactive_and_deleted_keys_are_refused(cluster, iam, user):
+def test_inactive_and_deleted_keys_are_rejected(cluster, iam, user):
     name, key = user
     sts = as_somebody(cluster, "sts", key)
     sts.get_caller_identity()
@@ -216,7 +216,7 @@ def test_a_role_is_assumed_by_those_it_trusts(cluster, iam, user, unique):
     forged = {**session, "SessionToken": session["SessionToken"][:-4] + "AAAA"}
     assert refused(as_somebody(cluster, "sts", forged).get_caller_identity)[0] == "InvalidClientTokenId"
     assert "MaxSessionDuration" in refused(sts.assume_role, **assume, DurationSeconds=43200)[1]
-    # A role that is made anew under the name is somebody else.
+    # A role that is created anew under the name is somebody else.
     iam.delete_role_policy(RoleName=role["RoleName"], PolicyName="p")
     iam.delete_role(RoleName=role["RoleName"])
     iam.create_role(RoleName=role["RoleName"], AssumeRolePolicyDocument=trust({"AWS": me}))
@@ -295,7 +295,7 @@ def test_a_function_is_shown_with_its_tags_to_who_may_list_them(cluster, client,
     client.delete_function(FunctionName=function)
 
 
-def test_a_refusal_of_a_layer_names_who_asked(cluster, iam, user, unique):
+def test_a_rejection_of_a_layer_names_who_asked(cluster, iam, user, unique):
     name, key = user
     iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=document(allow(["lambda:*", "iam:PassRole"])))
     functions = as_somebody(cluster, "lambda", key)

@@ -55,8 +55,8 @@ def shown(cluster):
         Code={"ZipFile": zipped({"app.py": APP})},
     )
     active(client, "identified")
-    answer, found = invoke(client, "identified")
-    assert "FunctionError" not in answer, found
+    response, found = invoke(client, "identified")
+    assert "FunctionError" not in response, found
     yield found
     client.delete_function(FunctionName="identified")
     iam.delete_role(RoleName="readwrite")
@@ -64,8 +64,8 @@ def shown(cluster):
 
 def published(issuer):
     """The discovery document and its headers."""
-    with urllib.request.urlopen(f"{issuer}/.well-known/openid-configuration", timeout=30) as answer:
-        return json.load(answer), answer.headers
+    with urllib.request.urlopen(f"{issuer}/.well-known/openid-configuration", timeout=30) as response:
+        return json.load(response), response.headers
 
 
 def read(token, issuer, **more):
@@ -92,7 +92,7 @@ def test_sdks_go_on_with_the_credentials_of_the_environment(shown):
     assert (shown["method"], shown["changed"]) == ("env", False)
 
 
-def test_forged_and_expired_tokens_are_refused(cluster, shown):
+def test_forged_and_expired_tokens_are_rejected(cluster, shown):
     issuer, token = cluster.info["endpoint"], shown["token"]
     header, claims = jwt.get_unverified_header(token), read(token, issuer)
     own = ec.generate_private_key(ec.SECP256R1())

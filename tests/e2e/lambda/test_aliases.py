@@ -16,7 +16,7 @@ def two(client, name):
     return name
 
 
-def test_an_alias_is_shown_as_it_was_made(client, two):
+def test_an_alias_is_shown_as_it_was_created(client, two):
     made = document(client.create_alias(FunctionName=two, Name="live", FunctionVersion="1"))
     revision = made.pop("RevisionId")
     expected = {"AliasArn": arn(client, two) + ":live", "Name": "live", "FunctionVersion": "1", "Description": ""}
@@ -60,11 +60,13 @@ def test_an_invocation_sees_the_version_and_the_alias(client, two):
         {"FunctionName": f"{two}:live"},
         {"FunctionName": f"{base}:live"},
     ):
-        answer, got = invoke(client, call.pop("FunctionName"), **call)
-        assert (answer["ExecutedVersion"], got) == ("1", ["one", "1", f"{base}:live"])
+        response, got = invoke(client, call.pop("FunctionName"), **call)
+        assert (response["ExecutedVersion"], got) == ("1", ["one", "1", f"{base}:live"])
     client.update_alias(FunctionName=two, Name="live", FunctionVersion="2")
-    answer, got = invoke(client, two, Qualifier="live")
-    assert (answer["ExecutedVersion"], got) == ("2", ["two", "2", f"{base}:live"]), "at once, through the same gateway"
+    response, got = invoke(client, two, Qualifier="live")
+    assert (response["ExecutedVersion"], got) == ("2", ["two", "2", f"{base}:live"]), (
+        "at once, through the same gateway"
+    )
     client.create_alias(FunctionName=two, Name="latest", FunctionVersion="$LATEST")
     assert invoke(client, two, Qualifier="latest")[0]["ExecutedVersion"] == "$LATEST"
 
@@ -83,7 +85,7 @@ def test_weights_share_the_invocations_out(client, two):
         assert {invoke(client, two, Qualifier="live")[0]["ExecutedVersion"] for _ in range(20)} == {only}
 
 
-def test_refusals_have_awss_texts(client, two):
+def test_rejections_have_awss_texts(client, two):
     base = arn(client, two)
     client.create_alias(FunctionName=two, Name="live", FunctionVersion="1")
 

@@ -119,7 +119,7 @@ def base(tmp_path_factory):
     base.registry.stop()
 
 
-def test_a_runtime_is_made_from_a_base_image(base, tmp_path):
+def test_a_runtime_is_created_from_a_base_image(base, tmp_path):
     packs = tmp_path / "runtimes"
     packs.mkdir()
 
@@ -132,8 +132,8 @@ def test_a_runtime_is_made_from_a_base_image(base, tmp_path):
 
     def call(client, name, **members):
         create(client, name, {"app.py": APP, "wrapper": WRAPPER}, RUNTIME, **members)
-        answer, got = invoke(client, name, {"n": 1}, LogType="Tail")
-        assert "FunctionError" not in answer, got
+        response, got = invoke(client, name, {"n": 1}, LogType="Tail")
+        assert "FunctionError" not in response, got
         return got
 
     cluster = Cluster(tmp_path / "cluster", runtimes=packs).start()

@@ -63,7 +63,7 @@ def test_documents_of_a_provider(client, name):
         assert refused(call, CapacityProviderName=name)[2] == NOT_FOUND.format(name)
 
 
-def test_refusals(client, name):
+def test_rejections(client, name):
     provide(client, name)
     assert refused(provide, client=client, name=name)[:2] == (409, "ResourceConflictException")
     both = {"AllowedInstanceTypes": ["a"], "ExcludedInstanceTypes": ["b"]}
@@ -203,7 +203,7 @@ def sandboxes_of(function):
 
 
 def ask_at_once(client, name, count):
-    """The answers to more invocations at a time than one sandbox can do."""
+    """The responses to more invocations at a time than one sandbox can do."""
     with concurrent.futures.ThreadPoolExecutor(count) as pool:
         return [said for _, said in pool.map(lambda _: invoke(client, name, {"sleep": 0.3}), range(count))]
 
@@ -219,7 +219,7 @@ def served(client, name, count):
 
 
 def answers(client, name):
-    """Its answer; while there is no worker, a refusal that says so."""
+    """Its response; while there is no worker, a rejection that says so."""
     try:
         return invoke(client, name)[1]
     except botocore.exceptions.ClientError as error:

@@ -1,5 +1,5 @@
-"""One member beyond its bounds for each operation that is there, made from botocore's model: AWS's clients are told
-which it is. `crates/aws-protocol` breaks every constraint, without a cluster."""
+"""One member beyond its bounds for each operation that is there, generated from botocore's model: AWS's clients are
+told which it is. `crates/aws-protocol` breaks every constraint, without a cluster."""
 
 import json
 import re

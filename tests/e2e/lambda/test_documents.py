@@ -1,4 +1,4 @@
-"""Answers member by member and text by text: how functions are named, what is refused and in which words."""
+"""Responses member by member and text by text: how functions are named, what is rejected and in which words."""
 
 import concurrent.futures
 import re
@@ -56,15 +56,15 @@ def test_every_form_of_a_name_names_the_function(cluster, function, form):
 )
 def test_the_error_names_a_missing_function_as_the_request_did(cluster, function, name):
     for method, path in (("GET", ""), ("GET", "/configuration"), ("POST", "/invocations")):
-        answer = ask(cluster, method, f"{FUNCTIONS}/{name}{path}")
-        assert answer == (
+        response = ask(cluster, method, f"{FUNCTIONS}/{name}{path}")
+        assert response == (
             404,
             "ResourceNotFoundException",
             {"Type": "User", "Message": f"Function not found: {ARN}{name}"},
         )
 
 
-def test_versions_are_refused_where_only_functions_are_meant(cluster, function):
+def test_versions_are_rejected_where_only_functions_are_meant(cluster, function):
     refused = (400, "InvalidParameterValueException", {"Type": "User", "message": FUNCTIONS_ONLY})
     for name in (f"{function}:1", f"{function}:live"):
         assert ask(cluster, "PUT", CONCURRENCY.format(name), {"ReservedConcurrentExecutions": 1}) == refused
@@ -136,7 +136,7 @@ ACCESS_POINT = "arn:aws:elasticfilesystem:us-east-1:000000000000:access-point/fs
         ),
     ],
 )
-def test_refusals_of_a_new_function(client, name, members, code, text):
+def test_rejections_of_a_new_function(client, name, members, code, text):
     request = {
         "FunctionName": name,
         "Runtime": "python3.11",
@@ -288,7 +288,7 @@ def test_of_parallel_creations_of_a_name_one_wins(cluster, name):
     active(client, name)
 
 
-def test_invocations_that_wait_for_a_deleted_function_are_answered(cluster, client, name):
+def test_invocations_that_wait_for_a_deleted_function_get_a_response(cluster, client, name):
     """With 404, or with what the function says where a sandbox had been begun for the invocation."""
     create(client, name, {"app.py": "import time\ntime.sleep(4)\ndef handler(e, c):\n    return e\n"}, Timeout=20)
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
@@ -316,8 +316,8 @@ def head(cluster, method, path, headers):
     return "\r\n".join([*lines, *(f"{k}: {v}" for k, v in headers.items()), "", ""]).encode()
 
 
-def test_pipelined_requests_are_answered_in_order(cluster, function):
-    """The first, an invocation, takes longest; the others ask for functions that there are not. Each answer names its
+def test_pipelined_requests_get_responses_in_order(cluster, function):
+    """The first, an invocation, takes longest; the others ask for functions that there are not. Each response names its
     request."""
     path, body = f"{FUNCTIONS}/{function}/invocations", b'"nobody-0"'
     sent = [
@@ -344,20 +344,20 @@ def test_a_chunked_body_is_read(cluster, function):
     assert b'{"a": 1}' in talk(cluster, sent, b'3\r\n{"a\r\n4\r\n":1}\r\n0\r\n\r\n')
 
 
-def test_a_refused_client_is_not_asked_for_its_body(cluster, function):
-    answer = talk(cluster, head(cluster, "POST", FUNCTIONS, {"expect": "100-continue", "content-length": "7"}))
-    assert answer.startswith(b"HTTP/1.1 403"), answer
+def test_a_rejected_client_is_not_asked_for_its_body(cluster, function):
+    response = talk(cluster, head(cluster, "POST", FUNCTIONS, {"expect": "100-continue", "content-length": "7"}))
+    assert response.startswith(b"HTTP/1.1 403"), response
     path = f"{FUNCTIONS}/{function}/invocations"
     headers = {k: v for k, v in signed(cluster, "POST", path).items() if k.lower() != "content-length"}
-    answer = talk(
+    response = talk(
         cluster, head(cluster, "POST", path, {**headers, "expect": "100-continue", "content-length": "7000000"})
     )
-    assert answer.startswith(b"HTTP/1.1 413"), answer
+    assert response.startswith(b"HTTP/1.1 413"), response
 
 
 def test_a_request_that_expects_100_continue_is_served(cluster, function):
     path = f"{FUNCTIONS}/{function}/invocations"
     headers = {k: v for k, v in signed(cluster, "POST", path, b"{}").items() if k.lower() != "content-length"}
     more = {"expect": "100-continue", "content-length": "2", "connection": "close"}
-    answer = talk(cluster, head(cluster, "POST", path, {**headers, **more}), b"{}")
-    assert b"HTTP/1.1 200" in answer, answer
+    response = talk(cluster, head(cluster, "POST", path, {**headers, **more}), b"{}")
+    assert b"HTTP/1.1 200" in response, response

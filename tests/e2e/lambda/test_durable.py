@@ -92,8 +92,8 @@ def function(cluster, role):
 
 
 def start(client, function, event, **members):
-    answer, _ = invoke(client, function, event, InvocationType="Event", **members)
-    return answer["DurableExecutionArn"]
+    response, _ = invoke(client, function, event, InvocationType="Event", **members)
+    return response["DurableExecutionArn"]
 
 
 def ended(client, arn, timeout=120):
@@ -109,7 +109,7 @@ def events(client, arn):
 
 
 def callback(client, arn):
-    """The id that the function got for the answer that it waits for."""
+    """The id that the function got for the response that it waits for."""
     started = until(
         lambda: [e for e in events(client, arn) if e["EventType"] == "CallbackStarted"], "a callback", 120, every=0.1
     )
@@ -119,10 +119,10 @@ def callback(client, arn):
 def test_a_caller_waits_for_the_whole_execution(cluster, function, name):
     client = cluster.client()
     create(client, name, {"app.py": OTHER})
-    answer, result = invoke(client, function, {"other": name}, DurableExecutionName="whole")
-    assert "FunctionError" not in answer, result
+    response, result = invoke(client, function, {"other": name}, DurableExecutionName="whole")
+    assert "FunctionError" not in response, result
     assert result["took"] > 2e9 and (result["tries"], result["chained"], result["both"]) == (2, 2, [1, 2])
-    arn = answer["DurableExecutionArn"]
+    arn = response["DurableExecutionArn"]
     again, same = invoke(client, function, {"other": name}, DurableExecutionName="whole")
     assert (again["DurableExecutionArn"], same) == (arn, result)
     with pytest.raises(
@@ -159,10 +159,10 @@ def test_logs_are_json_by_default(cluster, function):
     )
 
 
-def test_failures_and_refusals(cluster, function):
+def test_failures_and_rejections(cluster, function):
     client = cluster.client()
-    answer, error = invoke(client, function, {"fail": "as asked"})
-    assert (answer["FunctionError"], error["errorMessage"], error["errorType"]) == (
+    response, error = invoke(client, function, {"fail": "as asked"})
+    assert (response["FunctionError"], error["errorMessage"], error["errorType"]) == (
         "Unhandled",
         "as asked",
         "ValueError",
@@ -170,7 +170,7 @@ def test_failures_and_refusals(cluster, function):
     unqualified, _ = invoke(client, function.split(":")[0], {"fail": "by its plain name"})
     assert ":$LATEST/" in unqualified["DurableExecutionArn"]
     with pytest.raises(client.exceptions.InvalidParameterValueException, match="Invalid checkpoint token"):
-        client.checkpoint_durable_execution(DurableExecutionArn=answer["DurableExecutionArn"], CheckpointToken="bm8=")
+        client.checkpoint_durable_execution(DurableExecutionArn=response["DurableExecutionArn"], CheckpointToken="bm8=")
     arn = start(client, function, {"ask": True})
     asked = callback(client, arn)
     client.pause_durable_execution(DurableExecutionArn=arn, Reason="lunch")
@@ -196,7 +196,7 @@ def test_an_execution_outlives_a_gateway_and_a_worker(cluster, function):
         try:
             client.send_durable_execution_callback_success(CallbackId=one, Result=b"yes")
         except client.exceptions.CallbackTimeoutException:
-            pass  # An answer was lost on its way back.
+            pass  # A response was lost on its way back.
         except (botocore.exceptions.ClientError, botocore.exceptions.HTTPClientError):
             return False
         return True

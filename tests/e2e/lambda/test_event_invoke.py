@@ -1,4 +1,4 @@
-"""How events are tried, URLs and runtime settings of functions: documents, lists, refusals."""
+"""How events are tried, URLs and runtime settings of functions: documents, lists, rejections."""
 
 import re
 
@@ -61,7 +61,7 @@ def test_how_events_are_tried_is_shown_as_aws_shows_it(client, function):
     assert refused(client.get_function_event_invoke_config, FunctionName=function)[0] == 404
 
 
-def test_refusals_of_how_events_are_tried(client, function):
+def test_rejections_of_how_events_are_tried(client, function):
     put, update = client.put_function_event_invoke_config, client.update_function_event_invoke_config
     get, delete = client.get_function_event_invoke_config, client.delete_function_event_invoke_config
     for name, qualifier in (("nobody", {}), (function, {}), (function, {"Qualifier": "live"})):
@@ -140,7 +140,7 @@ def test_urls_are_shown_as_aws_shows_them(client, function):
     assert client.list_function_url_configs(FunctionName=function)["FunctionUrlConfigs"] == []
 
 
-def test_refusals_of_urls(client, function):
+def test_rejections_of_urls(client, function):
     create_url, update = client.create_function_url_config, client.update_function_url_config
     assert refused(create_url, FunctionName="nobody", AuthType="NONE") == NO_URL_FUNCTION
     assert refused(create_url, FunctionName=function, AuthType="NONE", Qualifier="next") == NO_URL_FUNCTION

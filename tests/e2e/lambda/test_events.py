@@ -194,7 +194,7 @@ def test_a_failed_notification_is_logged(cluster, client, name):
     assert "NonExistentQueue" in line[0] or "QueueDoesNotExist" in line[0], line
 
 
-def test_invalid_events_are_refused(client, name):
+def test_invalid_events_are_rejected(client, name):
     create(client, name, {"app.py": APP})
     large = json.dumps("x" * (1_048_576 - 1))
     message = "1048577 byte payload is too large for the Event invocation type (limit 1048576 bytes)"
@@ -251,8 +251,8 @@ def test_a_record_that_is_too_large_has_no_payloads(client, name, services, queu
 def test_the_deprecated_way(client, name, queue):
     create(client, name, {"app.py": APP})
     destinations(client, name, OnSuccess=queue.arn)
-    answer = client.invoke_async(FunctionName=name, InvokeArgs=b'{"old": true}')
-    assert (answer["Status"], answer["ResponseMetadata"]["HTTPStatusCode"]) == (202, 202)
+    response = client.invoke_async(FunctionName=name, InvokeArgs=b'{"old": true}')
+    assert (response["Status"], response["ResponseMetadata"]["HTTPStatusCode"]) == (202, 202)
     assert queue.records()[0]["requestPayload"] == {"old": True}
 
 
@@ -358,11 +358,11 @@ def test_code_is_read_from_a_bucket(services, client, name):
         ({"S3Bucket": "here"}, "Please provide a source for function code."),
     ],
 )
-def test_unreadable_code_in_s3_is_refused_with_the_reason(services, client, name, code, message):
+def test_unreadable_code_in_s3_is_rejected_with_the_reason(services, client, name, code, message):
     s3 = services.client("s3")
     s3.create_bucket(Bucket="here")
     s3.put_object(Bucket="here", Key="text", Body=b"no archive")
-    answer = refused(
+    response = refused(
         client.create_function,
         FunctionName=name,
         Runtime="python3.11",
@@ -370,7 +370,7 @@ def test_unreadable_code_in_s3_is_refused_with_the_reason(services, client, name
         Code=code,
         Role="arn:aws:iam::000000000000:role/demo",
     )
-    assert answer[:2] == (400, "InvalidParameterValueException") and answer[2].endswith(message), answer
+    assert response[:2] == (400, "InvalidParameterValueException") and response[2].endswith(message), response
     with pytest.raises(client.exceptions.ResourceNotFoundException):
         client.get_function(FunctionName=name)
 
@@ -425,7 +425,7 @@ def test_code_is_read_for_who_may_read_the_object(services, cluster, name):
 
 
 def test_a_slow_destination_does_not_make_an_event_run_again(tmp_path, name):
-    """An event bus that never answers: the function has run, and only the record of that is under way."""
+    """An event bus that never responds: the function has run, and only the record of that is under way."""
     with socket.create_server(("127.0.0.1", 0)) as bus:
         bus.settimeout(60)
         options = tmp_path / "options.toml"

@@ -57,8 +57,8 @@ def deploy(client, iam, name):
 
     def known():
         # Controllers send the credentials of a new role within a second. A sandbox that was sooner has none.
-        answer, arn = invoke(client, name, {"do": "identity"})
-        if "FunctionError" in answer:
+        response, arn = invoke(client, name, {"do": "identity"})
+        if "FunctionError" in response:
             client.update_function_configuration(FunctionName=name, Description=uuid.uuid4().hex)
             active(client, name)
             return None

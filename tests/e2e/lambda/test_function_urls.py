@@ -26,7 +26,7 @@ FORBIDDEN = {
     "https://docs.aws.amazon.com/lambda/latest/dg/urls-auth.html"
 }
 
-# Answers what the body asks for, else with its event.
+# Returns what the body asks for, else with its event.
 APP = """
 import json, os
 
@@ -65,9 +65,9 @@ export const handler = awslambda.streamifyResponse(async (event, stream, context
 
 
 def event(*args, **kwargs):
-    answer = ask(*args, **kwargs)
-    assert answer.status == 200, (answer.status, answer.body)
-    return answer.json()["event"]
+    response = ask(*args, **kwargs)
+    assert response.status == 200, (response.status, response.body)
+    return response.json()["event"]
 
 
 def permit(client, name, **members):
@@ -107,7 +107,7 @@ def streaming(client):
 
 
 def answered(url, value, **kwargs):
-    """What a client gets when the function answers this value."""
+    """What a client gets when the function returns this value."""
     return ask(url, method="POST", body={"answer": value}, **kwargs)
 
 
@@ -119,16 +119,16 @@ def test_the_event_is_payload_format_2(echo):
         "content-type": "text/plain; charset=utf-8",
     }
     before = time.time()
-    answer = ask(echo, "my/p%20ath//%2Fx?b=2&a=1&a=x%2Fy+z", "PUT", '{"k": "\u00e4"}'.encode(), headers)
-    seen = answer.json()
+    response = ask(echo, "my/p%20ath//%2Fx?b=2&a=1&a=x%2Fy+z", "PUT", '{"k": "\u00e4"}'.encode(), headers)
+    seen = response.json()
     got, id = seen["event"], urllib.parse.urlsplit(echo).path.split("/")[3]
     netloc = urllib.parse.urlsplit(echo).netloc
     context = got["requestContext"]
     assert abs(context["timeEpoch"] / 1000 - before) < 60
     assert re.fullmatch(r"\d\d/[A-Z][a-z]{2}/\d{4}:\d\d:\d\d:\d\d \+0000", context["time"])
     trace = got["headers"].pop("x-amzn-trace-id")
-    assert trace.startswith("Root=1-") and answer.headers["x-amzn-trace-id"] == trace
-    assert answer.headers["x-amzn-requestid"] == seen["id"] == context["requestId"]
+    assert trace.startswith("Root=1-") and response.headers["x-amzn-trace-id"] == trace
+    assert response.headers["x-amzn-requestid"] == seen["id"] == context["requestId"]
     assert got == {
         "version": "2.0",
         "routeKey": "$default",
@@ -173,12 +173,12 @@ def test_the_event_is_payload_format_2(echo):
 
 @pytest.mark.parametrize("method", ["GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "HEAD", "PURGE"])
 def test_any_method_reaches_the_function(echo, method):
-    answer = ask(echo, "x", method)
-    assert answer.status == 200
+    response = ask(echo, "x", method)
+    assert response.status == 200
     if method == "HEAD":
-        assert answer.body == b"" and int(answer.headers["content-length"]) > 100
+        assert response.body == b"" and int(response.headers["content-length"]) > 100
     else:
-        got = answer.json()["event"]
+        got = response.json()["event"]
         assert got["requestContext"]["http"]["method"] == method
         assert not {"body", "queryStringParameters", "cookies"} & got.keys()
 
@@ -223,12 +223,12 @@ def test_hosts_name_urls_too(client, echo):
     ],
 )
 def test_values_are_their_own_bodies(echo, value, body):
-    answer = answered(echo, value)
-    assert (answer.status, answer.headers["content-type"], answer.body) == (200, "application/json", body)
+    response = answered(echo, value)
+    assert (response.status, response.headers["content-type"], response.body) == (200, "application/json", body)
 
 
 def test_responses_are_sent_as_they_say(echo):
-    answer = answered(
+    response = answered(
         echo,
         {
             "statusCode": 201,
@@ -237,18 +237,18 @@ def test_responses_are_sent_as_they_say(echo):
             "body": "<p>",
         },
     )
-    assert (answer.status, answer.body) == (201, b"<p>")
-    assert (answer.headers["content-type"], answer.headers["my-custom-header"], answer.headers["x-n"]) == (
+    assert (response.status, response.body) == (201, b"<p>")
+    assert (response.headers["content-type"], response.headers["my-custom-header"], response.headers["x-n"]) == (
         "text/html",
         "Custom Value",
         "7",
     )
-    assert [value for name, value in answer.list if name.lower() == "set-cookie"] == [
+    assert [value for name, value in response.list if name.lower() == "set-cookie"] == [
         "Cookie_1=Value1; Expires=21 Oct 2021 07:48 GMT",
         "Cookie_2=Value2; Max-Age=78000",
     ]
-    answer = answered(echo, {"statusCode": "418", "body": "/wA=", "isBase64Encoded": True})
-    assert (answer.status, answer.body) == (418, b"\xff\x00")
+    response = answered(echo, {"statusCode": "418", "body": "/wA=", "isBase64Encoded": True})
+    assert (response.status, response.body) == (418, b"\xff\x00")
     assert (answered(echo, {"statusCode": 204}).status, answered(echo, {"statusCode": 304}).body) == (204, b"")
 
 
@@ -264,13 +264,13 @@ def test_responses_are_sent_as_they_say(echo):
     ],
 )
 def test_an_invalid_response_is_a_bad_gateway(echo, value):
-    answer = answered(echo, value)
-    assert (answer.status, answer.body) == (502, b"Internal Server Error")
-    assert answer.headers["x-amzn-requestid"]
+    response = answered(echo, value)
+    assert (response.status, response.body) == (502, b"Internal Server Error")
+    assert response.headers["x-amzn-requestid"]
 
 
-def test_answers_that_have_no_body_pass_over_http2(echo):
-    """Clients refuse the whole answer where one has a body all the same."""
+def test_responses_that_have_no_body_pass_over_http2(echo):
+    """Clients reject the whole response where one has a body all the same."""
 
     def curl(*words):
         command = [
@@ -293,11 +293,11 @@ def test_answers_that_have_no_body_pass_over_http2(echo):
 
 def test_errors_of_functions_are_bad_gateways(client, echo):
     for body in ({"raise": "no"}, {"large": 7 << 20}):
-        answer = ask(echo, method="POST", body=body)
-        assert (answer.status, answer.body) == (502, b"Internal Server Error")
+        response = ask(echo, method="POST", body=body)
+        assert (response.status, response.body) == (502, b"Internal Server Error")
 
 
-def test_requests_of_more_than_6_mb_are_refused(echo):
+def test_requests_of_more_than_6_mb_are_rejected(echo):
     large = ask(echo, method="POST", body=b"x" * (6 << 20), headers={"content-type": "text/plain"})
     assert large.status == 413 and large.headers["x-amzn-errortype"] == "RequestEntityTooLargeException"
     larger = ask(echo, method="POST", body=b"x" * (7 << 20), headers={"content-type": "text/plain"})
@@ -312,7 +312,7 @@ def test_a_stopped_function_is_throttled(client, name):
     create(client, name, {"app.py": APP})
     url = public(client, name)
     client.put_function_concurrency(FunctionName=name, ReservedConcurrentExecutions=0)
-    stopped = until(lambda: (answer := ask(url)).status == 429 and answer, "429")
+    stopped = until(lambda: (response := ask(url)).status == 429 and response, "429")
     assert stopped.json() == {
         "Reason": "ReservedFunctionConcurrentInvocationLimitExceeded",
         "Type": "User",
@@ -325,8 +325,8 @@ def test_a_url_lives_as_long_as_its_configuration(client, echo, name):
     url = public(client, name)
     assert ask(url).status == 200
     client.delete_function_url_config(FunctionName=name)
-    answer = ask(url)
-    assert (answer.status, answer.body, answer.headers["x-amzn-errortype"]) == (
+    response = ask(url)
+    assert (response.status, response.body, response.headers["x-amzn-errortype"]) == (
         403,
         b'{"Message":null}',
         "AccessDeniedException",
@@ -346,7 +346,7 @@ def test_a_url_of_an_alias_is_the_aliass(client, name):
     url = client.create_function_url_config(FunctionName=name, Qualifier="live", AuthType="NONE")["FunctionUrl"]
     assert ask(url).status == 403, "the function's policy is not the alias's"
     permit(client, name, Qualifier="live")
-    seen = until(lambda: (answer := ask(url)).status == 200 and answer.json(), "the alias answers")
+    seen = until(lambda: (response := ask(url)).status == 200 and response.json(), "the alias answers")
     assert (seen["version"], seen["arn"].rsplit(":", 1)[1]) == ("1", "live")
 
 
@@ -385,9 +385,9 @@ def test_signatures_are_asked_for_and_checked(cluster, client, name):
     url = client.create_function_url_config(FunctionName=name, AuthType="AWS_IAM")["FunctionUrl"]
     unsigned = ask(url)
     assert (unsigned.status, unsigned.json()) == (403, FORBIDDEN)
-    answer = signed(cluster, url, "a%20b/c?x=1&y=%2F", "POST", b'{"n": 1}')
-    assert answer.status == 200, answer.body
-    got = answer.json()["event"]
+    response = signed(cluster, url, "a%20b/c?x=1&y=%2F", "POST", b'{"n": 1}')
+    assert response.status == 200, response.body
+    got = response.json()["event"]
     assert (got["rawPath"], got["body"]) == ("/a%20b/c", '{"n": 1}')
     context, owner = got["requestContext"], "000000000000"
     assert (context["accountId"], context["authentication"]) == (owner, None)
@@ -453,7 +453,7 @@ CORS = {
 }
 
 
-def test_browsers_are_answered_by_the_url(client, name):
+def test_browsers_are_served_by_the_url(client, name):
     create(client, name, {"app.py": APP})
     permit(client, name)
     url = client.create_function_url_config(FunctionName=name, AuthType="NONE", Cors=CORS)["FunctionUrl"]
@@ -530,37 +530,45 @@ def test_a_streamed_response_says_its_head_first(streaming):
         "headers": {"Content-Type": "text/html", "X-A": "b", "X-L": ["1", "2"]},
         "cookies": ["a=1", "b=2"],
     }
-    answer = streamed(streaming, {"head": head, "parts": 3})
-    assert (answer.status, answer.body) == (207, b"part 0;part 1;part 2;")
-    assert (answer.headers["content-type"], answer.headers["x-a"]) == ("text/html", "b")
-    lists = [[value for name, value in answer.list if name.lower() == wanted] for wanted in ("set-cookie", "x-l")]
+    response = streamed(streaming, {"head": head, "parts": 3})
+    assert (response.status, response.body) == (207, b"part 0;part 1;part 2;")
+    assert (response.headers["content-type"], response.headers["x-a"]) == ("text/html", "b")
+    lists = [[value for name, value in response.list if name.lower() == wanted] for wanted in ("set-cookie", "x-l")]
     assert lists == [["a=1", "b=2"], ["1", "2"]]
-    assert answer.headers["x-amzn-requestid"] and answer.headers["x-amzn-trace-id"]
+    assert response.headers["x-amzn-requestid"] and response.headers["x-amzn-trace-id"]
     # The client writes the head before the first part.
     assert streamed(streaming, {"head": {"statusCode": 404}, "parts": 1}).status == 404
 
 
 def test_without_a_head_the_type_is_the_functions(streaming):
-    answer = streamed(streaming, {"type": "text/event-stream", "parts": 2})
-    assert (answer.status, answer.headers["content-type"], answer.body) == (200, "text/event-stream", b"part 0;part 1;")
-    answer = streamed(streaming, {"parts": 1})
-    assert (answer.status, answer.headers["content-type"], answer.body) == (200, "application/octet-stream", b"part 0;")
+    response = streamed(streaming, {"type": "text/event-stream", "parts": 2})
+    assert (response.status, response.headers["content-type"], response.body) == (
+        200,
+        "text/event-stream",
+        b"part 0;part 1;",
+    )
+    response = streamed(streaming, {"parts": 1})
+    assert (response.status, response.headers["content-type"], response.body) == (
+        200,
+        "application/octet-stream",
+        b"part 0;",
+    )
 
 
-def test_parts_come_as_they_are_made(streaming):
+def test_parts_come_as_they_are_produced(streaming):
     connection, response = streamed(streaming, {"head": {"statusCode": 200}, "parts": 4, "pause": 1000}, read=False)
     times, got = [], b""
     while part := response.read1(65536):
         got += part
         times.append(time.monotonic())
     connection.close()
-    # They are made within 3 s. The first may be read late, the last not early.
+    # They are produced within 3 s. The first may be read late, the last not early.
     assert got == b"part 0;part 1;part 2;part 3;" and times[-1] - times[0] > 0.8, times
 
 
 def test_a_response_larger_than_6_mb_passes_whole(streaming):
-    answer = streamed(streaming, {"head": {"statusCode": 200}, "blocks": 320})
-    assert len(answer.body) == 320 * 65536
+    response = streamed(streaming, {"head": {"statusCode": 200}, "blocks": 320})
+    assert len(response.body) == 320 * 65536
 
 
 def test_a_reader_that_waits_loses_nothing_and_holds_nobody_else_up(streaming):
@@ -594,8 +602,8 @@ def test_a_failure_before_the_head_is_a_bad_gateway(streaming):
     assert streamed(streaming, {"failsFirst": True}).status == 502
     kind = "application/vnd.awslambda.http-integration-response"
     for raw in (b"no head", b"x\0\0\0\0\0\0\0\0y", b"{" + b" " * (1 << 20), b'{"statusCode": 7}' + bytes(8)):
-        answer = streamed(streaming, {"type": kind, "raw": base64.b64encode(raw).decode()})
-        assert (answer.status, answer.body) == (502, b"Internal Server Error"), raw[:20]
+        response = streamed(streaming, {"type": kind, "raw": base64.b64encode(raw).decode()})
+        assert (response.status, response.body) == (502, b"Internal Server Error"), raw[:20]
 
 
 def test_a_client_that_leaves_frees_the_function(client, streaming):
@@ -610,18 +618,18 @@ def test_a_client_that_leaves_frees_the_function(client, streaming):
         client.delete_function_concurrency(FunctionName="url-stream")
 
 
-def test_a_function_that_streams_answers_whole_at_a_buffered_url(client, name):
+def test_a_function_that_streams_responds_whole_at_a_buffered_url(client, name):
     create(client, name, {"index.mjs": STREAM}, runtime="nodejs22.x", handler="index.handler", MemorySize=256)
     url = public(client, name)
-    answer = streamed(url, {"head": {"statusCode": 201, "headers": {"Content-Type": "text/html"}}, "parts": 2})
-    assert (answer.status, answer.headers["content-type"], answer.body) == (201, "text/html", b"part 0;part 1;")
+    response = streamed(url, {"head": {"statusCode": 201, "headers": {"Content-Type": "text/html"}}, "parts": 2})
+    assert (response.status, response.headers["content-type"], response.body) == (201, "text/html", b"part 0;part 1;")
 
 
-def test_a_whole_answer_of_a_streaming_url_is_not_interpreted(client, name):
+def test_a_whole_response_of_a_streaming_url_is_not_interpreted(client, name):
     create(client, name, {"app.py": APP})
     url = public(client, name, InvokeMode="RESPONSE_STREAM")
-    answer = answered(url, {"statusCode": 201, "body": "x"})
-    assert (answer.status, answer.json()) == (200, {"statusCode": 201, "body": "x"})
+    response = answered(url, {"statusCode": 201, "body": "x"})
+    assert (response.status, response.json()) == (200, {"statusCode": 201, "body": "x"})
     assert ask(url, method="POST", body={"raise": "x"}).status == 502
 
 
@@ -636,7 +644,7 @@ def exchange(url, data):
     return got
 
 
-def test_hostile_requests_are_answered_and_the_gateway_lives(echo):
+def test_hostile_requests_get_responses_and_the_gateway_lives(echo):
     path = urllib.parse.urlsplit(echo).path.encode()
     head = b"Host: x\r\nConnection: close\r\n"
     got = exchange(
@@ -682,8 +690,8 @@ def test_many_at_once_are_kept_apart(echo):
 
 
 def test_urllib_follows_what_a_function_says(echo):
-    with urllib.request.urlopen(echo + "plain?x=1") as answer:
-        assert json.loads(answer.read())["event"]["queryStringParameters"] == {"x": "1"}
+    with urllib.request.urlopen(echo + "plain?x=1") as response:
+        assert json.loads(response.read())["event"]["queryStringParameters"] == {"x": "1"}
     with pytest.raises(urllib.error.HTTPError) as refused:
         urllib.request.urlopen(
             urllib.request.Request(

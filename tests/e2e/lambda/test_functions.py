@@ -21,7 +21,7 @@ def code(error):
     return error.value.response["Error"]["Code"]
 
 
-def test_create_answers_pending_and_becomes_active(client, name):
+def test_create_returns_pending_and_becomes_active(client, name):
     package = zipped(APP)
     made = client.create_function(
         FunctionName=name,
@@ -77,9 +77,9 @@ def test_an_update_during_the_creation_is_a_conflict(client, name):
 def test_update_serves_the_new_code_when_successful(client, name):
     create(client, name, APP)
     before = client.get_function_configuration(FunctionName=name)
-    answer = client.update_function_code(FunctionName=name, ZipFile=zipped(SECOND))
-    assert answer["LastUpdateStatus"] == "InProgress"
-    assert answer["CodeSha256"] != before["CodeSha256"] and answer["RevisionId"] != before["RevisionId"]
+    response = client.update_function_code(FunctionName=name, ZipFile=zipped(SECOND))
+    assert response["LastUpdateStatus"] == "InProgress"
+    assert response["CodeSha256"] != before["CodeSha256"] and response["RevisionId"] != before["RevisionId"]
 
     def conflict():
         try:
@@ -103,10 +103,10 @@ def test_configuration_changes_reach_the_function(client, name):
         name,
         {"app.py": "import os\ndef handler(e, c):\n    return [os.environ.get('GREET'), c.memory_limit_in_mb]\n"},
     )
-    answer = client.update_function_configuration(
+    response = client.update_function_configuration(
         FunctionName=name, Environment={"Variables": {"GREET": "7"}}, MemorySize=256, Timeout=10
     )
-    assert answer["LastUpdateStatus"] == "InProgress" and answer["MemorySize"] == 256
+    assert response["LastUpdateStatus"] == "InProgress" and response["MemorySize"] == 256
     active(client, name)
     _, payload = invoke(client, name, {})
     assert payload == ["7", "256"] or payload == ["7", 256]
@@ -187,7 +187,7 @@ def test_reserved_concurrency(client, name):
 
 
 def throttle(client, name):
-    """Lets a function run no more; the answer to a call that is refused."""
+    """Lets a function run no more; the response to a call that is rejected."""
     client.put_function_concurrency(FunctionName=name, ReservedConcurrentExecutions=0)
 
     def throttled():
@@ -224,7 +224,7 @@ def test_boto3_repeats_a_throttled_call(cluster, client, name):
     assert got == {"got": 1} and answer["ResponseMetadata"]["RetryAttempts"] >= 2
 
 
-def test_a_broken_archive_is_refused(client, name):
+def test_a_broken_archive_is_rejected(client, name):
     with pytest.raises(botocore.exceptions.ClientError) as error:
         client.create_function(
             FunctionName=name, Runtime="python3.11", Role=ROLE, Handler="a.b", Code={"ZipFile": b"not a zip"}
@@ -278,8 +278,8 @@ def test_aws_cli_deploys_and_invokes(cluster, name, tmp_path):
     )
     assert made["FunctionName"] == name
     run("wait", "function-active-v2", "--function-name", name)
-    answer = run("invoke", "--function-name", name, "--payload", '{"k": "ü"}', str(tmp_path / "out.json"))
-    assert answer["StatusCode"] == 200 and answer["ExecutedVersion"] == "$LATEST"
+    response = run("invoke", "--function-name", name, "--payload", '{"k": "ü"}', str(tmp_path / "out.json"))
+    assert response["StatusCode"] == 200 and response["ExecutedVersion"] == "$LATEST"
     assert json.loads((tmp_path / "out.json").read_text()) == {"got": {"k": "ü"}}
     (tmp_path / "app.zip").write_bytes(zipped(SECOND))
     run("update-function-code", "--function-name", name, "--zip-file", f"fileb://{tmp_path}/app.zip")
@@ -318,8 +318,8 @@ def test_code_can_be_downloaded_from_its_location(client, name):
         FunctionName=name, Runtime="python3.11", Role=ROLE, Handler="app.handler", Code={"ZipFile": package}
     )
     location = client.get_function(FunctionName=name)["Code"]["Location"]
-    with urllib.request.urlopen(location, timeout=10) as answer:
-        assert answer.read() == package
+    with urllib.request.urlopen(location, timeout=10) as response:
+        assert response.read() == package
 
 
 def test_grpc_example_client_creates_and_invokes(cluster, name):

@@ -116,7 +116,7 @@ class Place:
         return self.builder.push(registry or self.open, tag, name)
 
     def create(self, name, uri, wait=True, role=ROLE, **members):
-        answer = self.client.create_function(
+        response = self.client.create_function(
             FunctionName=name,
             PackageType="Image",
             Role=role,
@@ -127,13 +127,13 @@ class Place:
         )
         if wait:
             active(self.client, name)
-        return answer
+        return response
 
     def refusal(self, uri):
         return refused(self.create, name="never", uri=uri, wait=False)
 
     def failure(self, name, uri):
-        """Reason code and text of a function that cannot be made."""
+        """Reason code and text of a function that cannot be created."""
         self.create(name, uri, wait=False)
 
         def failed():
@@ -172,10 +172,10 @@ def test_an_image_with_awss_client_is_run_and_shown_as_aws_shows_it(place, name)
         "ResolvedImageUri": f"{place.open.host}/fn/python@{digest}",
     }
     asked = ["AWS_LAMBDA_FUNCTION_NAME", "FROM_IMAGE", "MINE", "_HANDLER", "AWS_LAMBDA_RUNTIME_API"]
-    answer, got = invoke(
+    response, got = invoke(
         place.client, name, {"env": asked, "write": ["/function/new", "/etc/new", "/tmp/new"]}, LogType="Tail"
     )
-    assert "FunctionError" not in answer, got
+    assert "FunctionError" not in response, got
     assert got["env"] == {
         "AWS_LAMBDA_FUNCTION_NAME": name,
         "FROM_IMAGE": "yes",
@@ -187,7 +187,7 @@ def test_an_image_with_awss_client_is_run_and_shown_as_aws_shows_it(place, name)
     assert (got["owners"], got["host"]) == ([0, 0, 0], "127.0.0.1")
     read_only = "Read-only file system"
     assert (got["/function/new"], got["/etc/new"], got["/tmp/new"]) == (read_only, read_only, "written")
-    assert f"REPORT RequestId: {answer['ResponseMetadata']['RequestId']}" in answer["Log"]
+    assert f"REPORT RequestId: {response['ResponseMetadata']['RequestId']}" in response["Log"]
 
 
 def test_a_repository_of_ecr_is_in_the_operators_registry(place, name):
@@ -235,9 +235,9 @@ def test_an_entry_point_as_awss_base_images_have_it_and_what_overrides_it(place,
     assert invoke(place.client, name, {"env": ["_HANDLER"]})[1]["env"] == {"_HANDLER": "app.handler"}
 
     def update(config):
-        answer = place.client.update_function_configuration(FunctionName=name, ImageConfig=config)
+        response = place.client.update_function_configuration(FunctionName=name, ImageConfig=config)
         active(place.client, name)
-        return answer.get("ImageConfigResponse")
+        return response.get("ImageConfigResponse")
 
     config = {"Command": ["function.app.other"], "WorkingDirectory": "/"}
     assert update(config) == {"ImageConfig": config}
@@ -256,8 +256,8 @@ def test_an_image_finds_the_identity_token_of_its_role(place, name, sandbox):
     role = iam.create_role(RoleName=name, AssumeRolePolicyDocument=json.dumps(TRUST))["Role"]["Arn"]
     place.create(name, place.push("python", "fn/identified:1"), role=role, Tags={"hearth:sandbox": sandbox})
     variable = "AWS_WEB_IDENTITY_TOKEN_FILE"
-    answer, got = invoke(place.client, name, {"env": [variable], "list": ["/run/hearth"]})
-    assert "FunctionError" not in answer, got
+    response, got = invoke(place.client, name, {"env": [variable], "list": ["/run/hearth"]})
+    assert "FunctionError" not in response, got
     assert (got["env"][variable], got["/run/hearth"]) == ("/run/hearth/identity-token", ["identity-token"])
 
 
@@ -348,10 +348,10 @@ def test_over_tls_a_registry_must_show_a_certificate_of_a_known_ca(place, name):
 def test_an_oci_runtime_runs_an_image_where_the_tag_asks_for_it(place, name):
     uri = place.push("python", "fn/runc:1")
     place.create(name, uri, Tags={"hearth:sandbox": "runc"})
-    answer, got = invoke(
+    response, got = invoke(
         place.client, name, {"env": ["FROM_IMAGE"], "write": ["/function/new", "/etc/new", "/tmp/new"]}
     )
-    assert "FunctionError" not in answer, got
+    assert "FunctionError" not in response, got
     assert got["pid"] == 1, "the native driver has an init before it"
     assert (got["tag"], got["cwd"], got["uid"], got["env"]) == ("one", "/function", 993, {"FROM_IMAGE": "yes"})
     assert (got["/function/new"], got["/etc/new"], got["/tmp/new"]) == ("Read-only file system",) * 2 + ("written",)
@@ -359,7 +359,7 @@ def test_an_oci_runtime_runs_an_image_where_the_tag_asks_for_it(place, name):
     assert invoke(place.client, f"{name}-2")[1]["errorType"] == "Runtime.InvalidEntrypoint"
 
 
-def test_images_are_made_and_updated_over_grpc(place, name):
+def test_images_are_created_and_updated_over_grpc(place, name):
     sys.path.insert(0, str(ROOT / "proto/proto"))
     messages, services = grpc.protos_and_services("hearth/v1/functions.proto")
     env = place.cluster.env()
@@ -392,7 +392,7 @@ def test_images_are_made_and_updated_over_grpc(place, name):
     assert "Please provide ImageUri" in error.value.details()
 
 
-def test_unresolvable_images_are_refused_at_creation(place):
+def test_unresolvable_images_are_rejected_at_creation(place):
     host = place.open.host
     place.builder.build("small", layer({"bootstrap": BOOTSTRAP.read_bytes()}), entrypoint=["/bootstrap"])
     place.builder.build("arm", layer({"x": "1"}), architecture="arm64", entrypoint=["/x"])
@@ -455,7 +455,7 @@ def test_of_an_index_the_image_for_this_platform_is_taken(place, name):
     assert invoke(place.client, name, {"n": 3})[1]["event"] == {"n": 3}
 
 
-def test_a_pull_without_permission_is_refused_with_the_reason(place, name):
+def test_a_pull_without_permission_is_rejected_with_the_reason(place, name):
     place.builder.build("guarded", layer({"bootstrap": BOOTSTRAP.read_bytes()}), entrypoint=["/bootstrap"])
     uri = place.push("guarded", "private/fn:1", place.closed)
     code, text = place.failure(name, uri)
@@ -519,7 +519,7 @@ def test_an_update_that_fails_leaves_what_was_there_serving(place, name):
     assert invoke(place.client, name, {"n": 4})[1]["event"] == {"n": 4}
 
 
-def test_members_that_images_cannot_have_are_refused_in_awss_words(place, name):
+def test_members_that_images_cannot_have_are_rejected_in_awss_words(place, name):
     place.builder.build("plain", layer({"bootstrap": BOOTSTRAP.read_bytes()}), entrypoint=["/bootstrap"])
     uri = place.push("plain", "fn/plain:1")
     never = "Please don't provide Handler or Runtime or Layer when the intended function PackageType is Image."
@@ -585,6 +585,6 @@ def test_a_program_or_directory_that_is_not_there_is_the_functions_fault(place, 
         ]
     ):
         place.create(f"{name}-{at}", uri, ImageConfig=config)
-        answer, got = invoke(place.client, f"{name}-{at}")
-        assert (answer["FunctionError"], got["errorType"]) == ("Unhandled", kind)
+        response, got = invoke(place.client, f"{name}-{at}")
+        assert (response["FunctionError"], got["errorType"]) == ("Unhandled", kind)
         assert got["errorMessage"].endswith(f"Error: {text}")

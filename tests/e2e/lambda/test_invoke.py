@@ -37,16 +37,16 @@ def handler(event, context):
     import base64
 
     context = base64.b64encode((json.dumps({"custom": {"k": "v"}}, indent=1) + "\n").encode()).decode()
-    answer, got = invoke(client, name, {"é": [1, None]}, LogType="Tail", ClientContext=context)
-    request_id = answer["ResponseMetadata"]["RequestId"]
+    response, got = invoke(client, name, {"é": [1, None]}, LogType="Tail", ClientContext=context)
+    request_id = response["ResponseMetadata"]["RequestId"]
     assert got["event"] == {"é": [1, None]} and got["id"] == request_id
     assert got["arn"].endswith(f":function:{name}") and got["name"] == name and got["version"] == "$LATEST"
     assert 0 < got["left"] <= 5000 and got["memory"] in (128, "128") and got["custom"] == {"k": "v"}
     assert got["cwd"] == "/var/task" and got["uid"] != 0 and got["group"] == f"/aws/lambda/{name}"
     assert got["env"]["AWS_REGION"] == "us-east-1" and got["env"]["_HANDLER"] == "app.handler"
     assert got["env"]["LAMBDA_TASK_ROOT"] == "/var/task" and got["env"]["AWS_LAMBDA_FUNCTION_MEMORY_SIZE"] == "128"
-    assert answer["ExecutedVersion"] == "$LATEST" and "FunctionError" not in answer
-    log = answer["Log"]
+    assert response["ExecutedVersion"] == "$LATEST" and "FunctionError" not in response
+    log = response["Log"]
     assert f"START RequestId: {request_id} Version: $LATEST\n" in log and "line one\n" in log
     assert f"END RequestId: {request_id}\n" in log
     assert re.search(
@@ -72,8 +72,8 @@ def test_warm_invocations_reuse_the_sandbox(client, name):
 def test_dry_run_and_no_payload(client, name):
     create(client, name, {"app.py": "def handler(e, c):\n    return e\n"})
     assert client.invoke(FunctionName=name, InvocationType="DryRun")["StatusCode"] == 204
-    answer = client.invoke(FunctionName=name)
-    assert answer["StatusCode"] == 200 and json.loads(answer["Payload"].read()) == {}
+    response = client.invoke(FunctionName=name)
+    assert response["StatusCode"] == 200 and json.loads(response["Payload"].read()) == {}
 
 
 def test_none_is_null(client, name):
@@ -83,10 +83,10 @@ def test_none_is_null(client, name):
 
 def test_an_exception_is_a_function_error(client, name):
     create(client, name, {"app.py": "def handler(e, c):\n    raise ValueError('no ' + e['what'])\n"})
-    answer, got = invoke(client, name, {"what": "way"})
-    assert answer["StatusCode"] == 200 and answer["FunctionError"] == "Unhandled"
+    response, got = invoke(client, name, {"what": "way"})
+    assert response["StatusCode"] == 200 and response["FunctionError"] == "Unhandled"
     assert (got["errorMessage"], got["errorType"]) == ("no way", "ValueError")
-    assert got["requestId"] == answer["ResponseMetadata"]["RequestId"]
+    assert got["requestId"] == response["ResponseMetadata"]["RequestId"]
     assert "/var/task/app.py" in got["stackTrace"][0]
 
 
@@ -120,11 +120,11 @@ def test_the_caller_gets_the_error_of_a_failed_init(client, name, files, handler
     # The platform calls by their names only errors that have one of its own.
     logged = error_type if error_type.startswith("Runtime.") else "Runtime.Unknown"
     for _ in range(2):
-        answer, got = invoke(client, name, {}, LogType="Tail")
-        assert answer["FunctionError"] == "Unhandled", got
+        response, got = invoke(client, name, {}, LogType="Tail")
+        assert response["FunctionError"] == "Unhandled", got
         assert got["errorType"] == error_type, got
         assert message in got["errorMessage"], got
-        assert f"\tStatus: error\tError Type: {logged}\n" in answer["Log"], answer["Log"]
+        assert f"\tStatus: error\tError Type: {logged}\n" in response["Log"], response["Log"]
 
 
 def test_a_timeout_is_reported_and_the_next_invocation_works(client, name):
@@ -137,9 +137,9 @@ def test_a_timeout_is_reported_and_the_next_invocation_works(client, name):
         Timeout=5,
     )
     assert invoke(client, name, {})[1] == 1
-    answer, got = invoke(client, name, {"loop": True})
-    request_id = answer["ResponseMetadata"]["RequestId"]
-    assert answer["FunctionError"] == "Unhandled"
+    response, got = invoke(client, name, {"loop": True})
+    request_id = response["ResponseMetadata"]["RequestId"]
+    assert response["FunctionError"] == "Unhandled"
     assert got == {
         "errorType": "Sandbox.Timedout",
         "errorMessage": f"RequestId: {request_id} Error: Task timed out after 5.00 seconds",
@@ -150,8 +150,8 @@ def test_a_timeout_is_reported_and_the_next_invocation_works(client, name):
 
 def test_an_infinite_loop_at_init_is_reported_as_a_timeout(client, name):
     create(client, name, {"app.py": "while True: pass\n"}, Timeout=1)
-    answer, got = invoke(client, name, {})
-    assert answer["FunctionError"] == "Unhandled"
+    response, got = invoke(client, name, {})
+    assert response["FunctionError"] == "Unhandled"
     assert "timed out after 1.00 seconds" in got["errorMessage"].lower(), got
 
 
@@ -161,11 +161,11 @@ def test_code_that_exits_is_reported_and_the_next_invocation_works(client, name)
         name,
         {"app.py": "import os\ndef handler(e, c):\n    if e.get('die'): os._exit(0)\n    return 'alive'\n"},
     )
-    answer, got = invoke(client, name, {"die": True})
-    assert answer["FunctionError"] == "Unhandled" and got["errorType"] == "Runtime.ExitError"
+    response, got = invoke(client, name, {"die": True})
+    assert response["FunctionError"] == "Unhandled" and got["errorType"] == "Runtime.ExitError"
     assert (
         got["errorMessage"]
-        == f"RequestId: {answer['ResponseMetadata']['RequestId']} Error: Runtime exited without providing a reason"
+        == f"RequestId: {response['ResponseMetadata']['RequestId']} Error: Runtime exited without providing a reason"
     )
     assert invoke(client, name, {})[1] == "alive"
 
@@ -177,24 +177,24 @@ def test_too_much_memory_is_reported(client, name):
         {"app.py": "def handler(e, c):\n    x = [bytearray(1 << 20) for _ in range(400)]\n    return len(x)\n"},
         Timeout=20,
     )
-    answer, got = invoke(client, name, {})
-    assert answer["FunctionError"] == "Unhandled" and got["errorType"] == "Runtime.OutOfMemory", got
+    response, got = invoke(client, name, {})
+    assert response["FunctionError"] == "Unhandled" and got["errorType"] == "Runtime.OutOfMemory", got
     assert "signal: killed" in got["errorMessage"], got
 
 
-def test_a_response_over_the_limit_is_refused(client, name):
+def test_a_response_over_the_limit_is_rejected(client, name):
     create(
         client,
         name,
         {"app.py": "n = 0\ndef handler(e, c):\n    global n\n    n += 1\n    return 'x' * e if e else n\n"},
         Timeout=20,
     )
-    answer, got = invoke(client, name, 7_000_000)
+    response, got = invoke(client, name, 7_000_000)
     assert got["errorType"] == "Function.ResponseSizeTooLarge", got
     assert got["errorMessage"].startswith(
         "Response payload size exceeded maximum allowed payload size (6291556 bytes)."
     )
-    # awslambdaric takes the refusal as fatal and ends; other clients go on. Either way the next invocation is served.
+    # awslambdaric takes the rejection as fatal and ends; other clients go on. Either way the next invocation is served.
     assert invoke(client, name, 0)[1] in (1, 2)
 
 
@@ -204,7 +204,7 @@ def test_six_megabytes_go_both_ways(client, name):
     assert invoke(client, name, big and json.dumps(big))[1] == big
 
 
-def test_a_seven_megabyte_event_is_refused(client, name):
+def test_a_seven_megabyte_event_is_rejected(client, name):
     create(client, name, {"app.py": "def handler(e, c):\n    return 1\n"})
     with pytest.raises(botocore.exceptions.ClientError) as error:
         client.invoke(FunctionName=name, Payload=json.dumps("z" * 7_000_000))
@@ -212,7 +212,7 @@ def test_a_seven_megabyte_event_is_refused(client, name):
     assert error.value.response["ResponseMetadata"]["HTTPStatusCode"] == 413
 
 
-def test_an_event_that_is_not_json_is_refused(client, name):
+def test_an_event_that_is_not_json_is_rejected(client, name):
     create(client, name, {"app.py": "def handler(e, c):\n    return 1\n"})
     for payload in (b"{not json", '{"name": "J\u00fcrgen"}'.encode("latin-1")):
         with pytest.raises(botocore.exceptions.ClientError) as error:
@@ -223,9 +223,9 @@ def test_an_event_that_is_not_json_is_refused(client, name):
 
 def test_a_custom_runtime_runs(client, name):
     create(client, name, {"bootstrap": BOOTSTRAP.read_bytes()}, runtime="provided.al2023", handler="any")
-    answer, got = invoke(client, name, {"n": 1}, LogType="Tail")
-    assert got == {"event": {"n": 1}, "request_id": answer["ResponseMetadata"]["RequestId"]}
-    assert "REPORT RequestId" in answer["Log"]
+    response, got = invoke(client, name, {"n": 1}, LogType="Tail")
+    assert got == {"event": {"n": 1}, "request_id": response["ResponseMetadata"]["RequestId"]}
+    assert "REPORT RequestId" in response["Log"]
 
 
 def test_a_shell_bootstrap_runs(client, name):
@@ -244,11 +244,11 @@ done
 
 def test_a_missing_bootstrap_is_an_invalid_entrypoint(client, name):
     create(client, name, {"readme.txt": "nothing"}, runtime="provided.al2023", handler="any")
-    answer, got = invoke(client, name, {})
-    assert answer["FunctionError"] == "Unhandled" and got["errorType"] == "Runtime.InvalidEntrypoint", got
+    response, got = invoke(client, name, {})
+    assert response["FunctionError"] == "Unhandled" and got["errorType"] == "Runtime.InvalidEntrypoint", got
 
 
-def test_concurrent_invocations_get_their_own_answers(client, cluster, name):
+def test_concurrent_invocations_get_their_own_responses(client, cluster, name):
     from concurrent.futures import ThreadPoolExecutor
 
     create(
@@ -260,8 +260,8 @@ def test_concurrent_invocations_get_their_own_answers(client, cluster, name):
     pooled = cluster.client(max_pool_connections=16)
 
     def one(n):
-        answer, got = invoke(pooled, name, n)
-        assert got == [n, answer["ResponseMetadata"]["RequestId"]], got
+        response, got = invoke(pooled, name, n)
+        assert got == [n, response["ResponseMetadata"]["RequestId"]], got
 
     with ThreadPoolExecutor(16) as pool:
         list(pool.map(one, range(200)))

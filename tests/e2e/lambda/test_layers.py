@@ -162,12 +162,12 @@ def other(event, context):
     assert invoke(client, name)[1] == ["/usr/bin/python3.11 -S /var/runtime/bootstrap.py", ["mine"], "1", "1\n"]
     client.update_function_configuration(FunctionName=name, Environment=by("/opt/missing"))
     active(client, name)
-    answer, got = invoke(client, name)
-    assert answer["FunctionError"] == "Unhandled" and got["errorType"] == "Runtime.InvalidEntrypoint", got
+    response, got = invoke(client, name)
+    assert response["FunctionError"] == "Unhandled" and got["errorType"] == "Runtime.InvalidEntrypoint", got
     assert got["errorMessage"].endswith("fork/exec /opt/missing: no such file or directory"), got
 
 
-def test_invalid_lists_of_layers_are_refused_in_awss_words(client, name):
+def test_invalid_lists_of_layers_are_rejected_in_awss_words(client, name):
     made = publish(client, name, {"x": "1"})
     publish(client, name, {"x": "2"})
     arn = made["LayerArn"]

@@ -1,4 +1,4 @@
-"""Event source mappings: documents by kind of source, lists, changes of state, refusals, tags."""
+"""Event source mappings: documents by kind of source, lists, changes of state, rejections, tags."""
 
 import json
 import uuid
@@ -35,7 +35,7 @@ def role(cluster):
 
 @pytest.fixture(scope="module")
 def source(cluster):
-    """Makes a source, and returns its ARN. Mappings of one source and function conflict."""
+    """Creates a source, and returns its ARN. Mappings of one source and function conflict."""
 
     def make(service):
         unique = uuid.uuid4().hex[:8]
@@ -113,8 +113,12 @@ def test_a_mapping_of_a_queue(client, function, source):
     settled(client, made)
     assert client.update_event_source_mapping(UUID=made["UUID"], BatchSize=6)["State"] == "Updating"
     settled(client, made)
-    answer = client.delete_event_source_mapping(UUID=made["UUID"])
-    assert (answer["ResponseMetadata"]["HTTPStatusCode"], answer["State"], answer["BatchSize"]) == (202, "Deleting", 6)
+    response = client.delete_event_source_mapping(UUID=made["UUID"])
+    assert (response["ResponseMetadata"]["HTTPStatusCode"], response["State"], response["BatchSize"]) == (
+        202,
+        "Deleting",
+        6,
+    )
     deleted(client, made)
     for call in (
         client.get_event_source_mapping,
@@ -126,7 +130,7 @@ def test_a_mapping_of_a_queue(client, function, source):
 
 
 def test_a_mapping_takes_one_step_after_the_other(client, function, source):
-    """While AWS shows a state that passes, it refuses changes."""
+    """While AWS shows a state that passes, it rejects changes."""
     made = client.create_event_source_mapping(FunctionName=function, EventSourceArn=source("sqs"))
     settled(client, made)
 
@@ -243,7 +247,7 @@ def test_lists_come_in_pages(client, function, source):
     assert [m["UUID"] for m in first["EventSourceMappings"] + rest["EventSourceMappings"]] == sorted(made)
 
 
-def test_refusals_in_awss_words(client, function, source):
+def test_rejections_in_awss_words(client, function, source):
     queue, stream, table = source("sqs"), source("kinesis"), source("dynamodb")
 
     def add(**members):

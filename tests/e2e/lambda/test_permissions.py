@@ -1,5 +1,5 @@
-"""Resource policies of functions: statements as AWS writes them, revisions, refusals, and what they let other accounts
-do."""
+"""Resource policies of functions: statements as AWS writes them, revisions, rejections, and what they let other
+accounts do."""
 
 import json
 
@@ -23,9 +23,9 @@ def arn(name):
 
 
 def policy(client, name, **members):
-    answer = document(client.get_policy(FunctionName=name, **members))
-    assert answer.keys() == {"Policy", "RevisionId"}
-    return json.loads(answer["Policy"]), answer["RevisionId"]
+    response = document(client.get_policy(FunctionName=name, **members))
+    assert response.keys() == {"Policy", "RevisionId"}
+    return json.loads(response["Policy"]), response["RevisionId"]
 
 
 @pytest.fixture
@@ -122,7 +122,7 @@ def test_revisions_of_policies(client, function):
     assert refused(client.get_policy, FunctionName=function) == NOT_FOUND
 
 
-def test_refusals_in_awss_words(client, function):
+def test_rejections_in_awss_words(client, function):
     permission = {"StatementId": "s", "Action": INVOKE, "Principal": "events.amazonaws.com"}
     add, missing, invalid = client.add_permission, "ResourceNotFoundException", "InvalidParameterValueException"
     assert refused(add, FunctionName="nobody", **permission) == (404, missing, f"Function not found: {arn('nobody')}")

@@ -40,12 +40,12 @@ def published(client, name):
 
 
 def at_once(client, name, count, **members):
-    """As many invocations at a time; answers, and throttles by their reason."""
+    """As many invocations at a time; responses, and throttles by their reason."""
 
     def one(_):
         try:
-            answer, got = invoke(client, name, {"sleep": 1.5}, LogType="Tail", **members)
-            return answer, got
+            response, got = invoke(client, name, {"sleep": 1.5}, LogType="Tail", **members)
+            return response, got
         except botocore.exceptions.ClientError as error:
             return error.response, None
 
@@ -74,11 +74,11 @@ def test_a_provisioned_sandbox_is_there_before_anybody_asks(client, published):
     assert unreserved(client) == before - 2
     listed = client.list_provisioned_concurrency_configs(FunctionName=published)["ProvisionedConcurrencyConfigs"]
     assert listed == [{"FunctionArn": arn(client, published) + ":1", **ready}]
-    answer, got = invoke(client, published, {}, Qualifier="1", LogType="Tail")
+    response, got = invoke(client, published, {}, Qualifier="1", LogType="Tail")
     assert got["kind"] == "provisioned-concurrency" and got["version"] == "1"
-    assert "REPORT" in answer["Log"] and "Init Duration" not in answer["Log"], "no cold start"
-    answer, got = invoke(client, published, {}, LogType="Tail")
-    assert got["kind"] == "on-demand" and "Init Duration" in answer["Log"], "$LATEST has none"
+    assert "REPORT" in response["Log"] and "Init Duration" not in response["Log"], "no cold start"
+    response, got = invoke(client, published, {}, LogType="Tail")
+    assert got["kind"] == "on-demand" and "Init Duration" in response["Log"], "$LATEST has none"
     assert client.delete_provisioned_concurrency_config(FunctionName=published, Qualifier="1")
     assert unreserved(client) == before
     assert refused(client.get_provisioned_concurrency_config, FunctionName=published, Qualifier="1") == (
@@ -112,13 +112,13 @@ def test_with_all_that_is_reserved_provisioned_nothing_spills(client, published)
     answers = []
 
     def two_served():
-        # More are if some of the five come only when the first have their answers.
+        # More are if some of the five come only when the first have their responses.
         now = at_once(client, published, 5, Qualifier="1")
         answers.extend(now)
         return sum(got is not None for _, got in now) == 2
 
     until(two_served, "two are served at a time")
-    throttled = [answer for answer, got in answers if got is None]
+    throttled = [response for response, got in answers if got is None]
     assert {got["kind"] for _, got in answers if got} == {"provisioned-concurrency"}
     assert {(t["ResponseMetadata"]["HTTPStatusCode"], t["Reason"]) for t in throttled} == {
         (429, "ReservedFunctionConcurrentInvocationLimitExceeded")
@@ -168,7 +168,7 @@ def test_an_alias_takes_its_provisioned_concurrency_along(client, published):
     wait_ready(client, published, "1")
 
 
-def test_refusals_have_awss_texts(client, published):
+def test_rejections_have_awss_texts(client, published):
     base = arn(client, published)
     client.create_alias(FunctionName=published, Name="latest", FunctionVersion="$LATEST")
     unpublished = "Provisioned Concurrency Configs cannot be applied to unpublished function versions."
@@ -246,7 +246,7 @@ def test_invocations_are_served_on_demand_while_provisioned_sandboxes_fail(clien
     client.delete_function(FunctionName=name)
 
 
-def test_a_sandbox_that_ends_is_made_again(client, name):
+def test_a_sandbox_that_ends_is_created_again(client, name):
     create(
         client,
         name,

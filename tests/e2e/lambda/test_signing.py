@@ -1,4 +1,4 @@
-"""Code signing configurations: documents, functions that keep them, what they refuse of signed and unsigned code,
+"""Code signing configurations: documents, functions that keep them, what they reject of signed and unsigned code,
 tags."""
 
 import base64
@@ -111,7 +111,7 @@ def test_functions_keep_a_configuration(client, name):
     client.delete_code_signing_config(CodeSigningConfigArn=arn)
 
 
-def test_enforce_refuses_code_that_is_not_signed(client, name):
+def test_enforce_rejects_code_that_is_not_signed(client, name):
     arn = make(client, CodeSigningPolicies={"UntrustedArtifactOnDeployment": "Enforce"})
     arn = arn["CodeSigningConfig"]["CodeSigningConfigArn"]
     package = zipped(APP)
@@ -203,7 +203,7 @@ def test_code_of_allowed_publishers_is_deployed_and_shown_as_theirs(tmp_path):
         assert wrong(APP) == (400, "CodeVerificationFailedException", "unsigned.")
         assert wrong(foreign.signed(APP)) == (400, "CodeVerificationFailedException", "mismatch.")
         assert wrong(changed) == (400, "InvalidCodeSignatureException", "integrity.")
-        # What was changed since it was signed is refused even where one only warns.
+        # What was changed since it was signed is rejected even where one only warns.
         warn = {"UntrustedArtifactOnDeployment": "Warn"}
         client.update_code_signing_config(CodeSigningConfigArn=arn, CodeSigningPolicies=warn)
         assert wrong(changed) == (400, "InvalidCodeSignatureException", "integrity.")

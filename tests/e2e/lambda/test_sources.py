@@ -262,7 +262,7 @@ def test_a_gateway_that_is_lost_holds_no_queue_up(cluster, client, name, queue):
     cluster.wait_restarted(lost)
 
 
-def test_a_queue_that_cannot_be_read_is_refused_at_once(client, queue, name):
+def test_a_queue_that_cannot_be_read_is_rejected_at_once(client, queue, name):
     hide(queue, 3)
     create(client, name, {"app.py": APP}, Timeout=60)
 

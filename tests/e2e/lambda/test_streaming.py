@@ -1,4 +1,4 @@
-"""Responses that come while the function makes them: InvokeWithResponseStream through boto3, functions through AWS's
+"""Responses that come while the function produces them: InvokeWithResponseStream through boto3, functions through AWS's
 own streaming clients for Node.js (`awslambda.streamifyResponse`) and Rust (`lambda_runtime::streaming`)."""
 
 import base64
@@ -52,10 +52,10 @@ def streaming(cluster):
 
 
 def stream(client, event, name="streaming", **members):
-    answer = client.invoke_with_response_stream(FunctionName=name, Payload=json.dumps(event), **members)
-    assert answer["StatusCode"] == 200 and answer["ExecutedVersion"] == "$LATEST"
-    assert answer["ResponseStreamContentType"] == "application/vnd.amazon.eventstream"
-    return answer["EventStream"]
+    response = client.invoke_with_response_stream(FunctionName=name, Payload=json.dumps(event), **members)
+    assert response["StatusCode"] == 200 and response["ExecutedVersion"] == "$LATEST"
+    assert response["ResponseStreamContentType"] == "application/vnd.amazon.eventstream"
+    return response["EventStream"]
 
 
 def collect(events):
@@ -71,7 +71,7 @@ def collect(events):
     return b"".join(parts), times, end
 
 
-def test_parts_come_as_they_are_made(streaming):
+def test_parts_come_as_they_are_produced(streaming):
     answers = []
 
     def apart():
@@ -90,7 +90,7 @@ def test_parts_come_as_they_are_made(streaming):
 
 
 def test_a_large_response_passes_whole_and_others_are_served_meanwhile(streaming):
-    blocks = 480  # 30 MB: more than an answer in one piece may have
+    blocks = 480  # 30 MB: more than a response in one piece may have
     events = stream(streaming, {"what": "many", "blocks": blocks})
     total, end = 0, None
     for n, event in enumerate(events):
@@ -155,7 +155,7 @@ def test_the_client_for_rust_streams(streaming, name):
 
     def answer(**event):
         got, times, end = collect(stream(streaming, event, name=name))
-        # It always begins as an answer at a URL does.
+        # It always begins as a response at a URL does.
         head, body = got.split(bytes(8), 1)
         assert json.loads(head)["statusCode"] == 200
         return body, times, end
@@ -192,16 +192,16 @@ def test_a_client_that_leaves_frees_the_function(streaming, cluster):
     until(runs, "it serves with the account's permits, for the tests that follow")
 
 
-def test_a_function_that_does_not_stream_answers_in_one_part(streaming, name):
+def test_a_function_that_does_not_stream_responds_in_one_part(streaming, name):
     create(streaming, name, {"index.mjs": WHOLE}, **RUNTIME)
     got, times, end = collect(stream(streaming, {"a": 1}, name=name))
     assert json.loads(got) == {"whole": {"a": 1}} and len(times) == 1 and end == {}
 
 
-def test_a_streaming_function_that_is_invoked_as_any_other_answers_whole(streaming):
+def test_a_streaming_function_that_is_invoked_as_any_other_responds_whole(streaming):
     payload = json.dumps({"what": "parts", "count": 3, "pause": 1})
-    answer = streaming.invoke(FunctionName="streaming", Payload=payload)
-    assert answer["Payload"].read() == b"part 0;part 1;part 2;"
+    response = streaming.invoke(FunctionName="streaming", Payload=payload)
+    assert response["Payload"].read() == b"part 0;part 1;part 2;"
 
 
 def test_errors_before_the_first_part_are_those_of_invoke(streaming):

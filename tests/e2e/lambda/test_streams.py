@@ -100,7 +100,7 @@ def test_records_that_are_reported_come_again_with_those_behind(cluster, client,
     )
 
 
-def test_a_stream_that_is_not_there_is_refused(cluster, client, name):
+def test_a_stream_that_is_not_there_is_rejected(cluster, client, name):
     create(client, name, {"app.py": APP})
     arn = f"arn:aws:dynamodb:us-east-1:{ACCOUNT}:table/none/stream/2025-02-22T03:03:25.490"
     with pytest.raises(client.exceptions.InvalidParameterValueException, match=f"Stream not found: {arn}"):

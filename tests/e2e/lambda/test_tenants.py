@@ -1,4 +1,4 @@
-"""Functions that isolate tenants: what they are shown as, who shares a sandbox with whom, what is refused."""
+"""Functions that isolate tenants: what they are shown as, who shares a sandbox with whom, what is rejected."""
 
 import itertools
 import json
@@ -35,8 +35,8 @@ def function(client, name):
 
 
 def run(client, name, tenant):
-    answer, got = invoke(client, name, {}, TenantId=tenant)
-    assert "FunctionError" not in answer, got
+    response, got = invoke(client, name, {}, TenantId=tenant)
+    assert "FunctionError" not in response, got
     assert got["tenant"] == tenant and got["seen"] == [tenant], got
     return got["sandbox"]
 
@@ -95,7 +95,7 @@ def test_a_streamed_response_is_a_tenants_too(client, function):
     assert any(is_warm() for _ in range(TRIES)), ran
 
 
-def test_features_that_would_mix_tenants_are_refused(client, function, name):
+def test_features_that_would_mix_tenants_are_rejected(client, function, name):
     def text(what):
         return (400, INVALID, f"{what} is not supported for functions enabled with tenancy configuration.")
 
@@ -119,8 +119,8 @@ def test_an_event_runs_for_its_tenant_and_logs_in_json_say_so(cluster, client, n
     logs = cluster.client(service="logs")
     sent = {}
     for tenant in ("blue", "green"):
-        answer, _ = invoke(client, name, {}, InvocationType="Event", TenantId=tenant)
-        sent[answer["ResponseMetadata"]["RequestId"]] = tenant
+        response, _ = invoke(client, name, {}, InvocationType="Event", TenantId=tenant)
+        sent[response["ResponseMetadata"]["RequestId"]] = tenant
 
     def said():
         events = logs.filter_log_events(logGroupName=f"/aws/lambda/{name}")["events"]

@@ -30,8 +30,8 @@ def test_a_version_is_a_snapshot_and_shows_its_number(client, name):
     active(client, name)
     assert document(client.get_function_configuration(FunctionName=name, Qualifier="1")) == published
     assert invoke(client, name, Qualifier="1")[1] == ["one", "1", latest["FunctionArn"] + ":1"]
-    answer, got = invoke(client, f"{name}:1")
-    assert (answer["ExecutedVersion"], got[:2]) == ("1", ["one", "1"])
+    response, got = invoke(client, f"{name}:1")
+    assert (response["ExecutedVersion"], got[:2]) == ("1", ["one", "1"])
     assert invoke(client, name)[1] == ["two", "$LATEST", latest["FunctionArn"]]
 
 
@@ -46,8 +46,8 @@ def test_the_code_of_a_version_can_be_fetched(client, name):
     client.publish_version(FunctionName=name)
     update(client, name, "two")
     found = client.get_function(FunctionName=name, Qualifier="1")
-    with urllib.request.urlopen(found["Code"]["Location"], timeout=10) as answer:
-        package = answer.read()
+    with urllib.request.urlopen(found["Code"]["Location"], timeout=10) as response:
+        package = response.read()
     assert package == zipped(app("one"))
     digest = base64.b64encode(hashlib.sha256(package).digest()).decode()
     assert digest == found["Configuration"]["CodeSha256"]
@@ -59,8 +59,8 @@ def test_version_numbers_are_unique_and_need_an_update(client, name):
     assert client.publish_version(FunctionName=name, Description="again")["Version"] == "1"
     update(client, name, "two")
     assert client.publish_version(FunctionName=name)["Version"] == "2"
-    answer = client.delete_function(FunctionName=name, Qualifier="2")
-    assert answer["ResponseMetadata"]["HTTPStatusCode"] == 204
+    response = client.delete_function(FunctionName=name, Qualifier="2")
+    assert response["ResponseMetadata"]["HTTPStatusCode"] == 204
     assert client.publish_version(FunctionName=name)["Version"] == "3"
     versions = client.list_versions_by_function(FunctionName=name)["Versions"]
     assert [v["Version"] for v in versions] == ["$LATEST", "1", "3"]

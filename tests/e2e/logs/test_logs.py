@@ -73,7 +73,7 @@ def logs(cluster):
 
 def whole(read):
     """What a read finds that had not to give up: a worker waits a second for what is on its way to its disk, then
-    answers without."""
+    responds without."""
 
     def quick():
         began = time.monotonic()
@@ -86,8 +86,8 @@ def whole(read):
 def print_three(client, name):
     """A function that printed three lines once: its group, its stream and the request id."""
     create(client, name, {"app.py": APP})
-    answer, (group, stream) = invoke(client, name, {"lines": ["one", "two ERROR", '{"level": "info", "n": 3}']})
-    return group, stream, answer["ResponseMetadata"]["RequestId"]
+    response, (group, stream) = invoke(client, name, {"lines": ["one", "two ERROR", '{"level": "info", "n": 3}']})
+    return group, stream, response["ResponseMetadata"]["RequestId"]
 
 
 @pytest.fixture
@@ -110,7 +110,7 @@ def messages(events):
     return [event["message"] for event in events if not event["message"].startswith("INIT_START ")]
 
 
-def test_printed_lines_are_in_the_log_once_the_answer_arrives(client, logs, name):
+def test_printed_lines_are_in_the_log_once_the_response_arrives(client, logs, name):
     group, stream, request_id = print_three(client, name)
     assert group == f"/aws/lambda/{name}"
     assert re.fullmatch(r"\d{4}/\d\d/\d\d/\[\$LATEST\][0-9a-f]{32}", stream)
@@ -205,8 +205,8 @@ def test_several_sandboxes_on_two_workers_make_one_log(cluster, client, logs, na
     assert [event["timestamp"] for event in events] == sorted(event["timestamp"] for event in events)
     # The other gateway says the same.
     for endpoint in cluster.info["endpoints"]:
-        answer = cluster.client(endpoint, "logs").filter_log_events(logGroupName=group, filterPattern="line")
-        assert answer["events"] == events
+        response = cluster.client(endpoint, "logs").filter_log_events(logGroupName=group, filterPattern="line")
+        assert response["events"] == events
 
 
 def test_a_client_that_follows_a_log_gets_every_line(cluster, client, logs, name):
@@ -228,7 +228,7 @@ def test_a_client_that_follows_a_log_gets_every_line(cluster, client, logs, name
         thread.start()
     seen, start, is_over = {}, 0, False
     while not is_over:
-        # Once more after the last answer.
+        # Once more after the last response.
         is_over = not any(thread.is_alive() for thread in threads)
         pages = logs.get_paginator("filter_log_events").paginate(logGroupName=group, startTime=start)
         # What a busy worker left out is asked for again, so who follows does not go on from there.
@@ -242,13 +242,13 @@ def test_a_client_that_follows_a_log_gets_every_line(cluster, client, logs, name
 
 def test_a_line_without_an_end_and_an_error_are_there(client, logs, name):
     create(client, name, {"app.py": APP})
-    answer, error = invoke(client, name, {"partial": "no end", "fail": "broken"}, LogType="Tail")
+    response, error = invoke(client, name, {"partial": "no end", "fail": "broken"}, LogType="Tail")
     assert error["errorType"] == "ValueError"
     events = whole(lambda: logs.filter_log_events(logGroupName=f"/aws/lambda/{name}"))["events"]
     text = "".join(messages(events))
     assert "no end" in text and "ValueError: broken" in text
     # The tail is the end of the same log.
-    assert answer["Log"].replace("\n", "") in text.replace("\n", "")
+    assert response["Log"].replace("\n", "") in text.replace("\n", "")
 
 
 def test_groups_are_described(logs, printed, name):
@@ -269,7 +269,7 @@ def test_groups_are_described(logs, printed, name):
     assert one in everything
 
 
-def test_groups_are_made_kept_tagged_and_deleted(logs, printed):
+def test_groups_are_created_kept_tagged_and_deleted(logs, printed):
     group, stream, _ = printed
     own = f"own/{uuid.uuid4().hex}"
     logs.create_log_group(logGroupName=own, tags={"team": "a"})
@@ -360,10 +360,10 @@ def test_filters_and_queries_find_what_a_function_prints(cluster, client, logs, 
     assert {one["field"]: one["value"] for one in row} == {"runs": "1", "memory": "128"}
 
     def errors():
-        answer = cloudwatch.get_metric_statistics(
+        response = cloudwatch.get_metric_statistics(
             Namespace=name, MetricName="errors", StartTime=now - 600, EndTime=now + 600, Period=60, Statistics=["Sum"]
         )
-        return sum(point["Sum"] for point in answer["Datapoints"])
+        return sum(point["Sum"] for point in response["Datapoints"])
 
     until(lambda: errors() == 1, "the value of the metric filter")
 
@@ -387,17 +387,17 @@ def test_json_lines_with_levels(client, logs, name):
         },
         LoggingConfig={"LogFormat": "JSON", "ApplicationLogLevel": "ERROR", "SystemLogLevel": "INFO"},
     )
-    answer, _ = invoke(client, name, {}, LogType="Tail")
+    response, _ = invoke(client, name, {}, LogType="Tail")
     events = whole(lambda: logs.filter_log_events(logGroupName=f"/aws/lambda/{name}"))["events"]
     lines = [json.loads(line) for line in messages(events)]
     platform = [line["type"] for line in lines if "type" in line]
     assert "platform.start" in platform and "platform.report" in platform, lines
     report = next(line for line in lines if line.get("type") == "platform.report")["record"]
-    assert report["requestId"] == answer["ResponseMetadata"]["RequestId"] and report["metrics"]["durationMs"] > 0
+    assert report["requestId"] == response["ResponseMetadata"]["RequestId"] and report["metrics"]["durationMs"] > 0
     own = [line for line in lines if "level" in line]
     # What says no level counts as INFO.
     assert [(line["level"], line["message"]) for line in own] == [("ERROR", "loud")] and len(lines) == len(platform) + 1
-    assert '"platform.report"' in answer["Log"]
+    assert '"platform.report"' in response["Log"]
 
 
 def aws_cli(cluster, version, *arguments):
@@ -419,13 +419,13 @@ def test_the_cli_tails(cluster, printed):
 
 def test_the_cli_filters(cluster, printed):
     group, stream, _ = printed
-    answer = json.loads(
+    response = json.loads(
         aws_cli(cluster, 1, "filter-log-events", "--log-group-name", group, "--filter-pattern", "ERROR")
     )
-    assert [(e["logStreamName"], e["message"]) for e in answer["events"]] == [(stream, "two ERROR\n")]
+    assert [(e["logStreamName"], e["message"]) for e in response["events"]] == [(stream, "two ERROR\n")]
     aws_cli(cluster, 1, "put-retention-policy", "--log-group-name", group, "--retention-in-days", "14")
-    answer = json.loads(aws_cli(cluster, 1, "describe-log-groups", "--log-group-name-prefix", group))
-    assert answer["logGroups"][0]["retentionInDays"] == 14
+    response = json.loads(aws_cli(cluster, 1, "describe-log-groups", "--log-group-name-prefix", group))
+    assert response["logGroups"][0]["retentionInDays"] == 14
 
 
 def test_live_tail_shows_what_a_running_function_prints(cluster, client, logs, name):
@@ -472,10 +472,10 @@ def test_a_flood_holds_nothing_up_and_its_log_has_an_end(client, logs, name):
     # 60 MB through a queue of 16 MiB: whatever the disk kept, the end of the log is there.
 
     def last():
-        answer = logs.filter_log_events(
+        response = logs.filter_log_events(
             logGroupName=f"/aws/lambda/{name}", startFromHead=False, limit=1, startTime=1_704_067_200_000
         )
-        return answer["events"][0]["message"]
+        return response["events"][0]["message"]
 
     until(lambda: last().startswith("REPORT RequestId: "), "the end of the log")
 
@@ -507,8 +507,8 @@ def raw(cluster, key, operation, members):
     botocore.auth.SigV4Auth(keys, "logs", cluster.info["region"]).add_auth(request)
     connection = http.client.HTTPConnection(urllib.parse.urlparse(url).netloc, timeout=30)
     connection.request("POST", "/", body, dict(request.headers.items()))
-    answer = connection.getresponse()
-    return answer.status, json.loads(answer.read() or b"{}")
+    response = connection.getresponse()
+    return response.status, json.loads(response.read() or b"{}")
 
 
 def test_policies_decide_who_reads(cluster, logs, printed):
@@ -544,8 +544,8 @@ def test_policies_decide_who_reads(cluster, logs, printed):
     logs.create_log_group(logGroupName=other)
     arn = f"arn:aws:logs:{cluster.info['region']}:000000000000:log-group:{group}"
     for more in ({}, {"resourceArn": f"{arn}:*"}, {"logGroupIdentifiers": [arn]}, {"logStreamName": "x"}):
-        status, answer = raw(cluster, key, "FilterLogEvents", {"logGroupName": other, **more})
-        assert status == 400 and answer["__type"] == "AccessDeniedException", (more, answer)
+        status, response = raw(cluster, key, "FilterLogEvents", {"logGroupName": other, **more})
+        assert status == 400 and response["__type"] == "AccessDeniedException", (more, response)
     assert raw(cluster, key, "FilterLogEvents", {"logGroupName": group})[0] == 200
     with pytest.raises(botocore.exceptions.ClientError):
         own.delete_log_group(logGroupName=group)

@@ -326,7 +326,7 @@ def test_only_the_next_invocation_waits_for_extensions(cluster, client, name):
     deploy(client, name, "post")
     invoke(client, name)
     began = time.monotonic()
-    answer, first = invoke(client, name)
+    response, first = invoke(client, name)
     took = time.monotonic() - began
     # The extension works for 0.7 s after the first one: the second found it at that, in the same sandbox or in another.
     answered = time.monotonic()
@@ -339,22 +339,24 @@ def test_only_the_next_invocation_waits_for_extensions(cluster, client, name):
     until(lambda: [one for one in printed(cluster, name) if one.get("done") == first["id"]], "post-processing")
 
 
-def test_an_answer_comes_before_post_processing_ends(cluster, client, name):
-    # Long enough for a client that gets its answer late.
+def test_a_response_comes_before_post_processing_ends(cluster, client, name):
+    # Long enough for a client that gets its response late.
     deploy(client, name, "post 4", timeout=20)
     invoke(client, name)
     until(lambda: [one for one in printed(cluster, name) if "done" in one], "first post-processing")
     time_before = time.time() * 1000
-    _, answer = invoke(client, name)
+    _, response = invoke(client, name)
     answered = time.time() * 1000
-    until(lambda: [one for one in printed(cluster, name) if one.get("done") == answer["id"]], "second post-processing")
-    done = [one for one in printed(cluster, name) if one.get("done") == answer["id"]][0]
-    invoked = [one for one in printed(cluster, name) if one.get("event", {}).get("requestId") == answer["id"]][0]
+    until(
+        lambda: [one for one in printed(cluster, name) if one.get("done") == response["id"]], "second post-processing"
+    )
+    done = [one for one in printed(cluster, name) if one.get("done") == response["id"]][0]
+    invoked = [one for one in printed(cluster, name) if one.get("event", {}).get("requestId") == response["id"]][0]
     assert done["at"] - invoked["at"] >= 3_990 and answered < done["at"], (time_before, answered, done)
 
 
 def test_an_environment_counts_until_its_extensions_are_done(cluster, client, name):
-    """With a reserved concurrency of one, extensions at work after the answer keep the next invocation out."""
+    """With a reserved concurrency of one, extensions at work after the response keep the next invocation out."""
     deploy(client, name, "post 6", timeout=20)
     client.put_function_concurrency(FunctionName=name, ReservedConcurrentExecutions=1)
 
@@ -366,15 +368,15 @@ def test_an_environment_counts_until_its_extensions_are_done(cluster, client, na
             return None
 
     for _ in range(2):
-        _, answer = until(when_there_is_a_permit, "a permit", timeout=30)
+        _, response = until(when_there_is_a_permit, "a permit", timeout=30)
         answered = time.time() * 1000
         with pytest.raises(client.exceptions.TooManyRequestsException) as refused:
             client.invoke(FunctionName=name)
         assert refused.value.response["Reason"] == "ReservedFunctionConcurrentInvocationLimitExceeded"
-        done = end_of(cluster, name, lambda one: one.get("done") == answer["id"])
+        done = end_of(cluster, name, lambda one: one.get("done") == response["id"])
         assert done["at"] - answered > 1_000, "the answer does not wait"
-        until(lambda: any(f"REPORT RequestId: {answer['id']}" in line for line in lines(cluster, name)), "the end")
-    # A sandbox that was made for an invocation to come has none at the same time.
+        until(lambda: any(f"REPORT RequestId: {response['id']}" in line for line in lines(cluster, name)), "the end")
+    # A sandbox that was created for an invocation to come has none at the same time.
     steps = [
         (one["at"], "event" in one)
         for one in printed(cluster, name)
@@ -385,8 +387,8 @@ def test_an_environment_counts_until_its_extensions_are_done(cluster, client, na
 
 def test_errors_of_calls_have_the_statuses_and_types_of_aws(cluster, client, name):
     deploy(client, name, "errors")
-    _, answer = invoke(client, name)
-    said = {key: value for one in answer["said"] for key, value in one.items()}
+    _, response = invoke(client, name)
+    said = {key: value for one in response["said"] for key, value in one.items()}
 
     def check(key, status, error_type, message):
         got = said[key]
@@ -425,8 +427,8 @@ def test_errors_of_calls_have_the_statuses_and_types_of_aws(cluster, client, nam
 def test_an_extension_that_fails_fails_the_invocation(cluster, client, name, mode, kind, text):
     deploy(client, name, mode, timeout=30)
     # The function is still at work when its extension goes.
-    answer, document = invoke(client, name, {"sleep": 20})
-    assert answer["FunctionError"] == "Unhandled"
+    response, document = invoke(client, name, {"sleep": 20})
+    assert response["FunctionError"] == "Unhandled"
     assert document["errorType"] == kind and document["errorMessage"].startswith("RequestId: "), document
     assert document["errorMessage"].endswith(text)
 
@@ -434,10 +436,10 @@ def test_an_extension_that_fails_fails_the_invocation(cluster, client, name, mod
 @again_if_disturbed
 def test_one_of_several_that_crashes_lets_the_others_know(cluster, client, name):
     deploy(client, name, extensions=("one", "two"))
-    answer, document = invoke(client, name, {"exit": 5})
+    response, document = invoke(client, name, {"exit": 5})
     assert document == {
         "errorType": "Runtime.ExitError",
-        "errorMessage": f"RequestId: {answer['ResponseMetadata']['RequestId']} Error: Runtime exited with error: exit status 5",
+        "errorMessage": f"RequestId: {response['ResponseMetadata']['RequestId']} Error: Runtime exited with error: exit status 5",
     }
     for one in ("one", "two"):
         end = end_of(cluster, name, lambda said: is_shutdown(said) and said["by"] == one)
@@ -447,7 +449,7 @@ def test_one_of_several_that_crashes_lets_the_others_know(cluster, client, name)
 @again_if_disturbed
 def test_extensions_get_the_timeout_and_are_killed_in_time(cluster, client, name):
     deploy(client, name, "deaf", timeout=1)
-    answer, document = invoke(client, name, {"sleep": 30})
+    response, document = invoke(client, name, {"sleep": 30})
     assert document["errorMessage"].endswith("Task timed out after 1.00 seconds")
     end = end_of(cluster, name, is_shutdown)
     assert end["event"]["shutdownReason"] == "timeout"
@@ -456,10 +458,10 @@ def test_extensions_get_the_timeout_and_are_killed_in_time(cluster, client, name
     in_time(alive and end["event"]["deadlineMs"] - 700 < max(alive) < end["event"]["deadlineMs"] + 400, end, alive[-1:])
 
 
-def test_an_extension_that_never_comes_back_times_out_after_the_answer(cluster, client, name):
+def test_an_extension_that_never_comes_back_times_out_after_the_response(cluster, client, name):
     deploy(client, name, "never", timeout=5)
-    _, answer = invoke(client, name)
-    assert answer["id"]
+    _, response = invoke(client, name)
+    assert response["id"]
     until(lambda: any("Task timed out after 5.00 seconds" in line for line in lines(cluster, name)), "the timeout")
     _, again = invoke(client, name)
     assert len(again["said"]) <= 2, "a new sandbox"
@@ -574,7 +576,7 @@ def test_an_internal_extension_gets_invocations_and_the_shutdown(cluster, client
     assert (late[0], late[2]["errorType"]) == (403, "Extension.RegistrationClosed")
     end = end_of(cluster, name, lambda one: "signal" in one)
     until(lambda: time.time() * 1000 > end["signal"] + 1_500, "its time is over")
-    # A sandbox made for an invocation that was expected ends later, by itself.
+    # A sandbox created for an invocation that was expected ends later, by itself.
     alive = [one["alive"] for one in printed(cluster, name) if "alive" in one and one["who"] == end["who"]]
     in_time(alive and 300 < max(alive) - end["signal"] < 800, end, alive[-1:])
 
@@ -610,7 +612,7 @@ def test_an_extension_that_cannot_be_executed_fails_the_init(cluster, client, na
     files = {"extensions/bad": "#!/no/such/program\n"}
     layer = client.publish_layer_version(LayerName=name, Content={"ZipFile": zipped(files)})
     create(client, name, {"app.py": APP}, Layers=[layer["LayerVersionArn"]])
-    answer, document = invoke(client, name)
+    response, document = invoke(client, name)
     assert document["errorType"] == "Extension.LaunchError", document
     assert "fork/exec /opt/extensions/bad: no such file or directory" in document["errorMessage"]
 

@@ -36,7 +36,7 @@ def tried(action, *arguments):
 
 @pytest.fixture(scope="module")
 def hostile(client):
-    """Makes a function that has the attacks above at hand."""
+    """Creates a function that has the attacks above at hand."""
     names = []
 
     def make(body, **members):
@@ -110,8 +110,8 @@ def outcomes(client, cluster, hostile):
     name = f"hostile-{uuid.uuid4().hex[:8]}"
     files = {path.name: path.read_text() for path in (ROOT / "tests" / "hostile").glob("*.py")}
     create(client, name, files, MemorySize=1769, Timeout=300)
-    answer, got = invoke(cluster.client(read_timeout=330), name, facts)
-    assert "FunctionError" not in answer, got
+    response, got = invoke(cluster.client(read_timeout=330), name, facts)
+    assert "FunctionError" not in response, got
     # Nobody was harmed: neither the attacker's own sandbox, nor the neighbour, nor the worker.
     assert invoke(client, victim)[1] == [[True] * 3, SECRET]
     assert alive(worker["pid"]) and cluster.nodes("worker")[0]["pid"] == worker["pid"]
@@ -173,7 +173,7 @@ def handler(e, c):
 """
     )
     got = invoke(client, name)
-    # The last one is the caller's answer: too large.
+    # The last one is the caller's response: too large.
     assert got[0]["FunctionError"] == "Unhandled" and got[1]["errorType"] == "Function.ResponseSizeTooLarge", got
     refused = hostile(
         POST
@@ -213,7 +213,7 @@ def handler(e, c):
     )
     began = time.monotonic()
     invoke(client, name)
-    # The runtime's own connection was there first, so it may well have answered; the neighbour must have no trouble.
+    # The runtime's own connection was there first, so it may well have responded; the neighbour must have no trouble.
     assert time.monotonic() - began < 30
     assert invoke(client, neighbour, 1)[1] == 1
 
@@ -255,7 +255,7 @@ def handler(e, c):
 
 
 def test_a_flood_of_output_ends_with_its_invocation_in_time(client, hostile, neighbour, cluster):
-    """A child that never stops printing neither holds the answer back, with the log wanted, nor fills the worker."""
+    """A child that never stops printing neither holds the response back, with the log wanted, nor fills the worker."""
     name = hostile(
         """
 def handler(e, c):
@@ -272,9 +272,9 @@ def handler(e, c):
     resident = lambda: int(open(f"/proc/{pid}/statm").read().split()[1]) * 4096  # noqa: E731
     before = resident()
     began = time.monotonic()
-    answer, got = invoke(client, name, LogType="Tail")
-    assert got == "answered" and time.monotonic() - began < 25, answer
-    assert len(answer["Log"]) <= 4096
+    response, got = invoke(client, name, LogType="Tail")
+    assert got == "answered" and time.monotonic() - began < 25, response
+    assert len(response["Log"]) <= 4096
     assert invoke(client, neighbour, 3)[1] == 3
     assert resident() - before < 64 << 20
 
@@ -332,8 +332,8 @@ def handler(e, c):
         Timeout=5,
     )
     assert invoke(client, name)[1] == "quiet"
-    answer, got = invoke(client, name, json.dumps("hang"))
-    assert answer["FunctionError"] == "Unhandled" and "timed out" in got["errorMessage"]
+    response, got = invoke(client, name, json.dumps("hang"))
+    assert response["FunctionError"] == "Unhandled" and "timed out" in got["errorMessage"]
 
 
 # Memory that is not the process's own, and the end it must meet: its own limit, or the function's.
@@ -428,8 +428,8 @@ def handler(e, c):
         MemorySize=256,
     )
     pid = cluster.nodes("worker")[0]["pid"]
-    answer, got = invoke(client, name)
-    if "FunctionError" in answer:
+    response, got = invoke(client, name)
+    if "FunctionError" in response:
         assert got["errorType"] == "Runtime.OutOfMemory", got
         got = "killed"
     assert got in expected.split(), got

@@ -111,7 +111,7 @@ def handler(e, c):
 
 @pytest.fixture(scope="module")
 def function(client):
-    """Makes functions of the code above."""
+    """Creates functions of the code above."""
     names = []
 
     def make(memory=128, timeout=20, disk=512, **environment):
@@ -146,11 +146,11 @@ def used(answer):
 def test_memory_is_there_up_to_the_limit_and_not_beyond(client, function, memory):
     name = function(memory)
     fits = memory * 7 // 10
-    answer, got = invoke(client, name, ["use", fits], LogType="Tail")
-    assert got == fits and fits <= used(answer) <= memory, answer["Log"]
-    answer, got = invoke(client, name, ["use", memory + 64], LogType="Tail")
-    request_id = answer["ResponseMetadata"]["RequestId"]
-    assert answer["StatusCode"] == 200 and answer["FunctionError"] == "Unhandled"
+    response, got = invoke(client, name, ["use", fits], LogType="Tail")
+    assert got == fits and fits <= used(response) <= memory, response["Log"]
+    response, got = invoke(client, name, ["use", memory + 64], LogType="Tail")
+    request_id = response["ResponseMetadata"]["RequestId"]
+    assert response["StatusCode"] == 200 and response["FunctionError"] == "Unhandled"
     assert got == {
         "errorType": "Runtime.OutOfMemory",
         "errorMessage": f"RequestId: {request_id} Error: Runtime exited with error: signal: killed",
@@ -158,8 +158,8 @@ def test_memory_is_there_up_to_the_limit_and_not_beyond(client, function, memory
     assert re.search(
         rf"REPORT RequestId: {request_id}\tDuration: [\d.]+ ms\tBilled Duration: \d+ ms\tMemory Size: {memory} MB"
         rf"\tMax Memory Used: {memory} MB{MAYBE_INIT}\tStatus: error\tError Type: Runtime.OutOfMemory\n",
-        answer["Log"],
-    ), answer["Log"]
+        response["Log"],
+    ), response["Log"]
     # The next one finds a new sandbox.
     assert invoke(client, name, ["use", 8])[1] == 8
 
@@ -168,10 +168,10 @@ def test_memory_is_there_up_to_the_limit_and_not_beyond(client, function, memory
 def test_a_disk_is_full_at_its_size_and_takes_nothing_from_memory(client, function, disk):
     name = function(128, timeout=60, disk=disk)
     assert invoke(client, name, ["use", 40])[1] == 40
-    answer, (how, written) = invoke(client, name, ["fill", disk + 100], LogType="Tail")
+    response, (how, written) = invoke(client, name, ["fill", disk + 100], LogType="Tail")
     assert how in ("No space left on device", "full") and disk * 0.93 <= written <= disk, (how, written)
     # Far more was written than the function has memory; its cache is not the function's.
-    assert used(answer) < 90, answer["Log"]
+    assert used(response) < 90, response["Log"]
     assert invoke(client, name, ["use", 40])[1] == 40
 
 
@@ -192,7 +192,7 @@ def test_cpu_goes_with_memory_and_an_init_has_more(client, function):
         whole = invoke(client, large, ["burn", 1.0])[1][0]
         seen.append((boosted, at_init, cpu, whole))
         print("boosted {:.3f}, at init {:.3f}, then {:.3f}, whole {:.3f}".format(*seen[-1]))
-        # What its init had it keeps until its first answer, for 100 ms at most.
+        # What its init had it keeps until its first response, for 100 ms at most.
         is_boosted = at_init > 2.5 * 0.5 * 128 / 1769 and boosted <= 0.1 + 1.4 * 128 / 1769 + 0.04
         return is_boosted and whole > 0.25 and whole / 1.0 > 3 * cpu / 1.5
 
@@ -208,15 +208,15 @@ def test_at_its_deadline_everything_of_a_sandbox_is_killed(client, function):
     # On a slow machine even this may take longer than a second, and end the sandbox.
     until(lambda: invoke(client, name, ["age"]) and processes(marker), "a sandbox that waits")
     began = time.monotonic()
-    answer, got = invoke(client, name, ["family"], LogType="Tail")
+    response, got = invoke(client, name, ["family"], LogType="Tail")
     took = time.monotonic() - began
-    request_id = answer["ResponseMetadata"]["RequestId"]
-    assert 1 <= took < 8 and answer["FunctionError"] == "Unhandled"
+    request_id = response["ResponseMetadata"]["RequestId"]
+    assert 1 <= took < 8 and response["FunctionError"] == "Unhandled"
     assert got == {
         "errorType": "Sandbox.Timedout",
         "errorMessage": f"RequestId: {request_id} Error: Task timed out after 1.00 seconds",
     }
-    assert re.search(rf"Max Memory Used: \d+ MB{MAYBE_INIT}\tStatus: timeout\n", answer["Log"]), answer["Log"]
+    assert re.search(rf"Max Memory Used: \d+ MB{MAYBE_INIT}\tStatus: timeout\n", response["Log"]), response["Log"]
     until(lambda: not processes(marker), "child and daemon gone with the runtime")
 
 
@@ -229,13 +229,15 @@ def test_an_init_over_ten_seconds_runs_again_in_the_invocation(client, function)
 
     ready_at, name = until(made, "made within two seconds")
     began = time.time()
-    answer, born = invoke(client, name, ["age"], LogType="Tail")
-    assert "FunctionError" not in answer, born
+    response, born = invoke(client, name, ["age"], LogType="Tail")
+    assert "FunctionError" not in response, born
     # The first init began with the invocation and was given up after ten seconds; this one began then.
     assert 9.5 < born - began < 20 and time.time() >= ready_at, born - began
     # It is a part of the invocation, as on AWS: that took at least as long as this init slept.
-    duration = re.search(r"\tDuration: ([\d.]+) ms.*\n", answer["Log"])
-    assert float(duration[1]) > 1_000 * (ready_at - born) - 50 and "Init Duration" not in answer["Log"], answer["Log"]
+    duration = re.search(r"\tDuration: ([\d.]+) ms.*\n", response["Log"])
+    assert float(duration[1]) > 1_000 * (ready_at - born) - 50 and "Init Duration" not in response["Log"], response[
+        "Log"
+    ]
 
 
 def test_nothing_runs_between_two_invocations(client, function):

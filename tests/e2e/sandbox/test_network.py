@@ -139,8 +139,8 @@ def function(world, tmp_path_factory):
             create(client, "f", {"app.py": APP}, Timeout=20)
 
             def call(do, **event):
-                answer, got = invoke(client, "f", {"do": do, **event})
-                assert "FunctionError" not in answer, got
+                response, got = invoke(client, "f", {"do": do, **event})
+                assert "FunctionError" not in response, got
                 return got
 
             yield cluster, client, call
@@ -233,8 +233,8 @@ def test_a_function_cannot_fill_the_machines_table_of_connections(function, worl
     _, client, _ = function
     # The kernel's work for its packets is its own.
     create(client, "flood", {"app.py": APP}, Timeout=50, MemorySize=1769)
-    answer, got = invoke(client, "flood", {"do": "flood"})
-    assert "FunctionError" not in answer, got
+    response, got = invoke(client, "flood", {"do": "flood"})
+    assert "FunctionError" not in response, got
     assert got.startswith("hello"), "connections are counted apart"
     with inside(world[0]), open("/proc/sys/net/netfilter/nf_conntrack_count") as count:
         # Some are the cluster's own.

@@ -65,8 +65,8 @@ def call(tmp_path_factory):
                     make_bucket()
 
                     def call(**event):
-                        answer, got = invoke(client, "f", event)
-                        assert "FunctionError" not in answer, got
+                        response, got = invoke(client, "f", event)
+                        assert "FunctionError" not in response, got
                         return got
 
                     yield call
@@ -94,7 +94,7 @@ def make_bucket():
         try:
             return s3.create_bucket(Bucket="state")
         except (s3.exceptions.BucketAlreadyOwnedByYou, s3.exceptions.BucketAlreadyExists):
-            return True  # by a try whose answer was lost
+            return True  # by a try whose response was lost
 
     until(made, "the bucket")
 

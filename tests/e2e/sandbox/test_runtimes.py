@@ -187,17 +187,17 @@ def test_event_context_and_log_arrive(client, what, function):
     custom = {"custom": {"key": "välue"}}
     context = base64.b64encode(json.dumps(custom).encode()).decode()
     event = {"do": "echo", "text": "é\u2028\U0001f525", "list": [1, 2.5, None, {"deep": True}]}
-    answer, got = traced(client, function, event, Qualifier=version, LogType="Tail", ClientContext=context)
-    assert "FunctionError" not in answer, got
+    response, got = traced(client, function, event, Qualifier=version, LogType="Tail", ClientContext=context)
+    assert "FunctionError" not in response, got
     assert got["event"] == event
-    assert got["id"] == answer["ResponseMetadata"]["RequestId"]
+    assert got["id"] == response["ResponseMetadata"]["RequestId"]
     assert 0 < got["left"] <= 20_000
     assert (got["name"], got["version"], got["memory"]) == (function, version, what.memory)
     assert got["arn"].endswith(f":function:{function}:{version}")
     assert got["custom"] == custom["custom"]
     assert re.fullmatch(re.escape(TRACE) + ";Lineage=[0-9a-f]{8}:1", got["trace"])
     assert got["group"] == f"/aws/lambda/{function}"
-    assert "a line from the function é\n" in answer["Log"]
+    assert "a line from the function é\n" in response["Log"]
 
 
 def test_a_connection_lives_from_one_invocation_to_the_next(client, function):
@@ -235,8 +235,8 @@ def test_a_process_that_waited_becomes_a_function(client, what, name):
     def has_waited():
         new = f"{name}-{next(numbers)}"
         create(client, new, source, runtime=what.runtime)
-        answer, got = invoke(client, new, {})
-        assert "FunctionError" not in answer, got
+        response, got = invoke(client, new, {})
+        assert "FunctionError" not in response, got
         return got
 
     until(has_waited, f"a function of {what.runtime} from a process that waited")
@@ -268,9 +268,9 @@ def test_a_record_of_several_lines_is_one_event(cluster, client, what, name):
     if source is None:
         pytest.skip("what this runtime's client writes are lines")
     create(client, name, source, runtime=what.runtime)
-    answer, got = invoke(client, name, {}, LogType="Tail")
-    assert "FunctionError" not in answer, got
-    assert "first\nsecond" in answer["Log"] and "\0" not in answer["Log"]
+    response, got = invoke(client, name, {}, LogType="Tail")
+    assert "FunctionError" not in response, got
+    assert "first\nsecond" in response["Log"] and "\0" not in response["Log"]
     logs = cluster.client(service="logs")
     read = lambda: [event["message"] for event in logs.filter_log_events(logGroupName=f"/aws/lambda/{name}")["events"]]
     messages = until(
@@ -318,8 +318,8 @@ def test_the_sdk_of_node_js_is_there(client, what, name, files):
     if not what.runtime.startswith("nodejs"):
         pytest.skip("not a runtime of Node.js")
     create(client, name, files, runtime=what.runtime, Timeout=20, MemorySize=what.memory)
-    answer, got = invoke(client, name, {"Bucket": "photos", "Key": "a.png"})
-    assert "FunctionError" not in answer, got
+    response, got = invoke(client, name, {"Bucket": "photos", "Key": "a.png"})
+    assert "FunctionError" not in response, got
     assert "photos" in got and "/a.png?" in got and "X-Amz-Signature=" in got, got
 
 
@@ -364,10 +364,10 @@ def test_packages_of_functions_and_layers_precede_the_runtimes(client, what, nam
 def test_an_error_has_the_shape_of_the_official_client(client, what, function):
     def keeps_its_sandbox():
         before = invoke(client, function, {"do": "echo"})[1]["count"]
-        answer, got = invoke(client, function, {"do": "raise"})
-        assert answer["FunctionError"] == "Unhandled"
+        response, got = invoke(client, function, {"do": "raise"})
+        assert response["FunctionError"] == "Unhandled"
         assert got["errorMessage"] == "no way é", got
-        what.check_raised(got, answer["ResponseMetadata"]["RequestId"])
+        what.check_raised(got, response["ResponseMetadata"]["RequestId"])
         return invoke(client, function, {"do": "echo"})[1]["count"] == before + 1
 
     assert any(keeps_its_sandbox() for _ in range(TRIES))
@@ -384,8 +384,8 @@ def test_a_missing_handler_is_reported(client, what, name):
             Timeout=20,
             MemorySize=what.memory,
         )
-        answer, got = invoke(client, f"{name}-{number}", {})
-        assert answer["FunctionError"] == "Unhandled", got
+        response, got = invoke(client, f"{name}-{number}", {})
+        assert response["FunctionError"] == "Unhandled", got
         assert (got["errorType"], message in got["errorMessage"]) == (error_type, True), got
 
 
@@ -394,9 +394,9 @@ def test_a_timeout_ends_the_invocation_and_the_next_one_works(client, what, name
     assert invoke(client, name, {"do": "echo"})[1]["count"] == 1
 
     def starts_anew():
-        answer, got = invoke(client, name, {"do": "sleep"})
-        request_id = answer["ResponseMetadata"]["RequestId"]
-        assert answer["FunctionError"] == "Unhandled"
+        response, got = invoke(client, name, {"do": "sleep"})
+        request_id = response["ResponseMetadata"]["RequestId"]
+        assert response["FunctionError"] == "Unhandled"
         assert got["errorMessage"] == f"RequestId: {request_id} Error: Task timed out after 5.00 seconds", got
         return invoke(client, name, {"do": "echo"})[1]["count"] == 1
 
@@ -405,8 +405,8 @@ def test_a_timeout_ends_the_invocation_and_the_next_one_works(client, what, name
 
 def test_an_exit_is_reported_and_the_next_invocation_works(client, function):
     def starts_anew():
-        answer, got = invoke(client, function, {"do": "exit"})
-        request_id = answer["ResponseMetadata"]["RequestId"]
+        response, got = invoke(client, function, {"do": "exit"})
+        request_id = response["ResponseMetadata"]["RequestId"]
         assert got == {
             "errorType": "Runtime.ExitError",
             "errorMessage": f"RequestId: {request_id} Error: Runtime exited with error: exit status 3",
@@ -426,7 +426,7 @@ def test_a_shell_is_there_and_what_scripts_call(what):
 def test_a_panic_of_go_has_a_stack(client, name):
     go = language("go")
     create(client, name, go.files(), runtime=go.runtime, handler=go.handler)
-    answer, got = invoke(client, name, {"do": "panic"})
+    response, got = invoke(client, name, {"do": "panic"})
     assert (got["errorMessage"], got["errorType"]) == ("no way é", "string"), got
     assert {"path", "line", "label"} == set(got["stackTrace"][0]), got
     assert any(frame["label"] == "handler" for frame in got["stackTrace"]), got
@@ -472,8 +472,8 @@ def test_a_handler_of_dotnet_may_be_a_program(client, name):
 def test_the_logger_of_dotnet_tells_values_and_exceptions(client, name):
     dotnet = language("dotnet8")
     create(client, name, dotnet.files(), runtime="dotnet8", handler=dotnet.handler, Timeout=20, MemorySize=256)
-    answer, _ = invoke(client, name, {"do": "log"}, LogType="Tail")
-    assert "order 7 failed\nSystem.InvalidOperationException: broken\n" in answer["Log"]
+    response, _ = invoke(client, name, {"do": "log"}, LogType="Tail")
+    assert "order 7 failed\nSystem.InvalidOperationException: broken\n" in response["Log"]
 
 
 def install(runtimes_dir, *names, **env):

@@ -65,12 +65,12 @@ def client(cluster):
 @pytest.mark.parametrize("driver", RUNTIMES)
 def test_a_function_runs_in_the_sandbox_that_its_tag_asks_for(client, driver):
     create(client, driver, {"app.py": APP}, Tags={"hearth:sandbox": driver}, MemorySize=256, Timeout=30)
-    answer, got = invoke(client, driver, {}, LogType="Tail")
-    assert "FunctionError" not in answer, got
+    response, got = invoke(client, driver, {}, LogType="Tail")
+    assert "FunctionError" not in response, got
     assert (got["warm"], got["uid"], got["wrote"], got["memory"]) == (1, 993, False, "256")
     is_hosts = got["kernel"] == open("/proc/version").read()
     assert is_hosts == (driver != "gvisor"), got["kernel"]
-    assert "Max Memory Used: " in answer["Log"]
+    assert "Max Memory Used: " in response["Log"]
     # It is free only once its runtime has asked for the next event: on a busy machine another one may run that.
     until(lambda: invoke(client, driver, {})[1]["warm"] > 1, "a sandbox that is kept")
 
@@ -79,15 +79,15 @@ def test_a_function_runs_in_the_sandbox_that_its_tag_asks_for(client, driver):
 def test_limits_and_ends_are_reported_as_by_the_native_sandbox(client, driver):
     name = f"{driver}-ends"
     create(client, name, {"app.py": APP}, Tags={"hearth:sandbox": driver}, Timeout=8)
-    answer, got = invoke(client, name, {"sleep": 30})
+    response, got = invoke(client, name, {"sleep": 30})
     assert "Task timed out after 8.00 seconds" in got["errorMessage"]
-    answer, got = invoke(client, name, {"exit": 3})
-    assert (got["errorType"], answer["FunctionError"]) == ("Runtime.ExitError", "Unhandled")
+    response, got = invoke(client, name, {"exit": 3})
+    assert (got["errorType"], response["FunctionError"]) == ("Runtime.ExitError", "Unhandled")
     assert "exit status 3" in got["errorMessage"]
     # Memory is filled slowly behind some walls, on a busy host above all.
     client.update_function_configuration(FunctionName=name, Timeout=60)
     until(lambda: client.get_function_configuration(FunctionName=name)["LastUpdateStatus"] == "Successful", "updated")
-    answer, got = invoke(client, name, {"fill": 500})
+    response, got = invoke(client, name, {"fill": 500})
     assert got["errorType"] == "Runtime.OutOfMemory", got
     assert invoke(client, name, {})[1]["warm"] == 1
 

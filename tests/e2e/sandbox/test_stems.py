@@ -39,12 +39,12 @@ export const handler = async () => ({
 });
 """
 
-# What differs between two sandboxes whatever they are made from, and what a tracing header sets.
+# What differs between two sandboxes whatever they are created from, and what a tracing header sets.
 OWN = {"AWS_LAMBDA_LOG_STREAM_NAME", "AWS_LAMBDA_FUNCTION_NAME", "AWS_LAMBDA_LOG_GROUP_NAME", "_X_AMZN_TRACE_ID"}
 
 
 def starts(cluster):
-    """Sandboxes so far by what they were made from."""
+    """Sandboxes so far by what they were created from."""
     node = cluster.nodes("worker")[0]
     host, port = node["admin_addr"].rsplit(":", 1)
     connection = http.client.HTTPConnection(host, int(port), timeout=10)
@@ -117,8 +117,8 @@ def stems(cluster):
 
 
 def started(cluster, client, name, source, expected, **members):
-    """The name, the first answer and what it said of a function made from what is expected. A busy worker may not have
-    prepared the next one yet when a function is invoked; then another function gets it."""
+    """The name, the first response and what it said of a function created from what is expected. A busy worker may not
+    have prepared the next one yet when a function is invoked; then another function gets it."""
     numbers = itertools.count()
 
     def one():
@@ -126,12 +126,12 @@ def started(cluster, client, name, source, expected, **members):
         create(client, new, source, **members)
         until(lambda: stems(cluster) and waiting(cluster, "/var/runtime/stem.mjs"), "stems wait")
         before, _ = starts(cluster)
-        answer, got = invoke(client, new, {}, LogType="Tail")
+        response, got = invoke(client, new, {}, LogType="Tail")
         after, text = starts(cluster)
         # Twice where its init phase fails, as that is run again.
         kinds = [kind for kind in after if after[kind] != before[kind]]
         assert kinds == [expected], (before, after, text)
-        return new, answer, got
+        return new, response, got
 
     return until(one, f"{name} is made from: {expected}")
 
@@ -139,9 +139,9 @@ def started(cluster, client, name, source, expected, **members):
 def cold(cluster, client, name, source=PYTHON, expected="Stem", **members):
     """Creates a function, and invokes it once a stem waits; what it said."""
     files = source if isinstance(source, dict) else {"app.py": source}
-    _, answer, got = started(cluster, client, name, files, expected, **members)
-    assert "FunctionError" not in answer, got
-    assert "Init Duration" in answer["Log"], answer["Log"]
+    _, response, got = started(cluster, client, name, files, expected, **members)
+    assert "FunctionError" not in response, got
+    assert "Init Duration" in response["Log"], response["Log"]
     return got
 
 
@@ -176,8 +176,8 @@ def test_variables_that_are_read_at_the_start_mean_a_start_of_its_own(cluster, c
 def test_a_functions_own_module_precedes_one_that_a_stem_loaded(cluster, client):
     app = "import simplejson\ndef handler(event, context): return simplejson.OWN\n"
     own = "OWN = 1\nfrom json import *\nimport json, decimal\nclass JSONEncoder(json.JSONEncoder): pass\n"
-    shadow, answer, got = started(cluster, client, "shadow", {"app.py": app, "simplejson/__init__.py": own}, "Stem")
-    request_id = answer["ResponseMetadata"]["RequestId"]
+    shadow, response, got = started(cluster, client, "shadow", {"app.py": app, "simplejson/__init__.py": own}, "Stem")
+    request_id = response["ResponseMetadata"]["RequestId"]
     # What the client makes of such a module is its own matter; here it is as without a stem.
     client.update_function_configuration(
         FunctionName=shadow, Environment={"Variables": {"AWS_LAMBDA_LOG_LEVEL": "INFO"}}
@@ -233,8 +233,8 @@ def test_limits_are_the_functions(cluster, client):
     for memory in (128, 1024):
         create(client, f"memory-{memory}", {"app.py": app}, MemorySize=memory, Timeout=60)
         until(lambda: stems(cluster), "a stem waits")
-        answer, got = invoke(client, f"memory-{memory}", 300)
-        assert ("FunctionError" in answer) == (memory == 128), got
+        response, got = invoke(client, f"memory-{memory}", 300)
+        assert ("FunctionError" in response) == (memory == 128), got
 
 
 def test_a_pack_that_is_replaced_has_new_stems(cluster, client, packs):
@@ -289,13 +289,13 @@ def test_new_sources_are_compiled_and_hostile_ones_are_skipped(cluster, client):
     tree = made[0].parents[2]
     assert until(lambda: (tree / "__pycache__" / "app.cpython-311.pyc").is_file(), "byte code of the handler")
     assert made[0].stat().st_uid == 0 and made[0].stat().st_mode & 0o777 == 0o644
-    # What the worker makes is not compared with its source.
+    # What the worker generates is not compared with its source.
     until(
         lambda: made[0].with_name("stale.cpython-311.pyc").read_bytes()[4:8] == b"\1\0\0\0",
         "stale byte code is made anew",
     )
     assert (tree / "bad" / "__pycache__").read_text() == "a file"
-    answer, got = invoke(client, "compiled", {})
+    response, got = invoke(client, "compiled", {})
     assert got == [True, True], got
 
 

@@ -126,7 +126,7 @@ def subnet(site, name):
 
 
 def function(site, name, where, files=None, **members):
-    """Makes a function with a security group of its own, and returns the id of the group."""
+    """Creates a function with a security group of its own, and returns the id of the group."""
     group = site.ec2.create_security_group(GroupName=name, Description="of a test", VpcId=where["VpcId"])["GroupId"]
     config = {"SubnetIds": [where["SubnetId"]], "SecurityGroupIds": [group]}
     made = create(
@@ -142,8 +142,8 @@ def function(site, name, where, files=None, **members):
 
 
 def call(site, name, do="connect", **event):
-    answer, got = invoke(site.client, name, {"do": do, **event})
-    assert "FunctionError" not in answer, got
+    response, got = invoke(site.client, name, {"do": do, **event})
+    assert "FunctionError" not in response, got
     return got
 
 
@@ -316,7 +316,7 @@ def test_a_used_up_range_is_an_error_until_addresses_are_free_again(site, name):
     assert name not in hearth(site.cluster, "networks", "remove", name).stdout
 
 
-def test_wrong_networks_are_refused(site, name):
+def test_wrong_networks_are_rejected(site, name):
     red, blue = subnet(site, "red"), subnet(site, "blue")
     of_blue = site.ec2.describe_security_groups(Filters=[{"Name": "vpc-id", "Values": [blue["VpcId"]]}])[
         "SecurityGroups"

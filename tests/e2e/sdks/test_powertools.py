@@ -71,8 +71,8 @@ def test_metrics_and_logs_are_read_again(cluster, client, name, tmp_path, instal
     )
     begun = int(time.time()) - 60
     for price in PRICES:
-        answer, got = invoke(client, name, {"price": price})
-        assert "FunctionError" not in answer, got
+        response, got = invoke(client, name, {"price": price})
+        assert "FunctionError" not in response, got
 
     def aws(*words):
         return json.loads(run([sys.executable, "-m", "awscli", *map(str, words)], PROGRAM_SECONDS, env=cluster.env()))

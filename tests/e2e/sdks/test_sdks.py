@@ -80,7 +80,7 @@ def test_sam_shows_logs(sam, env, cluster, name, tmp_path):
         command = [sam, "logs", "--cw-log-group", f"/aws/lambda/{name}", *words]
         return run(command, PROGRAM_SECONDS, cwd=tmp_path, env=env)
 
-    # What is still on its way to a worker's disk may miss in the first answer.
+    # What is still on its way to a worker's disk may miss in the first response.
     until(lambda: re.search("START RequestId.*handling.*REPORT RequestId", shown(), re.DOTALL), "the function's lines")
     output = shown("--filter", "handling")
     assert "handling" in output and "RequestId" not in output
@@ -113,8 +113,8 @@ def test_sam_deploys_an_application(sam, env, cluster, name, tmp_path):
         return stack["Outputs"][0]["OutputValue"]
 
     def counted(url):
-        with urllib.request.urlopen(urllib.request.Request(url, method="POST"), timeout=60) as answer:
-            return json.loads(answer.read())
+        with urllib.request.urlopen(urllib.request.Request(url, method="POST"), timeout=60) as response:
+            return json.loads(response.read())
 
     url = deployed()
     assert until(lambda: counted(url), "the API answers") == {"count": 1}

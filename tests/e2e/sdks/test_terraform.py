@@ -1,5 +1,5 @@
-"""Terraform with its provider for AWS, both unmodified, makes examples/terraform/ on a cluster. A plan after it without
-a change is the check that documents are as AWS's."""
+"""Terraform with its provider for AWS, both unmodified, creates examples/terraform/ on a cluster. A plan after it
+without a change is the check that documents are as AWS's."""
 
 import json
 import os
@@ -18,7 +18,7 @@ MEMBERS = ROOT / "tests" / "sdk" / "terraform" / "members.tf"
 APIS = ROOT / "tests" / "sdk" / "terraform" / "apis.tf"
 WATCHED = ROOT / "tests" / "sdk" / "terraform" / "watched.tf"
 STORAGE = ROOT / "tests" / "sdk" / "terraform" / "storage.tf"
-# A folder as `terraform providers mirror` makes it: the provider is too large to be fetched for a test.
+# A folder as `terraform providers mirror` creates it: the provider is too large to be fetched for a test.
 MIRROR = pathlib.Path(os.environ.get("HEARTH_TERRAFORM_MIRROR", "/opt/tf-plugins"))
 SECONDS = 600
 
@@ -102,8 +102,8 @@ def terraform(cluster, services, tmp_path):
 
 
 def opened(url):
-    with urllib.request.urlopen(url, timeout=60) as answer:
-        return json.loads(answer.read())
+    with urllib.request.urlopen(url, timeout=60) as response:
+        return json.loads(response.read())
 
 
 def messages(cluster, group, pattern):
@@ -138,7 +138,7 @@ def test_members_can_be_set_and_removed(terraform):
         terraform.is_settled()
 
 
-def test_the_example_is_made_changed_taken_over_and_destroyed(cluster, services, terraform):
+def test_the_example_is_created_changed_taken_over_and_destroyed(cluster, services, terraform):
     client = cluster.client()
     terraform.apply()
     terraform.is_settled()
@@ -159,7 +159,7 @@ def test_the_example_is_made_changed_taken_over_and_destroyed(cluster, services,
     assert invoke(client, "hello", {}, Qualifier="live")[1] == second
     until(lambda: opened(url) == second, "the URL has the new version")
 
-    # A function that Terraform does not know is taken over: it asks again only for what no answer of AWS tells.
+    # A function that Terraform does not know is taken over: it asks again only for what no response of AWS tells.
     function = "aws_lambda_function.function"
     terraform("state", "rm", function)
     (terraform.directory / "import.tf").write_text(f'import {{\n  to = {function}\n  id = "hello"\n}}\n')
@@ -175,7 +175,7 @@ def test_the_example_is_made_changed_taken_over_and_destroyed(cluster, services,
     assert left(cluster, "hello") == []
 
 
-def test_apis_and_a_stack_are_made_changed_and_destroyed(terraform):
+def test_apis_and_a_stack_are_created_changed_and_destroyed(terraform):
     (terraform.directory / "main.tf").write_text(APIS.read_text())
     (terraform.directory / "queue.tf").unlink()
     for greeting in "hello", "hola":
@@ -214,7 +214,7 @@ def test_alarms_watch_a_function_in_a_vpc(cluster, terraform):
     assert (alarms(), left(cluster, "watched")) == ([], [])
 
 
-def test_a_bucket_and_a_table_of_hearth_up_are_as_they_were_made(services, tmp_path):
+def test_a_bucket_and_a_table_of_hearth_up_are_as_they_were_created(services, tmp_path):
     cluster = Cluster(tmp_path / "cluster").start()
     try:
         terraform = Terraform(cluster, services, tmp_path)

@@ -29,7 +29,7 @@ const handler = new lambda.Function(stack, "Hello", {
 });
 new apigateway.LambdaRestApi(stack, "Api", { handler });
 """
-# Both constructs bring functions of CDK, which answer over HTTPS alone.
+# Both constructs bring functions of CDK, which respond over HTTPS alone.
 CDK_CUSTOM = """
 const cdk = require("aws-cdk-lib");
 const s3 = require("aws-cdk-lib/aws-s3");
@@ -134,8 +134,8 @@ class Project:
         """Asks an API by its own name. AWS's names lead elsewhere, so the request goes to the cluster."""
         host, _, path = url.removeprefix("https://").partition("/")
         request = urllib.request.Request(f"{self.cluster.info['endpoint']}/{path}", headers={"Host": host})
-        with urllib.request.urlopen(request, timeout=60) as answer:
-            return answer.read().decode()
+        with urllib.request.urlopen(request, timeout=60) as response:
+            return response.read().decode()
 
     def answers(self, url, text):
         until(lambda: text in self.get(url), f"{url} answers {text}")

@@ -85,8 +85,8 @@ def receive(sqs, url, what):
 
 
 def check_signature(message):
-    with urllib.request.urlopen(message["SigningCertURL"]) as answer:
-        certificate = x509.load_pem_x509_certificate(answer.read())
+    with urllib.request.urlopen(message["SigningCertURL"]) as response:
+        certificate = x509.load_pem_x509_certificate(response.read())
     names = ["Message", "MessageId", "Subject", "SubscribeURL", "Timestamp", "Token", "TopicArn", "Type"]
     signed = "".join(f"{name}\n{message[name]}\n" for name in names if name in message)
     signature = base64.b64decode(message["Signature"])
@@ -117,8 +117,8 @@ def test_a_message_reaches_a_function_a_queue_and_a_web_server(cluster, sqs, web
     kind, asked = got.get(timeout=30)
     assert kind == "SubscriptionConfirmation"
     check_signature(asked)
-    with urllib.request.urlopen(asked["SubscribeURL"]) as answer:
-        assert "ConfirmSubscriptionResult" in answer.read().decode()
+    with urllib.request.urlopen(asked["SubscribeURL"]) as response:
+        assert "ConfirmSubscriptionResult" in response.read().decode()
 
     for size in (1, 7):
         attributes = {"size": {"DataType": "Number", "StringValue": str(size)}}

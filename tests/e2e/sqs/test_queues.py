@@ -106,8 +106,8 @@ def test_older_clients_speak_the_query_protocol(cluster, sqs):
         SigV4Auth(Credentials(info["access_key_id"], info["secret_access_key"]), "sqs", info["region"]).add_auth(
             request
         )
-        answer = URLLib3Session().send(request.prepare())
-        return answer.status_code, answer.text
+        response = URLLib3Session().send(request.prepare())
+        return response.status_code, response.text
 
     attribute = (
         "MessageAttribute.1.Name=a&MessageAttribute.1.Value.DataType=String&MessageAttribute.1.Value.StringValue=v"

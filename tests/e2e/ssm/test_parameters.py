@@ -32,18 +32,18 @@ def path(ssm):
 def refused(call, **arguments):
     with pytest.raises(botocore.exceptions.ClientError) as error:
         call(**arguments)
-    answer = error.value.response
-    return answer["Error"]["Code"], answer["ResponseMetadata"]["HTTPStatusCode"], answer["Error"]["Message"]
+    response = error.value.response
+    return response["Error"]["Code"], response["ResponseMetadata"]["HTTPStatusCode"], response["Error"]["Message"]
 
 
 def value(ssm, name):
     return ssm.get_parameter(Name=name, WithDecryption=True)["Parameter"]["Value"]
 
 
-def test_a_parameter_has_the_answers_of_aws(ssm, path):
+def test_a_parameter_has_the_responses_of_aws(ssm, path):
     name = f"{path}/host"
-    answer = ssm.put_parameter(Name=name, Value="db.local", Type="String", Description="the database")
-    assert (answer["Version"], answer["Tier"]) == (1, "Standard")
+    response = ssm.put_parameter(Name=name, Value="db.local", Type="String", Description="the database")
+    assert (response["Version"], response["Tier"]) == (1, "Standard")
     parameter = ssm.get_parameter(Name=name)["Parameter"]
     assert parameter.pop("LastModifiedDate").year >= 2024
     assert parameter == {
@@ -77,8 +77,8 @@ def test_a_secret_needs_decryption(ssm, path):
 def test_versions_and_labels(ssm, path):
     name = f"{path}/flag"
     for number in (1, 2, 3):
-        answer = ssm.put_parameter(Name=name, Value=f"v{number}", Type="String", Overwrite=True)
-        assert answer["Version"] == number
+        response = ssm.put_parameter(Name=name, Value=f"v{number}", Type="String", Overwrite=True)
+        assert response["Version"] == number
     ssm.label_parameter_version(Name=name, ParameterVersion=2, Labels=["live"])
     assert [value(ssm, f"{name}{selector}") for selector in ("", ":1", ":live")] == ["v3", "v1", "v2"]
     pages = ssm.get_paginator("get_parameter_history").paginate(Name=name, PaginationConfig={"PageSize": 2})

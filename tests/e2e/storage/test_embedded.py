@@ -35,8 +35,8 @@ def code(call, **members):
     """The error of a call: its code and the status."""
     with pytest.raises(ClientError) as caught:
         call(**members)
-    answer = caught.value.response
-    return answer["Error"]["Code"], answer["ResponseMetadata"]["HTTPStatusCode"]
+    response = caught.value.response
+    return response["Error"]["Code"], response["ResponseMetadata"]["HTTPStatusCode"]
 
 
 def make(s3, name):
@@ -112,8 +112,8 @@ def test_a_large_object_is_sent_in_parts_and_read_by_a_presigned_url(cluster, s3
     s3.upload_file(str(tmp_path / "sent"), "large", "dir/object", Config=config)
     assert s3.head_object(Bucket="large", Key="dir/object")["ETag"].endswith('-7"')
     url = s3.generate_presigned_url("get_object", {"Bucket": "large", "Key": "dir/object"}, ExpiresIn=60)
-    with urllib.request.urlopen(url) as answer:
-        assert answer.read() == content
+    with urllib.request.urlopen(url) as response:
+        assert response.read() == content
     url = s3.generate_presigned_url("put_object", {"Bucket": "large", "Key": "put"}, ExpiresIn=60)
     urllib.request.urlopen(urllib.request.Request(url, data=b"by URL", method="PUT")).close()
     assert s3.get_object(Bucket="large", Key="put")["Body"].read() == b"by URL"
@@ -147,8 +147,8 @@ def test_a_page_may_send_what_the_rules_of_the_bucket_allow(s3):
     def send(method, origin, **headers):
         request = urllib.request.Request(url, method=method, headers={"Origin": origin, **headers})
         try:
-            with urllib.request.urlopen(request) as answer:
-                return answer.status, answer.headers["Access-Control-Allow-Origin"]
+            with urllib.request.urlopen(request) as response:
+                return response.status, response.headers["Access-Control-Allow-Origin"]
         except urllib.error.HTTPError as error:
             return error.code, error.headers["Access-Control-Allow-Origin"]
 

@@ -100,7 +100,7 @@ def test_a_queue_gets_a_test_event_and_then_the_events(cluster, s3):
     assert received()[0]["Event"] == "s3:TestEvent"
     s3.put_object(Bucket="queued", Key="a.bin", Body=b"")
     s3.put_object(Bucket="queued", Key="a.txt", Body=b"text")
-    # The client has its answer, so the event is in the queue.
+    # The client has its response, so the event is in the queue.
     assert [event["Records"][0]["s3"]["object"]["key"] for event in received()] == ["a.txt"]
 
     # A server outside reports a write that did not come through the cluster.
