@@ -54,6 +54,9 @@ def change(chance, template, number):
             resources[f"Added{number}"] = resource(case.kind, **case.base)
         return
     excluded = FIXED + (OF_DOCUMENTS if {"Body", "BodyS3Location"} & set(properties) else [])
+    if any(declared["Type"] == "AWS::Lambda::EventSourceMapping" for declared in resources.values()):
+        # As on AWS, a new mapping needs a role that may read its source.
+        excluded += ["ManagedPolicyArns", "Policies"]
     names = [
         name
         for name, values in case.values.items()

@@ -364,7 +364,7 @@ impl OperationRun<'_> {
             ResourceAction::Update(changed) => (change.resource.physical.as_ref(), changed.clone()),
             _ => (None, BTreeSet::new()),
         };
-        let job = ResourceJob {
+        let mut job = ResourceJob {
             cx,
             stack: &self.facts,
             logical_id: &change.name,
@@ -381,7 +381,16 @@ impl OperationRun<'_> {
             Some(_) => import::adopt,
             None => reconcile,
         };
-        let result = self.attempt(&job, act).await;
+        let mut result = self.attempt(&job, act).await;
+        if result.is_err() && self.operation.is_rollback && before.is_some() {
+            // A service that rejected a property for this kind of resource also rejects its reset.
+            let redundant = change.kind.redundant_resets(&job).await;
+            if !redundant.is_empty() {
+                job.changed.retain(|name| !redundant.contains(name));
+                job.properties.retain(|name, _| !redundant.contains(name));
+                result = self.attempt(&job, act).await;
+            }
+        }
         let Some(mut begun) = job.take_partial().filter(|_| result.is_err()) else {
             return result;
         };

@@ -198,6 +198,11 @@ pub(super) async fn update_table(job: &ResourceJob<'_>) -> Result<PhysicalResour
     let name = job.id();
     let current = Value::Object(active_table(job, name).await?);
     let desired = Value::Object(table_input(job, name));
+    let has_limits = desired["OnDemandThroughput"].is_object();
+    if has_limits && desired["BillingMode"] != "PAY_PER_REQUEST" && !job.stack.is_rollback {
+        let text = "OnDemandThroughput cannot be specified when table BillingMode is PROVISIONED.";
+        return Err(CallError::new("ValidationException", text, 400));
+    }
     let (deletions, creations) = index_changes(job, &current, &desired)?;
     let changes = deletions.into_iter();
     let changes = changes.chain(capacity_change(job, &current, &desired));

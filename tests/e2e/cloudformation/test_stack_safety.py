@@ -1,6 +1,7 @@
 """Updates from public bug reports that lost data or left wrong state. `test_stack_updates.py` has the generated
 cases."""
 
+import copy
 import json
 
 import pytest
@@ -472,3 +473,40 @@ def test_drift_results_hide_what_is_derived_from_secrets(api, stack, name):
     found = {one["PropertyPath"].split("/")[-1]: one["ActualValue"] for one in stack.drift()["F"][1]}
     assert found == {"Part": "****", "Plain": "1.1"}
     assert "hunter" not in str(api("cloudformation").describe_stack_resource_drifts(StackName=name))
+
+
+def consumer(source, **more):
+    mapping = resource("Lambda::EventSourceMapping", FunctionName=ref("F"), EventSourceArn=att("S"), **more)
+    statement = {"PolicyName": "read", "PolicyDocument": allow("*")}
+    role = resource("IAM::Role", AssumeRolePolicyDocument=trust("lambda"), Policies=[statement])
+    return of(S=source, Role=role, F=returning(1, Role=att("Role")), R=mapping)
+
+
+PROVISIONED = {**TABLE, "BillingMode": "PROVISIONED", "ProvisionedThroughput": capacity(1)}
+
+
+@pytest.mark.parametrize(
+    "template, name_of_property, value",
+    [
+        (consumer(resource("SQS::Queue")), "MaximumRetryAttempts", 1),
+        (
+            consumer(resource("Kinesis::Stream", ShardCount=1), StartingPosition="LATEST"),
+            "ScalingConfig",
+            {"MaximumConcurrency": 2},
+        ),
+        (of(R=resource("SQS::Queue")), "FifoThroughputLimit", "perQueue"),
+        (of(R=resource("DynamoDB::Table", **PROVISIONED)), "OnDemandThroughput", {"MaxReadRequestUnits": 5}),
+    ],
+)
+def test_a_property_for_another_kind_of_resource_is_rolled_back(stack, template, name_of_property, value):
+    stack.expect(template, CREATED)
+    changed = copy.deepcopy(template)
+    changed["Resources"]["R"].setdefault("Properties", {})[name_of_property] = value
+    stack.expect(changed, ROLLED_BACK)
+    assert stack.drift() == {}
+
+
+def test_a_new_table_needs_valid_tags(stack):
+    table = resource("DynamoDB::Table", **TABLE, Tags=[{"Key": "k" * 129, "Value": "v"}])
+    stack.expect(of(T=table), "ROLLBACK_COMPLETE")
+    assert "Tag key must be" in stack.failures()[0]

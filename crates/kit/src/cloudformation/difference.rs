@@ -236,16 +236,34 @@ impl ResourceType {
             let is_map = self.schema.has_tag_map || expected["Tags"].is_object();
             expected["Tags"] = as_tags(&job.tag_map(), is_map);
         }
-        let lists = [
-            &self.schema.write_only,
-            &self.rules.ignored,
-            &self.rules.unreported,
-        ];
-        lists
-            .into_iter()
-            .flatten()
+        self.unreported_paths()
             .for_each(|path| remove_path(&mut expected, path));
         expected
+    }
+
+    fn unreported_paths(&self) -> impl Iterator<Item = &String> {
+        let write_only = self.schema.write_only.iter();
+        write_only
+            .chain(&self.rules.ignored)
+            .chain(&self.rules.unreported)
+    }
+
+    /// Returns the properties that an update would reset although the resource does not have them.
+    /// The result is empty if the resource cannot be read.
+    pub async fn redundant_resets(&self, job: &ResourceJob<'_>) -> Vec<String> {
+        let actual = self.actual_state(job).await.ok().flatten();
+        let Some(actual) = actual.filter(|_| self.is_readable()) else {
+            return Vec::new();
+        };
+        let is_reported = |name: &str| self.unreported_paths().all(|path| path != name);
+        let removed = job
+            .changed
+            .iter()
+            .filter(|name| !job.given.contains_key(*name));
+        removed
+            .filter(|name| is_reported(name) && actual[name.as_str()].is_null())
+            .cloned()
+            .collect()
     }
 
     /// Reads the resource of a job, which is the one that its properties name if it has none yet.

@@ -13,6 +13,14 @@ const WARM: (u64, u64) = (12_000, 4_000);
 
 /// Creates a table.
 pub(super) fn create(database: &Database, input: CreateTableRequest) -> Result<Value> {
+    // dynoxide checks the limits of tags only in `TagResource`.
+    for tag in input.tags.iter().flatten() {
+        if !(1..=128).contains(&tag.key.chars().count()) || tag.value.chars().count() > 256 {
+            let text = "One or more parameter values were invalid: Tag key must be between 1 and \
+                        128 characters, and tag value between 0 and 256 characters";
+            return Err(DynoxideError::ValidationException(text.to_owned()));
+        }
+    }
     let mut response = written(&database.create_table(input)?)?;
     let is_protected = &mut response["TableDescription"]["DeletionProtectionEnabled"];
     if is_protected.is_null() {
