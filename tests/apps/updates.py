@@ -57,6 +57,9 @@ def change(chance, template, number):
     if any(declared["Type"] == "AWS::Lambda::EventSourceMapping" for declared in resources.values()):
         # As on AWS, a new mapping needs a role that may read its source.
         excluded += ["ManagedPolicyArns", "Policies"]
+    if "RedrivePolicy" in json.dumps(resources):
+        # As on AWS, a queue cannot get its redrive policy back after its dead-letter queue has denied it.
+        excluded += ["RedriveAllowPolicy"]
     names = [
         name
         for name, values in case.values.items()

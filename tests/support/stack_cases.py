@@ -345,7 +345,7 @@ def read_topic(api, id, _):
         (one["Protocol"], one["Endpoint"]) for one in calls.list_subscriptions_by_topic(TopicArn=id)["Subscriptions"]
     ]
     attributes = {**calls.get_topic_attributes(TopicArn=id)["Attributes"], "SubscriptionsDeleted": None}
-    return attributes, subscriptions, calls.list_tags_for_resource(ResourceArn=id)
+    return attributes, sorted(subscriptions), calls.list_tags_for_resource(ResourceArn=id)
 
 
 def key(name):

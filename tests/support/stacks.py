@@ -60,11 +60,17 @@ class Stack:
 
     def deploy(self, template):
         call = self.calls.update_stack if self.id else self.calls.create_stack
-        self.id = call(
-            StackName=self.name,
-            TemplateBody=json.dumps(template),
-            Capabilities=["CAPABILITY_NAMED_IAM", "CAPABILITY_AUTO_EXPAND"],
-        )["StackId"]
+        try:
+            self.id = call(
+                StackName=self.name,
+                TemplateBody=json.dumps(template),
+                Capabilities=["CAPABILITY_NAMED_IAM", "CAPABILITY_AUTO_EXPAND"],
+            )["StackId"]
+        except self.calls.exceptions.AlreadyExistsException as error:
+            # The SDK repeats a request whose response was lost with a killed gateway.
+            if not error.response["ResponseMetadata"]["RetryAttempts"]:
+                raise
+            self.id = self.calls.describe_stacks(StackName=self.name)["Stacks"][0]["StackId"]
         return self.settled()
 
     def delete(self):

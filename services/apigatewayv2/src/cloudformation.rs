@@ -146,6 +146,19 @@ const TYPES: &[ResourceHandlers] = &[
     ),
 ];
 
+/// Resets the removed properties that an import would leave in effect.
+async fn reset_overrides(job: &ResourceJob<'_>) -> Result<(), CallError> {
+    if job.is_removed("DisableExecuteApiEndpoint") {
+        let input = json!({ "ApiId": job.id(), "DisableExecuteApiEndpoint": false });
+        job.call(SERVICE, "UpdateApi", input).await?;
+    }
+    if job.is_removed("CorsConfiguration") {
+        let api = json!({ "ApiId": job.id() });
+        job.remove(SERVICE, "DeleteCorsConfiguration", api).await?;
+    }
+    Ok(())
+}
+
 /// Creates or updates an API. One with an OpenAPI document is imported.
 async fn api(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let mut input = job.properties.clone();
@@ -154,10 +167,9 @@ async fn api(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let reply = match (body, job.before) {
         (Some(body), before) => {
             let mut import = json!({ "Body": body, "Basepath": job.property("BasePath"), "FailOnWarnings": job.property("FailOnWarnings") });
-            if before.is_some() {
-                import["ApiId"] = job.id().into();
-            }
             let operation = if before.is_some() {
+                import["ApiId"] = job.id().into();
+                reset_overrides(job).await?;
                 "ReimportApi"
             } else {
                 "ImportApi"

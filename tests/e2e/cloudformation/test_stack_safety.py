@@ -510,3 +510,13 @@ def test_a_new_table_needs_valid_tags(stack):
     table = resource("DynamoDB::Table", **TABLE, Tags=[{"Key": "k" * 129, "Value": "v"}])
     stack.expect(of(T=table), "ROLLBACK_COMPLETE")
     assert "Tag key must be" in stack.failures()[0]
+
+
+def test_an_imported_api_loses_the_settings_that_its_template_removes(api, stack):
+    cors = {"AllowOrigins": ["https://example.com"]}
+    for more, status in (({"DisableExecuteApiEndpoint": True, "CorsConfiguration": cors}, CREATED), ({}, UPDATED)):
+        stack.expect(of(A=resource("ApiGatewayV2::Api", Body=openapi("/a"), **more)), status)
+        found = api("apigatewayv2").get_api(ApiId=stack.ids()["A"])
+        assert {
+            name: found[name] for name in ("DisableExecuteApiEndpoint", "CorsConfiguration") if found.get(name)
+        } == more
