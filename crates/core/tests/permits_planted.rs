@@ -1,6 +1,6 @@
 //! The permits simulation with bugs planted inside the product's own code (`hearth_core::planted`).
 //! `permits_simulation` breaks the rules from outside. This test needs the feature `planted-bugs`,
-//! and `make sim-mutants` runs it.
+//! and `make sim NAME=mutants` runs it.
 
 #![cfg(feature = "planted-bugs")]
 #![expect(

@@ -1,5 +1,5 @@
 //! Tests with a scripted registry on loopback that rejects requests, lies, redirects and fails.
-//! `tests/e2e/test_images.py` uses real registries.
+//! `tests/e2e/lambda/test_images.py` uses real registries.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,4 @@
-//! `make bench-control`: the control plane at the scale of a data center. Three real controllers
+//! `make bench NAME=control`: the control plane at the scale of a data center. Three real controllers
 //! and a real gateway run as one process each. One more process has all simulated workers (the real
 //! role with a fake sandbox driver). All of them talk over loopback.
 //!

@@ -158,7 +158,10 @@ impl Nodes {
     ) -> anyhow::Result<u32> {
         let hearth = build_dir()?.join("hearth");
         if !hearth.exists() {
-            bail!("{} is missing: run `make bench-control`", hearth.display());
+            bail!(
+                "{} is missing: run `make bench NAME=control`",
+                hearth.display()
+            );
         }
         let file = dir.join(format!("{role}-{id}.toml"));
         let text = toml::to_string(options).context("encoding options")?;

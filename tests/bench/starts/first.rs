@@ -17,7 +17,7 @@ use super::{Row, median, ms};
 /// The number of rounds of `make bench`.
 const ROUNDS: usize = 21;
 
-/// The number of rounds of `make bench-cold`.
+/// The number of rounds of `make bench NAME=cold`.
 const MANY_ROUNDS: usize = 15;
 
 /// The pause between starts. Starts are sporadic, so the prepared pool is full again before the
@@ -55,7 +55,7 @@ pub(crate) async fn measure(cluster: &RunningCluster) -> anyhow::Result<Vec<Cold
 /// The environment variables of a function.
 type Environment = [(&'static str, &'static str)];
 
-/// Measures the rows of `make bench-cold`: the rows in `only`, or all rows if `only` is empty. A
+/// Measures the rows of `make bench NAME=cold`: the rows in `only`, or all rows if `only` is empty. A
 /// function with a variable that the runtime reads at its start does not come from a stem.
 pub(crate) async fn rows(cluster: &RunningCluster, only: &[String]) -> anyhow::Result<Vec<Row>> {
     let python_miss = [("AWS_LAMBDA_LOG_LEVEL", "INFO")];

@@ -1,4 +1,4 @@
-//! `make bench-cold`: the cost of starts, each number next to its baseline in the same run. The
+//! `make bench NAME=cold`: the cost of starts, each number next to its baseline in the same run. The
 //! bench prints a table, and writes JSON and a chart under `target/bench/`.
 //!
 //! [`first`] measures as a client of a gateway. [`sandbox`] and [`memory`] drive the native driver

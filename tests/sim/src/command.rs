@@ -191,7 +191,7 @@ fn run_parallel(
 }
 
 fn repeat(seed: u64) -> String {
-    format!("repeat with: make sim-one SEED={seed}")
+    format!("repeat with: make sim NAME=one SEED={seed}")
 }
 
 fn many(from: u64, count: u64, jobs: u64) -> ExitCode {

@@ -7,7 +7,7 @@ use futures::{Stream, StreamExt as _};
 
 /// A stream that lets all other ready tasks run before it yields its first message after a pause.
 /// Their messages are then sent in the same write. No timer is used, so a node without other work
-/// sends at once. `make bench-compare` measures the gain.
+/// sends at once. `make bench NAME=compare` measures the gain.
 #[derive(Debug)]
 pub struct BatchingStream<S: Stream> {
     inner: S,

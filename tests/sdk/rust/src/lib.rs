@@ -88,10 +88,10 @@ impl Intercept for Attempts {
 }
 
 pub fn variable(name: &str) -> String {
-    std::env::var(name).unwrap_or_else(|_| panic!("{name}, which tests/e2e/test_sdks.py sets"))
+    std::env::var(name).unwrap_or_else(|_| panic!("{name}, which tests/e2e/sdks/test_sdks.py sets"))
 }
 
-/// Returns the package NAME.zip, which tests/e2e/test_sdks.py wrote.
+/// Returns the package NAME.zip, which tests/e2e/sdks/test_sdks.py wrote.
 pub fn packaged(name: &str) -> Blob {
     let path = format!("{}/{name}.zip", variable("HEARTH_SDK_ZIPS"));
     Blob::new(std::fs::read(&path).unwrap_or_else(|error| panic!("{path}: {error}")))
