@@ -55,8 +55,8 @@ def change(chance, template, number):
         return
     excluded = FIXED + (OF_DOCUMENTS if {"Body", "BodyS3Location"} & set(properties) else [])
     if any(declared["Type"] == "AWS::Lambda::EventSourceMapping" for declared in resources.values()):
-        # As on AWS, a new mapping needs a role that may read its source.
-        excluded += ["ManagedPolicyArns", "Policies"]
+        # A new mapping needs a role that may read its source, and use the key of a stream.
+        excluded += ["ManagedPolicyArns", "Policies", "StreamEncryption"]
     if "RedrivePolicy" in json.dumps(resources):
         # As on AWS, a queue cannot get its redrive policy back after its dead-letter queue has denied it.
         excluded += ["RedriveAllowPolicy"]

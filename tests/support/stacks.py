@@ -66,9 +66,10 @@ class Stack:
                 TemplateBody=json.dumps(template),
                 Capabilities=["CAPABILITY_NAMED_IAM", "CAPABILITY_AUTO_EXPAND"],
             )["StackId"]
-        except self.calls.exceptions.AlreadyExistsException as error:
+        except self.calls.exceptions.ClientError as error:
             # The SDK repeats a request whose response was lost with a killed gateway.
-            if not error.response["ResponseMetadata"]["RetryAttempts"]:
+            is_started = any(text in str(error) for text in ("already exists", "_IN_PROGRESS state", "No updates are"))
+            if not (is_started and error.response["ResponseMetadata"]["RetryAttempts"]):
                 raise
             self.id = self.calls.describe_stacks(StackName=self.name)["Stacks"][0]["StackId"]
         return self.settled()
