@@ -331,7 +331,8 @@ def test_an_integration_reaches_an_api_of_the_cluster_but_not_forever(http):
         http.update_integration(
             ApiId=inner["ApiId"], IntegrationId=integration["IntegrationId"], IntegrationUri=outer["ApiEndpoint"]
         )
-        assert ask(outer["ApiEndpoint"], "/").status == 500
+        # Each hop adds to the headers, so the loop ends at their size limit.
+        assert ask(outer["ApiEndpoint"], "/").status == 431
 
 
 def test_a_custom_domain_captures_no_request_to_the_cluster(cluster, rest, http, function, name):

@@ -353,7 +353,7 @@ def test_code_is_read_from_a_bucket(services, client, name):
         ),
         (
             {"S3Bucket": "here", "S3Key": "../a"},
-            "S3 Error Code: NoSuchKey. S3 Error Message: The specified key does not exist.",
+            "S3 Error Message: A key with '.' or '..' between slashes cannot be sent to an external server.",
         ),
         ({"S3Bucket": "here"}, "Please provide a source for function code."),
     ],

@@ -480,7 +480,23 @@ def test_a_customer_managed_key_controls_the_access_to_the_data(cluster):
         )
 
 
+def test_a_key_cannot_be_bypassed_by_lambda_or_by_ending_the_encryption(cluster):
+    key = cluster.client(service="kms").create_key()["KeyMetadata"]["Arn"]
+    code = {"S3Bucket": "code-keyed", "S3Key": "layer.zip"}
+    bucket(cluster, "code-keyed").put_object(
+        Bucket="code-keyed", Key="layer.zip", Body=zipped({"a.py": ""}), ServerSideEncryption="aws:kms", SSEKMSKeyId=key
+    )
+    encryption = {"StreamName": "still-keyed", "EncryptionType": "KMS", "KeyId": key}
+    cluster.client(service="kinesis").create_stream(StreamName="still-keyed", ShardCount=1)
+    cluster.client(service="kinesis").start_stream_encryption(**encryption)
+    client = user(cluster, "keyless-publisher", allow(["kinesis:*", "lambda:*", "s3:*"]))
+    assert error(client("lambda").publish_layer_version, LayerName="keyed", Content=code) == "AccessDeniedException"
+    assert error(client("kinesis").stop_stream_encryption, **encryption) == "KMSAccessDeniedException"
+    cluster.client().publish_layer_version(LayerName="keyed", Content=code)
+
+
 def test_no_expression_and_no_crash_of_the_storage_ends_the_cluster(cluster):
+    """This test is the last one, because it kills the cluster of this module."""
     table(cluster, "limits")
     db, pid = cluster.client(service="dynamodb"), cluster.storage_pid()
     scan = {"TableName": "limits", "ExpressionAttributeValues": {":v": ALICE["id"]}}
@@ -499,18 +515,3 @@ def test_no_expression_and_no_crash_of_the_storage_ends_the_cluster(cluster):
     pid = cluster.storage_pid()
     cluster.kill_everything()
     until(lambda: not alive(pid), "the storage exits with its parent")
-
-
-def test_a_key_cannot_be_bypassed_by_lambda_or_by_ending_the_encryption(cluster):
-    key = cluster.client(service="kms").create_key()["KeyMetadata"]["Arn"]
-    code = {"S3Bucket": "code-keyed", "S3Key": "layer.zip"}
-    bucket(cluster, "code-keyed").put_object(
-        Bucket="code-keyed", Key="layer.zip", Body=zipped({"a.py": ""}), ServerSideEncryption="aws:kms", SSEKMSKeyId=key
-    )
-    encryption = {"StreamName": "still-keyed", "EncryptionType": "KMS", "KeyId": key}
-    cluster.client(service="kinesis").create_stream(StreamName="still-keyed", ShardCount=1)
-    cluster.client(service="kinesis").start_stream_encryption(**encryption)
-    client = user(cluster, "keyless", allow(["kinesis:*", "lambda:*", "s3:*"]))
-    assert error(client("lambda").publish_layer_version, LayerName="keyed", Content=code) == "AccessDeniedException"
-    assert error(client("kinesis").stop_stream_encryption, **encryption) == "KMSAccessDeniedException"
-    cluster.client().publish_layer_version(LayerName="keyed", Content=code)
