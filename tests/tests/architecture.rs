@@ -239,7 +239,7 @@ mod architecture {
     fn the_replicated_state_imports_only_std_serde_and_core() {
         let mut files = sources("controller/src/state");
         // These files are compiled only for tests.
-        files.retain(|path, _| !path.ends_with("/tests.rs") && !path.ends_with("/properties.rs"));
+        files.retain(|path, _| !path.contains("/tests/"));
         // A path may start with a module of the folder.
         let is_own = |path: &str| {
             path.split_once("::").is_some_and(|(module, _)| {

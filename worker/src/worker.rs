@@ -453,9 +453,4 @@ impl Worker {
 }
 
 #[cfg(test)]
-#[path = "cluster_tests.rs"]
-mod cluster_tests;
-
-#[cfg(test)]
-#[path = "worker_tests.rs"]
 pub(crate) mod tests;

@@ -87,7 +87,7 @@ mod tests {
     use hearth_core::store::{DocumentContent, JsonBody, Key, TransactionCheck};
 
     use super::*;
-    use crate::state::dependents_tests::{arn, create_on};
+    use crate::state::tests::providers::{arn, create_on};
     use crate::state::tests::{account, configured, create, error, function};
 
     fn key(name: &str) -> Key {

@@ -10,9 +10,9 @@ use hearth_core::store::{
 };
 
 use super::command::{ClusterRole, Command, SettleOutcome};
-use super::dependents_tests::{arn, create_on};
+use super::tests::providers::{arn, create_on};
+use super::tests::versions::{alias_to, change, published};
 use super::tests::{account, create, history, name, settle, update_code, update_timeout};
-use super::versions_tests::{alias_to, change, published};
 
 fn documents(name: &str, checks: Vec<TransactionCheck>) -> Transaction {
     Transaction {

@@ -4,25 +4,15 @@
 
 pub mod accounts;
 mod attached;
-#[cfg(test)]
-mod attached_tests;
 pub mod command;
 mod dependents;
-#[cfg(test)]
-mod dependents_tests;
 mod documents;
 pub mod functions;
 #[cfg(test)]
 pub(crate) mod golden_log;
 pub mod grants;
-#[cfg(test)]
-mod images_tests;
-#[cfg(test)]
-mod limits_tests;
 pub mod nodes;
 pub mod once;
-#[cfg(test)]
-mod properties;
 mod provisioned;
 mod published;
 pub mod reply;
@@ -31,8 +21,6 @@ pub mod snapshot;
 pub(crate) mod tests;
 pub mod tokens;
 mod unsettled;
-#[cfg(test)]
-mod versions_tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 

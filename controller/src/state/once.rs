@@ -130,8 +130,8 @@ mod tests {
     use super::*;
     use crate::state::command::Command;
     use crate::state::command::SettleOutcome;
+    use crate::state::tests::versions::{change, published};
     use crate::state::tests::{create, function, history, settle, update_timeout};
-    use crate::state::versions_tests::{change, published};
 
     fn once(token: &str, command: Command) -> Command {
         Command::Once {

@@ -39,8 +39,6 @@ mod parameters;
 mod preview;
 mod record;
 pub mod requests;
-#[cfg(test)]
-mod resource_tests;
 mod run;
 mod scope;
 mod serverless;
@@ -54,8 +52,6 @@ mod templates;
 mod tests;
 mod text;
 mod types;
-#[cfg(test)]
-mod update_tests;
 mod work;
 
 use std::sync::LazyLock;

@@ -134,4 +134,258 @@ pub enum DocumentQuery {
 }
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const KIND: &str = "test/thing";
+
+    fn account(last: u8) -> AccountId {
+        format!("12345678901{last}").parse().unwrap()
+    }
+
+    fn content(text: &str) -> DocumentContent {
+        DocumentContent {
+            schema: 1,
+            tags: BTreeMap::new(),
+            body: JsonBody::from_value(&text).unwrap(),
+            secret: None,
+            blobs: Vec::new(),
+        }
+    }
+
+    fn write(name: &str, text: Option<&str>) -> DocumentWrite {
+        DocumentWrite {
+            key: Key::new(KIND, name),
+            content: text.map(content),
+        }
+    }
+
+    fn transaction(checks: Vec<TransactionCheck>, writes: Vec<DocumentWrite>) -> Transaction {
+        Transaction {
+            account: account(0),
+            checks,
+            writes,
+        }
+    }
+
+    /// Returns the names of a page, and whether there are more.
+    fn scanned(
+        documents: &Documents,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> (String, bool) {
+        let page = documents.query(
+            &account(0),
+            &DocumentQuery::Scan {
+                prefix: KeyPrefix::new(KIND, prefix),
+                after: after.map(str::to_owned),
+                limit,
+            },
+        );
+        let names: Vec<_> = page
+            .documents
+            .into_iter()
+            .map(|(key, _)| key.name)
+            .collect();
+        (names.join(" "), page.more)
+    }
+
+    #[test]
+    fn a_transaction_is_carried_out_whole_or_not_at_all() {
+        let mut documents = Documents::default();
+        let made = transaction(vec![], vec![write("a", Some("1")), write("b", Some("1"))]);
+        documents.transact(5, &made).unwrap();
+        let (a, b, c) = (
+            Key::new(KIND, "a"),
+            Key::new(KIND, "b"),
+            Key::new(KIND, "c"),
+        );
+        for (checks, expected) in [
+            (vec![TransactionCheck::Revision(a.clone(), 4)], Err(0)),
+            (
+                vec![
+                    TransactionCheck::Revision(a, 5),
+                    TransactionCheck::Absent(b),
+                ],
+                Err(1),
+            ),
+            (vec![TransactionCheck::Revision(c.clone(), 5)], Err(0)),
+            (
+                vec![TransactionCheck::Empty(KeyPrefix::new(KIND, ""))],
+                Err(0),
+            ),
+            (
+                vec![TransactionCheck::Fewer(KeyPrefix::new(KIND, ""), 2)],
+                Err(0),
+            ),
+            (
+                vec![TransactionCheck::Fewer(KeyPrefix::new(KIND, ""), 0)],
+                Err(0),
+            ),
+            (
+                vec![
+                    TransactionCheck::Fewer(KeyPrefix::new(KIND, ""), 3),
+                    TransactionCheck::Empty(KeyPrefix::new(KIND, "ab")),
+                    TransactionCheck::Empty(KeyPrefix::new("test/other", "")),
+                    TransactionCheck::Absent(c),
+                ],
+                Ok(()),
+            ),
+        ] {
+            let mut after = documents.clone();
+            let writes = vec![write("a", None), write("c", Some("2"))];
+            let result = after.transact(6, &transaction(checks.clone(), writes));
+            assert_eq!(
+                result,
+                expected.map_err(|check| Conflict { check }),
+                "{checks:?}"
+            );
+            let names = if expected.is_ok() { "b c" } else { "a b" };
+            assert_eq!(scanned(&after, "", None, 9).0, names, "{checks:?}");
+        }
+    }
+
+    #[test]
+    fn accounts_see_their_own_documents_alone_and_leave_nothing_behind() {
+        let mut documents = Documents::default();
+        let mut other = transaction(vec![], vec![write("a", Some("x"))]);
+        other.account = account(1);
+        documents.transact(1, &other).unwrap();
+        assert_eq!(scanned(&documents, "", None, 9), (String::new(), false));
+        assert!(documents.get(&account(0), &Key::new(KIND, "a")).is_none());
+        other.writes = vec![write("a", None), write("never", None)];
+        documents.transact(2, &other).unwrap();
+        assert!(documents.is_empty());
+    }
+
+    #[test]
+    fn pages_follow_one_another_without_gaps() {
+        let mut documents = Documents::default();
+        let names = ["/a", "/a/b", "/a/c", "/b", "a"];
+        let writes = names.iter().map(|name| write(name, Some("x"))).collect();
+        documents.transact(1, &transaction(vec![], writes)).unwrap();
+        for (prefix, after, limit, expected) in [
+            ("", None, 9, ("/a /a/b /a/c /b a", false)),
+            ("", None, 2, ("/a /a/b", true)),
+            ("", Some("/a/b"), 2, ("/a/c /b", true)),
+            ("", Some("/b"), 2, ("a", false)),
+            ("/a/", None, 2, ("/a/b /a/c", false)),
+            ("/a/", Some("/a/b"), 2, ("/a/c", false)),
+            // A name that was deleted meanwhile, or one before the prefix.
+            ("/a/", Some("/a/bb"), 2, ("/a/c", false)),
+            ("/a/", Some("."), 1, ("/a/b", true)),
+            ("/c", None, 9, ("", false)),
+        ] {
+            let (names, more) = scanned(&documents, prefix, after, limit);
+            assert_eq!((names.as_str(), more), expected, "{prefix} after {after:?}");
+        }
+    }
+
+    #[test]
+    fn a_page_ends_before_it_is_too_large_and_has_at_least_one_document() {
+        let mut documents = Documents::default();
+        let large = "x".repeat(3 << 20);
+        for (revision, name) in (1..).zip(["a", "b"]) {
+            let writes = vec![write(name, Some(&large))];
+            documents
+                .transact(revision, &transaction(vec![], writes))
+                .unwrap();
+        }
+        assert_eq!(scanned(&documents, "", None, 9), ("a".to_owned(), true));
+        assert_eq!(
+            scanned(&documents, "", Some("a"), 9),
+            ("b".to_owned(), false)
+        );
+    }
+
+    #[test]
+    fn documents_survive_json_and_secrets_are_never_shown() {
+        let mut documents = Documents::default();
+        let mut secret = write("a", Some("\"quoted\" \u{e9}"));
+        if let Some(content) = &mut secret.content {
+            content.secret = Some(Secret::Sealed("hush".into()));
+        }
+        let made = transaction(vec![], vec![secret]);
+        assert!(!format!("{made:?}").contains("hush"));
+        let read: Transaction =
+            serde_json::from_slice(&serde_json::to_vec(&made).unwrap()).unwrap();
+        assert_eq!(read, made);
+        documents.transact(3, &made).unwrap();
+        let read = serde_json::from_slice(&serde_json::to_vec(&documents).unwrap()).unwrap();
+        assert_eq!(documents, read);
+        let found = documents.get(&account(0), &Key::new(KIND, "a")).unwrap();
+        let text: String = found.content.body.read().unwrap();
+        assert_eq!(text, "\"quoted\" \u{e9}");
+    }
+
+    /// Generates names of few letters, so that equal names are frequent.
+    fn name() -> impl Strategy<Value = String> {
+        "[ab]{1,2}"
+    }
+
+    fn check() -> impl Strategy<Value = TransactionCheck> {
+        prop_oneof![
+            (name(), 0_u64..9)
+                .prop_map(|(name, at)| TransactionCheck::Revision(Key::new(KIND, name), at)),
+            name().prop_map(|name| TransactionCheck::Absent(Key::new(KIND, name))),
+            name().prop_map(|name| TransactionCheck::Empty(KeyPrefix::new(KIND, name))),
+            (name(), 0_u32..3)
+                .prop_map(|(name, most)| TransactionCheck::Fewer(KeyPrefix::new(KIND, name), most)),
+        ]
+    }
+
+    /// Whether a check holds, found by inspecting each document.
+    fn holds(model: &BTreeMap<String, u64>, check: &TransactionCheck) -> bool {
+        let with = |prefix: &KeyPrefix| {
+            model
+                .keys()
+                .filter(|name| name.starts_with(&prefix.name))
+                .count()
+        };
+        match check {
+            TransactionCheck::Revision(key, revision) => model.get(&key.name) == Some(revision),
+            TransactionCheck::Absent(key) => !model.contains_key(&key.name),
+            TransactionCheck::Empty(prefix) => with(prefix) == 0,
+            TransactionCheck::Fewer(prefix, most) => with(prefix) < *most as usize,
+            TransactionCheck::Unused(_) => true,
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn behaves_like_a_plain_map(
+            steps in prop::collection::vec(
+                (prop::collection::vec(check(), 0..3), prop::collection::vec((name(), any::<bool>()), 0..3)),
+                0..9,
+            ),
+        ) {
+            let mut documents = Documents::default();
+            let mut model: BTreeMap<String, u64> = BTreeMap::new();
+            for (revision, (checks, writes)) in (1_u64..).zip(steps) {
+                let expected = checks.iter().position(|check| !holds(&model, check));
+                if expected.is_none() {
+                    for (name, exists) in &writes {
+                        if *exists {
+                            model.insert(name.clone(), revision);
+                        } else {
+                            model.remove(name);
+                        }
+                    }
+                }
+                let writes = writes.iter().map(|(name, exists)| write(name, exists.then_some("x"))).collect();
+                let result = documents.transact(revision, &transaction(checks, writes));
+                prop_assert_eq!(result.err().map(|conflict| conflict.check), expected);
+                let found: BTreeMap<String, u64> = documents
+                    .scan(&account(0), &KeyPrefix::new(KIND, ""), None)
+                    .map(|(name, document)| (name.clone(), document.revision))
+                    .collect();
+                prop_assert_eq!(&found, &model);
+            }
+        }
+    }
+}

@@ -25,8 +25,6 @@ mod refusal;
 mod reply;
 mod routes;
 mod schema;
-#[cfg(test)]
-mod tests;
 mod trial;
 mod usage;
 mod validate;
@@ -263,4 +261,505 @@ fn plain(status: StatusCode, message: &str, error: &'static str) -> Response<Byt
     );
     headers.insert("x-amzn-errortype", HeaderValue::from_static(error));
     response
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::IpAddr;
+    use std::sync::{Arc, Mutex};
+
+    use bytes::Bytes;
+    use hearth_kit::{Context, InMemoryPlatform, InvocationOutput, run};
+    use http::{Request, Response};
+    use serde_json::{Value, json};
+
+    use crate::tests::{call, merged, platform};
+
+    pub(super) const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function:f";
+
+    fn uri(function: &str) -> String {
+        format!(
+            "arn:aws:apigateway:us-east-1:lambda:path/2015-03-31/functions/{function}/invocations"
+        )
+    }
+
+    /// Imports a document and deploys it as the stage `dev`. Returns the API's id.
+    pub(super) fn deploy(cx: &Context, document: &Value) -> String {
+        let body = json!({ "body": document.to_string() });
+        let api = call(cx, "ImportRestApi", body);
+        let id = api["id"].as_str().unwrap().to_owned();
+        let variables = json!({ "v": "1" });
+        call(
+            cx,
+            "CreateDeployment",
+            json!({ "restApiId": id, "stageName": "dev", "variables": variables }),
+        );
+        id
+    }
+
+    /// Sends a request as the gateway does.
+    pub(super) fn send(
+        cx: &Context,
+        api: &str,
+        request: (&str, &str),
+        headers: &[(&str, &str)],
+        body: &str,
+    ) -> Response<Bytes> {
+        let (method, path) = request;
+        let host = format!("{api}.execute-api.localhost:9100");
+        let mut request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header("host", host);
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        let request = request.body(Bytes::from(body.to_owned())).unwrap();
+        let (parts, body) = request.into_parts();
+        let front = super::front();
+        assert_eq!(
+            (front.owner)(cx.platform.mirror(), &parts).as_ref(),
+            Some(cx.account())
+        );
+        let mut cx = cx.clone();
+        cx.caller.source = Some(IpAddr::from([10, 0, 0, 1]));
+        cx.asked.id = "req-1".to_owned();
+        run((front.serve)(&cx, Request::from_parts(parts, body)))
+    }
+
+    fn json_of(response: &Response<Bytes>) -> Value {
+        serde_json::from_slice(response.body()).unwrap()
+    }
+
+    /// Adds a function that returns its event as the body.
+    fn echo(memory: &InMemoryPlatform) {
+        memory.function(FUNCTION, |event| {
+            let event = String::from_utf8(event.to_vec()).unwrap();
+            let payload = json!({ "statusCode": 201, "headers": { "X-A": "b" }, "body": event });
+            InvocationOutput {
+                payload: payload.to_string().into(),
+                is_error: false,
+            }
+        });
+    }
+
+    /// Returns a document as SAM writes it.
+    pub(super) fn sam(paths: Value) -> Value {
+        json!({ "swagger": "2.0", "info": { "version": "1.0", "title": "app" }, "paths": paths })
+    }
+
+    pub(super) fn proxy() -> Value {
+        json!({
+            "x-amazon-apigateway-integration": { "type": "aws_proxy", "httpMethod": "POST", "uri": uri(FUNCTION) },
+            "responses": {},
+        })
+    }
+
+    /// The members are those that AWS sent to LocalStack's test.
+    #[test]
+    fn a_function_gets_the_event_of_aws() {
+        let (memory, cx) = platform();
+        echo(&memory);
+        let api = deploy(
+            &cx,
+            &sam(json!({ "/{proxy+}": { "x-amazon-apigateway-any-method": proxy() } })),
+        );
+        let headers = [
+            ("accept", "*/*"),
+            ("user-agent", "curl/8"),
+            ("x-test", "1"),
+            ("x-test", "2"),
+        ];
+        let response = send(
+            &cx,
+            &api,
+            ("POST", "/dev/pets//1/?a=1&a=b%20c"),
+            &headers,
+            "hi",
+        );
+        assert_eq!(response.status(), 201);
+        assert_eq!(response.headers()["x-a"], "b");
+        assert_eq!(response.headers()["x-amzn-requestid"], "req-1");
+        let mut event = json_of(&response);
+        let context = event["requestContext"].as_object_mut().unwrap();
+        for random in ["deploymentId", "extendedRequestId", "resourceId"] {
+            assert!(context.remove(random).unwrap().is_string());
+        }
+        let host = format!("{api}.execute-api.localhost:9100");
+        let expected = json!({
+            "resource": "/{proxy+}", "path": "/pets//1/", "httpMethod": "POST",
+            "headers": {
+                "accept": "*/*", "Host": host, "User-Agent": "curl/8", "X-Forwarded-For": "10.0.0.1",
+                "X-Forwarded-Port": "9100", "X-Forwarded-Proto": "http", "x-test": "2",
+            },
+            "multiValueHeaders": {
+                "accept": ["*/*"], "Host": [host], "User-Agent": ["curl/8"],
+                "X-Forwarded-For": ["10.0.0.1"], "X-Forwarded-Port": ["9100"],
+                "X-Forwarded-Proto": ["http"], "x-test": ["1", "2"],
+            },
+            "queryStringParameters": { "a": "b c" },
+            "multiValueQueryStringParameters": { "a": ["1", "b c"] },
+            "pathParameters": { "proxy": "pets//1" }, "stageVariables": { "v": "1" },
+            "body": "hi", "isBase64Encoded": false,
+            "requestContext": {
+                "accountId": "123456789012", "apiId": api, "domainName": host, "domainPrefix": api,
+                "httpMethod": "POST", "path": "/dev/pets//1/", "protocol": "HTTP/1.1",
+                "requestId": "req-1", "requestTime": "14/Nov/2023:22:13:20 +0000",
+                "requestTimeEpoch": 1_700_000_000_000_u64, "resourcePath": "/{proxy+}", "stage": "dev",
+                "identity": {
+                    "accessKey": null, "accountId": null, "caller": null,
+                    "cognitoAuthenticationProvider": null, "cognitoAuthenticationType": null,
+                    "cognitoIdentityId": null, "cognitoIdentityPoolId": null, "principalOrgId": null,
+                    "sourceIp": "10.0.0.1", "user": null, "userAgent": "curl/8", "userArn": null,
+                },
+            },
+        });
+        assert_eq!(event, expected);
+    }
+
+    #[test]
+    fn requests_without_a_resource_or_a_stage_are_forbidden() {
+        let (memory, cx) = platform();
+        echo(&memory);
+        let mut document = sam(json!({ "/a": { "get": proxy() } }));
+        document["x-amazon-apigateway-gateway-responses"] = json!({ "DEFAULT_4XX": {
+            "responseParameters": { "gatewayresponse.header.Access-Control-Allow-Origin": "'*'" },
+            "responseTemplates": { "application/json": "{\"text\":$context.error.messageString}" },
+        } });
+        let api = deploy(&cx, &document);
+        for (method, path, body) in [
+            (
+                "GET",
+                "/dev/b",
+                json!({ "text": "Missing Authentication Token" }),
+            ),
+            (
+                "POST",
+                "/dev/a",
+                json!({ "text": "Missing Authentication Token" }),
+            ),
+            ("GET", "/prod/a", json!({ "message": "Forbidden" })),
+        ] {
+            let response = send(&cx, &api, (method, path), &[], "");
+            assert_eq!(
+                (response.status().as_u16(), json_of(&response)),
+                (403, body.clone()),
+                "{path}"
+            );
+            let has_cors = response
+                .headers()
+                .contains_key("access-control-allow-origin");
+            assert_eq!(has_cors, body.get("text").is_some());
+        }
+    }
+
+    #[test]
+    fn a_lambda_authorizer_decides_once_for_a_token() {
+        let (memory, cx) = platform();
+        echo(&memory);
+        let authorizer = format!("{FUNCTION}-auth");
+        let request = Arc::new(Mutex::new(Vec::new()));
+        let log = Arc::clone(&request);
+        memory.function(&authorizer, move |event| {
+            let event: Value = serde_json::from_slice(event).unwrap();
+            let token = event["authorizationToken"].as_str().unwrap().to_owned();
+            log.lock().unwrap().push(event["methodArn"].clone());
+            let effect = if token == "good" { "Allow" } else { "Deny" };
+            let statement =
+                json!({ "Action": "execute-api:Invoke", "Effect": effect, "Resource": "*" });
+            let reply = match &*token {
+                "unknown" => json!({ "errorMessage": "Unauthorized" }),
+                "broken" => json!("?"),
+                _ => json!({
+                    "principalId": "me", "context": { "n": 5 },
+                    "policyDocument": { "Version": "2012-10-17", "Statement": [statement] },
+                }),
+            };
+            InvocationOutput {
+                payload: reply.to_string().into(),
+                is_error: token == "unknown",
+            }
+        });
+        let mut document = sam(json!({ "/a": { "get": proxy() } }));
+        document["paths"]["/a"]["get"]["security"] = json!([{ "Auth": [] }]);
+        document["securityDefinitions"] = json!({ "Auth": {
+            "type": "apiKey", "name": "Authorization", "in": "header",
+            "x-amazon-apigateway-authtype": "custom",
+            "x-amazon-apigateway-authorizer": { "type": "token", "authorizerUri": uri(&authorizer) },
+        } });
+        let api = deploy(&cx, &document);
+        let get = |token: &str| {
+            let headers = [("authorization", token)];
+            send(
+                &cx,
+                &api,
+                ("GET", "/dev/a"),
+                &headers[usize::from(token.is_empty())..],
+                "",
+            )
+        };
+        for (token, status, body) in [
+            ("", 401, json!({ "message": "Unauthorized" })),
+            ("unknown", 401, json!({ "message": "Unauthorized" })),
+            ("broken", 500, json!({ "message": null })),
+            (
+                "bad",
+                403,
+                json!({ "Message": "User is not authorized to access this resource with an explicit deny" }),
+            ),
+        ] {
+            let response = get(token);
+            assert_eq!(
+                (response.status().as_u16(), json_of(&response)),
+                (status, body),
+                "{token}"
+            );
+        }
+        request.lock().unwrap().clear();
+        for _ in 0..2 {
+            let event = json_of(&get("good"));
+            let described = json!({ "principalId": "me", "n": "5", "integrationLatency": 0 });
+            assert_eq!(event["requestContext"]["authorizer"], described);
+        }
+        let arn = format!("arn:aws:execute-api:us-east-1:123456789012:{api}/dev/GET/a");
+        assert_eq!(*request.lock().unwrap(), [arn]);
+    }
+
+    #[test]
+    fn a_method_may_ask_for_a_key_of_a_usage_plan() {
+        let (memory, cx) = platform();
+        echo(&memory);
+        let mut document = sam(json!({ "/a": { "get": proxy() } }));
+        document["paths"]["/a"]["get"]["security"] = json!([{ "api_key": [] }]);
+        document["securityDefinitions"] =
+            json!({ "api_key": { "type": "apiKey", "name": "x-api-key", "in": "header" } });
+        let api = deploy(&cx, &document);
+        let key = call(&cx, "CreateApiKey", json!({ "enabled": true }));
+        let value = key["value"].as_str().unwrap();
+        let get = |value: &str| {
+            let response = send(&cx, &api, ("GET", "/dev/a"), &[("x-api-key", value)], "");
+            (response.status().as_u16(), json_of(&response))
+        };
+        assert_eq!(get(value), (403, json!({ "message": "Forbidden" })));
+        let plan = call(
+            &cx,
+            "CreateUsagePlan",
+            json!({
+                "name": "p", "apiStages": [{ "apiId": api, "stage": "dev" }],
+                "quota": { "limit": 3, "period": "DAY" }, "throttle": { "burstLimit": 2, "rateLimit": 1.0 },
+            }),
+        );
+        call(
+            &cx,
+            "CreateUsagePlanKey",
+            json!({ "usagePlanId": plan["id"], "keyId": key["id"], "keyType": "API_KEY" }),
+        );
+        assert_eq!(get("other"), (403, json!({ "message": "Forbidden" })));
+        let (status, event) = get(value);
+        assert_eq!(
+            (status, &event["requestContext"]["identity"]["apiKeyId"]),
+            (201, &key["id"])
+        );
+        assert_eq!(get(value).0, 201);
+        assert_eq!(get(value), (429, json!({ "message": "Too Many Requests" })));
+        memory.advance(60_000);
+        assert_eq!(get(value).0, 201);
+        assert_eq!(get(value), (429, json!({ "message": "Limit Exceeded" })));
+    }
+
+    /// Adds a function that doubles its input.
+    fn double(memory: &InMemoryPlatform) {
+        memory.function(FUNCTION, |event| {
+            let event: Value = serde_json::from_slice(event).unwrap();
+            let payload = match event["n"].as_i64() {
+                Some(n) => json!({ "twice": n * 2 }),
+                None => json!({ "errorMessage": "no number" }),
+            };
+            InvocationOutput {
+                payload: payload.to_string().into(),
+                is_error: event["n"].is_null(),
+            }
+        });
+    }
+
+    /// Returns the preflight response as SAM writes it.
+    fn preflight() -> Value {
+        json!({
+            "x-amazon-apigateway-integration": {
+                "type": "mock", "requestTemplates": { "application/json": "{\n  \"statusCode\" : 200\n}\n" },
+                "responses": { "default": {
+                    "statusCode": "200", "responseTemplates": { "application/json": "{}\n" },
+                    "responseParameters": { "method.response.header.Access-Control-Allow-Origin": "'*'" },
+                } },
+            },
+        })
+    }
+
+    /// Returns an operation with templates for both bodies.
+    fn mapped() -> Value {
+        json!({
+            "x-amazon-apigateway-request-validator": "all",
+            "parameters": [{ "name": "q", "in": "query", "required": true, "type": "string" }],
+            "x-amazon-apigateway-integration": {
+                "type": "aws", "httpMethod": "POST", "uri": uri(FUNCTION), "passthroughBehavior": "never",
+                "requestTemplates": { "application/json": "{\"n\": $input.json('$.number')}" },
+                "responses": {
+                    "default": {
+                        "statusCode": 200,
+                        "responseTemplates": { "application/json": "{\"result\": $input.path('$.twice'), \"q\": \"$input.params('q')\"}" },
+                    },
+                    "no .*": { "statusCode": 400, "responseTemplates": { "application/json": "$input.path('$.errorMessage')" } },
+                },
+            },
+        })
+    }
+
+    #[test]
+    fn a_mock_answers_preflights_and_templates_map_bodies() {
+        let (memory, cx) = platform();
+        double(&memory);
+        let (preflight, mapped) = (preflight(), mapped());
+        let mut document = sam(json!({ "/a": { "options": preflight, "post": mapped } }));
+        document["x-amazon-apigateway-request-validators"] =
+            json!({ "all": { "validateRequestParameters": true } });
+        let api = deploy(&cx, &document);
+        let response = send(
+            &cx,
+            &api,
+            ("OPTIONS", "/dev/a"),
+            &[("origin", "http://x")],
+            "",
+        );
+        assert_eq!(
+            (response.status().as_u16(), &response.body()[..]),
+            (200, &b"{}\n"[..])
+        );
+        assert_eq!(response.headers()["access-control-allow-origin"], "*");
+        for (path, headers, body, status, expected) in [
+            (
+                "/dev/a?q=x",
+                &[][..],
+                r#"{"number": 4}"#,
+                200,
+                r#"{"result": 8, "q": "x"}"#,
+            ),
+            ("/dev/a?q=x", &[], r#"{"number": null}"#, 400, "no number"),
+            (
+                "/dev/a",
+                &[],
+                "{}",
+                400,
+                r#"{"message":"Missing required request parameters: [q]"}"#,
+            ),
+            (
+                "/dev/a?q=x",
+                &[("content-type", "text/plain")],
+                "a",
+                415,
+                r#"{"message":"Unsupported Media Type"}"#,
+            ),
+        ] {
+            let response = send(&cx, &api, ("POST", path), headers, body);
+            let text = String::from_utf8(response.body().to_vec()).unwrap();
+            assert_eq!(
+                (response.status().as_u16(), &*text),
+                (status, expected),
+                "{path} {body}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_custom_domain_has_apis_at_its_paths() {
+        let (memory, cx) = platform();
+        echo(&memory);
+        let api = deploy(&cx, &sam(json!({ "/a": { "get": proxy() } })));
+        let domain = json!({ "domainName": "api.example.com" });
+        call(&cx, "CreateDomainName", domain.clone());
+        let mapping = json!({ "basePath": "v1", "restApiId": api, "stage": "dev" });
+        call(&cx, "CreateBasePathMapping", merged(&domain, mapping));
+        for (path, status) in [("/v1/a", 201), ("/a", 403)] {
+            let request = Request::get(path).header("host", "api.example.com:80");
+            let request = request.body(Bytes::new()).unwrap();
+            let response = run((super::front().serve)(&cx, request));
+            assert_eq!(response.status(), status, "{path}");
+            if status == 201 {
+                let event = json_of(&response);
+                assert_eq!(
+                    (&event["path"], &event["resource"]),
+                    (&json!("/v1/a"), &json!("/a"))
+                );
+                assert_eq!(event["requestContext"]["path"], "/v1/a");
+            }
+        }
+    }
+
+    #[test]
+    fn services_and_web_servers_respond_too() {
+        let (_, cx) = platform();
+        let role = "arn:aws:iam::123456789012:role/api";
+        let service = json!({ "get": { "x-amazon-apigateway-integration": {
+            "type": "aws", "httpMethod": "POST", "credentials": role,
+            "uri": "arn:aws:apigateway:us-east-1:apigateway:action/GetRestApi",
+            "requestTemplates": { "application/json": "{\"restApiId\": \"$input.params('id')\"}" },
+            "responses": {
+                "default": { "statusCode": "200", "responseTemplates": { "application/json": "$input.path('$.name')" } },
+                "404": { "statusCode": "410", "responseTemplates": { "application/json": "$input.path('$.message')" } },
+            },
+        } } });
+        let web = |kind: &str| {
+            json!({ "post": { "x-amazon-apigateway-integration": {
+            "type": kind, "httpMethod": "PUT", "uri": "http://${stageVariables.v}.example.com/{rest}",
+            "requestParameters": {
+                "integration.request.path.rest": "method.request.header.x-rest",
+                "integration.request.querystring.to": "'a b'",
+            },
+            "responses": { "2..": { "statusCode": "201" } },
+        } } })
+        };
+        let bucket = json!({ "get": { "x-amazon-apigateway-integration": {
+            "type": "aws", "httpMethod": "GET", "credentials": role,
+            "uri": "arn:aws:apigateway:us-east-1:s3:path/bucket/{key}",
+            "requestParameters": { "integration.request.path.key": "method.request.path.key" },
+            "responses": { "default": { "statusCode": "200" } },
+        } } });
+        let paths = json!({ "/{id}": service, "/web/http": web("http"), "/web/proxy": web("http_proxy"), "/s3/{key}": bucket });
+        let api = deploy(&cx, &sam(paths));
+        for (method, path, status, body) in [
+            ("GET", format!("/dev/{api}"), 200, "app"),
+            (
+                "GET",
+                "/dev/none".to_owned(),
+                410,
+                "Invalid API identifier specified 123456789012:none",
+            ),
+            (
+                "POST",
+                "/dev/web/http".to_owned(),
+                201,
+                "web PUT http://1.example.com/x?to=a%20b",
+            ),
+            (
+                "POST",
+                "/dev/web/proxy?q=1".to_owned(),
+                202,
+                "web PUT http://1.example.com/x?q=1&to=a%20b",
+            ),
+            ("GET", "/dev/s3/file".to_owned(), 200, "s3 GET /bucket/file"),
+            (
+                "GET",
+                "/dev/s3/a%3Fb%23c".to_owned(),
+                200,
+                "s3 GET /bucket/a%3Fb%23c",
+            ),
+        ] {
+            let response = send(&cx, &api, (method, &path), &[("x-rest", "x")], "");
+            let text = String::from_utf8(response.body().to_vec()).unwrap();
+            assert_eq!(
+                (response.status().as_u16(), &*text),
+                (status, body),
+                "{path}"
+            );
+        }
+    }
 }

@@ -34,9 +34,6 @@ mod uploads;
 mod versions;
 mod walk;
 
-#[cfg(test)]
-mod tests;
-
 use std::sync::Arc;
 
 use hearth_node::credentials::Vault;
@@ -151,4 +148,280 @@ operations! {
     abort_multipart_upload(AbortMultipartUploadInput) -> AbortMultipartUploadOutput = uploads::abort;
     list_parts(ListPartsInput) -> ListPartsOutput = upload_lists::of_parts;
     list_multipart_uploads(ListMultipartUploadsInput) -> ListMultipartUploadsOutput = upload_lists::of_uploads;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
+
+    use futures::StreamExt as _;
+    use hearth_node::NodeEnv;
+    use hearth_node::credentials::Vault;
+    use http::{Extensions, HeaderMap, Method, Uri};
+    use s3s::dto::*;
+    use s3s::route::S3Route as _;
+    use s3s::{Body, S3Request};
+
+    use super::settings::SettingsRoute;
+    use super::store::Store;
+    use super::walk::{self, ListQuery};
+    use super::{buckets, completion, deletions, objects, reading, tags, uploads};
+
+    const BUCKET: &str = "bucket";
+
+    fn open(dir: &Path) -> Arc<Store> {
+        let names = ("us-east-1".to_owned(), "000000000000".to_owned());
+        let vault = Vault::new(["key"], "");
+        Arc::new(Store::open(dir, &NodeEnv::system(), &vault, names).unwrap())
+    }
+
+    async fn with_bucket(dir: &Path) -> Arc<Store> {
+        let store = open(dir);
+        let bucket = CreateBucketInput {
+            bucket: BUCKET.to_owned(),
+            ..CreateBucketInput::default()
+        };
+        buckets::create(&store, bucket).await.unwrap();
+        store
+    }
+
+    async fn put(
+        store: &Arc<Store>,
+        key: &str,
+        body: &'static str,
+    ) -> Result<PutObjectOutput, String> {
+        let input = PutObjectInput {
+            bucket: BUCKET.to_owned(),
+            key: key.to_owned(),
+            body: Some(StreamingBlob::from(s3s::Body::from(body.to_owned()))),
+            content_md5: body.is_empty().then(|| "wrong".to_owned()),
+            ..PutObjectInput::default()
+        };
+        objects::put(store, input)
+            .await
+            .map_err(|error| error.code().as_str().to_owned())
+    }
+
+    fn asked(key: &str) -> GetObjectInput {
+        GetObjectInput {
+            bucket: BUCKET.to_owned(),
+            key: key.to_owned(),
+            ..GetObjectInput::default()
+        }
+    }
+
+    async fn read(store: &Arc<Store>, key: &str) -> String {
+        text(reading::get(store, asked(key)).await.unwrap().output).await
+    }
+
+    async fn text(output: GetObjectOutput) -> String {
+        let (mut body, mut content) = (output.body.unwrap(), Vec::new());
+        while let Some(piece) = body.next().await {
+            content.extend_from_slice(&piece.unwrap());
+        }
+        String::from_utf8(content).unwrap()
+    }
+
+    fn files(dir: &Path) -> usize {
+        std::fs::read_dir(dir.join("objects")).unwrap().count()
+    }
+
+    #[tokio::test]
+    async fn a_page_of_a_list_goes_on_where_the_last_one_ended() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = with_bucket(dir.path()).await;
+        for key in ["a", "b/1", "b/2", "b/3/x", "c", "d/1"] {
+            put(&store, key, "x").await.unwrap();
+        }
+        for (prefix, delimiter, expected) in [
+            ("", None, vec!["a", "b/1", "b/2", "b/3/x", "c", "d/1"]),
+            ("", Some("/"), vec!["a", "b/", "c", "d/"]),
+            ("b/", Some("/"), vec!["b/1", "b/2", "b/3/"]),
+            ("b", Some("/"), vec!["b/"]),
+            ("none", None, vec![]),
+        ] {
+            for most in 1..4 {
+                let (mut listed, mut after) = (Vec::new(), String::new());
+                loop {
+                    let wanted = ListQuery {
+                        prefix: prefix.to_owned(),
+                        delimiter: delimiter.map(str::to_owned),
+                        after,
+                        most,
+                        ..ListQuery::default()
+                    };
+                    let page = store
+                        .run(move |_, tx, _| walk::page(tx, BUCKET, &wanted))
+                        .await
+                        .unwrap();
+                    let mut entries = page.prefixes;
+                    entries.extend(page.versions.into_iter().map(|(version, _)| version.key));
+                    entries.sort();
+                    assert!(entries.len() <= usize::try_from(most).unwrap());
+                    listed.extend(entries);
+                    match page.next {
+                        Some((key, _)) => after = key,
+                        None => break,
+                    }
+                }
+                assert_eq!(listed, expected, "{prefix:?} {delimiter:?} {most}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn files_live_as_long_as_their_objects() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = with_bucket(dir.path()).await;
+        put(&store, "k", "first").await.unwrap();
+        put(&store, "k", "second").await.unwrap();
+        assert_eq!(
+            files(dir.path()),
+            1,
+            "the file of the replaced object is deleted"
+        );
+        assert_eq!(put(&store, "k", "").await.unwrap_err(), "BadDigest");
+        assert_eq!(
+            files(dir.path()),
+            1,
+            "the file of the refused body is deleted"
+        );
+        drop(store);
+
+        std::fs::write(dir.path().join("objects/left"), "by a crash").unwrap();
+        let store = open(dir.path());
+        assert_eq!(files(dir.path()), 1);
+        assert_eq!(read(&store, "k").await, "second");
+        let object = DeleteObjectInput {
+            bucket: BUCKET.to_owned(),
+            key: "k".to_owned(),
+            ..DeleteObjectInput::default()
+        };
+        deletions::delete(&store, object).await.unwrap();
+        assert_eq!(files(dir.path()), 0);
+    }
+
+    #[tokio::test]
+    async fn files_are_encrypted_and_those_of_earlier_releases_are_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = with_bucket(dir.path()).await;
+        put(&store, "k", "a secret text").await.unwrap();
+        let stored = std::fs::read_dir(dir.path().join("objects"))
+            .unwrap()
+            .next();
+        let stored = std::fs::read(stored.unwrap().unwrap().path()).unwrap();
+        assert!(!String::from_utf8_lossy(&stored).contains("secret"));
+        assert_eq!(read(&store, "k").await, "a secret text");
+
+        std::fs::write(dir.path().join("objects/plain"), "an older text").unwrap();
+        let older = "UPDATE versions SET file = 'plain'";
+        let changed = store.run(move |_, tx, _| Ok(tx.execute(older, [])?));
+        assert_eq!(changed.await.unwrap(), 1);
+        let mut found = reading::get(&store, asked("k")).await.unwrap().output;
+        assert_eq!(found.server_side_encryption.take(), None);
+        assert_eq!(text(found).await, "an older text");
+    }
+
+    #[tokio::test]
+    async fn a_large_object_is_written_and_read_in_pieces() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = with_bucket(dir.path()).await;
+        let content = "0123456789".repeat(100_000);
+        put(&store, "k", content.clone().leak()).await.unwrap();
+        assert!(read(&store, "k").await == content);
+    }
+
+    #[tokio::test]
+    async fn a_bucket_keeps_its_object_lock() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = with_bucket(dir.path()).await;
+        let request = S3Request {
+            input: Body::empty(),
+            method: Method::DELETE,
+            uri: Uri::from_static("/bucket?object-lock"),
+            headers: HeaderMap::new(),
+            extensions: Extensions::new(),
+            credentials: None,
+            region: None,
+            service: None,
+            trailing_headers: None,
+        };
+        let rejected = SettingsRoute(store).call(request).await.unwrap_err();
+        assert_eq!(rejected.code().as_str(), "MethodNotAllowed");
+    }
+
+    /// The completion gets no key, and the object needs it anyway.
+    #[tokio::test]
+    async fn an_upload_with_a_customers_key_becomes_an_object_with_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = with_bucket(dir.path()).await;
+        let (bucket, key) = (BUCKET.to_owned(), "k".to_owned());
+        let sse_customer_algorithm = Some("AES256".to_owned());
+        let sse_customer_key = Some("MTIzNDU2Nzg5MGFiY2RlZjEyMzQ1Njc4OTBhYmNkZWY=".to_owned());
+        let sse_customer_key_md5 = Some("JMwgiexXqwuPqIPjYFmIZQ==".to_owned());
+        let input = CreateMultipartUploadInput {
+            bucket: bucket.clone(),
+            key: key.clone(),
+            sse_customer_algorithm: sse_customer_algorithm.clone(),
+            sse_customer_key: sse_customer_key.clone(),
+            sse_customer_key_md5: sse_customer_key_md5.clone(),
+            ..CreateMultipartUploadInput::default()
+        };
+        let upload_id = uploads::create(&store, input).await.unwrap().upload_id;
+        let upload_id = upload_id.unwrap();
+        let part = UploadPartInput {
+            bucket: bucket.clone(),
+            key: key.clone(),
+            upload_id: upload_id.clone(),
+            part_number: 1,
+            body: Some(StreamingBlob::from(s3s::Body::from("part".to_owned()))),
+            sse_customer_algorithm: sse_customer_algorithm.clone(),
+            sse_customer_key: sse_customer_key.clone(),
+            sse_customer_key_md5: sse_customer_key_md5.clone(),
+            ..UploadPartInput::default()
+        };
+        let e_tag = uploads::put_part(&store, part).await.unwrap().e_tag;
+        let part = CompletedPart {
+            e_tag,
+            part_number: Some(1),
+            ..CompletedPart::default()
+        };
+        let input = CompleteMultipartUploadInput {
+            bucket,
+            key,
+            upload_id,
+            multipart_upload: Some(CompletedMultipartUpload {
+                parts: Some(vec![part]),
+            }),
+            ..CompleteMultipartUploadInput::default()
+        };
+        completion::complete(&store, input).await.unwrap();
+        let rejected = reading::get(&store, asked("k")).await.unwrap_err();
+        assert_eq!(rejected.code().as_str(), "InvalidRequest");
+        let input = GetObjectInput {
+            sse_customer_algorithm,
+            sse_customer_key,
+            sse_customer_key_md5,
+            part_number: Some(1),
+            ..asked("k")
+        };
+        let found = reading::get(&store, input).await.unwrap().output;
+        assert_eq!(found.parts_count, Some(1));
+        assert_eq!(text(found).await, "part");
+    }
+
+    #[test]
+    fn tags_in_a_header_have_the_form_of_a_query() {
+        let read =
+            |header| tags::of_header(header).map_err(|error| error.code().as_str().to_owned());
+        let expected = [
+            ("a b".to_owned(), "c@d".to_owned()),
+            ("e".to_owned(), String::new()),
+        ];
+        assert_eq!(read("a+b=c%40d&e").unwrap(), expected.into());
+        for wrong in ["=x", "a=b%26c", "a=1&a=2", "a&b&c&d&e&f&g&h&i&j&k"] {
+            assert_eq!(read(wrong).unwrap_err(), "InvalidTag", "{wrong}");
+        }
+    }
 }

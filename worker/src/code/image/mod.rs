@@ -323,5 +323,329 @@ pub(super) fn reopen(
 }
 
 #[cfg(test)]
-#[path = "store_tests.rs"]
-mod tests;
+mod tests {
+    use std::os::unix::fs::MetadataExt;
+    use std::sync::atomic::Ordering;
+
+    use futures::FutureExt as _;
+    use hearth_core::image::{Descriptor, Manifest};
+    use hearth_node::metrics::Metrics;
+    use hearth_oci_registry::Image;
+    use sha2::Sha256;
+
+    use super::*;
+    use crate::metrics::WorkerMetrics;
+    use crate::test_support::FakePackageSource;
+
+    fn digest(bytes: &[u8]) -> Digest {
+        Digest(Sha256::digest(bytes).into())
+    }
+
+    fn tar_of(files: &[(&str, usize)]) -> Vec<u8> {
+        let mut tar = tar::Builder::new(Vec::new());
+        for (path, length) in files {
+            let mut header = tar::Header::new_gnu();
+            header.set_mode(0o644);
+            header.set_size(*length as u64);
+            tar.append_data(&mut header, path, &vec![b'x'; *length][..])
+                .unwrap();
+        }
+        tar.into_inner().unwrap()
+    }
+
+    struct Fixture {
+        dir: tempfile::TempDir,
+        packages: FakePackageSource,
+    }
+
+    impl Fixture {
+        fn new() -> Self {
+            Self {
+                dir: tempfile::tempdir().unwrap(),
+                packages: FakePackageSource::default(),
+            }
+        }
+
+        /// Adds an image with these uncompressed layers to the registry.
+        fn push(&mut self, name: &str, layers: &[Vec<u8>]) -> CodeRef {
+            let blob = |tar: &Vec<u8>| Layer {
+                blob: Descriptor {
+                    digest: digest(tar),
+                    size_bytes: tar.len() as u64,
+                },
+                is_gzip: false,
+            };
+            let image = Image {
+                digest: digest(name.as_bytes()),
+                manifest: Manifest {
+                    config: blob(&Vec::new()).blob,
+                    layers: layers.iter().map(blob).collect(),
+                },
+                file: ImageConfigFile {
+                    entrypoint: vec![name.to_owned()],
+                    diff_ids: layers.iter().map(|tar| digest(tar)).collect(),
+                    ..ImageConfigFile::default()
+                },
+            };
+            let code = CodeRef {
+                digest: image.digest,
+                size_bytes: 0,
+                unpacked_bytes: 0,
+                image: Some(format!("r.example.com/{name}:1")),
+                signed: None,
+                kms_key: None,
+            };
+            let blobs = layers.iter().map(|tar| (digest(tar), tar.clone()));
+            self.packages.by_digest.extend(blobs);
+            self.packages.images.insert(image.digest, image);
+            code
+        }
+
+        /// Returns the cache, and the registry that it uses.
+        fn open(&mut self, capacity: u64) -> (Arc<CodeStore>, Arc<FakePackageSource>) {
+            let source = Arc::new(std::mem::take(&mut self.packages));
+            let metrics = WorkerMetrics::new(&Metrics::new("worker"));
+            let dir = self.dir.path().join("code");
+            let packages = Arc::clone(&source);
+            (
+                CodeStore::open(dir, capacity, source, metrics).unwrap(),
+                packages,
+            )
+        }
+    }
+
+    /// Returns the tree with this key and any number.
+    fn tree_of(code: &Path, key: &str) -> Option<PathBuf> {
+        let mut trees = fs::read_dir(code).unwrap().map(|tree| tree.unwrap());
+        let tree = trees.find(|tree| tree.file_name().to_string_lossy().starts_with(key));
+        tree.map(|tree| tree.path())
+    }
+
+    fn config() -> FunctionConfig {
+        FunctionConfig::with_defaults("role".into())
+    }
+
+    async fn ensure(store: &Arc<CodeStore>, code: &CodeRef) -> Result<ImageDir, Arc<CodeError>> {
+        store.ensure_image(code, &config()).await
+    }
+
+    #[tokio::test]
+    async fn images_share_layers_and_a_restart_finds_them() {
+        let mut fixture = Fixture::new();
+        let base = tar_of(&[("base", 1_000_000), ("gone", 5)]);
+        let a = fixture.push(
+            "a",
+            &[base.clone(), tar_of(&[(".wh.gone", 0), ("own", 100)])],
+        );
+        let b = fixture.push("b", &[base, tar_of(&[("own", 200)])]);
+        let (store, registry) = fixture.open(1 << 22);
+        let first = ensure(&store, &a).await.unwrap();
+        let second = ensure(&store, &b).await.unwrap();
+        assert_eq!(
+            registry.fetches.load(Ordering::SeqCst),
+            3,
+            "the layer of both is fetched once"
+        );
+        let inode =
+            |image: &ImageDir, name: &str| fs::metadata(image.root().join(name)).unwrap().ino();
+        assert_eq!(
+            inode(&first, "base"),
+            inode(&second, "base"),
+            "and is on disk once"
+        );
+        assert_ne!(inode(&first, "own"), inode(&second, "own"));
+        assert!(!first.root().join("gone").exists() && second.root().join("gone").exists());
+        assert!(
+            first.root().join("proc").is_dir() && first.root().join("etc/resolv.conf").is_file()
+        );
+        assert_eq!(first.read_config().unwrap().entrypoint, ["a"]);
+        let bytes = store.state().bytes;
+        assert!(
+            (1_000_305..1_200_000).contains(&bytes),
+            "{bytes} bytes: each file counts once"
+        );
+        // An earlier release left the image like this. Its functions had no identity tokens.
+        fs::remove_dir_all(first.root().join("run")).unwrap();
+        drop((first, second, store));
+        let (store, registry) = fixture.open(1 << 22);
+        assert_eq!(store.state().bytes, bytes, "a restart counts as before");
+        ensure(&store, &a).await.unwrap();
+        assert_eq!(registry.fetches.load(Ordering::SeqCst), 0);
+        drop(store);
+        // An image that lacks a layer is useless. The registry has no content this time.
+        let (code, key) = (fixture.dir.path().join("code"), image_key(b.digest));
+        let own = digest(&tar_of(&[("own", 200)]));
+        let layer = tree_of(&code, &layer_key(own).to_string());
+        fs::remove_dir_all(layer.unwrap()).unwrap();
+        assert!(tree_of(&code, &format!("{PREFIX}{key}")).is_some());
+        let (store, _) = fixture.open(1 << 22);
+        let error = ensure(&store, &b).await.unwrap_err();
+        assert_eq!(error.reason_code().0, "ImageDeleted");
+        assert_eq!(tree_of(&code, &format!("{PREFIX}{key}")), None);
+        ensure(&store, &a).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_layer_is_of_whoever_makes_it_until_it_is_whole_and_then_of_all() {
+        let mut fixture = Fixture::new();
+        let base = tar_of(&[("base", 1_000_000)]);
+        let hostile = fixture.push("hostile", &[b"no archive".to_vec()]);
+        let claim = fixture.packages.images.get_mut(&hostile.digest).unwrap();
+        claim.file.diff_ids[0] = digest(&base);
+        let a = fixture.push("a", std::slice::from_ref(&base));
+        let b = fixture.push("b", &[base, tar_of(&[("own", 100)])]);
+        let (store, _) = fixture.open(1 << 22);
+        let (hostile, a, b) = tokio::join!(
+            ensure(&store, &hostile),
+            ensure(&store, &a),
+            ensure(&store, &b)
+        );
+        assert_eq!(
+            hostile.unwrap_err().reason_code(),
+            ("InvalidImage", true),
+            "the others do not hear of it"
+        );
+        let inode = |image: ImageDir| fs::metadata(image.root().join("base")).unwrap().ino();
+        assert_eq!(inode(a.unwrap()), inode(b.unwrap()), "the first stays");
+        let bytes = store.state().bytes;
+        assert!((1_000_100..1_200_000).contains(&bytes), "{bytes} bytes");
+        let making = fs::read_dir(fixture.dir.path().join("code").join(MAKING)).unwrap();
+        assert_eq!(making.count(), 0, "the second is thrown away");
+    }
+
+    #[tokio::test]
+    async fn an_image_that_is_too_large_fails_alone() {
+        let mut fixture = Fixture::new();
+        let base = tar_of(&[("base", 1_000)]);
+        let code = fixture.push("a", std::slice::from_ref(&base));
+        let layer = fixture.packages.images[&code.digest].manifest.layers[0].clone();
+        let reference: Reference = code.image.as_deref().unwrap().parse().unwrap();
+        let (store, reference) = (fixture.open(1 << 20).0, Arc::new(reference));
+        let ensure = |budget: UnpackBudget| {
+            let (store, reference) = (Arc::clone(&store), Arc::clone(&reference));
+            store.ensure_layer(reference, layer.clone(), digest(&base), Arc::new(budget))
+        };
+        // The first request starts the task that both need.
+        let (large, small) = tokio::join!(
+            ensure(UnpackBudget::exhausted()),
+            ensure(UnpackBudget::default())
+        );
+        assert_eq!(large.unwrap_err().reason_code(), ("InvalidImage", true));
+        assert!(small.unwrap().path.join("base").is_file());
+    }
+
+    /// The semaphores are closed permanently, so a step that needs a slot fails.
+    #[tokio::test]
+    async fn images_are_fetched_without_a_place_and_unpacked_with_one() {
+        let mut fixture = Fixture::new();
+        let base = tar_of(&[("base", 1)]);
+        let first = fixture.push("first", std::slice::from_ref(&base));
+        let same_layer = fixture.push("same-layer", &[base]);
+        let own_layer = fixture.push("own-layer", &[tar_of(&[("own", 1)])]);
+        let same_again = fixture.push("same-again", &[tar_of(&[("base", 1)])]);
+        let (store, registry) = fixture.open(1 << 20);
+        ensure(&store, &first).await.unwrap();
+        assert_eq!(store.unpacking.available_permits(), UNPACKED_AT_A_TIME);
+        store.unpacking.close();
+        let assembled = ensure(&store, &same_layer).await;
+        assembled.expect("its layers are there, and those of others do not hold it up");
+        ensure(&store, &own_layer).await.unwrap_err();
+        assert_eq!(registry.fetches.load(Ordering::SeqCst), 2);
+        store.assembling.close();
+        ensure(&store, &same_again).await.unwrap_err();
+    }
+
+    #[tokio::test]
+    async fn an_image_has_one_place_however_many_layers_it_has() {
+        let (store, _) = Fixture::new().open(1 << 20);
+        let (budget, digest) = (UnpackBudget::default(), Digest([1; 32]));
+        let failed = move || CodeError::Fetch {
+            digest,
+            reason: "it was let go".into(),
+        };
+        let (let_go, held) = std::sync::mpsc::channel::<()>();
+        let first = store.unpack_serially(&budget, digest, move || {
+            let _ = held.recv();
+            Err(failed())
+        });
+        let second = store.unpack_serially(&budget, digest, move || Err(failed()));
+        let (mut first, mut second) = (Box::pin(first), Box::pin(second));
+        assert!(first.as_mut().now_or_never().is_none());
+        assert!(second.as_mut().now_or_never().is_none());
+        let free = store.unpacking.available_permits();
+        assert_eq!(free, UNPACKED_AT_A_TIME - 1);
+        drop(let_go);
+        first.await.unwrap_err();
+        second.await.unwrap_err();
+    }
+
+    #[tokio::test]
+    async fn layers_go_when_no_image_needs_them_and_not_before() {
+        let mut fixture = Fixture::new();
+        let base = tar_of(&[("base", 6_000)]);
+        let codes = ["a", "b", "c"].map(|name| {
+            let own = tar_of(&[(name, 6_000)]);
+            fixture.push(name, &[base.clone(), own])
+        });
+        // The cache has room for the base and two images, each with a layer of its own.
+        let (store, registry) = fixture.open(140_000);
+        let held = ensure(&store, &codes[0]).await.unwrap();
+        for code in &codes {
+            ensure(&store, code).await.unwrap();
+        }
+        let bytes = store.state().bytes;
+        assert!(bytes <= 140_000, "{bytes}");
+        assert!(held.root().join("a").is_file(), "what is in use stays");
+        assert_eq!(registry.fetches.load(Ordering::SeqCst), 4);
+        ensure(&store, &codes[1]).await.unwrap();
+        assert_eq!(
+            registry.fetches.load(Ordering::SeqCst),
+            5,
+            "the base was kept for others"
+        );
+    }
+
+    #[tokio::test]
+    async fn errors_of_images_have_awss_code_and_name_the_remedy() {
+        let mut fixture = Fixture::new();
+        let good = fixture.push("good", &[tar_of(&[("f", 1)])]);
+        let bad = fixture.push("bad", &[b"no archive".to_vec()]);
+        let lying = fixture.push("lying", &[tar_of(&[("f", 2)])]);
+        let lie = fixture.packages.images.get_mut(&lying.digest).unwrap();
+        lie.file.diff_ids[0] = Digest([1; 32]);
+        let deleted = CodeRef {
+            digest: Digest([9; 32]),
+            ..good.clone()
+        };
+        let unnamed = CodeRef {
+            image: Some("nonsense".into()),
+            ..good.clone()
+        };
+        let (store, _) = fixture.open(1 << 20);
+        for (code, reason, text) in [
+            (&bad, "InvalidImage", "Push the image again"),
+            (
+                &lying,
+                "InvalidImage",
+                "other content than its configuration says",
+            ),
+            (
+                &unnamed,
+                "InvalidImage",
+                "must begin with a registry's host",
+            ),
+            (&deleted, "ImageDeleted", "Push it"),
+        ] {
+            let error = ensure(&store, code).await.unwrap_err();
+            assert_eq!(error.reason_code(), (reason, true));
+            assert!(
+                error.user_message().contains(text),
+                "{}",
+                error.user_message()
+            );
+        }
+        ensure(&store, &good).await.unwrap();
+        let making = fs::read_dir(fixture.dir.path().join("code").join(MAKING)).unwrap();
+        assert_eq!(making.count(), 0, "nothing is left of what failed");
+    }
+}

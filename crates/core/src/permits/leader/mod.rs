@@ -1,0 +1,1037 @@
+//! The leader's volatile state: the time and session of each worker's last message, and the
+//! messages to send next. It is created at election and discarded at the next one.
+//!
+//! The owner calls the `plan_*` functions on a tick of about a second, which costs one pass over
+//! all grants. It calls `plan_grow` for each capacity request, and the `on_*` functions on events.
+//! It executes the [`PermitAction`]s. All changes of one tick go into one log entry.
+
+mod shrinks;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::plan::plan_grow;
+use super::{
+    Candidate, CapacityNeed, CommittedShare, Grant, GrantChange, GrantOutcome, GrantTable,
+    GrowPlan, PermitTiming, PoolReport, Renewal, RenewalReply, ShrinkRequest, ShrinkResponse,
+};
+use crate::ids::{GrantSequence, Incarnation, MonotonicMs, NodeId, PoolKey};
+use crate::planted::{self, PlantedBug};
+
+/// A task for the leader's owner.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PermitAction {
+    /// Propose the changes as an entry or as a part of one. Pass the outcomes to
+    /// [`LeaderPermits::on_committed`].
+    Commit(Vec<GrantChange>),
+    /// Send a grant.
+    SendGrant {
+        /// The worker to send to.
+        worker: NodeId,
+        /// The grant to send.
+        grant: Grant,
+    },
+    /// Send a shrink, and pass the reply to [`LeaderPermits::on_shrink_response`].
+    SendShrink {
+        /// The worker to send to.
+        worker: NodeId,
+        /// The shrink to send.
+        shrink: ShrinkRequest,
+    },
+}
+
+type ShareKey = (NodeId, PoolKey);
+
+#[derive(Clone, Debug)]
+struct WorkerLiveness {
+    incarnation: Incarnation,
+    /// Start of the worker's silence: the newest renewal, or the election.
+    last_heard: MonotonicMs,
+    /// `None` until a renewal arrives, and again once the worker's share is being reclaimed.
+    session: Option<u64>,
+    /// Send time of the renewal with the newest reports, on the worker's clock.
+    reported_at: MonotonicMs,
+    reports: BTreeMap<PoolKey, PoolReport>,
+}
+
+/// The leader's volatile state; see the module docs.
+#[derive(Clone, Debug)]
+pub struct LeaderPermits {
+    pub(super) timing: PermitTiming,
+    elected_at: MonotonicMs,
+    workers: BTreeMap<NodeId, WorkerLiveness>,
+    pub(super) draining: BTreeSet<NodeId>,
+    /// The time of the last message or proposal for each share. It limits repetition, and
+    /// determines the order in which shrinks are requested.
+    attempted: BTreeMap<ShareKey, MonotonicMs>,
+    /// Shares that are being lowered, with their target sizes. Repairs must not raise them.
+    shrinking: BTreeMap<ShareKey, u32>,
+    /// Idle permits to be moved: the target size of the share, and when the request expires.
+    pub(super) moves: BTreeMap<ShareKey, (u32, MonotonicMs)>,
+    /// Pools whose shares must be rechecked, because the limit was lowered or a worker with a share
+    /// started draining.
+    lowered: BTreeSet<PoolKey>,
+    /// Provisioned pools with uneven shares, and when they became uneven.
+    pub(super) uneven: BTreeMap<PoolKey, MonotonicMs>,
+    /// Proposed reclaims: a grant up to this sequence must not be sent any more.
+    reclaiming: BTreeMap<ShareKey, GrantSequence>,
+    /// Pools with a commit in flight, and its start time.
+    pub(super) committing: BTreeMap<PoolKey, MonotonicMs>,
+}
+
+impl LeaderPermits {
+    /// Creates the state at an election. Every worker's silence counts from now, since the last
+    /// leader may have heard from the worker a moment ago.
+    pub fn elected(timing: PermitTiming, table: &GrantTable, now: MonotonicMs) -> Self {
+        let mut leader = Self {
+            timing,
+            elected_at: now,
+            workers: BTreeMap::new(),
+            draining: BTreeSet::new(),
+            attempted: BTreeMap::new(),
+            shrinking: BTreeMap::new(),
+            moves: BTreeMap::new(),
+            lowered: BTreeSet::new(),
+            uneven: BTreeMap::new(),
+            reclaiming: BTreeMap::new(),
+            committing: BTreeMap::new(),
+        };
+        for (worker, incarnation) in table.workers() {
+            leader.on_registered(worker, incarnation, now);
+        }
+        leader
+    }
+
+    /// Records that a worker's new incarnation was committed.
+    pub fn on_registered(&mut self, worker: NodeId, incarnation: Incarnation, now: MonotonicMs) {
+        self.forget_attempts(worker);
+        let heard = WorkerLiveness {
+            incarnation,
+            last_heard: now,
+            session: None,
+            reported_at: MonotonicMs(0),
+            reports: BTreeMap::new(),
+        };
+        self.workers.insert(worker, heard);
+    }
+
+    /// Records that a worker reconnected. Messages on its last connection may be lost.
+    pub fn on_reconnected(&mut self, worker: NodeId) {
+        self.attempted.retain(|(w, _), _| *w != worker);
+    }
+
+    /// Records that the operator declared a worker dead, as committed.
+    pub fn on_forgotten(&mut self, worker: NodeId) {
+        self.forget_attempts(worker);
+        self.workers.remove(&worker);
+        self.draining.remove(&worker);
+    }
+
+    fn forget_attempts(&mut self, worker: NodeId) {
+        self.attempted.retain(|(w, _), _| *w != worker);
+        self.shrinking.retain(|(w, _), _| *w != worker);
+        self.moves.retain(|(w, _), _| *w != worker);
+        self.reclaiming.retain(|(w, _), _| *w != worker);
+    }
+
+    /// Handles a renewal. The reply may be sent only after leadership has been confirmed later than
+    /// this call. Returns `None` for an incarnation that this leader has not seen registered: the
+    /// leader does not reply, and the worker retries.
+    pub fn on_renewal(
+        &mut self,
+        table: &GrantTable,
+        renewal: Renewal,
+        now: MonotonicMs,
+    ) -> Option<RenewalReply> {
+        let worker = renewal.worker;
+        if table.is_superseded(worker, renewal.incarnation) {
+            return Some(RenewalReply::Superseded);
+        }
+        if table.incarnation(worker) != Some(renewal.incarnation) {
+            return None;
+        }
+        if self.workers.get(&worker).map(|h| h.incarnation) != Some(renewal.incarnation) {
+            self.on_registered(worker, renewal.incarnation, now);
+        }
+        let heard = self.workers.get_mut(&worker)?;
+        heard.last_heard = now;
+        let is_new_session = heard.session.is_none_or(|s| s < renewal.session);
+        if is_new_session {
+            heard.session = Some(renewal.session);
+        }
+        // Renewals may arrive out of order; an older report never replaces a newer one.
+        if is_new_session || heard.reported_at < renewal.sent_at {
+            heard.reported_at = renewal.sent_at;
+            heard.reports = renewal.pools.into_iter().collect();
+        }
+        if is_new_session {
+            // Messages from the old session are void, so the leader does not wait for them to take
+            // effect.
+            self.attempted.retain(|(w, _), _| *w != worker);
+        }
+        Some(RenewalReply::Renewed {
+            session: renewal.session,
+            sent_at: renewal.sent_at,
+        })
+    }
+
+    /// Handles a worker's reply to a shrink. Returns the change to propose, if the reply still
+    /// applies.
+    pub fn on_shrink_response(
+        &self,
+        table: &GrantTable,
+        response: &ShrinkResponse,
+    ) -> Option<GrantChange> {
+        let granted = table.granted(response.worker, &response.pool)?;
+        let is_of_base =
+            granted.sequence == response.base || planted::is_planted(PlantedBug::ShrinkBaseIgnored);
+        (is_of_base && response.n < granted.n).then(|| GrantChange::Shrink {
+            worker: response.worker,
+            pool: response.pool.clone(),
+            n: response.n,
+            base: response.base,
+        })
+    }
+
+    /// Handles committed changes, and returns the messages that report them to the workers.
+    pub fn on_committed(
+        &mut self,
+        outcomes: &[GrantOutcome],
+        now: MonotonicMs,
+    ) -> Vec<PermitAction> {
+        let mut actions = Vec::new();
+        for outcome in outcomes {
+            self.committing.remove(&outcome.pool);
+            let key = (outcome.worker, outcome.pool.clone());
+            // This leader wants the share back from a worker that it believes silent. The worker
+            // may have returned meanwhile. It must not start to use permits that a pending proposal
+            // takes from it.
+            if self
+                .reclaiming
+                .get(&key)
+                .is_some_and(|base| outcome.sequence <= *base)
+            {
+                continue;
+            }
+            self.reclaiming.remove(&key);
+            if let Some(action) = self.follow_up_shrink(&key, outcome) {
+                self.attempted.insert(key, now);
+                actions.push(action);
+                continue;
+            }
+            if let Some(action) =
+                self.send_grant(&key, outcome.n, outcome.sequence, outcome.incarnation)
+            {
+                self.attempted.insert(key, now);
+                actions.push(action);
+            }
+        }
+        actions
+    }
+
+    /// Records that a commit for the pool was rejected or lost.
+    pub fn on_commit_failed(&mut self, pool: &PoolKey) {
+        self.committing.remove(pool);
+    }
+
+    fn send_grant(
+        &self,
+        (worker, pool): &ShareKey,
+        n: u32,
+        sequence: GrantSequence,
+        incarnation: Incarnation,
+    ) -> Option<PermitAction> {
+        let heard = self.workers.get(worker)?;
+        let session = heard.session.filter(|_| heard.incarnation == incarnation)?;
+        Some(PermitAction::SendGrant {
+            worker: *worker,
+            grant: Grant {
+                pool: pool.clone(),
+                n,
+                sequence,
+                incarnation,
+                session,
+            },
+        })
+    }
+
+    /// Plans for a gateway that found no permit. `candidates` need no `idle_permits`: they are
+    /// filled in from the reports.
+    pub fn plan_grow(
+        &mut self,
+        table: &GrantTable,
+        need: &CapacityNeed,
+        candidates: &[Candidate],
+        now: MonotonicMs,
+    ) -> GrowPlan {
+        if self.is_committing(&need.pool, now) {
+            return GrowPlan::Wait;
+        }
+        let plan = plan_grow(table, need, &self.with_idle_permits(need, candidates, now));
+        self.record_plan(need, &plan, now);
+        plan
+    }
+
+    /// Does the same as [`Self::plan_grow`] with some of the candidates: the least loaded ones with
+    /// room. The plan is as good as one with all candidates. Returns `None` when the decision needs
+    /// all candidates. `has_holders` says that all holders of the pool's permits are among the
+    /// given ones.
+    pub fn plan_grow_with_subset(
+        &mut self,
+        table: &GrantTable,
+        need: &CapacityNeed,
+        some: &[Candidate],
+        has_holders: bool,
+        now: MonotonicMs,
+    ) -> Option<GrowPlan> {
+        if self.is_committing(&need.pool, now) {
+            return Some(GrowPlan::Wait);
+        }
+        let plan = plan_grow(table, need, &self.with_idle_permits(need, some, now));
+        let is_as_good = match plan {
+            GrowPlan::Commit(_) | GrowPlan::UseIdle(_) => true,
+            // Where no permit is free, only the unused permits of holders can help.
+            GrowPlan::Move(_) | GrowPlan::Wait | GrowPlan::Throttle => {
+                has_holders && table.free(&need.pool) == 0
+            }
+            GrowPlan::NoRoom => false,
+        };
+        is_as_good.then(|| {
+            self.record_plan(need, &plan, now);
+            plan
+        })
+    }
+
+    /// Whether a commit for the pool is in flight. The caller waits for it.
+    pub(super) fn is_committing(&self, pool: &PoolKey, now: MonotonicMs) -> bool {
+        let since = self.committing.get(pool);
+        since.is_some_and(|since| now.since(*since) < self.timing.resend_ms)
+    }
+
+    fn with_idle_permits(
+        &self,
+        need: &CapacityNeed,
+        candidates: &[Candidate],
+        now: MonotonicMs,
+    ) -> Vec<Candidate> {
+        candidates
+            .iter()
+            .filter(|c| self.is_live(c.worker, now) && !self.draining.contains(&c.worker))
+            .map(|c| Candidate {
+                idle_permits: self.idle_permits(c.worker, &need.pool),
+                ..*c
+            })
+            .collect()
+    }
+
+    /// Records the commits and moves that a plan starts.
+    fn record_plan(&mut self, need: &CapacityNeed, plan: &GrowPlan, now: MonotonicMs) {
+        match plan {
+            GrowPlan::Commit(changes) => {
+                self.committing.insert(need.pool.clone(), now);
+                self.cancel_shrinks_for_growing(changes);
+            }
+            GrowPlan::Move(moves) => {
+                let until = now.plus(3 * self.timing.resend_ms);
+                for (worker, n) in moves {
+                    let key = (*worker, need.pool.clone());
+                    let before = self.moves.insert(key.clone(), (*n, until));
+                    // The first shrink request after a grant is not a retry, so it has no delay.
+                    if before.is_none() {
+                        self.attempted.remove(&key);
+                    }
+                }
+            }
+            // These plans start no commit and no move.
+            GrowPlan::UseIdle(_) | GrowPlan::Wait | GrowPlan::NoRoom | GrowPlan::Throttle => {}
+        }
+    }
+
+    /// Returns a worker's last report of a pool.
+    pub fn report(&self, worker: NodeId, pool: &PoolKey) -> Option<PoolReport> {
+        self.workers.get(&worker)?.reports.get(pool).copied()
+    }
+
+    fn idle_permits(&self, worker: NodeId, pool: &PoolKey) -> u32 {
+        let report = self.report(worker, pool).unwrap_or_default();
+        report.ceiling.saturating_sub(report.in_flight)
+    }
+
+    /// Whether the leader heard from the worker within TTL_w. After a longer silence the worker
+    /// accepts nothing from reserved pools anyway.
+    pub fn is_live(&self, worker: NodeId, now: MonotonicMs) -> bool {
+        self.workers.get(&worker).is_some_and(|h| {
+            h.session.is_some() && now.since(h.last_heard) < self.timing.worker_ttl_ms
+        })
+    }
+
+    /// Whether a disconnected worker may reconnect at any moment: either it was heard from
+    /// recently, or this leader was just elected.
+    pub fn is_expected(&self, worker: NodeId, now: MonotonicMs) -> bool {
+        let heard = self.workers.get(&worker);
+        heard.is_some_and(|h| now.since(h.last_heard) < self.timing.settle_ms)
+    }
+
+    /// Whether this leader knows enough to move permits: it has heard from every worker, or it has
+    /// waited long enough.
+    pub fn is_settled(&self, now: MonotonicMs) -> bool {
+        now.since(self.elected_at) >= self.timing.settle_ms
+            || self.workers.values().all(|h| h.session.is_some())
+    }
+
+    /// Whether this leader expects a worker that it has not heard from, at least not in its current
+    /// incarnation. Permits granted without that worker are unevenly distributed, and the sandboxes
+    /// created for them are terminated when the shares are rebalanced.
+    pub(super) fn is_any_worker_expected(&self, now: MonotonicMs) -> bool {
+        self.workers.values().any(|heard| {
+            heard.session.is_none() && now.since(heard.last_heard) < self.timing.resend_ms
+        })
+    }
+
+    /// Plans to reclaim the shares of workers that were silent for longer than they could have kept
+    /// using them. `longest_timeout_ms` returns a pool's longest timeout that any invocation still
+    /// running may have been started with. So a timeout that was lowered a minute ago does not
+    /// count yet.
+    pub fn plan_reclaims(
+        &mut self,
+        table: &GrantTable,
+        now: MonotonicMs,
+        longest_timeout_ms: impl Fn(&PoolKey) -> u64,
+    ) -> Vec<GrantChange> {
+        let mut changes = Vec::new();
+        for (pool, _) in table.pools() {
+            let mut wait_ms = self.timing.reclaim_after_ms(longest_timeout_ms(pool));
+            if planted::is_planted(PlantedBug::ReuseBeforeWait) {
+                wait_ms = self.timing.worker_ttl_ms / 4;
+            }
+            for (worker, granted) in table.shares(pool) {
+                if planted::is_planted(PlantedBug::ReleaseByHeartbeat) {
+                    changes.extend(self.unused_by_heartbeat(worker, pool, granted));
+                }
+                let silent_since = self
+                    .workers
+                    .get(&worker)
+                    .map_or(self.elected_at, |h| h.last_heard);
+                let key = (worker, pool.clone());
+                if now.since(silent_since) < wait_ms || self.is_recent(&key, now) {
+                    continue;
+                }
+                if let Some(heard) = self.workers.get_mut(&worker) {
+                    heard.session = None;
+                    heard.reports.clear();
+                }
+                self.attempted.insert(key.clone(), now);
+                self.reclaiming.insert(key, granted.sequence);
+                changes.push(GrantChange::Reclaim {
+                    worker,
+                    pool: pool.clone(),
+                    base: granted.sequence,
+                });
+            }
+        }
+        changes
+    }
+
+    /// A deliberately wrong rule for tests: permits that a report calls idle may be in use by now.
+    fn unused_by_heartbeat(
+        &self,
+        worker: NodeId,
+        pool: &PoolKey,
+        granted: CommittedShare,
+    ) -> Option<GrantChange> {
+        let report = self.report(worker, pool)?;
+        (report.in_flight < granted.n).then(|| GrantChange::Shrink {
+            worker,
+            pool: pool.clone(),
+            n: report.in_flight,
+            base: granted.sequence,
+        })
+    }
+
+    fn is_recent(&self, key: &ShareKey, now: MonotonicMs) -> bool {
+        self.attempted
+            .get(key)
+            .is_some_and(|at| now.since(*at) < self.timing.resend_ms)
+    }
+
+    /// Reconciles the workers with the table after lost messages and expired sessions. A share that
+    /// the worker does not hold in full is committed again, since simply resending it could revive
+    /// a reclaimed share. A ceiling without a share is lowered. A share above a lowered limit is
+    /// not reissued, since it must shrink.
+    pub fn plan_repairs(&mut self, table: &GrantTable, now: MonotonicMs) -> Vec<PermitAction> {
+        let mut commits = Vec::new();
+        let mut sends = Vec::new();
+        let mut counts = BTreeMap::new();
+        let excess = table.pools().flat_map(|(pool, _)| table.excess(pool));
+        let excess: BTreeSet<ShareKey> = excess.map(|e| (e.worker, e.pool)).collect();
+        for (key, share) in self.shares_and_reports(table) {
+            if !self.is_live(key.0, now) || self.is_recent(&key, now) {
+                continue;
+            }
+            let Some(heard) = self.workers.get(&key.0) else {
+                continue;
+            };
+            let report = heard.reports.get(&key.1).copied().unwrap_or_default();
+            match share {
+                Some((n, sequence)) => {
+                    let agrees = report.sequence == sequence && report.ceiling == n;
+                    let is_to_fall = self.shrinking.contains_key(&key) || excess.contains(&key);
+                    if agrees || is_to_fall {
+                        continue;
+                    }
+                    commits.push(GrantChange::Grow {
+                        worker: key.0,
+                        pool: key.1.clone(),
+                        n,
+                        incarnation: heard.incarnation,
+                    });
+                }
+                None if report.ceiling == 0 || !shrinks::fits_in_plan(&mut counts, key.0) => {
+                    continue;
+                }
+                // The share is absent as of the newest entry; a share committed later has a higher
+                // sequence.
+                None => {
+                    sends.extend(self.send_grant(&key, 0, table.last_sequence(), heard.incarnation))
+                }
+            }
+            self.attempted.insert(key, now);
+        }
+        if !commits.is_empty() {
+            sends.push(PermitAction::Commit(commits));
+        }
+        sends
+    }
+
+    /// Returns every (worker, pool) in the table or in a report, with the committed share.
+    fn shares_and_reports(
+        &self,
+        table: &GrantTable,
+    ) -> BTreeMap<ShareKey, Option<(u32, GrantSequence)>> {
+        let reported = self.workers.iter().flat_map(|(worker, heard)| {
+            heard
+                .reports
+                .keys()
+                .map(|pool| ((*worker, pool.clone()), None))
+        });
+        let mut all: BTreeMap<_, _> = reported.collect();
+        for (pool, _) in table.pools() {
+            for (worker, granted) in table.shares(pool) {
+                let share = Some((granted.n, granted.sequence));
+                all.insert((worker, pool.clone()), share);
+            }
+        }
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    //! Tests of the leader's timers and shrink requests, rule by rule. The whole protocol is in
+    //! `tests/permits_simulation.rs`.
+
+    use super::*;
+    use crate::permits::WorkerPermits;
+
+    const TIMING: PermitTiming = PermitTiming {
+        worker_ttl_ms: 10_000,
+        margin_ms: 500,
+        resend_ms: 1_000,
+        settle_ms: 3_000,
+    };
+    const TIMEOUT_MS: u64 = 3_000;
+    const LIFE: Incarnation = Incarnation(1);
+
+    fn pool() -> PoolKey {
+        PoolKey {
+            account: "123456789012".parse().unwrap(),
+            function: "f".parse().ok(),
+            provisioned: None,
+        }
+    }
+
+    fn ms(at: u64) -> MonotonicMs {
+        MonotonicMs(at)
+    }
+
+    /// Workers 1 and 2; worker 1 holds 4 of 8 as of index 10. Elected at 0.
+    fn setup() -> (GrantTable, LeaderPermits) {
+        let mut table = GrantTable::default();
+        table.set_limit(&pool(), 8, GrantSequence(1));
+        for id in [1, 2] {
+            table
+                .register_worker(NodeId(id), LIFE, GrantSequence(2))
+                .unwrap();
+        }
+        table.apply(&grow(4), GrantSequence(10)).unwrap();
+        let leader = LeaderPermits::elected(TIMING, &table, ms(0));
+        (table, leader)
+    }
+
+    fn grow(n: u32) -> GrantChange {
+        GrantChange::Grow {
+            worker: NodeId(1),
+            pool: pool(),
+            n,
+            incarnation: LIFE,
+        }
+    }
+
+    fn renewal(worker: u64, session: u64, report: Option<PoolReport>) -> Renewal {
+        Renewal {
+            worker: NodeId(worker),
+            incarnation: LIFE,
+            session,
+            sent_at: ms(session),
+            pools: report.map(|r| (pool(), r)).into_iter().collect(),
+        }
+    }
+
+    fn report(ceiling: u32, in_flight: u32, sequence: u64) -> Option<PoolReport> {
+        Some(PoolReport {
+            ceiling,
+            in_flight,
+            sequence: GrantSequence(sequence),
+        })
+    }
+
+    #[test]
+    fn silence_is_measured_from_the_election_or_the_last_renewal() {
+        let (table, mut leader) = setup();
+        let wait = TIMING.reclaim_after_ms(TIMEOUT_MS);
+        assert!(
+            leader
+                .plan_reclaims(&table, ms(wait - 1), |_| TIMEOUT_MS)
+                .is_empty()
+        );
+        leader.on_renewal(&table, renewal(1, 1, None), ms(wait - 1));
+        assert!(
+            leader
+                .plan_reclaims(&table, ms(2 * wait - 2), |_| TIMEOUT_MS)
+                .is_empty()
+        );
+        let changes = leader.plan_reclaims(&table, ms(2 * wait - 1), |_| TIMEOUT_MS);
+        let expected = GrantChange::Reclaim {
+            worker: NodeId(1),
+            pool: pool(),
+            base: GrantSequence(10),
+        };
+        assert_eq!(changes, [expected]);
+        assert!(
+            leader
+                .plan_reclaims(&table, ms(2 * wait), |_| TIMEOUT_MS)
+                .is_empty(),
+            "not again at once"
+        );
+    }
+
+    #[test]
+    fn a_returned_worker_gets_no_grant_from_before_the_reclaim() {
+        let (table, mut leader) = setup();
+        let now = ms(TIMING.reclaim_after_ms(TIMEOUT_MS));
+        assert_eq!(leader.plan_reclaims(&table, now, |_| TIMEOUT_MS).len(), 1);
+        leader.on_renewal(&table, renewal(1, 2, None), now);
+        let outcome = |sequence| GrantOutcome {
+            worker: NodeId(1),
+            pool: pool(),
+            n: 4,
+            sequence: GrantSequence(sequence),
+            incarnation: LIFE,
+        };
+        assert_eq!(leader.on_committed(&[outcome(10)], now), []);
+        assert_eq!(leader.on_committed(&[outcome(12)], now).len(), 1);
+    }
+
+    #[test]
+    fn a_replaced_worker_is_notified_and_an_unknown_one_is_ignored() {
+        let (mut table, mut leader) = setup();
+        let from = |life| Renewal {
+            incarnation: Incarnation(life),
+            ..renewal(1, 1, None)
+        };
+        assert!(matches!(
+            leader.on_renewal(&table, from(1), ms(1)),
+            Some(RenewalReply::Renewed { .. })
+        ));
+        assert_eq!(leader.on_renewal(&table, from(2), ms(1)), None);
+        table
+            .register_worker(NodeId(1), Incarnation(2), GrantSequence(20))
+            .unwrap();
+        assert_eq!(
+            leader.on_renewal(&table, from(1), ms(2)),
+            Some(RenewalReply::Superseded)
+        );
+        assert!(leader.on_renewal(&table, from(2), ms(2)).is_some());
+    }
+
+    #[test]
+    fn the_newest_report_counts_in_any_order_of_arrival() {
+        let (table, mut leader) = setup();
+        let (all, some) = (report(4, 1, 10), report(2, 0, 9));
+        for (sent_at, said, known) in [
+            (5, all, all),
+            (4, some, all),
+            (6, some, some),
+            (7, None, None),
+        ] {
+            let renewal = Renewal {
+                sent_at: ms(sent_at),
+                ..renewal(1, 1, said)
+            };
+            leader.on_renewal(&table, renewal, ms(9));
+            assert_eq!(leader.report(NodeId(1), &pool()), known, "sent {sent_at}");
+        }
+    }
+
+    #[test]
+    fn a_share_that_the_worker_lacks_is_committed_again() {
+        let cases = [
+            (report(4, 0, 10), None),
+            (report(0, 0, 10), Some(grow(4))),
+            (report(2, 0, 9), Some(grow(4))),
+            (None, Some(grow(4))),
+        ];
+        for (known, expected) in cases {
+            let (table, mut leader) = setup();
+            leader.on_renewal(&table, renewal(1, 1, known), ms(1));
+            let expected: Vec<_> = expected
+                .map(|change| PermitAction::Commit(vec![change]))
+                .into_iter()
+                .collect();
+            assert_eq!(leader.plan_repairs(&table, ms(2)), expected, "{known:?}");
+            assert_eq!(leader.plan_repairs(&table, ms(3)), [], "{known:?}");
+        }
+    }
+
+    #[test]
+    fn ceiling_without_a_share_is_brought_down() {
+        let (table, mut leader) = setup();
+        leader.on_renewal(&table, renewal(2, 1, report(3, 0, 7)), ms(1));
+        let grant = Grant {
+            pool: pool(),
+            n: 0,
+            sequence: table.last_sequence(),
+            incarnation: LIFE,
+            session: 1,
+        };
+        let expected = PermitAction::SendGrant {
+            worker: NodeId(2),
+            grant,
+        };
+        assert_eq!(leader.plan_repairs(&table, ms(2)), [expected]);
+    }
+
+    #[test]
+    fn new_leader_moves_nothing_before_it_has_heard_everyone_or_waited() {
+        let (table, mut leader) = setup();
+        leader.set_draining(NodeId(1), true);
+        leader.on_renewal(&table, renewal(1, 1, report(4, 0, 10)), ms(1));
+        assert_eq!(leader.plan_shrinks(&table, ms(2)), []);
+        let mut waited = leader.clone();
+        assert_eq!(waited.plan_shrinks(&table, ms(3_000)).len(), 1);
+        leader.on_renewal(&table, renewal(2, 1, None), ms(2));
+        assert_eq!(leader.plan_shrinks(&table, ms(2)).len(), 1);
+        assert_eq!(
+            leader.plan_shrinks(&table, ms(3)),
+            [],
+            "the answer is awaited"
+        );
+        assert_eq!(
+            leader.plan_repairs(&table, ms(1_500)),
+            [],
+            "not raised while being lowered"
+        );
+        assert_eq!(
+            leader.plan_shrinks(&table, ms(1_002)).len(),
+            1,
+            "asked again"
+        );
+    }
+
+    #[test]
+    fn a_new_leader_lowers_a_share_above_the_limit_at_once() {
+        let (mut table, mut leader) = setup();
+        table.set_limit(&pool(), 2, GrantSequence(11));
+        // The worker's ceiling expired along with its session with the previous leader.
+        leader.on_renewal(&table, renewal(1, 2, report(0, 0, 10)), ms(1));
+        assert_eq!(leader.plan_repairs(&table, ms(2)), []);
+        let shrinks = leader.plan_shrinks(&table, ms(2));
+        assert!(
+            matches!(&shrinks[..], [PermitAction::SendShrink { shrink, .. }] if shrink.n == 2),
+            "{shrinks:?}"
+        );
+    }
+
+    #[test]
+    fn draining_and_a_whole_pool_in_one_hand_are_reasons_to_shrink() {
+        let heard = |table: &GrantTable, leader: &mut LeaderPermits, n| {
+            leader.on_renewal(table, renewal(1, 1, report(n, 0, 10)), ms(1));
+            leader.on_renewal(table, renewal(2, 1, None), ms(1));
+        };
+        let size = |actions: Vec<PermitAction>| match actions.as_slice() {
+            [PermitAction::SendShrink { shrink, .. }] => Some(shrink.n),
+            _ => None,
+        };
+        let (table, mut leader) = setup();
+        heard(&table, &mut leader, 4);
+        assert_eq!(size(leader.plan_shrinks(&table, ms(2))), None);
+        leader.set_draining(NodeId(1), true);
+        assert_eq!(size(leader.plan_shrinks(&table, ms(2))), Some(0));
+
+        let (mut table, mut leader) = setup();
+        table.apply(&grow(8), GrantSequence(11)).unwrap();
+        heard(&table, &mut leader, 8);
+        assert_eq!(size(leader.plan_shrinks(&table, ms(2))), Some(7));
+    }
+
+    #[test]
+    fn idle_permit_moves_to_where_it_is_needed() {
+        let (mut table, mut leader) = setup();
+        table.set_limit(&pool(), 4, GrantSequence(11));
+        leader.on_renewal(&table, renewal(1, 1, report(4, 1, 10)), ms(1));
+        leader.on_renewal(&table, renewal(2, 1, None), ms(1));
+        let candidate = |id, has_room| Candidate {
+            worker: NodeId(id),
+            incarnation: LIFE,
+            load: 0,
+            idle_permits: 0,
+            has_room,
+            can_make_room: false,
+        };
+        let candidates = [candidate(1, false), candidate(2, true)];
+        let need = CapacityNeed {
+            pool: pool(),
+            count: 1,
+            outside: BTreeSet::new(),
+        };
+        let plan = leader.plan_grow(&table, &need, &candidates, ms(2));
+        assert_eq!(plan, GrowPlan::Move(vec![(NodeId(1), 2)]));
+
+        let mut worker = WorkerPermits::new(NodeId(1), LIFE, 10_000, ms(0));
+        let grant = |n, sequence| Grant {
+            pool: pool(),
+            n,
+            sequence: GrantSequence(sequence),
+            incarnation: LIFE,
+            session: 1,
+        };
+        assert!(worker.on_grant(&grant(4, 10), ms(1)));
+        let shrink = match leader.plan_shrinks(&table, ms(3)).as_slice() {
+            [PermitAction::SendShrink { shrink, .. }] => shrink.clone(),
+            other => panic!("{other:?}"),
+        };
+        let response = worker.on_shrink(&shrink, ms(2)).unwrap();
+        let change = leader.on_shrink_response(&table, &response).unwrap();
+        let outcome = table.apply(&change, GrantSequence(12)).unwrap();
+        assert_eq!(leader.on_shrink_response(&table, &response), None, "spent");
+        leader.on_committed(&[outcome], ms(4));
+        let plan = leader.plan_grow(&table, &need, &candidates, ms(5));
+        assert!(matches!(plan, GrowPlan::Commit(_)), "{plan:?}");
+        assert_eq!(
+            leader.plan_grow(&table, &need, &candidates, ms(6)),
+            GrowPlan::Wait
+        );
+    }
+
+    /// Moved permits and lowered limits are urgent, since invocations wait for them. A whole pool
+    /// on one worker can wait for the slow tick.
+    #[test]
+    fn an_idle_permit_moves_right_after_its_grant_and_is_asked_for_once() {
+        let (mut table, mut leader) = setup();
+        table.set_limit(&pool(), 4, GrantSequence(11));
+        leader.on_renewal(&table, renewal(1, 1, report(4, 1, 12)), ms(1));
+        leader.on_renewal(&table, renewal(2, 1, None), ms(1));
+        let granted = table.apply(&grow(4), GrantSequence(12)).unwrap();
+        assert_eq!(leader.on_committed(&[granted], ms(2)).len(), 1);
+        assert_eq!(leader.plan_urgent_shrinks(&table, ms(2)), []);
+        let candidate = |id, has_room| Candidate {
+            worker: NodeId(id),
+            incarnation: LIFE,
+            load: 0,
+            idle_permits: 0,
+            has_room,
+            can_make_room: false,
+        };
+        let candidates = [candidate(1, false), candidate(2, true)];
+        let need = CapacityNeed {
+            pool: pool(),
+            count: 1,
+            outside: BTreeSet::new(),
+        };
+        for (at, request) in [(3, 1), (4, 0), (1_002, 0), (1_003, 1)] {
+            let plan = leader.plan_grow(&table, &need, &candidates, ms(at));
+            assert_eq!(plan, GrowPlan::Move(vec![(NodeId(1), 2)]));
+            let shrinks = leader.plan_urgent_shrinks(&table, ms(at));
+            assert_eq!(shrinks.len(), request, "at {at}");
+        }
+    }
+
+    #[test]
+    fn a_lowered_limit_is_urgent_once() {
+        let (mut table, mut leader) = setup();
+        for id in [1, 2] {
+            leader.on_renewal(&table, renewal(id, 1, None), ms(1));
+        }
+        table.set_limit(&pool(), 2, GrantSequence(11));
+        assert_eq!(leader.plan_urgent_shrinks(&table, ms(2)), []);
+        assert!(leader.on_limit_changed(&table, &pool()));
+        assert_eq!(leader.plan_urgent_shrinks(&table, ms(2)).len(), 1);
+        assert_eq!(leader.plan_urgent_shrinks(&table, ms(2_000)), []);
+        assert_eq!(leader.plan_shrinks(&table, ms(2_000)).len(), 1);
+    }
+
+    #[test]
+    fn permits_of_a_worker_that_begins_to_drain_are_urgent_once() {
+        let (table, mut leader) = setup();
+        leader.on_renewal(&table, renewal(1, 1, report(4, 0, 10)), ms(1));
+        leader.on_renewal(&table, renewal(2, 1, None), ms(1));
+        for (at, request) in [(2, 1), (2_000, 0)] {
+            assert_eq!(leader.set_draining(NodeId(1), true), request == 1);
+            let shrinks = leader.plan_urgent_shrinks(&table, ms(at));
+            assert_eq!(shrinks.len(), request, "at {at}");
+        }
+    }
+
+    #[test]
+    fn a_grant_that_went_with_a_connection_is_made_anew() {
+        let (mut table, mut leader) = setup();
+        leader.on_renewal(&table, renewal(1, 1, report(4, 0, 10)), ms(1));
+        let granted = table.apply(&grow(6), GrantSequence(12)).unwrap();
+        assert_eq!(leader.on_committed(&[granted], ms(2)).len(), 1);
+        assert_eq!(leader.plan_repairs(&table, ms(3)), [], "on its way");
+        leader.on_reconnected(NodeId(1));
+        let anew = PermitAction::Commit(vec![grow(6)]);
+        assert_eq!(leader.plan_repairs(&table, ms(3)), [anew]);
+    }
+
+    fn many_pools() -> impl Iterator<Item = PoolKey> {
+        (0..300).map(|i| PoolKey {
+            function: format!("f{i}").parse().ok(),
+            ..pool()
+        })
+    }
+
+    /// Requests for all shares at once would close the worker's connection repeatedly. Here all
+    /// shares stay in use, so no request has any effect and each is due again at the next tick.
+    #[test]
+    fn many_shares_are_asked_about_in_turns() {
+        let (mut table, mut leader) = setup();
+        for pool in many_pools() {
+            table.set_limit(&pool, 8, GrantSequence(11));
+            let change = GrantChange::Grow {
+                worker: NodeId(1),
+                pool,
+                n: 4,
+                incarnation: LIFE,
+            };
+            table.apply(&change, GrantSequence(12)).unwrap();
+        }
+        leader.set_draining(NodeId(1), true);
+        let mut request = BTreeSet::new();
+        for at in [1, 1_001, 2_001] {
+            for id in [1, 2] {
+                leader.on_renewal(&table, renewal(id, 1, None), ms(at));
+            }
+            let actions = leader.plan_shrinks(&table, ms(at));
+            assert_eq!(actions.len(), shrinks::AT_ONCE_MAX, "at {at}");
+            for action in actions {
+                let PermitAction::SendShrink { shrink, .. } = action else {
+                    panic!("{action:?}");
+                };
+                request.insert(shrink.pool);
+            }
+        }
+        assert_eq!(request.len(), 301, "with the one of the setup");
+    }
+
+    #[test]
+    fn many_ceilings_without_shares_are_brought_down_in_turns() {
+        let (table, mut leader) = setup();
+        let known = report(3, 0, 7).unwrap();
+        let renewal = Renewal {
+            pools: many_pools().map(|pool| (pool, known)).collect(),
+            ..renewal(2, 1, None)
+        };
+        leader.on_renewal(&table, renewal, ms(1));
+        let counts = [2, 3, 4, 5].map(|at| leader.plan_repairs(&table, ms(at)).len());
+        assert_eq!(counts, [128, 128, 44, 0]);
+    }
+
+    #[test]
+    fn attempts_are_forgotten_with_their_shares() {
+        let (mut table, mut leader) = setup();
+        leader.on_renewal(&table, renewal(1, 1, None), ms(1));
+        assert_eq!(leader.plan_repairs(&table, ms(2)).len(), 1);
+        table.remove_pool(&pool(), GrantSequence(11));
+        let reclaim = GrantChange::Reclaim {
+            worker: NodeId(1),
+            pool: pool(),
+            base: GrantSequence(10),
+        };
+        table.apply(&reclaim, GrantSequence(12)).unwrap();
+        for (at, left) in [(1_001, 1), (1_002, 0)] {
+            assert_eq!(leader.plan_shrinks(&table, ms(at)), []);
+            assert_eq!(leader.attempted.len(), left, "at {at}");
+        }
+    }
+
+    #[test]
+    fn a_worker_is_expected_back_for_a_while() {
+        let (table, mut leader) = setup();
+        assert!(leader.is_expected(NodeId(1), ms(2_999)));
+        assert!(!leader.is_expected(NodeId(1), ms(3_000)));
+        leader.on_renewal(&table, renewal(1, 1, None), ms(3_000));
+        assert!(leader.is_expected(NodeId(1), ms(5_999)));
+        assert!(!leader.is_expected(NodeId(77), ms(1)), "never heard of");
+    }
+
+    #[test]
+    fn a_lowered_limit_lets_nothing_in_while_what_was_in_flight_ends() {
+        // Worker 1 holds all 8 of 8 and runs 5; then the limit falls to 2.
+        let (mut table, _) = setup();
+        let outcome = table.apply(&grow(8), GrantSequence(11)).unwrap();
+        let mut leader = LeaderPermits::elected(TIMING, &table, ms(0));
+        let mut worker = WorkerPermits::new(NodeId(1), LIFE, TIMING.worker_ttl_ms, ms(0));
+        let renewal = worker.renewal(ms(1));
+        let reply = leader.on_renewal(&table, renewal, ms(1)).unwrap();
+        worker.on_reply(&reply, ms(1));
+        leader.on_renewal(&table, self::renewal(2, 1, None), ms(1));
+        for action in leader.on_committed(&[outcome], ms(1)) {
+            let PermitAction::SendGrant { grant, .. } = action else {
+                panic!("{action:?}");
+            };
+            assert!(worker.on_grant(&grant, ms(1)));
+        }
+        let mut permits = Vec::new();
+        for _ in 0..5 {
+            match worker.try_acquire(&pool(), ms(2)) {
+                crate::permits::AcquireResult::Permit(permit) => permits.push(permit),
+                other => panic!("{other:?}"),
+            }
+        }
+        table.set_limit(&pool(), 2, GrantSequence(12));
+        assert!(
+            leader.on_limit_changed(&table, &pool()),
+            "nothing to wait for"
+        );
+        let mut actions = leader.plan_shrinks(&table, ms(3));
+        for sequence in 13..30 {
+            let Some(PermitAction::SendShrink { shrink, .. }) = actions.pop() else {
+                break;
+            };
+            let response = worker.on_shrink(&shrink, ms(3)).unwrap();
+            let rejected = worker.try_acquire(&pool(), ms(3));
+            assert_eq!(rejected, crate::permits::AcquireResult::NoPermit);
+            if let Some(permit) = permits.pop() {
+                worker.release(&pool(), permit);
+            }
+            let Some(change) = leader.on_shrink_response(&table, &response) else {
+                break;
+            };
+            let outcome = table.apply(&change, GrantSequence(sequence)).unwrap();
+            actions = leader.on_committed(&[outcome], ms(3));
+        }
+        assert!(worker.report(&pool(), ms(4)).ceiling <= 2);
+        let granted = table.granted(NodeId(1), &pool()).unwrap().n;
+        assert!(granted < 5, "{granted} committed");
+    }
+}

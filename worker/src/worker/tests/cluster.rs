@@ -1,0 +1,430 @@
+//! Tests of a worker with two simulated controllers over real gRPC. One is a follower that
+//! redirects to the leader. The leader registers the worker, grants and shrinks permits, and
+//! prepares code. Both serve the catalog and code.
+
+use std::pin::Pin;
+use std::sync::Mutex;
+
+use futures::Stream;
+use hearth_core::ids::VersionKey;
+use hearth_proto::convert::encode_function;
+use hearth_proto::internal::v1 as pb;
+use pb::blob_peer_server::{BlobPeer, BlobPeerServer};
+use pb::catalog_server::{Catalog as CatalogApi, CatalogServer};
+use pb::worker_order::Order;
+use pb::worker_registry_server::{WorkerRegistry, WorkerRegistryServer};
+use pb::worker_report::Report;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::sandbox::driver::ExitStatus;
+use crate::sandbox::fake::FakeDriver;
+use crate::test_support::{ACCOUNT, code_of, fake_runtimes, function, version, zip_of};
+use crate::worker::*;
+
+type OrderSender = mpsc::Sender<Result<pb::WorkerOrder, Status>>;
+
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+
+/// A controller simulated by the test.
+#[derive(Debug, Clone)]
+struct FakeController {
+    /// The address of the leader. Empty if this controller is the leader.
+    leader_addr: String,
+    function: bytes::Bytes,
+    package: Vec<u8>,
+    /// The reports that the leader receives.
+    heard: mpsc::Sender<Report>,
+    /// The channel for the leader's orders, from the test.
+    say: Arc<Mutex<Option<OrderSender>>>,
+}
+
+fn order(order: Order) -> pb::WorkerOrder {
+    pb::WorkerOrder { order: Some(order) }
+}
+
+#[tonic::async_trait]
+impl WorkerRegistry for FakeController {
+    type SessionStream = ResponseStream<pb::WorkerOrder>;
+
+    async fn session(
+        &self,
+        request: Request<Streaming<pb::WorkerReport>>,
+    ) -> Result<Response<Self::SessionStream>, Status> {
+        let (say, orders) = mpsc::channel(16);
+        if !self.leader_addr.is_empty() {
+            let not_leader = pb::NotLeader {
+                leader_id: 2,
+                leader_addr: self.leader_addr.clone(),
+            };
+            say.send(Ok(order(Order::NotLeader(not_leader))))
+                .await
+                .unwrap();
+            return Ok(Response::new(Box::pin(ReceiverStream::new(orders))));
+        }
+        *self.say.lock().unwrap() = Some(say.clone());
+        let heard = self.heard.clone();
+        let mut reports = request.into_inner();
+        let over = CancellationToken::new();
+        let orders = ReceiverStream::new(orders);
+        let orders = futures::StreamExt::take_until(orders, over.clone().cancelled_owned());
+        tokio::spawn(async move {
+            // Like a real leader, this one closes its order stream when the worker closes its
+            // report stream.
+            let _over = over.drop_guard();
+            while let Ok(Some(report)) = reports.message().await {
+                let report = report.report.unwrap();
+                if let Report::Heartbeat(beat) = &report {
+                    let renewal = pb::Renewal {
+                        sent_at_ms: beat.sent_at_ms,
+                        session: beat.session,
+                        superseded: false,
+                        has_successor: false,
+                    };
+                    let _ = say.send(Ok(order(Order::Renewal(renewal)))).await;
+                }
+                if heard.send(report).await.is_err() {
+                    return;
+                }
+            }
+        });
+        Ok(Response::new(Box::pin(orders)))
+    }
+}
+
+#[tonic::async_trait]
+impl CatalogApi for FakeController {
+    type WatchStream = ResponseStream<pb::CatalogUpdate>;
+
+    async fn watch(
+        &self,
+        _: Request<pb::WatchCatalogRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn interfaces(
+        &self,
+        _: Request<pb::InterfacesCall>,
+    ) -> Result<Response<pb::InterfacesAnswer>, Status> {
+        Err(Status::unimplemented("not scripted"))
+    }
+
+    async fn event_sources(
+        &self,
+        _: Request<pb::EventSourcesRequest>,
+    ) -> Result<Response<pb::EventSourcesReply>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    /// Returns a rule that retains everything for a week and deletes all earlier events.
+    async fn log_groups(
+        &self,
+        request: Request<pb::LogGroupsRequest>,
+    ) -> Result<Response<pb::LogGroupsReply>, Status> {
+        let rule = |key| pb::LogGroupRule {
+            key: Some(key),
+            retention_days: 7,
+            deleted_ms: 1 << 45,
+        };
+        let groups = request.into_inner().groups.into_iter().map(rule).collect();
+        Ok(Response::new(pb::LogGroupsReply { groups }))
+    }
+
+    type FollowStream = ResponseStream<pb::FollowUpdate>;
+
+    /// Sends the only function, once it is requested.
+    async fn follow(
+        &self,
+        request: Request<Streaming<pb::FollowRequest>>,
+    ) -> Result<Response<Self::FollowStream>, Status> {
+        let function = self.function.clone();
+        let updates = futures::StreamExt::map(request.into_inner(), move |request| {
+            let is_asked = !request?.follow.is_empty();
+            Ok(pb::FollowUpdate {
+                index: 1,
+                functions: is_asked.then(|| function.clone()).into_iter().collect(),
+                ..Default::default()
+            })
+        });
+        Ok(Response::new(Box::pin(updates)))
+    }
+}
+
+#[tonic::async_trait]
+impl BlobPeer for FakeController {
+    type GetBlobStream = ResponseStream<pb::BlobChunk>;
+
+    async fn put_blob(
+        &self,
+        _: Request<Streaming<pb::PutBlobRequest>>,
+    ) -> Result<Response<pb::PutBlobReply>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn get_blob(
+        &self,
+        _: Request<pb::GetBlobRequest>,
+    ) -> Result<Response<Self::GetBlobStream>, Status> {
+        let chunks: Vec<_> = self
+            .package
+            .chunks(50)
+            .map(|data| {
+                Ok(pb::BlobChunk {
+                    data: data.to_vec().into(),
+                })
+            })
+            .collect();
+        Ok(Response::new(Box::pin(futures::stream::iter(chunks))))
+    }
+
+    async fn has_blob(
+        &self,
+        _: Request<pb::HasBlobRequest>,
+    ) -> Result<Response<pb::HasBlobReply>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn delete_blob(
+        &self,
+        _: Request<pb::DeleteBlobRequest>,
+    ) -> Result<Response<pb::DeleteBlobReply>, Status> {
+        Err(Status::unimplemented(""))
+    }
+}
+
+async fn serve(played: FakeController) -> String {
+    let seams = NodeEnv::system();
+    let listener = seams
+        .net
+        .listen("127.0.0.1:0".parse().unwrap())
+        .await
+        .unwrap();
+    let addr = listener.local_addr().to_string();
+    let options = grpc::ServerOptions::default();
+    let router = grpc::server(&options, &ClusterIdentity::unknown())
+        .add_service(WorkerRegistryServer::new(played.clone()))
+        .add_service(CatalogServer::new(played.clone()))
+        .add_service(BlobPeerServer::new(played));
+    tokio::spawn(
+        async move { grpc::serve(router, listener, &options, CancellationToken::new()).await },
+    );
+    addr
+}
+
+struct LeaderHandle {
+    say: OrderSender,
+    heard: mpsc::Receiver<Report>,
+}
+
+impl LeaderHandle {
+    async fn send(&self, what: Order) {
+        self.say.send(Ok(order(what))).await.unwrap();
+    }
+
+    /// Returns the next report that `pick` accepts.
+    async fn next_report<T>(&mut self, pick: impl Fn(Report) -> Option<T>) -> T {
+        let hearing = async {
+            loop {
+                let report = self.heard.recv().await.expect("the worker reports");
+                if let Some(found) = pick(report) {
+                    return found;
+                }
+            }
+        };
+        let heard = tokio::time::timeout(Duration::from_secs(20), hearing).await;
+        heard.expect("a report in time")
+    }
+}
+
+/// Returns a worker that knows only the follower controller, and the leader.
+async fn worker_and_leader(dir: &std::path::Path) -> (Worker, LeaderHandle, VersionKey) {
+    fake_runtimes(&dir.join("runtimes"));
+    let package = zip_of(&[("app.py", b"print('hello')")]);
+    let (key, mut version) = version("f", 1);
+    version.code = code_of(&package);
+    let (heard, mut reports) = mpsc::channel(64);
+    let played = FakeController {
+        leader_addr: String::new(),
+        function: encode_function(&function("f", version)),
+        package,
+        heard,
+        say: Arc::default(),
+    };
+    let say = Arc::clone(&played.say);
+    let leader_addr = serve(played.clone()).await;
+    let follower_addr = serve(FakeController {
+        leader_addr,
+        ..played
+    })
+    .await;
+    let options = Options {
+        cluster_id: "c".into(),
+        node_id: 7,
+        listen: "127.0.0.1:0".into(),
+        admin_listen: "127.0.0.1:0".into(),
+        data_dir: dir.join("data"),
+        runtimes_dir: dir.join("runtimes"),
+        controllers: vec![follower_addr],
+        ..Options::default()
+    };
+    let driver = Arc::new(FakeDriver::new(|_| async { ExitStatus::Exited(0) }));
+    let worker = start(options, NodeEnv::system(), driver).await.unwrap();
+    let first = tokio::time::timeout(Duration::from_secs(20), reports.recv()).await;
+    let Some(Report::Register(register)) = first.unwrap() else {
+        panic!("the first report is a registration");
+    };
+    assert_eq!(
+        (register.node_id, register.incarnation),
+        (7, worker.incarnation.0)
+    );
+    assert_eq!(register.addr, worker.addr.to_string());
+    assert_eq!(register.runtimes, ["fake"]);
+    let say = say.lock().unwrap().clone().unwrap();
+    let leader = LeaderHandle {
+        say,
+        heard: reports,
+    };
+    let registered = pb::Registered { lease_ms: 30_000 };
+    leader.send(Order::Registered(registered)).await;
+    (worker, leader, key)
+}
+
+fn session(report: Report) -> Option<u64> {
+    match report {
+        Report::Heartbeat(beat) => Some(beat.session),
+        _ => None,
+    }
+}
+
+fn shrink_response(report: Report) -> Option<(u32, u64)> {
+    match report {
+        Report::ShrinkAnswer(response) => Some((response.permits, response.base_sequence)),
+        _ => None,
+    }
+}
+
+#[tokio::test]
+async fn a_worker_finds_the_leader_and_returns_its_permits_at_the_end() {
+    let dir = tempfile::tempdir().unwrap();
+    let (worker, mut leader, _) = worker_and_leader(dir.path()).await;
+    let session = leader.next_report(session).await;
+    let incarnation = worker.incarnation.0;
+    let pool = Some(pb::Pool {
+        account: ACCOUNT.into(),
+        function: String::new(),
+    });
+    let grant = pb::Grant {
+        pool: pool.clone(),
+        permits: 3,
+        sequence: 5,
+        incarnation,
+        session,
+    };
+    leader.send(Order::Grant(grant)).await;
+    let taken = |r| {
+        if let Report::GrantTaken(t) = r {
+            Some(t.sequence)
+        } else {
+            None
+        }
+    };
+    assert_eq!(leader.next_report(taken).await, 5);
+    assert!(worker.engine.gates.holds_grants());
+    let shrink = pb::Shrink {
+        pool,
+        permits: 1,
+        base_sequence: 5,
+        incarnation,
+        session,
+    };
+    leader.send(Order::Shrink(shrink)).await;
+    assert_eq!(leader.next_report(shrink_response).await, (1, 5));
+    worker.shutdown().await;
+    // The worker reports this without a request.
+    let mut is_draining = false;
+    let given_back = loop {
+        match leader.next_report(Some).await {
+            Report::Heartbeat(beat) => is_draining = beat.draining,
+            Report::ShrinkAnswer(response) => break (response.permits, response.base_sequence),
+            _ => {}
+        }
+    };
+    assert_eq!((is_draining, given_back), (true, (0, 5)));
+}
+
+/// A restarted worker would supersede the other one, which would be restarted too, and so on.
+#[tokio::test]
+async fn a_replaced_worker_restarts_unless_another_one_has_its_id() {
+    for has_successor in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let (worker, leader, _) = worker_and_leader(dir.path()).await;
+        let over = pb::Renewal {
+            superseded: true,
+            has_successor,
+            ..pb::Renewal::default()
+        };
+        leader.send(Order::Renewal(over)).await;
+        if has_successor {
+            // The session's task, which was the last to report health, has exited.
+            leader.say.closed().await;
+            let failed = futures::FutureExt::now_or_never(worker.failed());
+            assert_eq!(failed, None);
+        } else {
+            let failed = tokio::time::timeout(Duration::from_secs(20), worker.failed()).await;
+            assert!(failed.unwrap().starts_with("session: "));
+        }
+        worker.shutdown().await;
+    }
+}
+
+#[tokio::test]
+async fn code_is_prepared_when_the_leader_asks() {
+    let dir = tempfile::tempdir().unwrap();
+    let (worker, mut leader, key) = worker_and_leader(dir.path()).await;
+    let prepare = pb::Prepare {
+        account: ACCOUNT.into(),
+        function: "f".into(),
+        version: "$LATEST".into(),
+        generation: 1,
+    };
+    leader.send(Order::Prepare(prepare)).await;
+    let prepared = |r| {
+        if let Report::Prepared(p) = r {
+            Some(p)
+        } else {
+            None
+        }
+    };
+    let prepared = leader.next_report(prepared).await;
+    assert!(prepared.ok, "{prepared:?}");
+    assert!(worker.engine.sources.catalog.contains(&key));
+    worker.shutdown().await;
+}
+
+#[tokio::test]
+async fn rules_of_log_groups_are_the_controllers() {
+    let dir = tempfile::tempdir().unwrap();
+    let (worker, _leader, _) = worker_and_leader(dir.path()).await;
+    let store = worker.engine.logs.store().unwrap();
+    let (account, group) = (ACCOUNT.parse().unwrap(), "g".parse().unwrap());
+    let event = hearth_logstore::NewEvent {
+        timestamp_ms: 1,
+        message: b"x",
+    };
+    let begun = store.groups_started();
+    store.append(&account, &group, &"s".parse().unwrap(), &[event]);
+    store.flushed().await;
+    assert_eq!(store.groups_started(), begun + 1);
+    // The worker sends its query within a second, and then deletes the events here.
+    let deleted = async {
+        while !store.groups_all().is_empty() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(20), deleted)
+        .await
+        .expect("the group goes");
+    worker.shutdown().await;
+}
