@@ -9,8 +9,7 @@ use bytes::Bytes;
 use hearth_core::iam::IamEntity;
 use hearth_core::ids::{AccountId, NodeId};
 use hearth_core::name::FunctionName;
-use hearth_core::store::DocumentType as _;
-use hearth_core::store::Key;
+use hearth_core::store::{DocumentType as _, Key};
 use tokio::sync::{broadcast, watch};
 
 use crate::document::{DocumentCache, FunctionDocument};

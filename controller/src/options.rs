@@ -18,7 +18,6 @@ use hearth_node::tls::TlsOptions;
 use serde::{Deserialize, Serialize};
 
 pub use self::raft::RaftOptions;
-
 use crate::blobs::S3Options;
 
 /// Settings of a controller.

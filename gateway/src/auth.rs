@@ -6,7 +6,6 @@ mod form;
 pub(crate) mod legacy;
 mod unsigned;
 
-use hearth_lambda::codes;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -18,6 +17,9 @@ use hearth_aws_protocol::sigv4::{
     self, PendingVerification, Scope, SecretKey, StreamedBody, Verifier,
 };
 use hearth_core::ids::AccountId;
+use hearth_iam::access_key_purpose;
+use hearth_kit::{Caller, Identity};
+use hearth_lambda::codes;
 use hearth_node::config::Secret;
 use hearth_node::credentials::Session;
 use http::Uri;
@@ -28,9 +30,7 @@ use time::OffsetDateTime;
 
 use crate::iam::Iam;
 use crate::options::{Auth, Options};
-use crate::{outside, session};
-use hearth_iam::access_key_purpose;
-use hearth_kit::{Caller, Identity};
+use crate::{proxy, session};
 
 /// The authenticator of all requests and gRPC calls.
 #[derive(Debug)]
@@ -126,7 +126,7 @@ impl Authenticator {
             };
             (name, Verifier::new(scope))
         };
-        let outside = outside::SERVICES.iter().map(|(name, _)| *name);
+        let outside = proxy::SERVICES.iter().map(|(name, _)| *name);
         // Clients sign requests to API Gateway APIs for a separate service.
         let own = services.iter().copied().chain(["execute-api"]);
         let verifiers = own.chain(outside).map(verifier);
@@ -356,12 +356,13 @@ fn named_key(parts: &Parts) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use hearth_core::iam::IamEntity;
     use hearth_iam::Vaults;
     use hearth_kit::{Directory, Mirror, Update, WatchedKind};
     use hearth_node::NodeEnv;
     use hearth_node::credentials::{SessionOwner, Vault};
+
+    use super::*;
 
     pub(super) fn authenticator(auth: Auth) -> Authenticator {
         with_mirror(auth).0

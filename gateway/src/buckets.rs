@@ -23,9 +23,10 @@ use tokio::sync::oneshot;
 use tracing::error;
 
 use crate::app::App;
-use crate::outside::s3::{PermissionDocument, S3Target, encoded_key};
-use crate::outside::xml::{Element, malformed};
-use crate::outside::{self, PolicyWork, keys, lookup, public_access};
+use crate::proxy;
+use crate::proxy::s3::{PermissionDocument, S3Target, encoded_key};
+use crate::proxy::xml::{Element, malformed};
+use crate::proxy::{PolicyWork, keys, lookup, public_access};
 
 /// The largest document that is read or written here. `DeleteObjects` has up to 1,000 keys of 1,024
 /// bytes, and each character may be an entity.
@@ -57,7 +58,7 @@ pub(crate) async fn authorize(
             .map(|()| Vec::new()),
         None => address.required_permissions(head),
     };
-    outside::authorize(app, cx, outside::unless_owner(app, cx, needed)?).await?;
+    proxy::authorize(app, cx, proxy::unless_owner(app, cx, needed)?).await?;
     Ok(AuthorizedAddress(address))
 }
 
@@ -86,12 +87,12 @@ pub(crate) async fn send(
         body = Body::from(text);
     }
     let document = address.document(&head.method);
-    if let Some(kind) = document.filter(|_| outside::has_conditions(app, cx)) {
+    if let Some(kind) = document.filter(|_| proxy::has_conditions(app, cx)) {
         let document = Element::parse(&read_request_document(app, &head.headers, body).await?)?;
         if kind == PermissionDocument::Deletions {
             return Box::pin(delete_objects(app, cx, address, head, document)).await;
         }
-        outside::authorize(app, cx, address.needed_for_tags(&head, &document)?).await?;
+        proxy::authorize(app, cx, address.needed_for_tags(&head, &document)?).await?;
         body = rewritten(&mut head.headers, &document);
     }
     Box::pin(keys::check_upload(app, cx, address, &mut head)).await?;
@@ -186,7 +187,7 @@ async fn delete_objects(
     let (mut errors, mut work) = (Vec::new(), PolicyWork::default());
     for mut entry in std::mem::take(&mut list.children) {
         let needed = address.needed_to_delete(&head.headers, &entry)?;
-        match outside::authorize_part(app, cx, needed, &mut work).await {
+        match proxy::authorize_part(app, cx, needed, &mut work).await {
             Ok(()) => list.children.push(entry),
             Err(error) if error.code() == codes::ACCESS_DENIED => {
                 let members = &mut entry.children;
@@ -204,7 +205,7 @@ async fn delete_objects(
         // A caller who may not delete in the bucket in general gets an error for the request.
         let mut any = Element::leaf("Object", "");
         any.children.push(Element::leaf("Key", "*"));
-        outside::authorize(app, cx, address.needed_to_delete(&head.headers, &any)?).await?;
+        proxy::authorize(app, cx, address.needed_to_delete(&head.headers, &any)?).await?;
         let mut result = Element::leaf("DeleteResult", "");
         result.children = errors;
         return Ok(Response::new(Body::from(result.document())));
@@ -307,7 +308,7 @@ async fn follow(
 }
 
 async fn pass(app: &App, request: Request<Body>) -> Result<Response<Body>, ApiError> {
-    outside::forward(app, Service::S3, request).await
+    proxy::forward(app, Service::S3, request).await
 }
 
 /// Returns the maximum size of a document in bytes.

@@ -11,8 +11,8 @@ use http_body_util::{BodyExt as _, Limited};
 use serde_json::{Map, Value};
 
 use crate::app::App;
-use crate::buckets;
-use crate::outside::{self, json, s3};
+use crate::proxy::{json, s3};
+use crate::{buckets, proxy};
 
 /// The response size limit, in bytes. A CloudFormation template has up to 1 MB.
 const RESPONSE_MAX_BYTES: usize = 32 << 20;
@@ -24,7 +24,7 @@ pub(crate) async fn outside(
     call: ServiceCall<'_>,
 ) -> Result<Map<String, Value>, CallError> {
     let known =
-        outside::service_by_name(call.service).and_then(|(_, service)| json::protocol(service));
+        proxy::service_by_name(call.service).and_then(|(_, service)| json::protocol(service));
     let Some((content_type, [prefix, ..])) = known else {
         let text = format!("Hearth does not have the service {}.", call.service);
         return Err(CallError::new("NotImplemented", text, 501));
@@ -64,7 +64,7 @@ pub(crate) async fn send(
     service: &str,
     request: Request<Bytes>,
 ) -> Result<Response<Bytes>, CallError> {
-    let Some((_, service)) = outside::service_by_name(service) else {
+    let Some((_, service)) = proxy::service_by_name(service) else {
         let text = format!("Hearth does not have the service {service}.");
         return Err(CallError::new("NotImplemented", text, 501));
     };

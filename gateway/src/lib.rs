@@ -13,9 +13,9 @@ mod calls;
 mod grpc;
 mod http;
 mod iam;
+mod proxy;
 
 mod options;
-mod outside;
 mod platform;
 mod services;
 mod session;
@@ -25,7 +25,6 @@ mod support;
 mod testing;
 #[cfg(test)]
 mod tests;
-mod url;
 mod web;
 
 use std::net::SocketAddr;
@@ -38,20 +37,22 @@ use hearth_ce::Billing;
 use hearth_core::ids::{AccountId, NodeId};
 use hearth_iam::Vaults;
 use hearth_kit::{ClusterNames, Directory, Mirror, NodeComponents};
+pub use hearth_lambda::ProfilesError;
+pub use hearth_lambda::events::EventOptions;
+use hearth_lambda::events::{EventRunner, EventsConfig, TokenIssuer};
 use hearth_lambda::links::CodeUrlSigner;
 use hearth_lambda::{CodeOptions, CodeTransfers, LambdaComponents};
 use hearth_logs::LogReaders;
 use hearth_node::NodeEnv;
 use hearth_node::admin::AdminServer;
+pub use hearth_node::config::Secret;
 use hearth_node::credentials::{self, Vault};
 use hearth_node::grpc::ClusterIdentity;
 use hearth_node::health::Health;
 use hearth_node::listen::ListenError;
 use hearth_node::shutdown::Shutdown;
 use hearth_node::tls::{NodeRole, Tls, TlsError};
-use hearth_routing::{
-    BlobClient, Dialer, DrainHandle, EventRunner, EventsConfig, Routing, RoutingConfig, TokenIssuer,
-};
+use hearth_routing::{BlobClient, Dialer, DrainHandle, Routing, RoutingConfig};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -60,12 +61,8 @@ use crate::auth::Authenticator;
 use crate::http::discovery::Discovery;
 use crate::http::metrics::Metrics;
 use crate::iam::Iam;
-
 pub use crate::options::{Auth, IamOptions, Options, OptionsError};
-pub use crate::outside::keys::EMBEDDED_ACCESS_KEY_ID;
-pub use hearth_lambda::ProfilesError;
-pub use hearth_node::config::Secret;
-pub use hearth_routing::EventOptions;
+pub use crate::proxy::keys::EMBEDDED_ACCESS_KEY_ID;
 
 /// The extra time that tasks get after the grace period for requests in flight.
 const SHUTDOWN_SLACK: Duration = Duration::from_secs(5);
@@ -339,7 +336,7 @@ fn parts(options: &Options) -> NodeComponents {
     let parts = NodeComponents::default()
         .with(Arc::new(web::OutboundClient::new(options)))
         .with(Arc::new(http::sockets::SocketPermits::new(options)))
-        .with(Arc::new(outside::lookup::DescriptionCache::default()))
+        .with(Arc::new(proxy::lookup::DescriptionCache::default()))
         .with(Arc::new(reserved_names(options)));
     match hearth_ecr::ImageRegistry::new(&options.registries) {
         Some(images) => parts.with(Arc::new(images)),

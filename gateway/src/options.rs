@@ -8,11 +8,12 @@ use std::path::PathBuf;
 use hearth_aws_client::{ServicesOptions, ServicesOptionsError};
 use hearth_core::iam::issuer_error;
 use hearth_core::limits::TIMEOUT_MAX_S;
+use hearth_lambda::events::EventOptions;
+use hearth_lambda::sources::BrokerOptions;
 use hearth_node::config::{DocumentedOptions, HumanDuration, HumanSize, Secret};
 use hearth_node::telemetry::TelemetryOptions;
 use hearth_node::tls::TlsOptions;
 use hearth_oci_registry::{RegistryOptions, RegistryOptionsError};
-use hearth_routing::{BrokerOptions, EventOptions};
 use serde::{Deserialize, Serialize};
 
 use crate::web::Network;
@@ -298,7 +299,7 @@ max_in_flight = 1000
 "#,
     hearth_aws_client::endpoints_sample!(),
     "\n",
-    hearth_routing::brokers_sample!(),
+    hearth_lambda::brokers_sample!(),
     r#"
 # The trusted signers of code packages. Each entry is a version of a signing profile, as code
 # signing configurations name it. Its value is a file with the certificates (PEM) of the signers, or

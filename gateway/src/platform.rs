@@ -18,22 +18,20 @@ use hearth_kit::authority::{self, AccessRequest};
 use hearth_kit::cloudformation::ResourceTypes;
 use hearth_kit::messages::Messages;
 use hearth_kit::{
-    AccessQuery, CallError, Context, InputMembers, Invocation as Invoking, InvocationOutput,
-    Mirror, NodeComponents, PermissionEvaluator, Permissions, Platform, RequestInfo, ServiceCall,
-    Signer, StreamedInvocation, Tags,
+    AccessQuery, CallError, Caller, Context, InputMembers, Invocation as Invoking,
+    InvocationOutput, Mirror, NodeComponents, PermissionEvaluator, Permissions, Platform,
+    RequestInfo, ServiceCall, Signer, StreamedInvocation, Tags,
 };
 use hearth_lambda::invoke::{Invocation, InvokingPrincipal as Inviting, Trace, prepare, run};
-
 use hearth_routing::InvokeCall;
 use http::request::Parts as Head;
 use serde_json::{Map, Value};
 
 use crate::app::App;
-use crate::calls;
-use crate::outside::{self, RequiredPermission};
+use crate::proxy::RequiredPermission;
 use crate::services::check_started;
 use crate::web::OutboundClient;
-use hearth_kit::Caller;
+use crate::{calls, proxy};
 
 /// Returns the context in which handlers serve a caller's request.
 pub(crate) fn context(app: &Arc<App>, caller: &Caller, asked: RequestInfo) -> Context {
@@ -272,9 +270,9 @@ impl Platform for App {
         action: &str,
         arn: &str,
     ) -> std::result::Result<(), ApiError> {
-        match outside::service_by_name(Arn::parts(arn).service) {
+        match proxy::service_by_name(Arn::parts(arn).service) {
             Some(_) => {
-                outside::authorize(
+                proxy::authorize(
                     self,
                     cx,
                     vec![RequiredPermission::for_role(cx, action, arn)?],

@@ -5,15 +5,14 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
-use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::model::{Operation, Protocol};
 use hearth_aws_protocol::protocol::json;
 use hearth_aws_protocol::protocol::query::Form;
-use hearth_aws_protocol::sigv4;
+use hearth_aws_protocol::{ApiError, sigv4};
 use hearth_core::ids::AccountId;
 use hearth_kit::cloudformation::ResourceTypes;
 use hearth_kit::{
-    BackgroundTaskFn, Mirror, NodeComponents as Own, RequestInfo, Service, deliveries,
+    BackgroundTaskFn, Caller, Mirror, NodeComponents as Own, RequestInfo, Service, deliveries,
 };
 use hearth_node::shutdown::Shutdown;
 use http::Method;
@@ -23,7 +22,6 @@ use tracing::warn;
 
 use crate::app::App;
 use crate::platform;
-use hearth_kit::Caller;
 
 /// The interval between checks for scheduled work that is due.
 const KEEP_UP_EVERY: Duration = Duration::from_mins(5);
@@ -54,6 +52,8 @@ impl ServiceRegistry {
     /// Returns the services that are not provided by external servers.
     pub(crate) fn except(is_outside: impl Fn(&str) -> bool) -> Self {
         let all = [
+            // First, because most requests look for it.
+            hearth_lambda::service(),
             hearth_apigateway::service(),
             hearth_ce::service(),
             hearth_cloudcontrol::service(),
@@ -67,7 +67,6 @@ impl ServiceRegistry {
             hearth_firehose::service(),
             hearth_iam::service(),
             hearth_kms::service(),
-            hearth_lambda::service(),
             hearth_logs::service(),
             hearth_pipes::service(),
             hearth_s3events::service(),
@@ -84,7 +83,7 @@ impl ServiceRegistry {
         let all = all.into_iter();
         let all: Vec<_> = all.filter(|one| !is_outside(one.model.name)).collect();
         let watched = all.iter().flat_map(Service::watched);
-        let mirror = Mirror::new(watched.chain(hearth_routing::watched_sources()));
+        let mirror = Mirror::new(watched.chain(hearth_lambda::sources::watched_kinds()));
         let all: Vec<_> = all.into_iter().map(Arc::new).collect();
         let has_front = |service: &&Arc<Service>| service.front().is_some();
         Self {
@@ -132,6 +131,12 @@ impl ServiceRegistry {
         all.find_map(|one| Some((one, one.model.operation(operation)?)))
     }
 
+    /// Returns Lambda, which gets the requests that name no other service.
+    pub(crate) fn default_service(&self) -> &Arc<Service> {
+        self.by_name("lambda")
+            .expect("the table of services has Lambda")
+    }
+
     /// Returns the service of a request, and how its head names the service.
     pub(crate) fn find(&self, parts: &Parts) -> Option<(&Arc<Service>, ServiceNameSource)> {
         if parts.headers.contains_key("x-amz-target") {
@@ -141,7 +146,7 @@ impl ServiceRegistry {
         }
         // Vault sends a client's request to `//`.
         let path = parts.uri.path().trim_start_matches('/');
-        // Lambda's paths start with a date. Its requests have their own code path.
+        // Lambda's paths start with a date. It is the default service.
         if path.starts_with("20") && path.as_bytes().get(4) == Some(&b'-') {
             return None;
         }

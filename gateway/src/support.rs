@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use async_trait::async_trait;
 use hearth_core::ids::AccountId;
 use hearth_kit::{CallError, Caller, Context, Platform as _, RequestInfo};
-use hearth_routing::{Brokers, PipeBatch, PipeBatchOutcome, SourceSupport};
+use hearth_lambda::sources::{Brokers, PipeBatch, PipeBatchOutcome, SourceSupport};
 use serde_json::Value;
 use tracing::warn;
 

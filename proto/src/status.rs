@@ -1,7 +1,8 @@
 //! The one map between `core` errors and gRPC codes.
 
 use hearth_core::{Error, ErrorCode};
-use tonic::{Code, Status, metadata::MetadataValue};
+use tonic::metadata::MetadataValue;
+use tonic::{Code, Status};
 
 /// The metadata key of the exact error code.
 pub const ERROR_CODE_KEY: &str = "hearth-error-code";

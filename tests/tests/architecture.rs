@@ -21,7 +21,7 @@ mod architecture {
         ("services/storage", "bounded node aws-protocol"),
         ("controller", "core proto node"),
         ("worker", "core proto node oci-registry logstore"),
-        ("crates/routing", "core proto node aws-client kit"),
+        ("crates/routing", "core proto node kit"),
         (
             "gateway",
             "core proto node routing oci-registry aws-protocol aws-client kit",
@@ -39,7 +39,7 @@ mod architecture {
 
     /// The services that may depend on more: those whose data is on the workers, those that encrypt
     /// secrets, KMS and Cognito, which generate keys on blocking threads, the two versions of API
-    /// Gateway, and pipes, whose targets are those of buses.
+    /// Gateway, and pipes, whose sources are those of Lambda and whose targets are those of buses.
     const MAY_ALSO: &[(&str, &str)] = &[
         ("services/apigateway", "apigateway-shared"),
         ("services/apigatewayv2", "apigateway-shared"),
@@ -50,9 +50,12 @@ mod architecture {
         ("services/ecr", "oci-registry"),
         ("services/iam", "node"),
         ("services/kms", "node"),
-        ("services/lambda", "aws-client node oci-registry routing"),
-        ("services/logs", "node proto routing"),
-        ("services/pipes", "events"),
+        (
+            "services/lambda",
+            "aws-client node oci-registry proto routing",
+        ),
+        ("services/logs", "logstore node proto routing"),
+        ("services/pipes", "events lambda"),
         ("services/sts", "iam node"),
     ];
 
@@ -223,6 +226,11 @@ mod architecture {
             "controller/src/rules",
             "crates/routing/src/rules",
             "worker/src/rules",
+            "crates/kit/src/pattern",
+            "crates/kit/src/schedule",
+            "crates/logstore/src/page",
+            "services/lambda/src/mapping",
+            "services/logs/src/pattern",
         ];
         let files = ["crates/core/src"].into_iter().chain(rules);
         let bad = offenders(&files.flat_map(sources).collect(), |line| {

@@ -42,7 +42,10 @@ mod untrusted_input {
         ),
         ("crates/aws-protocol/src/wire.rs", "the output of a handler"),
         ("crates/core/src/logs/level.rs", "one member"),
-        ("crates/core/src/mapping/stream/tumbling.rs", "a raw value"),
+        (
+            "services/lambda/src/mapping/stream/tumbling.rs",
+            "a raw value",
+        ),
         ("crates/core/src/messages/properties.rs", "tests"),
         ("crates/core/src/policy/keys.rs", "AWS's actions"),
         ("crates/core/src/store/document.rs", "a stored document"),

@@ -9,11 +9,11 @@ use hearth_core::function::{
     CodeRef, Function, FunctionConfig, FunctionVersion, PackageType, State, UpdateStatus,
 };
 use hearth_core::ids::{Digest, UnixMs, Version, VersionKey};
+use hearth_core::image::{Descriptor, Reference};
+use hearth_oci_registry::{Image, RegistryError};
 use sha2::{Digest as _, Sha256};
 
 use crate::code::{CodeError, PackageSource};
-use hearth_core::image::{Descriptor, Reference};
-use hearth_oci_registry::{Image, RegistryError};
 
 pub(crate) const ACCOUNT: &str = "123456789012";
 

@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use hearth_core::ids::{MonotonicMs, NodeId};
-use hearth_core::mapping::GatewayRoster;
+use hearth_core::source_assignment::GatewayRoster;
 use hearth_proto::internal::v1 as pb;
 use tonic::Status;
 

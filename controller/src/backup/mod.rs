@@ -17,17 +17,16 @@ mod read;
 mod restore;
 mod stream;
 
-use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
-
-use crate::blobs::{BlobError, Digest};
-
 pub(crate) use metadata::encrypt;
 pub(crate) use pending::PendingRestore;
 pub use pending::{check_key, is_pending};
 pub use read::{VerifyError, verify};
 pub use restore::{NewCluster, RestoreError, RestoreSummary, restore};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 pub(crate) use stream::{MetadataSnapshot, file};
+
+use crate::blobs::{BlobError, Digest};
 
 /// The version of the file's layout. A newer version is rejected.
 pub const FORMAT_VERSION: u32 = 1;

@@ -22,13 +22,12 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
-use sha2::{Digest as _, Sha256};
-
 pub use local::LocalBlobs;
 pub use replicated::{BlobPeers, ReplicatedBlobs};
 pub(crate) use s3::OWNER;
 pub use s3::{ObjectBlobs, S3Options};
 pub use service::BlobPeerService;
+use sha2::{Digest as _, Sha256};
 
 /// Largest accepted blob, bytes. AWS's limit of an unzipped package is 250 MB (262,144,000 bytes),
 /// and a packed one is smaller.

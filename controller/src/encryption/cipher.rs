@@ -6,8 +6,7 @@
 //! The marker is a random part of the data key. A value without it was written before the key
 //! existed and is returned as it is. No tenant could have put the marker into such a value.
 
-use std::fmt;
-use std::io;
+use std::{fmt, io};
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::hmac;

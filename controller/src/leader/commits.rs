@@ -98,8 +98,9 @@ fn push(queue: &mut VecDeque<GrantChange>, change: GrantChange) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use hearth_core::ids::GrantSequence;
+
+    use super::*;
 
     fn shrink(worker: u64, n: u32) -> GrantChange {
         GrantChange::Shrink {

@@ -27,11 +27,10 @@ use hearth_core::name::FunctionName;
 use hearth_core::permits::PermitTiming;
 use hearth_core::versions::ProvisionedStatus;
 use hearth_proto::internal::v1 as pb;
-use tokio::sync::{mpsc, oneshot};
-
 pub(crate) use needs::NEED_DEADLINE_MS;
 pub(crate) use term::{LeaderTerm, TaskResult};
 pub(crate) use terms::{Deps, LeaderWatch, run};
+use tokio::sync::{mpsc, oneshot};
 
 /// Maximum queued events for the leader's task; further senders have to wait. The task needs a few
 /// milliseconds for them.

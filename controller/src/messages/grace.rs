@@ -17,7 +17,7 @@ use super::machine::MessageMachine;
 use super::retry_elsewhere_error;
 use crate::raft::Consensus;
 
-/// The grace period for consumers. They renew every 10 s (`crates/routing/src/events/settle.rs`),
+/// The grace period for consumers. They renew every 10 s (`services/lambda/src/events/settle.rs`),
 /// and may first try a controller that has stopped.
 const GRACE_MS: u64 = 15_000;
 /// The longest harmless leader outage: leases of live consumers have 20 s left when it starts.

@@ -10,7 +10,7 @@
 //! - `members`: the groups have the members of the metadata;
 //! - `sweep`: old messages are removed, so that the log stays small; `gauges`: its size.
 //!
-//! Not here: the consumers, such as the gateways that run events (`crates/routing/src/events`).
+//! Not here: the consumers, such as the gateways that run events (`services/lambda/src/events`).
 
 pub(crate) mod gauges;
 pub(crate) mod grace;

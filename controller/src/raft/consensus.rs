@@ -14,7 +14,6 @@ use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::config;
 use super::error::{MembershipError, ProposeError, ReadError, StartError};
 use super::machine::{Machine, MachineCell};
 use super::measurements::Measurements;
@@ -27,9 +26,9 @@ use super::service::PeerService;
 use super::snapshot::{SnapshotStore, StoredSnapshots};
 use super::state_machine::StateMachine;
 use super::store::{LogOwner, LogStore};
-use super::timers;
 use super::types::TypeConfig;
 use super::watcher::{self, Leadership, WatchSenders};
+use super::{config, timers};
 use crate::rules::election;
 
 /// A command that was committed and applied.

@@ -21,11 +21,10 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use super::codec::{self, CodecError};
-use super::config;
 use super::peers::{Lane, Peers, request};
-use super::snapshot_file;
 use super::store::LogStore;
 use super::types::{LogId, Member, Snapshot, SnapshotData, TypeConfig, Vote};
+use super::{config, snapshot_file};
 
 /// Deadline of an append with entries. openraft's own deadline is the heartbeat interval. That is
 /// shorter than one slow fsync of the follower, or one full request on a slow link.

@@ -255,11 +255,10 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Snapsh
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
     use std::sync::atomic::{AtomicBool, Ordering};
     use std::sync::mpsc;
-    use std::thread;
     use std::time::Duration;
+    use std::{fs, thread};
 
     use super::*;
     use crate::raft::storage::MachineFiles;

@@ -2,9 +2,8 @@
 //! bytes, CRC-32 of everything before (u32, big-endian). This module has no IO.
 
 use bytes::Bytes;
-use prost::Message;
-
 use hearth_proto::internal::v1::RaftSnapshotHeader;
+use prost::Message;
 
 use super::codec;
 use super::types::SnapshotMeta;

@@ -214,8 +214,9 @@ fn is_available(worker: &ObservedWorker, since: MonotonicMs) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use hearth_core::provider::Selector;
+
+    use super::*;
 
     const NOW: MonotonicMs = MonotonicMs(1_000);
 

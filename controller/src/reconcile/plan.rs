@@ -512,9 +512,10 @@ impl Preparation {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use hearth_core::ids::Version;
     use hearth_core::provider::Selector;
+
+    use super::*;
 
     fn wanted(name: &str) -> PendingVersion {
         PendingVersion {

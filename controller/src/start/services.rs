@@ -22,11 +22,10 @@ use crate::api::roles::CredentialIssuer;
 use crate::api::sources::SourceReaders;
 use crate::api::trust::TrustService;
 use crate::blobs::BlobPeerService;
-use crate::encryption;
 use crate::joining::LearnerPromoter;
-use crate::leader;
 use crate::mirror::ReplicaChecker;
 use crate::options::{BlobStoreKind, Options};
+use crate::{encryption, leader};
 
 /// Largest accepted certificate message, also from callers without a certificate. A node's
 /// certificate request has a few hundred bytes.

@@ -8,9 +8,8 @@ use hearth_core::function::{
     CodeRef, ConfigPatch, Function, FunctionVersion, PackageType, State, UpdateStatus,
 };
 use hearth_core::ids::{AccountId, UnixMs, Version};
-use hearth_core::image;
-use hearth_core::limits;
 use hearth_core::name::{FunctionName, function_arn};
+use hearth_core::{image, limits};
 use serde::{Deserialize, Serialize};
 
 use super::command::SettleOutcome;

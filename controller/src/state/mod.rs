@@ -24,6 +24,10 @@ mod unsettled;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use accounts::AccountLimits;
+use command::{Command, Registration};
+use functions::{Functions, RevisionStamp};
+use grants::Grants;
 use hearth_core::error::{Error, Result};
 use hearth_core::function::{CodeRef, Function};
 use hearth_core::ids::{AccountId, Digest, GrantSequence, NodeId, PoolKey};
@@ -31,15 +35,10 @@ use hearth_core::layer;
 use hearth_core::name::FunctionName;
 use hearth_core::permits::GrantChange;
 use hearth_core::store::Documents;
-use serde::{Deserialize, Serialize};
-
-use accounts::AccountLimits;
-use command::{Command, Registration};
-use functions::{Functions, RevisionStamp};
-use grants::Grants;
 use nodes::Nodes;
 use once::DedupCache;
 use reply::{Effect, Reply};
+use serde::{Deserialize, Serialize};
 use tokens::JoinTokens;
 
 /// The state that the controllers agree on.

@@ -128,8 +128,7 @@ mod tests {
     use hearth_core::ErrorCode;
 
     use super::*;
-    use crate::state::command::Command;
-    use crate::state::command::SettleOutcome;
+    use crate::state::command::{Command, SettleOutcome};
     use crate::state::tests::versions::{change, published};
     use crate::state::tests::{create, function, history, settle, update_timeout};
 

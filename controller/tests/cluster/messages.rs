@@ -1,7 +1,8 @@
 //! Tests of the message log on several controllers.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 
 use hearth_core::ids::UnixMs;
 use hearth_core::messages::{Message, MessageChange, MessageOutcome, MessagePhase, MessageStep};

@@ -88,7 +88,7 @@ pub(crate) struct Endpoint {
 
 /// A request before it is signed. It is the same for all attempts.
 #[derive(Debug)]
-pub(crate) struct UnsignedRequest {
+pub struct UnsignedRequest {
     method: Method,
     /// The escaped path relative to the endpoint. It is empty or starts with a slash.
     path: String,
@@ -104,7 +104,7 @@ pub(crate) struct UnsignedRequest {
 
 impl UnsignedRequest {
     /// Returns a request to the endpoint itself.
-    pub(crate) fn post(content_type: &'static str, body: impl Into<Bytes>) -> Self {
+    pub fn post(content_type: &'static str, body: impl Into<Bytes>) -> Self {
         Self {
             method: Method::POST,
             path: String::new(),
@@ -150,14 +150,14 @@ impl UnsignedRequest {
     }
 
     /// Sets the response size limit in bytes, and the minimum timeout.
-    pub(crate) fn with_response_limits(mut self, max_bytes: usize, timeout: Duration) -> Self {
+    pub fn with_response_limits(mut self, max_bytes: usize, timeout: Duration) -> Self {
         self.response_max_bytes = max_bytes;
         self.timeout_min = timeout;
         self
     }
 
     /// Adds a header.
-    pub(crate) fn with_header(mut self, name: &'static str, value: HeaderValue) -> Self {
+    pub fn with_header(mut self, name: &'static str, value: HeaderValue) -> Self {
         self.headers.push((HeaderName::from_static(name), value));
         self
     }

@@ -4,13 +4,12 @@
 use hearth_kit::TargetMessage;
 use hearth_kit::requests::{PutEvents, PutEventsResponse};
 
-use crate::arn;
 use crate::client::UnsignedRequest;
 use crate::error::ServiceError;
-use crate::refusal;
 use crate::role::Sender;
 use crate::service::Service;
 use crate::services::Services;
+use crate::{arn, refusal};
 
 impl Services {
     /// Puts an event on a bus. The server may reject the event in a response with the status 200.

@@ -36,10 +36,10 @@ mod service;
 mod services;
 mod sns;
 mod sqs;
-mod streams;
 #[cfg(test)]
 mod tests;
 
+pub use client::UnsignedRequest;
 pub use error::ServiceError;
 pub use kms::Kms;
 pub use options::{EndpointOptions, ServicesOptions, ServicesOptionsError};
@@ -50,4 +50,3 @@ pub use s3::ObjectName;
 pub use service::Service;
 pub use services::Services;
 pub use sqs::RECEIVED_MAX;
-pub use streams::{RECORDS_WAIT, RecordPage};

@@ -1,7 +1,8 @@
 //! The services that this crate has clients for, and their names.
 
-use hearth_core::Arn;
 use std::fmt;
+
+use hearth_core::Arn;
 
 /// A service of AWS, or of a server with the same protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -128,6 +128,41 @@ impl Services {
         }
     }
 
+    /// Checks that a function's role allows an action on the resource `arn`.
+    ///
+    /// # Errors
+    /// The service has no endpoint, or the role is denied.
+    pub async fn authorize(
+        &self,
+        service: Service,
+        sender: &Sender<'_>,
+        action: &'static str,
+        arn: &str,
+    ) -> Result<(), ServiceError> {
+        self.endpoint_as(service, sender, (action, arn))
+            .await
+            .map(drop)
+    }
+
+    /// Sends a request that needs `action` on `arn` with a function's role, and parses the JSON of
+    /// the response.
+    ///
+    /// # Errors
+    /// As for [`Self::authorize`], and the errors of the server.
+    pub async fn call_json<T: serde::de::DeserializeOwned>(
+        &self,
+        service: Service,
+        sender: &Sender<'_>,
+        action: &'static str,
+        arn: &str,
+        request: &crate::UnsignedRequest,
+    ) -> Result<T, ServiceError> {
+        let endpoint = &*self.endpoint_as(service, sender, (action, arn)).await?;
+        self.client
+            .call(endpoint, request, |body| endpoint.parse(&body))
+            .await
+    }
+
     /// Returns the endpoint for one action of a function on the resource `arn`. This is the only way
     /// to an endpoint for a function, and it always involves the function's role. Servers with
     /// `as_role` check the role themselves. For a server that sees only the operator's key, the

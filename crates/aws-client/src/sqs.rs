@@ -7,11 +7,10 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use hearth_core::mapping::queue::QueueMessage;
 use hearth_kit::TargetMessage;
 use hearth_kit::requests::{
-    BatchEntry, DeleteMessageBatch, GetQueueAttributes, GetQueueUrl, QueueUrl, Receipt,
-    ReceiveMessage, Request, SendMessage,
+    BatchEntry, DeleteMessageBatch, GetQueueAttributes, GetQueueUrl, QueueMessage, QueueUrl,
+    Receipt, ReceiveMessage, Request, SendMessage,
 };
 
 use crate::arn::{self, Target};

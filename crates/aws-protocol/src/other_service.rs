@@ -9,8 +9,7 @@ use serde_json::json;
 
 use crate::error::ApiError;
 use crate::router::query_pairs;
-use crate::sigv4;
-use crate::{cbor, codes};
+use crate::{cbor, codes, sigv4};
 
 /// The services that respond with XML although a request has no form, by their names in credential
 /// scopes.

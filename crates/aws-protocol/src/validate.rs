@@ -269,8 +269,9 @@ enum Constraint {
 }
 
 fn constraints(shape: &'static Shape) -> Vec<Constraint> {
-    use Constraint::{MaxBytes, MaxDouble, MaxInteger, MaxLength};
-    use Constraint::{MinBytes, MinDouble, MinInteger, MinLength};
+    use Constraint::{
+        MaxBytes, MaxDouble, MaxInteger, MaxLength, MinBytes, MinDouble, MinInteger, MinLength,
+    };
     let bounds = |min: Option<i64>,
                   max: Option<i64>,
                   least: fn(i64) -> Constraint,

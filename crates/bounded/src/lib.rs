@@ -16,7 +16,8 @@ pub mod schema;
 pub mod wildcard;
 pub mod yaml;
 
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Returns the maximum number of bytes that the parsed form of an input of `input_bytes` may use.
 /// The rest of a request's memory is for the input itself and for the response.

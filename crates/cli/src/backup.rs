@@ -23,8 +23,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cli::{BackupArgs, BackupCommand, MembersArgs, RestoreArgs};
-use crate::members;
-use crate::up;
+use crate::{members, up};
 
 /// The longest silence of a controller before the backup fails. The controller may read a blob from
 /// another controller in this time.

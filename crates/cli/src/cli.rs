@@ -9,12 +9,11 @@ use hearth_core::image::Reference;
 use hearth_node::config::HumanDuration;
 use hearth_node::tls::NodeRole;
 
+pub(crate) use self::up::{AuthMode, UpArgs, UpNetwork, UpTls};
 use crate::kubernetes::SecretsArgs;
 use crate::networks::NetworksCommand;
 use crate::trial::TryArgs;
 use crate::usage::UsageArgs;
-
-pub(crate) use self::up::{AuthMode, UpArgs, UpNetwork, UpTls};
 
 /// Directory of the installed runtimes.
 pub(crate) const DEFAULT_RUNTIMES_DIR: &str = "/var/lib/hearth/runtimes";

@@ -11,11 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use hearth_node::NodeEnv;
-use hearth_node::blocking;
 use hearth_node::config::{self, DocumentedOptions};
 use hearth_node::telemetry::{self, TelemetryGuard, TelemetryOptions};
 use hearth_node::tls::NodeRole;
+use hearth_node::{NodeEnv, blocking};
 use hearth_worker::sandbox::choice::DriverSet;
 use hearth_worker::sandbox::native::{NativeConfig, NativeDriver, SpawnerCommand};
 use hearth_worker::sandbox::oci::OciDriver;

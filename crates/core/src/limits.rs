@@ -193,3 +193,6 @@ pub const PAYLOAD_BYTES_PER_GATEWAY: usize = 1 << 30;
 pub const FRAME_BYTES: usize = 65_536;
 /// The time without a renewal after which a worker serves no reserved pool (TTL_w), milliseconds.
 pub const WORKER_LEASE_MS: u64 = 30_000;
+
+/// Log groups of a Live Tail session: "You can include up to 10 log groups."
+pub const TAIL_GROUPS_MAX: usize = 10;

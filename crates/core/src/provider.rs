@@ -9,8 +9,8 @@ use serde_json::{Map, Value};
 
 use crate::Arn;
 use crate::error::{Error, ErrorCode, Result};
+use crate::fields::ModelFields;
 use crate::ids::{AccountId, UnixMs};
-use crate::mapping::MappingFields;
 use crate::policy::is_like;
 use crate::store::DocumentType;
 
@@ -44,7 +44,7 @@ pub struct CapacityProvider {
     /// The name, unique in its account.
     pub name: String,
     /// The fields that were sent: those in [`KEPT`].
-    pub members: MappingFields,
+    pub members: ModelFields,
     /// Time of the last change.
     pub last_modified: UnixMs,
 }
@@ -55,7 +55,7 @@ impl DocumentType for CapacityProvider {
 
 impl CapacityProvider {
     /// Creates a new provider.
-    pub fn new(name: &str, said: &MappingFields, at: UnixMs) -> Result<Self> {
+    pub fn new(name: &str, said: &ModelFields, at: UnixMs) -> Result<Self> {
         let mut members = said.clone();
         let scaling: Option<Map<String, Value>> = members.get(SCALING);
         if let Some(mut scaling) = scaling {
@@ -72,9 +72,9 @@ impl CapacityProvider {
 
     /// Returns the provider updated with the fields that were sent. The scaling configuration keeps
     /// its fields that were not sent.
-    pub fn updated(&self, said: &MappingFields, at: UnixMs) -> Result<Self> {
+    pub fn updated(&self, said: &ModelFields, at: UnixMs) -> Result<Self> {
         let mut members = self.members.clone().overridden_by(said);
-        let scaling = |members: &MappingFields| members.get::<Map<String, Value>>(SCALING);
+        let scaling = |members: &ModelFields| members.get::<Map<String, Value>>(SCALING);
         if let Some(sent) = scaling(said) {
             let mut merged = scaling(&self.members).unwrap_or_default();
             if sent.get(MODE).is_some_and(|mode| mode == AUTO) {
@@ -100,7 +100,7 @@ impl CapacityProvider {
 
 /// Rejects fields with a selector that is too long. The check runs before a change is proposed,
 /// since every change in the log is applied.
-pub fn check_selector(said: &MappingFields) -> Result<()> {
+pub fn check_selector(said: &ModelFields) -> Result<()> {
     let bytes = Selector::of(said).metadata_bytes();
     if bytes > SELECTOR_MAX_BYTES {
         return Err(Error::new(
@@ -140,7 +140,7 @@ impl PropagateTags {
 }
 
 /// Checks the rules that the model's constraints do not express.
-fn check(members: &MappingFields) -> Result<()> {
+fn check(members: &ModelFields) -> Result<()> {
     let scaling: Map<String, Value> = members.get(SCALING).unwrap_or_default();
     let is_auto = scaling.get(MODE).is_some_and(|mode| mode == AUTO);
     if is_auto && scaling.contains_key(POLICIES) {
@@ -183,7 +183,7 @@ pub struct Selector {
 }
 
 impl Selector {
-    fn of(members: &MappingFields) -> Self {
+    fn of(members: &ModelFields) -> Self {
         let requirements: InstanceRequirements =
             members.get("InstanceRequirements").unwrap_or_default();
         let tags: PropagateTags = members.get("PropagateTags").unwrap_or_default();
@@ -312,14 +312,15 @@ fn invalid(text: &str) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
 
-    fn members(said: Value) -> MappingFields {
+    use super::*;
+
+    fn members(said: Value) -> ModelFields {
         serde_json::from_value::<Map<String, Value>>(said)
             .unwrap()
             .into_iter()
-            .fold(MappingFields::default(), |mut members, (name, value)| {
+            .fold(ModelFields::default(), |mut members, (name, value)| {
                 members.put(&name, Some(value));
                 members
             })

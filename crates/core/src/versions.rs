@@ -315,11 +315,12 @@ mod tests {
     //! Tests of qualifier resolution, the version that a random number picks, and the status of an
     //! allocation.
 
+    use proptest::prelude::*;
+
     use super::*;
     use crate::function::FunctionConfig;
     use crate::ids::Digest;
     use crate::provider::{Selector, WorkerPlacement};
-    use proptest::prelude::*;
 
     fn snapshot(version: Version) -> FunctionVersion {
         FunctionVersion {

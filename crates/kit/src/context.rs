@@ -1,10 +1,9 @@
 //! One request as a handler sees it.
 
-use hearth_aws_protocol::codes;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use hearth_aws_protocol::Timestamp;
+use hearth_aws_protocol::{Timestamp, codes};
 use hearth_core::error::ErrorCode as CoreCode;
 use hearth_core::ids::AccountId;
 use hearth_core::store::{DocumentQuery, Key, KeyPrefix};

@@ -1,9 +1,9 @@
 //! Typed documents: what a service stores, as its own Rust types.
 
-use hearth_aws_protocol::codes;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use hearth_aws_protocol::codes;
 use hearth_core::ids::AccountId;
 pub use hearth_core::store::DocumentType;
 use hearth_core::store::{

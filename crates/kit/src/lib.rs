@@ -48,10 +48,12 @@ pub mod messages;
 mod mirror;
 pub mod page;
 mod parts;
+pub mod pattern;
 mod permissions;
 mod platform;
 mod principals;
 pub mod requests;
+pub mod schedule;
 mod sealed;
 mod sent;
 mod service;
@@ -84,7 +86,7 @@ pub use permissions::{AccessQuery, PermissionEvaluator, Permissions};
 pub use platform::{Invocation, InvocationOutput, Platform, ServiceCall};
 pub use sent::InputWithMembers;
 pub use service::{
-    ArnScope, BackgroundTaskFn, BackgroundTaskFuture, EventStreamBody, HandlerFuture,
+    ArnScope, BackgroundTaskFn, BackgroundTaskFuture, BodyLimit, EventStreamBody, HandlerFuture,
     PeriodicTaskFn, PeriodicTaskFuture, Service, StreamHandlerFuture, ValidateFn,
 };
 pub use socket::{Message, Socket, SocketSessionFuture, WebSocketUpgrade};

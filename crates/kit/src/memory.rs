@@ -22,13 +22,12 @@ use http::{Request, Response};
 use serde_json::{Map, Value};
 
 use crate::cloudformation::ResourceTypes;
-use crate::deliveries;
 use crate::memory_log::InMemoryMessageLog;
 use crate::messages::Messages;
 use crate::{
     CallError, Caller, Context, Counters, Directory, InputMembers, Invocation, InvocationOutput,
     Mirror, NewDocument, NodeComponents, Permissions, Platform, RequestInfo, Service, ServiceCall,
-    Signer, Tags, TransactionBuilder, WatchedKind,
+    Signer, Tags, TransactionBuilder, WatchedKind, deliveries,
 };
 
 /// A fake function in a test: maps a payload to a response.

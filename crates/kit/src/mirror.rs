@@ -8,7 +8,6 @@ use std::ops::Bound::{Included, Unbounded};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::{ArcSwap, Guard};
-
 use hearth_core::ids::AccountId;
 use hearth_core::store::{ChangedDocument, Document, DocumentContent, Key, Transaction};
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use hearth_aws_protocol::model::Operation;
 use hearth_core::Arn;
 use hearth_core::error::Result;
 use hearth_core::ids::AccountId;
@@ -12,8 +13,6 @@ use hearth_core::store::{Conflict, DocumentQuery, Page, Transaction};
 use http::request::Parts as Head;
 use http::{Request, Response};
 use serde_json::{Map, Value};
-
-use hearth_aws_protocol::model::Operation;
 
 use crate::cloudformation::ResourceTypes;
 use crate::messages::Messages;

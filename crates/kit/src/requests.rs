@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 
 use hearth_aws_protocol::types::Blob;
-use hearth_core::mapping::queue::QueueMessage;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -432,6 +431,41 @@ impl Context {
             _ => self.send(request).await.map(drop),
         }
     }
+}
+
+/// A message as SQS returns it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct QueueMessage {
+    pub message_id: String,
+    /// The handle with which the message is deleted.
+    pub receipt_handle: String,
+    #[serde(default)]
+    pub body: String,
+    /// MD5 of the body.
+    #[serde(default, rename = "MD5OfBody")]
+    pub md5_of_body: String,
+    /// The attributes that SQS sets.
+    #[serde(default)]
+    pub attributes: BTreeMap<String, String>,
+    /// The attributes that the sender sets.
+    #[serde(default)]
+    pub message_attributes: BTreeMap<String, QueueAttribute>,
+    /// MD5 of the sender's attributes.
+    #[serde(default, rename = "MD5OfMessageAttributes")]
+    pub md5_of_attributes: Option<String>,
+}
+
+/// An attribute that a sender sets on its message.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct QueueAttribute {
+    /// The type: `String`, `Number`, `Binary` or a custom type.
+    pub data_type: String,
+    /// The value of string and number attributes.
+    pub string_value: Option<String>,
+    /// The value of other types, in base64.
+    pub binary_value: Option<String>,
 }
 
 #[cfg(test)]

@@ -6,10 +6,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::Stream;
+use futures::{FutureExt as _, Stream};
 use hearth_aws_protocol::codes;
-use hearth_aws_protocol::model::{Input, Model, Operation, Output};
-use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
+use hearth_aws_protocol::model::{Input, Model, Operation, Output, Protocol};
+use hearth_aws_protocol::wire::{InputMembers, Route, SerializedOutput};
 use hearth_core::ids::AccountId;
 
 use crate::authorization::{AccessRules, ResourceArnsFn};
@@ -53,6 +53,40 @@ impl ArnScope<'_> {
 /// A function that validates an input instead of the model's constraints.
 pub type ValidateFn = fn(&'static Operation, &InputMembers) -> Result<(), Error>;
 
+/// A function that finds the operation of a request from its head, instead of the model's table.
+type RouterFn = fn(&http::request::Parts) -> Result<Route, Error>;
+
+/// The maximum size of a request's body.
+#[derive(Clone, Copy, Debug)]
+pub struct BodyLimit {
+    /// The limit, in bytes.
+    pub max_bytes: usize,
+    /// The operation that the error message names, if any.
+    pub operation: Option<&'static str>,
+}
+
+impl BodyLimit {
+    /// The limit of most operations. An OpenAPI document for an API has up to 6 MB.
+    pub const DEFAULT: Self = Self::new(6 << 20);
+
+    /// Creates a limit whose message names no operation.
+    pub const fn new(max_bytes: usize) -> Self {
+        Self {
+            max_bytes,
+            operation: None,
+        }
+    }
+
+    /// Returns AWS's message for a body over the limit.
+    pub fn message(&self) -> String {
+        let message = format!("Request must be smaller than {} bytes", self.max_bytes);
+        match self.operation {
+            Some(operation) => format!("{message} for the {operation} operation"),
+            None => message,
+        }
+    }
+}
+
 /// A function that does an account's periodic work, such as rotating secrets.
 pub type PeriodicTaskFn = for<'a> fn(&'a Context) -> PeriodicTaskFuture<'a>;
 /// The future of a periodic task.
@@ -71,6 +105,8 @@ type AddComponentFn = fn(NodeComponents) -> NodeComponents;
 /// A service's hooks, besides its handlers.
 #[derive(Clone, Copy, Default)]
 struct ServiceHooks {
+    router: Option<RouterFn>,
+    body_limit: Option<fn(&'static str) -> BodyLimit>,
     validate: Option<ValidateFn>,
     upkeep: Option<PeriodicTaskFn>,
     work: Option<BackgroundTaskFn>,
@@ -149,6 +185,14 @@ where
     }
 }
 
+fn serialize<O: Output>(output: Result<O, Error>) -> Result<SerializedOutput, Error> {
+    SerializedOutput::from_output(&output?)
+}
+
+fn failed<'a>(error: Error) -> HandlerFuture<'a> {
+    Box::pin(std::future::ready(Err(error)))
+}
+
 impl Service {
     /// Creates a service without operations.
     pub fn new(model: &'static Model, resources: ResourceArnsFn) -> Self {
@@ -175,6 +219,41 @@ impl Service {
     /// Adds the service's components to those of a node.
     pub fn with_parts(&self, parts: NodeComponents) -> NodeComponents {
         self.parts.iter().fold(parts, |parts, have| have(parts))
+    }
+
+    /// Sets a router that is faster than the model's table, and has the same results.
+    #[must_use]
+    pub fn with_router(mut self, router: RouterFn) -> Self {
+        self.own.router = Some(router);
+        self
+    }
+
+    /// Returns the route of a request, or `None` if the protocol names the operation in the body.
+    pub fn route_from_head(&self, parts: &http::request::Parts) -> Option<Result<Route, Error>> {
+        if let Some(router) = self.own.router {
+            return Some(router(parts));
+        }
+        match self.model.for_request(parts).protocol {
+            Protocol::Cbor { .. } | Protocol::Json { .. } | Protocol::RestJson => {
+                Some(self.model.route(parts, &[]))
+            }
+            Protocol::Query { .. } | Protocol::Ec2 { .. } => None,
+        }
+    }
+
+    /// Sets the function that returns the body limit of an operation, by its name.
+    #[must_use]
+    pub fn with_body_limits(mut self, limit: fn(&'static str) -> BodyLimit) -> Self {
+        self.own.body_limit = Some(limit);
+        self
+    }
+
+    /// Returns the body limit of an operation. `None` stands for an operation that is not known yet.
+    pub fn body_limit(&self, operation: Option<&'static str>) -> BodyLimit {
+        match (self.own.body_limit, operation) {
+            (Some(limit), Some(operation)) => limit(operation),
+            _ => BodyLimit::DEFAULT,
+        }
     }
 
     /// Sets a custom input validation function.
@@ -322,11 +401,10 @@ impl Service {
         I: Input + Send + 'static,
         F: for<'a> Handler<'a, I> + Copy + Send + Sync + 'static,
     {
-        let run: BoxedHandler = Box::new(move |cx, members| {
-            Box::pin(async move {
-                let input: I = members.into_input()?;
-                SerializedOutput::from_output(&handler.call(cx, input).await?)
-            })
+        // This closure is compiled once for each of several hundred operations, so it does little.
+        let run: BoxedHandler = Box::new(move |cx, members| match members.into_input() {
+            Ok(input) => Box::pin(handler.call(cx, input).map(serialize)),
+            Err(error) => failed(error),
         });
         self.handlers.insert(operation, run);
         self

@@ -1,7 +1,6 @@
 //! Common handler steps: update one document, list documents page by page.
 
-use crate::page;
-use crate::{Context, DocumentType, Error, StoredDocument, too_many_writers};
+use crate::{Context, DocumentType, Error, StoredDocument, page, too_many_writers};
 
 /// The maximum number of documents that one page of a list examines. If the filter of a list
 /// matches few of them, its pages are short, so that no request reads the whole store.
@@ -71,9 +70,9 @@ impl Context {
 
 #[cfg(test)]
 mod tests {
-    use hearth_aws_protocol::codes;
     use std::collections::BTreeMap;
 
+    use hearth_aws_protocol::codes;
     use serde::{Deserialize, Serialize};
 
     use super::*;

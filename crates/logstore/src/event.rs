@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use hearth_core::ids::AccountId;
-use hearth_core::logs::page::{EventPosition, PageEvent};
-use hearth_core::logs::size::{EVENT_MAX_BYTES, EVENT_OVERHEAD_BYTES};
 use hearth_core::logs::{GroupName, StreamName};
+
+use crate::page::{EventPosition, PageEvent};
+use crate::size::{EVENT_MAX_BYTES, EVENT_OVERHEAD_BYTES};
 
 /// The longest message. Longer messages are truncated. "Each log event can be no larger than 1 MB."
 pub const MESSAGE_MAX_BYTES: usize = EVENT_MAX_BYTES - EVENT_OVERHEAD_BYTES;

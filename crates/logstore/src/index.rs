@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use hearth_core::ids::AccountId;
-use hearth_core::logs::page::{DescribeEntry, EventPosition};
-use hearth_core::logs::{GroupName, RetentionDays, StreamName, StreamSelection};
+use hearth_core::logs::{GroupName, RetentionDays, StreamName};
 
 use crate::event::{GroupKey, number_ms};
 use crate::news::SegmentCheckpoint;
+use crate::page::{DescribeEntry, EventPosition};
 use crate::plan::{GroupInfo, LimitExcess, SegmentInfo};
+use crate::selection::StreamSelection;
 use crate::table::{StreamRow, StreamTable};
 
 /// A segment.

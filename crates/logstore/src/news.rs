@@ -10,12 +10,12 @@ use std::path::PathBuf;
 use std::vec::IntoIter;
 
 use bytes::Bytes;
-use hearth_core::logs::page::EventPosition;
 use hearth_core::logs::{GroupName, StreamName};
 use tracing::warn;
 
 use crate::event::{GroupKey, StoredEvent, first_number, number_ms};
 use crate::index::{Segment, StoreIndex};
+use crate::page::EventPosition;
 use crate::record::{HEADER_BYTES, Record, Scanner};
 
 /// The distance between two checkpoints of a segment, in bytes.

@@ -16,14 +16,15 @@ use std::path::PathBuf;
 use std::vec::IntoIter;
 
 use bytes::Bytes;
-use hearth_core::logs::page::EventPosition;
-use hearth_core::logs::{StreamName, StreamSelection};
+use hearth_core::logs::StreamName;
 use tracing::warn;
 
 use crate::event::{StoredEvent, number_ms};
 use crate::index::SegmentExtent;
+use crate::page::EventPosition;
 use crate::record::{Record, Scanner};
 use crate::select::EventSelection;
+use crate::selection::StreamSelection;
 
 /// The bytes of events that a reader keeps of all segments together. Segments that overlap share
 /// them.

@@ -4,9 +4,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use hearth_core::logs::page::EventPosition;
-
 use crate::event::StoredEvent;
+use crate::page::EventPosition;
 
 /// The estimated bytes of an event in addition to its message.
 const EVENT_OVERHEAD_BYTES: usize = 128;

@@ -7,8 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hearth_core::ids::AccountId;
-use hearth_core::logs::page::EventPosition;
-use hearth_core::logs::{GroupName, RetentionDays, StreamName, StreamSelection};
+use hearth_core::logs::{GroupName, RetentionDays, StreamName};
 use hearth_node::clock::SharedClock;
 use hearth_node::random::SharedRandom;
 use tokio::sync::{broadcast, watch};
@@ -19,10 +18,12 @@ use crate::event::{GroupKey, NewEvent, first_number};
 use crate::index::{GroupSummary, StoreIndex, StreamSummary};
 use crate::news::NewEventsIter;
 use crate::options::StoreOptions;
+use crate::page::EventPosition;
 use crate::path;
 use crate::queue::{AppendResult, Queue};
 use crate::read::{EventReader, ReadOptions};
 use crate::recover::recover;
+use crate::selection::StreamSelection;
 use crate::tail::{Chunk, RING, Subscription};
 use crate::writer::Writer;
 

@@ -6,13 +6,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hearth_core::ids::AccountId;
-use hearth_core::logs::page::EventPosition;
-use hearth_core::logs::{GroupName, StreamSelection};
+use hearth_core::logs::GroupName;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
 use crate::active::NumberedEvent;
 use crate::event::{GroupKey, StoredEvent, number_ms};
+use crate::page::EventPosition;
+use crate::selection::StreamSelection;
 
 /// The number of chunks in the ring. Together with the size of a chunk it limits the memory that a
 /// slow listener holds.

@@ -19,18 +19,16 @@ use tracing::{debug, error, warn};
 
 use crate::active::{ActiveSegment, NumberedEvent};
 use crate::event::{GroupKey, lost_line, next_number};
-use crate::files;
 use crate::index::Segment;
 use crate::options::StoreOptions;
-use crate::path;
 use crate::plan::{self, LimitExcess, SegmentPosition};
 use crate::queue::DrainedEvents;
 use crate::record::{HEADER_BYTES, Header};
-use crate::room;
 use crate::store::SharedStoreState;
 use crate::table::StreamTable;
 use crate::tail::{Chunk, chunks};
 use crate::unsynced::UnsyncedGroups;
+use crate::{files, path, room};
 
 /// The bytes of records that are collected before they are written.
 const FLUSH_BYTES: u64 = 1 << 20;

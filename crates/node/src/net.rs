@@ -3,12 +3,11 @@
 //!
 //! HTTP/2 and gRPC are in the module `grpc`. The reasons for a failed bind are in `listen.rs`.
 
-use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::{fmt, io};
 
 use async_trait::async_trait;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};

@@ -3,7 +3,8 @@
 //! takes no lock.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// A budget: a limit and the amount in use.
 #[derive(Debug)]

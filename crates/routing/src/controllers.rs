@@ -6,7 +6,8 @@
 //! have written and received its confirmation. Code packages are transferred in `blobs`.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -79,7 +80,7 @@ enum AttemptFailure {
 
 impl ControllerClient {
     /// Creates a client. It connects on first use.
-    pub(crate) fn new(
+    pub fn new(
         addrs: &[String],
         dialer: &Dialer,
         seams: &NodeEnv,
@@ -318,6 +319,32 @@ impl ControllerClient {
             }
             tokio::time::sleep(ROUND_PAUSE).await;
         }
+    }
+
+    /// Reports that this gateway reads event sources, and returns all gateways that do. Each
+    /// controller gets `timeout` for its response.
+    ///
+    /// # Errors
+    /// The status of the last controller, if none responded.
+    pub async fn poll_event_sources(
+        &self,
+        request: pb::EventSourcesRequest,
+        timeout: Duration,
+    ) -> Result<pb::EventSourcesReply, Status> {
+        let mut last = Status::unavailable("no controller is known");
+        for controller in self.in_order() {
+            let client = CatalogClient::new(controller.channel());
+            let mut client = client.max_decoding_message_size(MESSAGE_MAX_BYTES);
+            let response = tokio::time::timeout(timeout, client.event_sources(request)).await;
+            let response =
+                response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response in time")));
+            self.record_attempt(&controller, &response);
+            match response {
+                Ok(reply) => return Ok(reply.into_inner()),
+                Err(status) => last = status,
+            }
+        }
+        Err(last)
     }
 
     /// Asks the leader for permits, through any controller. Repeating the request is harmless.

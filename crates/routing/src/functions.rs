@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use hearth_core::ids::{MonotonicMs, UnixMs};
-use hearth_core::lineage;
 use hearth_node::NodeEnv;
 
 use crate::catalog::{Catalog, FunctionLookup};
 use crate::invoke::Invoker;
+use crate::lineage;
 use crate::metrics::Metrics;
 
 /// The functions of the cluster, with the means to find and run them. A clone is another handle to

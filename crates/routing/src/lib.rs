@@ -7,8 +7,6 @@
 //! - [`FunctionContext`] has all that an invocation needs: [`FunctionLookup::find`] returns the
 //!   function, [`Invoker::invoke`] runs it.
 //! - [`ControllerClient`] executes control operations, [`BlobClient`] stores code packages.
-//! - [`EventRunner`] runs functions without a client: for events of the log, messages of queues and
-//!   records of streams.
 //!
 //! Nothing here is durable, and any number of gateways serve one cluster side by side.
 
@@ -19,18 +17,15 @@ mod channel;
 mod controllers;
 mod drain;
 pub mod durable;
-mod events;
 mod functions;
-mod identity_tokens;
 mod invoke;
+pub mod lineage;
 mod messages;
 mod metrics;
 mod refusals;
 mod routing;
 mod rules;
 mod sharded;
-mod sources;
-mod support;
 #[cfg(test)]
 mod testing;
 
@@ -42,14 +37,8 @@ pub use catalog::{
 pub use channel::{Dialer, MESSAGE_MAX_BYTES};
 pub use controllers::ControllerClient;
 pub use drain::DrainHandle;
-pub use events::{EventOptions, EventRunner, EventsConfig, NewEvent, ResolvedFunction};
 pub use functions::FunctionContext;
-pub use identity_tokens::TokenIssuer;
 pub use invoke::{InvokeCall, InvokeError, InvokeOutcome, Invoker, parts, payload_or_empty_object};
 pub use messages::MessageLog;
 pub use metrics::Metrics;
 pub use routing::{Routing, RoutingConfig};
-pub use sources::{
-    BrokerOptions, Brokers, UnreadableSourceError, watched_kinds as watched_sources,
-};
-pub use support::{PipeBatch, PipeBatchOutcome, SourceSupport};

@@ -38,11 +38,7 @@ pub struct MessageLog {
 }
 
 impl MessageLog {
-    pub(crate) fn new(
-        controllers: Arc<ControllerClient>,
-        holder: NodeId,
-        timeout: Duration,
-    ) -> Self {
+    pub fn new(controllers: Arc<ControllerClient>, holder: NodeId, timeout: Duration) -> Self {
         Self {
             controllers,
             holder,

@@ -28,16 +28,6 @@ pub struct Metrics {
     pub counters: Arc<Counters>,
 }
 
-/// Metrics of event invocations and event sources.
-#[derive(Clone, Debug)]
-pub(crate) struct EventMetrics {
-    pub(crate) accepted: Counter,
-    pub(crate) attempts: Counter,
-    pub(crate) destination_failures: Counter,
-    pub(crate) source_messages: Counter,
-    pub(crate) source_failures: Counter,
-}
-
 impl Metrics {
     pub(crate) fn register(metrics: &hearth_node::metrics::Metrics) -> Self {
         Self {
@@ -78,7 +68,7 @@ impl Metrics {
     }
 
     /// Counts something that happened once to a function, for CloudWatch.
-    pub(crate) fn count(&self, name: &str, (account, function): (&AccountId, &str), unix_ms: u64) {
+    pub fn count(&self, name: &str, (account, function): (&AccountId, &str), unix_ms: u64) {
         let keys = keys(name, account, function);
         self.counters.add(&keys, unix_ms, 1.0);
     }
@@ -103,33 +93,6 @@ fn keys(name: &str, account: &AccountId, function: &str) -> Vec<SeriesKey> {
         dimensions: &[&[], &[("FunctionName", function)]],
     };
     counted.keys(account, name, "Count")
-}
-
-impl EventMetrics {
-    pub(crate) fn register(metrics: &hearth_node::metrics::Metrics) -> Self {
-        Self {
-            accepted: metrics.register_counter(
-                "gateway_events_accepted",
-                "Event invocations accepted by the message log",
-            ),
-            attempts: metrics.register_counter(
-                "gateway_event_attempts",
-                "Runs of functions for event invocations and batches of queues",
-            ),
-            destination_failures: metrics.register_counter(
-                "gateway_destination_failures",
-                "Event results that could not be sent to a destination or dead-letter queue",
-            ),
-            source_messages: metrics.register_counter(
-                "gateway_source_messages",
-                "Messages received from queues of event source mappings",
-            ),
-            source_failures: metrics.register_counter(
-                "gateway_source_failures",
-                "Failed reads of a queue, and failed deletions of handled messages",
-            ),
-        }
-    }
 }
 
 /// Converts milliseconds to seconds.

@@ -63,7 +63,7 @@ pub struct Routing {
     /// The drain state of this gateway.
     pub drain: DrainHandle,
     /// Documents that services watch.
-    pub(crate) mirror: Arc<Mirror>,
+    pub mirror: Arc<Mirror>,
 }
 
 impl Routing {

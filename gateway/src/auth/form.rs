@@ -9,8 +9,8 @@ use hearth_kit::Caller;
 
 use super::{AccessKeyLookup, Authenticator};
 use crate::options::Auth;
-use crate::outside::form::FormFields;
-use crate::outside::s3::invalid_argument;
+use crate::proxy::form::FormFields;
+use crate::proxy::s3::invalid_argument;
 
 impl Authenticator {
     /// Returns the signer of a form, or `None` for a form without any field of a signature.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::ErrorCode;
-use hearth_kit::{Context, InputMembers, RequestInfo, SerializedOutput};
+use hearth_kit::{Caller, Context, InputMembers, RequestInfo, SerializedOutput};
 use hearth_lambda::{MODEL, codes};
 use hearth_proto::status::{ERROR_CODE_KEY, grpc_code};
 use http::StatusCode;
@@ -15,7 +15,6 @@ use tonic::metadata::MetadataValue;
 use super::counted;
 use crate::app::App;
 use crate::platform;
-use hearth_kit::Caller;
 
 /// Runs one Lambda operation and returns its output.
 pub(super) async fn call(
@@ -92,8 +91,9 @@ fn core_code(error: &ApiError) -> ErrorCode {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use tonic::Code;
+
+    use super::*;
 
     #[test]
     fn errors_keep_their_aws_code_in_the_metadata() {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use hearth_kit::Caller;
 use hearth_proto::v1 as pb;
 use pb::functions_server::Functions as Service;
 use serde_json::{Map, Value, json};
@@ -13,7 +14,6 @@ use tonic::{Request, Response, Status};
 use super::aws::call;
 use super::{caller, reserve_request_slot};
 use crate::app::App;
-use hearth_kit::Caller;
 
 /// The service's implementation.
 #[derive(Debug)]

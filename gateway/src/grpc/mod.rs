@@ -14,6 +14,7 @@ use std::sync::Arc;
 use hearth_core::limits::{
     CONTROL_REQUEST_MAX_BYTES, SYNC_REQUEST_MAX_BYTES, SYNC_RESPONSE_MAX_BYTES,
 };
+use hearth_kit::Caller;
 use hearth_node::shutdown::Shutdown;
 use hearth_proto::v1 as pb;
 use hearth_routing::BudgetShare;
@@ -26,8 +27,7 @@ use tower::Layer as _;
 
 use crate::app::App;
 use crate::http::audit::AuditLine;
-use crate::http::counted::TrackedRequest;
-use hearth_kit::Caller;
+use crate::http::tracked::TrackedRequest;
 
 /// The maximum size of a message without its payload.
 const ENVELOPE_BYTES: usize = 64 << 10;

@@ -3,10 +3,10 @@
 
 use std::net::IpAddr;
 
+use hearth_kit::Caller;
 use tracing::info;
 
 use super::url;
-use hearth_kit::Caller;
 
 /// The status of a request whose client disconnected before the response. Proxies write the same
 /// number.

@@ -2,7 +2,6 @@
 //! module also builds the responses for bodies that exceed a limit. Per-operation limits are in
 //! `service`.
 
-use hearth_lambda::codes;
 use std::io::Read as _;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +11,7 @@ use flate2::read::MultiGzDecoder;
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::model::Model;
 use hearth_core::bounded::memory_limit;
+use hearth_lambda::codes;
 use hearth_routing::{Budget, BudgetShare};
 use http::HeaderMap;
 use http::header::CONTENT_ENCODING;

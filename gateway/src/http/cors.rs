@@ -1,7 +1,7 @@
 //! The CORS headers of the Lambda API, with which web pages can call it through AWS's SDK. They
 //! grant no permissions. Every call is signed, and browsers send no credentials of their own to a
 //! `*`. Where signatures are not checked, `crate::auth` checks the page's origin. Function URLs
-//! have their own rules (`crate::url::cors`).
+//! have their own rules (`hearth_lambda::function_url::cors`).
 
 use bytes::Bytes;
 use hearth_aws_protocol::router;

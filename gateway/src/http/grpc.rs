@@ -1,8 +1,6 @@
 //! Dispatches gRPC calls to their services (`crate::grpc`). A service reads a call's message before
 //! anything else. So the time and memory limits are here, for all services.
 
-use std::convert::Infallible;
-use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -10,29 +8,26 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hearth_routing::BudgetShare;
-use http::{Request, Response, Uri};
+use http::{Response, Uri};
 use http_body_util::Either;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::time::Sleep;
 use tonic::Status;
-use tonic::service::Routes;
 use tower::Service as _;
 
-use super::exchanges::Exchange;
 use super::sending::OutgoingBody;
-use super::service::{REQUEST_BYTES, sending};
-use crate::app::App;
+use super::stack::{ClientRequest, Connection, REQUEST_BYTES};
 use crate::grpc::PeerAddr;
 use crate::options::Options;
 
 /// Handles one call.
-pub(super) async fn serve(
-    app: &App,
-    mut routes: Routes,
-    mut request: Request<Incoming>,
-    peer: IpAddr,
-    mut exchange: Exchange,
-) -> Result<Response<OutgoingBody>, Infallible> {
+pub(super) async fn serve(request: ClientRequest) -> Response<OutgoingBody> {
+    let ClientRequest {
+        connection,
+        http: mut request,
+        mut exchange,
+    } = request;
+    let Connection { app, grpc, peer } = &*connection;
     let memory = if is_public(request.uri()) {
         // These calls are not counted as in flight. A client that watches the health never ends its
         // call, so a draining gateway would never finish.
@@ -46,16 +41,16 @@ pub(super) async fn serve(
         app.admission.metrics.shed.inc();
         let rejected = Status::unavailable("too many requests are in flight");
         let rejected = rejected.into_http::<tonic::body::Body>().map(Either::Right);
-        return Ok(sending(&memory, rejected, exchange, None));
+        return rejected.map(|body| OutgoingBody::new(body, exchange, None, &memory));
     };
     let taken = Arc::new(memory.empty_share());
-    request.extensions_mut().insert(PeerAddr(peer));
+    request.extensions_mut().insert(PeerAddr(*peer));
     let request = request.map(|body| LimitedBody::new(body, &app.options, Arc::clone(&taken)));
-    let response = routes.call(request).await?.map(Either::Right);
+    let Ok(response) = grpc.clone().call(request).await;
     // The parsed message exists until the call has its response, and its memory is counted until
     // then.
     drop(taken);
-    Ok(sending(&memory, response, exchange, Some(room)))
+    response.map(|body| OutgoingBody::new(Either::Right(body), exchange, Some(room), &memory))
 }
 
 /// Whether the call is for health or reflection, which accept calls from every client.

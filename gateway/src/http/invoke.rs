@@ -7,24 +7,25 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hearth_aws_protocol::ApiError;
-use hearth_aws_protocol::model::Input;
+use hearth_aws_protocol::model::{Input, Operation};
 use hearth_aws_protocol::wire::Route;
 use hearth_core::name::{FunctionName, FunctionRef, NameScope};
-use hearth_kit::RequestInfo;
-use hearth_lambda::durable;
+use hearth_kit::{Caller, RequestInfo};
 use hearth_lambda::invoke::{Invocation, Trace, accept, prepare};
-use hearth_lambda::{InvocationRequest, MODEL};
+use hearth_lambda::{InvocationRequest, MODEL, durable};
 use hearth_routing::{FunctionKey, InvokeOutcome};
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{HeaderMap, Response, StatusCode};
+use http_body_util::Either;
 use serde_json::Value;
 
 use super::authorization_cache::{CacheKey, PolicyVersion};
+use super::handler::{ResponseBody, full};
+use super::invoke_stream::{self, InvokeStreamResponse};
 use super::trace::{TRACE_ID, TRACEPARENT};
 use crate::app::App;
 use crate::platform::{self, InvocationCaller};
-use hearth_kit::Caller;
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 pub(super) const EXECUTED_VERSION: HeaderName = HeaderName::from_static("x-amz-executed-version");
@@ -45,18 +46,18 @@ const LOG_TYPE: HeaderName = HeaderName::from_static("x-amz-log-type");
 
 /// An invocation with a verified signature and a complete body.
 #[derive(Debug)]
-pub(super) struct VerifiedInvocation {
+pub(super) struct VerifiedInvocation<'a> {
     pub(super) caller: Caller,
-    pub(super) request_id: String,
+    pub(super) request_id: &'a str,
     pub(super) route: Route,
-    pub(super) parts: Parts,
+    pub(super) parts: &'a Parts,
     pub(super) body: Bytes,
 }
 
-impl VerifiedInvocation {
+impl VerifiedInvocation<'_> {
     /// Returns the typed input, validated against the model.
     pub(super) fn input<T: Input>(&self) -> Result<T, ApiError> {
-        let members = MODEL.members(&self.route, &self.parts, &self.body)?;
+        let members = MODEL.members(&self.route, self.parts, &self.body)?;
         hearth_lambda::check(self.route.operation, &members)?;
         members.into_input()
     }
@@ -71,7 +72,7 @@ impl VerifiedInvocation {
         if key.is_some_and(|key| cache.allows(key, |function| catalog.find(function))) {
             return Ok(());
         }
-        let members = MODEL.members(&self.route, &self.parts, &self.body)?;
+        let members = MODEL.members(&self.route, self.parts, &self.body)?;
         let scope = NameScope {
             region: catalog.region.clone(),
             account: self.caller.account.clone(),
@@ -125,9 +126,31 @@ pub(crate) fn trace(headers: &HeaderMap) -> Trace<'_> {
     }
 }
 
-pub(super) async fn handle(
+/// Whether an operation is served here instead of by a handler of the service's table. Those run in
+/// a task of their own, and copy the body into JSON members.
+pub(super) fn is_direct(operation: &Operation) -> bool {
+    matches!(operation.name, "Invoke" | "InvokeWithResponseStream")
+}
+
+/// Runs an operation for which [`is_direct`] holds.
+pub(super) async fn dispatch(
     app: &Arc<App>,
-    call: &VerifiedInvocation,
+    call: &VerifiedInvocation<'_>,
+) -> Result<Response<ResponseBody>, ApiError> {
+    if call.route.operation.name == "Invoke" {
+        return Ok(handle(app, call).await?.map(full));
+    }
+    Ok(match Box::pin(invoke_stream::handle(app, call)).await? {
+        InvokeStreamResponse::Whole(response) => response.map(full),
+        InvokeStreamResponse::Streamed(response) => {
+            response.map(|stream| Either::Right(tonic::body::Body::new(stream)))
+        }
+    })
+}
+
+async fn handle(
+    app: &Arc<App>,
+    call: &VerifiedInvocation<'_>,
 ) -> Result<Response<Bytes>, ApiError> {
     call.authorize(app).await?;
     let input = input(call)?;
@@ -141,7 +164,7 @@ pub(super) async fn handle(
             app,
             caller: &call.caller,
         },
-        request_id: &call.request_id,
+        request_id: call.request_id,
         function_name: &input.function_name,
         qualifier: input.qualifier.as_deref(),
         payload: input.payload.unwrap_or_default(),
@@ -152,14 +175,14 @@ pub(super) async fn handle(
     };
     if kind == "Event" {
         let arn = Box::pin(accept(&app.lambda, invocation, name)).await?;
-        let accepted = respond(StatusCode::ACCEPTED, &call.request_id, Bytes::new());
+        let accepted = respond(StatusCode::ACCEPTED, call.request_id, Bytes::new());
         return Ok(with_execution_arn(accepted, arn));
     }
     let ready = prepare(&app.lambda, invocation).await?;
     if kind == "DryRun" {
         return Ok(respond(
             StatusCode::NO_CONTENT,
-            &call.request_id,
+            call.request_id,
             Bytes::new(),
         ));
     }
@@ -179,11 +202,11 @@ fn with_execution_arn(mut response: Response<Bytes>, arn: Option<String>) -> Res
 /// Returns the typed input. Nearly all invocations name a function by its bare name and have no
 /// unusual members. They are read without the general decoder, which gives the same result but
 /// takes some microseconds longer.
-fn input(call: &VerifiedInvocation) -> Result<InvocationRequest, ApiError> {
+fn input(call: &VerifiedInvocation<'_>) -> Result<InvocationRequest, ApiError> {
     plain(call).map_or_else(|| call.input(), Ok)
 }
 
-fn plain(call: &VerifiedInvocation) -> Option<InvocationRequest> {
+fn plain(call: &VerifiedInvocation<'_>) -> Option<InvocationRequest> {
     let headers = &call.parts.headers;
     let [(_, name)] = call.route.labels.as_slice() else {
         return None;
@@ -224,8 +247,12 @@ pub(super) fn insert(headers: &mut HeaderMap, name: HeaderName, value: &str) {
     }
 }
 
-fn answer(call: &VerifiedInvocation, outcome: InvokeOutcome, log_tail: bool) -> Response<Bytes> {
-    let mut response = respond(StatusCode::OK, &call.request_id, outcome.payload);
+fn answer(
+    call: &VerifiedInvocation<'_>,
+    outcome: InvokeOutcome,
+    log_tail: bool,
+) -> Response<Bytes> {
+    let mut response = respond(StatusCode::OK, call.request_id, outcome.payload);
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert(REMAPPED_LENGTH, HeaderValue::from_static("0"));

@@ -42,7 +42,7 @@ pub(super) enum InvokeStreamResponse {
 /// is an error as for Invoke.
 pub(super) async fn handle(
     app: &Arc<App>,
-    call: &VerifiedInvocation,
+    call: &VerifiedInvocation<'_>,
 ) -> Result<InvokeStreamResponse, ApiError> {
     call.authorize(app).await?;
     let input: InvokeWithResponseStreamRequest = call.input()?;
@@ -51,7 +51,7 @@ pub(super) async fn handle(
             app,
             caller: &call.caller,
         },
-        request_id: &call.request_id,
+        request_id: call.request_id,
         function_name: &input.function_name,
         qualifier: input.qualifier.as_deref(),
         payload: input.payload.unwrap_or_default(),
@@ -62,7 +62,7 @@ pub(super) async fn handle(
     };
     let ready = prepare(&app.lambda, invocation).await?;
     if input.invocation_type.as_deref() == Some("DryRun") {
-        let empty = respond(StatusCode::NO_CONTENT, &call.request_id, Bytes::new());
+        let empty = respond(StatusCode::NO_CONTENT, call.request_id, Bytes::new());
         return Ok(InvokeStreamResponse::Whole(empty));
     }
     let version = ready.entry.key.version.to_string();
@@ -71,7 +71,7 @@ pub(super) async fn handle(
     let mut running = RunningInvocation::begin(Arc::clone(&app.lambda), ready, place);
     poll_fn(|cx| running.poll_started(cx)).await?;
     let stream = EventStream { running, log_tail };
-    let mut response = respond(StatusCode::OK, &call.request_id, stream);
+    let mut response = respond(StatusCode::OK, call.request_id, stream);
     let headers = response.headers_mut();
     headers.insert(
         CONTENT_TYPE,

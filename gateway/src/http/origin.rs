@@ -1,9 +1,8 @@
 //! The origin at which a client reached the cluster. It appears in responses that link to the
 //! cluster.
 
-use http::request::Parts;
-
 use hearth_aws_protocol::proxy::request::FORWARDED_PROTO;
+use http::request::Parts;
 
 /// Returns the scheme and host to which the client sent a request. The first proxy on the way
 /// reports the client's scheme.

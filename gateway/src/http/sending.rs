@@ -10,7 +10,7 @@ use hearth_routing::{Budget, BudgetShare};
 use hyper::body::{Body, Frame, SizeHint};
 
 use super::exchanges::Exchange;
-use super::service::ResponseBody;
+use super::handler::ResponseBody;
 
 /// The size of the chunks in which a large response is sent. The chunks show whether a client is
 /// slow or reads nothing.
@@ -134,7 +134,7 @@ mod tests {
     use tokio_stream::wrappers::ReceiverStream;
 
     use super::super::exchanges::{CloseReason, ConnectionTimeouts, ExchangeTracker};
-    use super::super::service::full;
+    use super::super::handler::full;
     use super::*;
 
     const LIMITS: ConnectionTimeouts = ConnectionTimeouts {

@@ -1,12 +1,14 @@
 //! The server, which accepts connections and serves them until the gateway shuts down. Requests in
-//! flight may finish then. The steps of a request are in `service`.
+//! flight may finish then. The steps of a request are in `stack`.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use hearth_node::net::{NetListener, NetStream};
 use hearth_routing::DrainHandle;
-use http::{Request, Response, StatusCode, Version};
+use http::{Request, StatusCode, Version};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -19,7 +21,7 @@ use tracing::debug;
 
 use super::exchanges::{ConnectionTimeouts, ExchangeTracker};
 use super::header_timeout::{HeaderTimeout, RequestProgress};
-use super::service;
+use super::stack::{ClientRequest, Connection, Next as _, stack};
 use crate::app::App;
 
 /// The pause after a failed accept, which prevents a busy loop. The usual cause is a lack of file
@@ -159,28 +161,31 @@ async fn connection(
     );
     let begun = exchanges.clone();
     let limits = limits(&app);
-    const SWITCHING_PROTOCOLS: StatusCode = StatusCode::SWITCHING_PROTOCOLS;
+    let connection = Arc::new(Connection { app, grpc, peer });
     let service = service_fn(move |mut request: Request<Incoming>| {
         if request.version() >= Version::HTTP_2 {
             // The value is already set for all requests but the first.
             let _ = speaks_http2.set(());
         }
-        let (app, grpc, in_request) = (Arc::clone(&app), grpc.clone(), in_request.clone());
+        let (connection, in_request) = (Arc::clone(&connection), in_request.clone());
         let exchange = begun.begin();
         // The head must count as complete already here, before the work on the response starts. The
         // connection is read before that, and would wait for more of the head.
         if let Some(head) = in_request.begin() {
             request.extensions_mut().insert(head);
         }
-        async move {
-            let response = service::serve(app, grpc, request, peer, exchange).await;
+        let request = ClientRequest {
+            connection,
+            http: request,
+            exchange,
+        };
+        stack().run(request).map(move |response| {
             // No head follows the response that opens a WebSocket.
-            let is_open = |response: &Response<_>| response.status() == SWITCHING_PROTOCOLS;
-            if !response.as_ref().is_ok_and(is_open) {
+            if response.status() != StatusCode::SWITCHING_PROTOCOLS {
                 in_request.end();
             }
-            response
-        }
+            Ok::<_, Infallible>(response)
+        })
     });
     let serving = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
     tokio::pin!(serving);

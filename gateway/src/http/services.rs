@@ -13,85 +13,97 @@ use hearth_aws_protocol::model::{Model, Operation, Protocol};
 use hearth_aws_protocol::protocol::query;
 use hearth_aws_protocol::wire::Route;
 use hearth_kit::{
-    Caller, Context, EventStreamBody, InputMembers, RequestInfo, SerializedOutput, Service,
+    BodyLimit, Caller, Context, EventStreamBody, InputMembers, RequestInfo, SerializedOutput,
+    Service,
 };
 use hearth_lambda::errors::too_busy;
 use hearth_routing::BudgetShare;
 use http::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
-use http::{Method, Response};
+use http::{Method, Request, Response};
 use http_body_util::{Either, StreamBody};
 use hyper::body::{Frame, Incoming};
 use tokio::sync::oneshot;
-use tracing::{debug, error};
+use tracing::{Span, debug, debug_span, error};
 
 use super::audit::AuditRecord;
-use super::service::{Client, HandledResponse, ResponseBody, full};
-use super::signed::{self, SignedRequestRejection};
-use super::{body, invoke, origin};
+use super::handler::{Client, HandledResponse, ResponseBody, full, log_rejection};
+use super::invoke::{self, VerifiedInvocation};
+use super::{body, origin, signed};
 use crate::app::App;
 use crate::platform;
 use crate::services::{ServiceNameSource, check_started};
 
-/// The largest body of a request. An OpenAPI document for an API has up to 6 MB.
-const REQUEST_MAX_BYTES: usize = 6 << 20;
 /// The content type that clients of signed URLs may ask for.
 const JSON: &[u8] = b"application/json";
 
+/// Handles a request to the API of a service.
 pub(super) async fn handle(
     app: &Arc<App>,
-    ((service, named), client): ((&Arc<Service>, ServiceNameSource), Client<'_>),
-    parts: &Parts,
-    body: &mut Incoming,
+    service: &Arc<Service>,
+    source: ServiceNameSource,
+    client: Client<'_>,
+    request: Request<Incoming>,
     request_id: &str,
-    seen: &mut AuditRecord,
+    audit: &mut AuditRecord,
 ) -> HandledResponse {
     let mut service = service;
-    seen.service = service.model.name;
+    let (parts, mut body) = request.into_parts();
     // The operation is recorded before the body is read, in case the client disconnects.
-    let route = route_from_head(service.model, parts);
-    seen.operation = name(route.as_ref());
-    let request = (service.model.name, client, REQUEST_MAX_BYTES);
-    let read = signed::read(app, request, parts, body).await;
-    let read = match read {
-        Ok((caller, sent)) => match content(service.model, parts, sent, client) {
-            Ok(content) => Ok((caller, content)),
-            Err(error) => Err(SignedRequestRejection {
-                error,
-                must_close: false,
-            }),
-        },
-        Err(rejected) => Err(rejected),
-    };
-    let (response, must_close) = match read {
-        Ok((caller, sent)) => {
-            seen.set_caller(&caller);
-            let sent = match named {
-                ServiceNameSource::Whole => sent,
-                ServiceNameSource::InAddress => Bytes::from_static(b"Action=GetCallerIdentity"),
-                ServiceNameSource::InForm => {
-                    service = app.services.by_form_version(&sent).unwrap_or(service);
-                    seen.service = service.model.name;
-                    sent
-                }
-            };
-            let route = route.unwrap_or_else(|| service.model.route(parts, &sent));
-            seen.operation = name(Some(&route));
-            let request = RequestInfo {
-                id: request_id.to_owned(),
-                origin: origin::request_origin(parts),
-                // Messages to queues and topics continue the trace.
-                trace_id: invoke::trace(&parts.headers).id.to_owned(),
-            };
-            let reply = respond(app, service, route, caller, request, parts, &sent);
-            (Box::pin(reply).await, false)
+    let route = debug_span!("route").in_scope(|| service.route_from_head(&parts));
+    (audit.service, audit.operation) = (service.model.name, name(route.as_ref()));
+    Span::current().record("operation", audit.operation);
+    let limit = service.body_limit(audit.operation);
+    let mut must_close = false;
+    let handled = async {
+        let read = signed::read(app, service.model.name, client, limit, &parts, &mut body);
+        let (caller, body) = read.await.map_err(|rejection| {
+            must_close = rejection.must_close;
+            rejection.error
+        })?;
+        audit.set_caller(&caller);
+        let route = match route {
+            Some(Ok(route)) if invoke::is_direct(route.operation) => {
+                let call = VerifiedInvocation {
+                    caller,
+                    request_id,
+                    route,
+                    parts: &parts,
+                    body,
+                };
+                return invoke::dispatch(app, &call).await;
+            }
+            route => route,
+        };
+        let mut body = content(service.model, &parts, body, limit, client)?;
+        match source {
+            ServiceNameSource::Whole => {}
+            ServiceNameSource::InAddress => body = Bytes::from_static(b"Action=GetCallerIdentity"),
+            ServiceNameSource::InForm => {
+                service = app.services.by_form_version(&body).unwrap_or(service)
+            }
         }
-        Err(SignedRequestRejection { error, must_close }) => (Err(error), must_close),
+        let route = route.unwrap_or_else(|| service.model.route(&parts, &body));
+        (audit.service, audit.operation) = (service.model.name, name(Some(&route)));
+        let request = RequestInfo {
+            id: request_id.to_owned(),
+            origin: origin::request_origin(&parts),
+            // Messages to queues and topics continue the trace.
+            trace_id: invoke::trace(&parts.headers).id.to_owned(),
+        };
+        Box::pin(respond(
+            app, service, route?, caller, request, &parts, &body,
+        ))
+        .await
     };
-    let response = response.unwrap_or_else(|error| {
-        debug!(code = error.code().name, "a request was refused");
-        let rejection = service.model.refusal(parts, &error, request_id);
-        rejection.map(full)
+    let response = handled.await.unwrap_or_else(|error| {
+        // Other services' messages may quote secrets under any code.
+        if service.model.name == "lambda" {
+            log_rejection(&error);
+        } else {
+            debug!(code = error.code().name, "a request was rejected");
+        }
+        service.model.refusal(&parts, &error, request_id).map(full)
     });
     HandledResponse {
         response,
@@ -103,27 +115,14 @@ pub(super) async fn handle(
 fn content(
     model: &Model,
     parts: &Parts,
-    sent: Bytes,
+    body: Bytes,
+    limit: BodyLimit,
     client: Client<'_>,
 ) -> Result<Bytes, ApiError> {
-    let sent_bytes = sent.len();
-    let content = body::decompress(&parts.headers, sent, REQUEST_MAX_BYTES, client.memory);
-    let content = content.map_err(|error| {
-        error.into_api_error(format!(
-            "Request must be smaller than {REQUEST_MAX_BYTES} bytes"
-        ))
-    })?;
+    let sent_bytes = body.len();
+    let content = body::decompress(&parts.headers, body, limit.max_bytes, client.memory);
+    let content = content.map_err(|error| error.into_api_error(limit.message()))?;
     body::reserve_parsed(model, parts, content, sent_bytes, client.memory)
-}
-
-/// Returns the route of a request, if its head names the operation.
-fn route_from_head(model: &Model, parts: &Parts) -> Option<Result<Route, ApiError>> {
-    match model.for_request(parts).protocol {
-        Protocol::Cbor { .. } | Protocol::Json { .. } | Protocol::RestJson => {
-            Some(model.route(parts, &[]))
-        }
-        Protocol::Query { .. } | Protocol::Ec2 { .. } => None,
-    }
 }
 
 /// Returns the name of the operation, for the audit log.
@@ -132,16 +131,15 @@ fn name(route: Option<&Result<Route, ApiError>>) -> Option<&'static str> {
 }
 
 /// Checks the caller's permission, runs the handler and returns the response.
-pub(super) async fn respond(
+async fn respond(
     app: &Arc<App>,
     service: &Arc<Service>,
-    route: Result<Route, ApiError>,
+    route: Route,
     caller: Caller,
     request: RequestInfo,
     parts: &Parts,
     body: &Bytes,
 ) -> Result<Response<ResponseBody>, ApiError> {
-    let route = route?;
     let operation = route.operation;
     let members = service.model.members(&route, parts, body)?;
     check_started(app)?;

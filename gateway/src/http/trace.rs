@@ -2,8 +2,8 @@
 
 use hearth_core::ids::UnixMs;
 use hearth_core::limits::TRACE_ID_MAX_BYTES;
-use hearth_core::lineage::new_trace_id;
 use hearth_node::NodeEnv;
+use hearth_routing::lineage::new_trace_id;
 use http::HeaderMap;
 use http::header::{HeaderName, HeaderValue};
 

@@ -10,12 +10,8 @@
 //! 6. The function's response is sent, whole or in parts. The URL's own headers are on it and on
 //!    every rejection.
 //!
-//! The rules are in `crate::url`.
+//! The rules are in `hearth_lambda::function_url`.
 
-use hearth_lambda::codes;
-use hearth_lambda::errors::{api_error, too_busy};
-use hearth_lambda::invoke::{Invocation, prepare, run};
-use hearth_lambda::running::RunningInvocation;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -24,28 +20,32 @@ use bytes::Bytes;
 use futures::future::poll_fn;
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::protocol::rest_json::encode_error;
+use hearth_aws_protocol::proxy::prelude::{self, Prelude};
+use hearth_aws_protocol::proxy::reply::{MalformedResponse, ProxyResponse, ResponseHead};
 use hearth_core::attached::{InvokeMode, UrlAuth};
 use hearth_core::limits::SYNC_REQUEST_MAX_BYTES;
+use hearth_kit::Caller;
+use hearth_lambda::codes;
+use hearth_lambda::errors::{api_error, too_busy};
+use hearth_lambda::function_url::access::AuthorizationInputs;
+use hearth_lambda::function_url::address::FunctionUrlTarget;
+use hearth_lambda::function_url::event::{Signer, UrlRequestInfo};
+use hearth_lambda::function_url::{access, address, cors, event};
+use hearth_lambda::invoke::{Invocation, prepare, run};
+use hearth_lambda::running::RunningInvocation;
 use hearth_routing::{FunctionUrlEntry, InvokeCall};
 use http::header::{CONTENT_LENGTH, EXPECT, HOST, HeaderName, HeaderValue};
 use http::request::Parts;
-use http::{HeaderMap, Method, Request, Response, StatusCode, Version};
+use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version};
 use http_body_util::Either;
 use hyper::body::{Body, Frame, Incoming};
 
 use super::audit::AuditRecord;
 use super::body::{self, BodyLimits};
-use super::service::{Client, HandledResponse, Rejection, ResponseBody, full};
-use super::{fronts, invoke, trace};
+use super::handler::{Client, HandledResponse, Rejection, ResponseBody, full};
+use super::{frontends, invoke, trace};
 use crate::app::App;
 use crate::platform::InvocationCaller;
-use crate::url::access::{self, AuthorizationInputs};
-use crate::url::address::{self, FunctionUrlTarget};
-use crate::url::cors;
-use crate::url::event::{self, Signer, UrlRequestInfo};
-use hearth_aws_protocol::proxy::prelude::{self, Prelude};
-use hearth_aws_protocol::proxy::reply::{MalformedResponse, ProxyResponse, ResponseHead};
-use hearth_kit::Caller;
 
 /// The name of these requests in metrics and traces. It is AWS's name of the permission.
 pub(super) const OPERATION: &str = "InvokeFunctionUrl";
@@ -56,12 +56,12 @@ const UNKNOWN: &[u8] = b"{\"Message\":null}";
 const FAILED: &[u8] = b"Internal Server Error";
 
 /// Returns the URL that a request is for, if any.
-pub(super) fn address<B>(app: &App, request: &Request<B>) -> Option<FunctionUrlTarget> {
-    let header = request.headers().get(HOST).and_then(|h| h.to_str().ok());
-    let authority = request.uri().authority().map(http::uri::Authority::as_str);
+pub(super) fn target(app: &App, uri: &Uri, headers: &HeaderMap) -> Option<FunctionUrlTarget> {
+    let header = headers.get(HOST).and_then(|h| h.to_str().ok());
+    let authority = uri.authority().map(http::uri::Authority::as_str);
     let host = header.or(authority).unwrap_or_default();
     let (region, domain) = (&app.functions.catalog.region, &app.options.url_domain);
-    address::from_request(request.uri(), host, region, domain)
+    address::from_request(uri, host, region, domain)
 }
 
 /// Whether the URL needs no signature. Requests for unknown URLs count as unsigned, too.
@@ -83,14 +83,14 @@ struct UrlRequest<'a> {
 /// Handles one request.
 pub(super) async fn handle(
     app: &Arc<App>,
-    (address, client): (FunctionUrlTarget, Client<'_>),
+    address: FunctionUrlTarget,
+    client: Client<'_>,
     request: Request<Incoming>,
     request_id: &str,
     seen: &mut AuditRecord,
 ) -> HandledResponse {
     (seen.service, seen.operation) = ("lambda", Some(OPERATION));
-    let (mut parts, mut body) = request.into_parts();
-    trace::ensure_trace_id(&mut parts.headers, &app.seams);
+    let (parts, mut body) = request.into_parts();
     tracing::Span::current().record("operation", OPERATION);
     // This is read before the URL is looked up, because the URL may arrive in the meantime.
     let is_complete = app.functions.catalog.is_complete();
@@ -121,8 +121,8 @@ pub(super) async fn handle(
     if let Some(trace) = parts.headers.get(&trace::TRACE_ID) {
         headers.insert(trace::TRACE_ID, trace.clone());
     }
-    if fronts::stays_open(&parts) && !must_close {
-        fronts::set_keep_alive(headers);
+    if frontends::stays_open(&parts) && !must_close {
+        frontends::set_keep_alive(headers);
     }
     HandledResponse {
         response,

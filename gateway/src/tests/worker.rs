@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 use std::ops::AddAssign;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
 
 use bytes::{Bytes, BytesMut};

@@ -276,7 +276,8 @@ fn shown(claims: Map<String, Value>, joined: fn(&[String]) -> String) -> Map<Str
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+    use std::sync::atomic::AtomicU32;
+    use std::sync::atomic::Ordering::Relaxed;
 
     use hearth_kit::{InMemoryPlatform, run};
     use http::Response;

@@ -13,10 +13,9 @@ use crate::model::{
     CreateDeploymentRequest, DeleteDeploymentRequest, DeploymentCanarySettings,
     GetDeploymentRequest, GetDeploymentsRequest, UpdateDeploymentRequest,
 };
-use crate::packed;
 use crate::patches::{self, PatchField, PatchFieldKind, field};
 use crate::snapshot::Snapshot;
-use crate::stages;
+use crate::{packed, stages};
 
 /// The maximum number of deployments per API. The limit is Hearth's own.
 const DEPLOYMENTS_MAX: u32 = 1_000;

@@ -19,9 +19,8 @@ use crate::model::{
     CreateStageRequest, DeleteStageRequest, FlushStageAuthorizersCacheRequest,
     FlushStageCacheRequest, GetStageRequest, GetStagesRequest, UpdateStageRequest,
 };
-use crate::patches;
 use crate::snapshot::Snapshot;
-use crate::stage_patches;
+use crate::{patches, stage_patches};
 
 /// The maximum number of stages per API: "Stages per API 10", which can be increased.
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/limits.html>

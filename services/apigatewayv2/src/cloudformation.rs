@@ -1,12 +1,11 @@
 //! CloudFormation's resource types of HTTP and WebSocket APIs.
 
-use hearth_kit::CallError;
 use hearth_kit::cloudformation::{
     CrudResource, PhysicalResource, Provider, ReadOperations, ReadPropertiesFn, ResourceHandlers,
     ResourceJob, TagOperations, TagTarget, is_equivalent, items, member, physical, text,
     to_operation_input,
 };
-use hearth_kit::row_type;
+use hearth_kit::{CallError, row_type};
 use serde_json::{Map, Value, json};
 
 const SERVICE: &str = "apigatewayv2";

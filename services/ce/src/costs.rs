@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use hearth_core::usage::{Charge, decimal, month_of};
+use hearth_core::usage::{decimal, month_of};
 use hearth_kit::{Context, Error, page};
 
+use crate::bill::Charge;
 use crate::lines::{self, BillLine, BillLines};
 use crate::model::{
     DimensionValuesWithAttributes, GetCostAndUsageRequest, GetCostAndUsageResponse, Group,

@@ -5,6 +5,7 @@
 //!   groups.
 //! - `costs` returns totals, and `values` returns the values of dimensions and tags.
 
+mod bill;
 mod costs;
 mod lines;
 pub mod model;
@@ -18,12 +19,11 @@ use std::sync::LazyLock;
 
 use hearth_aws_protocol::model::Model;
 use hearth_core::ids::AccountId;
-use hearth_core::usage::{AWS_PRICES, Prices};
 use hearth_kit::{Context, Error, Service, UsageBuffer};
-
-use crate::model::codes;
-
 pub use store::write;
+
+use crate::bill::{AWS_PRICES, Prices};
+use crate::model::codes;
 
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
-use hearth_core::usage::{Charge, DAY_S, Query, bill, month_of};
+use hearth_core::usage::{DAY_S, Query, month_of};
 use hearth_kit::requests::ListTags;
 use hearth_kit::{CallError, Context, Error};
 
+use crate::bill::{Charge, bill};
 use crate::model::{Expression, GroupDefinition, codes};
 use crate::{Billing, invalid, store};
 

@@ -6,6 +6,7 @@ use std::sync::Mutex;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use hearth_kit::cloudformation::ResourceJob;
 use hearth_kit::{CallError, Error};
 use serde_json::Map;
 
@@ -15,7 +16,6 @@ use crate::scope::Scope;
 use crate::steps::{Removal, removable};
 use crate::template::Template;
 use crate::{nested, ownership};
-use hearth_kit::cloudformation::ResourceJob;
 
 impl OperationRun<'_> {
     /// Deletes what the template does not have, and what was replaced. Returns those that failed.

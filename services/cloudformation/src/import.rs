@@ -3,18 +3,15 @@
 
 use std::collections::BTreeMap;
 
+use hearth_kit::cloudformation::{ResourceFuture, ResourceJob, ResourceType, Schema};
 use hearth_kit::{CallError, Context, Error, StoredDocument};
 use serde_json::{Map, Value};
-
-use hearth_kit::cloudformation::ResourceType;
 
 use crate::documents::{PhysicalResource, Resource, Stack};
 use crate::invalid;
 use crate::model::ResourceToImport;
 use crate::preview::Change;
 use crate::template::Template;
-use hearth_kit::cloudformation::Schema;
-use hearth_kit::cloudformation::{ResourceFuture, ResourceJob};
 
 /// Returns a type whose resources can be read without a stack.
 pub(crate) fn importable(cx: &Context, kind: &str) -> Option<&'static ResourceType> {

@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::sync::LazyLock;
 
 use hearth_core::bounded::yaml::{self, Dialect};
+use hearth_kit::cloudformation::ResourceJob;
 use hearth_kit::requests::Invoke;
 use hearth_kit::{CallError, Context, DocumentType, Error, NewDocument};
 use serde::{Deserialize, Serialize};
@@ -18,7 +19,6 @@ use crate::functions::{OutputBudget, ResolveContext, ResolveError, resolve, text
 use crate::parameters::Parameter;
 use crate::template::Template;
 use crate::{foreach, invalid, serverless, source};
-use hearth_kit::cloudformation::ResourceJob;
 
 /// The transform of SAM.
 pub(crate) const SERVERLESS: &str = "AWS::Serverless-2016-10-31";

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use hearth_kit::cloudformation::ResourceJob;
 use hearth_kit::{CallError, Context, Error};
 use serde_json::{Map, Value, json};
 
@@ -12,7 +13,6 @@ use crate::model::{
     UpdateStackInput,
 };
 use crate::stacks::{self, CleanupTiming};
-use hearth_kit::cloudformation::ResourceJob;
 
 pub(crate) const TYPE: &str = "AWS::CloudFormation::Stack";
 const LOOK_EVERY: Duration = Duration::from_millis(200);

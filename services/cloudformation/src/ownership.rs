@@ -4,11 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hearth_kit::cloudformation::{ResourceType, SharedListEntries};
 use serde_json::{Map, Value};
 
 use crate::documents::PhysicalResource;
 use crate::functions::text;
-use hearth_kit::cloudformation::{ResourceType, SharedListEntries};
 
 /// The properties to which other resources and clients add entries too, each with the member that
 /// names an entry.

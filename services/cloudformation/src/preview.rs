@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
+use hearth_kit::cloudformation::{ResourceType, StackInfo};
 use hearth_kit::{Context, Error, StoredDocument};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -15,7 +16,6 @@ use crate::scope::Scope;
 use crate::steps::{ResourceAction, ready, required_action};
 use crate::template::{DeclaredResource, Template, resolve_properties};
 use crate::{exports, invalid};
-use hearth_kit::cloudformation::{ResourceType, StackInfo};
 
 /// The placeholder for a value that is only known after the change.
 pub(crate) const UNKNOWN: &str = "{{changeSet:KNOWN_AFTER_APPLY}}";

@@ -2,17 +2,15 @@
 
 use std::sync::atomic::Ordering;
 
+use hearth_kit::cloudformation::ResourceType;
 use hearth_kit::{CallError, Context, Error};
 use serde_json::{Map, Value};
 
 use crate::documents::{Event, PhysicalResource, Resource};
-use crate::events;
 use crate::functions::text;
-use crate::notices;
-use crate::ownership;
 use crate::run::{OperationRun, PendingChange, new};
 use crate::steps::ResourceAction;
-use hearth_kit::cloudformation::ResourceType;
+use crate::{events, notices, ownership};
 
 /// The longest property that is kept as an attribute. The limit is Hearth's own.
 const ATTRIBUTE_MAX_BYTES: usize = 256;

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+pub use hearth_kit::cloudformation::{ResourceState, Schema};
 use hearth_kit::{CallError, Context, Error, StoredDocument as Document, page};
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
@@ -19,7 +20,6 @@ use crate::run::{OperationRun, new};
 use crate::stacks::{check_role, operation};
 use crate::steps::Phase;
 use crate::text::StoredText;
-pub use hearth_kit::cloudformation::{ResourceState, Schema};
 
 /// The prefix of the stack names. Generated resource names start with it too.
 const PREFIX: &str = "cloudcontrol";

@@ -10,6 +10,9 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use hearth_kit::cloudformation::{
+    ResourceFuture, ResourceJob, ResourceType, StackInfo, reconcile_tags,
+};
 use hearth_kit::{CallError, Context, Error, NewDocument};
 use serde_json::{Map, Value};
 
@@ -20,9 +23,6 @@ use crate::scope::Scope;
 use crate::steps::{Phase, ResourceAction, in_progress_status, ready, required_action};
 use crate::template::Template;
 use crate::{dynamic, import, nested, ownership};
-use hearth_kit::cloudformation::{
-    ResourceFuture, ResourceJob, ResourceType, StackInfo, reconcile_tags,
-};
 
 /// The maximum number of concurrent changes.
 pub(crate) const CONCURRENT_MAX: usize = 24;

@@ -3,13 +3,10 @@
 //! The Python runtime of Hearth has the translator in a directory of its own.
 
 use std::io::{Cursor, Write as _};
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use std::time::Duration;
-use zip::ZipWriter;
-use zip::write::SimpleFileOptions;
-
 use hearth_core::iam::aws_policies;
 use hearth_core::ids::AccountId;
 use hearth_kit::requests::{
@@ -19,6 +16,8 @@ use hearth_kit::requests::{
 use hearth_kit::{CallError, Context, Error};
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
+use zip::ZipWriter;
+use zip::write::SimpleFileOptions;
 
 use crate::functions::text;
 use crate::{invalid, macros};

@@ -1,10 +1,10 @@
 //! The sources of templates: the request itself, or an object in S3.
 
+use hearth_kit::cloudformation::get_s3;
 use hearth_kit::{Context, Error};
 use http::Uri;
 
 use crate::invalid;
-use hearth_kit::cloudformation::get_s3;
 
 /// "Template body size in a request: 51,200 bytes", "in an S3 object: 1 MB". AWS names the second
 /// one in its error.

@@ -11,9 +11,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hearth_kit::cloudformation::{Digests, ResourceType};
+
 use crate::documents::{Operation, OperationKind, Resource};
-use hearth_kit::cloudformation::Digests;
-use hearth_kit::cloudformation::ResourceType;
 
 /// The part of an operation that is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

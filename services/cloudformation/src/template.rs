@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hearth_core::bounded::yaml::{self, Dialect, YamlTree};
+use hearth_kit::cloudformation::ResourceTypes;
 use hearth_kit::{Context, Error};
 use serde_json::{Map, Value};
 
 use crate::documents::{Definition, Stack};
 use crate::functions::{ResolveContext, ResolveError, members, references, resolve, text, wrong};
 use crate::invalid;
-use hearth_kit::cloudformation::ResourceTypes;
 
 /// "Resources: The maximum number of resources that you can declare in your template. 500".
 /// <https://docs.aws.amazon.com/AWSCloudFormation/latest/UserGuide/cloudformation-limits.html>

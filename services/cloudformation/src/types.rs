@@ -4,12 +4,11 @@
 use std::time::Duration;
 
 use hearth_core::Arn;
-use hearth_kit::{CallError, Context};
-use serde_json::{Map, Value, json};
-
 use hearth_kit::cloudformation::{
     CUSTOM_RESOURCE, Provider, ResourceHandlers, ResourceJob, physical,
 };
+use hearth_kit::{CallError, Context};
+use serde_json::{Map, Value, json};
 
 use crate::documents::PhysicalResource;
 use crate::functions::{strings, text};

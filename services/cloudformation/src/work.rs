@@ -12,6 +12,7 @@ use futures::StreamExt as _;
 use futures::future::{Either, select};
 use futures::stream::FuturesUnordered;
 use hearth_core::ids::AccountId;
+use hearth_kit::cloudformation::StackInfo;
 use hearth_kit::{BackgroundTaskFuture, Context, Error, StoredDocument};
 
 use crate::access::PRINCIPAL;
@@ -22,7 +23,6 @@ use crate::steps::{OperationOutcome, Phase, final_status};
 use crate::template::Template;
 use crate::text::StoredText;
 use crate::{change_sets, events, exports, invalid, notices, requests};
-use hearth_kit::cloudformation::StackInfo;
 
 /// The interval between two scans of all stacks.
 const LOOK_EVERY: Duration = Duration::from_millis(200);

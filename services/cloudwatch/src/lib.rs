@@ -41,10 +41,9 @@ use hearth_aws_protocol::Timestamp;
 use hearth_aws_protocol::model::Model;
 use hearth_kit::{ArnScope, Error, Service};
 use serde_json::{Map, Value};
+pub use store::{Client, collect, with_deadline, workers};
 
 use crate::model::codes;
-
-pub use store::{Client, collect, with_deadline, workers};
 
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));

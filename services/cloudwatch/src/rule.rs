@@ -3,8 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::documents::{ALARM, INSUFFICIENT, OK};
 use hearth_core::Arn;
+
+use crate::documents::{ALARM, INSUFFICIENT, OK};
 
 /// The maximum nesting depth of a rule. The limit is Hearth's own.
 const DEPTH_MAX: usize = 50;

@@ -1,11 +1,10 @@
 //! CloudFormation's resource types of Amazon Cognito's user pools.
 
-use hearth_kit::CallError;
 use hearth_kit::cloudformation::{
     CrudResource, PhysicalResource, Provider, ReadPropertiesFn, ResourceHandlers, ResourceJob,
     member, physical,
 };
-use hearth_kit::row_type;
+use hearth_kit::{CallError, row_type};
 use serde_json::{Map, Value, json};
 
 const SERVICE: &str = "cognito-idp";

@@ -8,12 +8,11 @@ use hearth_kit::{CallError, Error};
 use serde_json::json;
 
 use crate::documents::{FailedAttempts, User, UserSecrets, VerificationCode};
-use crate::envelope;
 use crate::home::{PoolContext, random};
 use crate::model::{CodeDeliveryDetailsType, codes};
-use crate::passwords;
 use crate::triggers::{TriggerEvent, attributes};
 use crate::users::AliasClaimMode;
+use crate::{envelope, passwords};
 
 const HOUR_MS: u64 = 3_600_000;
 const CODE_LEN: usize = 6;

@@ -15,9 +15,8 @@ use std::sync::LazyLock;
 
 use hearth_aws_protocol::model::Model;
 use hearth_kit::{ArnScope, Service};
-use serde_json::{Map, Value};
-
 pub use images::ImageRegistry;
+use serde_json::{Map, Value};
 
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));

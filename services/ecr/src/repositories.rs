@@ -7,8 +7,6 @@ use hearth_kit::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::arn;
-use crate::images;
 use crate::model::{
     CreateRepositoryRequest, CreateRepositoryResponse, DeleteRepositoryRequest,
     DeleteRepositoryResponse, DescribeRepositoriesRequest, DescribeRepositoriesResponse,
@@ -16,6 +14,7 @@ use crate::model::{
     PutImageScanningConfigurationResponse, PutImageTagMutabilityRequest,
     PutImageTagMutabilityResponse, Repository, codes,
 };
+use crate::{arn, images};
 
 /// The maximum number of repositories per account. This is AWS's default quota.
 const REPOSITORIES_MAX: u32 = 10_000;

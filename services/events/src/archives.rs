@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use hearth_core::pattern::{self, Pattern};
 use hearth_core::store::{JsonBody, Key};
 use hearth_kit::messages::{MessageOptions, OutgoingMessage, Target};
-use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, too_many_writers};
+use hearth_kit::pattern::Pattern;
+use hearth_kit::{
+    Context, Error, NewDocument, StoredDocument, pattern, timestamp, too_many_writers,
+};
 
 use crate::documents::Archive;
 use crate::model::{

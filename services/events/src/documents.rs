@@ -1,9 +1,9 @@
 //! The stored types. Events are not documents: they pass through, and archives store them in the
 //! message log.
 
-use hearth_core::pattern::Pattern;
 use hearth_core::policy::Policy;
-use hearth_core::schedule::{Schedule, Utc};
+use hearth_kit::pattern::Pattern;
+use hearth_kit::schedule::{Schedule, Utc};
 use hearth_kit::{DocumentType, StoredDocument, WatchedDocument};
 use serde::{Deserialize, Serialize};
 

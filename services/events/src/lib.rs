@@ -41,15 +41,14 @@ mod tokens;
 use std::sync::LazyLock;
 
 use hearth_aws_protocol::model::Model;
-use hearth_core::pattern::InvalidPattern;
+use hearth_kit::pattern::InvalidPattern;
 use hearth_kit::{Context, Error, HandlerFuture, InputMembers, SerializedOutput, Service};
 
+use crate::documents::{Archive, Bus, Rule};
 pub use crate::http::{invoke as call_api, send as call_destination};
 pub use crate::input::fill as fill_template;
-pub use crate::paths::find as find_path;
-
-use crate::documents::{Archive, Bus, Rule};
 use crate::model::codes;
+pub use crate::paths::find as find_path;
 
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use hearth_core::pattern;
-use hearth_kit::{Context, Error};
+use hearth_kit::{Context, Error, pattern};
 use serde_json::Value;
 
 use crate::documents::{Bus, RuleView};

@@ -2,9 +2,9 @@
 
 use futures::future::join_all;
 use hearth_aws_protocol::Timestamp;
-use hearth_core::pattern::{self, Pattern};
 use hearth_core::usage::items::{BUS_EVENTS, chunks};
-use hearth_kit::{Context, Error, Identity, RequestInfo};
+use hearth_kit::pattern::Pattern;
+use hearth_kit::{Context, Error, Identity, RequestInfo, pattern};
 use serde_json::Value;
 
 use crate::event::{self, Event, EventOrigin};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use hearth_core::ids::AccountId;
-use hearth_core::pattern::{NormalizedEvent, PatternIndex};
+use hearth_kit::pattern::{NormalizedEvent, PatternIndex};
 use hearth_kit::{Context, VersionMarker};
 use tracing::warn;
 

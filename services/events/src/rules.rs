@@ -1,7 +1,7 @@
 //! Rules.
 
-use hearth_core::pattern::Pattern;
-use hearth_core::schedule::Schedule;
+use hearth_kit::pattern::Pattern;
+use hearth_kit::schedule::Schedule;
 use hearth_kit::{Context, Error, Identity, NewDocument, StoredDocument, too_many_writers};
 
 use crate::buses::TAGS;

@@ -521,9 +521,10 @@ fn check_rights(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use hearth_core::iam::{check_policy_arn, policy_key_from_arn};
     use hearth_core::ids::AccountId;
+
+    use super::*;
 
     const UUID: &str = "0f1e2d3c-4b5a-4978-8695-a4b3c2d1e0ff";
 

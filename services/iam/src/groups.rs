@@ -1,11 +1,5 @@
 //! Groups: CreateGroup, GetGroup, ListGroups, DeleteGroup, AddUserToGroup, RemoveUserFromGroup.
 
-use crate::change::IamChange;
-use crate::{
-    AddUserToGroupRequest, CreateGroupRequest, CreateGroupResponse, DeleteGroupRequest,
-    GetGroupRequest, GetGroupResponse, ListGroupsRequest, ListGroupsResponse,
-    RemoveUserFromGroupRequest,
-};
 use hearth_aws_protocol::ApiError;
 use hearth_core::iam::IamKey;
 use hearth_kit::Context;
@@ -13,6 +7,12 @@ use hearth_kit::Context;
 use super::entities::{change, delete as delete_entity, list as list_entities, read, users};
 use super::page::page;
 use super::show;
+use crate::change::IamChange;
+use crate::{
+    AddUserToGroupRequest, CreateGroupRequest, CreateGroupResponse, DeleteGroupRequest,
+    GetGroupRequest, GetGroupResponse, ListGroupsRequest, ListGroupsResponse,
+    RemoveUserFromGroupRequest,
+};
 
 pub(super) async fn create(
     cx: &Context,

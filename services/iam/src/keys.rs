@@ -1,22 +1,21 @@
 //! Access keys: CreateAccessKey, ListAccessKeys, UpdateAccessKey, DeleteAccessKey. The gateway that
 //! creates a secret returns it once. The cluster stores the secret encrypted.
 
-use crate::change::IamChange;
-use crate::codes;
-use crate::{
-    AccessKey, AccessKeyMetadata, CreateAccessKeyRequest, CreateAccessKeyResponse,
-    DeleteAccessKeyRequest, ListAccessKeysRequest, ListAccessKeysResponse, UpdateAccessKeyRequest,
-};
 use hearth_aws_protocol::ApiError;
 use hearth_core::iam::{IamEntity, IamKey, IamKind};
-use hearth_kit::Context;
-use hearth_kit::Identity;
+use hearth_kit::{Context, Identity};
 use hearth_node::credentials::{new_key_id, new_secret};
 
 use super::entities::{change, read};
 use super::errors::unexpected;
 use super::page::page;
 use super::{access_key_purpose, show, vaults};
+use crate::change::IamChange;
+use crate::{
+    AccessKey, AccessKeyMetadata, CreateAccessKeyRequest, CreateAccessKeyResponse,
+    DeleteAccessKeyRequest, ListAccessKeysRequest, ListAccessKeysResponse, UpdateAccessKeyRequest,
+    codes,
+};
 
 const ACTIVE: &str = "Active";
 const INACTIVE: &str = "Inactive";

@@ -27,6 +27,7 @@ mod users;
 
 use std::sync::LazyLock;
 
+pub use errors::query_error;
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::model::Model;
 use hearth_core::iam::IamEntity;
@@ -34,10 +35,8 @@ use hearth_core::ids::AccountId;
 use hearth_kit::{Context, Directory, HandlerFuture, SerializedOutput, Service};
 use hearth_node::NodeEnv;
 use hearth_node::credentials::Vault;
-use serde_json::{Map, Value};
-
-pub use errors::query_error;
 pub use model::*;
+use serde_json::{Map, Value};
 
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));

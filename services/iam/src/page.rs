@@ -1,13 +1,13 @@
 //! Pages of IAM's lists. A page has at most `MaxItems` items. The marker for the rest is the last
 //! item's name in base64.
 
-use crate::codes;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hearth_aws_protocol::ApiError;
 use hearth_core::limits::IAM_LIST_DEFAULT;
 
 use super::Members;
+use crate::codes;
 
 /// The page that a request asks for.
 pub(super) struct PageParams {

@@ -2,17 +2,6 @@
 
 use std::collections::HashMap;
 
-use crate::change::IamChange;
-use crate::codes;
-use crate::directory;
-use crate::{
-    CreatePolicyRequest, CreatePolicyResponse, CreatePolicyVersionRequest,
-    CreatePolicyVersionResponse, DeletePolicyRequest, DeletePolicyVersionRequest, GetPolicyRequest,
-    GetPolicyResponse, GetPolicyVersionRequest, GetPolicyVersionResponse,
-    ListEntitiesForPolicyRequest, ListEntitiesForPolicyResponse, ListPoliciesRequest,
-    ListPoliciesResponse, ListPolicyVersionsRequest, ListPolicyVersionsResponse, Policy,
-    PolicyGroup, PolicyRole, PolicyUser, SetDefaultPolicyVersionRequest,
-};
 use hearth_aws_protocol::ApiError;
 use hearth_core::iam::{
     IamEntity, IamKey, IamKind, aws_policies, aws_policy, check_policy_arn, policy_key_from_arn,
@@ -26,6 +15,15 @@ use super::errors::{not_known_yet, query_error, unexpected};
 use super::page::{PageParams, marker, page};
 use super::tags::from_model;
 use super::{no_such_entity, show};
+use crate::change::IamChange;
+use crate::{
+    CreatePolicyRequest, CreatePolicyResponse, CreatePolicyVersionRequest,
+    CreatePolicyVersionResponse, DeletePolicyRequest, DeletePolicyVersionRequest, GetPolicyRequest,
+    GetPolicyResponse, GetPolicyVersionRequest, GetPolicyVersionResponse,
+    ListEntitiesForPolicyRequest, ListEntitiesForPolicyResponse, ListPoliciesRequest,
+    ListPoliciesResponse, ListPolicyVersionsRequest, ListPolicyVersionsResponse, Policy,
+    PolicyGroup, PolicyRole, PolicyUser, SetDefaultPolicyVersionRequest, codes, directory,
+};
 
 /// The prefix of markers for AWS's policies. These markers are ARNs, and no policy name of an
 /// account can be an ARN.

@@ -213,11 +213,10 @@ mod tests {
     use hearth_core::iam::{IamKind, IdentityPermissions};
     use hearth_core::ids::UnixMs;
     use hearth_kit::InMemoryPlatform;
-
-    use crate::MODEL;
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::MODEL;
 
     #[test]
     fn operations_without_a_user_name_are_about_the_caller() {

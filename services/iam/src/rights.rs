@@ -1,7 +1,6 @@
 //! The policies of roles, users and groups: inline policies, attached policies and boundaries. Each
 //! handler handles all three kinds. Their operations differ in the name of one member.
 
-use crate::change::IamChange;
 use hearth_aws_protocol::ApiError;
 use hearth_core::iam::{IamEntity, IamKey, IdentityPermissions, check_policy_arn};
 use hearth_kit::Context;
@@ -10,6 +9,7 @@ use serde_json::{Value, json};
 use super::entities::{change, check_document, read};
 use super::errors::{query_error, unexpected};
 use super::{Members, codes, no_such_entity, show};
+use crate::change::IamChange;
 
 /// Returns the key of the entity that has the policies.
 fn key(members: &Members) -> IamKey {

@@ -2,14 +2,6 @@
 //! UpdateAssumeRolePolicy, DeleteRole. Also the operations on instance profiles, which Hearth does
 //! not have.
 
-use crate::change::IamChange;
-use crate::{
-    CreateRoleRequest, CreateRoleResponse, DeleteRoleRequest, GetRoleRequest, GetRoleResponse,
-    ListInstanceProfilesForRoleRequest, ListInstanceProfilesForRoleResponse, ListRolesRequest,
-    ListRolesResponse, Role, RoleLastUsed, UpdateAssumeRolePolicyRequest,
-    UpdateRoleDescriptionRequest, UpdateRoleDescriptionResponse, UpdateRoleRequest,
-    UpdateRoleResponse,
-};
 use hearth_aws_protocol::ApiError;
 use hearth_core::iam::IamKey;
 use hearth_core::limits::SESSION_DEFAULT_S;
@@ -21,6 +13,14 @@ use super::errors::query_error;
 use super::page::page;
 use super::tags::from_model;
 use super::{linked, show, unsigned};
+use crate::change::IamChange;
+use crate::{
+    CreateRoleRequest, CreateRoleResponse, DeleteRoleRequest, GetRoleRequest, GetRoleResponse,
+    ListInstanceProfilesForRoleRequest, ListInstanceProfilesForRoleResponse, ListRolesRequest,
+    ListRolesResponse, Role, RoleLastUsed, UpdateAssumeRolePolicyRequest,
+    UpdateRoleDescriptionRequest, UpdateRoleDescriptionResponse, UpdateRoleRequest,
+    UpdateRoleResponse,
+};
 
 pub(super) async fn create(
     cx: &Context,

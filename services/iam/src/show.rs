@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::{AttachedPermissionsBoundary, Group, Policy, PolicyVersion, Role, Tag, User};
 use hearth_aws_protocol::Timestamp;
 use hearth_core::iam::{IamEntity, IamKind};
 use hearth_core::ids::{AccountId, UnixMs};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+use crate::{AttachedPermissionsBoundary, Group, Policy, PolicyVersion, Role, Tag, User};
 
 /// The characters that stay unencoded. "The policy document returned is URL-encoded compliant with
 /// RFC 3986."

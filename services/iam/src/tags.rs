@@ -1,18 +1,17 @@
 //! Tags of roles, users and policies: Tag-, Untag-, List...Tags.
 
-use crate::change::IamChange;
-use crate::codes;
-use hearth_kit::Context;
 use std::collections::BTreeMap;
 
-use crate::Tag;
 use hearth_aws_protocol::ApiError;
 use hearth_core::iam::{IamEntity, IamKey};
+use hearth_kit::Context;
 use serde_json::{Value, json};
 
 use super::Members;
 use super::entities::{change, read};
 use super::policies::{find, own_key};
+use crate::change::IamChange;
+use crate::{Tag, codes};
 
 /// Returns the tags of an input. A key that occurs twice is rejected; keys are compared
 /// case-insensitively.

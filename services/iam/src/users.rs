@@ -1,10 +1,5 @@
 //! Users: CreateUser, GetUser, ListUsers, DeleteUser, ListGroupsForUser.
 
-use crate::change::IamChange;
-use crate::{
-    CreateUserRequest, CreateUserResponse, DeleteUserRequest, GetUserRequest, GetUserResponse,
-    ListGroupsForUserRequest, ListGroupsForUserResponse, ListUsersRequest, ListUsersResponse, User,
-};
 use hearth_aws_protocol::ApiError;
 use hearth_core::iam::IamKey;
 use hearth_kit::Context;
@@ -14,6 +9,11 @@ use super::keys::user_name;
 use super::page::page;
 use super::show;
 use super::tags::from_model;
+use crate::change::IamChange;
+use crate::{
+    CreateUserRequest, CreateUserResponse, DeleteUserRequest, GetUserRequest, GetUserResponse,
+    ListGroupsForUserRequest, ListGroupsForUserResponse, ListUsersRequest, ListUsersResponse, User,
+};
 
 pub(super) async fn create(
     cx: &Context,

@@ -12,8 +12,7 @@ use crate::model::{
     ScheduleKeyDeletionResponse, Tag, UpdateKeyDescriptionRequest, codes,
 };
 use crate::pages::SHORT_LIST;
-use crate::rotation;
-use crate::{invalid, pages};
+use crate::{invalid, pages, rotation};
 
 /// The default waiting period.
 const WINDOW_DAYS: i32 = 30;

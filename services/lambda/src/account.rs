@@ -1,14 +1,14 @@
 //! GetAccountSettings.
 
-use crate::control::unexpected;
-use crate::part::lambda;
-use crate::{AccountLimit, AccountUsage, GetAccountSettingsRequest, GetAccountSettingsResponse};
 use hearth_aws_protocol::ApiError;
 use hearth_core::control::{AccountSummary, ControlReply, ControlRequest};
 use hearth_core::limits::{UNZIPPED_MAX_BYTES, ZIPPED_MAX_BYTES};
 use hearth_kit::Context;
 
 use super::errors::api_error;
+use crate::control::unexpected;
+use crate::part::lambda;
+use crate::{AccountLimit, AccountUsage, GetAccountSettingsRequest, GetAccountSettingsResponse};
 
 pub(super) async fn get(
     cx: &Context,

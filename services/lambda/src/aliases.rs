@@ -1,24 +1,23 @@
 //! Aliases: Create, Get, List, Update and Delete. The controllers check the versions that an alias
 //! points to.
 
-use crate::codes;
-use crate::control::{change_versions, read};
-use crate::names::unqualified;
-use hearth_kit::Context;
 use std::collections::BTreeMap;
 
-use crate::{
-    AliasConfiguration, AliasRoutingConfiguration, CreateAliasRequest, DeleteAliasRequest,
-    GetAliasRequest, ListAliasesRequest, ListAliasesResponse, UpdateAliasRequest,
-};
 use hearth_aws_protocol::ApiError;
 use hearth_core::control::VersionChange;
 use hearth_core::function::Function;
 use hearth_core::ids::Version;
 use hearth_core::name::{FunctionRef, Qualifier, function_arn};
 use hearth_core::versions::{Alias, Weight};
+use hearth_kit::Context;
 
 use super::page;
+use crate::control::{change_versions, read};
+use crate::names::unqualified;
+use crate::{
+    AliasConfiguration, AliasRoutingConfiguration, CreateAliasRequest, DeleteAliasRequest,
+    GetAliasRequest, ListAliasesRequest, ListAliasesResponse, UpdateAliasRequest, codes,
+};
 
 pub(super) async fn create(
     cx: &Context,
@@ -183,9 +182,10 @@ fn weights(
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::testing::function;
-    use serde_json::json;
 
     #[test]
     fn too_many_aliases_have_an_error_of_their_own() {

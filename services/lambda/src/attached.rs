@@ -1,10 +1,6 @@
 //! Shared helpers for the handlers of resources that belong to a function. These handlers name a
 //! function and request a change to it.
 
-use crate::codes;
-use crate::control::{control_function, read};
-use crate::names::owned;
-use crate::part::lambda;
 use hearth_aws_protocol::ApiError;
 use hearth_core::attached::FunctionSettingsChange;
 use hearth_core::control::ControlRequest;
@@ -15,6 +11,10 @@ use hearth_kit::{Context, TransactionBuilder};
 
 use super::errors::api_error;
 use super::resources::with_documents;
+use crate::codes;
+use crate::control::{control_function, read};
+use crate::names::owned;
+use crate::part::lambda;
 
 /// Applies a change to a function's resource. A 404 names the function as the request did.
 pub(super) async fn change(

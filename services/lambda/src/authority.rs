@@ -2,6 +2,8 @@
 //! of roles, their policies must allow the action on the ARN of the operation's resource. A
 //! function of another account must allow the operation by its own policy.
 
+use std::sync::Arc;
+
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::model::Operation;
 use hearth_core::Arn;
@@ -13,7 +15,6 @@ use hearth_kit::authority::ConditionContext;
 use hearth_kit::{AccessQuery, AuthorizeFuture, Context, Identity, InputMembers as Input};
 use hearth_routing::{FunctionKey, FunctionRecord};
 use serde_json::Value;
-use std::sync::Arc;
 
 use crate::conditions;
 use crate::errors::api_error;

@@ -1,9 +1,6 @@
 //! Deployment packages: the checks of an archive before it is stored, and the search for its
 //! signer. The workers unpack the archives.
 
-use crate::codes;
-use crate::part::lambda;
-use hearth_kit::Context;
 use std::io::Cursor;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,12 +10,15 @@ use hearth_aws_protocol::ApiError;
 use hearth_core::function::CodeRef;
 use hearth_core::ids::Digest;
 use hearth_core::limits::{UNZIPPED_MAX_BYTES, ZIP_ENTRIES_MAX};
+use hearth_kit::Context;
 use rustls::pki_types::UnixTime;
 use sha2::Digest as _;
 use tokio::sync::OwnedSemaphorePermit;
 use zip::read::Config;
 use zip::unstable::read::ZipIterable;
 
+use crate::codes;
+use crate::part::lambda;
 use crate::signature::{self, Profiles};
 
 /// Checks an archive and returns its digest. `permit` is held until the work completes, even if the

@@ -1,26 +1,24 @@
 //! The sources of an archive: the request itself, or a bucket of the configured S3. `code` checks
 //! the archive.
 
-use crate::codes;
-use crate::errors::too_busy;
-use crate::part::lambda;
-use hearth_kit::Context;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use crate::ThrottleReason;
 use bytes::Bytes;
 use hearth_aws_client::{ObjectName, Service, ServiceError};
 use hearth_aws_protocol::ApiError;
 use hearth_core::function::CodeRef;
 use hearth_core::limits::{UNZIPPED_MAX_BYTES, ZIPPED_MAX_BYTES};
+use hearth_kit::Context;
 use http::Request;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-
 use tracing::warn;
 
 use super::code;
 use super::errors::{api_error, unsupported};
+use crate::errors::too_busy;
+use crate::part::lambda;
+use crate::{ThrottleReason, codes};
 
 /// The maximum wait for a permit while other archives are being processed.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,18 +1,19 @@
 //! Reserved concurrency: Put-, Get- and DeleteFunctionConcurrency. The controllers check the
 //! limits.
 
-use crate::control::{control_function, read};
-use crate::names::{function_named, functions_only, owned, unqualified, unsigned};
-use crate::{
-    Concurrency, DeleteFunctionConcurrencyRequest, GetFunctionConcurrencyRequest,
-    GetFunctionConcurrencyResponse, PutFunctionConcurrencyRequest,
-};
 use hearth_aws_protocol::ApiError;
 use hearth_core::control::ControlRequest;
 use hearth_core::function::Function;
 use hearth_core::ids::Version;
 use hearth_core::name::{FunctionRef, Qualifier};
 use hearth_kit::Context;
+
+use crate::control::{control_function, read};
+use crate::names::{function_named, functions_only, owned, unqualified, unsigned};
+use crate::{
+    Concurrency, DeleteFunctionConcurrencyRequest, GetFunctionConcurrencyRequest,
+    GetFunctionConcurrencyResponse, PutFunctionConcurrencyRequest,
+};
 
 pub(super) async fn put(
     cx: &Context,

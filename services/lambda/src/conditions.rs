@@ -4,7 +4,6 @@
 use hearth_aws_protocol::ApiError;
 use hearth_core::Arn;
 use hearth_core::error::ErrorCode;
-use hearth_core::mapping::Mapping;
 use hearth_core::name::FunctionRef;
 use hearth_core::provider::CapacityProvider;
 use hearth_core::signing::SigningConfig;
@@ -14,6 +13,7 @@ use hearth_kit::{ConditionKeys, Context, Tags, TagsFuture};
 use serde_json::{Map, Value};
 
 use crate::errors::api_error;
+use crate::mapping::Mapping;
 use crate::names::resolve;
 use crate::part::lambda;
 

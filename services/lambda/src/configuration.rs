@@ -1,15 +1,8 @@
 //! The translation of a request to a configuration: defaults, and checks beyond the model. Members
 //! without an effect yet are stored and returned.
 
-use crate::codes;
-use crate::names::unsigned;
 use std::collections::BTreeMap;
 
-use crate::{
-    CapacityProviderConfig, CreateFunctionRequest, DeadLetterConfig, Environment, EphemeralStorage,
-    FileSystemConfig, ImageConfig, LoggingConfig, SnapStart, TracingConfig,
-    UpdateFunctionConfigurationRequest,
-};
 use hearth_aws_protocol::ApiError;
 use hearth_core::Arn;
 use hearth_core::function::{ConfigPatch, FunctionConfig, NamedLayers, PackageType};
@@ -21,6 +14,12 @@ use serde_json::{Value, json};
 
 use super::errors::{api_error, unsupported};
 use super::together::{self, VPC};
+use crate::names::unsigned;
+use crate::{
+    CapacityProviderConfig, CreateFunctionRequest, DeadLetterConfig, Environment, EphemeralStorage,
+    FileSystemConfig, ImageConfig, LoggingConfig, SnapStart, TracingConfig,
+    UpdateFunctionConfigurationRequest, codes,
+};
 
 /// The variables that the runtime sets. Source: "Defined runtime environment variables" of AWS's
 /// guide, the reserved ones.
@@ -414,9 +413,8 @@ mod tests {
     //! Tests of the configurations built from requests: defaults, conditions, and members that are
     //! stored without effect.
 
-    use crate::{FunctionRuntimeConfig, TenancyConfig, VpcConfig};
-
     use super::*;
+    use crate::{FunctionRuntimeConfig, TenancyConfig, VpcConfig};
 
     fn create() -> CreateFunctionRequest {
         CreateFunctionRequest {

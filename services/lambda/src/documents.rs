@@ -1,18 +1,13 @@
 //! Functions as AWS returns them. The absent members, the empty ones and those that are always
 //! present were recorded from AWS.
 
-use crate::{
-    DeadLetterConfig, EnvironmentError, EnvironmentResponse, EphemeralStorage, FileSystemConfig,
-    FunctionCodeLocation, FunctionConfiguration, ImageConfig, ImageConfigResponse, Layer,
-    LoggingConfig, RuntimeVersionConfig, SnapStart, SnapStartResponse, TracingConfig,
-    TracingConfigResponse, VpcConfig, VpcConfigResponse,
-};
 use hearth_core::function::{
     CodeRef, ENVIRONMENT_IS_SEALED, Function, FunctionConfig, FunctionVersion, PackageType, State,
     UpdateStatus,
 };
 use hearth_core::ids::{Digest, UnixMs, Version};
-use hearth_core::image::{ImageOverrides, Reference, process::IMAGE_CONFIG};
+use hearth_core::image::process::IMAGE_CONFIG;
+use hearth_core::image::{ImageOverrides, Reference};
 use hearth_core::name::{Qualifier, function_arn};
 use hearth_core::tenant::TENANCY_CONFIG;
 use hearth_routing::durable::DURABLE_CONFIG;
@@ -22,6 +17,12 @@ use time::OffsetDateTime;
 use time::macros::format_description;
 
 use super::configuration::EMPTIED_ENVIRONMENT;
+use crate::{
+    DeadLetterConfig, EnvironmentError, EnvironmentResponse, EphemeralStorage, FileSystemConfig,
+    FunctionCodeLocation, FunctionConfiguration, ImageConfig, ImageConfigResponse, Layer,
+    LoggingConfig, RuntimeVersionConfig, SnapStart, SnapStartResponse, TracingConfig,
+    TracingConfigResponse, VpcConfig, VpcConfigResponse,
+};
 
 /// "The function is being created." AWS also returns this message during an update.
 const IN_PROGRESS: &str = "The function is being created.";
@@ -352,10 +353,11 @@ fn logging(sent: Option<LoggingConfig>, name: &str) -> LoggingConfig {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::testing::function;
     use hearth_core::function::StateReason;
     use serde_json::{Value, json};
+
+    use super::*;
+    use crate::testing::function;
 
     fn shown(function: &Function) -> Value {
         serde_json::to_value(configuration(function, "us-east-1", None)).unwrap()

@@ -1,12 +1,13 @@
 //! The translation of Hearth's errors to AWS's. `hearth_aws_protocol` writes the codes to the wire.
 
-use crate::codes;
 use hearth_aws_protocol::{ApiError, codes as shared};
 use hearth_core::control::{ControlRequest, VersionChange};
 use hearth_core::error::{Error, ErrorCode};
 use hearth_core::function::ENVIRONMENT_IS_SEALED;
 use hearth_core::vpc::NO_ADDRESS;
 use hearth_routing::InvokeError;
+
+use crate::codes;
 
 /// The time after which a client may retry if the cluster cannot serve it now.
 const RETRY_AFTER_S: u32 = 1;

@@ -1,27 +1,26 @@
 //! The settings for retries and destinations of a function's events: Put-, Update-, Get-, List- and
 //! DeleteFunctionEventInvokeConfig.
 
-use crate::codes;
-use crate::names::{function_named, unsigned};
-use crate::part::lambda;
-use crate::{
-    DeleteFunctionEventInvokeConfigRequest, DestinationConfig, FunctionEventInvokeConfig,
-    GetFunctionEventInvokeConfigRequest, ListFunctionEventInvokeConfigsRequest,
-    ListFunctionEventInvokeConfigsResponse, OnFailure, OnSuccess,
-    PutFunctionEventInvokeConfigRequest, UpdateFunctionEventInvokeConfigRequest,
-};
 use hearth_aws_protocol::{ApiError, Timestamp};
 use hearth_core::attached::{
     Destinations, EventInvokeConfig, EventInvokeFields, FunctionSettingsChange, LATEST,
 };
+use hearth_core::fields::ModelFields;
 use hearth_core::function::Function;
-use hearth_core::mapping::MappingFields;
 use hearth_core::name::{FunctionName, FunctionRef, Qualifier};
 use hearth_kit::Context;
 
 use super::attached::{change, if_missing, read_or};
 use super::errors::api_error;
 use super::{page, roles};
+use crate::names::{function_named, unsigned};
+use crate::part::lambda;
+use crate::{
+    DeleteFunctionEventInvokeConfigRequest, DestinationConfig, FunctionEventInvokeConfig,
+    GetFunctionEventInvokeConfigRequest, ListFunctionEventInvokeConfigsRequest,
+    ListFunctionEventInvokeConfigsResponse, OnFailure, OnSuccess,
+    PutFunctionEventInvokeConfigRequest, UpdateFunctionEventInvokeConfigRequest, codes,
+};
 
 const NO_FUNCTION: &str = "The function doesn't exist.";
 
@@ -75,7 +74,7 @@ async fn set(
 pub(super) async fn check_failures(
     cx: &Context,
     name: &FunctionName,
-    members: &MappingFields,
+    members: &ModelFields,
 ) -> Result<(), ApiError> {
     let config: Option<DestinationConfig> = members.get("DestinationConfig");
     let on_failure = config.and_then(|config| config.on_failure?.destination);

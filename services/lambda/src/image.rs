@@ -1,15 +1,16 @@
 //! Container images as code. A reference is resolved once, here, and the function keeps the image
 //! that was found. The workers pull the images.
 
-use crate::codes;
-use crate::part::lambda;
-use hearth_kit::Context;
 use std::time::Duration;
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::function::CodeRef;
 use hearth_core::image::{ManifestError, Reference, manifest};
+use hearth_kit::Context;
 use hearth_oci_registry::RegistryError;
+
+use crate::codes;
+use crate::part::lambda;
 
 /// The timeout for resolving a reference. It is shorter than client timeouts.
 const DEADLINE: Duration = Duration::from_secs(30);

@@ -14,24 +14,23 @@ use hearth_core::ids::{AccountId, IdError};
 use hearth_core::limits::{
     ASYNC_REQUEST_MAX_BYTES, CLIENT_CONTEXT_MAX_BYTES, SYNC_REQUEST_MAX_BYTES,
 };
-use hearth_core::lineage;
 use hearth_core::tenant::{self, TenantId};
 use hearth_kit::authority::ConditionContext;
 use hearth_kit::{AccessQuery, Context};
 use hearth_routing::{
-    FunctionRecord, InvokeCall, InvokeOutcome, NewEvent, VersionEntry, not_found,
+    FunctionRecord, InvokeCall, InvokeOutcome, VersionEntry, lineage, not_found,
     payload_or_empty_object,
 };
 use serde::de::IgnoredAny;
 
 use crate::authority::denied;
-use crate::durable;
 use crate::errors::{api_error, invoke_error};
+use crate::events::NewEvent;
 use crate::names::resolve;
 use crate::part::{LambdaComponents, lambda};
 use crate::rules::check_payload_is_json;
 use crate::{
-    InvocationRequest, InvocationResponse, InvokeAsyncRequest, InvokeAsyncResponse, codes,
+    InvocationRequest, InvocationResponse, InvokeAsyncRequest, InvokeAsyncResponse, codes, durable,
 };
 
 /// The IAM action of an invocation.

@@ -3,12 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::codes;
-use crate::{
-    AddLayerVersionPermissionRequest, AddLayerVersionPermissionResponse,
-    GetLayerVersionPolicyRequest, GetLayerVersionPolicyResponse,
-    RemoveLayerVersionPermissionRequest,
-};
 use hearth_aws_protocol::ApiError;
 use hearth_core::error::Error;
 use hearth_core::layer::{LayerArn, LayerStatement, LayerVersion};
@@ -18,6 +12,11 @@ use hearth_kit::{Context, StoredDocument};
 use super::errors::api_error;
 use super::layers::{own_layer, read, version_number};
 use super::resources;
+use crate::{
+    AddLayerVersionPermissionRequest, AddLayerVersionPermissionResponse,
+    GetLayerVersionPolicyRequest, GetLayerVersionPolicyResponse,
+    RemoveLayerVersionPermissionRequest, codes,
+};
 
 pub(super) async fn add(
     cx: &Context,

@@ -1,18 +1,10 @@
 //! Layers: Publish, Get, List and Delete. The permissions of other accounts are in
 //! [`super::layer_policy`].
 
-use crate::part::lambda;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use crate::codes;
-use crate::{
-    DeleteLayerVersionRequest, GetLayerVersionByArnRequest, GetLayerVersionRequest,
-    GetLayerVersionResponse, LayerVersionContentInput, LayerVersionContentOutput,
-    LayerVersionsListItem, LayersListItem, ListLayerVersionsRequest, ListLayerVersionsResponse,
-    ListLayersRequest, ListLayersResponse, PublishLayerVersionRequest,
-};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hearth_aws_protocol::ApiError;
@@ -28,6 +20,13 @@ use super::code_source::{ArchiveMembers, ArchiveSource};
 use super::errors::{api_error, from_kit_error};
 use super::resources::{self, find};
 use super::{documents, page};
+use crate::part::lambda;
+use crate::{
+    DeleteLayerVersionRequest, GetLayerVersionByArnRequest, GetLayerVersionRequest,
+    GetLayerVersionResponse, LayerVersionContentInput, LayerVersionContentOutput,
+    LayerVersionsListItem, LayersListItem, ListLayerVersionsRequest, ListLayerVersionsResponse,
+    ListLayersRequest, ListLayersResponse, PublishLayerVersionRequest, codes,
+};
 
 pub(super) async fn publish(
     cx: &Context,

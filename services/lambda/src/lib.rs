@@ -1,10 +1,12 @@
-//! AWS Lambda's API.
+//! AWS Lambda: its API, and all ways to run a function other than a direct invocation.
 //!
 //! - `functions`, `configuration`, `code`, `versions`, `aliases`, `layers`, `mappings` and so on:
 //!   the handlers, a file for each family of operations.
 //! - [`LambdaComponents`]: the node components that handlers need. `control` sends requests to the
 //!   controllers.
 //! - [`invoke`]: invocations, which gateways also run without a handler.
+//! - [`events`]: asynchronous invocations. [`mapping`]: the rules of event source mappings, and
+//!   [`sources`] their readers. [`function_url`]: the rules of function URLs.
 //! - `authority`: the permissions of callers. `roles`: those of functions. `rules`: the cases in
 //!   which Lambda departs from its own model.
 
@@ -23,6 +25,8 @@ mod documents;
 pub mod durable;
 pub mod errors;
 mod event_invoke;
+pub mod events;
+pub mod function_url;
 mod functions;
 mod image;
 pub mod invoke;
@@ -30,6 +34,7 @@ mod keys;
 mod layer_policy;
 mod layers;
 pub mod links;
+pub mod mapping;
 mod mappings;
 pub mod model;
 mod names;
@@ -47,6 +52,14 @@ mod runtime_config;
 mod scaling;
 mod signature;
 mod signing;
+#[cfg_attr(
+    not(feature = "brokers"),
+    expect(
+        dead_code,
+        reason = "the readers of brokers share helpers with the others"
+    )
+)]
+pub mod sources;
 #[cfg(test)]
 #[path = "../../../crates/routing/src/testing.rs"]
 mod testing;
@@ -65,10 +78,12 @@ use bytes::Bytes;
 use hearth_aws_protocol::model::{Model, Operation as AwsOperation};
 use hearth_aws_protocol::wire::{InputMembers, Route};
 use hearth_aws_protocol::{ApiError, validate};
-use hearth_kit::Service;
+use hearth_core::limits::{
+    CONTROL_REQUEST_MAX_BYTES, DOCUMENT_REQUEST_MAX_BYTES, SYNC_REQUEST_MAX_BYTES,
+};
+use hearth_kit::{BodyLimit, Service};
 use http::Method;
 use http::request::Parts;
-
 pub use model::*;
 pub use part::{CodeOptions, CodeTransfers, LambdaComponents};
 pub use signature::ProfilesError;
@@ -96,6 +111,8 @@ pub fn service() -> Service {
         .with_authorizer(authority::authorize)
         .with_keys(conditions::KEYS)
         .with_resource_tags(conditions::tags)
+        .with_router(route)
+        .with_body_limits(body_limit)
         .with_validator(check)
         .with_component::<durable::ExecutionCache>()
         .with_background_task(durable::work)
@@ -221,6 +238,24 @@ fn add_resource_operations(service: Service) -> Service {
         .on(providers::update)
         .on(signing::update)
         .on(mappings::update)
+}
+
+/// Returns the limit of an operation's body: an event, a document with an archive, or a document
+/// without one. AWS's message names the invoke operations by their permission.
+fn body_limit(operation: &'static str) -> BodyLimit {
+    let (max_bytes, operation) = match operation {
+        "Invoke" | "InvokeAsync" | "InvokeWithResponseStream" => {
+            (SYNC_REQUEST_MAX_BYTES, "InvokeFunction")
+        }
+        "CreateFunction" | "PublishLayerVersion" | "UpdateFunctionCode" => {
+            (CONTROL_REQUEST_MAX_BYTES, operation)
+        }
+        _ => (DOCUMENT_REQUEST_MAX_BYTES, operation),
+    };
+    BodyLimit {
+        max_bytes,
+        operation: Some(operation),
+    }
 }
 
 /// Returns the operation of a request, and the labels of its path.

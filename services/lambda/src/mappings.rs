@@ -1,24 +1,11 @@
-//! Event source mappings: Create, Get, List, Update and Delete. `hearth_core::mapping` decides what
+//! Event source mappings: Create, Get, List, Update and Delete. `crate::mapping` decides what
 //! a mapping accepts, and when. A change takes effect immediately. Its transitional state is shown
 //! briefly.
 
-use crate::codes;
-use crate::control::read;
-use crate::names::function_named;
-use crate::part::lambda;
-use crate::resources::TAGS;
-use crate::{
-    CreateEventSourceMappingRequest, DeleteEventSourceMappingRequest,
-    EventSourceMappingConfiguration, EventSourceMappingMetricsConfig, FilterCriteria,
-    GetEventSourceMappingRequest, ListEventSourceMappingsRequest, ListEventSourceMappingsResponse,
-    ProvisionedPollerConfig, ScalingConfig, UpdateEventSourceMappingRequest,
-};
 use hearth_aws_protocol::{ApiError, Timestamp};
 use hearth_core::Arn;
 use hearth_core::attached::NO_FUNCTION;
 use hearth_core::ids::UnixMs;
-use hearth_core::mapping::stream::ShardProgress;
-use hearth_core::mapping::{Mapping, MappingRequestFields, MappingTransition, mapping_arn};
 use hearth_core::name::{FunctionName, FunctionRef, Qualifier, function_arn};
 use hearth_kit::{
     Context, DocumentType, InputWithMembers, NewDocument, StoredDocument, TransactionBuilder,
@@ -32,6 +19,18 @@ use super::errors::{api_error, from_kit_error};
 use super::event_invoke::check_failures;
 use super::resources::{self, find};
 use super::{page, queue_check};
+use crate::control::read;
+use crate::mapping::stream::ShardProgress;
+use crate::mapping::{Mapping, MappingRequestFields, MappingTransition, mapping_arn};
+use crate::names::function_named;
+use crate::part::lambda;
+use crate::resources::TAGS;
+use crate::{
+    CreateEventSourceMappingRequest, DeleteEventSourceMappingRequest,
+    EventSourceMappingConfiguration, EventSourceMappingMetricsConfig, FilterCriteria,
+    GetEventSourceMappingRequest, ListEventSourceMappingsRequest, ListEventSourceMappingsResponse,
+    ProvisionedPollerConfig, ScalingConfig, UpdateEventSourceMappingRequest, codes,
+};
 
 /// The maximum number of items on a page: "returns a maximum of 100 items in each response, even if
 /// you set the number higher".

@@ -1,13 +1,14 @@
 //! Lists that a gateway itself paginates. The controllers return the complete list of one
 //! function's items. A marker is the last item's key in base64.
 
-use crate::codes;
 use std::str::FromStr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hearth_aws_protocol::ApiError;
 use hearth_core::limits::LIST_DEFAULT;
+
+use crate::codes;
 
 /// Returns the key in a marker, and rejects an invalid key. If the list restarted at the first page
 /// instead, clients would never reach its end.

@@ -8,9 +8,10 @@ use hearth_core::ids::MonotonicMs;
 use hearth_kit::Context;
 use hearth_node::NodeEnv;
 use hearth_oci_registry::{Registry, RegistryOptions};
-use hearth_routing::{BlobClient, ControllerClient, EventRunner, FunctionContext};
+use hearth_routing::{BlobClient, ControllerClient, FunctionContext};
 use tokio::sync::Semaphore;
 
+use crate::events::EventRunner;
 use crate::links::CodeUrlSigner;
 use crate::signature::{Profiles, ProfilesError};
 use crate::uploads::UploadLimiter;

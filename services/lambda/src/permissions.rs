@@ -2,14 +2,6 @@
 //! operations are AddPermission, RemovePermission and GetPolicy, and Put-, Get- and
 //! DeleteResourcePolicy for whole documents. `hearth_core::policy` evaluates policies.
 
-use crate::codes;
-use crate::control::read;
-use crate::names::function_named;
-use crate::{
-    AddPermissionRequest, AddPermissionResponse, DeleteResourcePolicyRequest, GetPolicyRequest,
-    GetPolicyResponse, GetResourcePolicyRequest, GetResourcePolicyResponse,
-    PutResourcePolicyRequest, PutResourcePolicyResponse, RemovePermissionRequest,
-};
 use hearth_aws_protocol::ApiError;
 use hearth_core::Arn;
 use hearth_core::attached::FunctionSettingsChange;
@@ -21,6 +13,13 @@ use hearth_kit::Context;
 
 use super::attached::{change, if_missing, read_or};
 use super::errors::{api_error, unsupported};
+use crate::control::read;
+use crate::names::function_named;
+use crate::{
+    AddPermissionRequest, AddPermissionResponse, DeleteResourcePolicyRequest, GetPolicyRequest,
+    GetPolicyResponse, GetResourcePolicyRequest, GetResourcePolicyResponse,
+    PutResourcePolicyRequest, PutResourcePolicyResponse, RemovePermissionRequest, codes,
+};
 
 const NOT_FOUND: &str = "The resource you requested does not exist.";
 

@@ -3,18 +3,6 @@
 //! the response is sent. The response shows the state at the start of the change, as AWS's does,
 //! and the next request shows the final state.
 
-use crate::codes;
-use crate::control::unexpected;
-use crate::part::lambda;
-use crate::resources::TAGS;
-use crate::{
-    CapacityProvider as Document, CreateCapacityProviderRequest, CreateCapacityProviderResponse,
-    DeleteCapacityProviderRequest, DeleteCapacityProviderResponse,
-    FunctionVersionsByCapacityProviderListItem, GetCapacityProviderRequest,
-    GetCapacityProviderResponse, ListCapacityProvidersRequest, ListCapacityProvidersResponse,
-    ListFunctionVersionsByCapacityProviderRequest, ListFunctionVersionsByCapacityProviderResponse,
-    UpdateCapacityProviderRequest, UpdateCapacityProviderResponse,
-};
 use hearth_aws_protocol::{ApiError, codes as shared};
 use hearth_core::control::{ControlReply, ControlRequest};
 use hearth_core::function::State;
@@ -31,6 +19,17 @@ use hearth_kit::{
 use super::errors::{api_error, from_kit_error};
 use super::resources::{self, NamedResource, find, with_documents};
 use super::{documents, page};
+use crate::control::unexpected;
+use crate::part::lambda;
+use crate::resources::TAGS;
+use crate::{
+    CapacityProvider as Document, CreateCapacityProviderRequest, CreateCapacityProviderResponse,
+    DeleteCapacityProviderRequest, DeleteCapacityProviderResponse,
+    FunctionVersionsByCapacityProviderListItem, GetCapacityProviderRequest,
+    GetCapacityProviderResponse, ListCapacityProvidersRequest, ListCapacityProvidersResponse,
+    ListFunctionVersionsByCapacityProviderRequest, ListFunctionVersionsByCapacityProviderResponse,
+    UpdateCapacityProviderRequest, UpdateCapacityProviderResponse, codes,
+};
 
 /// The state of every existing provider.
 const ACTIVE: &str = "Active";

@@ -1,27 +1,26 @@
 //! Provisioned concurrency: Put, Get, List and Delete. The controllers check the requested values,
 //! and the leader reports the status.
 
-use crate::codes;
-use crate::control::{change_versions, control, unexpected};
-use crate::names::{function_named, owned, unqualified, unsigned};
-use hearth_kit::Context;
 use std::collections::BTreeMap;
 
-use crate::{
-    DeleteProvisionedConcurrencyConfigRequest, GetProvisionedConcurrencyConfigRequest,
-    GetProvisionedConcurrencyConfigResponse, ListProvisionedConcurrencyConfigsRequest,
-    ListProvisionedConcurrencyConfigsResponse, ProvisionedConcurrencyConfigListItem,
-    PutProvisionedConcurrencyConfigRequest, PutProvisionedConcurrencyConfigResponse,
-};
 use hearth_aws_protocol::ApiError;
 use hearth_core::control::{ControlReply, ControlRequest, VersionChange};
 use hearth_core::function::Function;
 use hearth_core::ids::{UnixMs, Version};
 use hearth_core::name::{FunctionRef, Qualifier, function_arn};
 use hearth_core::versions::{AllocationStatus, ProvisionedConcurrency, ProvisionedStatus};
+use hearth_kit::Context;
 
 use super::attached::check_shared;
 use super::{aliases, documents, page};
+use crate::control::{change_versions, control, unexpected};
+use crate::names::{function_named, owned, unqualified, unsigned};
+use crate::{
+    DeleteProvisionedConcurrencyConfigRequest, GetProvisionedConcurrencyConfigRequest,
+    GetProvisionedConcurrencyConfigResponse, ListProvisionedConcurrencyConfigsRequest,
+    ListProvisionedConcurrencyConfigsResponse, ProvisionedConcurrencyConfigListItem,
+    PutProvisionedConcurrencyConfigRequest, PutProvisionedConcurrencyConfigResponse, codes,
+};
 
 pub(super) async fn put(
     cx: &Context,

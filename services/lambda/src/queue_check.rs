@@ -1,19 +1,20 @@
 //! The check that a queue or a stream can be read for a function. It runs before the mapping is
 //! created, so that the client gets the error immediately.
 
-use crate::codes;
-use crate::part::lambda;
 use hearth_aws_client::ServiceError;
 use hearth_aws_protocol::ApiError;
 use hearth_core::attached::NO_FUNCTION;
 use hearth_core::events::FunctionKey;
-use hearth_core::events::retry::AttemptOutcome;
 use hearth_core::name::FunctionRef;
 use hearth_kit::Context;
-use hearth_routing::ResolvedFunction;
 use tracing::warn;
 
 use super::roles;
+use crate::codes;
+use crate::events::ResolvedFunction;
+use crate::events::retry::AttemptOutcome;
+use crate::part::lambda;
+use crate::sources::stream::client::StreamClient;
 
 /// Checks four conditions: the function may name the queue, the queue exists, the function's role
 /// may read the queue, and its messages stay hidden for as long as the function may run. A queue
@@ -76,7 +77,7 @@ pub(super) async fn check_stream(
     };
     let sender = lambda(cx).events.sender(&key, role, "");
     let services = &lambda(cx).events.services;
-    match services.shards(&sender, source_arn).await {
+    match StreamClient(services).shards(&sender, source_arn).await {
         Ok(_) | Err(ServiceError::NotConfigured { .. }) => Ok(()),
         Err(error)
             if error.is_resource_not_found() || matches!(error, ServiceError::BadArn { .. }) =>

@@ -1,17 +1,14 @@
 //! Documents that an account has besides functions: code signing configurations, event source
 //! mappings, capacity providers and layers. This module has the steps that their handlers share.
 
-use crate::names::{function_named, owned};
-use crate::part::lambda;
-use hearth_core::Arn;
 use std::collections::BTreeMap;
 
-use crate::codes;
 use hearth_aws_protocol::ApiError;
+use hearth_core::Arn;
 use hearth_core::control::{ControlReply, ControlRequest};
+use hearth_core::fields::ModelFields;
 use hearth_core::function::State;
 use hearth_core::ids::{AccountId, Version};
-use hearth_core::mapping::{Mapping, MappingFields};
 use hearth_core::name::FunctionName;
 use hearth_core::provider::CapacityProvider;
 use hearth_core::signing::SigningConfig;
@@ -22,7 +19,11 @@ use hearth_kit::{
 use serde_json::{Map, Value};
 
 use super::errors::{api_error, from_kit_error};
+use crate::codes;
 use crate::control::{control, read, unexpected};
+use crate::mapping::Mapping;
+use crate::names::{function_named, owned};
+use crate::part::lambda;
 
 /// Reads a document.
 pub(super) async fn find<T: DocumentType>(
@@ -122,8 +123,8 @@ pub(super) async fn dependents(
 }
 
 /// Returns the members that are stored unchanged. They were checked when the input was decoded.
-pub(super) fn passthrough_members(sent: &Map<String, Value>, names: &[&str]) -> MappingFields {
-    let mut members = MappingFields::default();
+pub(super) fn passthrough_members(sent: &Map<String, Value>, names: &[&str]) -> ModelFields {
+    let mut members = ModelFields::default();
     for name in names {
         members.put(name, sent.get(*name).filter(|value| !value.is_null()));
     }

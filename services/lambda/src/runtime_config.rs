@@ -2,15 +2,6 @@
 //! FunctionRecursionConfig and RuntimeManagementConfig. Runtime management has no effect yet, as
 //! the docs say.
 
-use crate::codes;
-use crate::control::read;
-use crate::names::{function_named, unqualified};
-use crate::{
-    GetFunctionRecursionConfigRequest, GetFunctionRecursionConfigResponse,
-    GetRuntimeManagementConfigRequest, GetRuntimeManagementConfigResponse,
-    PutFunctionRecursionConfigRequest, PutFunctionRecursionConfigResponse,
-    PutRuntimeManagementConfigRequest, PutRuntimeManagementConfigResponse,
-};
 use hearth_aws_protocol::ApiError;
 use hearth_core::attached::{FunctionSettingsChange, LATEST, RuntimeManagement};
 use hearth_core::function::{Function, PackageType};
@@ -20,6 +11,14 @@ use hearth_kit::Context;
 use super::attached::change;
 use super::documents;
 use super::errors::api_error;
+use crate::control::read;
+use crate::names::{function_named, unqualified};
+use crate::{
+    GetFunctionRecursionConfigRequest, GetFunctionRecursionConfigResponse,
+    GetRuntimeManagementConfigRequest, GetRuntimeManagementConfigResponse,
+    PutFunctionRecursionConfigRequest, PutFunctionRecursionConfigResponse,
+    PutRuntimeManagementConfigRequest, PutRuntimeManagementConfigResponse, codes,
+};
 
 const AUTO: &str = "Auto";
 const MANUAL: &str = "Manual";

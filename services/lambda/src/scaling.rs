@@ -2,13 +2,6 @@
 //! for functions with a capacity provider. The minimum is the version's provisioned concurrency.
 //! The maximum applies at each gateway (`invoke/line/starts.rs`).
 
-use crate::codes;
-use crate::control::change_versions;
-use crate::names::{unqualified, unsigned};
-use crate::{
-    FunctionScalingConfig, GetFunctionScalingConfigRequest, GetFunctionScalingConfigResponse,
-    PutFunctionScalingConfigRequest, PutFunctionScalingConfigResponse,
-};
 use hearth_aws_protocol::ApiError;
 use hearth_core::control::VersionChange;
 use hearth_core::function::Function;
@@ -21,6 +14,12 @@ use hearth_kit::Context;
 use super::attached::check_shared;
 use super::documents;
 use super::provisioned::provisioned;
+use crate::control::change_versions;
+use crate::names::{unqualified, unsigned};
+use crate::{
+    FunctionScalingConfig, GetFunctionScalingConfigRequest, GetFunctionScalingConfigResponse,
+    PutFunctionScalingConfigRequest, PutFunctionScalingConfigResponse, codes,
+};
 
 pub(super) async fn put(
     cx: &Context,

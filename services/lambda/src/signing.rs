@@ -1,7 +1,17 @@
 //! Code signing configurations (Create, Get, Update, List, Delete) and the functions that use them
 //! (Put-, Get-, DeleteFunctionCodeSigningConfig, ListFunctionsByCodeSigningConfig).
 
-use crate::codes;
+use hearth_aws_protocol::ApiError;
+use hearth_core::attached::FunctionSettingsChange;
+use hearth_core::function::{CodeRef, Function, PackageType};
+use hearth_core::ids::{UnixMs, Version};
+use hearth_core::name::{FunctionRef, function_arn};
+use hearth_core::signing::{SigningConfig, SigningFields, signing_arn, signing_not_found};
+use hearth_kit::{Context, StoredDocument, TransactionBuilder, too_many_writers};
+
+use super::errors::{api_error, from_kit_error};
+use super::resources::{self, NamedResource, find};
+use super::{attached, documents, page};
 use crate::control::read;
 use crate::names::unqualified;
 use crate::resources::TAGS;
@@ -14,19 +24,8 @@ use crate::{
     ListCodeSigningConfigsResponse, ListFunctionsByCodeSigningConfigRequest,
     ListFunctionsByCodeSigningConfigResponse, PutFunctionCodeSigningConfigRequest,
     PutFunctionCodeSigningConfigResponse, UpdateCodeSigningConfigRequest,
-    UpdateCodeSigningConfigResponse,
+    UpdateCodeSigningConfigResponse, codes,
 };
-use hearth_aws_protocol::ApiError;
-use hearth_core::attached::FunctionSettingsChange;
-use hearth_core::function::{CodeRef, Function, PackageType};
-use hearth_core::ids::{UnixMs, Version};
-use hearth_core::name::{FunctionRef, function_arn};
-use hearth_core::signing::{SigningConfig, SigningFields, signing_arn, signing_not_found};
-use hearth_kit::{Context, StoredDocument, TransactionBuilder, too_many_writers};
-
-use super::errors::{api_error, from_kit_error};
-use super::resources::{self, NamedResource, find};
-use super::{attached, documents, page};
 
 pub(super) async fn create(
     cx: &Context,

@@ -2,12 +2,12 @@
 //! systems and their network, log levels and the log format, snapshots and the runtime. An update
 //! may name one of them and leave the others unchanged.
 
-use crate::codes;
-use crate::{FileSystemConfig, LoggingConfig, SnapStart, VpcConfig};
 use hearth_aws_protocol::ApiError;
 use hearth_core::function::{ConfigPatch, FunctionConfig};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+
+use crate::{FileSystemConfig, LoggingConfig, SnapStart, VpcConfig, codes};
 
 pub(super) const VPC: &str = hearth_core::vpc::VpcConfig::MEMBER;
 const FILES: &str = "FileSystemConfigs";

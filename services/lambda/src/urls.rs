@@ -1,14 +1,5 @@
 //! URLs of functions: Create-, Get-, Update-, List- and DeleteFunctionUrlConfig.
 
-use crate::codes;
-use crate::names::{function_named, unsigned};
-use crate::part::lambda;
-use crate::{
-    Cors as WireCors, CreateFunctionUrlConfigRequest, CreateFunctionUrlConfigResponse,
-    DeleteFunctionUrlConfigRequest, FunctionUrlConfig, GetFunctionUrlConfigRequest,
-    GetFunctionUrlConfigResponse, ListFunctionUrlConfigsRequest, ListFunctionUrlConfigsResponse,
-    UpdateFunctionUrlConfigRequest, UpdateFunctionUrlConfigResponse,
-};
 use hearth_aws_protocol::ApiError;
 use hearth_core::attached::{
     Cors, FunctionSettingsChange, InvokeMode, LATEST, NO_FUNCTION, NO_URL, UrlAuth, UrlConfig,
@@ -23,6 +14,14 @@ use time::macros::format_description;
 
 use super::attached::{change, check_shared, if_missing, read_or};
 use super::page;
+use crate::names::{function_named, unsigned};
+use crate::part::lambda;
+use crate::{
+    Cors as WireCors, CreateFunctionUrlConfigRequest, CreateFunctionUrlConfigResponse,
+    DeleteFunctionUrlConfigRequest, FunctionUrlConfig, GetFunctionUrlConfigRequest,
+    GetFunctionUrlConfigResponse, ListFunctionUrlConfigsRequest, ListFunctionUrlConfigsResponse,
+    UpdateFunctionUrlConfigRequest, UpdateFunctionUrlConfigResponse, codes,
+};
 
 /// The path prefix of function URLs if the cluster has no domain for them.
 pub const PREFIX: &str = "/_hearth/url/";

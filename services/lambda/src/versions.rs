@@ -1,11 +1,5 @@
 //! PublishVersion and ListVersionsByFunction.
 
-use crate::control::{control_function, read};
-use crate::names::{owned, unqualified};
-use crate::{
-    FunctionConfiguration, ListVersionsByFunctionRequest, ListVersionsByFunctionResponse,
-    PublishVersionRequest,
-};
 use hearth_aws_protocol::ApiError;
 use hearth_core::control::{ControlRequest, VersionChange};
 use hearth_core::function::Function;
@@ -14,6 +8,12 @@ use hearth_kit::Context;
 
 use super::errors::unsupported;
 use super::{documents, keys, page};
+use crate::control::{control_function, read};
+use crate::names::{owned, unqualified};
+use crate::{
+    FunctionConfiguration, ListVersionsByFunctionRequest, ListVersionsByFunctionResponse,
+    PublishVersionRequest,
+};
 
 pub(super) async fn publish(
     cx: &Context,

@@ -1,9 +1,10 @@
 //! The translation of Hearth's errors to those of the logs API. `hearth_aws_protocol` writes the
 //! codes to the wire.
 
-use crate::codes;
 use hearth_aws_protocol::ApiError;
 use hearth_core::error::{Error, ErrorCode};
+
+use crate::codes;
 
 /// Translates a core error to an AWS error.
 pub(super) fn from_core(error: impl Into<Error>) -> ApiError {

@@ -1,28 +1,28 @@
 //! GetLogEvents and FilterLogEvents.
 
-use super::{named_group, workers};
-use crate::codes;
-use hearth_kit::Context;
 use std::collections::BTreeSet;
 
-use crate::{
-    FilterLogEventsRequest, FilterLogEventsResponse, FilteredLogEvent, GetLogEventsRequest,
-    GetLogEventsResponse, OutputLogEvent,
-};
 use hearth_aws_protocol::ApiError;
-use hearth_core::logs::page::{
+use hearth_core::logs::StreamName;
+use hearth_kit::Context;
+use hearth_logstore::page::{
     EventPosition, FilterQuery, FilterRequest, PAGE_MAX_EVENTS, PageEvent as _, StreamQuery,
     StreamRequest, TokenScope, event_id,
 };
-use hearth_core::logs::{Pattern, StreamName, StreamSelection};
+use hearth_logstore::selection::StreamSelection;
 use hearth_node::blocking;
 
 use super::errors::{from_core, no_stream};
 use super::groups::signed;
 use super::merge::{EventSelection, LogEvent};
-use super::put;
 use super::settings::{self, Group};
 use super::workers::{WorkerListing, WorkerLogStream};
+use super::{named_group, put, workers};
+use crate::pattern::Pattern;
+use crate::{
+    FilterLogEventsRequest, FilterLogEventsResponse, FilteredLogEvent, GetLogEventsRequest,
+    GetLogEventsResponse, OutputLogEvent, codes,
+};
 
 /// Returns a time of the request. The model allows no negative times.
 fn ms(time: Option<i64>) -> Option<u64> {

@@ -1,25 +1,25 @@
 //! CreateLogGroup, DeleteLogGroup, DescribeLogGroups, ListLogGroups, PutRetentionPolicy,
 //! DeleteRetentionPolicy.
 
-use super::{group_arn, workers};
-use hearth_kit::Context;
 use std::collections::BTreeMap;
 
+use hearth_aws_protocol::ApiError;
+use hearth_core::logs::{GroupName, LogGroupChange, RetentionDays};
+use hearth_core::store::{DocumentType, TRANSACTION_MAX};
+use hearth_kit::Context;
+use hearth_logstore::page::{DescribeEntry, DescribeQuery, DescribeRequest, TokenScope};
+
+use super::errors::{from_core, invalid};
+use super::metric_filters::{MetricFilter, PAGE};
+use super::subscriptions::Subscription;
+use super::{group_arn, settings, workers};
+use crate::arn::GroupIdentifier;
 use crate::resources::TAGS;
 use crate::{
     CreateLogGroupRequest, DeleteLogGroupRequest, DeleteRetentionPolicyRequest,
     DescribeLogGroupsRequest, DescribeLogGroupsResponse, ListLogGroupsRequest,
     ListLogGroupsResponse, LogGroup as Document, LogGroupSummary, PutRetentionPolicyRequest,
 };
-use hearth_aws_protocol::ApiError;
-use hearth_core::logs::page::{DescribeEntry, DescribeQuery, DescribeRequest, TokenScope};
-use hearth_core::logs::{GroupIdentifier, GroupName, LogGroupChange, RetentionDays};
-use hearth_core::store::{DocumentType, TRANSACTION_MAX};
-
-use super::errors::{from_core, invalid};
-use super::metric_filters::{MetricFilter, PAGE};
-use super::settings;
-use super::subscriptions::Subscription;
 
 /// The only class of groups. Hearth's groups also have the features that AWS's other classes lack.
 const STANDARD: &str = "STANDARD";

@@ -12,6 +12,7 @@
 //!   `insights` implements its language.
 //! - `destinations` and `vended`: receivers of logs from other accounts and services.
 
+mod arn;
 mod cloudformation;
 mod definitions;
 mod deliver;
@@ -26,6 +27,7 @@ mod measure;
 mod merge;
 mod metric_filters;
 pub mod model;
+pub mod pattern;
 mod policies;
 mod put;
 mod queries;
@@ -36,6 +38,7 @@ mod settings;
 mod sift;
 mod streams;
 mod subscriptions;
+mod tail;
 mod tail_messages;
 #[cfg(test)]
 mod tests;
@@ -47,11 +50,12 @@ use std::sync::LazyLock;
 use futures::future::join;
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::model::{Model, Operation};
-use hearth_core::logs::{GroupName, LogArn, arn};
+use hearth_core::logs::GroupName;
 use hearth_kit::{BackgroundTaskFuture, Context, InputMembers, PeriodicTaskFuture, Service};
-
 pub use model::*;
 pub use workers::LogReaders;
+
+use crate::arn::LogArn;
 
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> = LazyLock::new(|| {

@@ -2,24 +2,14 @@
 //! them. If a client is too slow, the workers have to wait and drop events, so no buffer grows
 //! here.
 
-use crate::codes;
 use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::time::Duration;
 
-use crate::tail_messages::{SessionEnd, end, initial_response, session_start, session_update};
-use crate::{
-    LiveTailSessionLogEvent, LiveTailSessionMetadata, LiveTailSessionStart, LiveTailSessionUpdate,
-    StartLiveTailRequest,
-};
 use bytes::Bytes;
 use futures::stream::{self, FuturesUnordered, SelectAll, Stream, StreamExt as _};
 use hearth_aws_protocol::ApiError;
 use hearth_core::ids::NodeId;
-use hearth_core::logs::Pattern;
-use hearth_core::logs::tail::{
-    TAIL_BUFFER_EVENTS, TAIL_PERIOD_MS, TAIL_SESSION_MS, TAIL_UPDATE_MAX_EVENTS, TailScope, sample,
-};
 use hearth_kit::{Context, EventStreamBody};
 use hearth_proto::internal::v1 as pb;
 use tokio::time::{Interval, MissedTickBehavior, interval};
@@ -30,6 +20,15 @@ use super::merge::LogEvent;
 use super::sessions::{SESSIONS_MAX, SessionSlot};
 use super::workers::{DEADLINE, WorkerReader, missing, streams_to_proto, timed_out};
 use super::{settings, workers};
+use crate::pattern::Pattern;
+use crate::tail::{
+    TAIL_BUFFER_EVENTS, TAIL_PERIOD_MS, TAIL_SESSION_MS, TAIL_UPDATE_MAX_EVENTS, TailScope, sample,
+};
+use crate::tail_messages::{SessionEnd, end, initial_response, session_start, session_update};
+use crate::{
+    LiveTailSessionLogEvent, LiveTailSessionMetadata, LiveTailSessionStart, LiveTailSessionUpdate,
+    StartLiveTailRequest, codes,
+};
 
 /// The number of updates in a session.
 const UPDATES: u64 = TAIL_SESSION_MS / TAIL_PERIOD_MS;

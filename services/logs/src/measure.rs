@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use hearth_core::logs::Pattern;
 use hearth_core::metrics::{MINUTE_S, Metric, NO_UNIT, Point, Stats, embedded};
 
 use crate::MetricTransformation;
+use crate::pattern::Pattern;
 
 /// "One metric filter can include as many as three dimensions."
 const DIMENSIONS_MAX: usize = 3;

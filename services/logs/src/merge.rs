@@ -2,20 +2,21 @@
 //! order, in chunks. At most one chunk per worker is held. So the cost of a page depends on the
 //! page, not on the number of stored events.
 
-use crate::codes;
 use std::collections::VecDeque;
 use std::ops::Range;
 
 use futures::future::join_all;
 use hearth_aws_protocol::ApiError;
 use hearth_core::ids::{AccountId, NodeId};
-use hearth_core::logs::page::{EventPosition, PageEvent};
-use hearth_core::logs::size::counted_bytes;
-use hearth_core::logs::{GroupName, StreamSelection};
+use hearth_core::logs::GroupName;
+use hearth_logstore::page::{EventPosition, PageEvent};
+use hearth_logstore::selection::StreamSelection;
+use hearth_logstore::size::counted_bytes;
 use hearth_proto::internal::v1 as pb;
 use tonic::{Code, Status, Streaming};
 
 use super::workers::{DEADLINE, WorkerReader, missing, streams_to_proto, timed_out};
+use crate::codes;
 
 /// The maximum bytes of events that are read for one page, counted as for limits.
 const LOOKED_AT_BYTES: usize = 8 << 20;

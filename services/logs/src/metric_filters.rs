@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use hearth_aws_protocol::{ApiError, codes as shared};
-use hearth_core::logs::Pattern;
 use hearth_core::store::DocumentType;
 use hearth_kit::{Context, NewDocument, StoredDocument, WatchedDocument, page, too_many_writers};
 use hearth_node::blocking;
@@ -14,6 +13,7 @@ use super::errors::{from_core, invalid};
 use super::groups::signed;
 use super::measure::CompiledMetricFilter;
 use super::{group_name, settings};
+use crate::pattern::Pattern;
 use crate::{
     DeleteMetricFilterRequest, DescribeMetricFiltersRequest, DescribeMetricFiltersResponse,
     MetricFilter as Shown, MetricFilterMatchRecord, MetricTransformation, PutMetricFilterRequest,

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::codes;
 use hearth_aws_protocol::ApiError;
 use hearth_core::policy::{Effect, Statement};
 use hearth_core::store::DocumentType;
@@ -14,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::errors::invalid;
 use crate::{
     DeleteResourcePolicyRequest, DescribeResourcePoliciesRequest, DescribeResourcePoliciesResponse,
-    PutResourcePolicyRequest, PutResourcePolicyResponse, ResourcePolicy,
+    PutResourcePolicyRequest, PutResourcePolicyResponse, ResourcePolicy, codes,
 };
 
 /// "An account can have up to 10 resource policies per AWS Region."

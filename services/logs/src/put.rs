@@ -14,10 +14,10 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use hearth_aws_protocol::{ApiError, codes as shared};
 use hearth_core::ids::{NodeId, UnixMs};
-use hearth_core::logs::size::counted_bytes;
 use hearth_core::logs::{LogGroupChange, StreamName};
 use hearth_core::store::{DocumentType, TRANSACTION_MAX};
 use hearth_kit::{Context, NewDocument, PeriodicTaskFuture, too_many_writers};
+use hearth_logstore::size::counted_bytes;
 use hearth_proto::internal::v1 as pb;
 use serde::{Deserialize, Serialize};
 use tracing::warn;

@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 
 use hearth_aws_protocol::{ApiError, codes as shared};
-use hearth_core::logs::page::EventPosition;
-use hearth_core::logs::{GroupIdentifier, GroupName, StreamSelection};
+use hearth_core::logs::GroupName;
 use hearth_core::store::{DocumentType, TRANSACTION_MAX};
 use hearth_kit::{Context, NewDocument, page, too_many_writers};
+use hearth_logstore::page::EventPosition;
+use hearth_logstore::selection::StreamSelection;
 use hearth_node::blocking;
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +18,7 @@ use super::insights::{Query, QuerySyntaxError, RESULTS_MAX, fields};
 use super::merge::EventSelection;
 use super::searches::{self, LocalQueries};
 use super::{named_group, settings, workers};
+use crate::arn::GroupIdentifier;
 use crate::{
     DescribeQueriesRequest, DescribeQueriesResponse, GetLogGroupFieldsRequest,
     GetLogGroupFieldsResponse, GetLogRecordRequest, GetLogRecordResponse, GetQueryResultsRequest,

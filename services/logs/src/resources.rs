@@ -3,13 +3,14 @@
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::model::Operation;
 use hearth_core::Arn;
-use hearth_core::logs::{GroupIdentifier, GroupName, LogArn, LogGroup, LogGroupChange};
+use hearth_core::logs::{GroupName, LogGroup, LogGroupChange};
 use hearth_kit::{
     ArnScope, AuthorizeFuture, Context, InputMembers, TagError, TagRequest, TagRules, Tags,
     TagsFuture,
 };
 use serde_json::{Map, Value};
 
+use crate::arn::{GroupIdentifier, LogArn};
 use crate::destinations::Destination;
 use crate::errors::{from_core, invalid};
 use crate::vended::DeliveryDestination;

@@ -1,19 +1,19 @@
 //! The settings of groups, which the controllers store and change.
 
-use super::workers;
 use std::collections::BTreeMap;
 
-use crate::codes;
 use hearth_aws_protocol::{ApiError, codes as shared};
 use hearth_core::ids::UnixMs;
 use hearth_core::limits::TAGS_MAX;
 use hearth_core::logs::group::GROUPS_MAX;
-use hearth_core::logs::page::EventPosition;
 use hearth_core::logs::{GroupName, LogGroup, LogGroupChange};
 use hearth_kit::{Context, NewDocument, StoredDocument, too_many_writers};
+use hearth_logstore::page::EventPosition;
 
 use super::errors::{from_core, invalid, no_group};
+use super::workers;
 use super::workers::{WorkerListing, WorkerLogGroup, WorkerLogStream};
+use crate::codes;
 
 /// A group with its settings.
 #[derive(Debug)]

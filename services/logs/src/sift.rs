@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hearth_core::ids::AccountId;
 use hearth_core::logs::GroupName;
-use hearth_core::logs::page::{TokenScope, event_id};
 use hearth_core::metrics::Point;
 use hearth_kit::{Mirror, VersionMarker};
+use hearth_logstore::page::{TokenScope, event_id};
 
 use super::deliver::{LogDelivery, MessageEvent, SubscriptionMessage};
 use super::measure::{FilterOutcome, minute_s};

@@ -1,17 +1,16 @@
 //! DescribeLogStreams.
 
-use super::{group_arn, named_group};
-use hearth_aws_protocol::ApiError;
-use hearth_kit::Context;
 use std::collections::BTreeMap;
 
-use crate::{DescribeLogStreamsRequest, DescribeLogStreamsResponse, LogStream};
-use hearth_core::logs::page::{DescribeEntry, DescribeQuery, DescribeRequest, OrderBy, TokenScope};
+use hearth_aws_protocol::ApiError;
+use hearth_kit::Context;
+use hearth_logstore::page::{DescribeEntry, DescribeQuery, DescribeRequest, OrderBy, TokenScope};
 
 use super::errors::from_core;
 use super::groups::signed;
 use super::workers::WorkerLogStream;
-use super::{put, settings};
+use super::{group_arn, named_group, put, settings};
+use crate::{DescribeLogStreamsRequest, DescribeLogStreamsResponse, LogStream};
 
 impl DescribeEntry for WorkerLogStream {
     fn name(&self) -> &str {

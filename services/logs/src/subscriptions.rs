@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use hearth_aws_protocol::{ApiError, codes as shared};
-use hearth_core::logs::{GroupName, Pattern};
+use hearth_core::logs::GroupName;
 use hearth_core::store::DocumentType;
 use hearth_kit::requests::GetFunctionConfiguration;
 use hearth_kit::{Context, NewDocument, StoredDocument, WatchedDocument, page, too_many_writers};
@@ -15,6 +15,7 @@ use super::errors::{from_core, invalid};
 use super::groups::signed;
 use super::metric_filters::{PAGE, split};
 use super::{destinations, group_name, settings};
+use crate::pattern::Pattern;
 use crate::{
     DeleteSubscriptionFilterRequest, DescribeSubscriptionFiltersRequest,
     DescribeSubscriptionFiltersResponse, PutSubscriptionFilterRequest, SubscriptionFilter, codes,

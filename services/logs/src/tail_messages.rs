@@ -1,15 +1,14 @@
 //! The response to `StartLiveTail`: [`initial_response`], then one [`session_start`], then a
 //! [`session_update`] each second, and an [`end`] unless the client disconnects first. Its content
 //! type is [`event_stream::CONTENT_TYPE`]. Which events are shown and when a session ends are rules
-//! of `hearth_core::logs::tail`.
+//! of `crate::tail`.
 
 use bytes::Bytes;
+use hearth_aws_protocol::event_stream;
+pub(crate) use hearth_aws_protocol::event_stream::initial_response;
 use serde::Serialize;
 
 use super::{LiveTailSessionStart, LiveTailSessionUpdate};
-use hearth_aws_protocol::event_stream;
-
-pub(crate) use hearth_aws_protocol::event_stream::initial_response;
 
 /// Why a session ends before the client disconnects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -9,10 +9,10 @@ use bytes::Bytes;
 use flate2::read::GzDecoder;
 use hearth_aws_protocol::ApiError;
 use hearth_core::ids::UnixMs;
-use hearth_core::logs::page::EventPosition;
 use hearth_core::logs::{LogGroup, LogGroupChange};
 use hearth_kit::deliveries::{DeliveryAttempt, DeliveryOutcome};
 use hearth_kit::{InMemoryPlatform, NewDocument, run};
+use hearth_logstore::page::EventPosition;
 use http::{Request, Response};
 use serde_json::{Map, Value, json};
 

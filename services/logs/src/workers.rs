@@ -2,7 +2,6 @@
 //! all connected workers are queried, each with a deadline. If a worker does not respond, its part
 //! is missing from the response, and this gateway logs that.
 
-use crate::codes;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -10,7 +9,8 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt as _, join_all};
 use hearth_aws_protocol::ApiError;
 use hearth_core::ids::{AccountId, NodeId, UnixMs};
-use hearth_core::logs::{GroupName, StreamName, StreamSelection};
+use hearth_core::logs::{GroupName, StreamName};
+use hearth_logstore::selection::StreamSelection;
 use hearth_node::grpc::ClusterChannel;
 use hearth_proto::internal::v1 as pb;
 use hearth_routing::{Dialer, DrainHandle, Invoker, MESSAGE_MAX_BYTES};
@@ -21,6 +21,7 @@ use tracing::warn;
 
 use super::merge::{self, EventBatch, EventSelection};
 use super::sessions::SessionCounts;
+use crate::codes;
 
 /// The deadline for a worker's whole list, and for each chunk of its events. It is longer than the
 /// time that a request waits for its permit on a worker.

@@ -1,9 +1,9 @@
-//! The stored settings of a pipe. `hearth_core::mapping::Pipe` has what readers need, and this part
+//! The stored settings of a pipe. `hearth_lambda::mapping::Pipe` has what readers need, and this part
 //! is for the service alone.
 
-use hearth_core::mapping::Pipe;
 use hearth_core::store::JsonBody;
 use hearth_kit::Error;
+use hearth_lambda::mapping::Pipe;
 use serde::{Deserialize, Serialize};
 
 use crate::model::{PipeEnrichmentParameters, PipeSourceParameters, PipeTargetParameters};

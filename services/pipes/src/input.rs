@@ -3,9 +3,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hearth_core::mapping::Pipe;
 use hearth_events::{fill_template, find_path};
 use hearth_kit::CallError;
+use hearth_lambda::mapping::Pipe;
 use serde_json::Value;
 
 use crate::documents::PipeSettings;

@@ -6,7 +6,7 @@
 //! - `pipes` has the handlers. `source` derives the settings of an event source mapping from those
 //!   of a pipe's source.
 //! - The readers of event sources read a pipe's source as they read that of a mapping
-//!   (`crates/routing/src/sources/`). They forward each batch to [`pass`].
+//!   (`services/lambda/src/sources/`). They forward each batch to [`pass`].
 //! - `events` splits a batch into events, `input` has the templates, and `target` calls enrichments
 //!   and targets.
 
@@ -28,9 +28,8 @@ use hearth_aws_protocol::model::Model;
 use hearth_kit::{ArnScope, Error, Service};
 use serde_json::{Map, Value};
 
-pub use crate::pass::pass;
-
 use crate::model::codes;
+pub use crate::pass::pass;
 
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));
@@ -43,7 +42,7 @@ pub fn service() -> Service {
     Service::new(&MODEL, resources)
         .with_provider(&cloudformation::PROVIDER)
         .with_resource_tags(|cx, arn| {
-            Box::pin(cx.tags::<hearth_core::mapping::Pipe>(arn.type_and_id().1))
+            Box::pin(cx.tags::<hearth_lambda::mapping::Pipe>(arn.type_and_id().1))
         })
         .on(pipes::create_pipe)
         .on_each(&["UpdatePipe"], pipes::update_pipe)

@@ -4,8 +4,8 @@
 
 use hearth_core::Arn;
 use hearth_core::ids::timestamp;
-use hearth_core::mapping::Pipe;
 use hearth_kit::{CallError, Context, Target, TargetMessage};
+use hearth_lambda::mapping::Pipe;
 use serde_json::{Value, json};
 
 use crate::documents::PipeSettings;

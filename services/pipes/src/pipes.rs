@@ -1,12 +1,12 @@
 //! The pipe lifecycle. A change takes effect as soon as the event source readers see it, so states
 //! between `RUNNING` and `STOPPED` appear only in the responses to changes.
 
-use hearth_core::mapping::stream::{SOURCE, ShardProgress};
-use hearth_core::mapping::{Mapping, Pipe, SourceKind};
 use hearth_kit::{
     Context, Error, HandlerFuture, InputMembers, NewDocument, SerializedOutput, StoredDocument,
     TagError, TagRequest, TagRules, Tags, timestamp, too_many_writers,
 };
+use hearth_lambda::mapping::stream::{SOURCE, ShardProgress};
+use hearth_lambda::mapping::{Mapping, Pipe, SourceKind};
 use serde_json::Value;
 
 use crate::documents::{PIPES_MAX, PipeLogSettings, PipeSettings};

@@ -3,9 +3,9 @@
 
 use hearth_core::Arn;
 use hearth_core::ids::UnixMs;
-use hearth_core::mapping::{Mapping, MappingRequestFields};
 use hearth_core::name::FunctionName;
 use hearth_kit::Error;
+use hearth_lambda::mapping::{Mapping, MappingRequestFields};
 use serde_json::{Map, Value, json};
 
 use crate::documents::PipeSettings;

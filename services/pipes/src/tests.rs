@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use hearth_aws_protocol::model::Model;
-use hearth_core::mapping::Pipe;
 use hearth_kit::{Context, InMemoryPlatform, SerializedOutput, Service, run};
+use hearth_lambda::mapping::Pipe;
 use http::Response;
 use serde_json::{Value, json};
 

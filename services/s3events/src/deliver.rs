@@ -13,11 +13,10 @@ use hearth_kit::{CallError, Context, Error, Target, TargetMessage};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::S3;
 use crate::change::RESTORED;
 use crate::configuration::{BucketNotifications, NotificationEntry, rules};
-use crate::follow;
 use crate::record::ObjectEvent;
+use crate::{S3, follow};
 
 /// The target name for EventBridge. Other targets are named by ARN.
 const EVENT_BRIDGE: &str = "events";

@@ -26,12 +26,11 @@ mod tests;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 
-use hearth_aws_protocol::model::Model;
-use hearth_kit::{Context, Error, Service, WatchedDocument};
-
 pub use change::FormUpload;
 pub use configure::{configure, is_configuration};
 pub use follow::TrackedRequest;
+use hearth_aws_protocol::model::Model;
+use hearth_kit::{Context, Error, Service, WatchedDocument};
 pub use policy::policy_of;
 pub use report::report;
 

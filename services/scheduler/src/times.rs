@@ -1,7 +1,7 @@
 //! The times at which schedules call their targets.
 //! Source: <https://docs.aws.amazon.com/scheduler/latest/UserGuide/schedule-types.html>.
 
-use hearth_core::schedule::{Schedule as Expression, Zone};
+use hearth_kit::schedule::{Schedule as Expression, Zone};
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::{AmbiguousOffset, TimeZone};

@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::model::RotationRulesType;
 use hearth_kit::{
     Context, DocumentType, Error, StoredDocument, TransactionBuilder, too_many_writers,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::errors::{marked_for_deletion, no_such_secret};
+use crate::model::RotationRulesType;
 use crate::names;
 
 /// Versions by id.

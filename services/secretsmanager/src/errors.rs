@@ -1,7 +1,8 @@
 //! The errors of Secrets Manager that several operations share, in AWS's wording.
 
-use crate::model::codes;
 use hearth_kit::Error;
+
+use crate::model::codes;
 
 pub(crate) fn invalid_parameter(text: impl Into<String>) -> Error {
     Error::new(codes::INVALID_PARAMETER, text)

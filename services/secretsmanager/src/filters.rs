@@ -2,11 +2,11 @@
 //! its values. A value that starts with an exclamation mark matches the secrets that the rest does
 //! not match.
 
-use crate::model::Filter;
 use hearth_kit::{Error, StoredDocument};
 
 use crate::documents::Secret;
 use crate::errors::invalid_parameter;
+use crate::model::Filter;
 
 /// Checks that each filter has a key and values. The model has checked that the keys are valid.
 ///

@@ -29,7 +29,6 @@ use std::sync::LazyLock;
 
 use hearth_aws_protocol::model::Model;
 use hearth_kit::Service;
-
 pub use rotation::{MaintenanceReport, rotate_due};
 
 /// The API as AWS's model describes it.

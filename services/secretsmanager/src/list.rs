@@ -1,12 +1,11 @@
 //! `ListSecrets`: filters, order and pages.
 
-use crate::model::codes;
-use crate::model::{Filter, ListSecretsRequest, ListSecretsResponse};
 use hearth_kit::page::SortedPage;
 use hearth_kit::{Context, Error, StoredDocument};
 
 use crate::documents::Secret;
 use crate::filters;
+use crate::model::{Filter, ListSecretsRequest, ListSecretsResponse, codes};
 use crate::secrets::entry;
 
 /// A query for a list of secrets.

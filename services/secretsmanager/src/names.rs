@@ -1,10 +1,10 @@
 //! Names and ARNs of secrets: `arn:aws:secretsmanager:REGION:ACCOUNT:secret:NAME-SUFFIX`. The
 //! suffix has six random characters, so that a recreated secret has a different ARN.
 
-use crate::model::codes;
 use hearth_kit::{Context, Error};
 
 use crate::errors::no_such_secret;
+use crate::model::codes;
 use crate::random;
 
 const SUFFIX_CHARS: usize = 6;

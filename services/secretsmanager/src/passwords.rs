@@ -1,9 +1,9 @@
 //! `GetRandomPassword`.
 
-use crate::model::{GetRandomPasswordRequest, GetRandomPasswordResponse};
 use hearth_kit::{Context, Error};
 
 use crate::errors::invalid_parameter;
+use crate::model::{GetRandomPasswordRequest, GetRandomPasswordResponse};
 use crate::random;
 
 const LOWERCASE: &str = "abcdefghijklmnopqrstuvwxyz";

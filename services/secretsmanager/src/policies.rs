@@ -1,17 +1,16 @@
 //! Resource policies of secrets. `access` evaluates them.
 
-use crate::model::codes;
 use std::collections::BTreeMap;
 
-use crate::model::{
-    DeleteResourcePolicyRequest, DeleteResourcePolicyResponse, GetResourcePolicyRequest,
-    GetResourcePolicyResponse, PutResourcePolicyRequest, PutResourcePolicyResponse,
-    ValidateResourcePolicyRequest, ValidateResourcePolicyResponse, ValidationErrorsEntry,
-};
 use hearth_core::policy::{Effect, Policy, Principal, Statement};
 use hearth_kit::{Context, Error, NewDocument};
 
 use crate::documents::{ResourcePolicy, arn, change, find, find_active};
+use crate::model::{
+    DeleteResourcePolicyRequest, DeleteResourcePolicyResponse, GetResourcePolicyRequest,
+    GetResourcePolicyResponse, PutResourcePolicyRequest, PutResourcePolicyResponse,
+    ValidateResourcePolicyRequest, ValidateResourcePolicyResponse, ValidationErrorsEntry, codes,
+};
 use crate::names;
 
 /// Whether a policy allows an action to all callers.

@@ -4,17 +4,16 @@
 //! each of AWS's four steps. The function puts the new value into the version, and moves
 //! `AWSCURRENT` to it in the last step.
 
-use crate::model::codes;
-use crate::model::{
-    CancelRotateSecretRequest, CancelRotateSecretResponse, RotateSecretRequest,
-    RotateSecretResponse, RotationRulesType,
-};
 use bytes::Bytes;
 use hearth_core::error::ErrorCode as CoreCode;
 use hearth_kit::{Context, Error, Invocation, StoredDocument, TransactionBuilder};
 
 use crate::documents::{Rotation, Secret, StoredValue, arn, change, purge};
 use crate::errors::{NO_TOKEN, invalid_parameter, invalid_request};
+use crate::model::{
+    CancelRotateSecretRequest, CancelRotateSecretResponse, RotateSecretRequest,
+    RotateSecretResponse, RotationRulesType, codes,
+};
 use crate::{schedule, stages};
 
 /// The service as policies of functions name it.

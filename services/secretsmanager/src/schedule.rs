@@ -1,10 +1,10 @@
 //! The schedule of a rotation: a number of days, `rate(12 hours)`, or `cron(0 8 1 * ? *)`, in UTC.
 
-use crate::model::RotationRulesType;
-use hearth_core::schedule::{Schedule, Utc};
 use hearth_kit::Error;
+use hearth_kit::schedule::{Schedule, Utc};
 
 use crate::errors::invalid_parameter;
+use crate::model::RotationRulesType;
 
 const HOUR_MS: u64 = 60 * 60 * 1_000;
 const DAY_MS: u64 = 24 * HOUR_MS;

@@ -1,13 +1,6 @@
 //! Secrets without their values: creating, describing, updating, deleting and restoring them, and
 //! their tags.
 
-use crate::model::codes;
-
-use crate::model::{
-    CreateSecretRequest, CreateSecretResponse, DeleteSecretRequest, DeleteSecretResponse,
-    DescribeSecretRequest, DescribeSecretResponse, RestoreSecretRequest, RestoreSecretResponse,
-    SecretListEntry, Tag, UpdateSecretRequest, UpdateSecretResponse,
-};
 use hearth_kit::{
     Context, Error, KeyUse, NewDocument, StoredDocument, TagChange, TagError, TagRequest, TagRules,
     Tags, timestamp, too_many_writers,
@@ -15,6 +8,11 @@ use hearth_kit::{
 
 use crate::documents::{self, Secret, arn, change, find, find_active};
 use crate::errors::{exists, invalid_parameter, invalid_request};
+use crate::model::{
+    CreateSecretRequest, CreateSecretResponse, DeleteSecretRequest, DeleteSecretResponse,
+    DescribeSecretRequest, DescribeSecretResponse, RestoreSecretRequest, RestoreSecretResponse,
+    SecretListEntry, Tag, UpdateSecretRequest, UpdateSecretResponse, codes,
+};
 use crate::values::NewValue;
 use crate::{access, names, stages};
 

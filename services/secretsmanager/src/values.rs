@@ -1,14 +1,7 @@
 //! The values of secrets: reading and writing versions, and moving their labels.
 
-use crate::model::codes;
 use std::collections::BTreeMap;
 
-use crate::model::{
-    APIErrorType, BatchGetSecretValueRequest, BatchGetSecretValueResponse, GetSecretValueRequest,
-    GetSecretValueResponse, ListSecretVersionIdsRequest, ListSecretVersionIdsResponse,
-    PutSecretValueRequest, PutSecretValueResponse, SecretValueEntry, SecretVersionsListEntry,
-    UpdateSecretVersionStageRequest, UpdateSecretVersionStageResponse,
-};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hearth_aws_protocol::Blob;
@@ -21,6 +14,12 @@ use hearth_kit::{
 use crate::documents::{Secret, StoredValue, Version, arn, change, find, find_active};
 use crate::errors::{NO_TOKEN, invalid_parameter, invalid_request, no_such_value, token_in_use};
 use crate::list::{self, SecretsQuery};
+use crate::model::{
+    APIErrorType, BatchGetSecretValueRequest, BatchGetSecretValueResponse, GetSecretValueRequest,
+    GetSecretValueResponse, ListSecretVersionIdsRequest, ListSecretVersionIdsResponse,
+    PutSecretValueRequest, PutSecretValueResponse, SecretValueEntry, SecretVersionsListEntry,
+    UpdateSecretVersionStageRequest, UpdateSecretVersionStageResponse, codes,
+};
 use crate::{access, stages};
 
 /// The maximum size of a value in bytes, as on AWS.

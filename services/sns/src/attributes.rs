@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use hearth_core::Arn;
 use serde_json::{Value, json};
 
 use crate::documents::Subscription;
 use crate::filters::{self, FilterPolicy};
 use crate::retries::DeliveryRetryPolicy;
-use hearth_core::Arn;
 
 /// Attributes by their names.
 pub(crate) type Attributes = BTreeMap<String, String>;

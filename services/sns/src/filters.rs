@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use hearth_core::bounded::LimitExceeded;
-use hearth_core::pattern::{NormalizedEvent, Pattern};
+use hearth_kit::pattern::{NormalizedEvent, Pattern};
 use serde_json::{Map, Value};
 
 use crate::attributes::Attributes;

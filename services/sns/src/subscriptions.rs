@@ -10,7 +10,6 @@ use crate::arn::{self, TopicArn};
 use crate::attributes::{self, Attributes, ROLE};
 use crate::deliver::{self, ConfirmationKind};
 use crate::documents::{CancelledSubscription, SUBSCRIPTIONS_MAX, Subscription, Topic};
-use crate::endpoints;
 use crate::model::{
     ConfirmSubscriptionInput, ConfirmSubscriptionResponse, GetSubscriptionAttributesInput,
     GetSubscriptionAttributesResponse, ListSubscriptionsByTopicInput,
@@ -19,7 +18,7 @@ use crate::model::{
     UnsubscribeInput, codes,
 };
 use crate::topics::{self, arn_of};
-use crate::{PRINCIPAL, after, invalid, no_subscription, no_topic};
+use crate::{PRINCIPAL, after, endpoints, invalid, no_subscription, no_topic};
 
 /// The number of subscriptions per page.
 const PAGE: usize = 100;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::model::{
-    DeleteParameterRequest, DeleteParameterResult, DeleteParametersRequest, DeleteParametersResult,
-};
 use hearth_kit::{Context, Error, too_many_writers};
 
 use crate::documents::{Parameter, StoredVersion};
+use crate::model::{
+    DeleteParameterRequest, DeleteParameterResult, DeleteParametersRequest, DeleteParametersResult,
+};
 use crate::names::{ParameterName, ParameterRef};
 use crate::not_found;
 

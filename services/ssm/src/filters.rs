@@ -1,10 +1,9 @@
 //! Filters of lists: the keys and options that each list allows, and the parameters that match.
 
-use crate::model::ParameterStringFilter;
-use crate::model::codes;
 use hearth_kit::{Error, StoredDocument};
 
 use crate::documents::Parameter;
+use crate::model::{ParameterStringFilter, codes};
 use crate::names::ParameterPath;
 
 /// A list that can be filtered.

@@ -1,9 +1,9 @@
 //! GetParameterHistory.
 
-use crate::model::{GetParameterHistoryRequest, GetParameterHistoryResult, ParameterHistory};
 use hearth_kit::{Context, Error, page, timestamp};
 
 use crate::documents::{Parameter, VersionWithValue, versions};
+use crate::model::{GetParameterHistoryRequest, GetParameterHistoryResult, ParameterHistory};
 use crate::names::ParameterRef;
 use crate::{after, limit, not_found};
 

@@ -1,13 +1,12 @@
 //! LabelParameterVersion and UnlabelParameterVersion.
 
-use crate::model::codes;
-use crate::model::{
-    LabelParameterVersionRequest, LabelParameterVersionResult, UnlabelParameterVersionRequest,
-    UnlabelParameterVersionResult,
-};
 use hearth_kit::{Context, Error, StoredDocument};
 
 use crate::documents::Parameter;
+use crate::model::{
+    LabelParameterVersionRequest, LabelParameterVersionResult, UnlabelParameterVersionRequest,
+    UnlabelParameterVersionResult, codes,
+};
 use crate::names::ParameterRef;
 use crate::read::no_version;
 

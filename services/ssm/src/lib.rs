@@ -19,11 +19,12 @@ mod resources;
 mod tests;
 mod values;
 
-use crate::model::{GetMaintenanceWindowRequest, GetMaintenanceWindowResult, codes};
 use std::sync::LazyLock;
 
 use hearth_aws_protocol::model::Model;
 use hearth_kit::{Context, Error, Service};
+
+use crate::model::{GetMaintenanceWindowRequest, GetMaintenanceWindowResult, codes};
 
 /// The API as AWS's model describes it.
 static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../model.json")));

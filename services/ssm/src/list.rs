@@ -1,13 +1,13 @@
 //! GetParametersByPath and DescribeParameters.
 
-use crate::model::{
-    DescribeParametersRequest, DescribeParametersResult, GetParametersByPathRequest,
-    GetParametersByPathResult, ParameterMetadata, ParameterStringFilter, ParametersFilter,
-};
 use hearth_kit::{Context, Error, StoredDocument, timestamp};
 
 use crate::documents::{Parameter, versions};
 use crate::filters::{FilterSet, ListKind};
+use crate::model::{
+    DescribeParametersRequest, DescribeParametersResult, GetParametersByPathRequest,
+    GetParametersByPathResult, ParameterMetadata, ParameterStringFilter, ParametersFilter,
+};
 use crate::names::{ParameterName, ParameterPath};
 use crate::read::to_response;
 use crate::{after, invalid, limit};

@@ -3,11 +3,11 @@
 //! `name` and `/name` are the same parameter. Its ARN ends with `parameter/name`. A name of more
 //! than one level, `/path/name`, always starts with a slash.
 
-use crate::model::codes;
 use hearth_core::Arn;
 use hearth_kit::{ArnScope, Error};
 
 use crate::invalid;
+use crate::model::codes;
 
 /// The maximum number of levels above a name. AWS documents 15 levels in all, but accepts 15 above
 /// the name.
@@ -237,10 +237,10 @@ fn is_allowed(character: char) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::model::codes;
     use hearth_core::ids::AccountId;
 
     use super::*;
+    use crate::model::codes;
 
     const ARN: &str = "arn:aws:ssm:us-east-1:123456789012:parameter";
 

@@ -1,15 +1,14 @@
 //! PutParameter.
 
-use crate::model::codes;
 use std::collections::BTreeMap;
 
-use crate::model::{PutParameterRequest, PutParameterResult};
 use hearth_kit::{
     Context, Error, KeyUse, NewDocument, StoredDocument, TagError, TagRequest, TagRules, Tags,
     too_many_writers,
 };
 
 use crate::documents::{Parameter, SECURE, StoredVersion, VERSIONS_MAX};
+use crate::model::{PutParameterRequest, PutParameterResult, codes};
 use crate::names::{ParameterName, ParameterRef};
 use crate::{invalid, values};
 

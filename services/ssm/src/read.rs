@@ -1,15 +1,14 @@
 //! GetParameter and GetParameters.
 
-use crate::model::codes;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::model::{
-    GetParameterRequest, GetParameterResult, GetParametersRequest, GetParametersResult,
-    Parameter as Answer,
-};
 use hearth_kit::{Context, Error, StoredDocument, timestamp};
 
 use crate::documents::{Parameter, VersionWithValue, versions};
+use crate::model::{
+    GetParameterRequest, GetParameterResult, GetParametersRequest, GetParametersResult,
+    Parameter as Answer, codes,
+};
 use crate::names::{ParameterName, ParameterRef, VersionSelector};
 use crate::not_found;
 

@@ -1,11 +1,12 @@
 //! Tests of the operations on an in-memory platform, called with JSON as clients call them.
 
-use crate::model::codes;
 use std::sync::Arc;
 
 use hearth_core::ids::AccountId;
 use hearth_kit::{Context, ErrorCode, InMemoryPlatform, Service, run};
 use serde_json::{Value, json};
+
+use crate::model::codes;
 
 /// The time of the first request.
 const NOW_MS: u64 = 1_700_000_000_000;

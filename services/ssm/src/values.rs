@@ -1,10 +1,10 @@
 //! Rules of the values that parameters can have.
 
-use crate::model::codes;
 use hearth_core::bounded::java::JavaRegex;
 use hearth_kit::Error;
 
 use crate::invalid;
+use crate::model::codes;
 
 /// The maximum length of a value in the standard tier, in characters.
 const STANDARD_CHARS: usize = 4_096;

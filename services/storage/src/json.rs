@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use form::WireFormat;
 use futures::future::BoxFuture;
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::sigv4::{Scope, SecretKey, Verifier, digest};
@@ -22,12 +23,10 @@ use http::{HeaderValue, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Either, Full, Limited};
 use hyper::body::Incoming;
 use hyper::service::Service;
+use subscription::EventStreamBody;
 use time::OffsetDateTime;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
-
-use form::WireFormat;
-use subscription::EventStreamBody;
 
 /// The largest request. Source:
 /// <https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/ServiceQuotas.html>

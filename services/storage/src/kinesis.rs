@@ -20,11 +20,11 @@ use http::StatusCode;
 use rusqlite::{Connection, OptionalExtension as _, Transaction, TransactionBehavior, params};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+use shards::Shard;
 use tracing::{error, warn};
 
 use crate::json::{Backend, JsonFrontend, JsonResponse, RequestFailure};
 use crate::{Options, StartError};
-use shards::Shard;
 
 /// The tables. The number of a record is its sequence number, and no two streams share one.
 const SCHEMA: &str = "

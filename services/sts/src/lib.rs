@@ -8,7 +8,6 @@ use std::sync::LazyLock;
 
 use hearth_aws_protocol::model::Model;
 use hearth_kit::Service;
-
 pub use model::*;
 
 /// The API as AWS's model describes it.

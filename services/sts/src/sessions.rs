@@ -1,22 +1,21 @@
 //! STS: the caller's identity, and temporary credentials.
 
-use hearth_iam::{Vaults, codes, query_error};
-use hearth_kit::authority::ConditionContext;
-use hearth_kit::{AccessQuery, Caller, Context, Directory, DirectoryEntry, Identity};
 use std::sync::Arc;
 
-use crate::{
-    AssumeRoleRequest, AssumeRoleResponse, AssumedRoleUser, Credentials, GetCallerIdentityRequest,
-    GetCallerIdentityResponse, GetSessionTokenRequest, GetSessionTokenResponse, Tag,
-};
 use hearth_aws_protocol::{ApiError, ErrorCode, Timestamp};
 use hearth_core::iam::{IamEntity, IamKind, SessionAttributes, role_key_from_arn};
 use hearth_core::ids::AccountId;
 use hearth_core::limits::{SESSION_DEFAULT_S, SESSION_MAX_S, SESSION_POLICY_MAX_CHARS};
 use hearth_core::policy::Policy;
+use hearth_iam::{Vaults, codes, query_error};
+use hearth_kit::authority::ConditionContext;
+use hearth_kit::{AccessQuery, Caller, Context, Directory, DirectoryEntry, Identity};
 use hearth_node::credentials::{Session, SessionOwner, TemporaryCredentials};
 
-use crate::codes as own;
+use crate::{
+    AssumeRoleRequest, AssumeRoleResponse, AssumedRoleUser, Credentials, GetCallerIdentityRequest,
+    GetCallerIdentityResponse, GetSessionTokenRequest, GetSessionTokenResponse, Tag, codes as own,
+};
 
 const ASSUME: &str = "sts:AssumeRole";
 /// The maximum session duration with role chaining, in seconds. "The maximum for a session by role

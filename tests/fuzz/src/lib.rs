@@ -18,9 +18,9 @@
 mod calculate;
 #[path = "../../../services/cloudformation/src/cidr.rs"]
 mod cidr;
-#[path = "../../../gateway/src/outside/document.rs"]
+#[path = "../../../gateway/src/proxy/document.rs"]
 mod document;
-#[path = "../../../gateway/src/outside/expression.rs"]
+#[path = "../../../gateway/src/proxy/expression.rs"]
 mod expression;
 #[path = "../../../services/cloudformation/src/foreach.rs"]
 mod foreach;
@@ -32,7 +32,7 @@ mod insights;
 mod limits;
 #[path = "../../../services/cloudwatch/src/math.rs"]
 mod math;
-#[path = "../../../gateway/src/outside/partiql.rs"]
+#[path = "../../../gateway/src/proxy/partiql.rs"]
 mod partiql;
 mod targets;
 #[path = "../../../services/apigateway-shared/src/vtl/mod.rs"]

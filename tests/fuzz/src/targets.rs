@@ -7,9 +7,10 @@ use bytes::Bytes;
 use hearth_aws_protocol::model::Model;
 use hearth_core::bounded::yaml::Dialect;
 use hearth_core::bounded::{self, memory_limit};
+use hearth_core::metrics;
 use hearth_core::policy::{Policy, Request};
-use hearth_core::schedule::{Schedule, Utc};
-use hearth_core::{logs, metrics, pattern};
+use hearth_kit::pattern;
+use hearth_kit::schedule::{Schedule, Utc};
 use serde_json::{Map, Value, json};
 
 use crate::functions::{OutputBudget, ResolveContext, ResolveError};
@@ -172,7 +173,7 @@ pub(crate) fn event_pattern(input: &[u8]) {
 /// Fields: pattern, line.
 pub(crate) fn log_pattern(input: &[u8]) {
     let [text, line] = fields(input);
-    if let Ok(parsed) = logs::Pattern::parse(&text) {
+    if let Ok(parsed) = hearth_logs::pattern::Pattern::parse(&text) {
         let references = parsed.references();
         let references: Vec<&str> = references.iter().map(String::as_str).collect();
         drop((parsed.matches(&line), parsed.extract(&line, &references)));

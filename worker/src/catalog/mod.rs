@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
+pub(crate) use follow::run as follow;
 use hearth_core::function::{Function, FunctionVersion};
 use hearth_core::ids::{AccountId, MonotonicMs, PoolKey, Version, VersionKey};
 use hearth_core::name::FunctionName;
@@ -21,13 +22,11 @@ use hearth_core::versions::Pools;
 use hearth_node::clock::SharedClock;
 use hearth_proto::convert::decode_function;
 use hearth_proto::internal::v1 as pb;
+use requested::SandboxSettings;
+pub(crate) use roles::RoleCredentials;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Notify;
 use tracing::warn;
-
-pub(crate) use follow::run as follow;
-use requested::SandboxSettings;
-pub(crate) use roles::RoleCredentials;
 
 /// The number of functions to keep, with documents of a few kilobytes each. Above it, functions
 /// without running sandboxes are dropped, least recently used first.

@@ -5,7 +5,6 @@ use std::sync::{Arc, PoisonError};
 
 use hearth_core::ids::VersionKey;
 use hearth_proto::internal::v1 as pb;
-
 use tokio::sync::OnceCell;
 
 use super::{Catalog, FunctionKey, State, function_of};

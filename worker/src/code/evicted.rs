@@ -1,8 +1,7 @@
 //! Removal of unused files: evicted trees, and temporary files left by an earlier process.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use tracing::warn;
 

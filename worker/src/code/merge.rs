@@ -4,10 +4,9 @@
 //! Every tree belongs to the cache and was unpacked by its rules. Even so, symbolic links are not
 //! followed.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use hearth_core::function::CodeRef;
 use hearth_core::ids::Digest;

@@ -19,6 +19,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
+pub use error::CodeError;
+pub(crate) use error::causes;
+use evicted::remove_all;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use hearth_core::function::CodeRef;
@@ -26,15 +29,12 @@ use hearth_core::ids::Digest;
 use hearth_core::image::{Descriptor, Reference};
 use hearth_oci_registry::Image;
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
+use size::TreeSize;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tracing::{Instrument, debug_span, warn};
+use unpack::UnpackLimits;
 
 use crate::metrics::WorkerMetrics;
-pub use error::CodeError;
-pub(crate) use error::causes;
-use evicted::remove_all;
-use size::TreeSize;
-use unpack::UnpackLimits;
 
 /// The staging directory. Its old contents are removed at startup.
 const MAKING: &str = ".making";

@@ -16,6 +16,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use gateways::GatewayRegistration;
+use gateways::Gateways;
 use hearth_node::net::{NetStream, SharedNet};
 use hearth_node::tls::LoopbackTls;
 use nix::sys::resource::{Resource, getrlimit};
@@ -26,8 +28,6 @@ use tracing::{debug, warn};
 
 use crate::options::{EndpointUrl, Options};
 use crate::sandbox::driver::{CERTIFICATE, ENDPOINT_ADDRESS, RuntimeApiListener, RuntimeApiStream};
-pub(crate) use gateways::GatewayRegistration;
-use gateways::Gateways;
 
 /// The maximum number of connections per sandbox. The limit is Hearth-specific. The SDK for
 /// JavaScript uses up to 50 for each client.

@@ -76,8 +76,9 @@ impl HeartbeatLease {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use hearth_core::worker_health::LEASE_MS;
+
+    use super::*;
 
     fn answer(sent_at_ms: u64, interval_ms: u64) -> pb::HeartbeatAnswer {
         pb::HeartbeatAnswer {

@@ -18,16 +18,15 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt as _};
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use hearth_node::grpc::BatchingStream;
-use hearth_node::grpc::ServerOptions;
+use hearth_node::grpc::{BatchingStream, ServerOptions};
 use hearth_proto::internal::v1 as pb;
+use outbox::{Outbox, OutboxStream};
 use pb::invocations_server::{Invocations, InvocationsServer};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::pool::Engine;
-use outbox::{Outbox, OutboxStream};
 
 /// The gRPC service.
 #[derive(Debug)]

@@ -529,8 +529,7 @@ mod tests {
     //! Tests of response ordering, of streamed parts within their window, and of responses that no
     //! caller waits for.
 
-    use futures::FutureExt as _;
-    use futures::StreamExt as _;
+    use futures::{FutureExt as _, StreamExt as _};
     use pb::refused::Reason;
 
     use super::*;

@@ -3,10 +3,10 @@
 use std::ops::Range;
 
 use hearth_core::ids::{AccountId, UnixMs};
-use hearth_core::logs::page::EventPosition;
-use hearth_core::logs::select::STREAMS_MAX;
-use hearth_core::logs::tail::TAIL_GROUPS_MAX;
-use hearth_core::logs::{GroupName, LogGroupRule, RetentionDays, StreamName, StreamSelection};
+use hearth_core::limits::TAIL_GROUPS_MAX;
+use hearth_core::logs::{GroupName, LogGroupRule, RetentionDays, StreamName};
+use hearth_logstore::page::EventPosition;
+use hearth_logstore::selection::{STREAMS_MAX, StreamSelection};
 use hearth_logstore::{GroupSummary, NewEvent, ReadQuery, StoredEvent, StreamSummary};
 use hearth_proto::internal::v1 as pb;
 use tonic::Status;

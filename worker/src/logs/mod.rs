@@ -21,9 +21,11 @@ use std::borrow::Cow;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::Poll;
 
+use frames::{FrameDecoder, OutputChunk};
 use hearth_core::logs::{GroupName, LogFormat, LoggingConfig, StreamName};
 use hearth_core::tenant::TenantId;
 use hearth_node::clock::SharedClock;
+use sink::{LinePosition, LogSink};
 use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
 use tokio::sync::{mpsc, oneshot};
 use tracing::debug;
@@ -34,8 +36,6 @@ use crate::rules::telemetry::event::Record;
 use crate::rules::telemetry::runtime::RuntimeVersion;
 use crate::rules::telemetry::subscription::EventCategory;
 use crate::telemetry::TelemetryHub;
-use frames::{FrameDecoder, OutputChunk};
-use sink::{LinePosition, LogSink};
 
 /// The size of one read of a function's output in bytes, which is a pipe's capacity.
 const READ_BYTES: usize = 64 * 1024;
@@ -424,8 +424,9 @@ impl SandboxLog {
 
 #[cfg(test)]
 mod tests {
-    use hearth_core::logs::page::EventPosition;
-    use hearth_core::logs::{ApplicationLevel, LogFormat, StreamSelection, SystemLevel};
+    use hearth_core::logs::{ApplicationLevel, LogFormat, SystemLevel};
+    use hearth_logstore::page::EventPosition;
+    use hearth_logstore::selection::StreamSelection;
     use hearth_logstore::{LogStore, ReadQuery, StoreOptions, Writer};
     use hearth_node::clock::ManualClock;
     use hearth_node::random::SystemRandom;

@@ -99,7 +99,7 @@ pub(super) async fn send(
 
 #[cfg(test)]
 mod tests {
-    use hearth_core::logs::page::EventPosition;
+    use hearth_logstore::page::EventPosition;
 
     use super::*;
 

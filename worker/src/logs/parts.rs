@@ -145,8 +145,8 @@ pub(super) async fn read(
 
 #[cfg(test)]
 mod tests {
-    use hearth_core::logs::StreamSelection;
-    use hearth_core::logs::page::EventPosition;
+    use hearth_logstore::page::EventPosition;
+    use hearth_logstore::selection::StreamSelection;
     use hearth_logstore::{LogStore, NewEvent, ReadQuery, StoreOptions};
     use hearth_node::NodeEnv;
     use tempfile::TempDir;

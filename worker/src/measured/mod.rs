@@ -19,13 +19,13 @@ use hearth_core::ids::{AccountId, Version, VersionKey};
 use hearth_core::metrics::{MINUTE_S, Metric, MetricBuffer, Point, Stats, embedded};
 use hearth_node::blocking;
 use hearth_node::clock::SharedClock;
+use store::MetricDatabase;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
+use usage::UsageStore;
 
 use crate::options::MetricsOptions;
 use crate::pool::Engine;
-use store::MetricDatabase;
-use usage::UsageStore;
 
 /// The time between two writes of the counters.
 const WRITE_EVERY: Duration = Duration::from_secs(10);

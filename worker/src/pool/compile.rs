@@ -10,12 +10,11 @@
 //! functions that run that source. If any step fails, the function runs without byte code.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
+use std::{fs, io};
 
 use hearth_core::function::FunctionConfig;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};

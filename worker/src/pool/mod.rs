@@ -27,30 +27,30 @@ use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
+use eviction::EvictionScope;
+use gates::{AcquireError, HeldPermit, PermitGates};
 use hearth_core::ids::{AccountId, VersionKey};
 use hearth_core::name::FunctionName;
 use hearth_core::planted::{self, PlantedBug};
 use hearth_node::NodeEnv;
 use hearth_node::telemetry::traceparent;
 use hearth_proto::internal::v1 as pb;
-use pb::refused::Reason;
-use tracing::{debug, warn};
-
-use crate::catalog::{RunnableVersion, function_of};
-use crate::logs::keep::Logs;
-use crate::metrics::{OutcomeLabel, WorkerMetrics};
-use crate::rules::sandbox::SandboxId;
-use eviction::EvictionScope;
-use gates::{AcquireError, HeldPermit, PermitGates};
 use invocation::Invocation;
 use memory::MemoryReservation;
 pub(crate) use parts::{
     BackgroundTasks, ColdStartState, EngineSettings, SandboxSources, SharedPoolState, VersionPools,
     WorkerCondition,
 };
+use pb::refused::Reason;
 use prepared_pool::PreparedPool;
 use sandbox::Sandbox;
+use tracing::{debug, warn};
 use version::{AcquiredSandbox, VersionPool};
+
+use crate::catalog::{RunnableVersion, function_of};
+use crate::logs::keep::Logs;
+use crate::metrics::{OutcomeLabel, WorkerMetrics};
+use crate::rules::sandbox::SandboxId;
 
 /// The maximum number of sandboxes that one frame can request. The value is Hearth-specific, and
 /// equals AWS's scale-out of 1,000 per 10 s per function.

@@ -13,9 +13,13 @@ mod shutdown;
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
+pub(crate) use extensions::{ExtensionRegistration, PostRuntimePhase, SubscribeRejection};
+use freeze::FreezeTimer;
 use hearth_core::ids::MonotonicMs;
 use hearth_node::clock::SharedClock;
 use hearth_proto::internal::v1::refused::Reason;
+pub(super) use life::{CurrentInvocation, SandboxInner};
+pub(crate) use response::{BodyPermit, PostedResult, RuntimeApiRejection};
 use tokio::sync::{Notify, oneshot};
 use tracing::{Span, warn};
 
@@ -34,11 +38,6 @@ use crate::rules::sandbox::{Event, SandboxId, State, TransitionAction as Step};
 use crate::runtime_api::fault::FunctionFailure;
 use crate::runtimes::Pack;
 use crate::sandbox::driver::{ProcessControl, SandboxControl};
-pub(crate) use extensions::PostRuntimePhase;
-pub(crate) use extensions::{ExtensionRegistration, SubscribeRejection};
-use freeze::FreezeTimer;
-pub(super) use life::{CurrentInvocation, SandboxInner};
-pub(crate) use response::{BodyPermit, PostedResult, RuntimeApiRejection};
 
 /// The minimum time that a runtime has after its response to request the next event. The value is
 /// Hearth-specific, and covers a pause of the host.

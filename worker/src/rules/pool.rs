@@ -300,8 +300,9 @@ pub(crate) fn plan_eviction(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     const fn id(n: u64) -> SandboxId {
         SandboxId(n)

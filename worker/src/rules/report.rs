@@ -178,8 +178,9 @@ impl LogTail {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     const ID: &str = "8f5b1d2c-0000-4000-8000-000000000001";
 

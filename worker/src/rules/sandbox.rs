@@ -313,8 +313,9 @@ mod tests {
     //! Tests of the whole transition table of `sandbox`, and of the invariants that hold for any
     //! walk through it.
 
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     const STATES: [State; 11] = [
         State::Launching,

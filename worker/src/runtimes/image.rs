@@ -168,10 +168,11 @@ fn manifest(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::runtimes::install::write;
     use hearth_core::ids::Digest;
     use hearth_core::image::{Descriptor, ImageConfigFile};
+
+    use super::*;
+    use crate::runtimes::install::write;
 
     fn image() -> Image {
         let env = ["LANG=en_US.UTF-8", "TZ=:/etc/localtime", "X=a=b", "none"];

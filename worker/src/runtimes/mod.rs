@@ -21,19 +21,18 @@ mod root;
 mod suites;
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use std::{fs, io};
 
 use hearth_core::ids::MonotonicMs;
 use hearth_core::runtime::install_command;
+pub(crate) use packs::RuntimePacks;
 use serde::{Deserialize, Serialize};
 
 use crate::rules::sandbox::SandboxId;
 use crate::sandbox::driver::Mount;
-pub(crate) use packs::RuntimePacks;
 
 /// The name of the manifest in a pack.
 pub(crate) const MANIFEST: &str = "runtime.toml";

@@ -4,10 +4,9 @@
 //! wait, kill on drop, and frozen scripts that pause. It isolates nothing.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::{fmt, io};
 
 use async_trait::async_trait;
 use tokio::io::DuplexStream;

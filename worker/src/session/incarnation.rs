@@ -1,9 +1,8 @@
 //! The worker's incarnation number. It is larger than that of any earlier process with the same
 //! data directory.
 
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
 use hearth_core::ids::Incarnation;
 use hearth_node::data_dir::write_atomic;

@@ -19,6 +19,7 @@ use hearth_proto::internal::v1 as pb;
 use pb::worker_order::Order;
 use pb::worker_registry_client::WorkerRegistryClient;
 use pb::worker_report::Report;
+use prepare::PrepareTasks;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -28,7 +29,6 @@ use tracing::{debug, error, info, warn};
 use crate::controllers::Controllers;
 use crate::invoke::pool_use;
 use crate::pool::Engine;
-use prepare::PrepareTasks;
 
 /// The time between heartbeats.
 const HEARTBEAT: Duration = Duration::from_millis(500);

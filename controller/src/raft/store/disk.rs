@@ -6,9 +6,8 @@ use std::iter::{self, Peekable};
 use std::path::Path;
 use std::sync::Arc;
 
-use prost::Message;
-
 use hearth_proto::internal::v1 as pb;
+use prost::Message;
 
 use super::cache::{self, EntryCache};
 use super::record::{self, RecordError};

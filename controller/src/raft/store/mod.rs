@@ -31,14 +31,13 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use hearth_node::blocking;
-use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
-use tokio::sync::{mpsc, oneshot, watch};
-
 pub(super) use disk::LogOwner;
 pub use disk::OpenError;
 pub(super) use fjall_engine::FjallEngine;
+use hearth_node::blocking;
+use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 pub(super) use sled_engine::SledEngine;
+use tokio::sync::{mpsc, oneshot, watch};
 
 use self::cache::EntryCache;
 use self::disk::LogDatabase;

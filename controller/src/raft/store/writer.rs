@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use hearth_core::planted::{self, PlantedBug};
 use openraft::storage::IOFlushed;
-use tokio::sync::mpsc::{self, error::TryRecvError};
+use tokio::sync::mpsc::error::TryRecvError;
+use tokio::sync::mpsc::{self};
 use tokio::sync::{oneshot, watch};
 
 use super::disk::{KEY_COMMITTED, KEY_PURGED, KEY_VOTE, LogDatabase};

@@ -9,8 +9,6 @@ mod server;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hearth_core::events::document::{BUS_SOURCE, DeadLetter, bus_detail_type};
-use hearth_core::events::retry::CompletionCondition;
 use hearth_kit::requests::{BusEvent, EventTime, MessageAttribute};
 use hearth_kit::{CallError, InMemoryPlatform, TargetMessage};
 use hearth_node::NodeEnv;
@@ -108,9 +106,13 @@ fn services(server: &Server) -> Services {
 
 fn dead_letter() -> TargetMessage<'static> {
     let mut message = TargetMessage::new("{\"a\": 1}");
-    for attribute in DeadLetter::new("8ea123e4", 429, "Rate & more").attributes() {
-        let value = MessageAttribute::text(attribute.data_type, attribute.value);
-        message.attributes.insert(attribute.name.to_owned(), value);
+    for (name, data_type, value) in [
+        ("RequestID", "String", "8ea123e4"),
+        ("ErrorCode", "Number", "429"),
+        ("ErrorMessage", "String", "Rate & more"),
+    ] {
+        let value = MessageAttribute::text(data_type, value.to_owned());
+        message.attributes.insert(name.to_owned(), value);
     }
     message
 }
@@ -124,8 +126,8 @@ async fn send_sample_request(services: &Services, service: Service) -> Result<()
         Service::EventBridge => {
             let mut message = TargetMessage::new(r#"{"version":"1.0"}"#);
             message.envelope = BusEvent {
-                source: BUS_SOURCE.to_owned(),
-                detail_type: bus_detail_type(CompletionCondition::Success).to_owned(),
+                source: "lambda".to_owned(),
+                detail_type: "Lambda Function Invocation Result - Success".to_owned(),
                 resources: vec![BUS.to_owned(), FUNCTION.to_owned()],
                 time: Some(EventTime::Seconds(NOW_MS / 1_000)),
                 ..BusEvent::default()

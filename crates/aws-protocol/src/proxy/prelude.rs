@@ -64,8 +64,9 @@ impl Prelude {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use http::StatusCode;
+
+    use super::*;
 
     fn whole(document: &str, body: &[u8]) -> Vec<u8> {
         [document.as_bytes(), &END, body].concat()

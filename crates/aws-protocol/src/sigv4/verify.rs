@@ -8,10 +8,9 @@ use subtle::ConstantTimeEq as _;
 use time::{Duration, OffsetDateTime};
 
 use super::authorization::{UnverifiedSignature, iso_basic};
-use super::canonical;
 use super::chunked::{self, ChunkDecoder};
 use super::key::{KeyCache, SigningKey};
-use super::{BodyDigest, CONTENT_SHA256, Identity, SecretKey, UNSIGNED_PAYLOAD};
+use super::{BodyDigest, CONTENT_SHA256, Identity, SecretKey, UNSIGNED_PAYLOAD, canonical};
 use crate::codes;
 use crate::error::ApiError;
 

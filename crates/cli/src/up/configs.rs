@@ -11,6 +11,7 @@ use hearth_node::credentials::session_key;
 use hearth_node::data_dir::write_atomic;
 use hearth_node::telemetry::TelemetryOptions;
 use hearth_node::tls::{TlsMode, TlsOptions};
+use hearth_worker::{NetworkMode, NetworkOptions, usable_memory_mib};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -18,7 +19,6 @@ use super::plan::{ClusterPlan, PlannedNode, Role};
 use crate::cli::{AuthMode, UpArgs, UpNetwork, UpTls};
 use crate::credentials::{self, Credentials};
 use crate::trust::ca::CaDir;
-use hearth_worker::{NetworkMode, NetworkOptions, usable_memory_mib};
 
 /// The share of the machine's memory for all workers together, in percent.
 const MEMORY_SHARE_PERCENT: u64 = 80;

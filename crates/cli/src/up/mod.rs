@@ -26,14 +26,13 @@ use tokio::signal::unix::{SignalKind, signal};
 use tracing::{info, warn};
 
 use self::plan::{ClusterPlan, ClusterSpec, PlannedNode};
+pub(crate) use self::plan::{ClusterPlan as ClusterFile, Role};
 use self::ready::Announcement;
+pub(crate) use self::storage::serve as serve_storage;
 use self::supervise::{SupervisedNode, Supervisor};
 use crate::cli::{AuthMode, UpArgs, UpTls};
 use crate::credentials;
 use crate::trust::ca::{CaDir, ensure_issued};
-
-pub(crate) use self::plan::{ClusterPlan as ClusterFile, Role};
-pub(crate) use self::storage::serve as serve_storage;
 
 /// Runs the cluster until Ctrl-C or SIGTERM.
 pub(crate) async fn run(mut args: UpArgs) -> anyhow::Result<()> {

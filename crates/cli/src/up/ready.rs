@@ -5,13 +5,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use hearth_node::NodeEnv;
+use hearth_node::data_dir::write_atomic;
 use http_body_util::{BodyExt as _, Empty};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use serde::Serialize;
-
-use hearth_node::NodeEnv;
-use hearth_node::data_dir::write_atomic;
 use tracing::warn;
 
 use super::logs;

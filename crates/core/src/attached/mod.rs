@@ -8,16 +8,15 @@ mod urls;
 
 use std::collections::BTreeMap;
 
+pub use event_invoke::{Destinations, EventInvokeConfig, EventInvokeFields};
 use serde::{Deserialize, Serialize};
+pub use urls::{Cors, InvokeMode, NO_FUNCTION, NO_URL, UrlAuth, UrlConfig, UrlFields};
 
 use crate::error::{Error, ErrorCode, Result};
 use crate::function::Function;
 use crate::ids::{UnixMs, Version};
 use crate::name::{Qualifier, function_arn};
 use crate::policy::{Policy, Statement};
-
-pub use event_invoke::{Destinations, EventInvokeConfig, EventInvokeFields};
-pub use urls::{Cors, InvokeMode, NO_FUNCTION, NO_URL, UrlAuth, UrlConfig, UrlFields};
 
 /// The qualifier for a request without one: AWS means `$LATEST`, and the settings are stored under
 /// it.

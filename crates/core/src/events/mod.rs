@@ -5,12 +5,8 @@
 //! the event completes, it sends a record to the function's destinations, and then settles the
 //! event. If the dispatcher fails in between, the record is sent twice instead of never.
 
-pub mod adaptive_limit;
 mod delivery;
-pub mod document;
 mod event;
-mod rest;
-pub mod retry;
 
 pub use delivery::{DELIVERIES, DeliveryDetails};
 pub use event::{Event, EventDetails, FUNCTIONS, FunctionKey};

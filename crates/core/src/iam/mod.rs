@@ -8,14 +8,13 @@ mod managed;
 mod names;
 mod session;
 
+use std::collections::{BTreeMap, BTreeSet};
+
 pub use identity::{Claims, DEFAULT_AUDIENCE, TokenParameters, issuer_error};
 pub use managed::{aws_managed, aws_policies, aws_policy};
 pub use names::{check_policy_arn, id_prefix, policy_key_from_arn, role_key_from_arn, unique_id};
-pub use session::{SessionAttributes, SessionTag};
-
-use std::collections::{BTreeMap, BTreeSet};
-
 use serde::{Deserialize, Serialize};
+pub use session::{SessionAttributes, SessionTag};
 
 use crate::ids::{AccountId, UnixMs};
 use crate::store::DocumentType;

@@ -15,25 +15,16 @@
 //! filters, filter log events, and Live Tail"
 //! (<https://docs.aws.amazon.com/AmazonCloudWatch/latest/logs/FilterAndPatternSyntax.html>).
 
-pub mod arn;
 pub mod config;
 pub mod group;
 pub mod level;
 pub mod name;
-pub mod page;
-pub mod pattern;
 pub mod retention;
-pub mod select;
-pub mod size;
-pub mod tail;
 mod violation;
 
-pub use arn::{GroupIdentifier, LogArn};
 pub use config::{LogFormat, LoggingConfig};
 pub use group::{LogGroup, LogGroupChange, LogGroupRule};
 pub use level::{ApplicationLevel, SystemLevel};
 pub use name::{GroupName, StreamName};
-pub use pattern::{Pattern, PatternError};
 pub use retention::RetentionDays;
-pub use select::StreamSelection;
 pub use violation::ConstraintViolation;

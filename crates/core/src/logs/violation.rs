@@ -18,7 +18,7 @@ pub struct ConstraintViolation {
 
 impl ConstraintViolation {
     /// Returns the error for a list or text that is too short.
-    pub(super) fn too_short(member: &'static str, value: impl Into<String>, min: usize) -> Self {
+    pub fn too_short(member: &'static str, value: impl Into<String>, min: usize) -> Self {
         Self {
             member,
             value: value.into(),
@@ -27,7 +27,7 @@ impl ConstraintViolation {
     }
 
     /// Returns the error for a list or text that is too long.
-    pub(super) fn too_long(member: &'static str, value: impl Into<String>, max: usize) -> Self {
+    pub fn too_long(member: &'static str, value: impl Into<String>, max: usize) -> Self {
         Self {
             member,
             value: value.into(),
@@ -36,7 +36,7 @@ impl ConstraintViolation {
     }
 
     /// Returns the error for a text with characters that are not allowed.
-    pub(super) fn pattern(member: &'static str, value: impl Into<String>, pattern: &str) -> Self {
+    pub fn pattern(member: &'static str, value: impl Into<String>, pattern: &str) -> Self {
         Self {
             member,
             value: value.into(),
@@ -46,7 +46,7 @@ impl ConstraintViolation {
 
     /// Rejects a text that is too short, is too long, or has characters that are not allowed.
     /// Lengths are in characters.
-    pub(super) fn check_text(
+    pub fn check_text(
         member: &'static str,
         value: &str,
         max: usize,
@@ -67,12 +67,7 @@ impl ConstraintViolation {
     }
 
     /// Rejects a number outside the bounds.
-    pub(super) fn check_range(
-        member: &'static str,
-        value: i64,
-        min: i64,
-        max: i64,
-    ) -> Result<(), Self> {
+    pub fn check_range(member: &'static str, value: i64, min: i64, max: i64) -> Result<(), Self> {
         let constraint = if value < min {
             format!("Member must have value greater than or equal to {min}")
         } else if value > max {

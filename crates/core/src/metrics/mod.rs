@@ -12,7 +12,6 @@ mod table;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-
 pub use stats::{Bin, Stats};
 pub use table::{MetricBuffer, SeriesKey};
 

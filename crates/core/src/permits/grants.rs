@@ -526,8 +526,9 @@ mod tests {
     //! Tests of the replicated table: each rejection once, then random operations against its
     //! invariants.
 
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     const WORKER: NodeId = NodeId(1);
     const OTHER: NodeId = NodeId(2);

@@ -52,19 +52,18 @@ mod plan;
 mod provision;
 mod worker;
 
-use serde::{Deserialize, Serialize};
-
-use crate::ids::{GrantSequence, Incarnation, MonotonicMs, NodeId, PoolKey};
-use crate::limits::WORKER_LEASE_MS;
-
 pub use change::{GrantChange, GrantError, GrantOutcome};
 pub use grants::{CommittedShare, GrantTable, RequiredShrink};
 pub use leader::{LeaderPermits, PermitAction};
 pub use plan::{Candidate, CapacityNeed, GrowPlan};
 pub use provision::ProvisionHost;
+use serde::{Deserialize, Serialize};
 pub use worker::{
     AcquireResult, Permit, PoolGate, PoolReport, SessionView, WorkerPermits, WorkerSession,
 };
+
+use crate::ids::{GrantSequence, Incarnation, MonotonicMs, NodeId, PoolKey};
+use crate::limits::WORKER_LEASE_MS;
 
 /// Leader to worker: the committed share of a pool.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -207,9 +207,10 @@ fn share_out(
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
     use crate::ids::GrantSequence;
-    use proptest::prelude::*;
 
     const LIFE: Incarnation = Incarnation(1);
 

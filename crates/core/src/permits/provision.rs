@@ -158,10 +158,11 @@ impl LeaderPermits {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
     use crate::ids::GrantSequence;
     use crate::permits::{AcquireResult, PermitAction, PermitTiming, Renewal, WorkerPermits};
-    use proptest::prelude::*;
 
     fn pool() -> PoolKey {
         let (account, name) = ("123456789012".parse().unwrap(), "f".parse().unwrap());

@@ -439,8 +439,9 @@ mod tests {
     //! Tests of the worker's half, rule by rule. Its behaviour on a bad network is tested in
     //! `tests/permits_simulation.rs`.
 
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     const TTL_MS: u64 = 1_000;
     const LIFE: Incarnation = Incarnation(5);

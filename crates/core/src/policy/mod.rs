@@ -18,22 +18,21 @@ mod keys;
 mod pattern;
 mod permission;
 
+use std::collections::BTreeMap;
+
+use condition::Operator;
 pub use decide::{AccessDecision, AccessDenial, Policies, PolicySource};
 pub use explain::DecisiveStatement;
 pub use keys::{KNOWN, RESOURCE_TAGS, needs_resource};
+use pattern::Pattern;
 pub use pattern::is_like;
 pub use permission::Permission;
-
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::Arn;
 use crate::error::{Error, ErrorCode, Result};
 use crate::limits::POLICY_MAX_BYTES;
-use condition::Operator;
-use pattern::Pattern;
 
 /// "The language's current version."
 const LANGUAGE: &str = "2012-10-17";

@@ -11,9 +11,8 @@ mod sizes;
 
 pub use document::{Blob, Document, DocumentContent, DocumentType, JsonBody, Secret};
 pub use documents::{Documents, Page};
-pub use sizes::DocumentSizes;
-
 use serde::{Deserialize, Serialize};
+pub use sizes::DocumentSizes;
 
 use crate::ids::AccountId;
 

@@ -123,7 +123,7 @@ impl BillableItem {
     /// Returns the item whose free usage this item shares. The free tier is "usable for functions
     /// powered by both x86, and Graviton2 processors, in aggregate". SQS's free tier covers queues
     /// of both types.
-    pub(super) fn free_tier_item(self) -> Self {
+    pub fn free_tier_item(self) -> Self {
         if self == FIFO_MESSAGES {
             return QUEUE_MESSAGES;
         }
@@ -149,7 +149,7 @@ impl BillableItem {
     }
 
     /// Converts a quantity to metering units.
-    pub(super) fn amount(&self, quantity: u128) -> u64 {
+    pub fn amount(&self, quantity: u128) -> u64 {
         u64::try_from(quantity / self.part).unwrap_or(u64::MAX)
     }
 }

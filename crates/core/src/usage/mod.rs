@@ -3,19 +3,16 @@
 //!
 //! Amounts are integers, such as megabyte-milliseconds, so that sums are exact.
 
-mod bill;
 pub mod decimal;
 pub mod items;
 
 use std::collections::BTreeMap;
 
+pub use items::BillableItem;
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 
 use crate::ids::AccountId;
-
-pub use bill::{AWS_PRICES, Charge, Price, Prices, bill};
-pub use items::BillableItem;
 
 /// The length of the shortest span of usage, seconds.
 pub const HOUR_S: u64 = 3_600;

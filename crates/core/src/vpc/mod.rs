@@ -12,8 +12,6 @@ mod interfaces;
 use core::net::Ipv4Addr;
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-
 pub use address::{AddressError, AddressRange, Cidr, Route};
 pub use define::{
     AccountNetworks, DEFAULT_VPC, DefinitionError, NetworkEntry, SubnetDefinition, default_vpc, id,
@@ -23,6 +21,7 @@ pub use interfaces::{
     AssignedInterface, InterfaceSpec, InterfacesReply, InterfacesRequest, NO_ADDRESS, assigned,
     close, open,
 };
+use serde::{Deserialize, Serialize};
 
 use crate::function::FunctionConfig;
 use crate::ids::NodeId;

@@ -3,13 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::{CallError, Context};
 use serde_json::{Map, Value, json};
 
-use super::PhysicalResource;
 use super::reading::member_of;
-use super::text;
-use super::{convert, get_s3, names};
+use super::{PhysicalResource, convert, get_s3, names, text};
+use crate::{CallError, Context};
 
 /// The information about a stack that its resources need.
 #[derive(Clone, Debug, Default)]

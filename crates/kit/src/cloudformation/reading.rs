@@ -1,15 +1,13 @@
 //! The state of resources as their services have it. Imports and the Cloud Control API read
 //! resources that no stack created.
 
-use crate::{CallError, Context};
 use hearth_aws_protocol::shape::{Shape, ShapeKind};
 use serde_json::{Map, Value, json};
 
-use super::PhysicalResource;
 use super::job::{call, member};
 use super::schema::Schema;
-use super::text;
-use super::{ResourceFuture, ResourceType};
+use super::{PhysicalResource, ResourceFuture, ResourceType, text};
+use crate::{CallError, Context};
 
 /// The operations that read the resources of a type.
 #[derive(Clone, Copy, Debug)]

@@ -3,9 +3,8 @@
 
 use serde_json::{Map, Value};
 
-use super::PhysicalResource;
-use super::ResourceJob;
 use super::job::{member, physical};
+use super::{PhysicalResource, ResourceJob};
 use crate::CallError;
 
 /// A type whose operations have the noun of the resource in their names: `CreateRoute`,

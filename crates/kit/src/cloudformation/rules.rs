@@ -3,15 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::CallError;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
 
 use super::reading::is_non_empty;
 use super::schema::{Schema, conform, extraneous};
-use super::text;
-use super::{CUSTOM_RESOURCE, ResourceType};
+use super::{CUSTOM_RESOURCE, ResourceType, text};
+use crate::CallError;
 
 /// The digest of each property, by name. The keys of nested create-only properties start with `/`.
 pub type Digests = BTreeMap<String, String>;

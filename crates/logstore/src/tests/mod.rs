@@ -11,13 +11,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use hearth_core::ids::AccountId;
-use hearth_core::logs::page::EventPosition;
-use hearth_core::logs::{GroupName, StreamSelection};
+use hearth_core::logs::GroupName;
 use hearth_node::clock::ManualClock;
 use hearth_node::random::SystemRandom;
 use tempfile::TempDir;
 
+use crate::page::EventPosition;
 use crate::queue::AppendResult;
+use crate::selection::StreamSelection;
 use crate::{LogStore, NewEvent, ReadQuery, StoreOptions, StoredEvent, Writer};
 
 const NOW_MS: u64 = 1_700_000_000_000;

@@ -1,13 +1,14 @@
 //! Tests of reading: groups, streams, ranges, both directions, pages and listeners.
 
-use hearth_core::logs::page::{
-    DescribeEntry, EventPosition, FilterQuery, FilterRequest, StreamQuery, StreamRequest,
-    TokenScope,
-};
-use hearth_core::logs::{StreamName, StreamSelection};
+use hearth_core::logs::StreamName;
 
 use super::*;
 use crate::TailMessage;
+use crate::page::{
+    DescribeEntry, EventPosition, FilterQuery, FilterRequest, StreamQuery, StreamRequest,
+    TokenScope,
+};
+use crate::selection::StreamSelection;
 
 fn named(name: &str) -> StreamSelection {
     StreamSelection::Named([name.parse().unwrap()].into())

@@ -15,8 +15,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
-use super::{AddClusterId, ClusterIdentity};
-use super::{FRAME_MAX_BYTES, window};
+use super::{AddClusterId, ClusterIdentity, FRAME_MAX_BYTES, window};
 use crate::config::{DocumentedOptions, HumanDuration, HumanSize};
 use crate::net::SharedNet;
 

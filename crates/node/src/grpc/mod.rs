@@ -15,8 +15,6 @@ mod server;
 use std::future::Future;
 use std::time::Duration;
 
-use tonic::Status;
-
 pub use channel::{ChannelError, ChannelOptions, ClusterChannel, channel};
 pub use claim::check_claim;
 pub use cluster::{
@@ -26,6 +24,7 @@ pub use cluster::{
 pub use gathered::BatchingStream;
 pub use retry::{Backoff, retry};
 pub use server::{ClusterRouter, ClusterServer, ServeError, ServerOptions, serve, server};
+use tonic::Status;
 
 /// The largest HTTP/2 frame, in bytes. Each frame is one write, and a chunk of a payload fits into
 /// one. The default is 16 KiB.

@@ -2,9 +2,8 @@
 //!
 //! The trust in a certificate is checked in `verify.rs`.
 
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 use base64::Engine as _;
 use rustls::pki_types::pem::PemObject as _;

@@ -41,25 +41,24 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
-use tokio_util::sync::CancellationToken;
-use tracing::{error, info, warn};
-
 pub use authority::{AuthorityError, CertificateAuthority, CertificateSigningRequest};
+use configs::RustlsConfigs;
 pub use credentials::{CaBundle, Credentials, CredentialsError, KeyPem};
 pub use life::Validity;
 pub use loopback::LoopbackTls;
 pub use name::{NameError, NodeName, NodeRole};
 pub use net::joining_net;
+use net::{PeerErrorLog, TlsNet};
 pub use options::{TlsFiles, TlsMode, TlsOptions};
+use plain::PlainNet;
 pub use refusal::{CertificateRejection, fingerprint, rfc3339};
+use tokio_util::sync::CancellationToken;
+use tracing::{error, info, warn};
 pub use verify::{Trust, Verifier};
 
 use crate::clock::SharedClock;
 use crate::metrics::Metrics;
 use crate::net::SharedNet;
-use configs::RustlsConfigs;
-use net::{PeerErrorLog, TlsNet};
-use plain::PlainNet;
 
 /// The reason why a node cannot speak TLS.
 #[derive(Debug, thiserror::Error)]

@@ -164,7 +164,7 @@ impl FunctionLookup {
     /// Finds the function of an event, like [`Self::find`]. The event was accepted because the
     /// function existed. The function may be newer than the last "no such function" result here. So
     /// only a fresh query may say that the function does not exist.
-    pub(crate) async fn find_for_event(
+    pub async fn find_for_event(
         &self,
         function: &FunctionRef,
     ) -> Result<Arc<FunctionRecord>, Error> {

@@ -16,21 +16,20 @@ use hearth_core::attached::{EventInvokeFields, LATEST, UrlConfig};
 use hearth_core::error::{Error, ErrorCode};
 use hearth_core::function::{Function, FunctionVersion, State};
 use hearth_core::ids::{AccountId, Version, VersionKey};
-use hearth_core::lineage::LineageId;
 use hearth_core::metrics;
 use hearth_core::name::{FunctionName, FunctionRef, Qualifier, function_arn};
 use hearth_core::policy::{self, Policy};
 use hearth_core::versions::Alias;
+pub use lookup::FunctionLookup;
+use merge::{CatalogSlot, DocumentVersion};
 use tokio::sync::SetOnce;
+pub use urls::FunctionUrlEntry;
+pub(crate) use watch::{CatalogWatcher, run as watch};
 
 use crate::durable::DurableLimits;
 use crate::invoke::{Quotas, VersionSettings};
+use crate::lineage::LineageId;
 use crate::sharded::ShardedMap;
-
-pub use lookup::FunctionLookup;
-use merge::{CatalogSlot, DocumentVersion};
-pub use urls::FunctionUrlEntry;
-pub(crate) use watch::{CatalogWatcher, run as watch};
 
 /// The account and name of a function.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -80,6 +79,11 @@ pub struct VersionEntry {
 }
 
 impl VersionEntry {
+    /// Whether no invocation may run, because the reserved concurrency is zero.
+    pub fn is_stopped(&self) -> bool {
+        self.terms.quota.is_stopped()
+    }
+
     fn new(
         function: &Function,
         version: &FunctionVersion,

@@ -101,8 +101,9 @@ pub(super) fn index_for_turn(turn: u64, count: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use hearth_core::ids::Incarnation;
+
+    use super::*;
 
     fn workers(count: u64) -> Vec<Arc<Worker>> {
         let worker = |id| Arc::new(Worker::new(NodeId(id), Incarnation(1), String::new()));

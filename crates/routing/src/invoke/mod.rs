@@ -31,6 +31,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+pub(crate) use capacity::CapacityClient;
 use hearth_core::ids::{MonotonicMs, NodeId, Version, VersionKey};
 use hearth_core::limits::INIT_TIMEOUT_MS;
 use hearth_core::tenant::TenantId;
@@ -38,7 +39,13 @@ use hearth_node::NodeEnv;
 use hearth_node::health::Health;
 use hearth_node::shutdown::Shutdown;
 use hearth_proto::internal::v1 as pb;
+use holders::PermitHolders;
+pub(crate) use queue::VersionSettings;
+use queue::{AcquireResult, SandboxSlot, VersionQueue};
+pub(crate) use quota::Quotas;
 use tracing::{Instrument, debug, debug_span};
+use worker::{SendContext, Worker, WorkerReply};
+pub(crate) use workers::WorkerAddress;
 
 use crate::catalog::{Catalog, FunctionLookup, VersionEntry};
 use crate::channel::Dialer;
@@ -48,13 +55,6 @@ use crate::rules::retry::{
     AttemptCounts, AttemptFailure, NEED_CAPACITY_MAX, RetryDecision, after_failure,
 };
 use crate::sharded::ShardedMap;
-pub(crate) use capacity::CapacityClient;
-use holders::PermitHolders;
-pub(crate) use queue::VersionSettings;
-use queue::{AcquireResult, SandboxSlot, VersionQueue};
-pub(crate) use quota::Quotas;
-use worker::{SendContext, Worker, WorkerReply};
-pub(crate) use workers::WorkerAddress;
 
 /// A worker gets no invocations once its last sign of life is this old. The keep-alive keeps
 /// connected workers fresh.
@@ -186,6 +186,11 @@ pub(crate) struct InvokerDeps {
 }
 
 impl Invoker {
+    /// Returns the id of this gateway.
+    pub fn node_id(&self) -> NodeId {
+        self.parts.node_id
+    }
+
     pub(crate) fn new(parts: InvokerDeps) -> Self {
         Self {
             parts,

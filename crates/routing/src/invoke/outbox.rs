@@ -10,7 +10,8 @@ use bytes::Bytes;
 use futures::Stream;
 use futures::task::AtomicWaker;
 use hearth_core::limits::FRAME_BYTES;
-use hearth_proto::internal::v1::{Cancel, Chunk, GatewayFrame, Invoke, gateway_frame::Frame};
+use hearth_proto::internal::v1::gateway_frame::Frame;
+use hearth_proto::internal::v1::{Cancel, Chunk, GatewayFrame, Invoke};
 
 /// The maximum number of items that wait for one worker. Each invocation has at most one item, so
 /// this limits the unsent data when a worker does not read. Further invocations go to other
@@ -210,9 +211,10 @@ impl Stream for OutboxStream {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use futures::{FutureExt, StreamExt};
     use hearth_proto::internal::v1::GatewayHello;
+
+    use super::*;
 
     fn invoke(id: u64, length: usize) -> Frame {
         let payload = Bytes::from(vec![7; length]);

@@ -9,7 +9,8 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures::task::AtomicWaker;
 use hearth_core::limits::FRAME_BYTES;
-use hearth_proto::internal::v1::{self as pb, Credit, gateway_frame::Frame};
+use hearth_proto::internal::v1::gateway_frame::Frame;
+use hearth_proto::internal::v1::{self as pb, Credit};
 
 use super::outbox::Outbox;
 

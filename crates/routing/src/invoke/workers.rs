@@ -7,10 +7,9 @@ use hearth_core::ids::{Incarnation, NodeId};
 use hearth_core::provider::Labels;
 use hearth_core::worker_health::WorkerHealth;
 
-use super::Invoker;
 use super::queue::VersionQueue;
-use super::stream;
 use super::worker::Worker;
+use super::{Invoker, stream};
 
 /// A worker as the catalog lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]

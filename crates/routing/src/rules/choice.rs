@@ -87,8 +87,9 @@ fn two_of(n: usize, [first, second]: [u64; 2]) -> [usize; 2] {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     const STALE_AFTER_MS: u64 = 3_000;
 

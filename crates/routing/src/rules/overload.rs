@@ -110,8 +110,9 @@ pub(crate) fn servable_in_time(served_per_second: u64, left_ms: u64) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     const WINDOW_MS: u64 = 500;
 

@@ -76,8 +76,9 @@ pub(crate) fn stalled(rooms: &[StartCapacity], memory_mib: u32) -> Vec<NodeId> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn room(id: u64, free_memory_mib: u64) -> StartCapacity {
         StartCapacity {

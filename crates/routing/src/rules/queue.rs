@@ -221,8 +221,9 @@ pub(crate) fn poll_interval_ms(queues: usize) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     #[test]
     fn many_lines_are_looked_at_more_seldom() {

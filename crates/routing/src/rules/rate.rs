@@ -117,8 +117,9 @@ impl RemoteCountTracker {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     const SECOND: Nanos = 1_000_000_000;
 

@@ -26,12 +26,12 @@ use super::AnonymousClient;
 use crate::app::App;
 use crate::buckets::{self, ObjectRequest};
 use crate::http::audit::AuditRecord;
-use crate::http::service::Client;
-use crate::outside::form::FormFields;
-use crate::outside::s3::{encoded_key, invalid_argument};
-use crate::outside::xml::Element;
-use crate::outside::{self, encoded};
-use crate::platform;
+use crate::http::handler::Client;
+use crate::proxy::encoded;
+use crate::proxy::form::FormFields;
+use crate::proxy::s3::{encoded_key, invalid_argument};
+use crate::proxy::xml::Element;
+use crate::{platform, proxy};
 
 /// The maximum number of bytes that are read before the file. AWS allows 20 KB of fields; this
 /// includes their headers and the start of the file.
@@ -204,10 +204,9 @@ impl FormRequest<'_> {
             query: "",
             headers,
         };
-        let response =
-            outside::forward(self.app, Service::S3, request.with_body(Bytes::new()).ok()?)
-                .await
-                .ok()?;
+        let response = proxy::forward(self.app, Service::S3, request.with_body(Bytes::new()).ok()?)
+            .await
+            .ok()?;
         let cors = response
             .headers()
             .iter()
@@ -412,6 +411,6 @@ impl Upload<'_> {
         request.headers = headers
             .map(|(name, value)| (name.clone(), value.clone()))
             .collect();
-        outside::forward(self.app, Service::S3, request.with_body(body)?).await
+        proxy::forward(self.app, Service::S3, request.with_body(body)?).await
     }
 }

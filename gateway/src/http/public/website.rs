@@ -13,9 +13,9 @@ use quick_xml::escape::escape;
 
 use crate::app::App;
 use crate::buckets::ObjectRequest;
-use crate::outside::lookup;
-use crate::outside::s3::{S3Target, encoded_key};
-use crate::outside::website::{PageRequest, Website};
+use crate::proxy::lookup;
+use crate::proxy::s3::{S3Target, encoded_key};
+use crate::proxy::website::{PageRequest, Website};
 
 /// The client headers that are forwarded in the object request.
 const FORWARDED: [&str; 7] = [

@@ -32,7 +32,6 @@ use std::fmt;
 
 use hearth_core::bounded::{LimitExceeded, memory_limit};
 use serde_json::{Map, Value};
-
 use syntax::{Block, Macro};
 use value::Heap;
 

@@ -4,13 +4,14 @@ mod apis;
 mod patches;
 mod stages;
 
-use self::apis::SERVICE;
 use hearth_kit::CallError;
 use hearth_kit::cloudformation::{
     PhysicalResource, Provider, ReadOperations, ReadPropertiesFn, ResourceJob, TagOperations,
     TagTarget, document, is_equivalent, items, text,
 };
 use serde_json::{Value, json};
+
+use self::apis::SERVICE;
 
 /// Builds the state reader of a type whose operations have its noun in their names.
 macro_rules! rest {

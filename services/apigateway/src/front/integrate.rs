@@ -13,12 +13,11 @@ use hearth_kit::requests::Invoke;
 use hearth_kit::{CallError, Context, InvocationOutput, StreamedInvocation};
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
 
-use super::event;
 use super::exchange::Exchange;
 use super::program::Integration;
 use super::refusal::GatewayRejection;
 use super::routes::Route;
-use super::{mapped, reply};
+use super::{event, mapped, reply};
 
 /// Handles a request with its method's integration.
 pub(super) async fn integration_response(

@@ -32,13 +32,18 @@ mod validate;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+pub(crate) use cache::ResponseCache;
+pub(crate) use decision::AuthorizerCache;
 use hearth_apigateway_shared::access_log::{self, AccessLogs};
 use hearth_apigateway_shared::authorization::has_dot_segment;
 use hearth_apigateway_shared::metrics::CompletedRequest;
 use hearth_core::usage::items::REST_REQUESTS;
 use hearth_kit::{Context, FrontendFuture, HttpFrontend};
 use http::{HeaderValue, Request, Response, StatusCode};
+pub(crate) use program::check_patterns;
 use serde_json::{Value, json};
+pub(crate) use trial::test_invoke_method;
+pub(crate) use usage::RateLimiters;
 
 use self::address::RequestTarget;
 use self::exchange::{Exchange, SelectedDeployment};
@@ -49,12 +54,6 @@ use crate::documents::{RestApi, Stage};
 use crate::entity::Entity;
 use crate::packed::{ValueChunk, unpack};
 use crate::snapshot::Snapshot;
-
-pub(crate) use cache::ResponseCache;
-pub(crate) use decision::AuthorizerCache;
-pub(crate) use program::check_patterns;
-pub(crate) use trial::test_invoke_method;
-pub(crate) use usage::RateLimiters;
 
 /// A gateway's view of one chunk of a large value. The first chunk of a deployment's snapshot
 /// caches the program compiled from all chunks.

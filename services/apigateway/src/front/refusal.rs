@@ -3,8 +3,7 @@
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/supported-gateway-response-types.html>
 
 use bytes::Bytes;
-use hearth_apigateway_shared::mapping::EXPANDED_MAX_BYTES;
-use hearth_apigateway_shared::mapping::{Mapping, ParameterLocation};
+use hearth_apigateway_shared::mapping::{EXPANDED_MAX_BYTES, Mapping, ParameterLocation};
 use http::{HeaderName, HeaderValue, Response, StatusCode};
 use serde_json::{Map, Value, json};
 

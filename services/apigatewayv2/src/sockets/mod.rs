@@ -26,10 +26,9 @@ use self::connections::Connection;
 use crate::documents::Stage;
 use crate::front::address::RequestTarget;
 use crate::front::asked::{ClientIdentity, RoutedRequest};
-use crate::front::authorizer;
 use crate::front::integration::call_function;
 use crate::front::mapping::{expand, part_of_body};
-use crate::front::{error_response, program_of};
+use crate::front::{authorizer, error_response, program_of};
 use crate::program::{CompiledDeployment, Integration, Route, RouteAuthorization};
 use crate::settings::StageView;
 

@@ -3,14 +3,14 @@
 mod grants;
 mod identities;
 
-use hearth_kit::CallError;
-use hearth_kit::Context;
+use std::collections::BTreeSet;
+
 use hearth_kit::cloudformation::{
     PhysicalResource, Provider, ReadOperations, ReadPropertiesFn, ResourceFuture, ResourceJob,
     TagOperations, TagTarget, call, document, items, text,
 };
+use hearth_kit::{CallError, Context};
 use serde_json::{Map, Value, json};
-use std::collections::BTreeSet;
 
 pub(crate) static PROVIDER: Provider = Provider::new(
     &[grants::TYPES, identities::TYPES],

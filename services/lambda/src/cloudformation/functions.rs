@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hearth_kit::CallError;
 use hearth_kit::cloudformation::{
     CrudResource, PhysicalResource, ResourceHandlers, ResourceJob, member, physical, text,
 };
-use hearth_kit::row_type;
+use hearth_kit::{CallError, row_type};
 use serde_json::{Map, Value, json};
 use zip::ZipWriter;
 use zip::write::SimpleFileOptions;

@@ -11,11 +11,10 @@ use hearth_core::events::{EventDetails, FunctionKey};
 use hearth_core::ids::UnixMs;
 use hearth_core::name::FunctionName;
 use hearth_kit::Context;
-use hearth_routing::{InvokeError, InvokeOutcome, NewEvent};
+use hearth_routing::{InvokeError, InvokeOutcome};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::chained;
 use super::execution::{
     DurableInvocationResult, ExecutionDraft, ExecutionRecord, NextStep, ResultReceiver,
 };
@@ -23,9 +22,10 @@ use super::jobs::{Job, JobKind, TurnOutcome};
 use super::names::{arn, token};
 use super::state::{Operation, State, Status, error};
 use super::status_events::send_status;
-use super::{shown, store};
+use super::{chained, shown, store};
 use crate::ErrorObject;
 use crate::errors::api_error;
+use crate::events::NewEvent;
 use crate::invoke::{Invocation, Trace, prepare};
 use crate::part::{LambdaComponents, lambda};
 

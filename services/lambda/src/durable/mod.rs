@@ -26,17 +26,17 @@ mod updates;
 
 use std::sync::Arc;
 
+use execution::ExecutionRecord;
 use hearth_aws_protocol::ApiError;
 use hearth_kit::{BackgroundTaskFuture, Context, StoredDocument};
 use hearth_routing::Invoker;
-
-use crate::errors::from_kit_error;
-use crate::part::lambda;
-use execution::ExecutionRecord;
 use start::Executions;
 pub use start::invoke;
 pub(crate) use start::{accept, check_unnamed};
 pub(crate) use store::ExecutionCache;
+
+use crate::errors::from_kit_error;
+use crate::part::lambda;
 
 const DAY_MS: u64 = 86_400_000;
 

@@ -1,12 +1,6 @@
 //! CreateFunction. The handler checks the request. Then it stores the code on a majority of the
 //! controllers, or resolves the image's reference. Finally the controllers create the function.
 
-use crate::codes;
-use crate::control::control_function;
-use crate::names::{function_named, owned};
-use crate::part::lambda;
-use crate::resources::TAGS;
-use crate::{CreateFunctionRequest, FunctionCode, FunctionConfiguration};
 use hearth_aws_protocol::ApiError;
 use hearth_core::control::ControlRequest;
 use hearth_core::function::{CodeRef, FunctionConfig, PackageType};
@@ -17,7 +11,14 @@ use super::super::code_source::{self, ArchiveMembers, ArchiveSource};
 use super::super::errors::unsupported;
 use super::super::resources::with_documents;
 use super::super::{configuration, documents, image, signing};
-use crate::{keys, layers, providers, roles, vpc};
+use crate::control::control_function;
+use crate::names::{function_named, owned};
+use crate::part::lambda;
+use crate::resources::TAGS;
+use crate::{
+    CreateFunctionRequest, FunctionCode, FunctionConfiguration, codes, keys, layers, providers,
+    roles, vpc,
+};
 
 pub(crate) async fn handle(
     cx: &Context,

@@ -1,16 +1,16 @@
 //! DeleteFunction.
 
-use crate::codes;
-use crate::control::control;
-use crate::names::{function_named, owned};
-use crate::part::lambda;
-use crate::{DeleteFunctionRequest, DeleteFunctionResponse};
 use hearth_aws_protocol::ApiError;
 use hearth_core::control::{ControlRequest, VersionChange};
 use hearth_core::ids::Version;
 use hearth_core::name::{FunctionRef, Qualifier};
 use hearth_kit::Context;
 use hearth_routing::FunctionKey;
+
+use crate::control::control;
+use crate::names::{function_named, owned};
+use crate::part::lambda;
+use crate::{DeleteFunctionRequest, DeleteFunctionResponse, codes};
 
 /// The response status. "204: the function was deleted", as AWS responds although the model
 /// says 200.

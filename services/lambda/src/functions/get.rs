@@ -1,12 +1,5 @@
 //! GetFunction and GetFunctionConfiguration.
 
-use crate::control::read;
-use crate::names::function_named;
-use crate::part::lambda;
-use crate::{
-    Concurrency, FunctionCodeLocation, FunctionConfiguration, GetFunctionConfigurationRequest,
-    GetFunctionRequest, GetFunctionResponse, TagsError,
-};
 use hearth_aws_protocol::ApiError;
 use hearth_core::function::Function;
 use hearth_core::ids::Version;
@@ -16,7 +9,13 @@ use hearth_routing::not_found;
 
 use super::super::documents;
 use super::super::errors::api_error;
-use crate::{authority, keys};
+use crate::control::read;
+use crate::names::function_named;
+use crate::part::lambda;
+use crate::{
+    Concurrency, FunctionCodeLocation, FunctionConfiguration, GetFunctionConfigurationRequest,
+    GetFunctionRequest, GetFunctionResponse, TagsError, authority, keys,
+};
 
 pub(crate) async fn function(
     cx: &Context,

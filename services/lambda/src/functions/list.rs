@@ -1,11 +1,6 @@
 //! ListFunctions, page by page. A marker is the last name of the previous page in base64. In a list
 //! with all versions it is `name:version`.
 
-use crate::codes;
-use crate::control::{read, unexpected};
-use crate::keys;
-use crate::part::lambda;
-use crate::{ListFunctionsRequest, ListFunctionsResponse};
 use hearth_aws_protocol::ApiError;
 use hearth_core::control::{ControlReply, ControlRequest};
 use hearth_core::function::Function;
@@ -16,6 +11,9 @@ use hearth_kit::Context;
 use super::super::errors::api_error;
 use super::super::versions::versions_after;
 use super::super::{documents, page};
+use crate::control::{read, unexpected};
+use crate::part::lambda;
+use crate::{ListFunctionsRequest, ListFunctionsResponse, codes, keys};
 
 pub(crate) async fn handle(
     cx: &Context,

@@ -1,10 +1,5 @@
 //! UpdateFunctionCode and UpdateFunctionConfiguration.
 
-use crate::codes;
-use crate::control::{control_function, read};
-use crate::names::{function_named, owned, without_qualifier};
-use crate::part::lambda;
-use crate::{FunctionConfiguration, UpdateFunctionCodeRequest, UpdateFunctionConfigurationRequest};
 use hearth_aws_protocol::ApiError;
 use hearth_core::control::ControlRequest;
 use hearth_core::function::{CodeRef, ConfigPatch, PackageType};
@@ -18,7 +13,13 @@ use super::super::code_source::{self, ArchiveMembers};
 use super::super::errors::unsupported;
 use super::super::resources::with_documents;
 use super::super::{configuration as configurations, documents, image, together};
-use crate::{keys, layers, providers, roles, signing, vpc};
+use crate::control::{control_function, read};
+use crate::names::{function_named, owned, without_qualifier};
+use crate::part::lambda;
+use crate::{
+    FunctionConfiguration, UpdateFunctionCodeRequest, UpdateFunctionConfigurationRequest, codes,
+    keys, layers, providers, roles, signing, vpc,
+};
 
 pub(crate) async fn code(
     cx: &Context,

@@ -4,12 +4,11 @@ mod constraints;
 mod recorded;
 mod requests;
 
-use hearth_aws_protocol::protocol::rest_json;
-use serde_json::Value;
-
 use hearth_aws_protocol::model::{Input, Output};
+use hearth_aws_protocol::protocol::rest_json;
 use hearth_aws_protocol::wire::SerializedOutput;
 use http::Response;
+use serde_json::Value;
 
 use super::*;
 

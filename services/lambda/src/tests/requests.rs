@@ -1,10 +1,9 @@
 //! Tests of whole requests and responses: bindings, routing, wrong types, garbage.
 
+use hearth_aws_protocol::router;
 use http::{Request, StatusCode};
 use proptest::prelude::*;
 use serde_json::{Value, json};
-
-use hearth_aws_protocol::router;
 
 use super::*;
 

@@ -4,11 +4,10 @@
 //! The nonce of a chunk is its number, with a flag for the last chunk. So chunks cannot be
 //! reordered, and a file cannot be truncated.
 
-use std::fmt;
 use std::fs::File;
-use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
+use std::{fmt, io};
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::error::Unspecified;

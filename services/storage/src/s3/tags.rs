@@ -8,10 +8,9 @@ use rusqlite::params;
 use s3s::dto::*;
 use s3s::{S3Error, S3Result, s3_error};
 
-use super::buckets;
 use super::error::{self, malformed_xml};
 use super::store::Store;
-use super::versions;
+use super::{buckets, versions};
 
 type Tags = BTreeMap<String, String>;
 

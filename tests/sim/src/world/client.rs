@@ -159,8 +159,9 @@ pub(crate) fn get_limit_path(name: &str) -> String {
 
 /// Returns a small archive, in base64.
 pub(crate) fn zip() -> String {
-    use base64::Engine as _;
     use std::io::Write as _;
+
+    use base64::Engine as _;
     let mut zip = zip::ZipWriter::new(std::io::Cursor::new(Vec::new()));
     let options = zip::write::SimpleFileOptions::default()
         .last_modified_time(zip::DateTime::default())

@@ -5,12 +5,11 @@
 //! file, from a write that had not completed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use std::{fmt, io};
 
 use hearth_controller::raft::storage::{Files, LogChange, LogEngine, LogKey, LogValues, Storage};
 

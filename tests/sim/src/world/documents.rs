@@ -3,9 +3,8 @@
 
 use serde_json::{Value, json};
 
-use super::client;
 use super::load::{Users, pause};
-use super::now_ms;
+use super::{client, now_ms};
 use crate::chance::SimRng;
 use crate::invariants::no_update_of_a_document_is_lost as promise;
 use crate::ledger::ParameterUpdate;

@@ -1,9 +1,8 @@
 //! The event invocations of the load. Their clients forget them once they are accepted.
 
-use super::client;
 use super::load::{Users, pause};
-use super::now_ms;
 use super::script::{ScriptedAction, ScriptedEvent};
+use super::{client, now_ms};
 use crate::chance::SimRng;
 use crate::ledger::EventSent;
 use crate::plan::FunctionPlan;

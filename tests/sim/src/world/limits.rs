@@ -2,10 +2,9 @@
 
 use serde_json::json;
 
-use super::client;
 use super::load::{Users, pause, record_write};
-use super::now_ms;
 use super::script::ScriptedAction;
+use super::{client, now_ms};
 use crate::chance::SimRng;
 use crate::invariants::in_flight_is_never_above_a_reserved_limit::DRAIN_MS;
 use crate::ledger::{AccountFunction, ValueWrite};

@@ -28,8 +28,10 @@ use load::{SharedPhase, Users};
 use replicas::Replicas;
 
 use crate::invariants;
-use crate::invariants::a_message_has_one_holder_at_a_time as holder;
-use crate::invariants::in_flight_is_never_above_the_account_limit_by_more_than_silent_workers_share as account_limit;
+use crate::invariants::{
+    a_message_has_one_holder_at_a_time as holder,
+    in_flight_is_never_above_the_account_limit_by_more_than_silent_workers_share as account_limit,
+};
 use crate::ledger::{AccountFunction, Ledger};
 use crate::plan::RunPlan;
 

@@ -1,6 +1,8 @@
 //! The program in the fake sandboxes: a runtime client that follows the instructions in each event,
 //! and reports to the ledger.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use hearth_worker::sandbox::driver::ExitStatus;
 use hearth_worker::sandbox::fake::FakeSandbox;
@@ -8,7 +10,6 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::http1::SendRequest;
 use hyper_util::rt::TokioIo;
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
 
 use crate::invariants;
 use crate::ledger::{Ledger, RunningEvent};

@@ -54,9 +54,10 @@ pub(crate) fn find_program(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::fs;
     use std::os::unix::fs::{PermissionsExt, symlink};
+
+    use super::*;
 
     #[test]
     fn links_lead_within_the_tree_and_names_are_searched_for() {

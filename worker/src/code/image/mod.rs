@@ -26,13 +26,13 @@ use hearth_core::ids::Digest;
 use hearth_core::image::manifest::Layer;
 use hearth_core::image::{ImageConfigFile, Reference, manifest};
 use hearth_core::limits::IMAGE_MAX_BYTES;
+pub(crate) use inside::{find_program, has_directory};
+pub use layer::LayerError;
+use layer::UnpackBudget;
 use sha2::Digest as _;
 
 use super::size::TreeSize;
 use super::{CodeDir, CodeError, CodeStore, MAKING, StagingArea, disk, run_in_slot};
-pub(crate) use inside::{find_program, has_directory};
-pub use layer::LayerError;
-use layer::UnpackBudget;
 
 /// The prefix of an image's directory in the cache, before its key. It is not a digest, so no
 /// archive can have the same name.

@@ -150,9 +150,10 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::collections::{BTreeMap, BTreeSet};
     use std::os::unix::fs::symlink;
+
+    use super::*;
 
     fn tree(dir: &Path, name: &str, files: &[(&str, &str)]) -> std::path::PathBuf {
         let root = dir.join(name);

@@ -81,8 +81,9 @@ fn kind(path: &Path) -> io::Result<Option<fs::FileType>> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::os::unix::fs::symlink;
+
+    use super::*;
 
     #[test]
     fn mount_points_are_created_and_are_no_links() {

@@ -174,8 +174,9 @@ fn bucket(pause_ms: u64) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     const MINUTE: u64 = BUCKET_MS;
     const FIXED: u64 = 10 * MINUTE;

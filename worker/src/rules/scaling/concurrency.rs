@@ -104,8 +104,9 @@ impl ConcurrencyWindows {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn at(second: u64) -> MonotonicMs {
         MonotonicMs(second * 1_000)

@@ -78,8 +78,9 @@ pub(crate) fn worth(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     const MINUTE: u64 = 60_000;
 

@@ -31,13 +31,12 @@ use nix::unistd::{
     setresuid, setsid, write,
 };
 
-use super::access;
 use super::config::CORE_BYTES;
-use super::held;
 use super::rootfs::{self, MountTrees};
 use super::step::{StepContext, StepError};
 use super::supervise::{self, SupervisionPlan};
 use super::wire::{InitReport, ProgramExit, StartFailure, encode};
+use super::{access, held};
 use crate::sandbox::driver::{SANDBOX_GID, SANDBOX_UID};
 use crate::sandbox::sys;
 

@@ -1,9 +1,8 @@
 //! Parts that a separate thread creates in advance, so that a cold start finds them ready.
 
-use std::fmt;
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::{fmt, io};
 
 use tokio::sync::{Mutex, mpsc};
 

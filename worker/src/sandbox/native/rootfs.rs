@@ -18,11 +18,10 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::stat::{Mode, SFlag, fchmodat, makedev, mknod};
 use nix::unistd::{Pid, chdir, pivot_root};
 
-use super::cgroup;
 use super::config::CERTIFICATE_FILE;
-use super::owners;
 use super::step::{StepContext, StepError};
 use super::wire::{MountRequest, StartRequest};
+use super::{cgroup, owners};
 use crate::sandbox::driver::CERTIFICATE;
 use crate::sandbox::sys::mount::{
     ATTR_NODEV, ATTR_NOEXEC, ATTR_NOSUID, ATTR_RDONLY, attach_tree, clone_tree, clone_whole_tree,

@@ -12,11 +12,9 @@ mod oci;
 
 use std::collections::BTreeMap;
 
-use seccompiler::sock_filter;
-
-pub(crate) use oci::oci_profile;
-
 use calls::{ALLOWED, ALLOWED_HERE, DENIED, DENIED_HERE, LAST_KNOWN, PRETENDED};
+pub(crate) use oci::oci_profile;
+use seccompiler::sock_filter;
 
 /// The flags of `clone` that create a namespace.
 const NAMESPACE_FLAGS: u32 = (libc::CLONE_NEWNS

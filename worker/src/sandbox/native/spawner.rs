@@ -32,15 +32,14 @@ use nix::unistd::{Gid, Pid, Uid, dup2_stdin, fchown, setsid};
 use super::clone::clone_init;
 use super::config::CORE_BYTES;
 use super::init::{self, InitPlan};
-use super::owners;
 use super::rootfs::{self, MountTrees, SharedMountDirs, c_string};
-use super::seccomp;
 use super::step::{StepContext, StepError};
 use super::supervise::SupervisionPlan;
 use super::wire::{
     INIT_REPORT_MAX, InitReport, MESSAGE_MAX, ProgramExit, Reply, Request, StartFailure,
     StartRequest, encode,
 };
+use super::{owners, seccomp};
 use crate::sandbox::driver::{SANDBOX_GID, SANDBOX_UID};
 use crate::sandbox::sys;
 use crate::sandbox::sys::process::CloneSide;

@@ -190,8 +190,7 @@ fn errno_in(message: &str) -> Option<Errno> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sandbox::native::wire::MountRequest;
-    use crate::sandbox::native::wire::StartRequest;
+    use crate::sandbox::native::wire::{MountRequest, StartRequest};
     use crate::sandbox::oci::config::OciConfig;
 
     fn request(user_namespace: bool) -> ShimRequest {

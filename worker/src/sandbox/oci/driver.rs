@@ -18,14 +18,13 @@ use super::config::{ExitSource, OciConfig};
 use super::directory;
 use super::wire::{KILL, ShimRequest};
 use crate::sandbox::driver::{CERTIFICATE, DriverError, SandboxSpec, StartedSandbox};
-use crate::sandbox::native::SpawnerCommand;
-use crate::sandbox::native::cgroup;
 use crate::sandbox::native::control::{Killer, LinuxControl, Sandbox};
 use crate::sandbox::native::driver::{NativeDriver, SandboxParts};
 use crate::sandbox::native::slots::Slot;
 use crate::sandbox::native::wire::{
     INIT_REPORT_MAX, InitReport, ProgramExit, StartFailure, StartRequest, encode,
 };
+use crate::sandbox::native::{SpawnerCommand, cgroup};
 use crate::sandbox::sys;
 
 /// The time limit for a start. A start that takes longer is broken: a shim abandons a runtime call

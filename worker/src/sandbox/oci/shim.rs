@@ -9,15 +9,14 @@
 //! pair as standard input. The shim creates all mounts for the sandbox in its own mount namespace,
 //! so they disappear with the shim.
 
-use std::fs;
 use std::io::{self, Write as _};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
 use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};

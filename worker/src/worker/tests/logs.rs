@@ -1,6 +1,6 @@
 //! Tests of the functions' logs that a worker stores, and of its responses to gateways about them.
 
-use hearth_core::logs::page::EventPosition;
+use hearth_logstore::page::EventPosition;
 use hearth_node::config::HumanSize;
 use hearth_proto::internal::v1 as pb;
 use pb::function_logs_client::FunctionLogsClient;

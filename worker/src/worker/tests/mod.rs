@@ -7,6 +7,8 @@ mod tenants;
 
 use std::collections::BTreeMap;
 
+use fixture::{Fixture, SHORT_INIT, script};
+pub(crate) use fixture::{OffsetClock, lone_worker, lone_worker_at, run_function, run_streamed};
 use hearth_proto::internal::v1 as pb;
 use pb::gateway_frame::Frame as ToWorker;
 use pb::worker_frame::Frame as FromWorker;
@@ -16,8 +18,6 @@ use super::*;
 use crate::sandbox::driver::ExitStatus;
 use crate::sandbox::fake::{FakeDriver, FakeSandbox};
 use crate::test_support::{Client, function, silent_archive, silent_image};
-use fixture::{Fixture, SHORT_INIT, script};
-pub(crate) use fixture::{OffsetClock, lone_worker, lone_worker_at, run_function, run_streamed};
 
 #[tokio::test]
 async fn cold_then_warm_with_log_tail_and_lines_as_on_aws() {

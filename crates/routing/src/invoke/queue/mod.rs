@@ -20,15 +20,14 @@ use hearth_core::provider::WorkerPlacement;
 use hearth_core::versions::Pools;
 use tokio::sync::{Notify, oneshot};
 
+pub(crate) use self::row::FreeSandboxes;
 use self::row::WorkerRow;
+pub(crate) use self::slot::SandboxSlot;
+pub(crate) use self::terms::VersionSettings;
 use super::InvokeError;
 use super::worker::Worker;
 use crate::rules::overload::ServiceRate;
 use crate::rules::queue::{SOON_MS, Ticket, WaitQueue};
-
-pub(crate) use self::row::FreeSandboxes;
-pub(crate) use self::slot::SandboxSlot;
-pub(crate) use self::terms::VersionSettings;
 
 /// The time after which a requested start that no report shows is considered lost, and requested
 /// again.

@@ -9,11 +9,10 @@
 //! and is created in the group of version 2.
 
 use std::fmt::Debug;
-use std::fs;
-use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 mod mountinfo;
 mod v1;

@@ -2,9 +2,8 @@
 //! them freezes and kills.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use super::v2::{CgroupV2, HierarchyV2};
 use super::{

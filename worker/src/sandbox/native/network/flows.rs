@@ -1,8 +1,7 @@
 //! The size of the host's connection tracking table, for the flows of all functions together. The
 //! limits for one sandbox are in [`super::rules`].
 
-use std::fs;
-use std::io;
+use std::{fs, io};
 
 use hearth_core::limits::MEMORY_MIN_MIB;
 

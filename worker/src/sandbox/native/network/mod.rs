@@ -32,13 +32,13 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
 pub(crate) use private::PrivateRouter;
+use rules::NetworkPolicy;
 pub use rules::{Destination, DestinationError};
+use watch::RuleWatcher;
 
 use super::netns::{self, Netns};
 use super::prebuilt::PrebuiltPool;
 use crate::options::host_memory_mib;
-use rules::NetworkPolicy;
-use watch::RuleWatcher;
 
 /// The addresses that functions can reach, and their bandwidth.
 #[derive(Debug, Clone)]

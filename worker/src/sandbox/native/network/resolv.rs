@@ -1,10 +1,9 @@
 //! The name servers of sandboxes: the choice among the host's servers, and the text of
 //! `/etc/resolv.conf`.
 
-use std::fs;
-use std::io;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 /// The files in which hosts name their servers. With systemd-resolved the first names a server on
 /// loopback, and the second names the real servers.

@@ -6,13 +6,14 @@ mod starts;
 
 use std::slice::from_ref;
 
-use super::AcquireResult::Waiting;
-use super::*;
-use crate::invoke::tables::WorkerLoadReport;
 use futures::FutureExt as _;
 use hearth_core::ids::{Incarnation, Version};
 use hearth_core::provider::Selector;
 use hearth_core::versions::Pools;
+
+use super::AcquireResult::Waiting;
+use super::*;
+use crate::invoke::tables::WorkerLoadReport;
 
 const NOW: MonotonicMs = MonotonicMs(1_000);
 const LATER: MonotonicMs = MonotonicMs(31_000);

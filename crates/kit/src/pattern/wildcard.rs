@@ -1,0 +1,61 @@
+//! Wildcard patterns: `*` stands for any text, and `\*` for an asterisk.
+
+use std::collections::BTreeMap;
+
+use hearth_core::bounded::wildcard::{self, Token};
+
+/// The number of wildcards before the same character at which AWS rejects a pattern as too complex.
+/// AWS does not publish its rule.
+const ALIKE_MAX: usize = 4;
+
+/// A wildcard pattern.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Wildcard(Vec<Token<'static>>);
+
+impl Wildcard {
+    /// Parses a wildcard pattern.
+    ///
+    /// # Errors
+    /// The reason, worded as by AWS.
+    pub(super) fn read(text: &str) -> Result<Self, String> {
+        let mut parts = vec![String::new()];
+        let mut characters = text.char_indices().peekable();
+        while let Some((place, character)) = characters.next() {
+            // AWS counts from the quotation mark before the text.
+            let place = place + 1;
+            let part = match character {
+                '*' if characters.peek().is_some_and(|(_, next)| *next == '*') => {
+                    return Err(format!("Consecutive wildcard characters at pos {place}"));
+                }
+                '*' => {
+                    parts.push(String::new());
+                    continue;
+                }
+                '\\' => match characters.next() {
+                    Some((_, escaped @ ('*' | '\\'))) => escaped,
+                    _ => return Err(format!("Invalid escape character at pos {place}")),
+                },
+                other => other,
+            };
+            if let Some(last) = parts.last_mut() {
+                last.push(part);
+            }
+        }
+        let mut counts: BTreeMap<char, usize> = BTreeMap::new();
+        for next in parts.iter().skip(1).filter_map(|part| part.chars().next()) {
+            *counts.entry(next).or_default() += 1;
+        }
+        if counts.values().any(|count| *count > ALIKE_MAX) {
+            return Err(
+                "Rule is too complex - try using fewer wildcard characters or fewer repeating \
+                 character sequences after a wildcard character"
+                    .to_owned(),
+            );
+        }
+        Ok(Self(wildcard::between(parts)))
+    }
+
+    pub(super) fn matches(&self, text: &str) -> bool {
+        wildcard::matches(&self.0, text)
+    }
+}

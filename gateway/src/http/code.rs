@@ -1,0 +1,49 @@
+//! Downloads of code packages. The URL carries its own signature.
+
+use bytes::Bytes;
+use hearth_aws_protocol::ApiError;
+use hearth_aws_protocol::protocol::rest_json::encode_error;
+use hearth_lambda::errors::api_error;
+use hearth_lambda::links::CodeUrlError;
+use http::header::{CONTENT_TYPE, HeaderValue};
+use http::request::Parts;
+use http::{Response, StatusCode};
+
+use crate::app::App;
+
+/// Returns a function's code to a client with a signed link.
+pub(super) async fn download(app: &App, parts: &Parts, request_id: &str) -> Response<Bytes> {
+    let digest = match app.lambda.code.links.check(&parts.uri, app.unix_ms()) {
+        Ok(digest) => digest,
+        Err(CodeUrlError::Malformed) => {
+            return encode_error(
+                &ApiError::access_denied("The link is not one of this cluster."),
+                request_id,
+            );
+        }
+        Err(CodeUrlError::Expired) => {
+            return encode_error(
+                &ApiError::access_denied("The link has expired."),
+                request_id,
+            );
+        }
+    };
+    match app
+        .lambda
+        .code
+        .blobs
+        .get(&digest, &app.admission.code_memory)
+        .await
+    {
+        // The response takes over the memory (`sending`).
+        Ok((content, _memory)) => {
+            let mut response = Response::new(content);
+            *response.status_mut() = StatusCode::OK;
+            response
+                .headers_mut()
+                .insert(CONTENT_TYPE, HeaderValue::from_static("application/zip"));
+            response
+        }
+        Err(error) => encode_error(&api_error(error), request_id),
+    }
+}

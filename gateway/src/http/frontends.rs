@@ -1,0 +1,169 @@
+//! Requests to endpoints that a service serves itself, such as those of APIs. The service checks
+//! the caller. The gateway reads the body within its limits and counts the request.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use hearth_aws_protocol::sigv4;
+use hearth_core::ids::AccountId;
+use hearth_kit::{Caller, Context, RequestInfo, Service, StreamedInvocation};
+use http::header::{AUTHORIZATION, CONNECTION, EXPECT, HeaderValue};
+use http::request::Parts;
+use http::{HeaderMap, Request, Response, StatusCode, Version};
+use hyper::body::Incoming;
+use tracing::error;
+
+use super::audit::AuditRecord;
+use super::body::{self, BodyLimits};
+use super::handler::{Client, HandledResponse, ResponseBody, full};
+use super::url::without_forbidden_body;
+use super::{domains, invoke, origin, sockets, url};
+use crate::app::App;
+use crate::platform;
+
+/// Finds the service and account that own the request's endpoint. A request signed for another
+/// service is never treated as an API request, whatever domains accounts have.
+pub(super) fn find_service<'a>(
+    app: &'a App,
+    parts: &mut Parts,
+) -> Option<(&'a Arc<Service>, AccountId)> {
+    if is_invocation(parts) {
+        return None;
+    }
+    let found = domains::route(app, parts)?;
+    let signed = sigv4::claimed_service(parts);
+    signed
+        .is_none_or(|service| service == "execute-api")
+        .then_some(found)
+}
+
+/// Whether a request is a signed one for Lambda, as most are. This is known without checking the
+/// domains of all accounts.
+fn is_invocation(parts: &Parts) -> bool {
+    let signed = parts.headers.get(AUTHORIZATION);
+    let signed = signed.and_then(|value| value.to_str().ok());
+    // The paths of Lambda's API start with a date.
+    parts.uri.path().starts_with("/20")
+        && signed.is_some_and(|value| value.contains("/lambda/aws4_request"))
+}
+
+/// Whether the connection of a request stays open, and AWS tells the client so. HTTP/2 has no such
+/// header.
+pub(super) fn stays_open(parts: &Parts) -> bool {
+    let request = parts.headers.get(CONNECTION);
+    parts.version == Version::HTTP_11 && request.is_none_or(|value| value == "keep-alive")
+}
+
+/// Marks a response as keep-alive.
+pub(super) fn set_keep_alive(headers: &mut HeaderMap) {
+    let stay = HeaderValue::from_static("keep-alive");
+    headers.entry(CONNECTION).or_insert(stay);
+}
+
+/// Streams the response body from a function, if the service asks for that.
+async fn streamed(app: &Arc<App>, cx: &Context, response: Response<Bytes>) -> HandledResponse {
+    let (mut parts, body) = response.into_parts();
+    let Some(streamed) = parts.extensions.remove::<StreamedInvocation>() else {
+        return answered(Response::from_parts(parts, full(body)));
+    };
+    let call = app.streamed_call(cx, streamed).await;
+    let written = match call {
+        Ok(call) => url::streamed(app, call).await.ok().flatten(),
+        Err(_) => None,
+    };
+    let Some(mut response) = written else {
+        return refused(StatusCode::BAD_GATEWAY, "Internal server error", false);
+    };
+    for (name, value) in &parts.headers {
+        response.headers_mut().entry(name).or_insert(value.clone());
+    }
+    answered(response)
+}
+
+fn answered(response: Response<ResponseBody>) -> HandledResponse {
+    HandledResponse {
+        response,
+        must_close: false,
+    }
+}
+
+/// Handles one request.
+pub(super) async fn handle(
+    app: &Arc<App>,
+    service: &Service,
+    owner: AccountId,
+    client: Client<'_>,
+    request: Request<Incoming>,
+    request_id: &str,
+    seen: &mut AuditRecord,
+) -> HandledResponse {
+    let (mut parts, mut body) = request.into_parts();
+    let (version, method) = (parts.version, parts.method.clone());
+    let stays = stays_open(&parts);
+    let Some(front) = service.front() else {
+        return refused(StatusCode::NOT_FOUND, "Not Found", false);
+    };
+    (seen.service, seen.operation) = (service.model.name, Some(front.name));
+    let asks_first = parts.headers.contains_key(EXPECT);
+    let limits = BodyLimits {
+        max_bytes: front.body_max_bytes,
+        idle: app.options.body_idle_timeout.0,
+        total: app.options.body_timeout.0,
+    };
+    let sent = match body::read(&mut body, limits, client.memory).await {
+        Ok(sent) => sent,
+        Err(error) => {
+            let is_read = error.has_unread_body(asks_first) && body::drain(&mut body).await;
+            let status = error.into_api_error(String::new()).status();
+            return refused(status, "Request Too Long", !is_read);
+        }
+    };
+    if domains::is_query_call(app, &parts, &sent) {
+        return refused(StatusCode::FORBIDDEN, "Forbidden", false);
+    }
+    let asked = RequestInfo {
+        id: request_id.to_owned(),
+        origin: origin::request_origin(&parts),
+        trace_id: invoke::trace(&parts.headers).id.to_owned(),
+    };
+    let mut owner = Caller::anonymous(owner);
+    owner.source = Some(client.ip);
+    let cx = platform::context(app, &owner, asked);
+    let opening = sockets::WebSocketHandshake::from_request(&mut parts);
+    let serving = AssertUnwindSafe((front.serve)(&cx, Request::from_parts(parts, sent)));
+    match serving.catch_unwind().await {
+        Ok(response) => {
+            let opened = sockets::upgrade_if_accepted(app, &cx, opening, response);
+            let mut handled = streamed(app, &cx, opened).await;
+            handled.response = without_forbidden_body((version, &method), handled.response);
+            if stays {
+                set_keep_alive(handled.response.headers_mut());
+            }
+            handled
+        }
+        Err(_) => {
+            error!(service = service.model.name, "a front panicked");
+            refused(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                "Internal server error",
+                false,
+            )
+        }
+    }
+}
+
+fn refused(status: StatusCode, message: &str, must_close: bool) -> HandledResponse {
+    let body = serde_json::json!({ "message": message }).to_string();
+    let mut response = Response::new(full(Bytes::from(body)));
+    *response.status_mut() = status;
+    let json = HeaderValue::from_static("application/json");
+    response
+        .headers_mut()
+        .insert(http::header::CONTENT_TYPE, json);
+    HandledResponse {
+        response,
+        must_close,
+    }
+}

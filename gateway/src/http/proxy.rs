@@ -1,0 +1,402 @@
+//! Forwards requests to external servers: verify the signature, authorize, and re-sign. Bodies to
+//! and from S3 are streamed. The rules are in `crate::proxy`.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context as Polled, Poll, ready};
+
+use bytes::Bytes;
+use hearth_aws_client::{Body, Service};
+use hearth_aws_protocol::ApiError;
+use hearth_aws_protocol::other_service::OtherService;
+use hearth_aws_protocol::sigv4::{CONTENT_SHA256, ChunkDecoder, StreamedBody, UNSIGNED_PAYLOAD};
+use hearth_kit::{BodyLimit, Context, RequestInfo};
+use http::header::{
+    ACCESS_CONTROL_REQUEST_METHOD, CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, EXPECT,
+    HeaderName, HeaderValue, TRANSFER_ENCODING,
+};
+use http::request::Parts;
+use http::{Method, Request, Response};
+use http_body_util::Either;
+use hyper::body::{Body as _, Frame, Incoming};
+
+use super::audit::AuditRecord;
+use super::handler::{Client, HandledResponse, full};
+use super::invoke::trace;
+use super::public::form::{self, FormRequest};
+use super::public::{self, AnonymousClient, website};
+use super::signed::{self, SignedRequestRejection};
+use super::{body, origin};
+use crate::app::App;
+use crate::buckets::{self, AuthorizedAddress};
+use crate::proxy::website::PageRequest;
+use crate::proxy::{json, s3};
+use crate::{platform, proxy};
+
+/// The largest body of a request with JSON. `BatchWriteItem` has up to 16 MB.
+const JSON_MAX_BYTES: usize = 17 << 20;
+/// The length of a chunked body without its framing.
+const DECODED_LENGTH: HeaderName = HeaderName::from_static("x-amz-decoded-content-length");
+/// The names of the checksums after the last chunk, which are not forwarded.
+const TRAILER: HeaderName = HeaderName::from_static("x-amz-trailer");
+
+/// The external server that a request is for.
+#[derive(Debug)]
+pub(super) struct ProxyTarget {
+    /// The name in credential scopes.
+    name: &'static str,
+    service: Service,
+    /// The format of errors.
+    protocol: OtherService,
+}
+
+/// Returns the external server for a signed request.
+///
+/// # Errors
+/// Returns `protocol` if the operator configured no server for the service.
+pub(super) fn find_target(
+    app: &App,
+    parts: &Parts,
+    protocol: OtherService,
+) -> Result<ProxyTarget, OtherService> {
+    let services = &app.lambda.events.services;
+    match proxy::of(parts).filter(|(_, service)| services.has(*service)) {
+        Some((name, service)) => Ok(ProxyTarget {
+            name,
+            service,
+            protocol,
+        }),
+        None => Err(protocol),
+    }
+}
+
+/// Returns S3 if a request without a signature names a bucket, by its host or its path.
+pub(super) fn find_unsigned_s3(app: &App, parts: &Parts) -> Option<ProxyTarget> {
+    let is_s3 = public::is_unsigned(parts)
+        && app.lambda.events.services.has(Service::S3)
+        && address(app, parts).is_ok_and(|address| public::is_bucket_name(&address.bucket));
+    is_s3.then(|| ProxyTarget {
+        name: "s3",
+        service: Service::S3,
+        protocol: OtherService::s3(),
+    })
+}
+
+fn address(app: &App, parts: &Parts) -> Result<s3::S3Target, ApiError> {
+    let origin = origin::request_origin(parts);
+    let host = origin.split_once("://").map_or("", |(_, host)| host);
+    let advertised = app.options.advertise.split(':').next().unwrap_or_default();
+    s3::S3Target::from_request(
+        parts,
+        host,
+        &["localhost", app.options.url_domain.as_str(), advertised],
+    )
+}
+
+/// Serves a request to a website or an upload form. Returns `None` for all other requests.
+async fn browser_request(
+    app: &Arc<App>,
+    client: Client<'_>,
+    head: &Parts,
+    body: &mut Incoming,
+    asked: &RequestInfo,
+    seen: &mut AuditRecord,
+) -> Option<Response<Body>> {
+    let address = address(app, head)
+        .ok()
+        .filter(|_| public::is_unsigned(head))?;
+    let bucket = &address.bucket;
+    if website::is_host(&asked.origin) && head.method != Method::OPTIONS {
+        seen.operation = Some("Website");
+        let client = AnonymousClient {
+            source: client.ip,
+            head,
+            bucket,
+        };
+        let cx = client.context(app, asked.clone()).await;
+        let request = PageRequest {
+            origin: &asked.origin,
+            key: &address.key,
+        };
+        return Some(website::serve(app, cx, request, &address, head).await);
+    }
+    let boundary = form::boundary(head).filter(|_| address.key.is_empty())?;
+    seen.operation = Some("PostObject");
+    let request = FormRequest {
+        app,
+        client,
+        head,
+        bucket,
+        asked: asked.clone(),
+    };
+    let response = request.upload(boundary, body, seen).await;
+    let mut response = response.unwrap_or_else(|error| {
+        OtherService::s3()
+            .error_response(&error, &asked.id)
+            .map(Body::from)
+    });
+    response
+        .headers_mut()
+        .extend(request.cors_headers().await.unwrap_or_default());
+    Some(response)
+}
+
+/// Handles one request.
+pub(super) async fn handle(
+    app: &Arc<App>,
+    target: ProxyTarget,
+    client: Client<'_>,
+    parts: Parts,
+    mut body: Incoming,
+    request_id: &str,
+    seen: &mut AuditRecord,
+) -> HandledResponse {
+    let ProxyTarget {
+        name,
+        service,
+        protocol,
+    } = target;
+    (seen.service, seen.operation) = (name, Some("PassedOn"));
+    let passed = if service == Service::S3 {
+        forward_s3_request(app, client, parts, body, request_id, seen).await
+    } else {
+        match signed::read(
+            app,
+            name,
+            client,
+            BodyLimit::new(JSON_MAX_BYTES),
+            &parts,
+            &mut body,
+        )
+        .await
+        {
+            Ok((caller, sent)) => {
+                seen.set_caller(&caller);
+                let cx = platform::context(app, &caller, RequestInfo::default());
+                let reply = json::send(app, &cx, service, parts, sent).await;
+                reply.map_err(|error| refused(error, false))
+            }
+            Err(refused) => Err(refused),
+        }
+    };
+    match passed {
+        Ok(response) => HandledResponse {
+            response: response.map(|body| Either::Right(tonic::body::Body::new(body))),
+            must_close: false,
+        },
+        Err(SignedRequestRejection { error, must_close }) => HandledResponse {
+            response: protocol.error_response(&error, request_id).map(full),
+            must_close,
+        },
+    }
+}
+
+fn refused(error: ApiError, must_close: bool) -> SignedRequestRejection {
+    SignedRequestRejection { error, must_close }
+}
+
+/// Forwards a request to S3 while its body arrives.
+async fn forward_s3_request(
+    app: &Arc<App>,
+    client: Client<'_>,
+    mut parts: Parts,
+    mut body: Incoming,
+    request_id: &str,
+    seen: &mut AuditRecord,
+) -> Result<Response<Body>, SignedRequestRejection> {
+    let asks_first = parts.headers.contains_key(EXPECT);
+    // This is how a browser asks whether a page may send a request. It cannot sign the preflight.
+    let is_preflight = parts.method == Method::OPTIONS
+        && parts.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
+        && body.is_end_stream();
+    let asked = RequestInfo {
+        id: request_id.to_owned(),
+        origin: origin::request_origin(&parts),
+        trace_id: trace(&parts.headers).id.to_owned(),
+    };
+    if let Some(mut response) = Box::pin(browser_request(
+        app, client, &parts, &mut body, &asked, seen,
+    ))
+    .await
+    {
+        if !body::drain(&mut body).await {
+            response
+                .headers_mut()
+                .insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        return Ok(response);
+    }
+    let prepared = prepare(app, client, is_preflight, &mut parts, asked, seen).await;
+    let (streamed, authorized) = match prepared {
+        Ok(prepared) => prepared,
+        Err(error) => {
+            let is_read = !asks_first && body::drain(&mut body).await;
+            return Err(refused(error, !is_read));
+        }
+    };
+    let chunks = match streamed {
+        StreamedBody::Plain(declared) => {
+            declare_digest(&mut parts, &declared);
+            None
+        }
+        StreamedBody::Chunked(chunks) => {
+            unframe(&mut parts);
+            Some(chunks)
+        }
+    };
+    let is_read = Arc::new(AtomicBool::new(false));
+    let passed = ForwardedBody {
+        body,
+        chunks,
+        rest: Bytes::new(),
+        is_read: Arc::clone(&is_read),
+    };
+    let request = Request::from_parts(parts, Body::wrap(passed));
+    let reply = match authorized {
+        Some((cx, address)) => Box::pin(buckets::send(app, &cx, &address, request)).await,
+        None => proxy::forward(app, Service::S3, request).await,
+    };
+    reply.map_err(|error| refused(error, !is_read.load(Ordering::Relaxed)))
+}
+
+/// Checks the caller and the permissions, and rewrites the URL for the server. A browser's
+/// preflight request has no caller.
+async fn prepare(
+    app: &Arc<App>,
+    client: Client<'_>,
+    is_preflight: bool,
+    parts: &mut Parts,
+    request: RequestInfo,
+    seen: &mut AuditRecord,
+) -> Result<(StreamedBody, Option<(Context, AuthorizedAddress)>), ApiError> {
+    let mut address = address(app, parts)?;
+    if is_preflight {
+        address.canonicalize(parts)?;
+        return Ok((StreamedBody::Plain(UNSIGNED_PAYLOAD.to_owned()), None));
+    }
+    if public::is_unsigned(parts) {
+        let client = AnonymousClient {
+            source: client.ip,
+            head: parts,
+            bucket: &address.bucket,
+        };
+        let cx = client.context(app, request).await?;
+        let address = buckets::authorize(app, &cx, address, parts).await?;
+        return Ok((
+            StreamedBody::Plain(UNSIGNED_PAYLOAD.to_owned()),
+            Some((cx, address)),
+        ));
+    }
+    let old = app
+        .auth
+        .verify_presigned(parts, &address.sent_path, app.unix_ms());
+    let claimed = old.unwrap_or_else(|| app.auth.begin("s3", parts, app.unix_ms()))?;
+    let (mut caller, streamed) = claimed.streamed(parts)?;
+    caller.source = Some(client.ip);
+    seen.set_caller(&caller);
+    let cx = platform::context(app, &caller, request);
+    let address = buckets::authorize(app, &cx, address, parts).await?;
+    Ok((streamed, Some((cx, address))))
+}
+
+/// Declares the digest of the body.
+fn declare_digest(parts: &mut Parts, digest: &str) {
+    if let Ok(value) = HeaderValue::from_str(digest) {
+        parts.headers.insert(CONTENT_SHA256, value);
+    }
+}
+
+/// Rewrites the head of a request whose chunked encoding is being removed.
+fn unframe(parts: &mut Parts) {
+    declare_digest(parts, UNSIGNED_PAYLOAD);
+    let headers = &mut parts.headers;
+    headers.remove(TRAILER);
+    headers.remove(TRANSFER_ENCODING);
+    headers.remove(CONTENT_LENGTH);
+    if let Some(length) = headers.remove(DECODED_LENGTH) {
+        headers.insert(CONTENT_LENGTH, length);
+    }
+    let encoding = headers.remove(CONTENT_ENCODING);
+    let encoding = encoding.as_ref().and_then(|value| value.to_str().ok());
+    let others: Vec<&str> = encoding
+        .into_iter()
+        .flat_map(|value| value.split(','))
+        .map(str::trim)
+        .filter(|one| !one.is_empty() && *one != "aws-chunked")
+        .collect();
+    if let Ok(value) = HeaderValue::from_str(&others.join(","))
+        && !others.is_empty()
+    {
+        headers.insert(CONTENT_ENCODING, value);
+    }
+}
+
+/// A body being forwarded from the client to the external server.
+struct ForwardedBody {
+    body: Incoming,
+    chunks: Option<Box<ChunkDecoder>>,
+    /// Bytes of the last frame that are not read yet.
+    rest: Bytes,
+    is_read: Arc<AtomicBool>,
+}
+
+/// The reason why a body ends early. The external server must not store a partial object.
+#[derive(Debug, thiserror::Error)]
+enum ForwardError {
+    #[error("the client's connection ended")]
+    Client(#[source] hyper::Error),
+    #[error("the body's chunks are broken")]
+    Chunks(#[source] ApiError),
+    #[error("the body ended before its last chunk")]
+    Cut,
+}
+
+impl hyper::body::Body for ForwardedBody {
+    type Data = Bytes;
+    type Error = ForwardError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Polled<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, ForwardError>>> {
+        let this = &mut *self;
+        loop {
+            if let Some(chunks) = &mut this.chunks {
+                match chunks.next(&mut this.rest) {
+                    Ok(Some(content)) => return Poll::Ready(Some(Ok(Frame::data(content)))),
+                    Ok(None) => {}
+                    Err(error) => return Poll::Ready(Some(Err(ForwardError::Chunks(error)))),
+                }
+            }
+            let frame = ready!(Pin::new(&mut this.body).poll_frame(cx));
+            let Some(frame) = frame.transpose().map_err(ForwardError::Client)? else {
+                this.is_read.store(true, Ordering::Relaxed);
+                let is_cut = this
+                    .chunks
+                    .as_ref()
+                    .is_some_and(|chunks| !chunks.is_complete());
+                return Poll::Ready(is_cut.then_some(Err(ForwardError::Cut)));
+            };
+            // HTTP trailers are not part of the object.
+            let Ok(data) = frame.into_data() else {
+                continue;
+            };
+            match this.chunks {
+                Some(_) => this.rest = data,
+                None => return Poll::Ready(Some(Ok(Frame::data(data)))),
+            }
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.chunks.is_none() && self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> hyper::body::SizeHint {
+        match self.chunks {
+            Some(_) => hyper::body::SizeHint::default(),
+            None => self.body.size_hint(),
+        }
+    }
+}

@@ -1,0 +1,362 @@
+//! The path of a request through the gateway, as a tower stack. [`stack`] has the layers in the
+//! order in which a request meets them, and so has this file.
+
+use std::convert::Infallible;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use hearth_aws_protocol::other_service::OtherService;
+use hearth_aws_protocol::protocol::rest_json::encode_error;
+use hearth_lambda::errors::too_busy;
+use hearth_routing::Budget;
+use http::header::{CONNECTION, CONTENT_TYPE, EXPECT, HeaderValue, ORIGIN};
+use http::request::Parts;
+use http::{Request, Response, Uri, Version};
+use hyper::body::Incoming;
+use tonic::service::Routes;
+use tower::layer::{LayerFn, layer_fn};
+use tower::{Service, ServiceBuilder, ServiceExt as _};
+use tracing::field::Empty;
+use tracing::{Instrument as _, debug_span, info_span};
+
+use super::audit::{AuditLine, is_unaudited};
+use super::exchanges::Exchange;
+use super::handler::{Client, HandledResponse, full};
+use super::router::{self, Destination};
+use super::sending::OutgoingBody;
+use super::tracked::TrackedRequest;
+use super::{body, code, cors, frontends, grpc, proxy, s3_events, services, trace, url};
+use crate::app::App;
+
+/// The approximate memory that a request uses in addition to its bytes, until its response is
+/// written.
+pub(super) const REQUEST_BYTES: usize = 4 << 10;
+
+/// Returns the service that handles all requests. It has no state, so each request can have its own.
+pub(super) fn stack() -> impl Next<ClientRequest, Response<OutgoingBody>> {
+    ServiceBuilder::new()
+        .layer(middleware(serve_grpc))
+        .map_request(route)
+        .layer(middleware(admit))
+        .layer(middleware(close_connection))
+        .layer(middleware(instrument))
+        .layer(middleware(allow_browsers))
+        .service_fn(dispatch)
+}
+
+/// The state that the requests of a connection share.
+#[derive(Debug)]
+pub(super) struct Connection {
+    pub(super) app: Arc<App>,
+    pub(super) grpc: Routes,
+    pub(super) peer: IpAddr,
+}
+
+/// A request as it arrives, with an unread body.
+#[derive(Debug)]
+pub(super) struct ClientRequest {
+    pub(super) connection: Arc<Connection>,
+    pub(super) http: Request<Incoming>,
+    pub(super) exchange: Exchange,
+}
+
+/// A request with a known destination. It is boxed, so that the layers' futures stay small.
+#[derive(Debug)]
+struct RoutedRequest {
+    connection: Arc<Connection>,
+    /// The id that all responses contain.
+    id: String,
+    parts: Parts,
+    body: Incoming,
+    destination: Destination,
+    /// The memory that the connection may use for requests of this kind.
+    memory: Arc<Budget>,
+}
+
+/// A routed request that still needs its share of the limits.
+struct PendingRequest {
+    request: Box<RoutedRequest>,
+    exchange: Exchange,
+}
+
+/// Serves gRPC calls, which have their own authentication, limits and error format. A function URL
+/// accepts any content type.
+async fn serve_grpc(
+    request: ClientRequest,
+    next: impl Next<ClientRequest, Response<OutgoingBody>>,
+) -> Response<OutgoingBody> {
+    let (uri, headers) = (request.http.uri(), request.http.headers());
+    let is_grpc = headers
+        .get(CONTENT_TYPE)
+        .is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
+    if is_grpc && url::target(&request.connection.app, uri, headers).is_none() {
+        return Box::pin(grpc::serve(request)).await;
+    }
+    next.run(request).await
+}
+
+/// Finds the destination, and gives the request its id and its trace id.
+fn route(request: ClientRequest) -> PendingRequest {
+    let ClientRequest {
+        connection,
+        http,
+        exchange,
+    } = request;
+    let app = &connection.app;
+    let id = app.seams.random.uuid();
+    let (mut parts, body) = http.into_parts();
+    let destination = router::route(app, &mut parts);
+    trace::ensure_trace_id(&mut parts.headers, &app.seams);
+    let memory = Arc::clone(match &destination {
+        // This memory holds the bodies from anonymous clients, and the responses that they do not read.
+        Destination::FunctionUrl(target) if url::is_public(app, target) => {
+            exchange.unauthenticated()
+        }
+        // A frontend authenticates its clients after the body is read.
+        Destination::Frontend(..) => exchange.unauthenticated(),
+        Destination::CodeDownload => &app.admission.code_memory,
+        _ => exchange.memory(),
+    });
+    let request = Box::new(RoutedRequest {
+        connection,
+        id,
+        parts,
+        body,
+        destination,
+        memory,
+    });
+    PendingRequest { request, exchange }
+}
+
+/// Applies the limits on requests in flight and on their memory, before a body is read. The response
+/// keeps its memory and counts as in flight until it is written.
+async fn admit(
+    pending: PendingRequest,
+    next: impl Next<Box<RoutedRequest>, HandledResponse>,
+) -> Response<OutgoingBody> {
+    let PendingRequest {
+        request,
+        mut exchange,
+    } = pending;
+    let admission = &request.connection.app.admission;
+    exchange.count(&admission.metrics.in_flight);
+    let memory = Arc::clone(&request.memory);
+    let (Some(_slot), Some(share)) = (admission.requests.take(1), memory.take(REQUEST_BYTES))
+    else {
+        admission.metrics.shed.inc();
+        let rejection = encode_error(&too_busy(), &request.id);
+        return rejection.map(|body| OutgoingBody::new(full(body), exchange, None, &memory));
+    };
+    let response = next.run(request).await.response;
+    response.map(|body| OutgoingBody::new(body, exchange, Some(share), &memory))
+}
+
+/// Closes an HTTP/1 connection after the response, if a part of the body is unread or the gateway
+/// is draining.
+async fn close_connection(
+    request: Box<RoutedRequest>,
+    next: impl Next<Box<RoutedRequest>, HandledResponse>,
+) -> HandledResponse {
+    let (connection, version) = (Arc::clone(&request.connection), request.parts.version);
+    let mut handled = next.run(request).await;
+    let must_close = handled.must_close || connection.app.admission.drain.is_draining();
+    if must_close && version < Version::HTTP_2 && !handled.response.status().is_informational() {
+        let headers = handled.response.headers_mut();
+        headers.insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    handled
+}
+
+/// Runs the request in its span, which identifies its log lines and traces. The span of an
+/// invocation has the level DEBUG, as its phases do. At a higher level, a log would create it for
+/// each invocation and show no line with it.
+fn instrument(
+    request: Box<RoutedRequest>,
+    next: impl Next<Box<RoutedRequest>, HandledResponse>,
+) -> impl Future<Output = HandledResponse> + Send {
+    let is_invocation = match &request.destination {
+        Destination::FunctionUrl(_) => false,
+        Destination::Frontend(service, _) => service
+            .front()
+            .is_some_and(|frontend| is_unaudited(frontend.name)),
+        _ => is_invocation(&request.parts.uri),
+    };
+    let request_id = request.id.as_str();
+    let span = if is_invocation {
+        debug_span!("request", request_id, operation = Empty)
+    } else {
+        info_span!("request", request_id, operation = Empty)
+    };
+    let parent = request.parts.headers.get(trace::TRACEPARENT);
+    if let Some(parent) = parent.and_then(|value| value.to_str().ok()) {
+        hearth_node::telemetry::set_parent(&span, parent);
+    }
+    next.run(request).instrument(span)
+}
+
+/// Whether a request to AWS's API is an invocation, by its path alone.
+fn is_invocation(uri: &Uri) -> bool {
+    uri.path().ends_with("/invocations")
+}
+
+/// Lets web pages read the responses of Lambda's API.
+async fn allow_browsers(
+    request: Box<RoutedRequest>,
+    next: impl Next<Box<RoutedRequest>, HandledResponse>,
+) -> HandledResponse {
+    let is_allowed = request.parts.headers.contains_key(ORIGIN)
+        && matches!(&request.destination, Destination::Service(service, _) if service.model.name == "lambda");
+    let mut handled = next.run(request).await;
+    if is_allowed {
+        cors::add_cors_headers(handled.response.headers_mut());
+    }
+    handled
+}
+
+/// Runs the destination's handler, which authenticates the client and reads the body. The request
+/// is recorded in the metrics and the audit log, even if the client disconnects.
+///
+/// Only the handler of services is not boxed, because it serves invocations. The state of the others
+/// would enlarge the future of each invocation.
+async fn dispatch(request: Box<RoutedRequest>) -> Result<HandledResponse, Infallible> {
+    let RoutedRequest {
+        connection,
+        id,
+        parts,
+        mut body,
+        destination,
+        memory,
+    } = *request;
+    let (app, ip) = (&connection.app, connection.peer);
+    let client = Client {
+        ip,
+        memory: &memory,
+    };
+    let mut tracked = TrackedRequest::begin(app, AuditLine::new(id, Some(ip)));
+    let (id, audit) = (tracked.line.request_id.as_str(), &mut tracked.line.seen);
+    let handled = match destination {
+        Destination::FunctionUrl(target) => {
+            let request = Request::from_parts(parts, body);
+            Box::pin(url::handle(app, target, client, request, id, audit)).await
+        }
+        Destination::Frontend(service, owner) => {
+            let request = Request::from_parts(parts, body);
+            Box::pin(frontends::handle(
+                app, &service, owner, client, request, id, audit,
+            ))
+            .await
+        }
+        Destination::CodeDownload => {
+            audit.service = "code";
+            HandledResponse::complete(Box::pin(code::download(app, &parts, id)).await)
+        }
+        Destination::S3Events => {
+            (audit.service, audit.operation) = ("s3", Some("Report"));
+            Box::pin(s3_events::handle(app, client, &parts, &mut body, id)).await
+        }
+        Destination::Discovery(document) => {
+            audit.service = "discovery";
+            HandledResponse::complete(document)
+        }
+        Destination::Preflight(response) => {
+            (audit.service, audit.operation) = ("lambda", Some("Preflight"));
+            HandledResponse::complete(response)
+        }
+        Destination::Service(service, source) => {
+            let request = Request::from_parts(parts, body);
+            services::handle(app, &service, source, client, request, id, audit).await
+        }
+        Destination::Proxy(target) => {
+            Box::pin(proxy::handle(app, target, client, parts, body, id, audit)).await
+        }
+        Destination::UnknownService(service) => {
+            audit.service = "other";
+            Box::pin(reject_unknown_service(app, &service, &parts, &mut body, id)).await
+        }
+    };
+    tracked.line.status = handled.response.status().as_u16();
+    Ok(handled)
+}
+
+/// Rejects a request to a service that Hearth does not have, in that service's protocol.
+async fn reject_unknown_service(
+    app: &App,
+    service: &OtherService,
+    parts: &Parts,
+    body: &mut Incoming,
+    request_id: &str,
+) -> HandledResponse {
+    let response = service.refusal(app.auth.services(), request_id);
+    let is_read = !parts.headers.contains_key(EXPECT) && body::drain(body).await;
+    HandledResponse {
+        response: response.map(full),
+        must_close: !is_read,
+    }
+}
+
+/// The rest of the stack below a layer. Errors are responses, so it cannot fail.
+pub(super) trait Next<Req, Res>:
+    Service<Req, Response = Res, Error = Infallible, Future: Send> + Clone + Send + Sized
+{
+    /// Returns the response to a request.
+    fn run(self, request: Req) -> impl Future<Output = Res> + Send
+    where
+        Req: Send,
+    {
+        self.oneshot(request).map(|Ok(response)| response)
+    }
+}
+
+impl<S, Req, Res> Next<Req, Res> for S where
+    S: Service<Req, Response = Res, Error = Infallible, Future: Send> + Clone + Send
+{
+}
+
+/// Turns an asynchronous function of a request and the rest of the stack into a layer.
+fn middleware<F: Copy, S>(function: F) -> LayerFn<impl Fn(S) -> Middleware<F, S>> {
+    layer_fn(move |next| Middleware { function, next })
+}
+
+#[derive(Clone)]
+struct Middleware<F, S> {
+    function: F,
+    next: S,
+}
+
+impl<F, S, Req, Fut> Service<Req> for Middleware<F, S>
+where
+    F: Fn(Req, S) -> Fut,
+    S: Clone,
+    Fut: Future,
+{
+    type Response = Fut::Output;
+    type Error = Infallible;
+    type Future = futures::future::NeverError<Fut>;
+
+    fn poll_ready(
+        &mut self,
+        _: &mut std::task::Context<'_>,
+    ) -> std::task::Poll<Result<(), Infallible>> {
+        std::task::Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Req) -> Self::Future {
+        (self.function)(request, self.next.clone()).never_error()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The check by path must agree with the table of the API.
+    #[test]
+    fn invocations_are_recognized_by_their_path() {
+        for operation in hearth_lambda::MODEL.operations {
+            let path = operation.uri.replace(['{', '}', '+'], "");
+            let uri: Uri = path.parse().unwrap();
+            assert_eq!(is_invocation(&uri), operation.name == "Invoke", "{uri}");
+        }
+    }
+}

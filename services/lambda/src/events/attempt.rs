@@ -1,0 +1,117 @@
+//! One attempt of an event: decide whether to run it, run it, and decide what happens to it next.
+//! The rules are in `crate::events::retry`.
+
+use std::sync::OnceLock;
+
+use hearth_core::events::Event;
+use hearth_core::ids::UnixMs;
+use hearth_core::messages::{MessageChange, MessageStep};
+use hearth_core::name::FunctionRef;
+use hearth_routing::InvokeOutcome;
+use tracing::debug;
+
+use super::EventRunner;
+use super::log::LeasedEvent;
+use super::log_time::LogTime;
+use super::notify::{self, EventCompletion};
+use super::run::{ResolvedFunction, RunParams, find, run};
+use super::run_slots::RunSlot;
+use crate::events::retry::{EventDecision, RetryRules, after_attempt, before_attempt};
+
+/// Runs an event that this gateway has leased. If this completes the event, the function's
+/// destinations are notified. The event's run slot is released when the function has responded.
+/// From then on `decided` contains the decision about the event.
+pub(super) async fn attempt(
+    events: &EventRunner,
+    event: LeasedEvent,
+    time: LogTime,
+    mut run_slot: RunSlot,
+    decided: &OnceLock<EventDecision>,
+) -> MessageChange {
+    let entry = &event.entry;
+    let found = find(events, &function(entry)).await;
+    let rules = match &found {
+        Ok(found) => {
+            let members = found.record.event_invoke(entry.details.qualifier.as_ref());
+            RetryRules::from_config(members, events.options.retry_base_delay.as_millis())
+        }
+        Err(_) => RetryRules::UNKNOWN,
+    };
+    let (end, outcome) =
+        match before_attempt(&entry.progress, &rules, time.at(events.functions.now())) {
+            Some(decision) => {
+                // This event does not run, so another event may have its run slot.
+                run_slot.end(None);
+                return settle(events, event, found.ok(), decision, None).await;
+            }
+            None => match &found {
+                Ok(found) => run(events, run_of(&event), found).await,
+                Err(end) => (*end, None),
+            },
+        };
+    run_slot.end(Some(end));
+    let [.., high, low] = events.functions.seams.random.u64().to_be_bytes();
+    let jitter = u16::from_be_bytes([high, low]);
+    let now = time.at(events.functions.now());
+    let decision = after_attempt(end, &entry.progress, &rules, now, jitter);
+    if outcome.is_some() {
+        let _ = decided.set(decision);
+    }
+    debug!(
+        request_id = entry.request_id,
+        ?end,
+        ?decision,
+        "an attempt of an event ended"
+    );
+    let mut change = settle(events, event, found.ok(), decision, outcome).await;
+    if let MessageStep::Return { reason, .. } = &mut change.step {
+        *reason = Some(end.as_str().to_owned());
+    }
+    change
+}
+
+async fn settle(
+    events: &EventRunner,
+    event: LeasedEvent,
+    found: Option<ResolvedFunction>,
+    decision: EventDecision,
+    outcome: Option<InvokeOutcome>,
+) -> MessageChange {
+    if let (EventDecision::Deliver { condition, .. }, Some(found)) = (decision, found) {
+        let ending = EventCompletion {
+            at: UnixMs(events.functions.unix_ms()),
+            event: &event,
+            condition,
+            mark: found.version.mark,
+            attempts: event
+                .entry
+                .progress
+                .after(decision.burns_attempt())
+                .attempts,
+        };
+        notify::notify_all(events, &found.record, &found.version, &ending, outcome).await;
+    }
+    MessageChange {
+        lease: event.lease,
+        step: decision.step(),
+    }
+}
+
+fn function(entry: &Event) -> FunctionRef {
+    FunctionRef {
+        account: entry.function.account.clone(),
+        name: entry.function.function.clone(),
+        qualifier: entry.details.qualifier.clone(),
+    }
+}
+
+fn run_of(event: &LeasedEvent) -> RunParams {
+    let entry = &event.entry;
+    RunParams {
+        request_id: entry.request_id.clone(),
+        qualifier: entry.details.qualifier.clone(),
+        tenant: entry.details.tenant.clone(),
+        trace_id: entry.details.trace_id.clone(),
+        payload: event.payload.clone(),
+    }
+}

@@ -1,0 +1,411 @@
+//! The dispatcher: it leases due events from the log and runs as many at a time as capacity allows.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::future::join_all;
+use hearth_core::events::FunctionKey;
+use hearth_core::ids::UnixMs;
+use hearth_core::messages::{LeaseId, MessageChange, MessageStep};
+use hearth_node::clock::SharedClock;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, warn};
+
+use super::attempt::attempt;
+use super::log::{self, EventGroup, LeaseQuery, LeasedEvent};
+use super::log_time::LogTime;
+use super::run_slots::{RunSlot, RunSlots};
+use super::settle::{self, ActiveLeases};
+use super::{EventRunner, LEASE};
+use crate::events::adaptive_limit::FreeCapacity;
+use crate::events::retry::{CompletionCondition, EventDecision};
+
+/// The maximum number of events in one lease request to one group.
+const BATCH: usize = 32;
+/// The smaller batch size, used while no events arrive or while some events may have to wait for
+/// their run slots.
+const FEW: usize = 4;
+/// The longest wait for a due event.
+const WAIT: Duration = Duration::from_secs(10);
+/// The shorter wait, used while capacity is low or while some functions' events are being skipped.
+/// Those events may be wanted soon.
+const SHORT_WAIT: Duration = Duration::from_millis(100);
+/// The pause after a failed request to the log, and while this gateway drains.
+const PAUSE: Duration = Duration::from_millis(500);
+/// The memory reserved for one event until its size is known, in KiB.
+const LARGEST_KIB: u32 = 1_024;
+/// The memory for all events that run, in KiB.
+const MEMORY_KIB: usize = 256 * 1_024;
+/// The time for which an event may wait for its run slot while other events need its capacity.
+/// Releasing a lease costs the log two commands, so this time is not shorter.
+const SLOT_WAIT: Duration = Duration::from_secs(1);
+/// The delay before an event that gave up its capacity is due again, in milliseconds.
+const ROOM_MADE_MS: u64 = 10_000;
+/// The maximum number of settlements that wait to be sent.
+const SETTLEMENTS: usize = 1_024;
+/// The time for running attempts to finish when the gateway shuts down.
+const LAST: Duration = Duration::from_secs(4);
+/// The time after that to release the events that are still running, so that other gateways lease
+/// them.
+const GIVING_BACK: Duration = Duration::from_millis(500);
+
+/// The capacity for concurrent attempts.
+#[derive(Debug)]
+struct DispatchCapacity {
+    total: usize,
+    slots: Arc<Semaphore>,
+    memory: Arc<Semaphore>,
+    /// Whether capacity was nearly or fully exhausted when permits were requested.
+    is_short: AtomicBool,
+}
+
+/// The capacity reserved for one attempt.
+#[derive(Debug)]
+struct AttemptPermit {
+    _slot: OwnedSemaphorePermit,
+    memory: OwnedSemaphorePermit,
+}
+
+impl AttemptPermit {
+    /// Releases the memory that the event does not need.
+    fn shrink_to(&mut self, bytes: usize) {
+        let needed = bytes.div_ceil(1_024).max(1);
+        drop(
+            self.memory
+                .split(self.memory.num_permits().saturating_sub(needed)),
+        );
+    }
+}
+
+impl DispatchCapacity {
+    fn new(slots: u32) -> Self {
+        Self {
+            total: slots as usize,
+            slots: Arc::new(Semaphore::new(slots as usize)),
+            memory: Arc::new(Semaphore::new(MEMORY_KIB)),
+            is_short: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns how much capacity is free. `places` are reserved, but have no events yet.
+    fn free_capacity(&self, places: &[AttemptPermit]) -> FreeCapacity {
+        let kib = places.iter().map(|place| place.memory.num_permits());
+        let memory = self.memory.available_permits() + kib.sum::<usize>();
+        let slots = self.slots.available_permits() + places.len();
+        FreeCapacity::from_free(slots, self.total).min(FreeCapacity::from_free(memory, MEMORY_KIB))
+    }
+
+    /// Returns at most `most` permits. Waits for the first one, and takes more if they are
+    /// available.
+    async fn acquire_permits(&self, most: usize) -> Vec<AttemptPermit> {
+        // All permits held at this moment belong to events.
+        let is_short = self.free_capacity(&[]) == FreeCapacity::Last;
+        self.is_short.store(is_short, Relaxed);
+        let slots = Arc::clone(&self.slots).acquire_owned().await;
+        let memory = Arc::clone(&self.memory)
+            .acquire_many_owned(LARGEST_KIB)
+            .await;
+        let mut places = Vec::with_capacity(most);
+        let (mut slot, mut memory) = (slots.ok(), memory.ok());
+        while let (Some(_slot), Some(kib)) = (slot, memory) {
+            places.push(AttemptPermit { _slot, memory: kib });
+            if places.len() == most {
+                break;
+            }
+            slot = Arc::clone(&self.slots).try_acquire_owned().ok();
+            memory = Arc::clone(&self.memory)
+                .try_acquire_many_owned(LARGEST_KIB)
+                .ok();
+        }
+        places
+    }
+
+    /// Returns when an event that waits for its run slot must give up its capacity.
+    async fn wait_until_needed(&self) {
+        loop {
+            tokio::time::sleep(SLOT_WAIT).await;
+            if self.is_short.load(Relaxed) {
+                return;
+            }
+        }
+    }
+}
+
+/// Returns the run slot of an event, or the number of milliseconds after which the event is due
+/// again. The log can skip only a limited number of functions. More functions may be at their
+/// limits, and for a long time. Their waiting events must not use up all capacity.
+async fn run_slot(
+    room: &DispatchCapacity,
+    run_slots: &Arc<RunSlots>,
+    function: &FunctionKey,
+    clock: &SharedClock,
+    stop: &CancellationToken,
+) -> Result<RunSlot, u64> {
+    tokio::select! {
+        biased;
+        () = stop.cancelled() => Err(0),
+        run_slot = run_slots.acquire(function, clock) => Ok(run_slot),
+        () = room.wait_until_needed() => Err(ROOM_MADE_MS),
+    }
+}
+
+/// Dispatches events until `stop`. Each group of the log has its own dispatcher, and all share the
+/// capacity.
+pub(crate) async fn run(events: Arc<EventRunner>, stop: CancellationToken) {
+    let room = Arc::new(DispatchCapacity::new(events.options.max_in_flight));
+    let run_slots = Arc::new(RunSlots::default());
+    let groups = loop {
+        tokio::select! {
+            () = stop.cancelled() => return,
+            groups = log::groups(&events.log) => match groups {
+                Ok(groups) => break groups,
+                Err(error) => debug!(%error, "the groups of the message log are not known yet"),
+            },
+        }
+        tokio::time::sleep(PAUSE).await;
+    };
+    let dispatchers = groups.into_iter().map(|log| {
+        let (room, run_slots) = (Arc::clone(&room), Arc::clone(&run_slots));
+        let running = Arc::default();
+        let dispatcher = Dispatcher {
+            events: Arc::clone(&events),
+            log,
+            running,
+            room,
+            run_slots,
+        };
+        dispatcher.run(stop.clone())
+    });
+    join_all(dispatchers).await;
+}
+
+/// The dispatcher of one group's events.
+struct Dispatcher {
+    events: Arc<EventRunner>,
+    log: Arc<dyn EventGroup>,
+    running: Arc<ActiveLeases>,
+    room: Arc<DispatchCapacity>,
+    run_slots: Arc<RunSlots>,
+}
+
+impl Dispatcher {
+    async fn run(self, stop: CancellationToken) {
+        let (log, running) = (&self.log, &self.running);
+        let (settlements, queue) = mpsc::channel(SETTLEMENTS);
+        let settling = settle::run(Arc::clone(log), Arc::clone(running), queue, stop.clone());
+        // Leases are not renewed after `stop`: the last attempts finish before their leases expire.
+        let clock = self.events.functions.seams.clock.clone();
+        let renewing = settle::renew(Arc::clone(log), Arc::clone(running), clock, stop.clone());
+        tokio::join!(settling, renewing, self.poll(settlements, stop));
+    }
+
+    async fn poll(&self, settlements: mpsc::Sender<MessageChange>, stop: CancellationToken) {
+        let mut attempts = JoinSet::new();
+        let end = CancellationToken::new();
+        let mut most = FEW;
+        loop {
+            // Removes the attempts that have finished.
+            while attempts.try_join_next().is_some() {}
+            let taken = tokio::select! {
+                () = stop.cancelled() => break,
+                taken = self.lease_due_events(most) => taken,
+            };
+            // While no events arrive, each group holds little capacity.
+            most = if taken.len() < most { FEW } else { BATCH };
+            for (event, place) in taken {
+                let attempt = self.attempt(event, place, &settlements, &stop, &end);
+                attempts.spawn(attempt);
+            }
+        }
+        if !finish_within(&mut attempts, LAST).await {
+            let left = attempts.len();
+            debug!(
+                left,
+                "attempts of events are stopped, because the gateway ends"
+            );
+            end.cancel();
+            finish_within(&mut attempts, GIVING_BACK).await;
+        }
+        attempts.shutdown().await;
+    }
+
+    /// Runs the attempt of a leased event, until its settlement is submitted.
+    fn attempt(
+        &self,
+        event: LeasedEvent,
+        place: AttemptPermit,
+        settlements: &mpsc::Sender<MessageChange>,
+        stop: &CancellationToken,
+        end: &CancellationToken,
+    ) -> impl Future<Output = ()> + Send + 'static {
+        let (events, settlements) = (Arc::clone(&self.events), settlements.clone());
+        let (room, run_slots) = (Arc::clone(&self.room), Arc::clone(&self.run_slots));
+        let (stop, end) = (stop.clone(), end.clone());
+        let time = LogTime::from_lease(&event.entry.phase, events.functions.now());
+        let attempting = self
+            .running
+            .start_renewing(event.lease, events.functions.now(), time);
+        async move {
+            let _place = place;
+            let function = &event.entry.function;
+            let run_slot = run_slot(
+                &room,
+                &run_slots,
+                function,
+                &events.functions.seams.clock,
+                &stop,
+            )
+            .await;
+            let (request_id, lease) = (event.entry.request_id.clone(), event.lease);
+            let decided = OnceLock::new();
+            let settlement = match run_slot {
+                Ok(run_slot) if attempting.is_held(events.functions.now()) => tokio::select! {
+                    biased;
+                    settlement = attempt(&events, event, time, run_slot, &decided) => settlement,
+                    () = end.cancelled() => match decided.get() {
+                        Some(decision) => settlement_on_shutdown(&events, &request_id, lease, *decision, time),
+                        None => release_settlement(lease, time.at(events.functions.now())),
+                    },
+                },
+                // The lease expired during the wait, so another dispatcher has the event by now.
+                Ok(_) => return,
+                Err(after_ms) => {
+                    release_settlement(lease, time.at(events.functions.now().plus(after_ms)))
+                }
+            };
+            // The receiver lives longer than the last sender.
+            let _ = settlements.send(settlement).await;
+            attempting.mark_settling();
+        }
+    }
+
+    /// Leases at most `most` due events, and returns each with its permit.
+    async fn lease_due_events(&self, most: usize) -> Vec<(LeasedEvent, AttemptPermit)> {
+        let Self {
+            events,
+            room,
+            run_slots,
+            ..
+        } = self;
+        if events.drain.is_draining() {
+            tokio::time::sleep(PAUSE).await;
+            return Vec::new();
+        }
+        let most = if run_slots.are_limited() { FEW } else { most };
+        let places = room.acquire_permits(most).await;
+        let skip =
+            run_slots.saturated_functions(room.free_capacity(&places), events.functions.now());
+        // Other groups may have events for these permits.
+        let is_wanted_elsewhere = !skip.is_empty() || room.is_short.load(Relaxed);
+        let want = LeaseQuery {
+            count: u32::try_from(places.len()).unwrap_or(u32::MAX),
+            lease: LEASE,
+            wait: if is_wanted_elsewhere {
+                SHORT_WAIT
+            } else {
+                WAIT
+            },
+            skip,
+        };
+        match self.log.lease(want).await {
+            Ok(leased) => {
+                let taken = leased.into_iter().zip(places).map(|(event, mut place)| {
+                    place.shrink_to(event.payload.len());
+                    (event, place)
+                });
+                taken.collect()
+            }
+            Err(error) => {
+                debug!(%error, "no events could be leased");
+                tokio::time::sleep(PAUSE).await;
+                Vec::new()
+            }
+        }
+    }
+}
+
+/// Whether all attempts finish within this time.
+async fn finish_within(attempts: &mut JoinSet<()>, time: Duration) -> bool {
+    let all = async { while attempts.join_next().await.is_some() {} };
+    tokio::time::timeout(time, all).await.is_ok()
+}
+
+/// Returns the settlement of a decided event if gateway shutdown interrupts its attempt. A
+/// successful event only waits for its destination, and does not run again for that. A failed event
+/// may run again, because its destination must be notified.
+fn settlement_on_shutdown(
+    events: &EventRunner,
+    request_id: &str,
+    lease: LeaseId,
+    decision: EventDecision,
+    time: LogTime,
+) -> MessageChange {
+    let success = CompletionCondition::Success;
+    if !matches!(decision, EventDecision::Deliver { condition, .. } if condition == success) {
+        return release_settlement(lease, time.at(events.functions.now()));
+    }
+    events.metrics.destination_failures.inc();
+    warn!(
+        request_id,
+        "the gateway ended before an event's destinations were notified"
+    );
+    let step = decision.step();
+    MessageChange { lease, step }
+}
+
+/// Returns the settlement of an event that has no function result. The event gave up its capacity,
+/// was waiting when shutdown started, or was still running when the gateway exited.
+fn release_settlement(lease: LeaseId, due: UnixMs) -> MessageChange {
+    let counts = false;
+    let step = MessageStep::Return {
+        due,
+        counts,
+        reason: None,
+    };
+    MessageChange { lease, step }
+}
+
+#[cfg(test)]
+mod tests {
+    use hearth_node::clock::ManualClock;
+
+    use super::*;
+    use crate::events::retry::AttemptOutcome;
+
+    #[tokio::test]
+    async fn places_that_no_event_has_yet_are_free() {
+        let room = DispatchCapacity::new(32);
+        let places = room.acquire_permits(BATCH).await;
+        assert_eq!(places.len(), 32);
+        assert_eq!(room.free_capacity(&places), FreeCapacity::Ample);
+        assert_eq!(room.free_capacity(&[]), FreeCapacity::Last);
+    }
+
+    #[tokio::test]
+    async fn an_event_that_waits_for_its_turn_makes_room_when_there_is_none() {
+        let (room, run_slots) = (DispatchCapacity::new(2), Arc::new(RunSlots::default()));
+        let clock: SharedClock = Arc::new(ManualClock::new(0));
+        let stop = CancellationToken::new();
+        let f = FunctionKey {
+            account: "123456789012".parse().unwrap(),
+            function: "f".parse().unwrap(),
+        };
+        // One event runs, and the function may run no more than one.
+        let _runs = run_slots.acquire(&f, &clock).await;
+        run_slots
+            .acquire(&f, &clock)
+            .await
+            .finish(AttemptOutcome::Throttled);
+        let _taken = room.acquire_permits(BATCH).await;
+        assert!(!room.is_short.load(Relaxed), "all was free");
+        let mut next = Box::pin(room.acquire_permits(BATCH));
+        assert!(futures::poll!(&mut next).is_pending());
+        let waiting = run_slot(&room, &run_slots, &f, &clock, &stop);
+        let waited = tokio::time::timeout(WAIT, waiting).await;
+        assert_eq!(waited.unwrap().err(), Some(ROOM_MADE_MS));
+    }
+}

@@ -1,0 +1,130 @@
+//! The message log of events, as dispatchers see it. [`EventLog`] stores events, and [`EventGroup`]
+//! leases out the events of one group.
+
+use std::collections::BTreeSet;
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use hearth_core::error::{Error, ErrorCode, Result};
+use hearth_core::events::{Event, EventDetails, FUNCTIONS, FunctionKey};
+use hearth_core::messages::{LeaseId, MessageChange};
+use hearth_core::store::JsonBody;
+use hearth_kit::messages::{self, LeaseRequest, LeaseSource, Messages as _, OutgoingMessage};
+use hearth_routing::{MessageLog, lineage};
+
+/// An event to store.
+#[derive(Clone, Debug)]
+pub struct NewEvent {
+    /// The id of the request. An event with the same id is the same event.
+    pub request_id: String,
+    /// The function.
+    pub function: FunctionKey,
+    /// Qualifier, tenant and trace.
+    pub details: EventDetails,
+    /// The payload of the event.
+    pub payload: Bytes,
+}
+
+/// An event that this gateway must run.
+#[derive(Clone, Debug)]
+pub(crate) struct LeasedEvent {
+    pub(crate) lease: LeaseId,
+    pub(crate) entry: Event,
+    pub(crate) payload: Bytes,
+}
+
+/// A dispatcher's request for events.
+#[derive(Clone, Debug)]
+pub(crate) struct LeaseQuery {
+    /// The maximum number of events.
+    pub(crate) count: u32,
+    pub(crate) lease: Duration,
+    pub(crate) wait: Duration,
+    /// The functions whose events should be skipped.
+    pub(crate) skip: BTreeSet<FunctionKey>,
+}
+
+/// The log for senders. `Unavailable` is returned only after the log's own deadline. So a caller
+/// that waits for an unavailable log retries without a pause.
+#[async_trait]
+pub(crate) trait EventLog: Debug + Send + Sync {
+    /// Stores an event, once for each request id. When this returns, the event survives the loss of
+    /// any machine.
+    async fn append(&self, event: NewEvent) -> Result<()>;
+}
+
+/// One group of the log, for dispatchers. `Unavailable` has the same meaning as for [`EventLog`].
+#[async_trait]
+pub(crate) trait EventGroup: Debug + Send + Sync {
+    /// Leases due events and counts the attempt of each. No other dispatcher gets these events for
+    /// `want.lease`. Waits up to `want.wait` for the first event.
+    async fn lease(&self, want: LeaseQuery) -> Result<Vec<LeasedEvent>>;
+
+    /// Extends or ends leases. Returns for each lease whether this gateway still had it.
+    async fn change(&self, changes: &[MessageChange]) -> Result<Vec<bool>>;
+}
+
+/// One group of the log.
+#[derive(Clone, Debug)]
+struct LogGroup {
+    log: MessageLog,
+    number: u32,
+}
+
+/// Returns all groups.
+pub(crate) async fn groups(log: &MessageLog) -> Result<Vec<Arc<dyn EventGroup>>> {
+    let group = |number| -> Arc<dyn EventGroup> {
+        let log = log.clone();
+        Arc::new(LogGroup { log, number })
+    };
+    Ok((0..log.groups().await?).map(group).collect())
+}
+
+#[async_trait]
+impl EventLog for MessageLog {
+    async fn append(&self, event: NewEvent) -> Result<()> {
+        let mut details = event.details;
+        let trace_id = lineage::kept(&details.trace_id).len();
+        details.trace_id.truncate(trace_id);
+        let details = JsonBody::from_value(&details);
+        let message = OutgoingMessage {
+            id: event.request_id,
+            target: event.function.target(),
+            details: details.map_err(|e| Error::new(ErrorCode::Internal, e.to_string()))?,
+            payload: event.payload,
+            delay: Duration::ZERO,
+        };
+        messages::Messages::append(self, message).await
+    }
+}
+
+#[async_trait]
+impl EventGroup for LogGroup {
+    async fn lease(&self, want: LeaseQuery) -> Result<Vec<LeasedEvent>> {
+        let wanted = LeaseRequest {
+            from: LeaseSource::Group {
+                number: self.number,
+                kind: FUNCTIONS.to_owned(),
+                skip: want.skip.iter().map(FunctionKey::target).collect(),
+            },
+            count: want.count,
+            lease: want.lease,
+            wait: want.wait,
+        };
+        let leased = self.log.lease(wanted).await?.into_iter().map(|leased| {
+            Ok(LeasedEvent {
+                lease: leased.message.lease_id(),
+                entry: leased.message.try_into()?,
+                payload: leased.payload,
+            })
+        });
+        leased.collect()
+    }
+
+    async fn change(&self, changes: &[MessageChange]) -> Result<Vec<bool>> {
+        self.log.change(self.number, changes).await
+    }
+}

@@ -1,0 +1,279 @@
+//! The run slots of leased events. An event of a function that is at its limit waits here until
+//! another event completes. The rule is in `crate::events::adaptive_limit`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use hearth_core::events::FunctionKey;
+use hearth_core::ids::MonotonicMs;
+use hearth_node::clock::SharedClock;
+use tokio::sync::Notify;
+
+use crate::events::adaptive_limit::{AdaptiveLimits, FreeCapacity, PROBE_MS};
+use crate::events::retry::AttemptOutcome;
+
+/// The interval at which a waiting event checks for its run slot.
+const PROBE: Duration = Duration::from_millis(PROBE_MS);
+/// The maximum number of functions that are reported to the log as full.
+const FULL_MAX: usize = 256;
+
+fn now(clock: &SharedClock) -> MonotonicMs {
+    MonotonicMs(clock.monotonic_ms())
+}
+
+#[derive(Debug, Default)]
+struct State {
+    limits: AdaptiveLimits,
+    /// The waiting events, by function.
+    waiting: BTreeMap<FunctionKey, Arc<Notify>>,
+}
+
+/// The run slots of all functions.
+#[derive(Debug, Default)]
+pub(crate) struct RunSlots(Mutex<State>);
+
+/// The run slot of an event. If a run slot is dropped after it has started, its result is unknown.
+#[derive(Debug)]
+pub(crate) struct RunSlot {
+    run_slots: Arc<RunSlots>,
+    clock: SharedClock,
+    function: FunctionKey,
+    is_begun: bool,
+    /// Whether the run slot was released to other events while its own event still holds capacity.
+    is_ended: bool,
+}
+
+impl RunSlot {
+    /// Ends the run slot with this result, or with an unknown result, and releases it to other
+    /// events. The event holds its capacity until drop.
+    pub(super) fn end(&mut self, end: Option<AttemptOutcome>) {
+        if std::mem::take(&mut self.is_begun) {
+            self.is_ended = true;
+            self.run_slots
+                .state()
+                .limits
+                .begin_notifying(&self.function);
+            let now = now(&self.clock);
+            self.run_slots.end(&self.function, Some((end, now)));
+        }
+    }
+
+    /// Ends the run slot of an event that needs no completion notification.
+    pub(crate) fn finish(mut self, end: AttemptOutcome) {
+        self.end(Some(end));
+    }
+
+    /// Releases the run slot because the function did not accept the event. Other events may have
+    /// this run slot, and the event waits for another one. Without a run slot nothing changes.
+    pub(crate) fn release_rejected(&mut self, end: AttemptOutcome) {
+        if std::mem::take(&mut self.is_begun) {
+            let now = now(&self.clock);
+            self.run_slots.end(&self.function, Some((Some(end), now)));
+            self.run_slots.state().limits.arrive(&self.function, now);
+        }
+    }
+
+    /// Waits until the run slot is granted.
+    pub(crate) async fn wait(&mut self) {
+        while !self.is_begun {
+            let notify = {
+                let mut state = self.run_slots.state();
+                if state.limits.begin(&self.function, now(&self.clock)) {
+                    self.is_begun = true;
+                    return;
+                }
+                Arc::clone(state.waiting.entry(self.function.clone()).or_default())
+            };
+            // `notify` remembers a run slot that became free since the check. Run slots also become
+            // free with time.
+            let _ = tokio::time::timeout(PROBE, notify.notified()).await;
+        }
+    }
+}
+
+impl Drop for RunSlot {
+    fn drop(&mut self) {
+        if self.is_ended {
+            self.run_slots.state().limits.end_notifying(&self.function);
+            return;
+        }
+        let end = self.is_begun.then(|| (None, now(&self.clock)));
+        self.run_slots.end(&self.function, end);
+    }
+}
+
+impl RunSlots {
+    /// Creates run slots with an initial limit for each function, until it is known how many events
+    /// the function accepts.
+    pub(crate) fn starting_with(first: u32) -> Self {
+        Self(Mutex::new(State {
+            limits: AdaptiveLimits::starting_with(first),
+            ..State::default()
+        }))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits for the run slot of an event.
+    pub(crate) async fn acquire(
+        self: &Arc<Self>,
+        function: &FunctionKey,
+        clock: &SharedClock,
+    ) -> RunSlot {
+        self.state().limits.arrive(function, now(clock));
+        // From here on dropping `run_slot` undoes the arrival, even if this future is dropped.
+        let mut run_slot = RunSlot {
+            run_slots: Arc::clone(self),
+            clock: Arc::clone(clock),
+            function: function.clone(),
+            is_begun: false,
+            is_ended: false,
+        };
+        run_slot.wait().await;
+        run_slot
+    }
+
+    /// Ends a run slot, or a wait for one. `end` is the result and time of a run slot that had
+    /// begun.
+    fn end(&self, function: &FunctionKey, end: Option<(Option<AttemptOutcome>, MonotonicMs)>) {
+        let mut state = self.state();
+        let free = if let Some((end, now)) = end {
+            state.limits.end(function, end, now)
+        } else {
+            state.limits.leave(function);
+            // This event may have been notified of a free run slot that it does not take.
+            1
+        };
+        let Some(notify) = state.waiting.get(function) else {
+            return;
+        };
+        (0..free).for_each(|_| notify.notify_one());
+        if Arc::strong_count(notify) == 1 {
+            state.waiting.remove(function);
+        }
+    }
+
+    /// Whether leased events may have to wait.
+    pub(super) fn are_limited(&self) -> bool {
+        self.state().limits.is_limited()
+    }
+
+    /// Returns the functions for which no more events should be leased.
+    pub(super) fn saturated_functions(
+        &self,
+        space: FreeCapacity,
+        now: MonotonicMs,
+    ) -> BTreeSet<FunctionKey> {
+        let mut state = self.state();
+        state.limits.sweep(now);
+        state.limits.saturated_functions(space, FULL_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hearth_node::clock::ManualClock;
+
+    use super::*;
+
+    fn key() -> FunctionKey {
+        FunctionKey {
+            account: "123456789012".parse().unwrap(),
+            function: "f".parse().unwrap(),
+        }
+    }
+
+    const NOW: MonotonicMs = MonotonicMs(0);
+
+    fn clock() -> SharedClock {
+        Arc::new(ManualClock::new(0))
+    }
+
+    #[tokio::test]
+    async fn a_waiting_event_begins_when_another_ends() {
+        let (run_slots, f, clock) = (Arc::new(RunSlots::default()), key(), clock());
+        let first = run_slots.acquire(&f, &clock).await;
+        run_slots
+            .acquire(&f, &clock)
+            .await
+            .finish(AttemptOutcome::Throttled);
+        let mut second = Box::pin(run_slots.acquire(&f, &clock));
+        let mut third = Box::pin(run_slots.acquire(&f, &clock));
+        assert!(futures::poll!(&mut second).is_pending());
+        assert!(futures::poll!(&mut third).is_pending());
+        assert_eq!(
+            run_slots.saturated_functions(FreeCapacity::Scarce, NOW),
+            BTreeSet::from([f.clone()])
+        );
+        first.finish(AttemptOutcome::Succeeded);
+        let second = second.await;
+        assert!(futures::poll!(&mut third).is_pending());
+        drop(second);
+        drop(third.await);
+        assert!(
+            run_slots
+                .saturated_functions(FreeCapacity::Scarce, NOW)
+                .is_empty()
+        );
+    }
+
+    #[tokio::test]
+    async fn an_ended_event_frees_its_run_slot_and_keeps_its_room() {
+        let (run_slots, f, clock) = (Arc::new(RunSlots::default()), key(), clock());
+        let mut first = run_slots.acquire(&f, &clock).await;
+        run_slots
+            .acquire(&f, &clock)
+            .await
+            .finish(AttemptOutcome::Throttled);
+        let mut second = Box::pin(run_slots.acquire(&f, &clock));
+        assert!(futures::poll!(&mut second).is_pending());
+        first.end(Some(AttemptOutcome::Succeeded));
+        drop(second.await);
+        assert_eq!(
+            run_slots.saturated_functions(FreeCapacity::Last, NOW),
+            BTreeSet::from([f])
+        );
+        drop(first);
+        assert!(
+            run_slots
+                .saturated_functions(FreeCapacity::Last, NOW)
+                .is_empty()
+        );
+    }
+
+    #[tokio::test]
+    async fn the_run_slot_of_a_dropped_wait_goes_to_the_next_event() {
+        let (run_slots, f, clock) = (Arc::new(RunSlots::default()), key(), clock());
+        let first = run_slots.acquire(&f, &clock).await;
+        run_slots
+            .acquire(&f, &clock)
+            .await
+            .finish(AttemptOutcome::Throttled);
+        let mut dropped = Box::pin(run_slots.acquire(&f, &clock));
+        let mut next = Box::pin(run_slots.acquire(&f, &clock));
+        assert!(futures::poll!(&mut dropped).is_pending());
+        assert!(futures::poll!(&mut next).is_pending());
+        first.finish(AttemptOutcome::Succeeded);
+        drop(dropped);
+        drop(next.await);
+    }
+
+    #[tokio::test]
+    async fn one_that_is_rejected_does_not_run_and_has_the_next_turn() {
+        let (run_slots, f, clock) = (Arc::new(RunSlots::default()), key(), clock());
+        let first = run_slots.acquire(&f, &clock).await;
+        let mut second = run_slots.acquire(&f, &clock).await;
+        let mut third = run_slots.acquire(&f, &clock).await;
+        second.release_rejected(AttemptOutcome::Throttled);
+        third.release_rejected(AttemptOutcome::Throttled);
+        let (mut second, mut third) = (Box::pin(second.wait()), Box::pin(third.wait()));
+        assert!(futures::poll!(&mut second).is_pending(), "one runs");
+        assert!(futures::poll!(&mut third).is_pending());
+        first.finish(AttemptOutcome::Succeeded);
+        second.await;
+        assert!(futures::poll!(&mut third).is_pending(), "and one again");
+    }
+}

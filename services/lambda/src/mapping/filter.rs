@@ -1,0 +1,69 @@
+//! The filters of a mapping. `hearth_kit::pattern` implements their pattern language. Source:
+//! <https://docs.aws.amazon.com/lambda/latest/dg/invocation-eventfiltering.html>.
+
+use hearth_kit::pattern::{NormalizedEvent, Pattern};
+use serde_json::Value;
+
+use super::ModelFields;
+
+/// The filters of a mapping. An event passes if it matches one of them. A pattern that this release
+/// does not understand is `None` and matches no event.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Filters(Vec<Option<Pattern>>);
+
+impl Filters {
+    /// Returns the filters in a mapping's fields. Without filters, every event passes.
+    pub fn from_fields(members: &ModelFields) -> Self {
+        let criteria: Value = members.get("FilterCriteria").unwrap_or_default();
+        let filters = criteria["Filters"].as_array().into_iter().flatten();
+        let read = |filter: &Value| Pattern::read(filter["Pattern"].as_str()?).ok();
+        Self(filters.map(read).collect())
+    }
+
+    /// Whether there is no filter.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the number of filters.
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Whether all patterns are valid. With a pattern that matches no event, a queue would lose all
+    /// of its messages.
+    pub(super) fn are_valid(&self) -> bool {
+        self.0.iter().all(Option::is_some)
+    }
+
+    /// Whether an event passes. `text` is the name of a field of the event that is not JSON. A
+    /// pattern for fields inside that field never matches, even if it asks for a missing field. "If
+    /// there is a mismatch, Lambda drops the message." An event that is too large to compare passes,
+    /// so that it is not lost.
+    pub fn accept(&self, event: &Value, text: Option<&str>) -> bool {
+        let event = NormalizedEvent::from(event);
+        let matches = |pattern: &Pattern| pattern.matches_with_text(&event, text) != Ok(false);
+        self.is_empty() || self.0.iter().flatten().any(matches)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn one_filter_of_several_is_enough_and_none_is_no_filter() {
+        let mut members = ModelFields::default();
+        assert!(Filters::from_fields(&members).accept(&json!({}), None));
+        let criteria = json!({"Filters": [
+            {"Pattern": r#"{"a":[1]}"#}, {"Pattern": r#"{"a":[2]}"#}, {"Pattern": r#"{"a":3}"#},
+        ]});
+        members.put("FilterCriteria", Some(criteria));
+        let filters = Filters::from_fields(&members);
+        assert!(filters.accept(&json!({"a": 2}), None));
+        assert!(!filters.accept(&json!({"a": 3}), None));
+        assert!(filters.accept(&json!({"a": vec![3; 2_000_000]}), None));
+    }
+}

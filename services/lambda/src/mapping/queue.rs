@@ -1,0 +1,489 @@
+//! The rules for a mapping of an SQS queue. They determine how many messages a function gets at a
+//! time, in which form, and which messages it has processed. Source:
+//! <https://docs.aws.amazon.com/lambda/latest/dg/with-sqs.html>.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use hearth_core::Arn;
+use hearth_core::limits::SYNC_REQUEST_MAX_BYTES;
+use hearth_kit::requests::QueueMessage;
+use serde::Serialize;
+use serde_json::Value;
+
+use super::{Filters, Mapping, SourceKind};
+
+/// The settings of a mapping for its queue.
+#[derive(Clone, Debug, PartialEq)]
+pub struct QueueRules {
+    /// The maximum number of messages per batch.
+    pub batch_size: usize,
+    /// Longest wait for more messages of a batch, seconds.
+    pub window_s: u64,
+    /// The maximum number of concurrent batches.
+    pub max_concurrency: usize,
+    /// Whether messages are to be processed in the order of their arrival.
+    pub keeps_order: bool,
+    /// Whether the function reports the messages that it could not process.
+    pub reports_failures: bool,
+    /// The filters of the messages.
+    pub filters: Filters,
+}
+
+/// The default maximum number of concurrent batches: "up to 1,250 concurrent invocations".
+const CONCURRENCY_DEFAULT: usize = 1_250;
+/// Time between the end of a batching window and the invocation, in seconds. It allows for the last
+/// receive and a sandbox start.
+const START_S: u64 = 2;
+
+impl QueueRules {
+    /// Returns the settings of a queue mapping.
+    pub fn from_mapping(mapping: &Mapping) -> Self {
+        let members = &mapping.members;
+        let scaling: Value = members.get("ScalingConfig").unwrap_or_default();
+        let most = scaling["MaximumConcurrency"].as_u64();
+        let most = most.and_then(|most| usize::try_from(most).ok());
+        let types: Vec<String> = members.get("FunctionResponseTypes").unwrap_or_default();
+        Self {
+            batch_size: members.get("BatchSize").unwrap_or(10).max(1),
+            window_s: members
+                .get("MaximumBatchingWindowInSeconds")
+                .unwrap_or_default(),
+            max_concurrency: most.unwrap_or(CONCURRENCY_DEFAULT).max(1),
+            keeps_order: matches!(mapping.kind(), Ok(SourceKind::Sqs { fifo: true })),
+            reports_failures: types.iter().any(|kind| kind == "ReportBatchItemFailures"),
+            filters: Filters::from_fields(members),
+        }
+    }
+
+    /// Returns how many seconds a batch waits for more messages. Its messages are invisible to
+    /// other readers for the duration `hidden`, and the function should finish within it. Messages
+    /// redelivered before then are processed again, and each redelivery brings them closer to the
+    /// dead-letter queue. The timeout never limits the wait to less than one second, since few
+    /// invocations use their whole timeout.
+    pub fn window_within(&self, hidden: Duration, timeout_s: u32) -> u64 {
+        let run_s = u64::from(timeout_s) + START_S;
+        let left_s = hidden.as_secs().saturating_sub(run_s);
+        self.window_s.min(left_s.max(1))
+    }
+
+    /// Returns the latest time at which a throttled batch may start, counted from the time at which
+    /// its messages were hidden. The messages are hidden for the time `hidden`. "Lambda continues
+    /// to retry the message until the message's timestamp exceeds your queue's visibility timeout":
+    /// here the function should also finish by then. If the function's timeout leaves less than
+    /// half of `hidden`, half of `hidden` counts. Few invocations use their whole timeout, and
+    /// messages that are never tried would end up in the dead-letter queue.
+    pub fn latest_start(hidden: Duration, timeout_s: u32) -> Duration {
+        let run = Duration::from_secs(timeout_s.into());
+        hidden.saturating_sub(run).max(hidden / 2)
+    }
+
+    /// Returns how many more messages a batch waits for, and for how many seconds. Returns `None`
+    /// if the batch is to be run now. The batch has `messages` messages and has waited for
+    /// `waited_ms`. `bytes` is the size of the records, which contain more than the messages'
+    /// bodies.
+    ///
+    /// "Lambda invokes your function when one of the following three criteria is met: the batching
+    /// window reaches its maximum value, the batch size is met, the payload size reaches 6 MB."
+    pub fn missing(
+        &self,
+        messages: usize,
+        bytes: usize,
+        window_s: u64,
+        waited_ms: u64,
+    ) -> Option<(usize, u64)> {
+        let count = self.batch_size.saturating_sub(messages);
+        let left_ms = (window_s * 1_000).saturating_sub(waited_ms);
+        let is_over = count == 0 || left_ms == 0 || bytes >= SYNC_REQUEST_MAX_BYTES;
+        (!is_over).then(|| (count, left_ms.div_ceil(1_000)))
+    }
+
+    /// Whether a batch that is too large for one event continues with its next event. `is_done`
+    /// says whether the function processed all messages of the previous event. In a FIFO queue, no
+    /// message may overtake a message that will be redelivered. `hidden` is the time for which the
+    /// messages are still hidden from other readers. An invocation may finish after that time,
+    /// since messages that are never tried would end up in the dead-letter queue.
+    pub fn should_continue(&self, is_done: bool, hidden: Duration) -> bool {
+        (is_done || !self.keeps_order) && !hidden.is_zero()
+    }
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Record<'a> {
+    message_id: &'a str,
+    receipt_handle: &'a str,
+    body: &'a str,
+    attributes: &'a BTreeMap<String, String>,
+    message_attributes: BTreeMap<&'a str, RecordAttribute<'a>>,
+    /// The MD5 of the sender's attributes. It is `null` for a message without attributes.
+    md5_of_message_attributes: Option<&'a str>,
+    md5_of_body: &'a str,
+    event_source: &'static str,
+    #[serde(rename = "eventSourceARN")]
+    event_source_arn: &'a str,
+    aws_region: &'a str,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct RecordAttribute<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    string_value: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    binary_value: Option<&'a str>,
+    string_list_values: [(); 0],
+    binary_list_values: [(); 0],
+    data_type: &'a str,
+}
+
+/// Returns the message as an entry of an event's `Records`, in JSON.
+fn event_record(message: &QueueMessage, queue_arn: &str) -> String {
+    let message_attributes = message.message_attributes.iter().map(|(name, value)| {
+        let value = RecordAttribute {
+            string_value: value.string_value.as_deref(),
+            binary_value: value.binary_value.as_deref(),
+            string_list_values: [],
+            binary_list_values: [],
+            data_type: &value.data_type,
+        };
+        (name.as_str(), value)
+    });
+    let record = Record {
+        message_id: &message.message_id,
+        receipt_handle: &message.receipt_handle,
+        body: &message.body,
+        attributes: &message.attributes,
+        message_attributes: message_attributes.collect(),
+        md5_of_message_attributes: message.md5_of_attributes.as_deref(),
+        md5_of_body: &message.md5_of_body,
+        event_source: "aws:sqs",
+        event_source_arn: queue_arn,
+        aws_region: Arn::parts(queue_arn).region,
+    };
+    serde_json::to_string(&record).unwrap_or_default()
+}
+
+/// Whether the message matches the filters. Filters can look into a body that is a JSON object.
+/// They treat any other body as a text.
+fn matches_filters(message: &QueueMessage, filters: &Filters, record: &str) -> bool {
+    if filters.is_empty() || hearth_core::json::is_too_large(message.body.as_bytes()) {
+        return true;
+    }
+    let mut record: Value = hearth_core::json::from_str(record).unwrap_or_default();
+    let body: Result<Value, _> = hearth_core::json::from_str(&message.body);
+    let text = body.is_err().then_some("body");
+    if let Ok(body @ Value::Object(_)) = body {
+        record["body"] = body;
+    }
+    filters.accept(&record, text)
+}
+
+/// Messages that a function gets together. The batch grows while messages arrive.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Batch {
+    /// The messages, each with its record. Fields that only the record needs are empty.
+    pub messages: Vec<(String, QueueMessage)>,
+    /// Size of all records, bytes.
+    pub bytes: usize,
+}
+
+impl Batch {
+    /// Adds the messages that pass the filters. Returns the others, which are to be deleted from
+    /// the queue.
+    ///
+    /// "If you're using batching windows, Lambda applies your filter criteria to each new event to
+    /// determine whether to add it to the current batch."
+    pub fn add(
+        &mut self,
+        received: Vec<QueueMessage>,
+        filters: &Filters,
+        queue_arn: &str,
+    ) -> Vec<QueueMessage> {
+        let mut dropped = Vec::new();
+        for mut message in received {
+            let record = event_record(&message, queue_arn);
+            if matches_filters(&message, filters, &record) {
+                message.body = String::new();
+                message.message_attributes = BTreeMap::new();
+                self.bytes += record.len();
+                self.messages.push((record, message));
+            } else {
+                dropped.push(message);
+            }
+        }
+        dropped
+    }
+}
+
+/// Returns the events for some records, in order. Each event has as many records as fit into a
+/// request, and comes with the index after its last record.
+pub fn events(records: &[String]) -> Vec<(usize, String)> {
+    const FRAME: usize = r#"{"Records":[]}"#.len();
+    let mut events = Vec::new();
+    let mut begin = 0;
+    while begin < records.len() {
+        let mut bytes = FRAME;
+        let fitting = records[begin..].iter().take_while(|record| {
+            bytes += record.len() + 1;
+            bytes <= SYNC_REQUEST_MAX_BYTES
+        });
+        // A record that is too large on its own is rejected when the function is invoked.
+        let end = begin + fitting.count().max(1);
+        let joined = records[begin..end].join(",");
+        events.push((end, format!(r#"{{"Records":[{joined}]}}"#)));
+        begin = end;
+    }
+    events
+}
+
+/// Returns the messages of a batch that must be redelivered, after the function returned without an
+/// error.
+///
+/// "Lambda treats a batch as a complete success if your function returns any of the following: an
+/// empty `batchItemFailures` list, a null `batchItemFailures` list, an empty `EventResponse`, a
+/// null `EventResponse`". A response that Lambda does not understand is a complete failure.
+pub fn failed<'a>(response: &[u8], ids: &BTreeSet<&'a str>) -> BTreeSet<&'a str> {
+    let all = || ids.clone();
+    let response: Value = match response {
+        b"" => Value::Null,
+        text => match hearth_core::json::from_slice(text) {
+            Ok(response) => response,
+            Err(_) => return all(),
+        },
+    };
+    let listed = match &response {
+        Value::Object(members) => members.get("batchItemFailures"),
+        Value::String(text) if text.is_empty() => None,
+        Value::Array(items) if items.is_empty() => None,
+        Value::Null => None,
+        _ => return all(),
+    };
+    let items = match listed {
+        None | Some(Value::Null) => return BTreeSet::new(),
+        Some(Value::Array(items)) => items,
+        Some(_) => return all(),
+    };
+    let named = |item: &Value| {
+        let id = &item["itemIdentifier"];
+        // A topic record is identified by its partition and its offset.
+        let offset = id["offset"].as_u64().map(|offset| offset.to_string());
+        ids.get(offset.as_deref().or(id.as_str())?).copied()
+    };
+    let named: Option<BTreeSet<&str>> = items.iter().map(named).collect();
+    named.unwrap_or_else(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use hearth_core::fields::ModelFields;
+    use hearth_core::ids::UnixMs;
+    use serde_json::json;
+
+    use super::*;
+    use crate::mapping::MappingRequestFields;
+
+    const ARN: &str = "arn:aws:sqs:eu-west-1:123456789012:q";
+
+    fn message(id: &str, body: &str) -> QueueMessage {
+        let message = json!({
+            "MessageId": id, "ReceiptHandle": "r", "MD5OfBody": "m", "Body": body,
+            "Attributes": {"ApproximateReceiveCount": "1"},
+            "MessageAttributes": {"a": {"DataType": "String", "StringValue": "x"}},
+        });
+        serde_json::from_value(message).unwrap()
+    }
+
+    #[test]
+    fn a_record_is_as_functions_know_it() {
+        let record: Value = serde_json::from_str(&event_record(&message("1", "hi"), ARN)).unwrap();
+        let wanted = json!({
+            "messageId": "1", "receiptHandle": "r", "body": "hi", "md5OfBody": "m", "md5OfMessageAttributes": null,
+            "attributes": {"ApproximateReceiveCount": "1"},
+            "messageAttributes": {"a": {"stringValue": "x", "stringListValues": [], "binaryListValues": [], "dataType": "String"}},
+            "eventSource": "aws:sqs", "eventSourceARN": ARN, "awsRegion": "eu-west-1",
+        });
+        assert_eq!(record, wanted);
+    }
+
+    fn waiting(window_s: u64) -> QueueRules {
+        QueueRules {
+            batch_size: 3,
+            window_s,
+            max_concurrency: 1,
+            keeps_order: false,
+            reports_failures: false,
+            filters: Filters::default(),
+        }
+    }
+
+    #[test]
+    fn the_batching_window_leaves_time_for_a_run() {
+        for (window_s, hidden_s, timeout_s, wanted) in [
+            (20, 120, 3, 20),
+            (300, 30, 3, 25),
+            (300, 30, 30, 1),
+            (300, 0, 3, 1),
+            (0, 30, 3, 0),
+        ] {
+            let hidden = Duration::from_secs(hidden_s);
+            let window = waiting(window_s).window_within(hidden, timeout_s);
+            assert_eq!(window, wanted, "{window_s} {hidden_s} {timeout_s}");
+        }
+    }
+
+    #[test]
+    fn a_batch_waits_for_its_function_however_long_that_may_run() {
+        for (hidden_s, timeout_s, wanted) in [
+            (180, 30, 150),
+            (30, 3, 27),
+            (30, 30, 15),
+            (30, 900, 15),
+            (0, 3, 0),
+        ] {
+            let hidden = Duration::from_secs(hidden_s);
+            let latest = QueueRules::latest_start(hidden, timeout_s);
+            assert_eq!(latest.as_secs(), wanted, "{hidden_s} {timeout_s}");
+        }
+    }
+
+    #[test]
+    fn a_batch_ends_by_count_by_time_and_by_size() {
+        let rules = waiting(5);
+        let table = [
+            (1, 9, 0, Some((2, 5))),
+            (2, 9, 4_999, Some((1, 1))),
+            (1, 9, 5_000, None),
+            (3, 9, 0, None),
+            (2, SYNC_REQUEST_MAX_BYTES - 1, 0, Some((1, 5))),
+            (2, SYNC_REQUEST_MAX_BYTES, 0, None),
+        ];
+        for (messages, bytes, waited_ms, wanted) in table {
+            assert_eq!(
+                rules.missing(messages, bytes, rules.window_s, waited_ms),
+                wanted,
+                "{messages} of {bytes} bytes after {waited_ms} ms"
+            );
+        }
+        assert_eq!(rules.missing(1, 9, 0, 0), None);
+    }
+
+    #[test]
+    fn nothing_overtakes_what_failed_where_an_order_is_kept() {
+        let rules = |arn: &str| {
+            let members = MappingRequestFields {
+                source_arn: Some(arn.to_owned()),
+                ..MappingRequestFields::default()
+            };
+            let mapping = Mapping::new("id", &"f".parse().unwrap(), &members, UnixMs(1));
+            QueueRules::from_mapping(&mapping.unwrap())
+        };
+        let (fifo, plain) = (rules(&format!("{ARN}.fifo")), rules(ARN));
+        for (is_done, hidden_ms, by_fifo, by_plain) in [
+            (true, 1, true, true),
+            (false, 1, false, true),
+            (true, 0, false, false),
+        ] {
+            let hidden = Duration::from_millis(hidden_ms);
+            let go_on = [&fifo, &plain].map(|rules| rules.should_continue(is_done, hidden));
+            assert_eq!(go_on, [by_fifo, by_plain], "{is_done} {hidden_ms}");
+        }
+    }
+
+    #[test]
+    fn filters_look_into_bodies_that_are_objects() {
+        let table = [
+            (r#"{"body":{"n":[1]}}"#, r#"{"n": 1}"#, true),
+            (r#"{"body":{"n":[1]}}"#, "1", false),
+            (r#"{"body":["hi"]}"#, "hi", true),
+            (r#"{"body":["hi"]}"#, r#"{"n": 1}"#, false),
+            (r#"{"body":{"n":[{"exists":false}]}}"#, r#"{"m": 1}"#, true),
+            (r#"{"body":{"n":[{"exists":false}]}}"#, "hi", false),
+            (
+                r#"{"messageAttributes":{"a":{"stringValue":["x"]}}}"#,
+                "",
+                true,
+            ),
+        ];
+        for (pattern, body, wanted) in table {
+            let mut members = ModelFields::default();
+            members.put(
+                "FilterCriteria",
+                Some(json!({"Filters": [{"Pattern": pattern}]})),
+            );
+            let message = message("1", body);
+            let passes = matches_filters(
+                &message,
+                &Filters::from_fields(&members),
+                &event_record(&message, ARN),
+            );
+            assert_eq!(passes, wanted, "{pattern} {body}");
+        }
+    }
+
+    #[test]
+    fn a_batch_waits_for_as_many_messages_as_pass() {
+        let mut members = ModelFields::default();
+        let criteria = json!({"Filters": [{"Pattern": r#"{"body":["good"]}"#}]});
+        members.put("FilterCriteria", Some(criteria));
+        let received = ["good", "bad", "good"].map(|body| message(body, body));
+        let record = event_record(&received[0], ARN);
+        let mut batch = Batch::default();
+        let dropped = batch.add(received.into(), &Filters::from_fields(&members), ARN);
+        assert_eq!(dropped, [message("bad", "bad")]);
+        let records: Vec<&String> = batch.messages.iter().map(|(record, _)| record).collect();
+        assert_eq!(records, [&record, &record]);
+        assert_eq!(batch.bytes, 2 * record.len());
+        let missing = waiting(5).missing(batch.messages.len(), batch.bytes, 5, 0);
+        assert_eq!(missing, Some((1, 5)));
+    }
+
+    #[test]
+    fn an_event_has_as_many_records_as_a_request_holds() {
+        let record = "x".repeat(SYNC_REQUEST_MAX_BYTES / 2 - 100);
+        let records = vec![record; 5];
+        let events = events(&records);
+        let ends: Vec<usize> = events.iter().map(|(end, _)| *end).collect();
+        assert_eq!(ends, [2, 4, 5]);
+        assert!(
+            events
+                .iter()
+                .all(|(_, event)| event.len() <= SYNC_REQUEST_MAX_BYTES)
+        );
+        assert!(super::events(&[]).is_empty());
+    }
+
+    #[test]
+    fn reported_failures_come_again_and_all_after_an_invalid_report() {
+        let ids = BTreeSet::from(["1", "2"]);
+        let none: &[&str] = &[];
+        let table: [(&str, &[&str]); 13] = [
+            ("", none),
+            ("[]", none),
+            ("null", none),
+            ("{}", none),
+            (r#"{"batchItemFailures":null}"#, none),
+            (r#"{"batchItemFailures":[]}"#, none),
+            (r#"{"batchItemFailures":[{"itemIdentifier":"2"}]}"#, &["2"]),
+            (
+                r#"{"batchItemFailures":[{"itemIdentifier":""}]}"#,
+                &["1", "2"],
+            ),
+            (
+                r#"{"batchItemFailures":[{"itemIdentifier":null}]}"#,
+                &["1", "2"],
+            ),
+            (r#"{"batchItemFailures":[{"id":"2"}]}"#, &["1", "2"]),
+            (
+                r#"{"batchItemFailures":[{"itemIdentifier":"3"}]}"#,
+                &["1", "2"],
+            ),
+            ("[1", &["1", "2"]),
+            (r#""done""#, &["1", "2"]),
+        ];
+        for (response, wanted) in table {
+            let found: Vec<&str> = failed(response.as_bytes(), &ids).into_iter().collect();
+            assert_eq!(found, wanted, "{response}");
+        }
+    }
+}

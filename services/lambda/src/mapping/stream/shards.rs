@@ -1,0 +1,155 @@
+//! The shards of a stream, and the position of a mapping in each. A shard is read once all records
+//! of its parents are processed, so that the records of a key keep their order when a shard splits.
+
+use std::collections::BTreeSet;
+
+use hearth_core::ids::UnixMs;
+use hearth_core::store::DocumentType;
+use serde::{Deserialize, Serialize};
+
+use super::record::time;
+use crate::mapping::Mapping;
+
+/// A shard as its stream lists it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Shard {
+    /// The id.
+    pub id: String,
+    /// The ids of the shards that this one follows. They may no longer exist.
+    pub parents: Vec<String>,
+}
+
+/// The position in a shard from which a mapping resumes reading.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ShardPosition {
+    /// The oldest record.
+    Oldest,
+    /// The first record of this time or later.
+    Since(UnixMs),
+    /// The record after the one with this sequence number.
+    After(String),
+    /// All records of the shard are processed, and no more will arrive.
+    End,
+}
+
+/// The progress of a mapping in a shard, as it is stored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShardProgress {
+    /// The position before which all records are processed.
+    pub position: ShardPosition,
+    /// Whether the function processed the last batch. `None`: there was none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub is_ok: Option<bool>,
+    /// The reason why the source cannot be read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+}
+
+/// The name that stands for the whole source in place of a shard. Its document has the result that
+/// the mapping shows. It sorts first in a listing.
+pub const SOURCE: &str = "-";
+
+impl DocumentType for ShardProgress {
+    const KIND: &'static str = "lambda/event-source-position";
+}
+
+impl ShardProgress {
+    /// Returns the name of the document for a shard. It starts with the id of the mapping.
+    pub fn name(mapping: &str, shard: &str) -> String {
+        format!("{mapping}/{shard}")
+    }
+
+    /// Returns the result of a source that has no position, or of a connection to it.
+    pub fn result(is_ok: Option<bool>, problem: Option<String>) -> Self {
+        Self {
+            position: ShardPosition::Oldest,
+            is_ok,
+            problem,
+        }
+    }
+
+    /// Returns `LastProcessingResult` of a mapping.
+    pub fn last_result(&self) -> Option<String> {
+        if let Some(problem) = &self.problem {
+            return Some(format!("PROBLEM: {problem}"));
+        }
+        let text = |is_ok| {
+            if is_ok {
+                "OK".to_owned()
+            } else {
+                "PROBLEM: Function call failed".to_owned()
+            }
+        };
+        self.is_ok.map(text)
+    }
+}
+
+impl ShardPosition {
+    /// Returns the position in a shard that was never read. A mapping that starts with the latest
+    /// records gets all records since it was created. Otherwise the records before the first read
+    /// would be lost.
+    pub fn first(mapping: &Mapping) -> Self {
+        let members = &mapping.members;
+        let position: Option<String> = members.get("StartingPosition");
+        match position.as_deref() {
+            Some("LATEST") => Self::Since(mapping.made.unwrap_or(UnixMs(0))),
+            Some("AT_TIMESTAMP") => {
+                let at: f64 = members.get("StartingPositionTimestamp").unwrap_or_default();
+                Self::Since(time(at))
+            }
+            _ => Self::Oldest,
+        }
+    }
+}
+
+/// Returns the shards to start reading now: those that are neither `read` nor `ended`, and whose
+/// parents have ended or no longer exist.
+pub fn next<'a>(
+    listed: &'a [Shard],
+    read: &BTreeSet<String>,
+    ended: &BTreeSet<String>,
+) -> Vec<&'a Shard> {
+    let known: BTreeSet<&String> = listed.iter().map(|shard| &shard.id).collect();
+    let is_open = |id: &String| known.contains(id) && !ended.contains(id);
+    let is_next = |shard: &&Shard| {
+        let is_new = !read.contains(&shard.id) && !ended.contains(&shard.id);
+        is_new && !shard.parents.iter().any(is_open)
+    };
+    listed.iter().filter(is_next).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn set(ids: &[&str]) -> BTreeSet<String> {
+        ids.iter().map(|id| (*id).to_owned()).collect()
+    }
+
+    #[test]
+    fn a_shard_is_read_after_its_parents() {
+        let shard = |id: &str, parents: &[&str]| Shard {
+            id: id.to_owned(),
+            parents: parents.iter().map(|id| (*id).to_owned()).collect(),
+        };
+        // `a` splits, and `c` and `d` merge. The parent of `a` no longer exists.
+        let listed = [
+            shard("a", &["gone"]),
+            shard("b", &["a"]),
+            shard("c", &["a"]),
+            shard("d", &[]),
+            shard("e", &["c", "d"]),
+        ];
+        for (read, ended, wanted) in [
+            (&[][..], &[][..], &["a", "d"][..]),
+            (&["a", "d"], &[], &[]),
+            (&["d"], &["a"], &["b", "c"]),
+            (&["b", "c"], &["a", "d"], &[]),
+            (&["b"], &["a", "c", "d"], &["e"]),
+        ] {
+            let next = next(&listed, &set(read), &set(ended));
+            let next: Vec<&str> = next.iter().map(|shard| shard.id.as_str()).collect();
+            assert_eq!(next, wanted, "{read:?} {ended:?}");
+        }
+    }
+}

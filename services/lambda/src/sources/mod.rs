@@ -1,0 +1,348 @@
+//! Event source mappings. This module reads the messages of a source and passes them to the
+//! function on the shared invoke path. It deletes them from a queue when the function has processed
+//! them, and stores its position in a stream. `crate::mapping` has the rules of a mapping.
+//!
+//! - here: the mappings that this gateway must read, and a reader for each;
+//! - `queue`: the reader of a queue (SQS);
+//! - `stream`: the reader of a stream (DynamoDB Streams, Kinesis) or a topic (Apache Kafka);
+//! - `rabbit`: the reader of a RabbitMQ queue;
+//! - `brokers`: the operator's options for message brokers, and `access` the credentials for them;
+//! - `positions`: the stored positions in streams, and results of connections;
+//! - `receiver`: the function or the pipe that gets the events;
+//! - `polls`: the number of simultaneous receives of a reader;
+//! - `count`: the number of batches of a mapping;
+//! - `memory`: the memory budget of all readers.
+
+mod access;
+mod brokers;
+mod count;
+pub(crate) mod memory;
+mod polls;
+mod positions;
+mod queue;
+#[cfg(feature = "brokers")]
+mod rabbit;
+mod receiver;
+pub(crate) mod stream;
+pub(crate) mod support;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hearth_aws_client::{Service, ServiceError};
+use hearth_core::ids::{AccountId, NodeId, UnixMs};
+use hearth_core::source_assignment::reader;
+use hearth_kit::{DocumentType, StoredDocument, WatchedDocument, WatchedKind};
+use hearth_proto::internal::v1 as pb;
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+use tracing::debug;
+
+pub use self::brokers::{BrokerOptions, Brokers, UnreadableSourceError};
+use self::count::AsyncCounter;
+use self::memory::BatchMemoryBudget;
+use self::positions::PositionStore;
+use self::receiver::EventReceiver;
+pub use self::support::{PipeBatch, PipeBatchOutcome, SourceSupport};
+use crate::events::EventRunner;
+use crate::mapping::stream::ShardProgress;
+use crate::mapping::{Mapping, Pipe, SourceKind};
+
+/// The interval between requests to the leader. If the leader does not hear from a gateway for four
+/// times as long, it reassigns the gateway's mappings to others.
+const ASK_EVERY: Duration = Duration::from_millis(500);
+/// The response timeout. It leaves enough time to try the next controller.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time for running batches to finish when the gateway shuts down. Messages that are not
+/// processed by then are received again.
+const LAST: Duration = Duration::from_secs(4);
+
+/// A source as every gateway mirrors it. Fields that do not affect the reader are omitted, so
+/// changing them does not replace the reader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct EventSource {
+    mapping: Arc<Mapping>,
+    /// The pipe that gets the events, if it is not a function.
+    pipe: Option<Arc<Pipe>>,
+}
+
+impl EventSource {
+    fn new(mapping: Mapping, pipe: Option<Pipe>) -> Self {
+        let mapping = Arc::new(Mapping {
+            last_modified: UnixMs(0),
+            last_step: None,
+            ..mapping
+        });
+        Self {
+            mapping,
+            pipe: pipe.map(Arc::new),
+        }
+    }
+}
+
+/// A mapping in the mirror.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+struct MirroredMapping(Mapping);
+
+impl DocumentType for MirroredMapping {
+    const KIND: &'static str = Mapping::KIND;
+}
+
+impl WatchedDocument for MirroredMapping {
+    type View = EventSource;
+
+    fn view(found: StoredDocument<Self>) -> EventSource {
+        EventSource::new(found.value.0, None)
+    }
+}
+
+/// A pipe in the mirror.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+struct MirroredPipe(Pipe);
+
+impl DocumentType for MirroredPipe {
+    const KIND: &'static str = Pipe::KIND;
+}
+
+impl WatchedDocument for MirroredPipe {
+    type View = EventSource;
+
+    fn view(found: StoredDocument<Self>) -> EventSource {
+        let pipe = found.value.0;
+        EventSource::new(pipe.source.clone(), Some(pipe))
+    }
+}
+
+/// The kinds of documents that readers of event sources need.
+pub fn watched_kinds() -> [WatchedKind; 2] {
+    [
+        WatchedKind::of::<MirroredMapping>(),
+        WatchedKind::of::<MirroredPipe>(),
+    ]
+}
+
+/// Returns the options for the broker that a mapping reads. There is none for queues and streams.
+///
+/// # Errors
+/// This gateway cannot read the source.
+pub(crate) fn broker(
+    events: &EventRunner,
+    account: &AccountId,
+    mapping: &Mapping,
+) -> Result<Option<BrokerOptions>, UnreadableSourceError> {
+    let service = match mapping.kind() {
+        Ok(SourceKind::Sqs { .. }) => Service::Sqs,
+        Ok(SourceKind::Kinesis) => Service::Kinesis,
+        Ok(SourceKind::DynamoDb) => Service::DynamoDb,
+        Ok(SourceKind::ManagedKafka | SourceKind::SelfManagedKafka | SourceKind::Mq) => {
+            if cfg!(not(feature = "brokers")) {
+                return Err(UnreadableSourceError::NotBuilt);
+            }
+            let support = events
+                .support
+                .get()
+                .ok_or(UnreadableSourceError::Starting)?;
+            return support.brokers().find(account, mapping).map(Some);
+        }
+        Ok(kind @ SourceKind::DocumentDb) => {
+            return Err(UnreadableSourceError::NoReader(kind.name()));
+        }
+        Err(_) => return Err(UnreadableSourceError::NoReader("source of this kind")),
+    };
+    if events.services.has(service) {
+        Ok(None)
+    } else {
+        Err(UnreadableSourceError::Service(
+            ServiceError::NotConfigured { service },
+        ))
+    }
+}
+
+/// Reads event sources until `stop`. A draining gateway reads nothing.
+pub(crate) async fn run(events: Arc<EventRunner>, stop: CancellationToken) {
+    let sources = [Service::Sqs, Service::DynamoDb, Service::Kinesis];
+    if !sources.iter().any(|source| events.services.has(*source)) {
+        // A gateway that can read no sources asks for no mappings.
+        return;
+    }
+    let mut readers = Readers::default();
+    loop {
+        tokio::select! {
+            () = stop.cancelled() => break,
+            () = tokio::time::sleep(ASK_EVERY) => {}
+        }
+        let leaves = events.drain.is_draining();
+        match ask(&events, leaves).await {
+            Ok(reply) => readers.gateways = reply.gateways.into_iter().map(NodeId).collect(),
+            // The readers continue without controllers.
+            Err(status) => debug!(%status, "the readers of event sources are not known yet"),
+        }
+        let own = if leaves {
+            Vec::new()
+        } else {
+            readers.assigned_sources(&events)
+        };
+        readers.set_sources(&events, own);
+    }
+    readers.set_sources(&events, Vec::new());
+    let last = async { while readers.tasks.join_next().await.is_some() {} };
+    // Other gateways take over the mappings at once.
+    let ending = async { tokio::join!(ask(&events, true), last) };
+    let _ = tokio::time::timeout(LAST, ending).await;
+    readers.tasks.shutdown().await;
+}
+
+async fn ask(events: &EventRunner, leaves: bool) -> Result<pb::EventSourcesReply, Status> {
+    let request = pb::EventSourcesRequest {
+        node_id: events.functions.invoker.node_id().0,
+        leaves,
+    };
+    events
+        .controllers
+        .poll_event_sources(request, ASK_TIMEOUT)
+        .await
+}
+
+/// A reader and its source.
+#[derive(Debug)]
+struct Reader {
+    source: (AccountId, Arc<EventSource>),
+    stop: CancellationToken,
+    /// The count of the mapping's batches. The next reader of the mapping continues the count,
+    /// because running batches are not aborted.
+    slots: Arc<AsyncCounter>,
+}
+
+/// The readers of this gateway, by the ids of their mappings.
+#[derive(Debug, Default)]
+struct Readers {
+    /// The gateways that read sources, as last reported by the leader.
+    gateways: Vec<NodeId>,
+    reading: BTreeMap<String, Reader>,
+    tasks: JoinSet<()>,
+    memory: Arc<BatchMemoryBudget>,
+}
+
+impl Readers {
+    /// The sources that this gateway is to read.
+    fn assigned_sources(&self, events: &EventRunner) -> Vec<(AccountId, Arc<EventSource>)> {
+        let me = Some(events.functions.invoker.node_id());
+        let mut all = events.mirror.all_accounts_documents::<MirroredMapping>();
+        all.extend(events.mirror.all_accounts_documents::<MirroredPipe>());
+        all.retain(|(_, source)| {
+            let mapping = &source.mapping;
+            mapping.enabled && reader(&self.gateways, &mapping.id) == me
+        });
+        all
+    }
+
+    /// Reads these sources from now on, and no others. A reader that has to stop finishes its
+    /// current batches first.
+    fn set_sources(
+        &mut self,
+        events: &Arc<EventRunner>,
+        sources: Vec<(AccountId, Arc<EventSource>)>,
+    ) {
+        while self.tasks.try_join_next().is_some() {}
+        let mut before = std::mem::take(&mut self.reading);
+        for source in sources {
+            let id = source.1.mapping.id.clone();
+            let reader = match before.remove(&id) {
+                Some(known) if known.source == source => known,
+                Some(changed) => {
+                    changed.stop.cancel();
+                    self.begin(events, source, changed.slots)
+                }
+                None => self.begin(events, source, Arc::default()),
+            };
+            self.reading.insert(id, reader);
+        }
+        before.values().for_each(|removed| removed.stop.cancel());
+    }
+
+    fn begin(
+        &mut self,
+        events: &Arc<EventRunner>,
+        source: (AccountId, Arc<EventSource>),
+        slots: Arc<AsyncCounter>,
+    ) -> Reader {
+        let stop = CancellationToken::new();
+        let (account, own) = &source;
+        let own: &EventSource = own;
+        let broker = broker(events, account, &own.mapping);
+        let (events, account) = (Arc::clone(events), account.clone());
+        let (memory, count) = (Arc::clone(&self.memory), Arc::clone(&slots));
+        match (own.mapping.kind(), broker) {
+            (Ok(SourceKind::Sqs { .. }), Ok(_)) => {
+                let reader = queue::Reader::new(events, account, own, memory, count);
+                self.tasks.spawn(reader.run(stop.clone()));
+            }
+            #[cfg(feature = "brokers")]
+            (Ok(SourceKind::Mq), Ok(Some(broker))) => {
+                let reader = rabbit::Reader::new(events, account, own, broker, memory);
+                self.tasks.spawn(reader.run(count, stop.clone()));
+            }
+            (_, Ok(broker)) => {
+                let reader = stream::Stream::new(events, account, own, broker, memory);
+                self.tasks.spawn(reader.run(count, stop.clone()));
+            }
+            // Mappings detect this reason themselves.
+            (_, Err(reason)) if own.pipe.is_some() => {
+                let receiver = EventReceiver::new(account, own);
+                let id = own.mapping.id.clone();
+                self.tasks.spawn(async move {
+                    let problem = ShardProgress::result(None, Some(reason.to_string()));
+                    let positions = PositionStore {
+                        events: &events,
+                        receiver: &receiver,
+                        mapping: &id,
+                    };
+                    positions.store_result(&mut None, problem).await;
+                });
+            }
+            (_, Err(_)) => {}
+        }
+        Reader {
+            source,
+            stop,
+            slots,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::mapping::MappingRequestFields;
+
+    fn mirrored(mapping: &Mapping) -> EventSource {
+        MirroredMapping::view(StoredDocument {
+            name: mapping.id.clone(),
+            revision: 1,
+            value: MirroredMapping(mapping.clone()),
+            tags: BTreeMap::new(),
+            secret: None,
+        })
+    }
+
+    #[test]
+    fn a_reader_is_replaced_for_what_it_reads_and_not_for_the_steps_of_an_update() {
+        let mut said = MappingRequestFields {
+            source_arn: Some("arn:aws:sqs:eu-west-1:123456789012:q".to_owned()),
+            ..MappingRequestFields::default()
+        };
+        let before = Mapping::new("id", &"f".parse().unwrap(), &said, UnixMs(1)).unwrap();
+        let same = before.updated(&said, UnixMs(2)).unwrap();
+        assert_eq!(mirrored(&before), mirrored(&same));
+        said.members.put("BatchSize", Some(3));
+        let other = before.updated(&said, UnixMs(2)).unwrap();
+        assert_ne!(mirrored(&before), mirrored(&other));
+    }
+}

@@ -1,0 +1,536 @@
+//! The reader of a queue (SQS) for one mapping.
+//!
+//! ```text
+//! a slot, a run slot and memory -> receive and filter (a full batch, or the window is over)
+//!     -> run -> delete the processed messages
+//! ```
+//!
+//! Messages that the function did not process stay in the queue. They are hidden until the queue's
+//! visibility timeout expires, and are then received again. The queue's own redrive policy says how
+//! often. A throttle does not count as one of these receives: the batch waits here for as long as
+//! it is hidden, and nothing more is received until the batch has its next run slot.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use hearth_aws_client::ServiceError;
+use hearth_core::events::FunctionKey;
+use hearth_core::ids::{AccountId, MonotonicMs};
+use hearth_core::limits::TRACE_ID_MAX_BYTES;
+use hearth_kit::requests::QueueMessage;
+use hearth_node::clock::SharedClock;
+use hearth_routing::lineage;
+use hearth_routing::lineage::LineageId;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+
+use super::EventSource;
+use super::count::{AsyncCounter, CounterGuard};
+use super::memory::{BatchMemoryBudget, MemoryReservation};
+use super::polls::{PAUSE_MIN, PollState};
+use super::receiver::{EventReceiver, OutgoingEvent, ResolvedReceiver};
+use crate::events::EventRunner;
+use crate::events::retry::AttemptOutcome;
+use crate::events::run_slots::{RunSlot, RunSlots};
+use crate::mapping::queue::{Batch, QueueRules, events, failed};
+
+/// The long-poll duration. A reader that must stop waits for the response, because it may contain
+/// messages. On gateway shutdown there is little time for that.
+const POLL: Duration = Duration::from_secs(2);
+/// The number of simultaneous batches until it is known how many the function accepts: "Lambda
+/// starts processing five batches at a time".
+const FIRST: u32 = 5;
+/// Bounds of the pause before a throttled batch is tried again.
+const RETRY_MIN: Duration = Duration::from_millis(100);
+const RETRY_MAX: Duration = Duration::from_secs(5);
+/// The visibility timeout if the queue reports none: SQS's default.
+const VISIBILITY_DEFAULT: Duration = Duration::from_secs(30);
+/// The attribute of a message with the trace of its sender.
+const TRACE: &str = "AWSTraceHeader";
+
+/// The reader of a queue.
+#[derive(Debug)]
+pub(super) struct Reader {
+    events: Arc<EventRunner>,
+    receiver: EventReceiver,
+    arn: String,
+    rules: QueueRules,
+    memory: Arc<BatchMemoryBudget>,
+    /// The count of the mapping's batches, including those of earlier readers.
+    slots: Arc<AsyncCounter>,
+    run_slots: Arc<RunSlots>,
+    /// The count of batches that the function did not accept and that wait for their next run
+    /// slots.
+    refused: Arc<AsyncCounter>,
+    /// The count of receives in flight.
+    polling: Arc<AsyncCounter>,
+    polls: Mutex<PollState>,
+}
+
+/// The resources of a batch in memory. The order of the fields matters: a reader that waits for
+/// memory checks the slots.
+#[derive(Debug)]
+struct BatchResources {
+    _slot: CounterGuard,
+    room: MemoryReservation,
+}
+
+/// The resources that are needed to receive one more batch.
+#[derive(Debug)]
+struct ReceivePermit {
+    poll: CounterGuard,
+    /// The pause without receives if this one fails.
+    pause: Duration,
+    held: BatchResources,
+    run_slot: RunSlot,
+}
+
+/// The reason why there is no batch to run.
+#[derive(Debug, thiserror::Error)]
+enum NoBatchReason {
+    #[error("the function cannot be invoked now")]
+    NotInvocable,
+    #[error("{0}")]
+    Queue(#[from] ServiceError),
+}
+
+/// Messages that were received together.
+#[derive(Debug)]
+struct ReceivedBatch {
+    batch: Batch,
+    /// The time since which the messages are hidden.
+    since: MonotonicMs,
+    /// The number of messages of the last receive, and the number that was requested.
+    last: (usize, usize),
+}
+
+impl Reader {
+    pub(super) fn new(
+        events: Arc<EventRunner>,
+        account: AccountId,
+        source: &EventSource,
+        memory: Arc<BatchMemoryBudget>,
+        slots: Arc<AsyncCounter>,
+    ) -> Self {
+        let mapping = &source.mapping;
+        Self {
+            events,
+            receiver: EventReceiver::new(account, source),
+            arn: mapping.source_arn.clone().unwrap_or_default(),
+            rules: QueueRules::from_mapping(mapping),
+            memory,
+            slots,
+            run_slots: Arc::new(RunSlots::starting_with(FIRST)),
+            refused: Arc::default(),
+            polling: Arc::default(),
+            polls: Mutex::default(),
+        }
+    }
+
+    fn polls(&self) -> MutexGuard<'_, PollState> {
+        self.polls.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Reads the queue until `stop`, and until the batches received by then have run.
+    pub(super) async fn run(self, stop: CancellationToken) {
+        let reader = Arc::new(self);
+        let (function, node) = (&reader.receiver.key.function, reader.events.node_id().0);
+        info!(queue = reader.arn, %function, node, "this gateway reads a queue");
+        let mut batches = JoinSet::new();
+        loop {
+            while batches.try_join_next().is_some() {}
+            let place = tokio::select! {
+                biased;
+                () = stop.cancelled() => break,
+                place = reader.acquire_permit() => place,
+            };
+            let (reader, stop) = (Arc::clone(&reader), stop.clone());
+            batches.spawn(async move { reader.receive_and_run(place, &stop).await });
+        }
+        while batches.join_next().await.is_some() {}
+        info!(queue = reader.arn, %function, node, "this gateway no longer reads a queue");
+    }
+
+    /// Waits until one more batch may be received.
+    async fn acquire_permit(&self) -> ReceivePermit {
+        let most = self.polls().most;
+        let poll = self.polling.add_below(most).await;
+        let slot = self.slots.add_below(self.rules.max_concurrency).await;
+        let run_slot = next_slot(
+            &self.run_slots,
+            &self.refused,
+            &self.receiver.key,
+            &self.events.functions.seams.clock,
+        )
+        .await;
+        // No other slot than that of this batch is taken.
+        let is_first = || self.slots.current() <= 1;
+        let mut room = self.memory.take(&self.receiver.key.account, is_first).await;
+        // The state is read only now, because other receives may have failed meanwhile.
+        let polls = *self.polls();
+        room.reserve(polls.bytes);
+        ReceivePermit {
+            poll,
+            pause: polls.pause,
+            held: BatchResources { _slot: slot, room },
+            run_slot,
+        }
+    }
+
+    /// Receives a batch and runs it.
+    async fn receive_and_run(&self, place: ReceivePermit, stop: &CancellationToken) {
+        let ReceivePermit {
+            poll,
+            pause,
+            mut held,
+            run_slot,
+        } = place;
+        let (found, received) = match self.batch(stop).await {
+            Ok(both) => both,
+            Err(error) => {
+                drop((held, run_slot));
+                // The receive counts as in flight until the pause ends, so there is no other one.
+                self.pause(&error, pause, stop).await;
+                return;
+            }
+        };
+        let ((messages, wanted), bytes) = (received.last, received.batch.bytes);
+        self.polls().on_batch(messages, wanted, bytes);
+        drop(poll);
+        if bytes > 0 {
+            held.room.fit(bytes);
+            self.handle(&found, received, run_slot).await;
+        }
+    }
+
+    async fn pause(&self, error: &NoBatchReason, pause: Duration, stop: &CancellationToken) {
+        let function = &self.receiver.key.function;
+        let pause = match error {
+            NoBatchReason::NotInvocable => {
+                debug!(%function, "{error}");
+                // The next check costs as little as this one.
+                PAUSE_MIN
+            }
+            NoBatchReason::Queue(_) => {
+                self.events.metrics.source_failures.inc();
+                warn!(queue = self.arn, %function, %error, "a queue cannot be read");
+                pause
+            }
+        };
+        self.polls().on_failure(pause);
+        tokio::select! {
+            () = stop.cancelled() => {}
+            () = tokio::time::sleep(pause) => {}
+        }
+    }
+
+    /// Returns the next batch of messages that pass the filters. The batch may be empty. Nothing is
+    /// received for a function that cannot accept a batch.
+    async fn batch(
+        &self,
+        stop: &CancellationToken,
+    ) -> Result<(ResolvedReceiver, ReceivedBatch), NoBatchReason> {
+        let found = self.receiver.find(&self.events).await;
+        let found = found.map_err(|_| NoBatchReason::NotInvocable)?;
+        if !found.is_invocable() {
+            return Err(NoBatchReason::NotInvocable);
+        }
+        let (mut batch, mut since) = (Batch::default(), self.events.functions.now());
+        let mut window_s = 0;
+        let mut next = (self.rules.batch_size, POLL);
+        let last = loop {
+            let is_first = batch.messages.is_empty();
+            let role = found.role();
+            let receiver = self.receiver.sender(&self.events, role);
+            let services = &self.events.services;
+            let received = services.receive_from_queue(&receiver, &self.arn, next);
+            let received = match received.await {
+                Ok(received) => received,
+                Err(error) if is_first => return Err(error.into()),
+                Err(_) => break (0, next.0),
+            };
+            let metrics = &self.events.metrics;
+            metrics.source_messages.inc_by(received.len() as u64);
+            let last = (received.len(), next.0);
+            if is_first {
+                since = self.events.functions.now();
+            }
+            let dropped = batch.add(received, &self.rules.filters, &self.arn);
+            let dropped: Vec<&QueueMessage> = dropped.iter().collect();
+            self.delete(&found, &dropped).await;
+            let count = batch.messages.len();
+            if count == 0 {
+                break last;
+            }
+            if is_first {
+                window_s = self.window_s(&found, count).await;
+            }
+            let waited = self.events.functions.now().since(since);
+            let missing = self.rules.missing(count, batch.bytes, window_s, waited);
+            let Some((count, wait_s)) = missing.filter(|_| !stop.is_cancelled()) else {
+                break last;
+            };
+            next = (count, Duration::from_secs(wait_s).min(POLL));
+        };
+        let received = ReceivedBatch { batch, since, last };
+        Ok((found, received))
+    }
+
+    /// Runs the function with a batch, split into as many events as needed.
+    async fn handle(
+        &self,
+        found: &ResolvedReceiver,
+        received: ReceivedBatch,
+        mut run_slot: RunSlot,
+    ) {
+        let ReceivedBatch { batch, since, .. } = received;
+        let (records, messages): (Vec<String>, Vec<QueueMessage>) =
+            self.without_loops(found, batch).into_iter().unzip();
+        if messages.is_empty() {
+            return run_slot.finish(AttemptOutcome::RecursiveLoop);
+        }
+        let events = events(&records);
+        // The events contain all of the records, and runs may take long.
+        drop(records);
+        let mut begin = 0;
+        let mut last = None;
+        for (end, event) in events {
+            if let Some((_, is_done)) = last {
+                let hidden = self.hidden_for(found).await;
+                let waited = Duration::from_millis(self.events.functions.now().since(since));
+                if !self
+                    .rules
+                    .should_continue(is_done, hidden.saturating_sub(waited))
+                {
+                    break;
+                }
+            }
+            let messages = &messages[begin..end];
+            let attempt = self.invoke(found, messages, event.into(), since, &mut run_slot);
+            last = Some(attempt.await);
+            begin = end;
+        }
+        if let Some((end, _)) = last {
+            run_slot.finish(end);
+        }
+    }
+
+    /// Returns the messages of a batch that do not continue a recursive loop. The others stay in
+    /// the queue until its redrive policy or their expiry removes them.
+    fn without_loops(&self, found: &ResolvedReceiver, batch: Batch) -> Vec<(String, QueueMessage)> {
+        let mut messages = batch.messages;
+        let count = messages.len();
+        let (mark, may_loop) = found.mark();
+        messages.retain(|(_, message)| {
+            let trace = message.attributes.get(TRACE);
+            !trace.is_some_and(|trace| lineage::is_limit_reached(trace, mark, may_loop))
+        });
+        let stopped = count - messages.len();
+        if stopped > 0 {
+            let (queue, function) = (&self.arn, &self.receiver.key.function);
+            warn!(queue, %function, stopped, "messages would continue a recursive loop, and stay in the queue");
+        }
+        messages
+    }
+
+    /// Runs one event until the function has accepted it, or until its messages are about to become
+    /// visible to other readers. Also returns whether the function has processed all of the
+    /// messages.
+    async fn invoke(
+        &self,
+        found: &ResolvedReceiver,
+        messages: &[QueueMessage],
+        event: Bytes,
+        since: MonotonicMs,
+        run_slot: &mut RunSlot,
+    ) -> (AttemptOutcome, bool) {
+        let trace_id = trace(messages, found.mark().0)
+            .map_or_else(|| self.events.functions.new_trace_id(), String::clone);
+        let mut pause = RETRY_MIN;
+        let mut hidden = None;
+        loop {
+            let sent = OutgoingEvent {
+                request_id: self.events.functions.seams.random.uuid(),
+                trace_id: trace_id.clone(),
+                event: event.clone(),
+            };
+            // The alias may name another version now than at the receive.
+            let latest = self.receiver.find(&self.events).await;
+            let (end, outcome) = match &latest {
+                Ok(latest) => self.receiver.run(&self.events, sent, latest).await,
+                Err(end) => (*end, None),
+            };
+            match (end, outcome) {
+                (AttemptOutcome::Succeeded, Some(outcome)) => {
+                    let is_done = self.settle(found, messages, &outcome.payload).await;
+                    return (end, is_done);
+                }
+                (AttemptOutcome::Throttled | AttemptOutcome::SystemError, _) => {
+                    let _rejected = self.refused.add();
+                    run_slot.release_rejected(end);
+                    let hidden_for = match hidden {
+                        Some(known) => known,
+                        None => *hidden.insert(self.hidden_for(found).await),
+                    };
+                    let timeout_s = latest.as_ref().unwrap_or(found).timeout_s();
+                    let waited = Duration::from_millis(self.events.functions.now().since(since));
+                    let left =
+                        QueueRules::latest_start(hidden_for, timeout_s).saturating_sub(waited);
+                    let again = next_slot_of(run_slot, pause);
+                    if left <= pause || tokio::time::timeout(left, again).await.is_err() {
+                        return (end, false);
+                    }
+                    pause = (pause * 2).min(RETRY_MAX);
+                }
+                _ => return (end, false),
+            }
+        }
+    }
+
+    /// Returns the number of seconds for which a batch that starts with `messages` messages waits
+    /// for more. The queue is asked only if the batch waits at all.
+    async fn window_s(&self, found: &ResolvedReceiver, messages: usize) -> u64 {
+        let missing = self.rules.missing(messages, 0, self.rules.window_s, 0);
+        if missing.is_none() {
+            return 0;
+        }
+        let hidden = self.hidden_for(found).await;
+        self.rules.window_within(hidden, found.timeout_s())
+    }
+
+    async fn hidden_for(&self, found: &ResolvedReceiver) -> Duration {
+        let role = found.role();
+        let request = self.receiver.sender(&self.events, role);
+        let timeout = self.events.services.queue_visibility(&request, &self.arn);
+        timeout.await.unwrap_or(VISIBILITY_DEFAULT)
+    }
+
+    /// Deletes the processed messages from the queue. Returns whether that covers all messages.
+    async fn settle(
+        &self,
+        found: &ResolvedReceiver,
+        messages: &[QueueMessage],
+        response: &[u8],
+    ) -> bool {
+        let ids: BTreeSet<&str> = messages.iter().map(|m| m.message_id.as_str()).collect();
+        let failed = if self.rules.reports_failures {
+            failed(response, &ids)
+        } else {
+            BTreeSet::new()
+        };
+        let is_done = |message: &&QueueMessage| !failed.contains(message.message_id.as_str());
+        let done: Vec<&QueueMessage> = messages.iter().filter(is_done).collect();
+        self.delete(found, &done).await;
+        failed.is_empty()
+    }
+
+    async fn delete(&self, found: &ResolvedReceiver, messages: &[&QueueMessage]) {
+        if messages.is_empty() {
+            return;
+        }
+        let handles: Vec<&str> = messages.iter().map(|m| m.receipt_handle.as_str()).collect();
+        let role = found.role();
+        let request = self.receiver.sender(&self.events, role);
+        let deleted = self
+            .events
+            .services
+            .delete_from_queue(&request, &self.arn, &handles);
+        if let Err(error) = deleted.await {
+            self.events.metrics.source_failures.inc();
+            warn!(queue = self.arn, %error, "handled messages cannot be deleted from the queue and are delivered again");
+        }
+    }
+}
+
+/// Waits for the run slot of a batch that is not received yet. Rejected batches that are already
+/// here get their run slots first, because each receive of a message brings it nearer to the
+/// dead-letter queue.
+async fn next_slot(
+    run_slots: &Arc<RunSlots>,
+    rejected: &AsyncCounter,
+    function: &FunctionKey,
+    clock: &SharedClock,
+) -> RunSlot {
+    loop {
+        rejected.wait_below(1).await;
+        let run_slot = run_slots.acquire(function, clock).await;
+        if rejected.current() == 0 {
+            return run_slot;
+        }
+    }
+}
+
+/// Waits for the next run slot of a rejected batch.
+async fn next_slot_of(run_slot: &mut RunSlot, pause: Duration) {
+    tokio::time::sleep(pause).await;
+    run_slot.wait().await;
+}
+
+/// Returns the trace that a batch continues: the one in which the function has run most often. A
+/// trace that is too long for a header is ignored.
+fn trace(messages: &[QueueMessage], function: LineageId) -> Option<&String> {
+    let traces = messages.iter().filter_map(|m| m.attributes.get(TRACE));
+    let traces = traces.filter(|trace| trace.len() <= TRACE_ID_MAX_BYTES);
+    traces.max_by_key(|trace| lineage::invocation_count(trace, function))
+}
+
+#[cfg(test)]
+mod tests {
+    use hearth_node::clock::ManualClock;
+
+    use super::*;
+
+    /// The function accepts one batch at a time, and that one runs. Another batch was rejected, and
+    /// a reader waits to receive a third.
+    #[tokio::test]
+    async fn nothing_is_received_before_what_was_rejected_has_a_slot() {
+        let function = FunctionKey {
+            account: "123456789012".parse().unwrap(),
+            function: "f".parse().unwrap(),
+        };
+        let clock: SharedClock = Arc::new(ManualClock::new(0));
+        let (run_slots, count) = (
+            Arc::new(RunSlots::starting_with(2)),
+            Arc::new(AsyncCounter::default()),
+        );
+        let runs = next_slot(&run_slots, &count, &function, &clock).await;
+        let mut second = next_slot(&run_slots, &count, &function, &clock).await;
+        let mut third = Box::pin(next_slot(&run_slots, &count, &function, &clock));
+        assert!(futures::poll!(&mut third).is_pending(), "two at first");
+        let rejected = count.add();
+        second.release_rejected(AttemptOutcome::Throttled);
+        assert!(futures::poll!(&mut third).is_pending());
+        runs.finish(AttemptOutcome::Succeeded);
+        assert!(futures::poll!(&mut third).is_pending(), "it is not first");
+        second.wait().await;
+        drop(rejected);
+        assert!(futures::poll!(&mut third).is_pending(), "one runs");
+        second.finish(AttemptOutcome::Succeeded);
+        third.await;
+    }
+
+    #[test]
+    fn a_batch_continues_the_chain_in_which_its_function_ran_most_often() {
+        let message = |trace: String| QueueMessage {
+            attributes: [(TRACE.to_owned(), trace)].into(),
+            ..QueueMessage::default()
+        };
+        let function = LineageId::from_arn("f");
+        let mut often = "Root=1".to_owned();
+        for _ in 0..3 {
+            lineage::enter(&mut often, function, false).unwrap();
+        }
+        let (long, good) = (message("x".repeat(TRACE_ID_MAX_BYTES + 1)), message(often));
+        assert_eq!(trace(std::slice::from_ref(&long), function), None);
+        let batch = [
+            long,
+            message("Root=2".into()),
+            good.clone(),
+            message("Root=3".into()),
+        ];
+        assert_eq!(trace(&batch, function), good.attributes.get(TRACE));
+    }
+}

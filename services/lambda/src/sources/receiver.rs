@@ -1,0 +1,202 @@
+//! The receiver of the events of a source: a function, or a pipe.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hearth_aws_client::Sender;
+use hearth_core::events::FunctionKey;
+use hearth_core::ids::{AccountId, Version};
+use hearth_core::name::FunctionRef;
+use hearth_routing::InvokeOutcome;
+use hearth_routing::lineage::LineageId;
+
+use super::{EventSource, MirroredMapping, MirroredPipe};
+use crate::events::EventRunner;
+use crate::events::retry::AttemptOutcome;
+use crate::events::run::{self, RunParams};
+use crate::mapping::Pipe;
+use crate::sources::support::{PipeBatch, PipeBatchOutcome};
+
+/// The service that the role of a pipe must trust.
+const PIPES_SERVICE: &str = "pipes.amazonaws.com";
+/// The time that a pipe has for a batch while the messages of a queue are hidden, in seconds.
+const PIPE_TIMEOUT_S: u32 = 10;
+
+/// The receiver of a source's events.
+#[derive(Debug)]
+pub(super) struct EventReceiver {
+    /// The account, and the name of the function. For a pipe, another name takes its place.
+    pub(super) key: FunctionKey,
+    function: FunctionRef,
+    pipe: Option<Arc<Pipe>>,
+}
+
+/// A receiver in its current state.
+#[derive(Debug)]
+pub(super) enum ResolvedReceiver {
+    /// A function.
+    Function(run::ResolvedFunction),
+    /// A pipe.
+    Pipe(Arc<Pipe>),
+}
+
+/// One event for a receiver.
+pub(super) struct OutgoingEvent {
+    pub(super) request_id: String,
+    pub(super) trace_id: String,
+    pub(super) event: Bytes,
+}
+
+impl EventReceiver {
+    pub(super) fn new(account: AccountId, source: &EventSource) -> Self {
+        let mapping = &source.mapping;
+        Self {
+            key: FunctionKey {
+                account: account.clone(),
+                function: mapping.function.clone(),
+            },
+            function: FunctionRef {
+                account,
+                name: mapping.function.clone(),
+                qualifier: mapping.qualifier.clone(),
+            },
+            pipe: source.pipe.clone(),
+        }
+    }
+
+    /// Finds the current state. An alias is resolved each time.
+    pub(super) async fn find(
+        &self,
+        events: &EventRunner,
+    ) -> Result<ResolvedReceiver, AttemptOutcome> {
+        match &self.pipe {
+            Some(pipe) => Ok(ResolvedReceiver::Pipe(Arc::clone(pipe))),
+            None => run::find(events, &self.function)
+                .await
+                .map(ResolvedReceiver::Function),
+        }
+    }
+
+    /// Whether the mapping or the pipe still exists.
+    pub(super) fn exists(&self, events: &EventRunner, id: &str) -> bool {
+        let account = &self.key.account;
+        match &self.pipe {
+            Some(pipe) => {
+                let found = events.mirror.get::<MirroredPipe>(account, pipe.name());
+                found.is_some_and(|found| found.mapping.id == id)
+            }
+            None => events.mirror.get::<MirroredMapping>(account, id).is_some(),
+        }
+    }
+
+    /// Returns the identity that reads the source. A pipe's role must trust Pipes, and has no identity
+    /// token.
+    pub(super) fn sender<'a>(&'a self, events: &'a EventRunner, role: &'a str) -> Sender<'a> {
+        let Some(pipe) = &self.pipe else {
+            return events.sender(&self.key, role, "");
+        };
+        let session = events.context(&self.key.account, "");
+        Sender {
+            account: self.key.account.as_str(),
+            role,
+            function: self.key.function.as_str(),
+            token: Box::new(|| None),
+            session: session.and_then(|cx| cx.assume_role(role, PIPES_SERVICE, &pipe.arn)),
+        }
+    }
+
+    /// Delivers one event and waits for it to complete.
+    pub(super) async fn run(
+        &self,
+        events: &EventRunner,
+        sent: OutgoingEvent,
+        found: &ResolvedReceiver,
+    ) -> (AttemptOutcome, Option<InvokeOutcome>) {
+        let pipe = match found {
+            ResolvedReceiver::Function(found) => {
+                let run = RunParams {
+                    request_id: sent.request_id,
+                    qualifier: self.function.qualifier.clone(),
+                    tenant: None,
+                    trace_id: sent.trace_id,
+                    payload: sent.event,
+                };
+                return run::run(events, run, found).await;
+            }
+            ResolvedReceiver::Pipe(pipe) => pipe,
+        };
+        let Some(support) = events.support.get() else {
+            return (AttemptOutcome::SystemError, None);
+        };
+        let batch = PipeBatch {
+            account: &self.key.account,
+            pipe,
+            trace_id: &sent.trace_id,
+            event: sent.event,
+        };
+        let outcome = |payload, error: &str| InvokeOutcome {
+            payload,
+            function_error: error.to_owned(),
+            log_tail: Bytes::new(),
+            executed_version: Version::Latest,
+        };
+        match support.pass(batch).await {
+            PipeBatchOutcome::Done(response) => {
+                (AttemptOutcome::Succeeded, Some(outcome(response, "")))
+            }
+            PipeBatchOutcome::Failed => {
+                let failed = outcome(Bytes::new(), "Unhandled");
+                (AttemptOutcome::FunctionError, Some(failed))
+            }
+            PipeBatchOutcome::Refused => (AttemptOutcome::SystemError, None),
+        }
+    }
+}
+
+impl ResolvedReceiver {
+    /// Returns the ARN of the role that reads the source.
+    pub(super) fn role(&self) -> &str {
+        match self {
+            Self::Function(found) => &found.version.role,
+            Self::Pipe(pipe) => &pipe.role,
+        }
+    }
+
+    /// Returns the maximum run time, in seconds.
+    pub(super) fn timeout_s(&self) -> u32 {
+        match self {
+            Self::Function(found) => found.version.timeout_s,
+            Self::Pipe(_) => PIPE_TIMEOUT_S,
+        }
+    }
+
+    /// Returns the ARN of the receiver.
+    pub(super) fn arn(&self, receiver: &EventReceiver) -> String {
+        match (self, &receiver.function.qualifier) {
+            (Self::Function(found), Some(qualifier)) => {
+                format!("{}:{qualifier}", found.version.arn)
+            }
+            (Self::Function(found), None) => found.version.arn.clone(),
+            (Self::Pipe(pipe), _) => pipe.arn.clone(),
+        }
+    }
+
+    /// Whether the receiver can accept events now.
+    pub(super) fn is_invocable(&self) -> bool {
+        match self {
+            Self::Function(run::ResolvedFunction { version, .. }) => {
+                !version.is_stopped() && version.check_invocable().is_ok()
+            }
+            Self::Pipe(_) => true,
+        }
+    }
+
+    /// Returns the short name of the receiver in a lineage, and whether it may run in a recursive
+    /// loop. Functions behind a pipe are checked when the pipe invokes them.
+    pub(super) fn mark(&self) -> (LineageId, bool) {
+        match self {
+            Self::Function(found) => (found.version.mark, found.version.may_loop),
+            Self::Pipe(pipe) => (LineageId::from_arn(&pipe.arn), true),
+        }
+    }
+}

@@ -1,0 +1,288 @@
+//! Records of streams, in the JSON protocols of DynamoDB Streams and Kinesis. An iterator is the
+//! service's opaque token for a position in a shard. It is valid for a few minutes.
+
+use std::time::Duration;
+
+use hearth_aws_client::{Sender, Service, ServiceError, Services, UnsignedRequest};
+use hearth_core::Arn;
+use http::HeaderValue;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::mapping::Filters;
+use crate::mapping::stream::{
+    DynamoDbRecord, KinesisRecord, Record, RecordOrigin, Shard, ShardPosition, stream_arn,
+};
+
+/// The largest response with records: 10 MB in base64, with some headroom.
+const RECORDS_MAX_BYTES: usize = 32 << 20;
+/// The largest list of shards.
+const SHARDS_MAX_BYTES: usize = 4 << 20;
+/// The page limit when listing shards. Only a bug produces a longer list.
+const PAGES_MAX: usize = 1_000;
+/// The maximum time that a server waits for records.
+pub(crate) const RECORDS_WAIT: Duration = Duration::from_secs(1);
+/// The header that requests long polling. The DynamoDB of `hearth up` supports it, other servers
+/// ignore it.
+const WAIT: &str = "x-hearth-wait-ms";
+
+/// One of the two protocols.
+struct Protocol {
+    service: Service,
+    content_type: &'static str,
+    list: Operation,
+    iterator: Operation,
+    records: Operation,
+}
+
+/// The target of an operation, and its action in policies.
+type Operation = (&'static str, &'static str);
+
+const DYNAMODB: Protocol = Protocol {
+    service: Service::DynamoDb,
+    content_type: "application/x-amz-json-1.0",
+    list: (
+        "DynamoDBStreams_20120810.DescribeStream",
+        "dynamodb:DescribeStream",
+    ),
+    iterator: (
+        "DynamoDBStreams_20120810.GetShardIterator",
+        "dynamodb:GetShardIterator",
+    ),
+    records: ("DynamoDBStreams_20120810.GetRecords", "dynamodb:GetRecords"),
+};
+
+const KINESIS: Protocol = Protocol {
+    service: Service::Kinesis,
+    content_type: "application/x-amz-json-1.1",
+    list: ("Kinesis_20131202.ListShards", "kinesis:ListShards"),
+    iterator: (
+        "Kinesis_20131202.GetShardIterator",
+        "kinesis:GetShardIterator",
+    ),
+    records: ("Kinesis_20131202.GetRecords", "kinesis:GetRecords"),
+};
+
+/// A page of shards. DynamoDB wraps it into a `StreamDescription`.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ShardPage {
+    #[serde(default)]
+    shards: Vec<ListedShard>,
+    next_token: Option<String>,
+    last_evaluated_shard_id: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct StreamDescriptionEnvelope {
+    stream_description: ShardPage,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ListedShard {
+    shard_id: String,
+    parent_shard_id: Option<String>,
+    adjacent_parent_shard_id: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ShardIteratorResponse {
+    shard_iterator: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase", bound = "T: DeserializeOwned")]
+struct RecordsResponse<T> {
+    #[serde(default = "Vec::new")]
+    records: Vec<T>,
+    next_shard_iterator: Option<String>,
+}
+
+/// Records and the next iterator. A shard that has ended has no next iterator.
+pub(crate) type RecordPage = (Vec<Record>, Option<String>);
+
+impl Protocol {
+    fn of(source_arn: &str) -> Result<Self, ServiceError> {
+        match Arn::parts(source_arn).service {
+            "dynamodb" if source_arn.contains("/stream/") => Ok(DYNAMODB),
+            "kinesis" if source_arn.contains(":stream/") => Ok(KINESIS),
+            _ => Err(ServiceError::BadArn {
+                arn: source_arn.to_owned(),
+                wanted: "a stream",
+            }),
+        }
+    }
+
+    fn is_kinesis(&self) -> bool {
+        self.service == Service::Kinesis
+    }
+
+    /// Returns the members that name the stream.
+    fn stream(&self, source_arn: &str) -> Value {
+        let arn = stream_arn(source_arn);
+        if self.is_kinesis() {
+            // Some vendors' servers know only the name.
+            json!({"StreamARN": arn, "StreamName": arn.rsplit('/').next()})
+        } else {
+            json!({ "StreamArn": arn })
+        }
+    }
+
+    fn call(&self, (target, _): Operation, input: &Value) -> UnsignedRequest {
+        let call = UnsignedRequest::post(self.content_type, input.to_string());
+        call.with_header("x-amz-target", HeaderValue::from_static(target))
+    }
+}
+
+/// A client that reads streams.
+#[derive(Clone, Copy)]
+pub(crate) struct StreamClient<'a>(pub(crate) &'a Services);
+
+impl StreamClient<'_> {
+    /// Returns the shards of a stream.
+    ///
+    /// # Errors
+    /// See [`ServiceError`].
+    pub(crate) async fn shards(
+        &self,
+        reader: &Sender<'_>,
+        source_arn: &str,
+    ) -> Result<Vec<Shard>, ServiceError> {
+        let protocol = Protocol::of(source_arn)?;
+        // A reader needs these permissions next. Without them a new mapping is rejected.
+        for (_, action) in [protocol.iterator, protocol.records] {
+            self.0
+                .authorize(protocol.service, reader, action, stream_arn(source_arn))
+                .await?;
+        }
+        let access = (protocol.list.1, source_arn);
+        let mut shards = Vec::new();
+        let mut input = protocol.stream(source_arn);
+        for _ in 0..PAGES_MAX {
+            let call = protocol.call(protocol.list, &input);
+            let call = call.with_response_limits(SHARDS_MAX_BYTES, Duration::ZERO);
+            let page = if protocol.is_kinesis() {
+                match self.call(&protocol, reader, access, &call).await {
+                    // Older policies allow only this action, which returns the shards too.
+                    Err(error) if error.is_access_denied() => {
+                        let access = ("kinesis:DescribeStream", source_arn);
+                        self.call(&protocol, reader, access, &call).await?
+                    }
+                    page => page?,
+                }
+            } else {
+                let page = self.call(&protocol, reader, access, &call);
+                let page: StreamDescriptionEnvelope = page.await?;
+                page.stream_description
+            };
+            shards.extend(page.shards.into_iter().map(|one| {
+                Shard {
+                    id: one.shard_id,
+                    parents: one
+                        .parent_shard_id
+                        .into_iter()
+                        .chain(one.adjacent_parent_shard_id)
+                        .collect(),
+                }
+            }));
+            match (page.next_token, page.last_evaluated_shard_id) {
+                // "You cannot specify this parameter if you specify the NextToken parameter."
+                (Some(token), _) => input = json!({ "NextToken": token }),
+                (None, Some(last)) => input["ExclusiveStartShardId"] = Value::from(last),
+                (None, None) => break,
+            }
+        }
+        Ok(shards)
+    }
+
+    /// Returns the iterator for a position in a shard. `None` if no records follow.
+    ///
+    /// # Errors
+    /// See [`ServiceError`].
+    pub(crate) async fn shard_iterator(
+        &self,
+        reader: &Sender<'_>,
+        origin: RecordOrigin<'_>,
+        position: &ShardPosition,
+    ) -> Result<Option<String>, ServiceError> {
+        let protocol = Protocol::of(origin.source_arn)?;
+        let mut input = protocol.stream(origin.source_arn);
+        input["ShardId"] = Value::from(origin.shard);
+        let kind = match position {
+            ShardPosition::End => return Ok(None),
+            ShardPosition::After(sequence) => {
+                let name = if protocol.is_kinesis() {
+                    "StartingSequenceNumber"
+                } else {
+                    "SequenceNumber"
+                };
+                input[name] = Value::from(sequence.as_str());
+                "AFTER_SEQUENCE_NUMBER"
+            }
+            ShardPosition::Since(at) if protocol.is_kinesis() => {
+                input["Timestamp"] = Value::from(Duration::from_millis(at.0).as_secs_f64());
+                "AT_TIMESTAMP"
+            }
+            // DynamoDB has no iterators by time. The reader skips older records.
+            ShardPosition::Oldest | ShardPosition::Since(_) => "TRIM_HORIZON",
+        };
+        input["ShardIteratorType"] = Value::from(kind);
+        let call = protocol.call(protocol.iterator, &input);
+        let access = (protocol.iterator.1, origin.source_arn);
+        let response = self.call::<ShardIteratorResponse>(&protocol, reader, access, &call);
+        Ok(response.await?.shard_iterator)
+    }
+
+    /// Returns the next records of a shard, and the next iterator. A server may wait a moment for
+    /// the first one.
+    ///
+    /// # Errors
+    /// See [`ServiceError`].
+    pub(crate) async fn shard_records(
+        &self,
+        reader: &Sender<'_>,
+        (origin, filters): (RecordOrigin<'_>, &Filters),
+        iterator: &str,
+    ) -> Result<RecordPage, ServiceError> {
+        let protocol = Protocol::of(origin.source_arn)?;
+        let call = protocol.call(protocol.records, &json!({ "ShardIterator": iterator }));
+        let wait_ms = u64::try_from(RECORDS_WAIT.as_millis()).unwrap_or_default();
+        let call = call
+            .with_header(WAIT, HeaderValue::from(wait_ms))
+            .with_response_limits(RECORDS_MAX_BYTES, 5 * RECORDS_WAIT);
+        let access = (protocol.records.1, origin.source_arn);
+        if protocol.is_kinesis() {
+            let page: RecordsResponse<KinesisRecord> =
+                self.call(&protocol, reader, access, &call).await?;
+            let records = page.records.iter().map(|one| one.record(origin, filters));
+            return Ok((records.collect(), page.next_shard_iterator));
+        }
+        let page: RecordsResponse<DynamoDbRecord> =
+            self.call(&protocol, reader, access, &call).await?;
+        let records = page.records.into_iter();
+        let records = records.map(|one| one.record(origin, filters));
+        Ok((records.collect(), page.next_shard_iterator))
+    }
+
+    async fn call<T: DeserializeOwned>(
+        &self,
+        protocol: &Protocol,
+        reader: &Sender<'_>,
+        (action, source_arn): (&'static str, &str),
+        call: &UnsignedRequest,
+    ) -> Result<T, ServiceError> {
+        self.0
+            .call_json(
+                protocol.service,
+                reader,
+                action,
+                stream_arn(source_arn),
+                call,
+            )
+            .await
+    }
+}

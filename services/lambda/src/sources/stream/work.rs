@@ -1,0 +1,167 @@
+//! The work on a batch of records: a run of the function, or a document for the on-failure
+//! destination.
+
+use std::sync::Arc;
+
+use hearth_core::Arn;
+use hearth_core::ids::UnixMs;
+use hearth_core::limits::SYNC_REQUEST_MAX_BYTES;
+use hearth_kit::TargetMessage;
+use tracing::{info, warn};
+
+use super::Stream;
+use super::server::ReadError;
+use crate::events::document::sanitize_for_message;
+use crate::events::retry::AttemptOutcome;
+use crate::mapping::stream::{
+    BatchAction, BatchJob, BatchOutcome, DiscardReason, DiscardedBatch, LastResponse, object_key,
+};
+use crate::sources::receiver::{OutgoingEvent, ResolvedReceiver};
+
+impl Stream {
+    /// Executes a batch's job.
+    pub(super) async fn work(
+        self: Arc<Self>,
+        shard: Arc<str>,
+        mut job: BatchJob,
+    ) -> (BatchJob, BatchOutcome) {
+        let Ok(found) = self.receiver.find(&self.events).await else {
+            return (job, BatchOutcome::Refused);
+        };
+        let verdict = match job.task {
+            BatchAction::Run => self.invoke(&shard, &mut job, &found).await,
+            BatchAction::GiveUp(condition) => {
+                self.give_up(&shard, &job, condition, &found).await;
+                BatchOutcome::Done { state: None }
+            }
+        };
+        (job, verdict)
+    }
+
+    async fn invoke(
+        &self,
+        shard: &str,
+        job: &mut BatchJob,
+        found: &ResolvedReceiver,
+    ) -> BatchOutcome {
+        let event = self.event(shard, job, found.role());
+        if event.len() > SYNC_REQUEST_MAX_BYTES {
+            if self.topic.is_none() {
+                return BatchOutcome::FAILED;
+            }
+            let condition = DiscardReason::MaximumPayloadSizeExceeded;
+            self.give_up(shard, job, condition, found).await;
+            return BatchOutcome::Done { state: None };
+        }
+        let request_id = self.events.functions.seams.random.uuid();
+        let sent = OutgoingEvent {
+            request_id: request_id.clone(),
+            trace_id: self.events.functions.new_trace_id(),
+            event: event.into(),
+        };
+        let (end, outcome) = self.receiver.run(&self.events, sent, found).await;
+        let Some(outcome) = outcome else {
+            return match end {
+                AttemptOutcome::RecursiveLoop => BatchOutcome::FAILED,
+                _ => BatchOutcome::Refused,
+            };
+        };
+        let error = outcome.function_error;
+        job.batch.last = Some(LastResponse {
+            request_id,
+            executed_version: outcome.executed_version.to_string(),
+            function_error: (end != AttemptOutcome::Succeeded).then_some(error),
+        });
+        if end == AttemptOutcome::Succeeded {
+            BatchOutcome::from_response(&outcome.payload, &job.batch, &self.rules)
+        } else {
+            BatchOutcome::FAILED
+        }
+    }
+
+    fn event(&self, shard: &str, job: &BatchJob, role: &str) -> String {
+        match &self.topic {
+            Some(topic) => topic.rules.event(shard, &job.batch),
+            None => job.event(self.origin(shard, role)),
+        }
+    }
+
+    /// Notifies the destination of records that are discarded. "If Lambda can't send a record to a
+    /// destination", the records are lost all the same.
+    async fn give_up(
+        &self,
+        shard: &str,
+        job: &BatchJob,
+        condition: DiscardReason,
+        found: &ResolvedReceiver,
+    ) {
+        let (stream, function) = (&self.arn, &self.receiver.key.function);
+        let records = job.batch.records().count();
+        info!(stream, shard, %function, ?condition, records, "records of a stream are given up");
+        let Some(arn) = &self.rules.on_failure else {
+            return;
+        };
+        if let Err(error) = self.tell(shard, job, condition, arn, found).await {
+            self.events.metrics.destination_failures.inc();
+            warn!(%error, arn, stream, shard, %function, "the destination of a stream's failures could not be notified");
+        }
+    }
+
+    async fn tell(
+        &self,
+        shard: &str,
+        job: &BatchJob,
+        condition: DiscardReason,
+        arn: &str,
+        found: &ResolvedReceiver,
+    ) -> Result<(), ReadError> {
+        let role = found.role();
+        let sender = self.receiver.sender(&self.events, role);
+        let random = self.events.functions.seams.random.uuid();
+        let receiver_arn = found.arn(&self.receiver);
+        let at = UnixMs(self.events.functions.unix_ms());
+        let failure = DiscardedBatch {
+            at,
+            condition,
+            batch: &job.batch,
+            origin: self.origin(shard, role),
+            receiver_arn: &receiver_arn,
+            request_id: &random,
+            topic: self.topic.as_ref().map(|topic| &topic.rules),
+        };
+        // "Each message contains both metadata about the failure and the actual record content." A
+        // topic accepts small messages only, so each record has its own.
+        if let (Some(topic), Some(name)) = (&self.topic, arn.strip_prefix("kafka://")) {
+            let documents = job.batch.split_into_single_records().map(|one| {
+                let event = topic.rules.event(shard, &one);
+                let failure = DiscardedBatch {
+                    batch: &one,
+                    ..failure
+                };
+                failure.document(Some(&event))
+            });
+            let documents = documents.collect();
+            return Ok(topic.write(self.secrets(role), name, documents, at).await?);
+        }
+        let services = &self.events.services;
+        let sent = match Arn::parts(arn).service {
+            "s3" => {
+                let event = self.event(shard, job, role);
+                let text = failure.document(Some(&event));
+                let key = object_key(&self.mapping.id, shard, at, &random);
+                services.put_object(&sender, arn, &key, text.into()).await
+            }
+            _ => {
+                let text = failure.document(None);
+                services
+                    .send(
+                        &sender,
+                        arn,
+                        &TargetMessage::new(&*sanitize_for_message(&text)),
+                    )
+                    .await
+            }
+        };
+        Ok(sent?)
+    }
+}

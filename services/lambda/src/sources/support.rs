@@ -1,0 +1,55 @@
+//! The services of the gateway that the readers of event sources use. The gateway sets them.
+
+use std::fmt::Debug;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use hearth_core::ids::AccountId;
+use hearth_kit::Context;
+
+use crate::mapping::Pipe;
+use crate::sources::Brokers;
+
+/// Events of a pipe that are forwarded together.
+#[derive(Debug)]
+pub struct PipeBatch<'a> {
+    /// The account of the pipe.
+    pub account: &'a AccountId,
+    /// The pipe.
+    pub pipe: &'a Pipe,
+    /// The trace that the events continue.
+    pub trace_id: &'a str,
+    /// The events, in the form in which functions get them.
+    pub event: Bytes,
+}
+
+/// The outcome of a batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PipeBatchOutcome {
+    /// The target has the events, except for those in the `batchItemFailures` of this response.
+    Done(Bytes),
+    /// The enrichment or the target failed.
+    Failed,
+    /// The enrichment or the target could not be called. The same events may succeed later.
+    Refused,
+}
+
+/// The services of the gateway for readers of event sources.
+#[async_trait]
+pub trait SourceSupport: Debug + Send + Sync {
+    /// Forwards a batch to the target of its pipe.
+    async fn pass(&self, batch: PipeBatch<'_>) -> PipeBatchOutcome;
+
+    /// Returns the message brokers that the gateway may reach.
+    fn brokers(&self) -> &Brokers;
+
+    /// Checks that no `host:port` name resolves to a port of the cluster or to a link-local
+    /// address.
+    ///
+    /// # Errors
+    /// The reason, for the account.
+    async fn check_servers(&self, servers: &[String]) -> Result<(), String>;
+
+    /// Returns an anonymous context for an account, or `None` while the gateway shuts down.
+    fn context(&self, account: &AccountId, trace_id: &str) -> Option<Context>;
+}
