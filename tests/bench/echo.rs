@@ -10,9 +10,7 @@ use http_body_util::{BodyExt as _, Collected, Full};
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::TcpListener;
-use tokio::process::{Child, Command};
 
 /// Reads the whole body of a request.
 pub(crate) async fn body(request: Request<Incoming>) -> Bytes {
@@ -51,24 +49,4 @@ where
 pub(crate) async fn serve() -> anyhow::Result<()> {
     let response = |request| async { Ok(Response::new(Full::new(body(request).await))) };
     serve_http(announce().await?, response).await
-}
-
-/// Starts the echo server as a separate process. Returns the process and its address.
-pub(crate) async fn start() -> anyhow::Result<(Child, String)> {
-    let mut child = Command::new(std::env::current_exe().context("finding this executable")?)
-        .arg("echo")
-        .stdout(std::process::Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()
-        .context("starting the echo server")?;
-    let output = child
-        .stdout
-        .take()
-        .context("the echo server has an output")?;
-    let addr = BufReader::new(output)
-        .lines()
-        .next_line()
-        .await
-        .context("reading its address")?;
-    Ok((child, addr.context("the echo server ended")?))
 }

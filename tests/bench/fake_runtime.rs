@@ -54,7 +54,7 @@ pub(crate) async fn time_first_response(mut command: Command) -> anyhow::Result<
         .context("listening")?;
     let addr = listener.local_addr().context("reading the address")?;
     let answered = Arc::new(Notify::new());
-    let begin = super::load::now();
+    let begin = crate::now();
     let mut child = command
         .env("AWS_LAMBDA_RUNTIME_API", addr.to_string())
         .stdout(std::process::Stdio::null())

@@ -1,6 +1,7 @@
 //! The functions of the benchmark and their deployment.
 
 use std::io::Write as _;
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use base64::Engine as _;
@@ -18,10 +19,6 @@ pub(crate) enum FunctionKind {
     Python,
     /// A two-line Node.js handler.
     Node,
-    /// A python handler that responds to API requests.
-    Page,
-    /// A python handler that waits for [`SLEEP_MS`].
-    Sleeper,
     /// A python handler that waits for [`LONG_SLEEP_S`], and responds with the id of its sandbox.
     LongSleeper,
 }
@@ -29,45 +26,26 @@ pub(crate) enum FunctionKind {
 /// The source of the python handler.
 pub(crate) const PYTHON_SOURCE: &str = "def handler(event, context):\n    return event\n";
 
-const PAGE_SOURCE: &str =
-    "def handler(event, context):\n    return {'statusCode': 200, 'body': 'hello'}\n";
-
 const NODE_SOURCE: &str = "export const handler = async (event) => event;\n";
-
-/// The time for which the sleeper waits, in milliseconds.
-pub(crate) const SLEEP_MS: u64 = 100;
 
 /// The time for which the long sleeper waits, in seconds. It lasts until the last of many sandboxes
 /// has started.
 pub(crate) const LONG_SLEEP_S: u64 = 40;
 
 impl FunctionKind {
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Rust => "rust",
-            Self::Python => "python",
-            Self::Node => "node",
-            Self::Page => "page",
-            Self::Sleeper => "sleeper",
-            Self::LongSleeper => "long-sleeper",
-        }
-    }
-
     fn runtime(self) -> &'static str {
         match self {
             Self::Rust => "provided.al2023",
             Self::Node => "nodejs22.x",
-            Self::Python | Self::Page | Self::Sleeper | Self::LongSleeper => "python3.11",
+            Self::Python | Self::LongSleeper => "python3.11",
         }
     }
 
     /// Returns the one file of the function.
     pub(crate) fn file(self) -> anyhow::Result<(&'static str, Vec<u8>)> {
-        let sleeper = |wait: f64, response: &str| {
-            format!(
-                "import time, uuid\nOWN = str(uuid.uuid4())\ndef handler(event, context):\n    time.sleep({wait})\n    return {response}\n"
-            )
-        };
+        let sleeper = format!(
+            "import time, uuid\nOWN = str(uuid.uuid4())\ndef handler(event, context):\n    time.sleep({LONG_SLEEP_S})\n    return OWN\n"
+        );
         Ok(match self {
             Self::Rust => (
                 "bootstrap",
@@ -75,13 +53,8 @@ impl FunctionKind {
                     .context("reading the bootstrap: run scripts/build-examples")?,
             ),
             Self::Python => ("app.py", PYTHON_SOURCE.as_bytes().to_vec()),
-            Self::Page => ("app.py", PAGE_SOURCE.as_bytes().to_vec()),
             Self::Node => ("app.mjs", NODE_SOURCE.as_bytes().to_vec()),
-            Self::Sleeper => (
-                "app.py",
-                sleeper(SLEEP_MS as f64 / 1_000.0, "event").into_bytes(),
-            ),
-            Self::LongSleeper => ("app.py", sleeper(LONG_SLEEP_S as f64, "OWN").into_bytes()),
+            Self::LongSleeper => ("app.py", sleeper.into_bytes()),
         })
     }
 
@@ -136,13 +109,18 @@ pub(crate) async fn deploy(
         &format!("/2015-03-31/functions/{name}/configuration"),
         b"",
     )?;
-    super::load::until("the function is active", || async {
-        let mut connection = Connection::open(&ready.endpoint).await?;
+    let begin = crate::now();
+    loop {
         let document: serde_json::Value =
             serde_json::from_slice(&connection.send(&get).await?.body)
                 .context("reading a document")?;
-        ensure!(document["State"] != "Failed", "{name}: {document}");
-        Ok(document["State"] == "Active")
-    })
-    .await
+        if document["State"] == "Active" {
+            return Ok(());
+        }
+        ensure!(
+            document["State"] != "Failed" && begin.elapsed().as_secs() < 60,
+            "{name} is not active: {document}"
+        );
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
 }

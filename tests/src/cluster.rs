@@ -172,18 +172,6 @@ impl Drop for StartupGuard {
     }
 }
 
-impl RunningCluster {
-    /// Returns the process id of the first node of a role.
-    pub fn pid(&self, role: &str) -> anyhow::Result<u32> {
-        self.ready
-            .nodes
-            .iter()
-            .find(|n| n.role == role)
-            .map(|n| n.pid)
-            .with_context(|| format!("no {role}"))
-    }
-}
-
 impl Drop for RunningCluster {
     fn drop(&mut self) {
         terminate(&mut self.child);

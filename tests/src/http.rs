@@ -9,75 +9,14 @@ use tokio::net::TcpStream;
 
 use crate::cluster::ReadyFile;
 
-/// A service with a JSON protocol. A header of its requests names the operation.
-#[derive(Clone, Copy, Debug)]
-pub struct JsonService {
-    /// The service's name in signatures.
-    pub name: &'static str,
-    /// The text before the operation in the header.
-    pub prefix: &'static str,
-    /// The version of the protocol.
-    pub version: &'static str,
-}
-
-/// Amazon SQS.
-pub const SQS: JsonService = JsonService {
-    name: "sqs",
-    prefix: "AmazonSQS",
-    version: "1.0",
-};
-
-/// Amazon EventBridge.
-pub const EVENTS: JsonService = JsonService {
-    name: "events",
-    prefix: "AWSEvents",
-    version: "1.1",
-};
-
 /// Returns a request to Lambda as bytes. The request can be sent any number of times within the
 /// signature's five minutes.
 pub fn signed(ready: &ReadyFile, method: &str, path: &str, body: &[u8]) -> anyhow::Result<Vec<u8>> {
-    signed_for(ready, "lambda", method, path, body)
-}
-
-/// Returns a request to a service, as [`signed`] does.
-pub fn signed_for(
-    ready: &ReadyFile,
-    service: &str,
-    method: &str,
-    path: &str,
-    body: &[u8],
-) -> anyhow::Result<Vec<u8>> {
-    let head = ::http::Request::builder()
+    let host = ready.endpoint.trim_start_matches("http://");
+    let (mut parts, ()) = ::http::Request::builder()
         .method(method)
         .uri(path)
-        .header("content-type", "application/json");
-    sign_head(ready, service, head, body)
-}
-
-/// Returns a call of an operation, as [`signed`] does.
-pub fn signed_call(
-    ready: &ReadyFile,
-    service: JsonService,
-    operation: &str,
-    input: &serde_json::Value,
-) -> anyhow::Result<Vec<u8>> {
-    let kind = format!("application/x-amz-json-{}", service.version);
-    let target = format!("{}.{operation}", service.prefix);
-    let head = ::http::Request::post("/")
-        .header("content-type", kind)
-        .header("x-amz-target", target);
-    sign_head(ready, service.name, head, input.to_string().as_bytes())
-}
-
-fn sign_head(
-    ready: &ReadyFile,
-    service: &str,
-    head: ::http::request::Builder,
-    body: &[u8],
-) -> anyhow::Result<Vec<u8>> {
-    let host = ready.endpoint.trim_start_matches("http://");
-    let (mut parts, ()) = head
+        .header("content-type", "application/json")
         .header("host", host)
         .body(())
         .context("building a request")?
@@ -88,7 +27,7 @@ fn sign_head(
         secret: &secret,
         session_token: None,
         region: &ready.region,
-        service,
+        service: "lambda",
     };
     let now = i128::from(NodeEnv::system().clock.unix_ms()) * 1_000_000;
     let now = time::OffsetDateTime::from_unix_timestamp_nanos(now).context("reading the clock")?;
@@ -100,11 +39,6 @@ fn sign_head(
         body.len()
     );
     for (name, value) in &parts.headers {
-        let name = match name.as_str() {
-            // ElasticMQ recognizes this header only with this capitalization.
-            "x-amz-target" => "X-Amz-Target",
-            name => name,
-        };
         head.push_str(&format!(
             "{name}: {}\r\n",
             value.to_str().context("a header of ours is text")?
@@ -130,8 +64,6 @@ pub struct RawResponse {
     pub status: u16,
     /// The body.
     pub body: Vec<u8>,
-    /// The response head, unchanged.
-    pub head: String,
 }
 
 impl Connection {
@@ -176,7 +108,6 @@ impl Connection {
         Ok(RawResponse {
             status,
             body: self.buffer[head_end..head_end + length].to_vec(),
-            head,
         })
     }
 

@@ -1,4 +1,4 @@
-//! The shared parts of cluster tests and benchmarks: a real cluster of real processes, and signed
+//! The shared parts of the Rust benchmarks: a real cluster of real processes, and signed
 //! requests to it. This crate has no tests.
 
 pub mod cluster;

@@ -13,7 +13,6 @@
 //! them takes more cores.
 
 mod client;
-#[path = "../cpu.rs"]
 mod cpu;
 mod fleet;
 mod measure;

@@ -9,9 +9,9 @@ use hearth_tests::http::{Connection, signed};
 
 use super::super::fake_runtime::time_first_response;
 use super::super::functions::{FunctionKind, LONG_SLEEP_S, deploy, invoke_path};
-use super::super::load::now;
 use super::first::bare_command;
 use super::{Row, median, ms};
+use crate::now;
 
 const FUNCTIONS: usize = 50;
 const EACH: usize = 10;

@@ -6,51 +6,18 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use hearth_tests::cluster::{RunningCluster, repository};
 use hearth_tests::http::{Connection, signed};
-use serde::Serialize;
 use tokio::process::Command;
 
 use super::super::fake_runtime::time_first_response;
 use super::super::functions::{FunctionKind, bootstrap, deploy, invoke_path};
-use super::super::load::now;
 use super::{Row, median, ms};
+use crate::now;
 
-/// The number of rounds of `make bench`.
-const ROUNDS: usize = 21;
-
-/// The number of rounds of `make bench NAME=cold`.
-const MANY_ROUNDS: usize = 15;
+const ROUNDS: usize = 15;
 
 /// The pause between starts. Starts are sporadic, so the prepared pool is full again before the
 /// next start.
 const PAUSE: Duration = Duration::from_millis(400);
-
-/// The cold start results for one kind of function.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct ColdStartResult {
-    pub(crate) function: &'static str,
-    pub(crate) rounds: usize,
-    pub(crate) p50_us: u64,
-    pub(crate) p90_us: u64,
-    pub(crate) bare_p50_us: u64,
-}
-
-/// Measures the rows of `make bench`.
-pub(crate) async fn measure(cluster: &RunningCluster) -> anyhow::Result<Vec<ColdStartResult>> {
-    let mut rows = Vec::new();
-    for kind in [FunctionKind::Rust, FunctionKind::Python] {
-        let (mut hearth, mut bare) = interleaved(cluster, kind, kind.name(), &[], ROUNDS).await?;
-        hearth.sort_unstable();
-        bare.sort_unstable();
-        rows.push(ColdStartResult {
-            function: kind.name(),
-            rounds: ROUNDS,
-            p50_us: hearth[ROUNDS / 2],
-            p90_us: hearth[ROUNDS * 9 / 10],
-            bare_p50_us: bare[ROUNDS / 2],
-        });
-    }
-    Ok(rows)
-}
 
 /// The environment variables of a function.
 type Environment = [(&'static str, &'static str)];
@@ -112,13 +79,13 @@ pub(crate) async fn rows(cluster: &RunningCluster, only: &[String]) -> anyhow::R
         if !only.is_empty() && !only.iter().any(|wanted| wanted == name) {
             continue;
         }
-        let (hearth, bare) = interleaved(cluster, kind, name, env, MANY_ROUNDS).await?;
+        let (hearth, bare) = interleaved(cluster, kind, name, env, ROUNDS).await?;
         let middle = |times: Vec<u64>| median(times.into_iter().map(ms).collect());
         rows.push(Row {
             what,
             reference: bare_exec,
             unit: "ms",
-            rounds: MANY_ROUNDS,
+            rounds: ROUNDS,
             value: middle(hearth),
             reference_value: middle(bare),
             must,
@@ -194,10 +161,7 @@ pub(crate) fn bare_command(kind: FunctionKind, task: &std::path::Path) -> Comman
                 .arg("app.handler");
             command
         }
-        FunctionKind::Python
-        | FunctionKind::Page
-        | FunctionKind::Sleeper
-        | FunctionKind::LongSleeper => {
+        FunctionKind::Python | FunctionKind::LongSleeper => {
             let client = packs.join("python3.11/root/var/runtime");
             let script = format!(
                 "import sys; sys.path[:0] = ['{}', '{}']; from awslambdaric.__main__ import main; main(['x', 'app.handler'])",

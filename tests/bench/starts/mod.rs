@@ -6,15 +6,13 @@
 
 mod burst;
 mod chart;
-pub(crate) mod first;
+mod first;
 mod memory;
 mod sandbox;
 
 use anyhow::Context as _;
 use hearth_tests::cluster::{TestCluster, repository};
 use serde::Serialize;
-
-use super::report::write_json;
 
 /// One line of the table.
 #[derive(Clone, Debug, Serialize)]
@@ -66,7 +64,9 @@ pub(crate) async fn bench() -> anyhow::Result<()> {
     rows.push(burst::measure().await?);
     let directory = repository().join("target/bench");
     println!("{}", table(&rows));
-    write_json(&rows, &directory, "starts.json")?;
+    std::fs::create_dir_all(&directory).context("creating target/bench")?;
+    let json = serde_json::to_vec_pretty(&rows).context("encoding the report")?;
+    std::fs::write(directory.join("starts.json"), json).context("writing the report")?;
     let file = directory.join("starts.svg");
     std::fs::write(&file, chart::svg(&rows)).context("writing the chart")?;
     println!("chart: {}", file.display());

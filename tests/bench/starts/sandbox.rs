@@ -11,8 +11,8 @@ use hearth_worker::sandbox::native::{NativeConfig, NativeDriver, SpawnerCommand}
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 
-use super::super::load::now;
 use super::{Row, median};
+use crate::now;
 
 const ROUNDS: usize = 41;
 

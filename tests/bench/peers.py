@@ -11,12 +11,12 @@ import re
 import subprocess
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2]))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
 import measure
 import report
 import servers
-from support.harness import ROOT
+from support.harness import HEARTH, ROOT
 from support.namespaces import inside, linked
 
 
@@ -60,7 +60,7 @@ def main(options):
     run = machine()
     executables = {
         **dict([options.base.split("=", 1)] if options.base else []),
-        "Hearth": ROOT / "target/release/hearth",
+        "Hearth": HEARTH,
     }
     with servers.Servers() as started:
         echo, proxy, floor = started.echo(), started.proxy(), started.floor()

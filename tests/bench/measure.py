@@ -11,7 +11,12 @@ import urllib.request
 import load
 import servers
 
-ROUNDS = int(os.environ.get("ROUNDS", "5"))
+
+def round_count(default):
+    return int(os.environ.get("ROUNDS", default))
+
+
+ROUNDS = round_count(5)
 CONNECTIONS = (1, 8, 64)
 SMALL = b'{"hello":"world","n":1234567890}'
 FUNCTIONS = 1_000
@@ -46,20 +51,26 @@ def check(server, body=SMALL):
     )
 
 
-def by_turns(what, cases, seconds=1):
-    """The medians of closed loops. `cases` has a server, a function that makes the requests, and the connections, by
+def all_rounds(what, cases, seconds, count, settle=0):
+    """The rounds of closed loops. `cases` has a server, a function that makes the requests, and the connections, by
     any key."""
     rounds = {key: [] for key in cases}
     # The first round starts the sandboxes.
-    for number in range(ROUNDS + 1):
-        print(f"{what}: round {number} of {ROUNDS}", file=sys.stderr)
+    for number in range(count + 1):
+        print(f"{what}: round {number} of {count}", file=sys.stderr)
         for key, (server, requests, connections) in cases.items():
-            rounds[key].append(load.closed(server, requests(), connections, seconds))
+            rounds[key].append(load.closed(server, requests(), connections, seconds, settle))
             # A server may still work on the requests that wrk has left.
             time.sleep(0.05 + rounds[key][-1]["p99"] / 1e6)
-    return {
-        key: {name: statistics.median(one[name] for one in all[1:]) for name in all[0]} for key, all in rounds.items()
-    }
+    return {key: all[1:] for key, all in rounds.items()}
+
+
+def medians(rounds):
+    return {name: statistics.median(one[name] for one in rounds) for name in rounds[0]}
+
+
+def by_turns(what, cases, seconds=1):
+    return {key: medians(all) for key, all in all_rounds(what, cases, seconds, ROUNDS).items()}
 
 
 def one(server, connections, body=SMALL):
@@ -103,23 +114,27 @@ def throttled(echo, clusters):
     return found
 
 
+def zipf(many):
+    """The case in which the popularity of these functions follows Zipf's law with the exponent 1.1."""
+    order = random.Random(1).choices(range(len(many)), [rank**-1.1 for rank in range(1, len(many) + 1)], k=20_000)
+    for server in many:
+        check(server)
+
+    def drawn():
+        requests = [server.request(SMALL) for server in many]
+        return [requests[number] for number in order]
+
+    return many[0], drawn, 8
+
+
 def density(clusters):
-    """The results by label and number of functions. The popularity of the functions follows Zipf's law with the
-    exponent 1.1."""
-    order = random.Random(1).choices(range(FUNCTIONS), [rank**-1.1 for rank in range(1, FUNCTIONS + 1)], k=20_000)
+    """The results by label and number of functions."""
     cases = {}
     for label, cluster in clusters.items():
         print(f"{label}: {FUNCTIONS} functions are deployed", file=sys.stderr)
-        many = servers.functions(cluster, label, FUNCTIONS)
-        for server in many:
-            check(server)
-
-        def drawn(many=many):
-            requests = [server.request(SMALL) for server in many]
-            return [requests[number] for number in order]
-
+        many = zipf(servers.functions(cluster, label, FUNCTIONS))
         cases[label, 1] = one(servers.function(cluster, label, "single"), 8)
-        cases[label, FUNCTIONS] = (many[0], drawn, 8)
+        cases[label, FUNCTIONS] = many
     return by_turns("density", cases, 2)
 
 

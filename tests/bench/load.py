@@ -1,7 +1,9 @@
-"""The loads. The generators are not Hearth's own: wrk makes the closed loop, and vegeta the open loop."""
+"""The loads. The generators are not Hearth's own: wrk makes the closed loop, and vegeta the open loop and
+the requests that are sent only once."""
 
 import base64
 import dataclasses
+import datetime
 import json
 import os
 import pathlib
@@ -89,9 +91,9 @@ def family(roots):
     return found
 
 
-def closed(server, requests, connections, seconds):
+def closed(server, requests, connections, seconds, settle=0):
     """One round in which each connection sends its next request after the response to the last one. Times are in
-    microseconds."""
+    microseconds. The CPU times include `settle` seconds after the round."""
     with tempfile.TemporaryDirectory() as folder:
         folder, numbers = pathlib.Path(folder), {request: number for number, request in enumerate(set(requests))}
         for request, number in numbers.items():
@@ -112,6 +114,7 @@ def closed(server, requests, connections, seconds):
         ]
         before = cpu_us(family(server.roots))
         seen = json.loads(subprocess.run(command, check=True, capture_output=True, text=True).stdout.splitlines()[-1])
+    time.sleep(settle)
     answers = max(seen["answers"], 1)
     return {
         "rate": seen["answers"] / seen["us"] * 1e6,
@@ -124,46 +127,47 @@ def closed(server, requests, connections, seconds):
     }
 
 
-def opened(requests, rate, seconds):
-    """One round in which requests leave at their times, whether or not earlier ones have responses. Returns vegeta's
-    results."""
+def vegeta(*arguments, input):
+    return subprocess.run([TOOLS / "vegeta", *arguments], input=input, check=True, capture_output=True).stdout
 
-    def target(request):
-        headers = {name: [value] for name, value in request.headers.items()}
-        return (
-            json.dumps(
-                {
-                    "method": "POST",
-                    "url": request.url,
-                    "header": headers,
-                    "body": base64.b64encode(request.body).decode(),
-                }
-            )
-            + "\n"
-        )
 
-    command = [
-        TOOLS / "vegeta",
-        "attack",
-        "-format=json",
-        f"-rate={rate}",
-        f"-duration={seconds}s",
-        "-max-body=0",
-        "-timeout=20s",
+def attack(requests, *flags):
+    """Returns vegeta's results as lines of JSON, so those of several rounds can be joined. The URL of a result ends
+    with `#` and the index of its request."""
+    targets = [
+        {
+            "method": "POST",
+            "url": f"{request.url}#{index}",
+            "header": {name: [value] for name, value in request.headers.items()},
+            "body": base64.b64encode(request.body).decode(),
+        }
+        for index, request in enumerate(requests)
     ]
-    results = subprocess.run(
-        command, input="".join(map(target, requests)).encode(), check=True, capture_output=True
-    ).stdout
-    # The results of several rounds can be joined as lines of JSON.
-    return subprocess.run([TOOLS / "vegeta", "encode"], input=results, check=True, capture_output=True).stdout
+    lines = "".join(json.dumps(target) + "\n" for target in targets).encode()
+    return vegeta("encode", input=vegeta("attack", "-format=json", *flags, input=lines))
+
+
+def decoded(results):
+    return list(map(json.loads, results.splitlines()))
+
+
+def opened(requests, rate, seconds, timeout=20):
+    """One round in which requests leave at their times, whether or not earlier ones have responses."""
+    return attack(requests, f"-rate={rate}", f"-duration={seconds}s", "-max-body=0", f"-timeout={timeout}s")
+
+
+def each_once(requests, connections):
+    """A closed loop that ends after the last request. Returns the results, and the seconds that they took."""
+    results = decoded(attack(requests, "-lazy", "-rate=0", f"-workers={connections}", f"-max-workers={connections}"))
+    # vegeta reports the end of its input as results without a URL.
+    results = [result for result in results if result["url"]]
+    assert [result["code"] for result in results] == [200] * len(requests), "requests failed"
+    begin = lambda result: datetime.datetime.fromisoformat(result["timestamp"]).timestamp()
+    return results, max(begin(result) + result["latency"] / 1e9 for result in results) - min(map(begin, results))
 
 
 def histogram(results):
     """The share of failed requests, and the HDR histogram of all latencies: pairs of a percentile and milliseconds."""
-    report = lambda kind: (
-        subprocess.run(
-            [TOOLS / "vegeta", "report", f"-type={kind}"], input=results, check=True, capture_output=True
-        ).stdout
-    )
+    report = lambda kind: vegeta("report", f"-type={kind}", input=results)
     rows = [line.split() for line in report("hdrplot").decode().splitlines()[1:]]
     return 1 - json.loads(report("json"))["success"], [(float(row[1]), float(row[0])) for row in rows]

@@ -1,6 +1,8 @@
 """The results as tables of Markdown, and as charts."""
 
-from measure import CONNECTIONS, FUNCTIONS, OPEN
+import statistics
+
+from measure import CONNECTIONS, FUNCTIONS, OPEN, medians
 
 
 def table(head, rows):
@@ -9,6 +11,27 @@ def table(head, rows):
 
 def title(server):
     return f"{server.name}, {server.language}"
+
+
+def ratios(rounds, reference, name):
+    """The quartiles of a value relative to that of the reference. The speed of a shared machine changes within
+    seconds, so each round is compared with its neighbour."""
+    all = [one[name] / other[name] for one, other in zip(rounds, reference)]
+    return statistics.quantiles(all, method="inclusive") if len(all) > 1 else all * 3
+
+
+def relative(found):
+    """The table of the rounds of each case, beside those of the first case."""
+    first = next(iter(found.values()))
+
+    def row(case, rounds):
+        middle, cells = medians(rounds), [case]
+        for name in ("platform", "rate", "p50"):
+            cells += [f"{middle[name]:,.0f}", "{1:.3f} ({0:.3f} to {2:.3f})".format(*ratios(rounds, first, name))]
+        return [*cells, f"{middle['p99']:,.0f}"]
+
+    head = ["case", "CPU of the platform, µs", "ratio", "requests a second", "ratio", "p50, µs", "ratio", "p99, µs"]
+    return table(head, [row(*item) for item in found.items()])
 
 
 def goals(builds, echo, proxy, floor, found):

@@ -2,6 +2,7 @@
 
 import contextlib
 import dataclasses
+import json
 import os
 import pathlib
 import signal
@@ -19,7 +20,7 @@ import botocore.awsrequest
 import botocore.credentials
 
 from load import TOOLS, Request, family
-from support.harness import BOOTSTRAP, ROOT, Cluster, create, free_port, until
+from support.harness import BOOTSTRAP, HEARTH, ROOT, Cluster, create, free_port, until
 
 HANDLER = {"app.py": "def handler(event, context):\n    return event\n"}
 # Each streamed response has 16 parts of 64 KiB.
@@ -79,6 +80,8 @@ http {
 """
 # The memory of a function with one CPU, in MB. So the function's CPU quota is not what is measured.
 ONE_CPU_MIB = 1_769
+# The prefixes of operations and the protocol versions of the services with a JSON protocol.
+JSON_SERVICES = {"sqs": ("AmazonSQS", "1.0"), "events": ("AWSEvents", "1.1")}
 
 
 @dataclasses.dataclass(eq=False)
@@ -100,23 +103,35 @@ def plain(address, path="/"):
     return lambda body: Request(path, {"Host": address, "Content-Type": "application/json"}, body)
 
 
-def invocation(endpoint, function, keys=("test", "test"), route="/2015-03-31/functions/{}/invocations"):
-    def signed(body):
-        path, host = route.format(function), urllib.parse.urlsplit(endpoint).netloc
-        request = botocore.awsrequest.AWSRequest(
-            "POST", endpoint + path, {"Host": host, "Content-Type": "application/json"}, body
-        )
-        botocore.auth.SigV4Auth(botocore.credentials.Credentials(*keys), "lambda", "us-east-1").add_auth(request)
-        return Request(path, dict(request.headers), body)
+def signed(endpoint, keys, service, path, headers, body):
+    headers = {"Host": urllib.parse.urlsplit(endpoint).netloc, **headers}
+    request = botocore.awsrequest.AWSRequest("POST", endpoint + path, headers, body)
+    botocore.auth.SigV4Auth(botocore.credentials.Credentials(*keys), service, "us-east-1").add_auth(request)
+    return Request(path, dict(request.headers), body)
 
-    return signed
+
+def invocation(endpoint, function, keys=("test", "test"), route="/2015-03-31/functions/{}/invocations"):
+    headers = {"Content-Type": "application/json"}
+    return lambda body: signed(endpoint, keys, "lambda", route.format(function), headers, body)
+
+
+def operation(endpoint, keys, service, name):
+    """Returns the function that makes a request from the input of an operation."""
+    prefix, version = JSON_SERVICES[service]
+    headers = {"Content-Type": f"application/x-amz-json-{version}", "X-Amz-Target": f"{prefix}.{name}"}
+    return lambda input: signed(endpoint, keys, service, "/", headers, json.dumps(input).encode())
+
+
+def root_keys(cluster):
+    info = cluster.info
+    return info["access_key_id"], info["secret_access_key"]
 
 
 class Servers(contextlib.ExitStack):
     """Starts servers, and ends them at its exit."""
 
     def folder(self):
-        return pathlib.Path(self.enter_context(tempfile.TemporaryDirectory(prefix="peers-", dir=ROOT / "target")))
+        return pathlib.Path(self.enter_context(tempfile.TemporaryDirectory(prefix="bench-", dir=ROOT / "target")))
 
     def start(self, command, port=None, files=None, stdout=subprocess.DEVNULL, **variables):
         folder = self.folder()
@@ -134,7 +149,7 @@ class Servers(contextlib.ExitStack):
 
     def bench(self, *arguments):
         """Starts a server of the program `bench`. Returns its process id and its address."""
-        process = self.start([ROOT / "target/release/bench", *arguments], stdout=subprocess.PIPE)
+        process = self.start([HEARTH.with_name("bench"), *arguments], stdout=subprocess.PIPE)
         return process.pid, process.stdout.readline().decode().strip()
 
     def echo(self):
@@ -162,10 +177,13 @@ class Servers(contextlib.ExitStack):
             lambda: family([nginx.pid]),
         )
 
-    def cluster(self, executable, shape=(1, 1, 2)):
+    def cluster(self, executable=HEARTH, shape=(1, 1, 2), memory_mib=600_000, options=""):
         """A cluster with the defaults: signatures, TLS between nodes, quotas, usage, logs and metrics. With two
         gateways, each node is a process of its own. Only the first gateway gets load."""
-        cluster = Cluster(self.folder(), *shape, extra=["--memory-mib", "600000"], executable=executable).start()
+        folder = self.folder()
+        (folder / "options.toml").write_text(options)
+        extra = ["--memory-mib", str(memory_mib), *(["--options", folder / "options.toml"] if options else [])]
+        cluster = Cluster(folder, *shape, extra=extra, executable=executable).start()
         self.callback(cluster.stop)
         return cluster
 
@@ -244,22 +262,21 @@ class Servers(contextlib.ExitStack):
         return Server(name, "unknown", "unknown", plain(address.netloc, address.path or "/"), [])
 
 
+def gateway(cluster, request, label="Hearth", language="", stream=None):
+    """The first gateway of a cluster, as the server of these requests."""
+    platform = [cluster.nodes(role)[0]["pid"] for role in ("gateway", "worker")]
+    isolation = "namespaces, cgroups and seccomp for each concurrent invocation"
+    return Server(label, language, isolation, request, [cluster.process.pid], lambda: platform, stream)
+
+
 def function(cluster, label, name, language="Rust", memory_mib=ONE_CPU_MIB, client=None):
     """Deploys a function on a cluster. The function in Node.js is the one that streams."""
     scripts = {"Python": (HANDLER, "python3.11"), "Node.js": (STREAMER, "nodejs22.x")}
     code = scripts.get(language) or ({"bootstrap": BOOTSTRAP.read_bytes()}, "provided.al2023")
     create(client or cluster.client(), name, *code, MemorySize=memory_mib, Timeout=30)
-    info, platform = cluster.info, [cluster.nodes(role)[0]["pid"] for role in ("gateway", "worker")]
-    call = (info["endpoint"], name, (info["access_key_id"], info["secret_access_key"]))
-    return Server(
-        label,
-        language,
-        "namespaces, cgroups and seccomp for each concurrent invocation",
-        invocation(*call),
-        [cluster.process.pid],
-        lambda: platform,
-        invocation(*call, "/2021-11-15/functions/{}/response-streaming-invocations"),
-    )
+    call = (cluster.info["endpoint"], name, root_keys(cluster))
+    stream = invocation(*call, "/2021-11-15/functions/{}/response-streaming-invocations")
+    return gateway(cluster, invocation(*call), label, language, stream)
 
 
 def functions(cluster, label, count):

@@ -1,0 +1,152 @@
+"""The cost of kinds of requests, relative to the first kind: costs.py NAME [ARGUMENT...], where NAME is a function of
+`BENCHMARKS`."""
+
+import json
+import pathlib
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
+
+import measure
+import report
+import servers
+from support.harness import create, until
+from support.principals import allow, create_role, create_user, deny, is_denied
+
+# The promised cost of an invocation with many functions, as a multiple of the cost with one.
+MANY_FUNCTIONS_RATIO_MAX = 1.5
+PAGE = {"app.py": "def handler(event, context):\n    return {'statusCode': 200, 'body': 'hello'}\n"}
+STATEMENTS = [
+    allow(["s3:GetObject", "s3:PutObject"], "arn:aws:s3:::reports/*"),
+    allow("lambda:InvokeFunction", "arn:aws:lambda:*:*:function:orders*"),
+    deny("lambda:*", Condition={"StringEquals": {"aws:ResourceTag/team": "other"}}),
+]
+
+
+def print_costs(what, cases, rounds, seconds=1):
+    """Measures the cases by turns, prints them beside the first, and returns their rounds."""
+    # A worker writes logs and usage shortly after the responses.
+    found = measure.all_rounds(what, cases, seconds, measure.round_count(rounds), settle=0.1)
+    for name, all in found.items():
+        assert not any(one["refused"] or one["broken"] for one in all), f"requests failed: {name}"
+    print(f"\n{what}; medians, and ratios to the first row in the same round with their quartiles\n")
+    print(report.relative(found), flush=True)
+    return found
+
+
+def print_warm_path(all, rounds):
+    for server in all:
+        measure.check(server)
+    for count in measure.CONNECTIONS:
+        cases = {report.title(server): measure.one(server, count) for server in all}
+        print_costs(f"Warm path, connections: {count}", cases, rounds)
+
+
+def warm(started):
+    """Warm invocations beside the echo server."""
+    cluster = started.cluster()
+    hearth = [servers.function(cluster, "Hearth", language, language) for language in ("Rust", "Python")]
+    print_warm_path([started.echo(), *hearth], 5)
+
+
+def executables(started, *paths):
+    """Warm invocations of the Rust function on each of these executables of Hearth."""
+    clusters = {f"{number}. {path}": started.cluster(path) for number, path in enumerate(paths, 1)}
+    print_warm_path([servers.function(cluster, label, "echo") for label, cluster in clusters.items()], 15)
+
+
+def functions(started):
+    """Each number of functions has its own cluster, so that none pays for the functions of another."""
+    cases = {}
+    for count in (1, 100, measure.FUNCTIONS):
+        cluster = started.cluster()
+        many = servers.functions(cluster, "Hearth", count)
+        pids = [cluster.nodes(role)[0]["pid"] for role in ("gateway", "worker", "controller")]
+        many[0].platform = pids.copy
+        cases[f"{count:,}"] = measure.zipf(many)
+    found = print_costs("Numbers of functions; the CPU time includes the controller's", cases, 3, seconds=8)
+    for name, all in found.items():
+        ratio = report.ratios(all, found["1"], "platform")[1]
+        assert ratio <= MANY_FUNCTIONS_RATIO_MAX, f"{name} functions: {MANY_FUNCTIONS_RATIO_MAX}x is promised"
+
+
+def apis(started):
+    """An HTTP API and a REST API beside a plain invocation of their function."""
+    cluster = started.cluster()
+    client, endpoint, region = cluster.client(), cluster.info["endpoint"], cluster.info["region"]
+    create(client, "page", PAGE, MemorySize=servers.ONE_CPU_MIB)
+    client.add_permission(
+        FunctionName="page", StatementId="api", Action="lambda:InvokeFunction", Principal="apigateway.amazonaws.com"
+    )
+    arn = client.get_function_configuration(FunctionName="page")["FunctionArn"]
+    http_id = cluster.client(service="apigatewayv2").create_api(Name="bench", ProtocolType="HTTP", Target=arn)["ApiId"]
+    uri = f"arn:aws:apigateway:{region}:lambda:path/2015-03-31/functions/{arn}/invocations"
+    integration = {"type": "aws_proxy", "httpMethod": "POST", "uri": uri}
+    method = {"x-amazon-apigateway-any-method": {"x-amazon-apigateway-integration": integration, "responses": {}}}
+    document = {"swagger": "2.0", "info": {"title": "bench", "version": "1"}, "paths": {"/{proxy+}": method}}
+    rest = cluster.client(service="apigateway")
+    rest_id = rest.import_rest_api(body=json.dumps(document))["id"]
+    rest.create_deployment(restApiId=rest_id, stageName="dev")
+    requests = {
+        "Invoke": servers.invocation(endpoint, "page", servers.root_keys(cluster)),
+        "HTTP API": servers.plain(endpoint.removeprefix("http://"), f"/_aws/execute-api/{http_id}/a"),
+        "REST API": servers.plain(endpoint.removeprefix("http://"), f"/_aws/execute-api/{rest_id}/dev/a"),
+    }
+    for name, request in requests.items():
+        until(lambda: b"hello" in measure.answer(request(measure.SMALL)), f"{name} responds")
+    cases = {name: measure.one(servers.gateway(cluster, request), 8) for name, request in requests.items()}
+    print_costs("Requests through APIs", cases, 31)
+
+
+def metering(started):
+    """Invocations with and without usage, metrics and logs. A worker without metrics keeps no usage."""
+    no_metrics, no_logs = "[worker.metrics]\nenabled = false\n", "[worker.logs]\nenabled = false\n"
+    cases = {
+        name: measure.one(servers.function(started.cluster(options=options), name, "counted"), 8)
+        for name, options in {"nothing": no_metrics + no_logs, "logs alone": no_metrics, "everything": ""}.items()
+    }
+    print_costs("Usage, metrics and logs", cases, 31)
+
+
+def rules(started, count="10000"):
+    """An event that matches one rule of its bus. The rules have no targets, so only the search for them differs."""
+    cluster, cases = started.cluster(), {}
+    client = cluster.client(service="events")
+    put_events = servers.operation(cluster.info["endpoint"], servers.root_keys(cluster), "events", "PutEvents")
+    for size in (10, int(count)):
+        bus = f"bus-{size}"
+        client.create_event_bus(Name=bus)
+        pattern = lambda number: json.dumps({"source": ["shop"], "detail": {"customer": [f"c-{number}"]}})
+        put_rule = lambda number: client.put_rule(Name=f"r{number}", EventBusName=bus, EventPattern=pattern(number))
+        with ThreadPoolExecutor(8) as pool:
+            list(pool.map(put_rule, range(size)))
+        entries = [{"EventBusName": bus, "Source": "shop", "DetailType": "order", "Detail": '{"customer":"c-7"}'}]
+        assert client.put_events(Entries=entries)["FailedEntryCount"] == 0
+        cases[f"{size:,} rules"] = measure.one(servers.gateway(cluster, put_events), 8, {"Entries": entries})
+    print_costs("PutEvents", cases, 31)
+
+
+def authorization(started):
+    """Invocations by a user and a role, beside those by the account's root, whose requests are not evaluated."""
+    cluster = started.cluster()
+    servers.function(cluster, "Hearth", "orders")
+    user = create_user(cluster, *STATEMENTS, allow("sts:AssumeRole"))
+    role = {"RoleArn": create_role(cluster, {"AWS": user.arn}, *STATEMENTS), "RoleSessionName": "bench"}
+    until(lambda: not is_denied(user.sts.assume_role, **role), "the user may assume the role")
+    session = user.sts.assume_role(**role)["Credentials"]
+    keys = lambda credentials: [credentials.get(name) for name in ("AccessKeyId", "SecretAccessKey", "SessionToken")]
+    root = servers.root_keys(cluster)
+    # The second root shows the noise.
+    callers = {"root": root, "user": keys(user.credentials), "root again": root, "role session": keys(session)}
+    signed = lambda keys: servers.gateway(cluster, servers.invocation(cluster.info["endpoint"], "orders", keys))
+    for count in (1, 64):
+        cases = {name: measure.one(signed(keys), count) for name, keys in callers.items()}
+        print_costs(f"Callers, connections: {count}", cases, 30)
+
+
+BENCHMARKS = {one.__name__: one for one in (warm, executables, functions, apis, metering, rules, authorization)}
+
+if __name__ == "__main__":
+    with servers.Servers() as started:
+        BENCHMARKS[sys.argv[1]](started, *sys.argv[2:])
