@@ -1,5 +1,5 @@
 //! The endpoint at which an S3 server reports the writes that did not pass through Hearth. The
-//! server's webhook sends a token, which operators set on both sides (services/s3events/README.md).
+//! server's webhook sends a token, which operators set on both sides (docs/services/s3events.md).
 
 use std::sync::Arc;
 
