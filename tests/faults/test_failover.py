@@ -3,15 +3,14 @@ acknowledged, through a gateway that talked to that leader or to another control
 
 import http.client
 import os
-import signal
 import subprocess
 import sys
 import time
 
-import botocore.exceptions
 import pytest
 
-from support.harness import Cluster, active, create, until
+from support.failover import create_written_function, lose_leader, settled
+from support.harness import Cluster
 
 ROUNDS = int(os.environ.get("HEARTH_FAILOVERS", "3"))
 ARN = "arn:aws:lambda:us-east-1:000000000000:function:moved"
@@ -20,45 +19,18 @@ ARN = "arn:aws:lambda:us-east-1:000000000000:function:moved"
 @pytest.fixture(scope="module")
 def three(tmp_path_factory):
     cluster = Cluster(tmp_path_factory.mktemp("failover"), controllers=3, workers=1, gateways=1).start()
-    create(cluster.client(), "moved", {"app.py": "def handler(event, context):\n    return 1\n"})
+    create_written_function(cluster)
     yield cluster
     cluster.stop()
 
 
-def settled(cluster):
-    """All controllers ready, and a write goes through."""
-    until(lambda: all(node["ready"] for node in cluster.info["nodes"]), "all nodes ready", 60)
-    active(cluster.client(), "moved")
-
-
-def next_write(client, number):
-    """Seconds until an update is acknowledged, and how many tries failed before."""
-    begin, failed = time.monotonic(), []
-    while time.monotonic() < begin + 20:
-        try:
-            client.update_function_configuration(FunctionName="moved", Description=str(number))
-            return time.monotonic() - begin, failed
-        except (botocore.exceptions.BotoCoreError, botocore.exceptions.ClientError) as error:
-            failed.append(str(error))
-    raise AssertionError(f"no write within 20 s: {failed[-1:]}")
-
-
 @pytest.mark.parametrize("fault", ["killed", "stopped"])
 def test_a_lost_leader_costs_metadata_writes_about_a_second_and_fails_none(three, fault):
-    client, took, failures = three.client(), [], []
-    for number in range(ROUNDS):
-        settled(three)
-        node = until(three.leader, "a leader")
-        os.kill(node["pid"], signal.SIGKILL if fault == "killed" else signal.SIGSTOP)
-        try:
-            seconds, failed = next_write(client, number)
-        finally:
-            if fault == "stopped":
-                os.kill(node["pid"], signal.SIGCONT)
+    took, failures = [], []
+    for _ in range(ROUNDS):
+        seconds, failed = lose_leader(three, fault)
         took.append(seconds)
         failures += failed
-        if fault == "killed":
-            three.wait_restarted(node)
     took.sort()
     print(
         f"{fault}: n {len(took)}, p50 {took[len(took) // 2]:.2f} s, max {took[-1]:.2f} s, "

@@ -12,7 +12,20 @@ import botocore.exceptions
 import pytest
 
 from support.harness import create, invoke, nodes, until
-from support.quotas import TIMED, Load, now, start
+from support.quotas import (
+    CONCURRENCY,
+    RATE,
+    TIMED,
+    Load,
+    change_limit_under_load,
+    kill_worker_under_load,
+    now,
+    peak,
+    reached,
+    reserve,
+    start,
+    timed,
+)
 
 TTL, MARGIN, TIMEOUT = 3.0, 0.5, 3
 OPTIONS = f"""
@@ -23,8 +36,6 @@ silent_after = "1s"
 [worker]
 lease = "{TTL:.0f}s"
 """
-CONCURRENCY = "ReservedFunctionConcurrentInvocationLimitExceeded"
-RATE = "ReservedFunctionInvocationRateLimitExceeded"
 
 
 @pytest.fixture(scope="module")
@@ -34,36 +45,8 @@ def pair(tmp_path_factory):
     cluster.stop()
 
 
-def peak(spans, since=0.0, until_=float("inf")):
-    """The most in flight at once at the moment when one began, of those that began in a span of time."""
-    return max((sum(b <= t < e for b, e in spans) for t, _ in spans if since <= t < until_), default=0)
-
-
-def reached(load, n, since, within):
-    """When so many were in flight for the first time after `since`, in seconds after it."""
-
-    def found():
-        spans = load.all_spans()
-        times = sorted(t for t, _ in spans if t >= since and sum(b <= t < e for b, e in spans) >= n)
-        return times and times[0] - since + 1e-9
-
-    return until(found, f"{n} in flight; now {peak(load.all_spans(), since)}, {load.errors[-2:]}", within + 5)
-
-
-def timed(cluster, name, reserved):
-    client = cluster.client()
-    create(client, name, {"app.py": TIMED}, Timeout=TIMEOUT)
-    reserve(client, name, reserved)
-    return client
-
-
-def reserve(client, name, n):
-    client.put_function_concurrency(FunctionName=name, ReservedConcurrentExecutions=n)
-    return now()
-
-
 def test_reserved_zero_stops_a_function_at_once(pair, name):
-    client = timed(pair, name, 6)
+    client = timed(pair, name, 6, TIMEOUT)
     with Load(pair, name, 8, sleep=0.05) as load:
         reached(load, 6, now(), 30)
         changed = reserve(client, name, 0)
@@ -76,52 +59,17 @@ def test_reserved_zero_stops_a_function_at_once(pair, name):
 
 
 def test_a_changed_limit_counts_within_a_second(pair, name):
-    client = timed(pair, name, 2)
-    with Load(pair, name, 12) as load:
-        reached(load, 2, now(), 30)
-        # Sandboxes for all exist, so that what is measured is the limit and not the starts.
-        reserve(client, name, 8)
-        reached(load, 8, now(), 30)
-        down = reserve(client, name, 2)
-        until(lambda: load.all_spans()[-1][0] > down + 4, "invocations")
-        up = reserve(client, name, 8)
-        took = reached(load, 8, up, 10)
-    spans = load.all_spans()
-    late = [t for t, _ in spans if down <= t < up and sum(b <= t < e for b, e in spans) > 2]
-    print(
-        f"8 in flight {took * 1000:.0f} ms after the limit was raised; last start above 2: "
-        f"{(max(late, default=down) - down) * 1000:.0f} ms after it was lowered"
-    )
-    assert took < 1.0
-    assert peak(spans, down + 1.0, up) == 2
-    assert peak(spans) <= 8
-    assert {reason for _, reason in load.throttles} <= {CONCURRENCY, RATE}
-    assert not load.errors, load.errors[:3]
+    change_limit_under_load(pair, name, TIMEOUT, within=1.0)
 
 
 def test_a_killed_worker_costs_its_share_until_it_is_back(pair, name):
-    timed(pair, name, 4)
-    worker = pair.nodes("worker")[0]
-    with Load(pair, name, 12) as load:
-        reached(load, 4, now(), 30)
-        killed = now()
-        pair.kill(worker)
-        pair.wait_restarted(worker)
-        back = now()
-        took = reached(load, 4, back, 5)
-    spans = load.all_spans()
-    print(
-        f"back after {back - killed:.2f} s, all four again {took * 1000:.0f} ms later; most in flight meanwhile: "
-        f"{peak(spans, killed + 0.3, back)}"
-    )
     # Well before TTL_w, margin and timeout: the new life of the worker has freed the share of the old one.
-    assert took < 1.5
-    assert peak(spans, killed + 0.3, max(back, killed + 1.0)) >= 1, "no worker alone holds a pool of four"
-    assert peak(spans) <= 4
+    meanwhile = kill_worker_under_load(pair, name, TIMEOUT, within=1.5)
+    assert meanwhile >= 1, "no worker alone holds a pool of four"
 
 
 def test_a_silent_worker_costs_its_share_for_ttl_margin_and_timeout(pair, name):
-    timed(pair, name, 4)
+    timed(pair, name, 4, TIMEOUT)
     worker = pair.nodes("worker")[1]
     with Load(pair, name, 16) as load:
         reached(load, 4, now(), 30)
@@ -143,7 +91,7 @@ def test_a_silent_worker_costs_its_share_for_ttl_margin_and_timeout(pair, name):
 
 
 def test_requests_come_at_ten_a_second_for_each_unit_over_all_gateways(pair, name):
-    timed(pair, name, 1)
+    timed(pair, name, 1, TIMEOUT)
     clients = [pair.client(endpoint) for endpoint in pair.info["endpoints"]]
     until(lambda: invoke(clients[0], name, {"sleep": 0}), "a first answer")
     begin, served, throttled, n = now(), 0, [], 0

@@ -4,38 +4,22 @@ ten times a second and send to one that is ready; they do not repeat a request."
 
 import pytest
 
-from support.harness import Cluster, create
-from support.rolling import APP, Balanced, restart
+from support.harness import Cluster
+from support.rolling import ROLES, create_functions, restart_under_load
 
 
 @pytest.fixture(scope="module")
 def three(tmp_path_factory):
     cluster = Cluster(tmp_path_factory.mktemp("rolling"), controllers=3, workers=2, gateways=2).start()
-    create(cluster.client(), "load", {"app.py": APP}, Timeout=10)
-    create(cluster.client(), "written", {"app.py": APP})
+    create_functions(cluster)
     yield cluster
     cluster.stop()
 
 
 @pytest.mark.parametrize("role", ["worker", "gateway", "controller"])
 def test_a_role_is_restarted_node_by_node_without_a_failed_request(three, role):
-    with Balanced(three, "load") as load:
-        load.more(50)
-        for node in three.nodes(role):
-            restart(three, node)
-            load.more(50)
-    load.tell(role)
-    assert not load.failed, load.failed[:5]
-    assert not load.failed_writes, load.failed_writes[:5]
+    restart_under_load(three, [role], responses=50)
 
 
 def test_a_rolling_restart_of_all_roles_fails_no_request(three):
-    with Balanced(three, "load") as load:
-        load.more(50)
-        for role in ("controller", "worker", "gateway"):
-            for node in three.nodes(role):
-                restart(three, node)
-                load.more(20)
-    load.tell("all")
-    assert not load.failed, load.failed[:5]
-    assert not load.failed_writes, load.failed_writes[:5]
+    restart_under_load(three, ROLES, responses=20)

@@ -5,8 +5,10 @@ import time
 
 import botocore.exceptions
 
-from support.harness import Cluster, Threads, invoke
+from support.harness import Cluster, Threads, create, invoke, until
 
+CONCURRENCY = "ReservedFunctionConcurrentInvocationLimitExceeded"
+RATE = "ReservedFunctionInvocationRateLimitExceeded"
 TIMED = """
 import time, uuid
 SANDBOX = uuid.uuid4().hex
@@ -57,3 +59,84 @@ class Load(Threads):
     def all_spans(self):
         with self.lock:
             return list(self.spans)
+
+
+def peak(spans, since=0.0, until_=float("inf")):
+    """The most in flight at once at the moment when one began, of those that began in a span of time."""
+    return max((sum(b <= t < e for b, e in spans) for t, _ in spans if since <= t < until_), default=0)
+
+
+def reached(load, n, since, within):
+    """When so many were in flight for the first time after `since`, in seconds after it."""
+
+    def found():
+        spans = load.all_spans()
+        times = sorted(t for t, _ in spans if t >= since and sum(b <= t < e for b, e in spans) >= n)
+        return times and times[0] - since + 1e-9
+
+    return until(found, f"{n} in flight; now {peak(load.all_spans(), since)}, {load.errors[-2:]}", within + 5)
+
+
+def timed(cluster, name, reserved, timeout):
+    client = cluster.client()
+    create(client, name, {"app.py": TIMED}, Timeout=timeout)
+    reserve(client, name, reserved)
+    return client
+
+
+def reserve(client, name, n):
+    client.put_function_concurrency(FunctionName=name, ReservedConcurrentExecutions=n)
+    return now()
+
+
+def change_limit_under_load(cluster, name, timeout, within):
+    """Lowers reserved concurrency from 8 to 2 and raises it again. Each change must apply `within` seconds."""
+    client = timed(cluster, name, 2, timeout)
+    with Load(cluster, name, 12) as load:
+        reached(load, 2, now(), 30)
+        # Sandboxes for all exist, so that what is measured is the limit and not the starts.
+        first_raise = now()
+        reserve(client, name, 8)
+        reached(load, 8, now(), 30)
+        down = reserve(client, name, 2)
+        until(lambda: load.all_spans()[-1][0] > down + within + 3, "invocations")
+        reached(load, 2, down + within, 30)
+        # The new limit may apply before the response to the change arrives.
+        second_raise = now()
+        up = reserve(client, name, 8)
+        took = reached(load, 8, up, 10)
+    spans = load.all_spans()
+    late = [t for t, _ in spans if down <= t < second_raise and sum(b <= t < e for b, e in spans) > 2]
+    print(
+        f"8 in flight {took * 1000:.0f} ms after the limit was raised; last start above 2: "
+        f"{(max(late, default=down) - down) * 1000:.0f} ms after it was lowered"
+    )
+    assert took < within
+    assert peak(spans, 0, first_raise) == 2
+    assert peak(spans, down + within, second_raise) == 2
+    assert peak(spans) <= 8
+    assert CONCURRENCY in {reason for _, reason in load.throttles}
+    assert {reason for _, reason in load.throttles} <= {CONCURRENCY, RATE}
+    assert not load.errors, load.errors[:3]
+
+
+def kill_worker_under_load(cluster, name, timeout, within):
+    """Kills a worker while a function uses its reserved concurrency of 4. The limit must hold throughout, and be
+    reached again `within` seconds after the restart. Returns the most in flight while the worker was down."""
+    timed(cluster, name, 4, timeout)
+    worker = cluster.nodes("worker")[0]
+    with Load(cluster, name, 12) as load:
+        reached(load, 4, now(), 30)
+        killed = now()
+        cluster.kill(worker)
+        cluster.wait_restarted(worker)
+        back = now()
+        took = reached(load, 4, back, within + 5)
+    spans = load.all_spans()
+    meanwhile = peak(spans, killed + 0.3, max(back, killed + 1.0))
+    print(
+        f"back after {back - killed:.2f} s, all four again {took * 1000:.0f} ms later; most in flight meanwhile: {meanwhile}"
+    )
+    assert took < within
+    assert peak(spans) <= 4
+    return meanwhile

@@ -8,10 +8,11 @@ import time
 
 import botocore.exceptions
 
-from support.harness import Threads, invoke, until
+from support.harness import Threads, create, invoke, until
 
 APP = "import time\n\ndef handler(event, context):\n    time.sleep(0.02)\n    return ['ok', event]\n"
 CLIENTS = 4
+ROLES = ("controller", "worker", "gateway")
 
 
 def is_ready(node):
@@ -100,3 +101,22 @@ def restart(cluster, node):
     os.kill(node["pid"], signal.SIGTERM)
     cluster.wait_restarted(node)
     until(lambda: is_ready(node), f"{node['role']} {node['id']} ready")
+
+
+def create_functions(cluster):
+    create(cluster.client(), "load", {"app.py": APP}, Timeout=10)
+    create(cluster.client(), "written", {"app.py": APP})
+
+
+def restart_under_load(cluster, roles, responses):
+    """Restarts each node of these roles, with so many responses after each restart. No request may fail."""
+    with Balanced(cluster, "load") as load:
+        load.more(50)
+        for role in roles:
+            for node in cluster.nodes(role):
+                restart(cluster, node)
+                load.more(responses)
+    load.tell(", ".join(roles))
+    assert not load.failed, load.failed[:5]
+    assert not load.failed_writes, load.failed_writes[:5]
+    assert load.writes
