@@ -155,7 +155,8 @@ async fn a_restart_of_all_keeps_everything_and_initialize_is_idempotent() {
         node.read_index().await.unwrap();
         let mut commands = node.read(Journal::commands);
         commands.dedup();
-        assert_eq!(commands.len(), 20);
+        let expected: Vec<String> = (0..20).map(|i| format!("{i}")).collect();
+        assert_eq!(commands, expected);
     }
     cluster.shutdown().await;
 }
@@ -210,8 +211,10 @@ async fn a_node_that_was_away_too_long_gets_a_snapshot() {
     cluster.kill(away).await;
     let node = cluster.node(leader).clone();
     // The commands are large enough that the snapshot travels in several chunks.
-    for i in 0..200 {
-        propose_until_applied(&node, &format!("{i}-{}", "x".repeat(4_000))).await;
+    let padding = "x".repeat(4_000);
+    let expected: Vec<String> = (0..200).map(|i| format!("{i}-{padding}")).collect();
+    for command in &expected {
+        propose_until_applied(&node, command).await;
     }
     until("the log is purged", || node.purged_index() > 50).await;
     cluster.restart(away).await;
@@ -219,7 +222,7 @@ async fn a_node_that_was_away_too_long_gets_a_snapshot() {
     back.read_index().await.unwrap();
     let mut commands = back.read(Journal::commands);
     commands.dedup();
-    assert_eq!(commands.len(), 200);
+    assert_eq!(commands, expected);
     // The node restored a state instead of applying 200 commands.
     assert!(back.read(Journal::restored) > 0);
     assert!(back.read(Journal::applied) < 200);
@@ -336,8 +339,12 @@ async fn peers_of_another_cluster_are_rejected() {
     foreign.propose("hello").await.unwrap_err();
     // A busy machine may hold an election at any time, so the term says nothing about that node.
     propose_until_applied(cluster.any(), "ours").await;
-    let kept = cluster.any().read(Journal::commands);
-    assert!(!kept.contains(&"hello".to_owned()), "{kept:?}");
+    for (_, node) in cluster.nodes() {
+        node.read_index().await.unwrap();
+        let mut commands = node.read(Journal::commands);
+        commands.dedup();
+        assert_eq!(commands, ["ours"]);
+    }
     assert_eq!(foreign.read(Journal::len), 0);
     foreign.shutdown().await;
     cluster.shutdown().await;

@@ -285,9 +285,9 @@ def alive(pid):
         return False
 
 
-def processes(marker):
-    """Processes of this host, by pid, that are in the sandbox which has this file in its /tmp."""
-    return [int(path.split("/")[2]) for path in glob.glob(f"/proc/[0-9]*/root/tmp/{marker}")]
+def processes(marker, folder="tmp"):
+    """Processes of this host, by pid, that are in the sandbox which has this file in this folder."""
+    return [int(path.split("/")[2]) for path in glob.glob(f"/proc/[0-9]*/root/{folder}/{marker}")]
 
 
 def is_frozen(pid):

@@ -25,9 +25,12 @@ async fn a_cluster_grows_to_three_and_survives_its_first_controller() {
 
     let remove = pb::RemoveControllerRequest { id: 1 };
     let follower = cluster.follower().await;
-    // The groups of the message log may still elect their leaders.
+    // The groups of the message log may still elect their leaders. Any other error is a failure.
     let reply = until("the removal", async || {
-        cluster.admin(follower).remove_controller(remove).await.ok()
+        match cluster.admin(follower).remove_controller(remove).await {
+            Err(status) if status.message().contains("message log has not followed") => None,
+            reply => Some(reply.unwrap()),
+        }
     })
     .await;
     let ids = |reply: pb::MembersReply| {

@@ -72,16 +72,14 @@ async fn functions_and_updates_become_active_once_prepared() {
     active(&cluster, follower, "f").await;
     assert_eq!(worker.known().prepared[0].function, "f");
 
-    let begun_ms = SystemClock.monotonic_ms();
+    // The update cannot settle while the worker is silent.
+    worker.known().answer = None;
     let updating = cluster.function(follower, &update_code("f", 2)).await;
     assert_eq!(updating.update, UpdateStatus::InProgress);
     let seen = cluster.function(follower, &get("f")).await;
-    // The update takes at least 250 ms. A busy host may need longer for the two requests.
-    if SystemClock.monotonic_ms() - begun_ms < 250 {
-        assert_eq!(seen.update, UpdateStatus::InProgress, "not settled at once");
-    }
-    let is_settled = seen.update == UpdateStatus::Successful;
-    assert_eq!(seen.serving.unwrap().code, code(1 + u8::from(is_settled)));
+    assert_eq!(seen.update, UpdateStatus::InProgress, "not settled at once");
+    assert_eq!(seen.serving.unwrap().code, code(1));
+    worker.known().answer = Some(Ok(()));
     let settled = until("the update's end", async || {
         let function = cluster.function(follower, &get("f")).await;
         (function.update == UpdateStatus::Successful).then_some(function)

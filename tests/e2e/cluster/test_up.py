@@ -3,7 +3,6 @@
 import os
 import pathlib
 import pty
-import re
 import select
 import shutil
 import socket
@@ -57,15 +56,21 @@ class Terminal(Cluster):
                 self.text += os.read(self.screen, 4096).decode()
             except OSError:  # the process has ended
                 break
-        # A worker rightly warns when a write takes a second, as on a busy machine.
-        self.text = re.sub(r".*the disk stalls.*\n", "", self.text)
         return self.text
 
 
+@pytest.fixture
+def memory_path(tmp_path):
+    """A directory in memory. On a busy disk, a worker would rightly warn that writes stall."""
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "mode=700", "tmpfs", tmp_path], check=True)
+    yield tmp_path
+    subprocess.run(["umount", "-l", tmp_path], check=True)
+
+
 @pytest.mark.parametrize("workers", [1, 2])
-def test_a_terminal_shows_progress_and_next_steps(tmp_path, workers):
+def test_a_terminal_shows_progress_and_next_steps(memory_path, workers):
     """The log goes to a file. Only its warnings are on the screen too, and this start has none."""
-    with Terminal(tmp_path, workers=workers) as terminal:
+    with Terminal(memory_path, workers=workers) as terminal:
         lines = [line.strip() for line in terminal.read("Full log: ").splitlines()]
         assert lines[0].startswith("Starting 1 controller, "), terminal.text
         assert len([line for line in lines if line.endswith(" is ready")]) == 2 + workers, terminal.text
@@ -78,7 +83,7 @@ def test_a_terminal_shows_progress_and_next_steps(tmp_path, workers):
         last = terminal.read().splitlines()[-1]
         assert last.startswith("Stopping"), terminal.text
     assert terminal.exit_code == 0
-    assert "stopping the cluster" in (tmp_path / "data/logs/up.log").read_text()
+    assert "stopping the cluster" in (memory_path / "data/logs/up.log").read_text()
 
 
 def test_try_shows_whether_a_cluster_works(cluster):

@@ -12,15 +12,13 @@ import subprocess
 
 import pytest
 
-from support.harness import HEARTH, ROOT, RUNTIMES, create, invoke, until
+from support.harness import HEARTH, ROOT, RUNTIMES, create, invoke, is_frozen, processes, until
 from support.layers import publish
 from support.runtimes import NAMES
 
 FUNCTIONS = ROOT / "tests" / "functions"
 BUILT = ROOT / "target" / "functions"
 TRACE = "Root=1-5759e988-bd862e3fe1be46a994272793;Parent=53995c3f42cd8ad8;Sampled=1"
-# If a runtime needs over 100 ms to ask for its next event, another sandbox runs that event.
-TRIES = 10
 
 
 class Language:
@@ -169,6 +167,27 @@ def function(client, what):
     return name
 
 
+def sequential_function(client, what, name, timeout=20):
+    """Creates a function, and returns `call(action)`, which invokes it and waits until its sandbox is idle.
+
+    A runtime responds first and then asks for its next event. An invocation in between may get a second sandbox."""
+    files = {**what.files(), name: ""}
+    create(client, name, files, runtime=what.runtime, handler=what.handler, Timeout=timeout, MemorySize=what.memory)
+
+    def is_idle():
+        pids = processes(name, "var/task")
+        return pids and all(map(is_frozen, pids))
+
+    def call(action):
+        response, got = invoke(client, name, {"do": action})
+        # After an exit or a timeout nothing is awaited: the next invocation must work at once.
+        if action in ("echo", "raise"):
+            until(is_idle, "the idle sandbox is frozen")
+        return response, got
+
+    return call
+
+
 def traced(client, name, payload, **members):
     """An invocation with a trace header, as an upstream service sends it."""
 
@@ -200,14 +219,9 @@ def test_event_context_and_log_arrive(client, what, function):
     assert "a line from the function é\n" in response["Log"]
 
 
-def test_a_connection_lives_from_one_invocation_to_the_next(client, function):
-    def counts_on():
-        first = invoke(client, function, {"do": "echo"})[1]["count"]
-        return [invoke(client, function, {"do": "echo"})[1]["count"] for _ in range(3)] == [
-            first + n for n in (1, 2, 3)
-        ]
-
-    assert any(counts_on() for _ in range(TRIES))
+def test_a_connection_lives_from_one_invocation_to_the_next(client, what, name):
+    call = sequential_function(client, what, name)
+    assert [call("echo")[1]["count"] for _ in range(4)] == [1, 2, 3, 4]
 
 
 # For runtimes whose processes are begun before a function needs them: whether this one was, which its command line or
@@ -361,16 +375,14 @@ def test_packages_of_functions_and_layers_precede_the_runtimes(client, what, nam
     assert invoke(client, name, {})[1] == ["function", "layer"] * 2 + ["layer for the version"]
 
 
-def test_an_error_has_the_shape_of_the_official_client(client, what, function):
-    def keeps_its_sandbox():
-        before = invoke(client, function, {"do": "echo"})[1]["count"]
-        response, got = invoke(client, function, {"do": "raise"})
-        assert response["FunctionError"] == "Unhandled"
-        assert got["errorMessage"] == "no way é", got
-        what.check_raised(got, response["ResponseMetadata"]["RequestId"])
-        return invoke(client, function, {"do": "echo"})[1]["count"] == before + 1
-
-    assert any(keeps_its_sandbox() for _ in range(TRIES))
+def test_an_error_has_the_shape_of_the_official_client(client, what, name):
+    call = sequential_function(client, what, name)
+    assert call("echo")[1]["count"] == 1
+    response, got = call("raise")
+    assert response["FunctionError"] == "Unhandled"
+    assert got["errorMessage"] == "no way é", got
+    what.check_raised(got, response["ResponseMetadata"]["RequestId"])
+    assert call("echo")[1]["count"] == 2
 
 
 def test_a_missing_handler_is_reported(client, what, name):
@@ -390,31 +402,25 @@ def test_a_missing_handler_is_reported(client, what, name):
 
 
 def test_a_timeout_ends_the_invocation_and_the_next_one_works(client, what, name):
-    create(client, name, what.files(), runtime=what.runtime, handler=what.handler, Timeout=5, MemorySize=what.memory)
-    assert invoke(client, name, {"do": "echo"})[1]["count"] == 1
-
-    def starts_anew():
-        response, got = invoke(client, name, {"do": "sleep"})
-        request_id = response["ResponseMetadata"]["RequestId"]
-        assert response["FunctionError"] == "Unhandled"
-        assert got["errorMessage"] == f"RequestId: {request_id} Error: Task timed out after 5.00 seconds", got
-        return invoke(client, name, {"do": "echo"})[1]["count"] == 1
-
-    assert any(starts_anew() for _ in range(TRIES))
+    call = sequential_function(client, what, name, timeout=5)
+    assert call("echo")[1]["count"] == 1
+    response, got = call("sleep")
+    request_id = response["ResponseMetadata"]["RequestId"]
+    assert response["FunctionError"] == "Unhandled"
+    assert got["errorMessage"] == f"RequestId: {request_id} Error: Task timed out after 5.00 seconds", got
+    assert call("echo")[1]["count"] == 1
 
 
-def test_an_exit_is_reported_and_the_next_invocation_works(client, function):
-    def starts_anew():
-        response, got = invoke(client, function, {"do": "exit"})
-        request_id = response["ResponseMetadata"]["RequestId"]
-        assert got == {
-            "errorType": "Runtime.ExitError",
-            "errorMessage": f"RequestId: {request_id} Error: Runtime exited with error: exit status 3",
-        }
-        return invoke(client, function, {"do": "echo"})[1]["count"] == 1
-
-    # Earlier tests may have left more than one sandbox.
-    assert any(starts_anew() for _ in range(TRIES))
+def test_an_exit_is_reported_and_the_next_invocation_works(client, what, name):
+    call = sequential_function(client, what, name)
+    assert call("echo")[1]["count"] == 1
+    response, got = call("exit")
+    request_id = response["ResponseMetadata"]["RequestId"]
+    assert got == {
+        "errorType": "Runtime.ExitError",
+        "errorMessage": f"RequestId: {request_id} Error: Runtime exited with error: exit status 3",
+    }
+    assert call("echo")[1]["count"] == 1
 
 
 def test_a_shell_is_there_and_what_scripts_call(what):

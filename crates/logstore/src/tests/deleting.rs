@@ -138,7 +138,8 @@ fn groups_are_named_with_their_accounts_and_a_new_one_is_noticed() {
     assert_eq!(fixture.store.groups_started(), begun + 2);
 }
 
-#[tokio::test]
+/// The paused clock does not advance during a write, so a slow disk cannot make the flush time out.
+#[tokio::test(start_paused = true)]
 async fn appended_events_can_be_read_after_a_flush() {
     let Fixture {
         store,
@@ -155,15 +156,9 @@ async fn appended_events_can_be_read_after_a_flush() {
             message: b"x",
         };
         store.append(&account, &group, &"s".parse().unwrap(), &[event]);
-        // The wait gives up after a second, which a busy disk may need.
-        let found = || store.events(&account, &group, everything()).count() as u64;
-        for _ in 0..10 {
-            store.flushed().await;
-            if found() == n {
-                break;
-            }
-        }
-        assert_eq!(found(), n);
+        store.flushed().await;
+        let found = store.events(&account, &group, everything()).count();
+        assert_eq!(found as u64, n);
     }
     store.close();
     running.await.unwrap();
