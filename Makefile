@@ -20,13 +20,13 @@ help:
 	@echo "Before you commit (.ci/run runs check and test):"
 	@echo "  make fix       format Rust and Python, and apply the fixes of clippy and ruff"
 	@echo "  make check     formatting, lints, API docs, generated code, architecture, Helm chart; changes no source file"
-	@echo "  make test      Rust tests, the simulation, then real clusters with real clients (needs root)"
+	@echo "  make test      Rust tests, the simulation, then real clusters with real clients (uses sudo)"
 	@echo
 	@echo "Now and then:"
 	@echo "  make docs      build the documentation site with mdBook"
 	@echo "  make audit     licences, bans, sources and advisories of dependencies; the GitHub workflows"
 	@echo "  make setup     install the compiler, Debian packages and .venv"
-	@echo "  make runtimes  build Hearth and install two runtimes, so that you can run .venv/bin/pytest FILE"
+	@echo "  make runtimes  build Hearth and install two runtimes, so that you can run scripts/as-root .venv/bin/pytest FILE"
 	@echo
 	@echo "make test SUITE=... runs one suite. PROFILE=release tests the optimised build."
 	@scripts/test --list

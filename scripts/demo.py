@@ -109,7 +109,7 @@ def run(cluster, data):
     # The gateway that had it may have been sent it: its lease is 30 s.
     print(until(ended, "the event has run", timeout=60).strip())
     say("done. To run a cluster of your own:")
-    print("  target/demo/hearth runtime install python3.11 && target/demo/hearth up")
+    print("  sudo target/demo/hearth runtime install python3.11 && sudo target/demo/hearth up")
 
 
 if __name__ == "__main__":

@@ -19,6 +19,16 @@ fail() {
 
 has() { command -v "$1" >/dev/null; }
 
+# Asks for sudo's password now, and keeps it valid until this script exits, so that scripts/as-root never asks after a long build.
+authorize_sudo() {
+  [ "$(id -u)" != 0 ] && [ -z "${is_sudo_authorized-}" ] || return 0
+  has sudo || fail "Sandboxes need root. Install sudo, or run this as root."
+  sudo -n true 2>/dev/null || sudo -v -p "Sandboxes need root. Password of %p for sudo: " || fail "This needs root or sudo."
+  is_sudo_authorized=yes
+  # The outer subshell detaches the loop, so that `wait` does not wait for it.
+  (until timeout 50 tail --pid=$$ -f /dev/null; do sudo -n -v || break; done </dev/null >/dev/null 2>&1 &)
+}
+
 # dispatch VARIABLE CHOICE: calls the function task_CHOICE of the script. VARIABLE is the argument of make that holds the choice.
 # The choice --list prints all tasks, each with the `##` comment above its function.
 dispatch() {
@@ -42,9 +52,10 @@ profile_flag() { [ "$PROFILE" != release ] || echo --release; }
 
 # Installs the tools, builds Hearth, and installs the two runtimes that nearly all tests use.
 prepare() {
+  authorize_sudo
   run scripts/setup
   if [ "$PROFILE" = release ]; then build_release; else build_debug; fi
-  run "target/$PROFILE/hearth" runtime install python3.11 provided.al2023 --runtimes-dir $RUNTIMES
+  run scripts/as-root "target/$PROFILE/hearth" runtime install python3.11 provided.al2023 --runtimes-dir $RUNTIMES
 }
 
 # Installs these runtimes and the Debian packages that they need, and compiles their test functions.
@@ -59,11 +70,11 @@ install_runtimes() {
     [ "$runtime" = go ] || runtimes+=("$runtime")
   done
   run scripts/setup "${packages[@]}"
-  run "target/$PROFILE/hearth" runtime install "${runtimes[@]}" --runtimes-dir $RUNTIMES
+  run scripts/as-root "target/$PROFILE/hearth" runtime install "${runtimes[@]}" --runtimes-dir $RUNTIMES
   run scripts/build-functions "$@"
 }
 
-run_python() { run env HEARTH_PROFILE="$PROFILE" .venv/bin/python "$@"; }
+run_python() { run scripts/as-root env HEARTH_PROFILE="$PROFILE" .venv/bin/python "$@"; }
 run_pytest() { run_python -m pytest -q --durations=20 --durations-min=8 "$@"; }
 pip_install() { run .venv/bin/pip install -q --disable-pip-version-check "$@"; }
 
