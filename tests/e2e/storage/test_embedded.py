@@ -326,7 +326,7 @@ def test_tables_have_this_clusters_arns_and_a_stream(cluster):
 def test_records_of_kinesis_are_read_in_the_order_of_their_keys(cluster):
     kinesis = cluster.client(service="kinesis")
     kinesis.create_stream(StreamName="clicks", ShardCount=2)
-    kinesis.get_waiter("stream_exists").wait(StreamName="clicks")
+    kinesis.get_waiter("stream_exists").wait(StreamName="clicks", WaiterConfig={"Delay": 1, "MaxAttempts": 180})
     put = kinesis.put_records(
         StreamName="clicks", Records=[{"Data": f"{at}".encode(), "PartitionKey": "a"} for at in range(3)]
     )
